@@ -43,7 +43,10 @@ fn shipped_configuration_balances_sftp_https_and_ftps() {
     let [https, ftps] =
         ["https", "ftps"].map(|kind| std::mem::ManuallyDrop::new(Service::create_with_tls(&cluster, kind, &trust)));
     for (node, ports) in [("n1", "50000-50099"), ("n2", "50100-50199"), ("n3", "50200-50299")] {
-        cli(&format!("service override {} {node} --passive-ports {ports}", ftps.name));
+        cli(&format!(
+            "service override {} {node} --passive-ports {ports}",
+            ftps.name
+        ));
     }
     cli("service set sftp --proxy-network 127.0.0.1/32 --wait");
 

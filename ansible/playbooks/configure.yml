@@ -1,0 +1,11 @@
+---
+- name: Apply the configuration
+  hosts: argosy
+  become: true
+  gather_facts: false
+  any_errors_fatal: true
+  tasks:
+    - name: Apply the configuration
+      ansible.builtin.import_role:
+        name: argosy.cluster.argosy
+        tasks_from: configure

@@ -1,0 +1,14 @@
+---
+- name: Replace a node
+  hosts: argosy
+  become: true
+  gather_facts: false
+  any_errors_fatal: true
+  tasks:
+    - name: Replace a node
+      ansible.builtin.import_role:
+        name: argosy.cluster.argosy
+        tasks_from: replace_node
+
+- name: Update the load balancers and monitoring
+  ansible.builtin.import_playbook: integrations.yml

@@ -1,0 +1,14 @@
+---
+- name: Restore a backup
+  hosts: argosy
+  become: true
+  gather_facts: false
+  any_errors_fatal: true
+  tasks:
+    - name: Restore a backup
+      ansible.builtin.import_role:
+        name: argosy.cluster.argosy
+        tasks_from: restore
+
+- name: Update the load balancers and monitoring
+  ansible.builtin.import_playbook: integrations.yml

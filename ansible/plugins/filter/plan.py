@@ -1,0 +1,187 @@
+"""Decides what a playbook does on each host, from the state of all hosts."""
+
+DOCUMENTATION = """
+name: plan
+short_description: Decide what an Argosy playbook does on each host
+description: Used by the role C(argosy). It refuses anything that could create a second cluster or lose data.
+options:
+  _input:
+    description: The result of M(argosy.cluster.node_info) for each host of the cluster, in inventory order.
+    type: dict
+    required: true
+  action: {description: The name of the playbook., type: str, required: true}
+  target: {description: "The node to replace, remove or recover, or the name of the backup to restore.", type: str}
+  version: {description: The version to upgrade to., type: str}
+  learners: {description: The hosts that do not vote., type: list, elements: str}
+"""
+
+RETURN = """
+_value:
+  description:
+    - C(error) says why nothing may be done. Otherwise C(member) is the host on which to run commands.
+    - C(create), C(start), C(join), C(remove), C(recover) and C(upgrade) list the hosts for each step.
+  type: dict
+"""
+
+
+class Refusal(Exception):
+    """The reason why a playbook must not run."""
+
+
+class Survey:
+    """The state of the hosts."""
+
+    def __init__(self, states):
+        self.hosts = list(states)
+        self.unreachable = [host for host, state in states.items() if state.get("unreachable")]
+        self.failed = [host for host, state in states.items() if state.get("failed") and host not in self.unreachable]
+        # The result is empty for a host that --limit excludes.
+        self.known = {host: state for host, state in states.items() if "node" in state}
+        self.unknown = [host for host in self.hosts if host not in self.known]
+        self.nodes = {host: state for host, state in self.known.items() if state["node"]}
+        self.with_quorum = [host for host, state in self.nodes.items() if (state["status"] or {}).get("quorum")]
+        self.status = self.nodes[self.with_quorum[0]]["status"] if self.with_quorum else None
+        self.members = {node["name"]: node for node in self.status["nodes"]} if self.status else {}
+
+    def check_inspected(self, action):
+        missing = self.failed + (self.unreachable if action in ("install", "add_node", "restore", "upgrade") else [])
+        if missing:
+            raise Refusal(f"cannot inspect {', '.join(missing)}; correct the error above, or exclude it with --limit")
+
+    def check_one_cluster(self):
+        clusters = {}
+        for host, state in self.nodes.items():
+            if state["node"]["name"] != host:
+                raise Refusal(f"host {host} has the node {state['node']['name']}; use that name in the inventory")
+            clusters.setdefault(state["node"]["cluster"], []).append(host)
+        if len(clusters) > 1:
+            groups = " and ".join(f"[{', '.join(hosts)}]" for hosts in clusters.values())
+            raise Refusal(f"{groups} belong to different clusters; correct the inventory, or empty /var/lib/argosy")
+        # A restored or recovered cluster keeps its ID, but has other members.
+        for host in self.with_quorum:
+            if not self.is_member(host):
+                raise Refusal(f"{self.with_quorum[0]} and {host} have separate quorums; stop the outdated nodes")
+
+    def is_member(self, host):
+        """Returns whether the host has a node that is still a member."""
+        return host in self.nodes and self.members.get(host, {}).get("id") == self.nodes[host]["node"]["id"]
+
+    def member(self, except_host=None):
+        """Returns a host whose node has a quorum."""
+        for host in self.with_quorum:
+            if host != except_host:
+                return host
+        other = "other " if except_host else ""
+        raise Refusal(f"no {other}node has a quorum; start the nodes, or use the recover playbook if most are lost")
+
+    def require_known(self, host):
+        if host not in self.known:
+            raise Refusal(f"{host} must be a reachable host in the group `argosy`")
+
+
+def plan_nodes(survey):
+    """Plans to start the existing nodes and to join the hosts that have none."""
+    if not survey.nodes:
+        raise Refusal("no host has a node; use the install or the restore playbook")
+    join = [host for host in survey.known if host not in survey.nodes]
+    for host in survey.known if survey.status else []:
+        advice = f"run the replace_node playbook with argosy_node={host}"
+        if host in survey.nodes and not survey.is_member(host):
+            raise Refusal(f"the node on {host} is no longer a member; {advice}")
+        if host in join and survey.members.get(host, {}).get("voter"):
+            raise Refusal(f"{host} is a member, but has no data; mount its disk, or {advice}")
+    return {"member": (survey.with_quorum or list(survey.nodes))[0], "start": list(survey.nodes), "join": join}
+
+
+def plan_cluster(survey, learners):
+    """Plans a new cluster."""
+    if survey.unknown:
+        raise Refusal(f"cannot create a cluster without checking that {', '.join(survey.unknown)} has none")
+    first = next((host for host in survey.hosts if host not in learners), None)
+    if not first:
+        raise Refusal("at least one host must not be a learner")
+    return {"member": first, "create": [first], "join": [host for host in survey.hosts if host != first]}
+
+
+def plan_restore(survey, backup, learners):
+    if not survey.nodes:
+        return plan_cluster(survey, learners)
+    if any(state["restore"] == backup for state in survey.nodes.values()):
+        return plan_nodes(survey)
+    raise Refusal(f"cannot restore over the node on {', '.join(survey.nodes)}; use hosts that have none")
+
+
+def plan_replacement(survey, host):
+    survey.require_known(host)
+    member = survey.member(except_host=host)
+    if survey.is_member(host) and not survey.members[host].get("unreachable"):
+        return {"member": member, "start": [host]}
+    return {"member": member, "remove": [host], "join": [host]}
+
+
+def plan_removal(survey, host):
+    member = survey.member(except_host=host)
+    if host not in survey.members and host not in survey.hosts:
+        raise Refusal(f"{host} is neither a member nor in the inventory")
+    return {"member": member, "remove": [host]}
+
+
+def plan_recovery(survey, host):
+    survey.require_known(host)
+    if host not in survey.nodes:
+        raise Refusal(f"{host} has no node to recover")
+    if list(survey.members) == [host] and survey.with_quorum == [host]:
+        return {"member": host}
+    if survey.with_quorum:
+        raise Refusal(f"{survey.with_quorum[0]} has a quorum; use the replace_node playbook for the nodes that are lost")
+    running = [other for other, state in survey.nodes.items() if other != host and state["running"]]
+    if running:
+        raise Refusal(f"Argosy is still running on {', '.join(running)}; stop and disable it there first")
+    return {"member": host, "recover": [host]}
+
+
+def plan_upgrade(survey, version):
+    nodes = survey.nodes
+    missing = [host for host in survey.known if host not in nodes]
+    if missing:
+        raise Refusal(f"{', '.join(missing)} has no node; use the add_node or the replace_node playbook first")
+    resumed = [host for host, state in nodes.items() if state["upgrade"]]
+    # The node of an interrupted upgrade may be down. Each node checks the cluster again before it is drained.
+    if not resumed:
+        survey.member()
+        if survey.status["state"] != "healthy":
+            raise Refusal(f"the cluster is degraded: {'; '.join(survey.status['problems'])}")
+    outdated = [host for host, state in nodes.items() if state["version"] != version or state["needs_restart"]]
+    # The leader is last, so that leadership moves only once.
+    outdated.sort(key=lambda host: host == (survey.status or {}).get("leader"))
+    return {"upgrade": resumed + [host for host in outdated if host not in resumed]}
+
+
+def plan(states, action, target="", version="", learners=()):
+    """Returns the hosts for each step of `action`, or an error."""
+    survey = Survey(states)
+    actions = {
+        "install": lambda: plan_nodes(survey) if survey.nodes else plan_cluster(survey, learners),
+        "add_node": lambda: plan_nodes(survey),
+        "restore": lambda: plan_restore(survey, target, learners),
+        "replace_node": lambda: plan_replacement(survey, target),
+        "remove_node": lambda: plan_removal(survey, target),
+        "recover": lambda: plan_recovery(survey, target),
+        "upgrade": lambda: plan_upgrade(survey, version),
+        "configure": lambda: {"member": survey.member()},
+        "backup": lambda: {"member": survey.member()},
+    }
+    result = {step: [] for step in ("create", "start", "join", "remove", "recover", "upgrade")}
+    try:
+        survey.check_inspected(action)
+        survey.check_one_cluster()
+        return {**result, "error": "", **actions[action]()}
+    except Refusal as refusal:
+        return {**result, "error": str(refusal)}
+
+
+class FilterModule:
+    """The filters of this file."""
+
+    def filters(self):
+        return {"plan": plan}

@@ -1,0 +1,36 @@
+"""Keeps a systemd service running with its current configuration."""
+
+import hashlib
+from pathlib import Path
+
+from ansible.module_utils.basic import AnsibleModule
+from ansible_collections.argosy.cluster.plugins.module_utils import node
+
+DOCUMENTATION = """
+module: loaded_service
+short_description: Enable and start a service, and reload it if its files have changed
+description: Unlike a handler, this also reloads the service if an interrupted playbook changed the files.
+author: The Argosy authors
+options:
+  name: {description: The systemd unit., type: str, required: true}
+  files: {description: The files that the service reads., type: list, elements: path, required: true}
+"""
+
+OPTIONS = {"name": {"required": True}, "files": {"type": "list", "elements": "path", "required": True}}
+
+
+def converge(module):
+    name = module.params["name"]
+    texts = [node.read_file(Path(path)) for path in module.params["files"]]
+    digest = hashlib.sha256(repr(texts).encode()).hexdigest()
+    is_up = all(node.run(["systemctl", verb, name], accept=None).returncode == 0 for verb in ("is-enabled", "is-active"))
+    changed = not is_up or node.record(name) != digest
+    if changed and not module.check_mode:
+        node.run(["systemctl", "enable", name])
+        node.run(["systemctl", "reload-or-restart", name])
+        node.set_record(name, digest)
+    return {"changed": changed}
+
+
+if __name__ == "__main__":
+    node.run_module(AnsibleModule(OPTIONS, supports_check_mode=True), converge)

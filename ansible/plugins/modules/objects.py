@@ -1,0 +1,112 @@
+"""Applies configuration objects."""
+
+import json
+
+from ansible.module_utils.basic import AnsibleModule
+from ansible_collections.argosy.cluster.plugins.module_utils import node
+
+DOCUMENTATION = """
+module: objects
+short_description: Create or update Argosy objects in one change
+description: Runs C(argosy apply) on a member, unless nothing would change.
+author: The Argosy authors
+options:
+  objects:
+    description: A list of objects with C(kind), C(name) and C(spec).
+    type: json
+    required: true
+  update_secrets:
+    description:
+      - Also set the passwords and other secrets of existing objects.
+      - They cannot be compared with the stored ones, so this always reports a change.
+    type: bool
+    default: false
+"""
+
+RETURN = """
+changes: {description: The objects that were created or updated., type: list, elements: str, returned: always}
+"""
+
+# As one string, the objects are hidden without hiding every name in the messages too.
+OPTIONS = {
+    "objects": {"type": "json", "required": True, "no_log": True},
+    "update_secrets": {"type": "bool", "default": False, "no_log": False},
+}
+
+# Seconds to wait until every node enforces the change.
+ENFORCEMENT_TIMEOUT = 30
+
+
+def stored(kind, objects):
+    """Yields the wanted and the stored spec of each existing object of one kind."""
+    wanted = {item["name"]: item["spec"] for item in objects if item["kind"] == kind}
+    for item in node.query(kind, "list") if wanted else []:
+        if item["name"] in wanted:
+            yield wanted[item["name"]], item["spec"]
+
+
+def keep_generated_keys(objects):
+    """Omits the request for a self-signed certificate or a CSR if the certificate exists."""
+    for spec, current in stored("certificate", objects):
+        names = {name.partition(":")[2] for name in current["names"]}
+        for field in {"self_signed", "request"} & spec.keys():
+            is_pending = field == "request" and current["csr"]
+            if is_pending or names == {name.lower() for name in spec[field].get("names", [])}:
+                del spec[field]
+                spec.pop("algorithm", None)
+
+
+def keep_passwords(objects):
+    for kind in ("account", "administrator"):
+        for spec, current in stored(kind, objects):
+            if spec.get("password") and current["password_set"]:
+                del spec["password"]
+
+
+def plan(objects):
+    """Returns the planned change of each object that would change, by kind and name."""
+    changes = node.query("apply", "--file", "-", "--dry-run", stdin=json.dumps(objects))["plan"]["changes"]
+
+    def is_real(change):
+        # Importing the same key again changes only the time of the import.
+        fields = [field["field"] for field in change.get("fields", [])]
+        return change["action"] != "unchanged" and (fields != ["spec.created_at"] or change.get("secrets_changed"))
+
+    return {(change["kind"], change["name"]): change for change in changes if is_real(change)}
+
+
+def keep_other_secrets(objects, changes):
+    """Omits the secrets that are encrypted again on every change. Returns whether there were any."""
+    found = False
+    for item in objects:
+        change = changes.get((item["kind"], item["name"]), {})
+        if change.get("action") == "update":
+            # The server does compare private keys and hashes.
+            for field in set(change.get("secrets_changed", [])) - {"password", "private", "secret_hash"}:
+                if item["spec"].get(field):
+                    del item["spec"][field]
+                    found = True
+    return found
+
+
+def apply(module):
+    objects = json.loads(module.params["objects"])
+    for index, item in enumerate(objects):
+        if not (isinstance(item, dict) and {"kind", "name"} <= item.keys() and isinstance(item.get("spec"), dict)):
+            raise node.NodeError(f"object {index + 1} needs `kind`, `name` and `spec`")
+    keeps_secrets = not module.params["update_secrets"]
+    keep_generated_keys(objects)
+    if keeps_secrets:
+        keep_passwords(objects)
+    changes = plan(objects)
+    if keeps_secrets and keep_other_secrets(objects, changes):
+        changes = plan(objects)
+    if changes and not module.check_mode:
+        changed = json.dumps([item for item in objects if (item["kind"], item["name"]) in changes])
+        node.argosy("apply", "--file", "-", "--wait", "--wait-timeout", ENFORCEMENT_TIMEOUT, stdin=changed)
+    summary = [f"{change['action']} {kind} {name}" for (kind, name), change in changes.items()]
+    return {"changed": bool(changes), "changes": summary, "diff": {"prepared": "\n".join(summary)}}
+
+
+if __name__ == "__main__":
+    node.run_module(AnsibleModule(OPTIONS, supports_check_mode=True), apply)

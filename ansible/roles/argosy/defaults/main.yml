@@ -1,0 +1,21 @@
+---
+# meta/argument_specs.yml describes these variables.
+argosy_version: "{{ argosy_package | basename | regex_replace('^argosy_([^_]+)_[^_]+[.]deb$', '\\1') }}"
+argosy_address: "{{ ansible_host | default(inventory_hostname) }}"
+argosy_admin_port: 8443
+argosy_peer_host: "{{ argosy_address }}"
+argosy_peer_port: 7400
+argosy_service_address: 0.0.0.0
+argosy_learner: false
+argosy_unit_overrides: ""
+
+argosy_objects: []
+argosy_update_secrets: false
+
+argosy_drain_timeout: 600
+argosy_drain_force: false
+argosy_balancer_delay: 5
+argosy_allow_outage: false
+argosy_allow_downgrade: false
+
+argosy_others_are_down: false

@@ -1,0 +1,127 @@
+---
+argument_specs:
+  configure:
+    short_description: Apply configuration objects
+    options: &objects
+      argosy_objects:
+        description: Objects in the format of C(argosy apply). Objects that are not listed are left alone.
+        # Any other type would let a validation error show the secrets in the objects.
+        type: raw
+        default: []
+      argosy_update_secrets:
+        description: Also set the passwords and other secrets of objects that exist.
+        type: bool
+        default: false
+
+  add_node:
+    short_description: Join every host that has no node to the cluster
+    options: &node
+      <<: &package
+        argosy_package:
+          description: The Debian package, on the control node.
+          type: path
+          required: true
+        argosy_version:
+          description: The version of the package. The default is taken from its file name.
+          type: str
+        argosy_unit_overrides:
+          description: The text of a drop-in file for the systemd unit. The upgrade playbook applies changes.
+          type: str
+          default: ""
+      argosy_address:
+        description: The IP address of the admin API, and the address that load balancers use. The default is C(ansible_host).
+        type: str
+      argosy_admin_port:
+        description: The port of the admin API.
+        type: int
+        default: 8443
+      argosy_peer_host:
+        description: The IP address or DNS name at which other nodes reach this one. The default is C(argosy_address).
+        type: str
+      argosy_peer_port:
+        description: The port for other nodes.
+        type: int
+        default: 7400
+      argosy_service_address:
+        description: The IP address that services listen on.
+        type: str
+        default: 0.0.0.0
+      argosy_learner:
+        description: Join as a node that does not vote.
+        type: bool
+        default: false
+
+  main:
+    short_description: Install a cluster and apply its configuration
+    options:
+      <<: [*node, *objects]
+
+  remove_node:
+    short_description: Drain a node, remove it from the cluster and delete its keys
+    options: &removal
+      <<: &drain
+        argosy_drain_timeout:
+          description: Seconds to wait for the transfers of a node.
+          type: int
+          default: 600
+        argosy_drain_force:
+          description: Close the transfers that remain after that time, instead of failing.
+          type: bool
+          default: false
+      argosy_node: &target
+        description: The name of the node.
+        type: str
+        required: true
+
+  replace_node:
+    short_description: Replace a node that is lost or broken with a new one of the same name
+    options:
+      <<: [*node, *removal]
+
+  upgrade:
+    short_description: Check the cluster and choose the nodes to upgrade
+    options: *package
+
+  upgrade_node:
+    short_description: Drain, upgrade and restart one node
+    options:
+      <<: [*package, *drain]
+      argosy_balancer_delay:
+        description: Seconds that load balancers need to notice a ready node, before the next one is drained.
+        type: int
+        default: 5
+      argosy_allow_outage:
+        description: Drain a node even if no other node serves clients.
+        type: bool
+        default: false
+      argosy_allow_downgrade:
+        description: Accept a package with a lower version.
+        type: bool
+        default: false
+
+  backup:
+    short_description: Save an encrypted backup on the control node
+    options: &backup
+      argosy_backup_file:
+        description: The backup file, on the control node.
+        type: path
+        required: true
+      argosy_backup_passphrase:
+        description: The passphrase of the backup.
+        type: str
+        required: true
+        no_log: true
+
+  restore:
+    short_description: Create a cluster from a backup, on hosts that have no node
+    options:
+      <<: [*node, *backup]
+
+  recover:
+    short_description: Turn a surviving node into a cluster of its own
+    options:
+      argosy_node: *target
+      argosy_others_are_down:
+        description: Confirms that all other nodes are powered down and will not start again.
+        type: bool
+        default: false

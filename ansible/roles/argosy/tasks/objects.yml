@@ -1,0 +1,9 @@
+---
+- name: Apply the objects
+  argosy.cluster.objects:
+    objects: "{{ argosy_objects | to_json }}"
+    update_secrets: "{{ argosy_update_secrets }}"
+  when:
+    - inventory_hostname == argosy_plan.member
+    - argosy_objects | length > 0
+    - argosy_state.running or not ansible_check_mode

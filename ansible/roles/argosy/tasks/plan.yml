@@ -1,0 +1,27 @@
+---
+- name: Inspect the hosts
+  argosy.cluster.node_info:
+    unit_overrides: "{{ argosy_unit_overrides }}"
+  register: argosy_state
+  # The plan decides whether the playbook can continue without a host.
+  ignore_unreachable: true
+  any_errors_fatal: false
+
+- name: Plan the changes
+  ansible.builtin.set_fact:
+    argosy_plan: >-
+      {{ dict(groups.argosy | zip(argosy_hosts | map(attribute='argosy_state', default={})))
+         | argosy.cluster.plan(argosy_action, argosy_target | default(''),
+                               argosy_version if argosy_action == 'upgrade' else '', argosy_learners) }}
+  vars:
+    argosy_hosts: "{{ groups.argosy | map('extract', hostvars) }}"
+    argosy_learners: >-
+      {{ groups.argosy | zip(argosy_hosts | map(attribute='argosy_learner', default=false) | map('bool'))
+         | selectattr(1) | map('first') }}
+  run_once: true # noqa: run-once[task]
+
+- name: Refuse an unsafe change
+  ansible.builtin.fail:
+    msg: "Nothing was changed: {{ argosy_plan.error }}"
+  when: argosy_plan.error != ''
+  run_once: true # noqa: run-once[task]

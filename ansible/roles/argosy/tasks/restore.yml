@@ -1,0 +1,17 @@
+---
+- name: Restore a backup
+  vars:
+    argosy_action: restore
+    argosy_target: "{{ argosy_backup_file | basename }}"
+  block:
+    - name: Plan the changes
+      ansible.builtin.import_tasks: plan.yml
+
+    - name: Set up the nodes
+      ansible.builtin.import_tasks: nodes.yml
+
+    - name: Record that the restore is complete
+      ansible.builtin.file:
+        path: /var/lib/ansible-argosy/restore
+        state: absent
+      when: inventory_hostname in argosy_plan.create + argosy_plan.start

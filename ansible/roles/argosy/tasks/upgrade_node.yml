@@ -1,0 +1,22 @@
+---
+- name: Drain the node
+  argosy.cluster.upgrade:
+    step: drain
+    version: "{{ argosy_version }}"
+    allow_downgrade: "{{ argosy_allow_downgrade }}"
+    allow_outage: "{{ argosy_allow_outage }}"
+    drain_timeout: "{{ argosy_drain_timeout }}"
+    drain_force: "{{ argosy_drain_force }}"
+
+- name: Install the package
+  ansible.builtin.apt:
+    deb: "{{ argosy_staged_package }}"
+    allow_downgrade: "{{ argosy_allow_downgrade }}"
+  when: not ansible_check_mode
+
+- name: Restart the node and return it to service
+  argosy.cluster.upgrade:
+    step: restart
+    version: "{{ argosy_version }}"
+    balancer_delay: "{{ argosy_balancer_delay }}"
+    unit_overrides: "{{ argosy_unit_overrides }}"

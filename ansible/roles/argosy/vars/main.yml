@@ -1,0 +1,9 @@
+---
+# Without pipelining, Ansible writes the arguments of a module, including its secrets, to temporary files.
+ansible_pipelining: true # noqa: var-naming[no-role-prefix]
+
+argosy_staged_package: /var/cache/apt/archives/argosy-ansible.deb
+argosy_staged_backup: /var/cache/argosy-ansible.backup
+# Relative paths start at the working directory. Ansible would look next to the playbook, inside the collection.
+argosy_package_path: "{{ [lookup('env', 'PWD'), argosy_package | expanduser] | path_join }}"
+argosy_backup_path: "{{ [lookup('env', 'PWD'), argosy_backup_file | expanduser] | path_join }}"

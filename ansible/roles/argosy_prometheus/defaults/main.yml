@@ -1,0 +1,5 @@
+---
+# meta/argument_specs.yml describes these variables.
+argosy_prometheus_scrape_interval: 15s
+argosy_prometheus_alertmanagers: []
+argosy_prometheus_extra_ca: ""

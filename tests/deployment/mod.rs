@@ -1,0 +1,53 @@
+//! The Ansible collection, and a cluster that it operates on machines under systemd-nspawn.
+
+use std::time::Duration;
+
+use crate::support::{exclusive_guard, process, repository_root, target_dir, temp_dir};
+
+/// Only detects a hang. The scenario has its own limits, with better messages.
+const SCENARIO_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+const LINT_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+
+fn python(script: &str) -> std::process::Command {
+    let mut command = process::command("/usr/bin/python3");
+    command
+        .arg("-B")
+        .arg(repository_root().join("tests/deployment").join(script));
+    command
+}
+
+#[test]
+fn playbooks_plan_only_safe_changes() {
+    process::run(python("plans.py"), b"").assert_ok();
+}
+
+#[test]
+#[ignore = "full: needs ansible-lint"]
+fn collection_passes_ansible_lint() {
+    let (folder, tools) = (temp_dir(), target_dir().join("test-tools/ansible/bin"));
+    // ansible-lint creates a cache in the collection, so it gets a copy.
+    let script = r#"cp -r "$1" collection && export PATH="$2:$PATH" HOME="$PWD" && cd collection &&
+        ansible-galaxy collection install --offline . && ansible-lint --offline --nocolor"#;
+    let mut command = process::command("sh");
+    command
+        .args(["-c", script, "sh"])
+        .arg(repository_root().join("ansible"))
+        .arg(tools);
+    command.current_dir(folder.path()).env("LC_ALL", "C.UTF-8");
+    process::run_with_timeout(command, b"", LINT_TIMEOUT).assert_ok();
+}
+
+#[test]
+#[ignore = "full: installs, upgrades, recovers and restores a cluster of machines"]
+fn ansible_operates_a_cluster_under_load() {
+    let _guard = exclusive_guard();
+    let mut folder = temp_dir();
+    let mut command = python("scenario.py");
+    command.args(["--program", env!("CARGO_BIN_EXE_argosy")]);
+    command.arg("--tools").arg(target_dir().join("test-tools"));
+    command.arg("--folder").arg(folder.path());
+    let output = process::run_with_timeout(command, b"", SCENARIO_TIMEOUT);
+    // Keeps the logs of a failure.
+    folder.disable_cleanup(!output.status.success());
+    println!("{}", output.assert_ok().stdout);
+}
