@@ -16,7 +16,7 @@
 //! * `transport`: HTTP/2 over mutual TLS between nodes. Payloads are opaque bytes.
 //! * `sim`: a simulated cluster that runs the same core, for tests and the chaos harness.
 //! * `injected_bugs`: deliberate bugs that verify that the simulation and the harness detect failures.
-//! * `node`: the running node: [`Cluster`], forwarding, reads, membership, joining and removal.
+//! * `node`: the running node: [`Cluster`], forwarding, reads, membership, joining, removal, backup and recovery.
 //!
 //! # Architecture invariants
 //!
@@ -49,6 +49,8 @@ pub use identity::Passphrase;
 pub use machine::{
     Applied, ApplyContext, Change, CodecError, RestoreError, StateMachine, StoredRow, TokenRedemption, interlaced,
 };
+pub use node::backup::{Backup, BackupError, BackupSummary};
+pub use node::recovery::{RecoverError, StoppedNode};
 pub use node::{
     CaError, Cluster, ClusterCertificates, ClusterStatus, InitOptions, IssuedJoinToken, JoinOptions, Member,
     NodeHealth, PeerError, PeerService, PeerServiceError, RejectedJoin, Row, RowQuery, StartOptions,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_cluster::{
-    CaError, Cluster, ClusterCertificates, ClusterStatus, Committed, IssuedJoinToken, NodeError, NodeId, PeerError,
+    Backup, BackupError, Passphrase,    CaError, Cluster, ClusterCertificates, ClusterStatus, Committed, IssuedJoinToken, NodeError, NodeId, PeerError,
     ProposeError, ReadError, RequestId, Row, RowQuery,
 };
 use argosy_model::catalog::{Catalog, Command, Outcome, View};
@@ -31,6 +31,7 @@ pub trait ClusterHandle: Send + Sync + 'static {
     fn rows(&self, query: RowQuery) -> BoxFuture<'_, Result<Vec<Row>, ReadError>>;
     fn linearize(&self, deadline: Duration) -> BoxFuture<'_, Result<u64, ReadError>>;
     fn applied(&self, revision: u64, deadline: Duration) -> BoxFuture<'_, Result<(), ReadError>>;
+    fn backup(&self, passphrase: Passphrase, now_ms: i64) -> BoxFuture<'_, Result<Backup, BackupError>>;
     fn status(&self) -> ClusterStatus;
     fn feature_level(&self) -> u32;
     fn id(&self) -> NodeId;
@@ -94,6 +95,10 @@ impl ClusterHandle for Cluster<Catalog> {
 
     fn applied(&self, revision: u64, deadline: Duration) -> BoxFuture<'_, Result<(), ReadError>> {
         Box::pin(Self::applied(self, revision, deadline))
+    }
+
+    fn backup(&self, passphrase: Passphrase, now_ms: i64) -> BoxFuture<'_, Result<Backup, BackupError>> {
+        Box::pin(Self::backup(self, passphrase, now_ms))
     }
 
     fn status(&self) -> ClusterStatus {

@@ -229,6 +229,10 @@ impl ClusterHandle for FakeCluster {
         })
     }
 
+    fn backup(&self, _: argosy_cluster::Passphrase, _: i64) -> BoxFuture<'_, Result<argosy_cluster::Backup, argosy_cluster::BackupError>> {
+        Box::pin(async { Err(argosy_cluster::BackupError::Busy) })
+    }
+
     fn status(&self) -> ClusterStatus {
         let revision = self.state.lock().1;
         let quorum = self.quorum.load(Ordering::SeqCst);

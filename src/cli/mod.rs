@@ -2,6 +2,7 @@
 //!
 //! `resource` derives the commands of every resource kind from its schema; `kinds` holds the hand-written additions.
 
+mod backup;
 mod catalog;
 mod client;
 mod cluster;
@@ -34,7 +35,7 @@ use self::client::target::GlobalArgs;
 use self::client::{Client, profile};
 use self::cluster::{job, node, session};
 use self::error::{CliError, EXIT_CODES};
-use self::local::{init, join, node_key, serve, unlock};
+use self::local::{init, join, node_key, recover, serve, unlock};
 use self::output::Format;
 
 /// The data directory used when neither `--data` nor `ARGOSY_DATA` is set.
@@ -90,6 +91,14 @@ enum Command {
     /// The node must be stopped.
     #[command(subcommand)]
     NodeKey(node_key::NodeKeyCommand),
+    /// Create, verify and restore backups
+    #[command(subcommand)]
+    Backup(backup::BackupCommand),
+    /// Turn this node into a one-node cluster after a permanent loss of quorum
+    ///
+    /// The node must be stopped, and all other nodes must be powered down. It keeps its identity, its keys and every
+    /// change that it has received, and rejects the old members from then on. Jobs are paused until `argosy job resume`.
+    Recover(recover::RecoverArgs),
     /// Run a three-node demo cluster on this machine
     Demo(demo::DemoArgs),
     /// Show the cluster's quorum, leader and nodes
@@ -129,7 +138,7 @@ enum Command {
     /// Without --with-credentials, the importing cluster generates its own host keys, so host certificates are omitted
     /// too and must be signed again. Omitted data is listed on standard error.
     ///
-    /// Use --local to export without a quorum, for example from the last surviving node of a cluster.
+    /// An export omits the history and the private keys of certificates. Use `argosy backup create` for a complete copy.
     Export(export::ExportArgs),
     /// Show the history of changes
     History(history::HistoryArgs),
@@ -219,6 +228,8 @@ fn dispatch(cli: Cli) -> Result<(), Box<dyn Error>> {
         }
         Command::Serve(unlock) => serve::run(&data_dir, &unlock),
         Command::NodeKey(command) => Ok(node_key::run(&data_dir, &command, global.output)?),
+        Command::Backup(command) => Ok(backup::run(&global, &command)?),
+        Command::Recover(args) => Ok(recover::recover(&data_dir, &args, global.output)?),
         Command::Demo(args) => Ok(demo::run(&args)?),
         Command::Completion(args) => Ok(completion::run(&args)?),
         Command::Man(args) => Ok(help::write_man_pages(&args, global.output)?),
@@ -252,6 +263,8 @@ async fn run_api_command(context: &Context, command: Command) -> Result<(), CliE
         | Command::Join(_)
         | Command::Serve(_)
         | Command::NodeKey(_)
+        | Command::Backup(_)
+        | Command::Recover(_)
         | Command::Demo(_)
         | Command::Profile(_)
         | Command::Man(_)

@@ -1,5 +1,6 @@
 //! Operating system services that several commands use: files, randomness and the async runtime.
 
+use std::fs::File;
 use std::future::Future;
 use std::io::Write;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
@@ -67,28 +68,57 @@ pub fn create_private_dir(path: &Path) -> Result<(), SysError> {
         .map_err(|error| SysError::CreateDir(path.to_owned(), error))
 }
 
-/// Writes a file atomically: writes and syncs a temporary file, renames it to `path`, then syncs the directory.
-///
-/// The temporary name is random. With a predictable name, an existing file of another user could be overwritten, or
-/// that user could read the content.
-pub fn write_file(path: &Path, content: &[u8], mode: u32) -> Result<(), SysError> {
-    let fail = |error: std::io::Error| SysError::Write(path.to_owned(), error);
+/// A file that is written under a temporary name, and removed on drop unless it was committed.
+pub struct AtomicFile {
+    /// The temporary file, open for reading and writing.
+    pub file: File,
+    temp_path: PathBuf,
+    path: PathBuf,
+}
+
+impl AtomicFile {
+    /// Creates the temporary file next to `path`.
+    ///
+    /// Its name is random. With a predictable name, an existing file of another user could be overwritten, or that user
+    /// could read the content.
+    pub fn create(path: &Path, mode: u32) -> Result<Self, SysError> {
+        let temp_path = parent_dir(path).join(format!(".argosy-{}.new", new_request_id()?));
+        let file = File::options().read(true).write(true).create_new(true).mode(mode).open(&temp_path);
+        Ok(Self {
+            file: file.map_err(|error| SysError::Write(path.to_owned(), error))?,
+            temp_path,
+            path: path.to_owned(),
+        })
+    }
+
+    /// Syncs the file, renames it to its final name, then syncs the directory.
+    pub fn commit(self) -> Result<(), SysError> {
+        self.file
+            .sync_all()
+            .and_then(|()| std::fs::rename(&self.temp_path, &self.path))
+            .and_then(|()| File::open(parent_dir(&self.path))?.sync_all())
+            .map_err(|error| SysError::Write(self.path.clone(), error))
+    }
+}
+
+impl Drop for AtomicFile {
+    fn drop(&mut self) {
+        let _ = std::fs::remove_file(&self.temp_path);
+    }
+}
+
+fn parent_dir(path: &Path) -> &Path {
     // The parent of a bare file name is empty, which means the current directory.
     let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty());
-    let dir = dir.unwrap_or(Path::new("."));
-    let temp_path = dir.join(format!(".argosy-{}.new", new_request_id()?));
-    let result = std::fs::OpenOptions::new()
-        .write(true)
-        .create_new(true)
-        .mode(mode)
-        .open(&temp_path)
-        .and_then(|mut file| file.write_all(content).and_then(|()| file.sync_all()))
-        .and_then(|()| std::fs::rename(&temp_path, path));
-    if let Err(error) = result {
-        let _ = std::fs::remove_file(&temp_path);
-        return Err(fail(error));
-    }
-    std::fs::File::open(dir).and_then(|dir| dir.sync_all()).map_err(fail)
+    dir.unwrap_or(Path::new("."))
+}
+
+/// Writes a file atomically and durably.
+pub fn write_file(path: &Path, content: &[u8], mode: u32) -> Result<(), SysError> {
+    let mut file = AtomicFile::create(path, mode)?;
+    let written = file.file.write_all(content);
+    written.map_err(|error| SysError::Write(path.to_owned(), error))?;
+    file.commit()
 }
 
 /// Generates a random request ID.

@@ -111,6 +111,27 @@ pub enum Event {
         name: Option<Name>,
         ttl_seconds: u64,
     },
+    /// A backup was requested through the admin API. `revision` is the last one that it includes.
+    BackupRequested {
+        #[serde(flatten)]
+        request: AdminRequest,
+        revision: Option<u64>,
+    },
+    /// A backup schedule wrote the file `path`, or failed to.
+    ScheduledBackup {
+        schedule: Name,
+        storage: Name,
+        path: Option<String>,
+        revision: Option<u64>,
+        #[serde(flatten)]
+        outcome: EventOutcome,
+    },
+    /// A `recover` or `restore` made this node the only member of a new epoch. Changes after `revision` were lost.
+    EpochStarted {
+        operation: &'static str,
+        epoch: u64,
+        revision: u64,
+    },
     /// The removal of the node `target` was requested.
     NodeRemoved {
         #[serde(flatten)]
@@ -336,6 +357,9 @@ impl Event {
             Self::NodeKeyRotated { .. } => 90,
             Self::ClusterCaRotated { .. } => 91,
             Self::ClusterCaRetired { .. } => 92,
+            Self::BackupRequested { .. } => 100,
+            Self::ScheduledBackup { .. } => 101,
+            Self::EpochStarted { .. } => 102,
             Self::ServiceOpened { .. } => 50,
             Self::ServiceClosed { .. } => 51,
             Self::ServiceFailed { .. } => 52,

@@ -161,7 +161,15 @@ fn change_events() -> Vec<(u32, &'static str, Event)> {
         (43, "node-removed", removed),
         (44, "leadership-transferred", moved),
         (45, "session-close-requested", closed),
-        (49, "drain-requested", Event::DrainRequested { request: request(), target: text(), action: "drain" }),
+        (
+            49,
+            "drain-requested",
+            Event::DrainRequested {
+                request: request(),
+                target: text(),
+                action: "drain",
+            },
+        ),
         (
             48,
             "node-role-requested",
@@ -190,6 +198,34 @@ fn change_events() -> Vec<(u32, &'static str, Event)> {
             },
         ),
         (92, "cluster-ca-retired", Event::ClusterCaRetired { request: request() }),
+        (
+            100,
+            "backup-requested",
+            Event::BackupRequested {
+                request: request(),
+                revision: Some(1),
+            },
+        ),
+        (
+            101,
+            "scheduled-backup",
+            Event::ScheduledBackup {
+                schedule: name(),
+                storage: name(),
+                path: None,
+                revision: None,
+                outcome: EventOutcome::Error(text()),
+            },
+        ),
+        (
+            102,
+            "epoch-started",
+            Event::EpochStarted {
+                operation: "recover",
+                epoch: 1,
+                revision: 1,
+            },
+        ),
     ]
 }
 

@@ -22,7 +22,7 @@ use super::reconcile::EnforcementStatus;
 use super::shutdown_delay::ShutdownDelay;
 
 /// Name of the file in the data directory that exists while the node is drained.
-const MARKER_FILE: &str = "drained";
+pub const MARKER_FILE: &str = "drained";
 
 /// What the operator has requested.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

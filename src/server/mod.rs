@@ -3,6 +3,7 @@
 mod accounts;
 mod admin_ports;
 mod admin_tls;
+mod backup_schedule;
 pub mod cert_expiry;
 mod cluster;
 pub mod config;
@@ -106,6 +107,11 @@ impl Node {
         let (replica_problems, problems_rx) = watch::channel(Vec::new());
         let data_dirs = cluster::data_dirs::of_this_node(&config);
         let probes = StorageProbes::default();
+        let backup_times = backup_schedule::BackupTimes::default();
+        let (times, views, cluster_clock) = (backup_times.clone(), view.clone(), clock.clone());
+        metrics.on_scrape("backups", move |samples| {
+            times.report_metrics(samples, &views(), cluster_clock.now());
+        });
         let shutdown_delay = Arc::new(shutdown_delay::ShutdownDelay::new(config.shutdown_delay));
         let drain = drain::NodeDrain::load(&config.data_dir, shutdown_delay.clone(), enforced_rx.clone(), journal.clone());
         drain.register_metrics(&metrics);
@@ -264,6 +270,7 @@ impl Node {
             registry: registry.clone(),
             vfs,
             locks: lock_service,
+            backup_times,
             enforced: enforced_rx,
             replica_problems,
             probes,

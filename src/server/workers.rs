@@ -13,6 +13,7 @@ use tokio::task::JoinHandle;
 
 use super::accounts::lock_service::{self, LockService};
 use super::accounts::{bans, last_used, session_slots};
+use super::backup_schedule::{BackupJob, BackupTimes};
 use super::cluster::clock_skew::Clocks;
 use super::cluster::{cluster_events, data_dirs, reseal};
 use super::crl_refresh::CrlRefresher;
@@ -33,6 +34,7 @@ pub struct WorkerContext {
     pub registry: Arc<Registry>,
     pub vfs: Vfs,
     pub locks: Arc<LockService>,
+    pub backup_times: BackupTimes,
     pub enforced: watch::Receiver<EnforcementStatus>,
     pub probes: StorageProbes,
     pub replica_problems: watch::Sender<Vec<String>>,
@@ -88,6 +90,7 @@ pub fn start_housekeeping(supervisor: &Supervisor, context: WorkerContext, stop:
     workers.spawn("ban-expiry", |cx, stop| {
         bans::remove_expired(cx.cluster, cx.clocks.cluster, cx.node, stop)
     });
+    workers.spawn("backup-age", |cx, stop| until_stopped(stop, cx.backup_times.refresh(cx.cluster)));
     workers.spawn("job-scheduler", |cx, stop| {
         until_stopped(stop, scheduler::run(job_context(&cx)))
     });
@@ -101,8 +104,14 @@ pub fn start_housekeeping(supervisor: &Supervisor, context: WorkerContext, stop:
 }
 
 /// Returns the kinds of job.
-fn jobs(_cx: &WorkerContext) -> Vec<Arc<dyn Job>> {
-    vec![]
+fn jobs(cx: &WorkerContext) -> Vec<Arc<dyn Job>> {
+    let backup = BackupJob {
+        cluster: cx.cluster.clone(),
+        vfs: cx.vfs.clone(),
+        clock: cx.clocks.cluster.clone(),
+        journal: cx.journal.clone(),
+    };
+    vec![Arc::new(backup)]
 }
 
 fn job_context(cx: &WorkerContext) -> JobContext {

@@ -12,7 +12,7 @@ use crate::support::{AdminClient, Cluster, collection_path, concurrent_guard};
 const ROLES: [&str; 4] = ["nobody", "viewer", "operator", "owner"];
 
 /// Each kind with the minimum role that may modify it. Viewers may read all kinds.
-const KINDS: [(&str, &str); 12] = [
+const KINDS: [(&str, &str); 13] = [
     ("account", "operator"),
     ("group", "operator"),
     ("ban", "operator"),
@@ -24,11 +24,12 @@ const KINDS: [(&str, &str); 12] = [
     ("host-key", "owner"),
     ("certificate", "owner"),
     ("storage", "owner"),
+    ("backup-schedule", "owner"),
     ("settings", "owner"),
 ];
 
 /// All other routes, each with the minimum role that may use it.
-const OTHER_ROUTES: [(&str, &str, &str); 26] = [
+const OTHER_ROUTES: [(&str, &str, &str); 27] = [
     ("GET", "/health/live", "nobody"),
     ("GET", "/health/ready", "nobody"),
     ("GET", "/health/cluster", "nobody"),
@@ -41,6 +42,7 @@ const OTHER_ROUTES: [(&str, &str, &str); 26] = [
     ("POST", "/api/v1/apply", "operator"),
     ("POST", "/api/v1/rollback", "operator"),
     ("GET", "/api/v1/export", "viewer"),
+    ("POST", "/api/v1/backups", "owner"),
     ("GET", "/api/v1/history", "viewer"),
     ("GET", "/api/v1/history/diff", "viewer"),
     ("GET", "/api/v1/history/{revision}", "viewer"),

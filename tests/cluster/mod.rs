@@ -1,5 +1,6 @@
 //! Cluster lifecycle, failures, live reconfiguration, secrets and observability.
 
+mod backup;
 mod bootstrap;
 mod cluster_events;
 mod disk;

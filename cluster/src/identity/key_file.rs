@@ -28,11 +28,11 @@ const SEALED: u8 = 2;
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct SecretsV1 {
     node_key: Vec<u8>,
-    ca_key: Option<Vec<u8>>,
+    pub(super) ca_key: Option<Vec<u8>>,
     data_keys: BTreeMap<u32, [u8; 32]>,
     /// The certificates of `node_key` and `ca_key`, once either key has been rotated. They are stored here so that one
     /// atomic write replaces keys and certificates; `node.crt` and `ca.crt` are then copies.
-    certificates: Option<(Vec<u8>, Vec<u8>)>,
+    pub(super) certificates: Option<(Vec<u8>, Vec<u8>)>,
 }
 
 impl SecretsV1 {
@@ -44,6 +44,14 @@ impl SecretsV1 {
             data_keys: data_key.map(|(id, key)| (id, **key)).into_iter().collect(),
             certificates: None,
         }
+    }
+
+    /// Replaces the node's own key and keeps the cluster's keys.
+    pub(super) fn with_node_key(mut self, node_key: &[u8]) -> Self {
+        self.node_key.zeroize();
+        self.node_key = node_key.to_vec();
+        self.certificates = None;
+        self
     }
 }
 
@@ -99,6 +107,11 @@ impl KeyStore {
     /// Returns `true` if the key file is sealed with a passphrase.
     pub(crate) fn is_sealed(&self) -> bool {
         self.seal.is_some()
+    }
+
+    /// Returns a copy of all secrets.
+    pub(super) fn secrets(&self) -> SecretsV1 {
+        self.lock().clone()
     }
 
     /// Returns the data keys.

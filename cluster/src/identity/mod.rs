@@ -3,11 +3,13 @@
 //! Peers are authorized in `transport` (membership) and `node` (admission).
 
 pub(crate) mod authority;
+mod cluster_keys;
 pub(crate) mod data_dir;
 pub(crate) mod key_file;
 pub(crate) mod keyring;
 pub(crate) mod limits;
 pub(crate) mod seal;
+mod stream_cipher;
 pub(crate) mod token;
 
 pub(crate) use authority::{
@@ -18,6 +20,8 @@ pub(crate) use key_file::{KeyStore, SecretsV1, reseal};
 pub(crate) use keyring::{DataKey, KeyRing, UnsealError, new_data_key};
 pub use seal::Passphrase;
 pub(crate) use seal::SealingKey;
+pub(crate) use cluster_keys::ClusterKeys;
+pub(crate) use stream_cipher::{Decryptor, Encryptor};
 pub(crate) use token::{JoinToken, secret_hash as token_secret_hash};
 
 use std::fmt;

@@ -103,6 +103,7 @@ impl<M: StateMachine> Node<M> {
                     }
                 }
                 Err(error) => {
+                    self.check_epoch(node, Some(&error));
                     if let CallError::Rejected {
                         status: NOT_A_MEMBER,
                         message: text,
@@ -312,6 +313,9 @@ pub(super) async fn key_pull_loop<M: StateMachine>(node: Arc<Node<M>>) {
             rejected_since = since;
             if since.is_some_and(|since| since.elapsed() >= limits::REMOVAL_DETECTION_DELAY) {
                 node.removed.store(true, Ordering::Relaxed);
+                if let Some(reason) = node.superseded_reason() {
+                    node.core.fatal().raise(reason);
+                }
                 node.core.fatal().raise(format!(
                     "this node is not a member of the cluster: {} of the {} members that it knows reject it \
                          ({}), so it was removed; to reuse this machine, join with a new token and an empty data \

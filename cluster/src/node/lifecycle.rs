@@ -74,6 +74,10 @@ pub(super) struct Node<M: StateMachine> {
     pub(super) stopping: AtomicBool,
     /// Proposals being forwarded to the leader.
     pub(super) forwards: Mutex<ForwardQueues>,
+    /// Limits the number of concurrent backups.
+    pub(super) backup_slots: Arc<Semaphore>,
+    /// The peer that reports having started a new epoch without this node.
+    pub(super) superseded_by: Mutex<Option<NodeId>>,
     /// Handle to the Raft runtime.
     pub(super) runtime: Handle,
     log_stats: LogStats,
@@ -214,6 +218,8 @@ impl<M: StateMachine> RunningNode<M> {
             removed: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
             forwards: Mutex::default(),
+            backup_slots: Arc::new(Semaphore::new(limits::MAX_CONCURRENT_BACKUPS)),
+            superseded_by: Mutex::default(),
             runtime: Handle::current(),
             log_stats,
             learned_peers: Mutex::default(),
@@ -228,6 +234,7 @@ impl<M: StateMachine> RunningNode<M> {
         node.bootstrap_if_needed(&options.dir).await?;
         node.spawn_critical("revision publisher", relay_revisions(node.clone()));
         node.spawn_critical("peer table refresh", peer_refresh_loop(node.clone()));
+        node.spawn_critical("epoch check", super::recovery::epoch_check_loop(node.clone()));
         node.spawn_critical("key pull", keys::key_pull_loop(node.clone()));
         node.spawn_critical("rotation", super::cluster_ca::rotation_loop(node.clone()));
         node.spawn_critical("membership reconciler", membership::reconcile_loop(node.clone()));
@@ -333,7 +340,7 @@ impl<M: StateMachine> Node<M> {
             // The membership does not include this node yet, so use the members from the join response.
             for (id, peer) in peer_table(&self.identity.peers) {
                 // The log before this node's admission may contain keys that have been rotated since.
-                if !was_admitted || !table.contains_key(&id) {
+                if (!was_admitted || !table.contains_key(&id)) && !rows.was_removed(id) {
                     table.insert(id, peer);
                 }
             }
@@ -405,7 +412,7 @@ impl<M: StateMachine> Node<M> {
     }
 }
 
-fn to_peer(record: &NodeRecord) -> Peer {
+pub(super) fn to_peer(record: &NodeRecord) -> Peer {
     Peer {
         address: record.peer_address.clone(),
         fingerprint: record.fingerprint,

@@ -72,6 +72,20 @@ pub const REMOVAL_DETECTION_DELAY: Duration = Duration::from_secs(3);
 pub const QUORUM_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum time that a node polls for confirmation of its own removal after the response was lost.
 pub const SELF_REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
+/// Interval at which a node checks whether a peer has started a new epoch, and the timeout of each check.
+pub const EPOCH_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// Time that a recovery waits for the other members to respond.
+pub const SURVIVOR_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum number of backups that a node creates at once. Each needs 64 MiB to derive its key.
+pub const MAX_CONCURRENT_BACKUPS: usize = 2;
+/// Maximum number of chunks of a backup that wait for its destination.
+pub const MAX_QUEUED_BACKUP_CHUNKS: usize = 16;
+/// Maximum time that a backup waits for its turn, or for its destination to accept a chunk.
+pub const BACKUP_STALL_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time after which a backup no longer waits for its destination.
+pub const BACKUP_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+/// Maximum size of the keys and metadata in a backup, in bytes.
+pub const MAX_BACKUP_MANIFEST_BYTES: u32 = 2 * 1024 * 1024;
 /// Interval between checks of the free disk space.
 pub const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of disk checks between saves of the last leader contact time.

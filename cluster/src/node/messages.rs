@@ -53,6 +53,15 @@ pub(crate) struct PingReplyV1 {
     pub(crate) data_key: Option<u32>,
 }
 
+/// A member's log position, as reported to a node that is about to be recovered.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PositionReplyV1 {
+    /// Highest index in the member's log.
+    pub(crate) last_log: u64,
+    /// Set if the member is in contact with a leader that has a quorum.
+    pub(crate) quorum: bool,
+}
+
 /// Request to join the cluster. Sent over TLS, pinned to the CA in the token.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct JoinRequestV1 {
@@ -169,6 +178,7 @@ framed! {
     91 "forward replies" ForwardRepliesV1,
     81 "read reply" ReadReplyV1,
     82 "ping reply" PingReplyV1,
+    110 "position reply" PositionReplyV1,
     83 "join request" JoinRequestV1,
     84 "join reply" JoinReplyV1,
     85 "keys request" KeysRequestV1,

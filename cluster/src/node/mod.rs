@@ -2,6 +2,7 @@
 //!
 //! Consensus is implemented in `raft`, networking in `transport` and secrets in `identity`.
 
+pub(crate) mod backup;
 mod cluster_ca;
 mod find_leader;
 mod forward;
@@ -18,6 +19,7 @@ mod orphans;
 mod peer_log;
 mod raft_transport;
 mod read;
+pub(crate) mod recovery;
 mod replication;
 mod rows;
 mod serve;
@@ -218,7 +220,7 @@ impl ClusterStatus {
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct NodeHealth {
     /// Reason why this node must not receive clients, if any: its state has diverged from the majority or is being
-    /// repaired.
+    /// repaired, or a peer has started a new epoch without it.
     pub not_ready: Option<String>,
     /// Set if the nodes' states have diverged and no majority agrees. Changes are rejected until an operator
     /// intervenes.

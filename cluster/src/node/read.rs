@@ -113,7 +113,7 @@ impl<M: StateMachine> Node<M> {
             StateVerdict::Agreed | StateVerdict::NoMajority { .. } => None,
         };
         NodeHealth {
-            not_ready: not_ready.map(str::to_owned),
+            not_ready: not_ready.map(str::to_owned).or_else(|| self.superseded_reason()),
             no_majority: matches!(metrics.verdict, StateVerdict::NoMajority { .. }),
             low_space: metrics.low_space,
             leader_last_contact_seconds: self.leader_contact.age().as_secs_f64(),

@@ -28,6 +28,8 @@ use crate::{NodeId, StateMachine};
 pub(super) const PING: &str = "/node/ping";
 /// Liveness check that also fails if the node cannot take over leadership.
 pub(super) const SUCCESSOR: &str = "/node/successor";
+/// Query of a stopped node that is about to be recovered.
+pub(super) const POSITION: &str = "/node/position";
 /// Forwarded proposals.
 pub(super) const PROPOSE: &str = "/node/propose";
 /// ReadIndex request.
@@ -162,6 +164,10 @@ impl<M: StateMachine> Service for RpcServer<M> {
     fn was_removed(&self, node: NodeId) -> bool {
         self.0.core.cluster_rows().was_removed(node)
     }
+
+    fn epoch(&self) -> u64 {
+        self.0.core.cluster_rows().epoch()
+    }
 }
 
 impl<M: StateMachine> Node<M> {
@@ -182,6 +188,11 @@ impl<M: StateMachine> Node<M> {
             }
             SUCCESSOR if self.app.is_drained() => Err(StatusError::new(DRAINED, "this node is drained")),
             PING | SUCCESSOR => self.handle_ping().map(|ping| ping.encode()),
+            POSITION => {
+                let status = self.status();
+                let (last_log, quorum) = (status.last_log, status.quorum);
+                Ok(super::messages::PositionReplyV1 { last_log, quorum }.encode())
+            }
             PROPOSE => Ok(self.propose_forwarded(&body).await?.encode()),
             READ => Ok(self.read_index_as_leader().await.encode()),
             KEYS => self.handle_keys_request(from, &body),

@@ -310,6 +310,14 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
         self.inner.published.rows().rows.clone()
     }
 
+    /// Returns an immutable copy of the applied state. Later changes are buffered in memory until it is dropped.
+    pub async fn freeze(&self) -> Result<super::StateSnapshot, CoreError> {
+        let frozen = self.with_machine(|machine| machine.freeze()).await;
+        frozen.map_err(|error| CoreError::Stopped {
+            reason: error.to_string(),
+        })
+    }
+
     /// Returns the store that holds the disk-only values.
     pub fn applied_store(&self) -> Arc<dyn AppliedStore> {
         self.inner.applied.clone()

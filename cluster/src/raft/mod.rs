@@ -48,6 +48,7 @@ pub use state::applied_store::{
     AppliedStore, OnDiskPredicate, StateReplacement, StateSnapshot, ValueSnapshot, in_memory_value,
 };
 pub use state::machine::RecoveredState;
+pub use state::offline::OfflineState;
 #[cfg(test)]
 pub use state::replica::hash_of;
 pub use state::replica::{RowChange, Rows, on_disk, row_hash};

@@ -81,6 +81,9 @@ pub(crate) const NOT_A_MEMBER: u16 = 403;
 /// it part of the wire protocol.
 pub(crate) const REMOVED_PREFIX: &str = "it was removed from the cluster for good";
 
+/// Text that follows [`REMOVED_PREFIX`] when the peer belongs to an earlier epoch. Also part of the wire protocol.
+pub(crate) const NEW_EPOCH_MARKER: &str = "a recovery has started a new epoch";
+
 /// An error response to a peer request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct StatusError {
@@ -138,5 +141,9 @@ pub(crate) trait Service: Send + Sync + 'static {
     /// Returns whether `node` is known to have been removed permanently.
     fn was_removed(&self, _node: NodeId) -> bool {
         false
+    }
+    /// Returns the cluster's current epoch.
+    fn epoch(&self) -> u64 {
+        0
     }
 }

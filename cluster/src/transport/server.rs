@@ -212,7 +212,10 @@ impl Server {
     /// Returns the rejection message for `node`, marked with [`REMOVED_PREFIX`] if it was removed permanently.
     fn rejection_message(&self, node: NodeId, error: NotMemberError) -> String {
         if self.service.was_removed(node) {
-            return format!("{REMOVED_PREFIX}: {error}");
+            return match node.epoch() < self.service.epoch() {
+                true => format!("{REMOVED_PREFIX}: {}: {error}", super::NEW_EPOCH_MARKER),
+                false => format!("{REMOVED_PREFIX}: {error}"),
+            };
         }
         error.to_string()
     }

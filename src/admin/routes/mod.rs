@@ -3,6 +3,7 @@
 pub mod apply;
 pub mod cluster_keys;
 pub mod drain;
+pub mod backup;
 pub mod export;
 pub mod health;
 pub mod history;
@@ -61,6 +62,7 @@ pub fn all() -> Vec<Route> {
         object::routes(),
         apply::routes(),
         export::routes(),
+        backup::routes(),
         history::routes(),
         rollback::routes(),
         status::routes(),

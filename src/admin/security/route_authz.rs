@@ -31,6 +31,7 @@ const FIXED: &[(&str, &str, Requirement)] = &[
     ("POST", "/api/v1/rollback", role(Operator)),
     // Exporting credentials requires the owner role.
     ("GET", "/api/v1/export", role(Viewer)),
+    ("POST", "/api/v1/backups", role(Owner)),
     ("GET", "/api/v1/history", role(Viewer)),
     ("GET", "/api/v1/history/diff", role(Viewer)),
     ("GET", "/api/v1/history/{revision}", role(Viewer)),

@@ -139,9 +139,14 @@ impl Client {
             headers,
             body: None,
         };
+        self.open_stream(&request).await
+    }
+
+    /// Like [`stream`](Self::stream), for any request that is safe to repeat.
+    pub async fn open_stream(&self, request: &ApiRequest<'_>) -> Result<Response<Incoming>, CliError> {
         let mut attempts = Attempts::default();
         for endpoint in &self.endpoints {
-            match endpoint.stream(self.remote.as_ref(), &request).await {
+            match endpoint.stream(self.remote.as_ref(), request).await {
                 Ok(response) => return Ok(response),
                 Err(RequestError::Rejected(error, _)) if error.exit != Exit::Unavailable => return Err(error),
                 Err(

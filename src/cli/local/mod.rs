@@ -5,5 +5,6 @@ pub mod init;
 pub mod join;
 pub mod node_key;
 pub mod owner;
+pub mod recover;
 pub mod serve;
 pub mod unlock;

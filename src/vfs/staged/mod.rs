@@ -17,6 +17,7 @@ pub(super) mod resume_record;
 mod rewrite;
 pub(super) mod safe_unlink;
 pub(super) mod staged_dir;
+mod system_file;
 pub(super) mod takeover;
 
 use std::os::fd::OwnedFd;

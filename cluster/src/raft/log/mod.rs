@@ -269,6 +269,19 @@ impl DiskLog {
         lock(&self.log).log_state().vote().is_some()
     }
 
+    /// Returns the highest term that this node has seen, or 0.
+    pub(super) fn vote_term(&self) -> u64 {
+        lock(&self.log).log_state().vote().map_or(0, |vote| vote.term)
+    }
+
+    /// Saves a vote while Raft is not running, and blocks until it is durable.
+    pub(super) fn save_vote_blocking(&self, vote: VoteV1) -> io::Result<()> {
+        let (sender, synced) = std::sync::mpsc::channel();
+        let on_flushed = move |result| drop(sender.send(result));
+        self.write_and_sync("save the vote in", |log| log.save_vote(vote), on_flushed)?;
+        synced.recv().map_err(io::Error::other)?
+    }
+
     /// Makes every subsequent fsync fail, to simulate a broken disk.
     #[cfg(test)]
     pub fn break_disk(&self) {
@@ -318,7 +331,8 @@ impl DiskLog {
         }));
     }
 
-    fn entries(&self, range: impl RangeBounds<u64>, max_bytes: usize) -> io::Result<Vec<LogEntry>> {
+    /// Reads the entries in `range`, up to about `max_bytes`.
+    pub(super) fn entries(&self, range: impl RangeBounds<u64>, max_bytes: usize) -> io::Result<Vec<LogEntry>> {
         let log = lock(&self.log);
         let end_of_log = log.log_state().last().map_or(0, |last| last.index.saturating_add(1));
         let from = match range.start_bound() {

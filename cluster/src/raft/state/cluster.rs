@@ -88,6 +88,31 @@ pub(in crate::raft) fn apply<M: StateMachine>(
     Ok(ApplyResult::Done { revision })
 }
 
+/// Forgets all join tokens and all nodes, and registers `node` as the first node of a new epoch.
+pub(in crate::raft) fn start_epoch<M: StateMachine>(
+    writer: &mut RowWriter<'_, M>,
+    node: u64,
+    name: &str,
+    next_node: u64,
+    data_key_id: u32,
+) -> Result<(), CodecError> {
+    let old = writer.rows().clone();
+    for (key, _) in rows::tokens(&old) {
+        writer.remove(key.to_vec());
+    }
+    for (id, name) in rows::ClusterRows::new(old).nodes() {
+        writer.remove(rows::node_key(id.0));
+        writer.remove(rows::name_key(&name));
+        writer.remove(rows::permanent_learner_key(id.0));
+    }
+    register_node(writer, node, name);
+    let mut settings = writer.settings()?;
+    settings.next_node = next_node;
+    settings.data_key_id = data_key_id;
+    writer.put(rows::settings_key(), &settings);
+    Ok(())
+}
+
 /// Checks that a build that supports up to `max_level` can run in a cluster at `level`.
 pub(in crate::raft) fn check_level(level: u32, max_level: u32) -> Result<(), CodecError> {
     if level <= max_level {

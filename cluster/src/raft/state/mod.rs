@@ -3,6 +3,7 @@
 pub(super) mod applied_store;
 pub(super) mod cluster;
 pub(super) mod machine;
+pub(super) mod offline;
 pub(super) mod repair;
 pub(super) mod repair_buffer;
 pub(super) mod replica;

@@ -121,7 +121,7 @@ pub(in crate::raft) fn request_key(revision: u64) -> Vec<u8> {
 pub struct ClusterRows(Rows);
 
 impl ClusterRows {
-    pub(in crate::raft) fn new(rows: Rows) -> Self {
+    pub(crate) fn new(rows: Rows) -> Self {
         Self(rows)
     }
 
@@ -138,6 +138,11 @@ impl ClusterRows {
     /// Returns the cluster CA, if it has ever been rotated.
     pub fn rotated_ca(&self) -> Option<CaV1> {
         self.get(&ca_key()).ok()?
+    }
+
+    /// Returns the number of times that the cluster was recovered or restored.
+    pub fn epoch(&self) -> u64 {
+        self.settings().map_or(0, |settings| NodeId(settings.next_node).epoch())
     }
 
     /// Returns the number of retained request IDs.

@@ -21,6 +21,7 @@ registry! {
     api_token::ApiToken in api_tokens,
     account::Account in accounts as Accounts,
     service::Service in services,
+    backup_schedule::BackupSchedule in backup_schedules,
     ban::Ban in bans,
     join_token::JoinToken in join_tokens,
 }

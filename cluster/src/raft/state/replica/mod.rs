@@ -186,6 +186,11 @@ impl<M: StateMachine> Replica<M> {
         changes.push(RowChange { key, value });
     }
 
+    /// Returns access to the cluster's rows, which appends the changed rows to `changes`.
+    pub(in crate::raft) fn writer<'a>(&'a mut self, changes: &'a mut Vec<RowChange>) -> RowWriter<'a, M> {
+        RowWriter { replica: self, changes }
+    }
+
     /// Returns the state header: log position, membership, row count and state hash.
     pub fn head(&self) -> StateHeaderV1 {
         StateHeaderV1 {

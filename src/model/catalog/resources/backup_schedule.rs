@@ -1,0 +1,60 @@
+//! The `backup-schedule` resource.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::catalog::{KindMetadata, Ref, Resource, Secret, Storage};
+use crate::path::VirtualPath;
+use crate::units::TimeSpan;
+
+/// Minimum length of a backup's passphrase, in characters.
+pub const MIN_BACKUP_PASSPHRASE_CHARS: usize = 8;
+
+/// Writes an encrypted backup of the cluster to a storage at an interval.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct BackupSchedule {
+    /// A disabled schedule neither writes nor deletes backups.
+    #[serde(default = "crate::catalog::resource::enabled")]
+    #[schemars(extend("x-filter" = true))]
+    pub enabled: bool,
+    /// The storage that receives the backups.
+    pub storage: Ref<Storage>,
+    /// The folder within the storage, created on first use. Choose one that no account can reach.
+    #[serde(default)]
+    pub folder: VirtualPath,
+    /// Time between two backups.
+    #[serde(default = "default_interval")]
+    #[schemars(extend("x-min" = "1s", "x-max" = "365d"))]
+    pub interval: TimeSpan,
+    /// Number of backups to retain. Older ones that this schedule wrote are deleted after each new backup.
+    #[serde(default = "default_retention")]
+    #[schemars(range(min = 1, max = 1000))]
+    pub retention: u32,
+    /// The passphrase that encrypts the backups. Keep a copy outside the cluster, because a restore needs it.
+    #[schemars(length(min = MIN_BACKUP_PASSPHRASE_CHARS), extend("x-flag" = "backup-passphrase-file"))]
+    pub passphrase: Secret,
+}
+
+fn default_interval() -> TimeSpan {
+    TimeSpan::days(1)
+}
+
+fn default_retention() -> u32 {
+    14
+}
+
+impl Resource for BackupSchedule {
+    const METADATA: KindMetadata = KindMetadata {
+        columns: &[
+            ("NAME", "name"),
+            ("STORAGE", "spec.storage"),
+            ("FOLDER", "spec.folder"),
+            ("INTERVAL", "spec.interval"),
+            ("RETENTION", "spec.retention"),
+            ("ENABLED", "spec.enabled"),
+        ],
+        example: "Example:\n  argosy backup-schedule create daily --storage backups --backup-passphrase-file passphrase.txt",
+        ..KindMetadata::new("backup-schedule", "backup-schedules", "Manage scheduled backups")
+    };
+}

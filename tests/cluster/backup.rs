@@ -1,0 +1,242 @@
+//! Backups, scheduled backups, restoring, and recovery from the loss of a quorum.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use serde_json::{Value, json};
+
+use crate::support::cluster::{Node, SFTP_PORT, argosy};
+use crate::support::process::{self, CommandOutput};
+use crate::support::{Account, Cluster, Login, concurrent_guard, eventually, limits};
+
+const PASSPHRASE: &str = "correct horse battery staple";
+
+/// Runs `argosy backup VERB FILE` with `passphrase` on standard input, after `configure` has added arguments.
+fn backup(
+    verb: &str,
+    file: &Path,
+    passphrase: &str,
+    configure: impl FnOnce(&mut std::process::Command),
+) -> CommandOutput {
+    let mut command = argosy();
+    command.args(["backup", verb]).arg(file);
+    command.args(["--backup-passphrase-file", "-", "-o", "json"]);
+    configure(&mut command);
+    process::run(command, format!("{passphrase}\n").as_bytes())
+}
+
+fn restore(file: &Path, passphrase: &str, node: &Node) -> CommandOutput {
+    backup("restore", file, passphrase, |command| node.add_flags(command))
+}
+
+#[track_caller]
+fn assert_error(output: CommandOutput, fragment: &str) {
+    let text = output.assert_failed().combined();
+    assert!(text.contains(fragment), "expected `{fragment}` in: {text}");
+}
+
+fn parse(output: CommandOutput) -> Value {
+    serde_json::from_str(&output.assert_ok().stdout).unwrap()
+}
+
+fn metric(cluster: &Cluster, node: usize, series: &str) -> Option<f64> {
+    let text = cluster.api(node).get("/metrics").text();
+    let value = text.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
+    value.map(|value| value.parse().unwrap())
+}
+
+fn file_names(folder: &Path) -> BTreeSet<String> {
+    let entries = std::fs::read_dir(folder).into_iter().flatten();
+    entries
+        .map(|entry| entry.unwrap().file_name().into_string().unwrap())
+        .collect()
+}
+
+#[test]
+fn restore_keeps_state_keys_and_tokens() {
+    let _guard = concurrent_guard();
+    let source = Cluster::start(1);
+    let account = Account::create(&source);
+    let certificate = ["certificate", "create", "web", "--self-signed", "--name", "files.example.com"];
+    source.cli(0, &certificate, b"").assert_ok();
+    source.cli(0, &["cluster-ca", "rotate", "--yes"], b"").assert_ok();
+    let join_token = source.join_token(0);
+    let export = |cluster: &Cluster| cluster.api(0).get("/api/v1/export?with_credentials=true").json()["objects"].clone();
+    let history = |cluster: &Cluster| {
+        let mut page = cluster.api(0).get("/api/v1/history?kind=account").assert_ok().json();
+        page["revision"].take();
+        page
+    };
+
+    let file = source.path("argosy.backup");
+    let token_file = source.path("token");
+    std::fs::write(&token_file, &source.token).unwrap();
+    let ca_file = source.nodes[0].data_dir.join("cluster/ca.crt");
+    let remotely = |command: &mut std::process::Command| {
+        let server = source.nodes[0].socket_addr(crate::support::cluster::ADMIN_PORT);
+        command.args(["--server", &format!("https://{server}")]);
+        command.arg("--ca").arg(&ca_file).arg("--token-file").arg(&token_file);
+    };
+    assert_error(backup("create", &file, "short", remotely), "at least 8 characters");
+    assert!(!file.exists());
+    let created = parse(backup("create", &file, PASSPHRASE, remotely));
+    assert_eq!(parse(backup("verify", &file, PASSPHRASE, |_| {})), created);
+    let bytes = std::fs::read(&file).unwrap();
+    assert!(!bytes.windows(account.name.len()).any(|part| part == account.name.as_bytes()));
+
+    let mut target = Cluster::empty();
+    let (node, truncated) = (target.next_node(), source.path("truncated.backup"));
+    std::fs::write(&truncated, &bytes[..bytes.len() - 1]).unwrap();
+    assert_error(backup("verify", &truncated, PASSPHRASE, |_| {}), "damaged or incomplete");
+    assert_error(restore(&truncated, PASSPHRASE, &node), "damaged or incomplete");
+    assert_error(restore(&file, "another passphrase", &node), "passphrase is incorrect");
+    assert_error(restore(&file, PASSPHRASE, &source.nodes[0]), "already contains a node");
+    assert_eq!(file_names(&node.data_dir), BTreeSet::new());
+
+    // An interrupted restore leaves this behind.
+    std::fs::create_dir_all(node.data_dir.join("cluster.restoring/log")).unwrap();
+    let restored = parse(restore(&file, PASSPHRASE, &node));
+    assert_eq!((&restored["revision"], &restored["epoch"]), (&created["revision"], &json!(1)));
+    assert!(restored["last_change"]["at"].is_string(), "{restored}");
+    node.start();
+    target.token.clone_from(&source.token);
+    target.nodes.push(node);
+    target.wait_ready(0);
+
+    let restored_ca = std::fs::read(target.nodes[0].data_dir.join("cluster/ca.crt")).unwrap();
+    assert_eq!(restored_ca, std::fs::read(&ca_file).unwrap());
+    assert_eq!(export(&target), export(&source));
+    assert_eq!(history(&target), history(&source));
+    assert_eq!(metric(&target, 0, "argosy_jobs_paused"), Some(1.0));
+    assert!(std::net::TcpStream::connect(target.nodes[0].socket_addr(SFTP_PORT)).is_ok());
+    Login::new(&target, &account, 0).sftp("ls\n").assert_ok();
+    assert_eq!(target.api(0).get("/api/v1/join-tokens").json()["objects"], json!([]));
+    target.join();
+    assert_eq!(target.api(1).get(&account.api_path()).status, 200);
+
+    // The source is unaffected, and its token is still valid there.
+    source.run_join(&source.next_node(), &join_token).assert_ok();
+    assert_eq!(metric(&source, 0, "argosy_jobs_paused"), Some(0.0));
+}
+
+#[test]
+fn schedule_retains_own_backups_and_does_not_follow_links() {
+    let _guard = concurrent_guard();
+    let cluster = Cluster::start(1);
+    let (folder, outside) = (cluster.path("files/backups"), cluster.path("outside"));
+    std::fs::create_dir(&outside).unwrap();
+    std::os::unix::fs::symlink(&outside, &folder).unwrap();
+    let create = "backup-schedule create often --storage files --folder /backups --interval 1s --retention 2 \
+                  --backup-passphrase-file -";
+    let create: Vec<_> = create.split_whitespace().collect();
+    assert_error(cluster.cli(0, &create, b"short\n"), "at least 8 characters");
+    cluster.cli(0, &create, format!("{PASSPHRASE}\n").as_bytes()).assert_ok();
+    eventually("the job to report the link", limits::START, || {
+        let jobs = cluster.cli(0, &["job", "list", "-o", "json"], b"").assert_ok().stdout;
+        jobs.contains("symbolic link").then_some(()).ok_or(jobs)
+    });
+    assert_eq!(file_names(&outside), BTreeSet::new());
+
+    let foreign = ["often-19990101T000000Z.backup", "often-29990101T000000Z.backup"].map(str::to_owned);
+    let prepared = cluster.path("files/prepared");
+    std::fs::create_dir(&prepared).unwrap();
+    for name in &foreign {
+        std::fs::write(prepared.join(name), b"not a backup").unwrap();
+    }
+    // Exchanged in one step, or the job could create the folder in between.
+    let (cwd, exchange) = (rustix::fs::CWD, rustix::fs::RenameFlags::EXCHANGE);
+    rustix::fs::renameat_with(cwd, &prepared, cwd, &folder, exchange).unwrap();
+    let foreign = BTreeSet::from(foreign);
+    let mut seen = BTreeSet::new();
+    let retained = eventually("the oldest backup to be deleted", limits::START, || {
+        let own = &file_names(&folder) - &foreign;
+        seen.extend(own.clone());
+        match own.len() == 2 && seen.len() > 2 {
+            true => Ok(own),
+            false => Err(format!("{own:?}")),
+        }
+    });
+    assert!(!retained.contains(seen.first().unwrap()));
+    assert!(file_names(&folder).is_superset(&foreign));
+    let series = |name: &str| format!("argosy_backup_{name}_seconds{{schedule=\"often\"}}");
+    assert_eq!(metric(&cluster, 0, &series("interval")), Some(1.0));
+    assert!(metric(&cluster, 0, &series("age")).is_some());
+
+    cluster.nodes[0].stop();
+    let newest = (&file_names(&folder) - &foreign).pop_last().unwrap();
+    backup("verify", &folder.join(newest), PASSPHRASE, |_| {}).assert_ok();
+}
+
+#[test]
+fn recovered_learner_rejects_old_members() {
+    let _guard = concurrent_guard();
+    let mut cluster = Cluster::start(2);
+    let learner = cluster.next_node();
+    let mut join = argosy();
+    join.args(["join", "--learner", "--token-stdin"]);
+    learner.add_flags(&mut join);
+    process::run(join, format!("{}\n", cluster.join_token(0)).as_bytes()).assert_ok();
+    learner.start();
+    cluster.nodes.push(learner);
+    cluster.wait_ready(2);
+    let old_token = cluster.join_token(0);
+    let kept = Account::create(&cluster);
+    let recover = |flags: &[&str]| cluster.cli(2, &[&["recover", "-o", "json"], flags].concat(), b"");
+
+    assert_error(recover(&["--yes"]), "stop it first");
+    // After a kill, the node's state is only in its log.
+    cluster.nodes[2].kill();
+    assert_error(recover(&["--yes"]), "a quorum is reachable");
+    cluster.api(0).put("/api/v1/accounts/lost", &json!({})).assert_ok();
+    cluster.nodes[0].kill();
+    assert_error(recover(&["--yes"]), "run the recovery on n2 instead");
+    let file = cluster.path("local.backup");
+    let on_survivor = |command: &mut std::process::Command| {
+        command.arg("--local").arg("--data").arg(&cluster.nodes[1].data_dir);
+    };
+    backup("create", &file, PASSPHRASE, on_survivor).assert_ok();
+    cluster.nodes[1].kill();
+    assert_error(recover(&[]), "pass --yes");
+    let recovered = parse(recover(&["--yes"]));
+    assert_eq!((&recovered["removed"], &recovered["epoch"]), (&json!(["n1", "n2"]), &json!(1)));
+    assert_eq!(parse(recover(&["--yes"]))["changed"], false);
+
+    // The old voters come back first and form their own quorum.
+    cluster.nodes[0].start();
+    cluster.nodes[1].start();
+    eventually("the old quorum", limits::START, || {
+        let response = cluster.api(0).request("GET", "/api/v1/accounts/lost", &[], b"")?;
+        (response.status == 200).then_some(()).ok_or(response.text())
+    });
+    cluster.nodes[2].start();
+    cluster.wait_ready(2);
+    for old in 0..2 {
+        eventually("an old member to report the new epoch", limits::START, || {
+            let text = cluster.api(old).request("GET", "/health/ready", &[], b"")?.text();
+            text.contains("n3 was recovered").then_some(()).ok_or(text)
+        });
+    }
+    let api = cluster.api(2);
+    api.put("/api/v1/accounts/new", &json!({})).assert_ok();
+    assert_eq!(api.get("/api/v1/accounts/lost").status, 404);
+    assert_eq!(metric(&cluster, 2, "argosy_jobs_paused"), Some(1.0));
+    Login::new(&cluster, &kept, 2).sftp("ls\n").assert_ok();
+
+    // Without its quorum, an old member stops.
+    cluster.nodes[0].kill();
+    let status = cluster.nodes[1].process().as_mut().unwrap().wait(limits::START);
+    assert!(!status.success());
+    assert!(cluster.nodes[1].log_tail().contains("the node stopped: node n3 was recovered"));
+
+    std::fs::remove_dir_all(&cluster.nodes[0].data_dir).unwrap();
+    assert_error(cluster.run_join(&cluster.nodes[0], &old_token), "rejected the join request");
+    cluster.run_join(&cluster.nodes[0], &cluster.join_token(2)).assert_ok();
+    cluster.nodes[0].start();
+    cluster.wait_ready(0);
+    cluster.wait_voters(2);
+    assert_eq!(cluster.api(0).get("/api/v1/accounts/new").status, 200);
+    let nodes = api.get("/api/v1/nodes").json();
+    let ids: Vec<_> = nodes["nodes"].as_array().unwrap().iter().map(|node| node["id"].as_u64().unwrap()).collect();
+    assert!(ids[0] == 3 && ids[1] > 1_000_000_000, "{ids:?}");
+    cluster.assert_no_panics();
+}
