@@ -1,6 +1,7 @@
 //! Cluster lifecycle, failures, live reconfiguration, secrets and observability.
 
 mod backup;
+mod alerts;
 mod bootstrap;
 mod cluster_events;
 mod disk;

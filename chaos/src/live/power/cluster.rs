@@ -55,7 +55,8 @@ impl VmCluster {
             Some(PowerCutBug::RelaxedStorage) => "relaxed",
             _ => "strict",
         };
-        let storage = json!({"root": "/disk/files", "reserve": 0, "durability": durability});
+        // Each machine has its own disk, so the storage is not shared, which must not affect readiness.
+        let storage = json!({"root": "/disk/files", "reserve": 0, "durability": durability, "required": false});
         cluster.put("/api/v1/storages/files", &storage)?;
         let account = json!({
             "enabled": true,

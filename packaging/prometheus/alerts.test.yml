@@ -1,0 +1,406 @@
+# Tests for alerts.yml. Each case has series that raise the alert and similar ones that must not.
+rule_files: [alerts.yml]
+tests:
+  - name: ArgosyNodeDown
+    interval: 1m
+    input_series:
+      - {series: 'up{job="argosy", instance="n1"}', values: 0x90}
+      - {series: 'up{job="argosy", instance="n2"}', values: 1x58 0 0 1x30}
+    alert_rule_test:
+      - alertname: ArgosyNodeDown
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {job: argosy, instance: n1, severity: warning}
+            exp_annotations:
+              summary: Prometheus cannot scrape n1.
+              runbook: docs/operations/runbooks.md#argosynodedown
+
+  - name: ArgosyAllNodesDown
+    interval: 1m
+    input_series:
+      - {series: 'up{job="argosy", instance="n1"}', values: 0x90}
+      - {series: 'up{job="argosy", instance="n2"}', values: 0x90}
+      - {series: 'up{job="argosy", instance="n3", cluster="other"}', values: 0x90}
+      - {series: 'up{job="argosy", instance="n4", cluster="other"}', values: 1x90}
+    alert_rule_test:
+      - alertname: ArgosyAllNodesDown
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {job: argosy, severity: critical}
+            exp_annotations:
+              summary: Prometheus cannot scrape any node.
+              runbook: docs/operations/runbooks.md#argosyallnodesdown
+
+  - name: ArgosyNoQuorum
+    interval: 1m
+    input_series:
+      - {series: 'argosy_raft_has_leader{job="argosy", instance="n1"}', values: 0x90}
+      - {series: 'argosy_raft_has_leader{job="argosy", instance="n3", cluster="other"}', values: 0x90}
+      - {series: 'argosy_raft_has_leader{job="argosy", instance="n4", cluster="other"}', values: 1x90}
+    alert_rule_test:
+      - alertname: ArgosyNoQuorum
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {job: argosy, severity: critical}
+            exp_annotations:
+              summary: No node has a leader, so the configuration cannot be changed.
+              runbook: docs/operations/runbooks.md#argosynoquorum
+
+  - name: ArgosyNodeIsolated
+    interval: 1m
+    input_series:
+      - {series: 'argosy_raft_has_leader{job="argosy", instance="n1"}', values: 0x90}
+      - {series: 'argosy_raft_has_leader{job="argosy", instance="n2"}', values: 1x90}
+      - {series: 'argosy_raft_has_leader{job="argosy", instance="n3", cluster="other"}', values: 0x90}
+    alert_rule_test:
+      - alertname: ArgosyNodeIsolated
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {job: argosy, instance: n1, severity: warning}
+            exp_annotations:
+              summary: n1 is cut off from the leader.
+              runbook: docs/operations/runbooks.md#argosynodeisolated
+
+  - name: ArgosyPeerUnreachable
+    interval: 1m
+    input_series:
+      - {series: 'argosy_peer_reachable{job="argosy", instance="n1", peer="n2"}', values: 0x90}
+      - {series: 'argosy_peer_reachable{job="argosy", instance="n1", peer="n3"}', values: 1x90}
+      - {series: 'up{job="argosy", instance="n1"}', values: 1x90}
+      - {series: 'argosy_peer_reachable{job="argosy", instance="n4", peer="n5", cluster="other"}', values: 0x90}
+      - {series: 'up{job="argosy", instance="n5", cluster="other"}', values: 0x90}
+    alert_rule_test:
+      - alertname: ArgosyPeerUnreachable
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {job: argosy, instance: n1, peer: n2, severity: warning}
+            exp_annotations:
+              summary: n1 cannot reach n2.
+              runbook: docs/operations/runbooks.md#argosypeerunreachable
+
+  - name: ArgosyNoFailureTolerance
+    interval: 1m
+    input_series:
+      - {series: 'argosy_raft_failure_tolerance{job="argosy", instance="n1"}', values: 0x90}
+      - {series: 'argosy_raft_voters{job="argosy", instance="n1"}', values: 3x90}
+      - {series: 'argosy_raft_has_leader{job="argosy", instance="n1"}', values: 1x90}
+      - {series: 'argosy_raft_failure_tolerance{job="argosy", instance="n4", cluster="single"}', values: 0x90}
+      - {series: 'argosy_raft_voters{job="argosy", instance="n4", cluster="single"}', values: 1x90}
+      - {series: 'argosy_raft_has_leader{job="argosy", instance="n4", cluster="single"}', values: 1x90}
+    alert_rule_test:
+      - alertname: ArgosyNoFailureTolerance
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {job: argosy, severity: warning}
+            exp_annotations:
+              summary: The loss of one more voter would cost the quorum.
+              runbook: docs/operations/runbooks.md#argosynofailuretolerance
+
+  - name: ArgosyFrequentElections
+    interval: 1m
+    input_series:
+      - {series: 'argosy_raft_term{job="argosy", instance="n1"}', values: 1+1x90}
+      - {series: 'argosy_raft_term{job="argosy", instance="n4", cluster="other"}', values: 1x50 2 3 4x40}
+    alert_rule_test:
+      - alertname: ArgosyFrequentElections
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {job: argosy, severity: warning}
+            exp_annotations:
+              summary: The cluster held more than 5 elections in 15 minutes.
+              runbook: docs/operations/runbooks.md#argosyfrequentelections
+
+  - name: ArgosyStateDiverged
+    interval: 1m
+    input_series:
+      - {series: 'argosy_state_diverged{job="argosy", instance="n1"}', values: 0x90}
+      - {series: 'argosy_state_without_majority{job="argosy", instance="n1"}', values: 1x90}
+      - {series: 'argosy_state_diverged{job="argosy", instance="n2"}', values: 0x55 1 1 1 1 1 0x30}
+    alert_rule_test:
+      - alertname: ArgosyStateDiverged
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {job: argosy, instance: n1, severity: critical}
+            exp_annotations:
+              summary: The state of n1 differs from that of other nodes.
+              runbook: docs/operations/runbooks.md#argosystatediverged
+
+  - name: ArgosyNodeNotReady
+    interval: 1m
+    input_series:
+      - {series: 'argosy_ready{job="argosy", instance="n1"}', values: 0x90}
+      - {series: 'argosy_node_drained{job="argosy", instance="n1"}', values: 0x90}
+      - {series: 'argosy_ready{job="argosy", instance="n2"}', values: 0x90}
+      - {series: 'argosy_node_drained{job="argosy", instance="n2"}', values: 1x90}
+    alert_rule_test:
+      - alertname: ArgosyNodeNotReady
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {job: argosy, instance: n1, severity: warning}
+            exp_annotations:
+              summary: n1 is not ready for clients.
+              runbook: docs/operations/runbooks.md#argosynodenotready
+
+  - name: ArgosyNoNodeReady
+    interval: 1m
+    input_series:
+      - {series: 'argosy_ready{job="argosy", instance="n1"}', values: 0x90}
+      - {series: 'argosy_ready{job="argosy", instance="n3", cluster="other"}', values: 0x90}
+      - {series: 'argosy_ready{job="argosy", instance="n4", cluster="other"}', values: 1x90}
+    alert_rule_test:
+      - alertname: ArgosyNoNodeReady
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {job: argosy, severity: critical}
+            exp_annotations:
+              summary: No node is ready for clients.
+              runbook: docs/operations/runbooks.md#argosynonodeready
+
+  - name: ArgosyNodeDrainedForLong
+    interval: 1m
+    input_series:
+      - {series: 'argosy_node_drained{job="argosy", instance="n1"}', values: 1x300}
+      - {series: 'argosy_node_drained{job="argosy", instance="n2"}', values: 0x200 1x100}
+    alert_rule_test:
+      - alertname: ArgosyNodeDrainedForLong
+        eval_time: 250m
+        exp_alerts:
+          - exp_labels: {job: argosy, instance: n1, severity: info}
+            exp_annotations:
+              summary: n1 has been drained for 4 hours.
+              runbook: docs/operations/runbooks.md#argosynodedrainedforlong
+
+  - name: ArgosyConfigurationNotEnforced
+    interval: 1m
+    input_series:
+      - {series: 'argosy_enforcement_failures{job="argosy", instance="n1"}', values: 2x90}
+      - {series: 'argosy_enforcement_failures{job="argosy", instance="n2"}', values: 0x90}
+    alert_rule_test:
+      - alertname: ArgosyConfigurationNotEnforced
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {job: argosy, instance: n1, severity: warning}
+            exp_annotations:
+              summary: n1 cannot enforce part of the configuration.
+              runbook: docs/operations/runbooks.md#argosyconfigurationnotenforced
+
+  - name: ArgosyWorkerFailing
+    interval: 1m
+    input_series:
+      - {series: 'argosy_worker_up{job="argosy", instance="n1", worker="reseal"}', values: 0x90}
+      - {series: 'argosy_worker_up{job="argosy", instance="n1", worker="last-used"}', values: 1x90}
+    alert_rule_test:
+      - alertname: ArgosyWorkerFailing
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {job: argosy, instance: n1, worker: reseal, severity: warning}
+            exp_annotations:
+              summary: Worker reseal is failing on n1.
+              runbook: docs/operations/runbooks.md#argosyworkerfailing
+
+  - name: ArgosyDataDirectoryLowOnSpace
+    interval: 1m
+    input_series:
+      - {series: 'argosy_data_dir_low_space{job="argosy", instance="n1"}', values: 1x90}
+      - {series: 'argosy_data_dir_low_space{job="argosy", instance="n2"}', values: 0x90}
+    alert_rule_test:
+      - alertname: ArgosyDataDirectoryLowOnSpace
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {job: argosy, instance: n1, severity: critical}
+            exp_annotations:
+              summary: The data directory of n1 is nearly full.
+              runbook: docs/operations/runbooks.md#argosydatadirectorylowonspace
+
+  - name: ArgosyJournalFailing
+    interval: 1m
+    input_series:
+      - {series: 'argosy_journal_failures_total{job="argosy", instance="n1"}', values: 0x55 1x35}
+      - {series: 'argosy_journal_failures_total{job="argosy", instance="n2"}', values: 0 3x90}
+    alert_rule_test:
+      - alertname: ArgosyJournalFailing
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {job: argosy, instance: n1, severity: critical}
+            exp_annotations:
+              summary: n1 fails to write its event journal.
+              runbook: docs/operations/runbooks.md#argosyjournalfailing
+
+  - name: ArgosyClockSkew
+    interval: 1m
+    input_series:
+      - {series: 'argosy_clock_offset_seconds{job="argosy", instance="n1"}', values: -90x90}
+      - {series: 'argosy_clock_offset_seconds{job="argosy", instance="n2"}', values: 0x90}
+    alert_rule_test:
+      - alertname: ArgosyClockSkew
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {job: argosy, instance: n1, severity: warning}
+            exp_annotations:
+              summary: The clock of n1 is wrong by more than a minute.
+              runbook: docs/operations/runbooks.md#argosyclockskew
+
+  - name: ArgosyFileDescriptorsLow
+    interval: 1m
+    input_series:
+      - {series: 'process_open_fds{job="argosy", instance="n1"}', values: 800x90}
+      - {series: 'process_max_fds{job="argosy", instance="n1"}', values: 1024x90}
+      - {series: 'process_open_fds{job="argosy", instance="n2"}', values: 100x90}
+      - {series: 'process_max_fds{job="argosy", instance="n2"}', values: 1024x90}
+    alert_rule_test:
+      - alertname: ArgosyFileDescriptorsLow
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {job: argosy, instance: n1, severity: warning}
+            exp_annotations:
+              summary: n1 uses more than 70% of its file descriptors.
+              runbook: docs/operations/runbooks.md#argosyfiledescriptorslow
+
+  - name: ArgosyStorageFailed
+    interval: 1m
+    input_series:
+      - {series: 'argosy_storage_probe_failed{job="argosy", instance="n1", storage="files", cause="not-shared"}', values: 1x90}
+      - {series: 'argosy_storage_probe_failed{job="argosy", instance="n1", storage="files", cause="unreachable"}', values: 0x90}
+      - {series: 'argosy_storage_probe_failed{job="argosy", instance="n1", storage="other", cause="full"}', values: 1x90}
+    alert_rule_test:
+      - alertname: ArgosyStorageFailed
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {job: argosy, instance: n1, storage: files, cause: not-shared, severity: critical}
+            exp_annotations:
+              summary: Storage files is not-shared on n1.
+              runbook: docs/operations/runbooks.md#argosystoragefailed
+
+  - name: ArgosyStorageFull
+    interval: 1m
+    input_series:
+      - {series: 'argosy_storage_probe_failed{job="argosy", instance="n1", storage="files", cause="full"}', values: 1x90}
+      - {series: 'argosy_storage_probe_failed{job="argosy", instance="n2", storage="files", cause="full"}', values: 1x90}
+      - {series: 'argosy_storage_probe_failed{job="argosy", instance="n1", storage="other", cause="unreachable"}', values: 1x90}
+    alert_rule_test:
+      - alertname: ArgosyStorageFull
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {job: argosy, storage: files, severity: critical}
+            exp_annotations:
+              summary: Storage files has no space for uploads.
+              runbook: docs/operations/runbooks.md#argosystoragefull
+
+  - name: ArgosyStorageUnhealthy
+    interval: 1m
+    input_series:
+      - {series: 'argosy_storage_unhealthy{job="argosy", instance="n1", storage="files"}', values: 1x90}
+      - {series: 'argosy_storage_probe_failed{job="argosy", instance="n1", storage="files", cause="full"}', values: 0x90}
+      - {series: 'argosy_storage_unhealthy{job="argosy", instance="n1", storage="other"}', values: 1x90}
+      - {series: 'argosy_storage_probe_failed{job="argosy", instance="n1", storage="other", cause="full"}', values: 1x90}
+    alert_rule_test:
+      - alertname: ArgosyStorageUnhealthy
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {job: argosy, instance: n1, storage: files, severity: warning}
+            exp_annotations:
+              summary: Storage files passes its probe on n1, but has failed in use.
+              runbook: docs/operations/runbooks.md#argosystorageunhealthy
+
+  - name: ArgosyStorageErrors
+    interval: 1m
+    input_series:
+      - {series: 'argosy_operations_total{job="argosy", instance="n1", cause="storage-error"}', values: 0+10x90}
+      - {series: 'argosy_operations_total{job="argosy", instance="n1", cause="none"}', values: 0+100x90}
+      - {series: 'argosy_operations_total{job="argosy", instance="n2", cause="not-found"}', values: 0+100x90}
+      - {series: 'argosy_operations_total{job="argosy", instance="n2", cause="storage-error"}', values: 0+1x90}
+    alert_rule_test:
+      - alertname: ArgosyStorageErrors
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {job: argosy, instance: n1, severity: warning}
+            exp_annotations:
+              summary: More than 5% of the file operations on n1 fail with storage errors.
+              runbook: docs/operations/runbooks.md#argosystorageerrors
+
+  - name: ArgosyCertificateExpiring
+    interval: 1m
+    input_series:
+      - {series: 'argosy_certificate_expiry_timestamp_seconds{job="argosy", instance="n1", certificate="web"}', values: 864000x90}
+      - {series: 'argosy_certificate_expiry_timestamp_seconds{job="argosy", instance="n2", certificate="web"}', values: 864000x90}
+      - {series: 'argosy_certificate_expiry_timestamp_seconds{job="argosy", instance="n1", certificate="new"}', values: 2592000x90}
+    alert_rule_test:
+      - alertname: ArgosyCertificateExpiring
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {job: argosy, certificate: web, severity: warning}
+            exp_annotations:
+              summary: A certificate expires within 14 days.
+              runbook: docs/operations/runbooks.md#argosycertificateexpiring
+
+  - name: ArgosyCertificateAboutToExpire
+    interval: 1m
+    input_series:
+      - {series: 'argosy_certificate_expiry_timestamp_seconds{job="argosy", instance="n1", host_key="main"}', values: 86400x90}
+      - {series: 'argosy_certificate_expiry_timestamp_seconds{job="argosy", instance="n1", certificate="web"}', values: 864000x90}
+    alert_rule_test:
+      - alertname: ArgosyCertificateAboutToExpire
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {job: argosy, host_key: main, severity: critical}
+            exp_annotations:
+              summary: A certificate expires within 2 days, or has expired.
+              runbook: docs/operations/runbooks.md#argosycertificateabouttoexpire
+
+  - name: ArgosyRevocationListOutdated
+    interval: 1m
+    input_series:
+      - {series: 'argosy_crl_next_update_timestamp_seconds{job="argosy", instance="n1", authority="partners"}', values: 60x90}
+      - {series: 'argosy_crl_next_update_timestamp_seconds{job="argosy", instance="n1", authority="staff"}', values: 86400x90}
+    alert_rule_test:
+      - alertname: ArgosyRevocationListOutdated
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {job: argosy, authority: partners, severity: warning}
+            exp_annotations:
+              summary: A revocation list of authority partners is out of date.
+              runbook: docs/operations/runbooks.md#argosyrevocationlistoutdated
+
+  - name: ArgosyBackupOverdue
+    interval: 1m
+    input_series:
+      - {series: 'argosy_backup_age_seconds{job="argosy", instance="n1", schedule="hourly"}', values: 7000+60x90}
+      - {series: 'argosy_backup_interval_seconds{job="argosy", instance="n1", schedule="hourly"}', values: 3600x90}
+      - {series: 'argosy_backup_age_seconds{job="argosy", instance="n1", schedule="daily"}', values: 86000+60x90}
+      - {series: 'argosy_backup_interval_seconds{job="argosy", instance="n1", schedule="daily"}', values: 86400x90}
+    alert_rule_test:
+      - alertname: ArgosyBackupOverdue
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {job: argosy, schedule: hourly, severity: warning}
+            exp_annotations:
+              summary: Backup schedule hourly has missed two backups.
+              runbook: docs/operations/runbooks.md#argosybackupoverdue
+
+  - name: ArgosyJobFailing
+    interval: 1m
+    input_series:
+      - {series: 'argosy_job_failing{job="argosy", instance="n1", name="backup/daily"}', values: 1x90}
+      - {series: 'argosy_job_failing{job="argosy", instance="n1", name="backup/hourly"}', values: 0x90}
+    alert_rule_test:
+      - alertname: ArgosyJobFailing
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {job: argosy, name: backup/daily, severity: warning}
+            exp_annotations:
+              summary: Job backup/daily is failing.
+              runbook: docs/operations/runbooks.md#argosyjobfailing
+
+  - name: ArgosyJobsPaused
+    interval: 1m
+    input_series:
+      - {series: 'argosy_jobs_paused{job="argosy", instance="n1"}', values: 1x90}
+      - {series: 'argosy_jobs_paused{job="argosy", instance="n4", cluster="other"}', values: 0x30 1x60}
+    alert_rule_test:
+      - alertname: ArgosyJobsPaused
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {job: argosy, severity: warning}
+            exp_annotations:
+              summary: Jobs are paused, so no backups are made and no certificates are renewed.
+              runbook: docs/operations/runbooks.md#argosyjobspaused

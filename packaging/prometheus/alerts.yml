@@ -1,0 +1,239 @@
+# Alert rules for Argosy. They expect a scrape job named `argosy`.
+#
+# Labels other than `instance` must be the same for all nodes of a cluster; use one, such as `cluster`, to tell several
+# clusters apart. See docs/operations/monitoring.md. Test changes with: promtool test rules alerts.test.yml
+groups:
+  - name: argosy-cluster
+    rules:
+      - alert: ArgosyNodeDown
+        expr: up{job="argosy"} == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: Prometheus cannot scrape {{ $labels.instance }}.
+          runbook: docs/operations/runbooks.md#argosynodedown
+
+      - alert: ArgosyAllNodesDown
+        expr: max without (instance) (up{job="argosy"}) == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: Prometheus cannot scrape any node.
+          runbook: docs/operations/runbooks.md#argosyallnodesdown
+
+      - alert: ArgosyNoQuorum
+        expr: max without (instance) (argosy_raft_has_leader) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: No node has a leader, so the configuration cannot be changed.
+          runbook: docs/operations/runbooks.md#argosynoquorum
+
+      - alert: ArgosyNodeIsolated
+        expr: argosy_raft_has_leader == 0 and ignoring (instance) max without (instance) (argosy_raft_has_leader) == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is cut off from the leader."
+          runbook: docs/operations/runbooks.md#argosynodeisolated
+
+      # While a node is down, ArgosyNodeDown says so once instead.
+      - alert: ArgosyPeerUnreachable
+        expr: argosy_peer_reachable == 0 unless ignoring (instance, peer) up{job="argosy"} == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot reach {{ $labels.peer }}."
+          runbook: docs/operations/runbooks.md#argosypeerunreachable
+
+      # A single node has no tolerance by design.
+      - alert: ArgosyNoFailureTolerance
+        expr: |
+          max without (instance) (argosy_raft_failure_tolerance) == 0
+          and max without (instance) (argosy_raft_voters) > 1
+          and max without (instance) (argosy_raft_has_leader) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The loss of one more voter would cost the quorum.
+          runbook: docs/operations/runbooks.md#argosynofailuretolerance
+
+      - alert: ArgosyFrequentElections
+        expr: max without (instance) (changes(argosy_raft_term[15m])) > 5
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The cluster held more than 5 elections in 15 minutes.
+          runbook: docs/operations/runbooks.md#argosyfrequentelections
+
+      - alert: ArgosyStateDiverged
+        expr: argosy_state_diverged == 1 or argosy_state_without_majority == 1
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: The state of {{ $labels.instance }} differs from that of other nodes.
+          runbook: docs/operations/runbooks.md#argosystatediverged
+
+  - name: argosy-node
+    rules:
+      - alert: ArgosyNodeNotReady
+        expr: argosy_ready == 0 unless argosy_node_drained == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is not ready for clients."
+          runbook: docs/operations/runbooks.md#argosynodenotready
+
+      - alert: ArgosyNoNodeReady
+        expr: max without (instance) (argosy_ready) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: No node is ready for clients.
+          runbook: docs/operations/runbooks.md#argosynonodeready
+
+      # Silence this for the standby of an active-passive pair.
+      - alert: ArgosyNodeDrainedForLong
+        expr: argosy_node_drained == 1
+        for: 4h
+        labels: {severity: info}
+        annotations:
+          summary: "{{ $labels.instance }} has been drained for 4 hours."
+          runbook: docs/operations/runbooks.md#argosynodedrainedforlong
+
+      - alert: ArgosyConfigurationNotEnforced
+        expr: argosy_enforcement_failures > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot enforce part of the configuration."
+          runbook: docs/operations/runbooks.md#argosyconfigurationnotenforced
+
+      - alert: ArgosyWorkerFailing
+        expr: argosy_worker_up == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Worker {{ $labels.worker }} is failing on {{ $labels.instance }}.
+          runbook: docs/operations/runbooks.md#argosyworkerfailing
+
+      - alert: ArgosyDataDirectoryLowOnSpace
+        expr: argosy_data_dir_low_space == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: The data directory of {{ $labels.instance }} is nearly full.
+          runbook: docs/operations/runbooks.md#argosydatadirectorylowonspace
+
+      - alert: ArgosyJournalFailing
+        expr: increase(argosy_journal_failures_total[10m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} fails to write its event journal."
+          runbook: docs/operations/runbooks.md#argosyjournalfailing
+
+      - alert: ArgosyClockSkew
+        expr: abs(argosy_clock_offset_seconds) > 60
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The clock of {{ $labels.instance }} is wrong by more than a minute.
+          runbook: docs/operations/runbooks.md#argosyclockskew
+
+      # Open files may take 75% of the limit.
+      - alert: ArgosyFileDescriptorsLow
+        expr: process_open_fds{job="argosy"} / process_max_fds > 0.7
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses more than 70% of its file descriptors."
+          runbook: docs/operations/runbooks.md#argosyfiledescriptorslow
+
+  - name: argosy-storage
+    rules:
+      - alert: ArgosyStorageFailed
+        expr: argosy_storage_probe_failed{cause!="full"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Storage {{ $labels.storage }} is {{ $labels.cause }} on {{ $labels.instance }}.
+          runbook: docs/operations/runbooks.md#argosystoragefailed
+
+      - alert: ArgosyStorageFull
+        expr: max without (instance, cause) (argosy_storage_probe_failed{cause="full"}) == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: Storage {{ $labels.storage }} has no space for uploads.
+          runbook: docs/operations/runbooks.md#argosystoragefull
+
+      - alert: ArgosyStorageUnhealthy
+        expr: argosy_storage_unhealthy == 1 unless ignoring (cause) argosy_storage_probe_failed == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Storage {{ $labels.storage }} passes its probe on {{ $labels.instance }}, but has failed in use.
+          runbook: docs/operations/runbooks.md#argosystorageunhealthy
+
+      - alert: ArgosyStorageErrors
+        expr: |
+          sum without (operation, outcome, cause, protocol, service) (rate(argosy_operations_total{cause="storage-error"}[5m]))
+          / sum without (operation, outcome, cause, protocol, service) (rate(argosy_operations_total[5m])) > 0.05
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: More than 5% of the file operations on {{ $labels.instance }} fail with storage errors.
+          runbook: docs/operations/runbooks.md#argosystorageerrors
+
+  - name: argosy-maintenance
+    rules:
+      # A label such as `certificate`, `host_key` or `authority` names the object.
+      - alert: ArgosyCertificateExpiring
+        expr: min without (instance) (argosy_certificate_expiry_timestamp_seconds) - time() < 14 * 86400
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: A certificate expires within 14 days.
+          runbook: docs/operations/runbooks.md#argosycertificateexpiring
+
+      - alert: ArgosyCertificateAboutToExpire
+        expr: min without (instance) (argosy_certificate_expiry_timestamp_seconds) - time() < 2 * 86400
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: A certificate expires within 2 days, or has expired.
+          runbook: docs/operations/runbooks.md#argosycertificateabouttoexpire
+
+      - alert: ArgosyRevocationListOutdated
+        expr: min without (instance) (argosy_crl_next_update_timestamp_seconds) < time()
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: A revocation list of authority {{ $labels.authority }} is out of date.
+          runbook: docs/operations/runbooks.md#argosyrevocationlistoutdated
+
+      - alert: ArgosyBackupOverdue
+        expr: |
+          min without (instance) (argosy_backup_age_seconds)
+          > 2 * max without (instance) (argosy_backup_interval_seconds)
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Backup schedule {{ $labels.schedule }} has missed two backups.
+          runbook: docs/operations/runbooks.md#argosybackupoverdue
+
+      - alert: ArgosyJobFailing
+        expr: max without (instance) (argosy_job_failing) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Job {{ $labels.name }} is failing.
+          runbook: docs/operations/runbooks.md#argosyjobfailing
+
+      - alert: ArgosyJobsPaused
+        expr: max without (instance) (argosy_jobs_paused) == 1
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: Jobs are paused, so no backups are made and no certificates are renewed.
+          runbook: docs/operations/runbooks.md#argosyjobspaused
