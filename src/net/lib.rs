@@ -1,4 +1,4 @@
-//! Listeners, connection limits, the PROXY protocol, TLS and limits on HTTP requests.
+//! Listeners, connection limits, the PROXY protocol, TLS, limits on HTTP requests and the outbound HTTP client.
 //!
 //! One accept loop serves every protocol: it admits a connection and passes it to an implementation of [`Serve`].
 
@@ -7,6 +7,7 @@ mod bulk;
 mod drain;
 pub mod http;
 pub mod limits;
+pub mod outbound;
 pub mod permit;
 pub mod proxy;
 mod rejections;

@@ -97,3 +97,5 @@ pub const DISCARD_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 pub const MAX_DISCARD_TIME: Duration = Duration::from_secs(30);
 /// Idle time after which a drained node closes a connection. It is longer than a client's pause between two files.
 pub const DRAINED_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum number of redirects that an outbound download follows.
+pub const MAX_REDIRECTS: usize = 3;

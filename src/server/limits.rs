@@ -81,12 +81,10 @@ pub const BAN_GC_BATCH_SIZE: usize = 500;
 pub const CRL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of concurrent CRL fetches.
 pub const MAX_CONCURRENT_CRL_FETCHES: usize = 4;
-/// Timeout for fetching a CRL, from the DNS lookup to the last byte.
+/// Timeout for each request for a CRL, from the DNS lookup to the last byte.
 pub const CRL_FETCH_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum size of a response body: a CRL of the maximum size, PEM-encoded.
 pub const MAX_CRL_RESPONSE_BYTES: usize = argosy_model::x509::limits::MAX_CRL_BYTES * 3 / 2;
-/// Maximum number of redirects followed in one fetch.
-pub const MAX_CRL_REDIRECTS: usize = 3;
 /// Delay before a failed fetch is retried. The CA's own fetch interval applies if it is shorter.
 pub const CRL_RETRY_DELAY: Duration = Duration::from_secs(300);
 /// Timeout for the proposal that installs a CRL.

@@ -2,10 +2,11 @@
 //! catalog.
 //!
 //! A fetched CRL is validated in the same way as one submitted through the admin API. The TLS listeners enforce it.
+//!
+//! The server is not authenticated. This is safe because a CRL is signed by its CA and is used only if it is newer than
+//! the stored one. It also avoids needing a CRL to verify the server that publishes the CRL (RFC 5280, section 8).
 
-mod fetch;
 mod schedule;
-mod ssrf_guard;
 
 use argosy_admin::certificates::limits::MAX_TOTAL_CRL_BYTES;
 use argosy_admin::certificates::pem;
@@ -18,6 +19,7 @@ use argosy_model::catalog::{
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::ids::Name;
 use argosy_model::x509::RevocationList;
+use argosy_net::outbound::{HttpClient, RequestError, RequestLimits, ServerTrust};
 use futures_util::StreamExt;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -31,11 +33,9 @@ use schedule::FetchSchedule;
 #[derive(Debug, thiserror::Error)]
 enum CrlRefreshError {
     #[error(transparent)]
-    Fetch(#[from] fetch::FetchError),
+    Fetch(#[from] RequestError),
     #[error(transparent)]
     Change(#[from] bans::NodeChangeError),
-    #[error("the download timed out after {:?}", limits::CRL_FETCH_TIMEOUT)]
-    Timeout,
     #[error("failed to store the CRL: {0}")]
     Rejected(argosy_model::catalog::Rejection),
     #[error("the response {0}")]
@@ -125,9 +125,12 @@ impl CrlRefresher {
     }
 
     async fn fetch_and_install(&self, name: &Name, source: &RevocationSource) -> Result<&'static str, CrlRefreshError> {
-        let fetching = fetch::fetch(&source.url);
-        let body = tokio::time::timeout(limits::CRL_FETCH_TIMEOUT, fetching).await;
-        let body = body.map_err(|_| CrlRefreshError::Timeout)??;
+        let request_limits = RequestLimits {
+            timeout: limits::CRL_FETCH_TIMEOUT,
+            max_response_bytes: limits::MAX_CRL_RESPONSE_BYTES,
+        };
+        let client = HttpClient::new(&ServerTrust::Unverified, request_limits)?;
+        let body = client.download(&source.url).await?;
         let crl = parse_response(&body)?;
         // Validate against the latest view, because the CA may have changed during the fetch.
         let view = self.cluster.view();

@@ -1,21 +1,21 @@
-//! Protects CRL fetches against server-side request forgery (SSRF).
+//! Protects outbound requests against server-side request forgery (SSRF).
 //!
 //! Checks apply to resolved addresses, because the owner of a DNS name can point it anywhere. The URL that the
-//! administrator configured may refer to an internal CA. A redirect must not lead to any other address on this machine
-//! or its private networks.
+//! administrator configured may refer to an internal server. A redirect or another URL from that server must not lead
+//! to any other address on this machine or its private networks.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use tokio::net::lookup_host;
 
-/// The reason why a host has no address that a fetch may connect to.
+/// The reason why a host has no address that a request may go to.
 #[derive(Debug, thiserror::Error)]
 pub enum ResolveError {
     /// The DNS lookup failed.
     #[error(transparent)]
     Lookup(#[from] std::io::Error),
-    /// A redirect points to an internal address.
-    #[error("redirect to the non-public address {0} is not allowed; if it is intended, set it as the authority's URL")]
+    /// A redirect or another URL from the server points to an internal address.
+    #[error("a server may not refer to the non-public address {0}; if it is intended, configure that URL directly")]
     InternalRedirect(IpAddr),
     /// The configured host name resolves to an address that a cloud metadata service may have.
     #[error(
@@ -69,12 +69,12 @@ const METADATA_ADDRESSES: [IpAddr; 5] = [
     IpAddr::V6(Ipv6Addr::new(0xfd20, 0xce, 0, 0, 0, 0, 0, 0x254)),
 ];
 
-/// Returns the addresses of `host`, a name or an IP address, that a fetch may connect to.
+/// Returns the addresses of `server` (`HOST:PORT`) that a request may go to.
 ///
 /// `origin` is the address that answered the configured URL. It is `None` for the first request.
-pub async fn resolve(host: &str, port: u16, origin: Option<IpAddr>) -> Result<Vec<SocketAddr>, ResolveError> {
-    let is_name = host.parse::<IpAddr>().is_err();
-    let found = lookup_host((host, port)).await?;
+pub async fn resolve(server: &str, origin: Option<IpAddr>) -> Result<Vec<SocketAddr>, ResolveError> {
+    let is_name = server.parse::<SocketAddr>().is_err();
+    let found = lookup_host(server).await?;
     let (allowed, denied): (Vec<SocketAddr>, Vec<SocketAddr>) =
         found.partition(|target| may_connect(target.ip(), is_name, origin));
     match denied.first().filter(|_| allowed.is_empty()) {
