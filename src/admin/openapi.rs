@@ -179,6 +179,10 @@ fn schemas() -> Map<String, Value> {
                 "The last day (UTC) with a session, which can lag by a minute. The ETag does not cover it.";
             let last_login = json!({ "type": ["string", "null"], "format": "date", "description": description });
             object["properties"]["status"] = object_schema(&[("last_login", last_login)]);
+        } else if kind == Kind::Certificate {
+            let description = "Why the last attempt to renew the certificate failed. The ETag does not cover it.";
+            let error = json!({ "type": ["string", "null"], "description": description });
+            object["properties"]["status"] = object_schema(&[("renewal_error", error)]);
         }
         schemas.insert(name.clone(), object);
         let page = object_schema(&[

@@ -262,6 +262,22 @@ pub enum Event {
         not_after: UnixMillis,
         days: u32,
     },
+    /// This node renewed a certificate, or obtained the first one from an ACME CA.
+    CertificateRenewed {
+        certificate: Name,
+        #[serde(serialize_with = "json::truncated")]
+        issuer: String,
+        #[serde(serialize_with = "json::rfc3339")]
+        not_after: UnixMillis,
+    },
+    /// An attempt to obtain or renew a certificate failed. The next one is at `retry_at`.
+    CertificateRenewalFailed {
+        certificate: Name,
+        #[serde(serialize_with = "json::truncated")]
+        reason: String,
+        #[serde(serialize_with = "json::rfc3339")]
+        retry_at: UnixMillis,
+    },
     /// A CRL could not be fetched or was invalid. Recorded once until a fetch succeeds.
     RevocationFetchFailed {
         authority: Name,
@@ -363,6 +379,8 @@ impl Event {
             Self::ServiceOpened { .. } => 50,
             Self::ServiceClosed { .. } => 51,
             Self::ServiceFailed { .. } => 52,
+            Self::CertificateRenewed { .. } => 53,
+            Self::CertificateRenewalFailed { .. } => 54,
             Self::BanStarted { .. } => 55,
             Self::BanEnded { .. } => 56,
             Self::CertificateExpiring { .. } => 57,

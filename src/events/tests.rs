@@ -265,6 +265,16 @@ fn node_events() -> Vec<(u32, &'static str, Event)> {
         not_after: UnixMillis(0),
         days: 1,
     };
+    let renewed = Event::CertificateRenewed {
+        certificate: name(),
+        issuer: text(),
+        not_after: UnixMillis(0),
+    };
+    let not_renewed = Event::CertificateRenewalFailed {
+        certificate: name(),
+        reason: text(),
+        retry_at: UnixMillis(0),
+    };
     let fetch = Event::RevocationFetchFailed {
         authority: name(),
         url: text(),
@@ -301,6 +311,8 @@ fn node_events() -> Vec<(u32, &'static str, Event)> {
         (50, "service-opened", opened),
         (51, "service-closed", closed),
         (52, "service-failed", failed),
+        (53, "certificate-renewed", renewed),
+        (54, "certificate-renewal-failed", not_renewed),
         (55, "ban-started", ban),
         (56, "ban-ended", lifted),
         (57, "certificate-expiring", expiring),

@@ -1,7 +1,7 @@
 //! Admits or rejects accepted sockets.
 //!
-//! The steps run in this order, before the protocol sees the connection: PROXY header, allowed networks, bans, permits,
-//! TLS.
+//! The steps run in this order, before the protocol sees the connection: PROXY header, ACME challenges, allowed networks,
+//! bans, permits, TLS.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -15,6 +15,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::acme::{self, ChallengeSource};
 use super::drain::{Connections, Drain};
 use super::limits::{
     DRAIN_GRACE, EVICTION_GRACE, HANDSHAKE_TIMEOUT, LINGER_TIMEOUT, MAX_AWAITED_PROXY_HEADERS, MAX_LINGER_BYTES,
@@ -32,6 +33,7 @@ pub(super) struct Admission {
     pub(super) serve: Arc<dyn Serve>,
     pub(super) recorder: Arc<ConnectionRecorder>,
     pub(super) ban_check: BanCheck,
+    pub(super) challenges: Option<ChallengeSource>,
     pub(super) permits: Arc<Permits>,
     /// Limits the connections from load balancers whose client is not known yet.
     pub(super) header_permits: Arc<Permits>,
@@ -63,6 +65,8 @@ impl PendingConnection {
 /// The reason why a connection does not reach its protocol.
 enum NotAdmitted {
     Probe,
+    /// An ACME validation request, which has been answered.
+    Validation,
     Rejected(RejectReason),
 }
 
@@ -111,6 +115,7 @@ impl Admission {
         let (permit, guard) = match Box::pin(self.admit(&mut pending)).await {
             Ok(acquired) => acquired,
             Err(NotAdmitted::Probe) => return self.recorder.record_probe(),
+            Err(NotAdmitted::Validation) => return,
             Err(NotAdmitted::Rejected(reason)) => return Box::pin(self.reject(pending, reason)).await,
         };
         let (peer, state) = (pending.peer, pending.state.clone());
@@ -141,6 +146,11 @@ impl Admission {
             .map_err(|reason| RejectReason::Unavailable(reason.to_string()))?;
         if contains(&policy.proxy_networks, pending.from.ip()) {
             self.read_proxy_header(pending).await?;
+        }
+        if let Some(source) = &self.challenges
+            && acme::answer(&mut pending.socket, &mut pending.buffered, &source().await).await
+        {
+            return Err(NotAdmitted::Validation);
         }
         self.check_address(pending.peer, &policy)?;
         let state = pending.state.clone();

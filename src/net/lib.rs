@@ -2,6 +2,7 @@
 //!
 //! One accept loop serves every protocol: it admits a connection and passes it to an implementation of [`Serve`].
 
+pub mod acme;
 mod admission;
 mod bulk;
 mod drain;
@@ -139,6 +140,8 @@ pub struct ListenerContext {
     pub counters: Arc<ListenerCounters>,
     /// Checks whether an address is banned.
     pub ban_check: BanCheck,
+    /// The ACME challenges to answer. Only for protocols in which the client sends first.
+    pub challenges: Option<acme::ChallengeSource>,
 }
 
 impl ListenerContext {
@@ -148,6 +151,7 @@ impl ListenerContext {
             journal,
             counters: Arc::default(),
             ban_check: Arc::new(|_| None),
+            challenges: None,
         }
     }
 }
@@ -228,11 +232,13 @@ impl Listener {
             journal,
             counters,
             ban_check,
+            challenges,
         } = context;
         let admission = Arc::new(Admission {
             serve,
             recorder: Arc::new(ConnectionRecorder::new(service, journal, counters)),
             ban_check,
+            challenges,
             permits: permits.clone(),
             header_permits: Arc::default(),
             connections: connections.clone(),

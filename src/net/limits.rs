@@ -99,3 +99,10 @@ pub const MAX_DISCARD_TIME: Duration = Duration::from_secs(30);
 pub const DRAINED_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of redirects that an outbound download follows.
 pub const MAX_REDIRECTS: usize = 3;
+/// Time for receiving an ACME validation request, and again for answering it.
+pub const ACME_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum size of an ACME validation request: an HTTP request head or a TLS ClientHello.
+pub const MAX_ACME_REQUEST_BYTES: usize = 8 * 1024;
+/// Maximum number of connections per node that are checked for an ACME validation request at once. Further ones are
+/// treated as ordinary clients.
+pub const MAX_ACME_INSPECTIONS: usize = 256;

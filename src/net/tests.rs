@@ -106,6 +106,7 @@ impl Fixture {
         let context = ListenerContext {
             journal: Journal::default(),
             counters: counters.clone(),
+            challenges: None,
             ban_check: {
                 let banned = banned.clone();
                 Arc::new(move |address| (*banned.lock() == Some(address)).then(|| "banned".to_owned()))

@@ -110,3 +110,26 @@ pub const ELECTION_ROUND_TRIPS: u32 = 6;
 pub const MIN_DRAIN_PROBES: usize = 2;
 /// How long a request to drain or undrain waits for the ports to close or open before it responds.
 pub const DRAIN_APPLY_TIMEOUT: Duration = Duration::from_secs(1);
+/// Interval at which a certificate's job checks whether a renewal is due.
+pub const RENEWAL_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// Minimum time from a change of a certificate to its automatic renewal.
+pub const MIN_RENEWAL_INTERVAL: Duration = Duration::from_secs(600);
+/// Timeout for one attempt to renew a certificate.
+pub const RENEWAL_TIMEOUT: Duration = Duration::from_secs(900);
+/// Delay after the first failed renewal. It doubles each time, which keeps within Let's Encrypt's limit of five failed
+/// validations per hour.
+pub const MIN_RENEWAL_RETRY_DELAY: Duration = Duration::from_secs(120);
+/// Upper limit of that delay.
+pub const MAX_RENEWAL_RETRY_DELAY: Duration = Duration::from_secs(6 * 3600);
+/// Longest `Retry-After` of an ACME server that is respected.
+pub const MAX_RETRY_AFTER: Duration = Duration::from_secs(7 * 24 * 3600);
+/// Timeout for one request to an ACME server.
+pub const ACME_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum size of a response of an ACME server.
+pub const MAX_ACME_RESPONSE_BYTES: usize = 1024 * 1024;
+/// How long to wait for an ACME CA to validate the names, and again for it to issue the certificate.
+pub const ACME_POLL_TIMEOUT: Duration = Duration::from_secs(180);
+/// How long to wait for all members to learn of new ACME challenges.
+pub const CHALLENGE_PUBLISH_TIMEOUT: Duration = Duration::from_secs(10);
+/// Interval at which members are polled during that wait, in milliseconds.
+pub const CHALLENGE_POLL_MILLIS: u64 = 250;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use argosy_model::catalog::ServiceKind;
 use argosy_model::ids::Name;
+use argosy_net::acme::ChallengeSource;
 use argosy_net::{Listener, ListenerContext, RemainingConnections, Serve};
 use argosy_protocols::sftp::flow::NodeFlowControl;
 use argosy_protocols::{ftp, ssh};
@@ -20,6 +21,7 @@ pub struct PortOpener {
     ftp: ftp::SharedResources,
     sweeper: Arc<argosy_web::Sweeper>,
     listener_context: ListenerContext,
+    challenges: ChallengeSource,
 }
 
 impl PortOpener {
@@ -27,6 +29,7 @@ impl PortOpener {
     pub fn new(
         service_context: ServiceContext,
         listener_context: ListenerContext,
+        challenges: ChallengeSource,
         sweeper: Arc<argosy_web::Sweeper>,
     ) -> Self {
         Self {
@@ -35,6 +38,7 @@ impl PortOpener {
             ftp: ftp::SharedResources::default(),
             sweeper,
             listener_context,
+            challenges,
         }
     }
 
@@ -67,7 +71,11 @@ impl Opener for PortOpener {
     ) -> BoxFuture<'_, Result<Box<dyn OpenPort>, OpenPortError>> {
         Box::pin(async move {
             let server = self.build_server(&service, kind, keys)?;
-            let listener = Listener::open(address, service, server, self.listener_context.clone())
+            let context = ListenerContext {
+                challenges: matches!(kind, ServiceKind::Http | ServiceKind::Https).then(|| self.challenges.clone()),
+                ..self.listener_context.clone()
+            };
+            let listener = Listener::open(address, service, server, context)
                 .map_err(|error| OpenPortError::Bind { address, error })?;
             Ok(Box::new(ListenerPort(listener)) as Box<dyn OpenPort>)
         })

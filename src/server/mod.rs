@@ -5,6 +5,7 @@ mod admin_ports;
 mod admin_tls;
 mod backup_schedule;
 pub mod cert_expiry;
+mod certificate_renewal;
 mod cluster;
 pub mod config;
 mod crl_refresh;
@@ -171,6 +172,7 @@ impl Node {
             journal: journal.clone(),
             counters: Arc::new(ListenerCounters::new(&metrics)),
             ban_check: ban_check.clone(),
+            challenges: None,
         };
         let lock_service = Arc::new(accounts::lock_service::LockService {
             cluster: cluster.clone(),
@@ -196,7 +198,8 @@ impl Node {
         };
         let (alive, until_dropped) = watch::channel(false);
         let sweeper = Arc::new(argosy_web::Sweeper::default());
-        let opener = listeners::PortOpener::new(node, listener_context.clone(), sweeper.clone());
+        let challenges = certificate_renewal::challenge_source(cluster.clone(), clock.clone());
+        let opener = listeners::PortOpener::new(node, listener_context.clone(), challenges, sweeper.clone());
         supervisor.spawn(
             "http-sessions",
             WorkerKind::Housekeeping,

@@ -14,6 +14,7 @@ use tokio::task::JoinHandle;
 use super::accounts::lock_service::{self, LockService};
 use super::accounts::{bans, last_used, session_slots};
 use super::backup_schedule::{BackupJob, BackupTimes};
+use super::certificate_renewal::CertificateRenewal;
 use super::cluster::clock_skew::Clocks;
 use super::cluster::{cluster_events, data_dirs, reseal};
 use super::crl_refresh::CrlRefresher;
@@ -111,7 +112,12 @@ fn jobs(cx: &WorkerContext) -> Vec<Arc<dyn Job>> {
         clock: cx.clocks.cluster.clone(),
         journal: cx.journal.clone(),
     };
-    vec![Arc::new(backup)]
+    let renewal = CertificateRenewal {
+        cluster: cx.cluster.clone(),
+        clock: cx.clocks.cluster.clone(),
+        journal: cx.journal.clone(),
+    };
+    vec![Arc::new(backup), Arc::new(renewal)]
 }
 
 fn job_context(cx: &WorkerContext) -> JobContext {

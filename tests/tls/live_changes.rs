@@ -19,7 +19,7 @@ use crate::web::file_api::{curl_response, sign_in_cookie};
 /// fingerprint.
 pub fn renew(cluster: &Cluster, node: usize, name: &str) -> String {
     let path = format!("/api/v1/certificates/{name}");
-    let spec = json!({"self_signed": {"names": [SERVER_NAME], "days": 30}});
+    let spec = json!({"self_signed": {"names": [SERVER_NAME], "days": 30}, "new_key": true});
     cluster
         .api(node)
         .put(&format!("{path}?wait=enforced&timeout=10s"), &spec)

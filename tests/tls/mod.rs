@@ -3,3 +3,4 @@
 pub(super) mod cert_expiry;
 mod cert_rotation;
 pub(super) mod live_changes;
+mod renewal;

@@ -13,13 +13,9 @@ pub const MAX_PKCS12_BASE64_BYTES: usize = 256 * 1024;
 pub const MAX_PKCS12_ITERATIONS: u32 = 4_000_000;
 /// Maximum number of encrypted parts, and of bags, in a PKCS#12 file.
 pub const MAX_PKCS12_PARTS: usize = 64;
-/// Maximum number of names in a generated certificate or signing request.
-pub const MAX_NAMES: usize = 50;
 /// Maximum length of a common name, in bytes (X.520, ub-common-name).
 pub const MAX_COMMON_NAME_BYTES: usize = 64;
-/// Maximum validity of a self-signed certificate, in days.
-pub const MAX_SELF_SIGNED_DAYS: u32 = 3_650;
-/// Default validity of a self-signed certificate, in days.
-pub const DEFAULT_SELF_SIGNED_DAYS: u32 = 365;
+/// Validity of the self-signed certificate that services present until an ACME CA has issued one, in days.
+pub const PLACEHOLDER_DAYS: u32 = 90;
 /// Clock skew tolerated at the start of a certificate's validity period, in milliseconds.
 pub const MAX_CLOCK_SKEW_MILLIS: i64 = 5 * 60 * 1000;

@@ -11,6 +11,8 @@ pub mod pkcs12;
 
 use argosy_model::x509::KeyKind;
 use argosy_model::x509::limits::RSA_BITS;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use rustls::crypto::aws_lc_rs::sign::any_supported_type;
 use rustls_pki_types::PrivateKeyDer;
 use rustls_pki_types::pem::PemObject;
@@ -90,6 +92,12 @@ pub fn check_key_strength(kind: KeyKind) -> Result<(), TlsKeyError> {
         KeyKind::Rsa(bits) => Err(TlsKeyError::RsaSize(bits)),
         KeyKind::Other => Err(TlsKeyError::UnsupportedAlgorithm),
     }
+}
+
+/// Decodes the HMAC key of an ACME external account binding, which CAs give out in base64url with or without padding.
+pub fn decode_eab_key(text: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
+    let key = URL_SAFE_NO_PAD.decode(str::from_utf8(text).ok()?.trim().trim_end_matches('='));
+    key.ok().filter(|key| !key.is_empty()).map(Zeroizing::new)
 }
 
 #[cfg(test)]

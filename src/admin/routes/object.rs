@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use argosy_model::catalog::{AdminRole, Kind, ObjectKey, Precondition, Spec, Transaction, View};
+use argosy_model::catalog::{AdminRole, JobId, Kind, ObjectKey, Precondition, Spec, Transaction, View};
+use argosy_model::ids::Name;
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::State;
@@ -138,13 +139,18 @@ async fn read(
     Ok(response)
 }
 
-/// Adds the `status` of an account. It is not part of the object's revision, so the ETag does not cover it.
+/// Adds the `status` of an account or certificate. It is not part of the object's revision, so the ETag does not cover it.
 fn add_status(view: &View, kind: Kind, object: &mut Value) {
     if kind == Kind::Account {
         let day = object["name"].as_str().and_then(|name| view.last_used.get(name));
         let since_epoch = day.map(|day| jiff::SignedDuration::from_hours(24 * i64::from(*day)));
         let date = since_epoch.and_then(|time| jiff::civil::date(1970, 1, 1).checked_add(time).ok());
         object["status"] = json!({ "last_login": date.map(|date| date.to_string()) });
+    } else if kind == Kind::Certificate {
+        let name = object["name"].as_str().and_then(|name| Name::parse(name).ok());
+        let job = name.map(|name| JobId::new(kind.as_str(), &name));
+        let error = job.and_then(|job| view.operational.leases.get(&job)?.error.as_ref());
+        object["status"] = json!({ "renewal_error": error });
     }
 }
 

@@ -20,6 +20,72 @@ fn import_spec(node: &TestNode) -> Value {
     json!({ "chain": pem::encode_chain(&[certificate]), "private": private })
 }
 
+/// Returns the spec of an ACME certificate in which `field` has `value`.
+fn acme(field: &str, value: Value) -> Value {
+    let mut spec = json!({ "acme": { "names": ["files.example.org"], "agree_to_terms": true } });
+    spec["acme"][field] = value;
+    spec
+}
+
+fn stored(node: &TestNode) -> argosy_model::catalog::Certificate {
+    node.cluster.view().certificates.get("main").unwrap().spec.clone()
+}
+
+async fn patch(node: &TestNode, fields: Value) -> TestResponse {
+    node.request("PATCH", "/api/v1/certificates/main", &[], &spec(&fields)).await
+}
+
+#[tokio::test]
+async fn renewing_certificate_survives_apply_and_export() {
+    for source in [
+        json!({ "self_signed": { "names": ["files.example.org"], "days": 9 }, "algorithm": "ecdsa-p384" }),
+        acme("contacts", json!(["it@example.org"])),
+    ] {
+        let (node, other) = (TestNode::new(), TestNode::new());
+        node.put("certificates/main", source.clone()).await;
+        node.put("services/web", json!({ "kind": "https", "port": 443, "tls": { "certificates": ["main"] } })).await;
+        let before = stored(&node);
+        let file = json!({ "objects": [{ "kind": "certificate", "name": "main", "spec": source }] });
+        for document in [file, export(&node, false).await, export(&node, true).await] {
+            for target in [&node, &other] {
+                let applied = post(target, "apply", &document).await;
+                assert_eq!(applied.status, 200, "{}", applied.text);
+            }
+            assert_eq!(stored(&node), before, "{document}");
+            assert_ne!(stored(&other).next_key().unwrap().public, before.next_key().unwrap().public);
+        }
+
+        assert_eq!(patch(&node, json!({ "renew": true })).await.status, 200);
+        assert_eq!(stored(&node).issued, before.issued);
+        assert_eq!(stored(&node).pending_key.as_ref(), before.next_key());
+        assert_eq!(patch(&node, json!({ "new_key": true })).await.status, 200);
+        assert_ne!(stored(&node).next_key(), before.next_key());
+
+        let mut imported = import_spec(&node);
+        assert_problem(&patch(&node, imported.clone()).await, 422, "invalid", "set the other to null");
+        (imported["self_signed"], imported["acme"]) = (Value::Null, Value::Null);
+        assert_eq!(patch(&node, imported).await.status, 200);
+        assert_eq!((stored(&node).renews_at(), stored(&node).pending_key), (None, None));
+    }
+}
+
+#[tokio::test]
+async fn switching_to_acme_keeps_chain_and_hides_binding_key() {
+    let node = TestNode::new();
+    node.put("certificates/main", import_spec(&node)).await;
+    let imported = stored(&node).issued;
+    let mut source = acme("eab_key_id", json!("id"));
+    source["acme"]["eab_key"] = json!("c2VjcmV0");
+    assert_eq!(patch(&node, source).await.status, 200);
+    assert_eq!(patch(&node, json!({ "acme": { "challenge": "http-01" } })).await.status, 200);
+    let certificate = stored(&node);
+    assert_eq!(certificate.issued, imported);
+    assert_ne!(certificate.pending_key.unwrap(), imported.unwrap().key);
+    let response = node.request("GET", "/api/v1/certificates/main", &[], "").await;
+    assert_eq!(response.body["spec"]["acme"]["eab_key_set"], true);
+    assert!(!response.text.contains("c2VjcmV0") && !response.text.contains("sealed"), "{}", response.text);
+}
+
 async fn export(node: &TestNode, with_credentials: bool) -> Value {
     let path = format!("/api/v1/export?with_credentials={with_credentials}");
     let response = node.request("GET", &path, &[], "").await;
@@ -185,6 +251,18 @@ async fn rejects_invalid_certificate_with_field() {
             "spec.self_signed.names",
             "is empty",
         ),
+        (
+            json!({ "acme": { "names": ["a.example"], "agree_to_terms": false } }),
+            "spec.acme.agree_to_terms",
+            "must be true",
+        ),
+        (acme("names", json!(["*.example.org"])), "spec.acme.names[0]", "wildcards"),
+        (acme("directory", json!("http://ca.example/")), "spec.acme.directory", "https://"),
+        (acme("contacts", json!(["nobody"])), "spec.acme.contacts[0]", "e-mail address"),
+        (acme("ca_certificates", json!("x")), "spec.acme.ca_certificates", "contains no certificate"),
+        (acme("eab_key_id", json!("id")), "spec.acme.eab_key_id", "together"),
+        (acme("eab_key", json!("?")), "spec.acme.eab_key", "base64url"),
+        (json!({ "renew": true }), "spec", "self-signed or ACME"),
         (json!({}), "spec", "is empty: give `chain`"),
     ] {
         let body = super::spec(&spec);

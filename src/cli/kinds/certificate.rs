@@ -1,14 +1,14 @@
-//! `argosy certificate ...`: generates, imports and requests the TLS certificates that services present.
+//! `argosy certificate ...`: generates, orders, imports and renews the TLS certificates that services present.
 
 use std::path::PathBuf;
 
 use argosy_admin::certificates::issue::ALGORITHMS;
-use argosy_admin::certificates::limits::MAX_SELF_SIGNED_DAYS;
 use argosy_model::catalog::Kind;
+use argosy_model::catalog::limits::MAX_SELF_SIGNED_DAYS;
 use argosy_model::clock::{Clock, UnixMillis};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use clap::{Args, Subcommand};
+use clap::{ArgGroup, Args, Subcommand};
 use serde_json::{Value, json};
 
 use crate::cli::error::{CliError, Exit};
@@ -29,39 +29,80 @@ fn days_left(not_after: UnixMillis, now: UnixMillis) -> i64 {
     (not_after.0 - now.0).div_euclid(24 * 60 * 60 * 1000)
 }
 
-/// Flags for generating a self-signed certificate.
+/// Flags of `create`.
 #[derive(Debug, Args)]
-pub struct SelfSignedArgs {
-    /// Generate a self-signed certificate; clients must be configured to trust it
-    #[arg(long, required = true)]
-    self_signed: bool,
+#[command(group(ArgGroup::new("any_source").required(true).args(["self_signed", "acme"])))]
+pub struct NewCertificateArgs {
     #[command(flatten)]
-    params: CertificateParamsArgs,
-    /// Validity period in days [default: one year]
-    #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(u32).range(1..=i64::from(MAX_SELF_SIGNED_DAYS)))]
-    days: Option<u32>,
+    source: SourceArgs,
 }
 
-impl ToPatch for SelfSignedArgs {
-    const REPLACES: &'static [&'static str] = &["*"];
+impl ToPatch for NewCertificateArgs {
+    const REPLACES: &'static [&'static str] = SourceArgs::REPLACES;
+
+    fn to_patch(self, label: &str) -> Result<Fields, CliError> {
+        self.source.to_patch(label)
+    }
+}
+
+/// Flags for a self-signed or ACME certificate.
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("subject").multiple(true).requires("self_signed").conflicts_with("acme").args([
+    "common_name", "organization", "organizational_unit", "locality", "state", "country", "days",
+])))]
+#[command(group(ArgGroup::new("acme_settings").multiple(true).conflicts_with("self_signed").args([
+    "agree_to_terms", "ca_certificates", "spec.acme.directory", "spec.acme.contacts", "spec.acme.challenge",
+    "spec.acme.eab_key_id", "spec.acme.eab_key",
+])))]
+pub struct SourceArgs {
+    /// Generate a new key and a self-signed certificate; clients must be configured to trust it
+    #[arg(long, group = "source", requires = "names")]
+    self_signed: bool,
+    /// Obtain the certificate from an ACME CA, by default Let's Encrypt
+    #[arg(long, group = "source", requires_all = ["names", "agree_to_terms"], conflicts_with = "spec.self_signed.auto_renew")]
+    acme: bool,
+    /// DNS name, or for a self-signed certificate IP address, that clients use to reach the service; can be repeated
+    #[arg(long = "name", value_name = "NAME", requires = "source")]
+    names: Vec<String>,
+    #[command(flatten)]
+    params: CertificateParamsArgs,
+    /// Validity period of a self-signed certificate in days [default: one year]
+    #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(u32).range(1..=i64::from(MAX_SELF_SIGNED_DAYS)))]
+    days: Option<u32>,
+    /// Agree to the CA's terms of service; those of Let's Encrypt are at letsencrypt.org/repository
+    #[arg(long, help_heading = "ACME")]
+    agree_to_terms: bool,
+    /// PEM file with the CA certificates that verify the directory's server [default: those of the operating system]
+    #[arg(long = "acme-ca-file", value_name = "FILE", help_heading = "ACME")]
+    ca_certificates: Option<PathBuf>,
+}
+
+impl ToPatch for SourceArgs {
+    const REPLACES: &'static [&'static str] = &["chain", "private", "pkcs12", "pkcs12_password", "request", "renew", "new_key"];
 
     fn to_patch(self, _label: &str) -> Result<Fields, CliError> {
-        let algorithm = self.params.algorithm.clone();
-        let mut params = self.params.into_fields();
-        put(&mut params, "days", self.days);
         let mut fields = Fields::new();
-        put(&mut fields, "self_signed", self.self_signed.then_some(params));
-        put(&mut fields, "algorithm", algorithm);
+        put(&mut fields, "algorithm", self.params.algorithm.clone());
+        if self.self_signed {
+            put(&mut fields, "self_signed", Some(self.params.into_fields(self.names)));
+            put(&mut fields, "self_signed.days", self.days);
+            put(&mut fields, "new_key", Some(true));
+            put(&mut fields, "acme", Some(Value::Null));
+        } else if self.acme {
+            put(&mut fields, "acme.names", Some(self.names));
+            put(&mut fields, "self_signed", Some(Value::Null));
+        }
+        put(&mut fields, "acme.agree_to_terms", self.agree_to_terms.then_some(true));
+        if let Some(file) = &self.ca_certificates {
+            put(&mut fields, "acme.ca_certificates", Some(input::read_pem(file, "CERTIFICATE")?));
+        }
         Ok(fields)
     }
 }
 
-/// Flags for the names, subject and key algorithm of a new certificate.
+/// Flags for the subject and key algorithm of a new certificate.
 #[derive(Debug, Args)]
 pub struct CertificateParamsArgs {
-    /// DNS name or IP address that clients use to reach the service; can be repeated
-    #[arg(long = "name", value_name = "NAME", required = true)]
-    names: Vec<String>,
     /// Key algorithm [default: ecdsa-p256]
     #[arg(long, value_parser = ALGORITHMS)]
     algorithm: Option<String>,
@@ -86,9 +127,9 @@ pub struct CertificateParamsArgs {
 }
 
 impl CertificateParamsArgs {
-    fn into_fields(self) -> Fields {
+    fn into_fields(self, names: Vec<String>) -> Fields {
         let mut params = Fields::new();
-        put(&mut params, "names", Some(self.names));
+        put(&mut params, "names", Some(names));
         put(&mut params, "common_name", self.common_name);
         put(&mut params, "organization", self.organization);
         put(&mut params, "organizational_unit", self.organizational_unit);
@@ -119,8 +160,24 @@ pub enum CertificateCommand {
     Request {
         #[command(flatten)]
         target: NameArg,
+        /// DNS name or IP address that clients use to reach the service; can be repeated
+        #[arg(long = "name", value_name = "NAME", required = true)]
+        names: Vec<String>,
         #[command(flatten)]
         params: CertificateParamsArgs,
+        #[command(flatten)]
+        write: WriteArgs,
+    },
+    /// Renew a self-signed or ACME certificate now
+    ///
+    /// The renewal runs in the background, and the current certificate stays in use until it succeeds. `argosy
+    /// certificate show` reports the result.
+    Renew {
+        #[command(flatten)]
+        target: NameArg,
+        /// Also replace the key; clients that pin it must be updated
+        #[arg(long)]
+        new_key: bool,
         #[command(flatten)]
         write: WriteArgs,
     },
@@ -185,10 +242,10 @@ impl Run for CertificateCommand {
                 let response = edit::replace(context, Kind::Certificate, &target.name, spec.into(), &write).await?;
                 edit::print_result(context, &format!("{label} imported"), &response)
             }
-            Self::Request { target, params, write } => {
+            Self::Request { target, names, params, write } => {
                 let mut spec = Fields::new();
                 put(&mut spec, "algorithm", params.algorithm.clone());
-                put(&mut spec, "request", Some(params.into_fields()));
+                put(&mut spec, "request", Some(params.into_fields(names)));
                 let response = edit::replace(context, Kind::Certificate, &target.name, spec.into(), &write).await?;
                 let object = read::get(context, Kind::Certificate, &target.name).await;
                 let object = object.map_err(|error| csr_fetch_error(&target.name, error))?.body;
@@ -202,9 +259,14 @@ impl Run for CertificateCommand {
                 }
                 edit::check_enforced(&response)
             }
+            Self::Renew { target, new_key, write } => {
+                let fields = Fields::from_iter([("renew".to_owned(), true.into()), ("new_key".to_owned(), new_key.into())]);
+                resource::patch(context, Kind::Certificate, &target.name, fields, &write, "will be renewed now").await
+            }
             Self::Chain { target, chain, write } => {
                 let chain = input::read_pem(&chain, "CERTIFICATE")?;
-                let fields = Fields::from_iter([("chain".to_owned(), chain.into())]);
+                let fields = [("chain", chain.into()), ("self_signed", Value::Null), ("acme", Value::Null)];
+                let fields = Fields::from_iter(fields.map(|(name, value)| (name.to_owned(), value)));
                 resource::patch(
                     context,
                     Kind::Certificate,

@@ -145,13 +145,19 @@ fn certificate_rows(mut row: Value) -> Vec<Value> {
 
 fn describe_certificate(fields: &mut Value) {
     fields["days_left"] = days_until_expiry(fields);
-    fields["state"] = json!(match (fields["days_left"].as_i64(), fields["csr"].is_string()) {
+    let is_requested = fields["csr"].is_string() || fields["renewal_pending"] == true;
+    let is_placeholder = fields["acme"].is_object() && fields["subject"] == fields["issuer"];
+    fields["state"] = json!(match (fields["days_left"].as_i64(), is_requested) {
         (None, _) => "waiting for the signed certificate",
+        _ if is_placeholder => "waiting for the ACME CA; services present a self-signed certificate",
         (Some(..0), _) => "expired",
         (Some(_), true) => "issued; a renewal has been requested",
         (Some(_), false) => "issued",
     });
-    remove(fields, &["chain", "issued"]);
+    fields["renewal_error"] = fields["status"]["renewal_error"].take();
+    fields["self_signed"] = fields["self_signed"].is_object().then_some(true).into();
+    remove(&mut fields["acme"], &["agree_to_terms", "ca_certificates", "eab_key_set"]);
+    remove(fields, &["chain", "issued", "renewal_pending"]);
 }
 
 /// Sets `status.nodes` of each object to its state on every node, which the cluster status lists under `field`.

@@ -66,8 +66,8 @@ pub fn extension(kind: Kind) -> Extension {
             extension.verbs = CustomVerbs::of::<authority::AuthorityCommand>();
         }
         Kind::Certificate => {
-            extension.create = CustomFlags::of::<certificate::SelfSignedArgs>();
-            extension.set = CustomFlags::of::<certificate::SelfSignedArgs>();
+            extension.create = CustomFlags::of::<certificate::NewCertificateArgs>();
+            extension.set = CustomFlags::of::<certificate::SourceArgs>();
             extension.verbs = CustomVerbs::of::<certificate::CertificateCommand>();
         }
         Kind::Group => extension.verbs = CustomVerbs::of::<group::GroupCommand>(),

@@ -115,7 +115,11 @@ fn expiring_items(view: &View) -> BTreeSet<ExpiringItem> {
             name: name.clone(),
             subject: metadata.subject.clone(),
             expires_at: metadata.not_after,
-            max_days: u32::MAX,
+            // A certificate that renews itself is reported only once its renewal is well overdue.
+            max_days: object.spec.renews_at().map_or(u32::MAX, |renews_at| {
+                let margin = metadata.not_after.0.saturating_sub(renews_at.0);
+                u32::try_from(margin / 2 / DAY_MILLIS).unwrap_or(u32::MAX)
+            }),
         }));
     }
     for (name, object) in &view.host_keys {
@@ -192,8 +196,7 @@ mod tests {
                     private: Default::default(),
                 },
             }),
-            requested: None,
-            created_at: UnixMillis(0),
+            ..Certificate::default()
         }
     }
 

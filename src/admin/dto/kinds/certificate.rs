@@ -5,14 +5,18 @@
 //! {"chain": "PEM with the key"}
 //! {"pkcs12": "base64", "pkcs12_password": "..."}
 //! {"self_signed": {"names": ["ftp.example.org", "192.0.2.7"], "days": 365}, "algorithm": "ecdsa-p256"}
+//! {"acme": {"names": ["ftp.example.org"], "agree_to_terms": true}}
 //! {"request": {"names": ["ftp.example.org"], "organization": "Example"}, "algorithm": "rsa-3072"}
 //! ```
 //!
 //! After `request`, responses contain the `csr`. Once a CA has signed it, `{"chain": "PEM"}` alone completes the
 //! certificate; services present the previous one until then. A chain alone can also renew the certificate for the
 //! current key.
+//!
+//! `self_signed` and `acme` are stored, because a job renews these certificates. Repeating them changes nothing, unless
+//! the request also has `renew` or `new_key`.
 
-use argosy_model::catalog::{Certificate, CertificateKey, IssuedCertificate, SigningRequest};
+use argosy_model::catalog::{Acme, Certificate, CertificateKey, IssuedCertificate, SelfSigned, SigningRequest};
 use argosy_model::clock::UnixMillis;
 use argosy_model::x509::{self, KeyKind};
 use base64::Engine;
@@ -22,7 +26,7 @@ use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use crate::certificates::issue::{self, CertificateSubject, GeneratedKey};
-use crate::certificates::limits::{DEFAULT_SELF_SIGNED_DAYS, MAX_PKCS12_BASE64_BYTES, MAX_SELF_SIGNED_DAYS};
+use crate::certificates::limits::{MAX_PKCS12_BASE64_BYTES, PLACEHOLDER_DAYS};
 use crate::certificates::{self, TlsKeyPair, chain, pem, pkcs12};
 use crate::dto::credentials::{Plaintext, internal};
 use crate::dto::{Credential, CustomFilter, Export, Extension, Request};
@@ -44,21 +48,30 @@ pub(in crate::dto) struct Input {
     pkcs12_password: Option<Plaintext>,
     /// The type of key to generate: `ecdsa-p256` (the default), `ecdsa-p384`, `ed25519`, `rsa-3072` or `rsa-4096`.
     algorithm: Option<String>,
-    /// Generate a key and a self-signed certificate.
-    #[schemars(extend("writeOnly" = true))]
-    self_signed: Option<SelfSigned>,
     /// Generate a key and a certificate signing request.
     #[schemars(extend("writeOnly" = true))]
     request: Option<CertificateSubject>,
+    /// Renew a self-signed or ACME certificate now, in the background.
+    #[schemars(extend("writeOnly" = true))]
+    renew: Option<bool>,
+    /// Replace the key of a self-signed or ACME certificate.
+    #[schemars(extend("writeOnly" = true))]
+    new_key: Option<bool>,
 }
 
-#[derive(Deserialize, JsonSchema)]
-struct SelfSigned {
-    #[serde(flatten)]
-    subject: CertificateSubject,
-    /// Days of validity. The default is 365.
-    #[schemars(range(min = 1, max = MAX_SELF_SIGNED_DAYS))]
-    days: Option<u32>,
+/// What a request asks of the key and chain of a self-signed or ACME certificate.
+struct Renewal<'a> {
+    renew: bool,
+    new_key: bool,
+    algorithm: Option<&'a str>,
+}
+
+impl Renewal<'_> {
+    /// Returns the key of `current`, unless the request asks for another one.
+    fn kept_key<'c>(&self, current: &'c Certificate) -> Option<&'c CertificateKey> {
+        let has_algorithm = |key: &&CertificateKey| self.algorithm.is_none_or(|name| name == KeyKind::from_spki(&key.public).name());
+        current.next_key().filter(has_algorithm).filter(|_| !self.new_key)
+    }
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -80,6 +93,10 @@ pub(in crate::dto) struct Output {
     not_after: Option<UnixMillis>,
     /// The SHA-256 of the leaf certificate.
     fingerprint: Option<String>,
+    /// When the certificate will be renewed automatically.
+    renews_at: Option<UnixMillis>,
+    /// Whether a first or a requested certificate has yet to be obtained.
+    renewal_pending: bool,
 }
 
 impl Extension for Certificate {
@@ -126,19 +143,50 @@ impl Extension for Certificate {
         let forms = [
             ("chain", chain.is_some() || private.is_some()),
             ("pkcs12", input.pkcs12.is_some()),
-            ("self_signed", input.self_signed.is_some()),
             ("request", input.request.is_some()),
+            ("self_signed", request.fields["self_signed"].is_object()),
+            ("acme", request.fields["acme"].is_object()),
         ];
         match forms.iter().filter(|(_, is_present)| *is_present).collect::<Vec<_>>()[..] {
-            [] => {}
+            [] | [("self_signed" | "acme", _)] => {}
             [_] => context.count_expensive()?,
             [_, (second, _), ..] => {
-                let reason = "conflicts with another way to provide a certificate; give one of them";
+                let reason = "conflicts with another way to provide a certificate; give one of them, and in a patch set the other to null";
                 return Err(request.invalid(second, reason));
             }
         }
         let algorithm = input.algorithm.as_deref();
+        let renewal = Renewal {
+            renew: input.renew == Some(true),
+            new_key: input.new_key == Some(true),
+            algorithm,
+        };
+        let eab_key = request.fields["acme"]["eab_key"].as_str();
+        if eab_key.is_some_and(|text| certificates::decode_eab_key(text.as_bytes()).is_none()) {
+            return Err(request.invalid("acme.eab_key", "is not base64url"));
+        }
+        request.fields["created_at"] = serde_json::json!(context.now);
+        let wanted: Self = request.parse()?;
+        if let Some(settings) = wanted.self_signed {
+            return self_signed(settings, &renewal, current, request);
+        }
+        if let Some(settings) = wanted.acme {
+            return acme(settings, &renewal, current, request);
+        }
+        if renewal.renew || renewal.new_key {
+            let reason = "must be a self-signed or ACME certificate to be renewed; otherwise use `argosy certificate request` or `import`";
+            return Err(Problem::invalid(request.path, reason));
+        }
+        // The key and chain stay, but are no longer renewed.
+        let current = current.map(|current| Self {
+            issued: current.issued.clone(),
+            requested: current.requested.clone(),
+            created_at: current.created_at,
+            ..Self::default()
+        });
+        let current = current.as_ref();
 
+        request.uses_current = input.pkcs12.is_none() && private.is_none();
         if let Some(text) = input.pkcs12 {
             let text: Zeroizing<String> = Zeroizing::new(text.0.split_ascii_whitespace().collect());
             let file = STANDARD.decode(text.as_bytes()).map(Zeroizing::new);
@@ -147,13 +195,6 @@ impl Extension for Certificate {
             let (chain, pair) = opened.map_err(|error| request.invalid("pkcs12", error))?;
             return with_new_key(chain, &pair, "pkcs12", request);
         }
-        if let Some(SelfSigned { subject, days }) = input.self_signed {
-            let (key, pair) = generate_key(&subject, "self_signed", algorithm, current, request)?;
-            let leaf = key.self_signed(&subject, days.unwrap_or(DEFAULT_SELF_SIGNED_DAYS), context.now);
-            let leaf = leaf.map_err(|error| request.invalid("self_signed", error))?;
-            return with_new_key(vec![leaf], &pair, "self_signed", request);
-        }
-        request.uses_current = private.is_none();
         if let Some(subject) = input.request {
             let (key, pair) = generate_key(&subject, "request", algorithm, current, request)?;
             let requested = SigningRequest {
@@ -166,6 +207,7 @@ impl Extension for Certificate {
                 issued: issued.cloned(),
                 requested: Some(requested),
                 created_at: context.now,
+                ..Self::default()
             });
         }
         match (chain, private) {
@@ -176,7 +218,7 @@ impl Extension for Certificate {
                 None => Err(request.invalid("private", "requires a certificate chain; provide it as `chain`")),
             },
             (None, None) => current.cloned().ok_or_else(|| {
-                let reason = "is empty: give `chain` and `private`, `pkcs12`, `self_signed` or `request`";
+                let reason = "is empty: give `chain` and `private`, `pkcs12`, `self_signed`, `acme` or `request`";
                 Problem::invalid(request.path, reason)
             }),
         }
@@ -184,8 +226,7 @@ impl Extension for Certificate {
 
     fn output(&self) -> Output {
         let (issued, requested, metadata) = (self.issued.as_ref(), self.requested.as_ref(), self.metadata());
-        let key = issued
-            .map(|issued| &issued.key)
+        let key = self.next_key()
             .or(requested.map(|requested| &requested.key));
         Output {
             issued: issued.is_some(),
@@ -199,6 +240,8 @@ impl Extension for Certificate {
             not_before: metadata.map(|metadata| metadata.not_before),
             not_after: self.not_after(),
             fingerprint: metadata.map(|metadata| hex::encode(metadata.fingerprint)),
+            renews_at: self.renews_at(),
+            renewal_pending: self.pending_key.is_some(),
         }
     }
 
@@ -206,6 +249,12 @@ impl Extension for Certificate {
         if self.issued.is_none() {
             return export
                 .omit_object("it has not been signed yet, and the key of its signing request is never exported");
+        }
+        if self.self_signed.is_some() || self.acme.is_some() {
+            // The chain would be out of date after the next renewal.
+            export.remove("chain");
+            let note = "its private key and chain; this cluster keeps them, and another cluster generates its own";
+            return export.omitted.push(note.to_owned());
         }
         let note = "its private key, which is never exported; before applying this to another cluster, import the \
              certificate there with its key (argosy certificate import)";
@@ -215,11 +264,74 @@ impl Extension for Certificate {
     fn credentials(&self) -> Option<Vec<Credential<'_>>> {
         let issued = self.issued.as_ref().map(|issued| &*issued.key.public);
         let requested = self.requested.as_ref().map(|requested| &*requested.key.public);
+        let eab_key = self.acme.as_ref().and_then(|acme| acme.eab_key.as_ref());
         Some(vec![
             ("private", issued),
+            ("acme.eab_key", eab_key.map(|key| &*key.sealed)),
             ("private key of the signing request", requested),
         ])
     }
+}
+
+/// Keeps the current self-signed certificate if it matches `settings`, and otherwise generates one with a new key.
+fn self_signed(settings: SelfSigned, renewal: &Renewal<'_>, current: Option<&Certificate>, request: &Request<'_>) -> Result<Certificate, Problem> {
+    let is_same = |old: &SelfSigned| old.subject == settings.subject && old.days == settings.days;
+    let mut certificate = if let Some(current) = current
+        && current.self_signed.as_ref().is_some_and(is_same)
+        && let Some(key) = renewal.kept_key(current)
+    {
+        Certificate {
+            pending_key: (renewal.renew || current.pending_key.is_some()).then(|| key.clone()),
+            ..current.clone()
+        }
+    } else {
+        request.context.count_expensive()?;
+        let (key, pair) = generate_key(&settings.subject, "self_signed", renewal.algorithm, current, request)?;
+        let leaf = key.self_signed(&settings.subject, settings.days, request.context.now);
+        let leaf = leaf.map_err(|error| request.invalid("self_signed", error))?;
+        with_new_key(vec![leaf], &pair, "self_signed", request)?
+    };
+    certificate.self_signed = Some(settings);
+    Ok(certificate)
+}
+
+/// Prepares a certificate for the job that orders it. Until then, services present the current chain, or a self-signed
+/// certificate if there is none.
+fn acme(settings: Acme, renewal: &Renewal<'_>, current: Option<&Certificate>, request: &Request<'_>) -> Result<Certificate, Problem> {
+    if let Some(text) = &settings.ca_certificates {
+        let invalid = |error: &dyn std::fmt::Display| request.invalid("acme.ca_certificates", error);
+        for certificate in pem::parse_certificates(text).map_err(|error| invalid(&error))? {
+            argosy_net::tls::check_ca_certificate(&certificate).map_err(|error| invalid(&error))?;
+        }
+    }
+    let mut certificate = current.cloned().unwrap_or_default();
+    let old = certificate.acme.take();
+    let same_ca = old.as_ref().filter(|old| old.directory == settings.directory);
+    if same_ca.is_none_or(|old| old.eab_key_id != settings.eab_key_id) {
+        certificate.acme_account = None;
+    }
+    match renewal.kept_key(&certificate).filter(|_| old.is_some()).cloned() {
+        Some(key) if renewal.renew || same_ca.is_none_or(|old| old.names != settings.names) => certificate.pending_key = Some(key),
+        Some(_) => {}
+        None => {
+            request.context.count_expensive()?;
+            let subject = CertificateSubject::with_names(settings.names.clone());
+            let (generated, pair) = generate_key(&subject, "acme", renewal.algorithm, current, request)?;
+            let key = seal(&pair, request)?;
+            if certificate.issued.is_none() {
+                let leaf = generated.self_signed(&subject, PLACEHOLDER_DAYS, request.context.now);
+                let chain = vec![leaf.map_err(|error| request.invalid("acme", error))?];
+                certificate.issued = Some(IssuedCertificate { chain, key: key.clone() });
+            }
+            (certificate.pending_key, certificate.created_at) = (Some(key), request.context.now);
+        }
+    }
+    Ok(Certificate {
+        requested: None,
+        self_signed: None,
+        acme: Some(settings),
+        ..certificate
+    })
 }
 
 /// Checks the subject in the field `field`, and generates a key for it.
@@ -265,8 +377,8 @@ fn with_new_key(
     let key = seal(pair, request)?;
     Ok(Certificate {
         issued: Some(IssuedCertificate { chain, key }),
-        requested: None,
         created_at: now,
+        ..Certificate::default()
     })
 }
 

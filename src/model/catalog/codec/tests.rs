@@ -230,6 +230,7 @@ pub fn one_of_each() -> Vec<Object<Spec>> {
                     },
                 }),
                 created_at: UnixMillis(4),
+                ..Certificate::default()
             }),
         ),
         (

@@ -38,8 +38,7 @@ fn certificate(names: &[&str]) -> Certificate {
                 private: Secret::new(key.serialize_pem().into_bytes()),
             },
         }),
-        requested: None,
-        created_at: UnixMillis(0),
+        ..Certificate::default()
     }
 }
 

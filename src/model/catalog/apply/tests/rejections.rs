@@ -185,11 +185,7 @@ fn rejects_unauthorized_actor_with_reason() {
 
 #[test]
 fn rejects_inconsistent_objects_with_reason() {
-    let unsigned = Certificate {
-        issued: None,
-        requested: None,
-        created_at: UnixMillis(0),
-    };
+    let unsigned = Certificate::default();
     let mut fixture = set_up([
         ("one", Spec::Service(Service::sftp(22, Vec::new()))),
         ("asked", Spec::Certificate(unsigned)),
