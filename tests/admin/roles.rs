@@ -29,7 +29,7 @@ const KINDS: [(&str, &str); 13] = [
 ];
 
 /// All other routes, each with the minimum role that may use it.
-const OTHER_ROUTES: [(&str, &str, &str); 27] = [
+const OTHER_ROUTES: [(&str, &str, &str); 32] = [
     ("GET", "/health/live", "nobody"),
     ("GET", "/health/ready", "nobody"),
     ("GET", "/health/cluster", "nobody"),

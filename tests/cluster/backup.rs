@@ -41,7 +41,9 @@ fn parse(output: CommandOutput) -> Value {
 
 fn metric(cluster: &Cluster, node: usize, series: &str) -> Option<f64> {
     let text = cluster.api(node).get("/metrics").text();
-    let value = text.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
+    let value = text
+        .lines()
+        .find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
     value.map(|value| value.parse().unwrap())
 }
 
@@ -57,11 +59,19 @@ fn restore_keeps_state_keys_and_tokens() {
     let _guard = concurrent_guard();
     let source = Cluster::start(1);
     let account = Account::create(&source);
-    let certificate = ["certificate", "create", "web", "--self-signed", "--name", "files.example.com"];
+    let certificate = [
+        "certificate",
+        "create",
+        "web",
+        "--self-signed",
+        "--name",
+        "files.example.com",
+    ];
     source.cli(0, &certificate, b"").assert_ok();
     source.cli(0, &["cluster-ca", "rotate", "--yes"], b"").assert_ok();
     let join_token = source.join_token(0);
-    let export = |cluster: &Cluster| cluster.api(0).get("/api/v1/export?with_credentials=true").json()["objects"].clone();
+    let export =
+        |cluster: &Cluster| cluster.api(0).get("/api/v1/export?with_credentials=true").json()["objects"].clone();
     let history = |cluster: &Cluster| {
         let mut page = cluster.api(0).get("/api/v1/history?kind=account").assert_ok().json();
         page["revision"].take();
@@ -82,12 +92,19 @@ fn restore_keeps_state_keys_and_tokens() {
     let created = parse(backup("create", &file, PASSPHRASE, remotely));
     assert_eq!(parse(backup("verify", &file, PASSPHRASE, |_| {})), created);
     let bytes = std::fs::read(&file).unwrap();
-    assert!(!bytes.windows(account.name.len()).any(|part| part == account.name.as_bytes()));
+    assert!(
+        !bytes
+            .windows(account.name.len())
+            .any(|part| part == account.name.as_bytes())
+    );
 
     let mut target = Cluster::empty();
     let (node, truncated) = (target.next_node(), source.path("truncated.backup"));
     std::fs::write(&truncated, &bytes[..bytes.len() - 1]).unwrap();
-    assert_error(backup("verify", &truncated, PASSPHRASE, |_| {}), "damaged or incomplete");
+    assert_error(
+        backup("verify", &truncated, PASSPHRASE, |_| {}),
+        "damaged or incomplete",
+    );
     assert_error(restore(&truncated, PASSPHRASE, &node), "damaged or incomplete");
     assert_error(restore(&file, "another passphrase", &node), "passphrase is incorrect");
     assert_error(restore(&file, PASSPHRASE, &source.nodes[0]), "already contains a node");
@@ -96,7 +113,10 @@ fn restore_keeps_state_keys_and_tokens() {
     // An interrupted restore leaves this behind.
     std::fs::create_dir_all(node.data_dir.join("cluster.restoring/log")).unwrap();
     let restored = parse(restore(&file, PASSPHRASE, &node));
-    assert_eq!((&restored["revision"], &restored["epoch"]), (&created["revision"], &json!(1)));
+    assert_eq!(
+        (&restored["revision"], &restored["epoch"]),
+        (&created["revision"], &json!(1))
+    );
     assert!(restored["last_change"]["at"].is_string(), "{restored}");
     node.start();
     target.token.clone_from(&source.token);
@@ -130,7 +150,9 @@ fn schedule_retains_own_backups_and_does_not_follow_links() {
                   --backup-passphrase-file -";
     let create: Vec<_> = create.split_whitespace().collect();
     assert_error(cluster.cli(0, &create, b"short\n"), "at least 8 characters");
-    cluster.cli(0, &create, format!("{PASSPHRASE}\n").as_bytes()).assert_ok();
+    cluster
+        .cli(0, &create, format!("{PASSPHRASE}\n").as_bytes())
+        .assert_ok();
     eventually("the job to report the link", limits::START, || {
         let jobs = cluster.cli(0, &["job", "list", "-o", "json"], b"").assert_ok().stdout;
         jobs.contains("symbolic link").then_some(()).ok_or(jobs)
@@ -198,7 +220,10 @@ fn recovered_learner_rejects_old_members() {
     cluster.nodes[1].kill();
     assert_error(recover(&[]), "pass --yes");
     let recovered = parse(recover(&["--yes"]));
-    assert_eq!((&recovered["removed"], &recovered["epoch"]), (&json!(["n1", "n2"]), &json!(1)));
+    assert_eq!(
+        (&recovered["removed"], &recovered["epoch"]),
+        (&json!(["n1", "n2"]), &json!(1))
+    );
     assert_eq!(parse(recover(&["--yes"]))["changed"], false);
 
     // The old voters come back first and form their own quorum.
@@ -226,17 +251,29 @@ fn recovered_learner_rejects_old_members() {
     cluster.nodes[0].kill();
     let status = cluster.nodes[1].process().as_mut().unwrap().wait(limits::START);
     assert!(!status.success());
-    assert!(cluster.nodes[1].log_tail().contains("the node stopped: node n3 was recovered"));
+    assert!(
+        cluster.nodes[1]
+            .log_tail()
+            .contains("the node stopped: node n3 was recovered")
+    );
 
     std::fs::remove_dir_all(&cluster.nodes[0].data_dir).unwrap();
-    assert_error(cluster.run_join(&cluster.nodes[0], &old_token), "rejected the join request");
+    assert_error(
+        cluster.run_join(&cluster.nodes[0], &old_token),
+        "rejected the join request",
+    );
     cluster.run_join(&cluster.nodes[0], &cluster.join_token(2)).assert_ok();
     cluster.nodes[0].start();
     cluster.wait_ready(0);
     cluster.wait_voters(2);
     assert_eq!(cluster.api(0).get("/api/v1/accounts/new").status, 200);
     let nodes = api.get("/api/v1/nodes").json();
-    let ids: Vec<_> = nodes["nodes"].as_array().unwrap().iter().map(|node| node["id"].as_u64().unwrap()).collect();
+    let ids: Vec<_> = nodes["nodes"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|node| node["id"].as_u64().unwrap())
+        .collect();
     assert!(ids[0] == 3 && ids[1] > 1_000_000_000, "{ids:?}");
     cluster.assert_no_panics();
 }

@@ -1,8 +1,9 @@
 //! Cluster lifecycle, failures, live reconfiguration, secrets and observability.
 
-mod backup;
 mod alerts;
+mod backup;
 mod bootstrap;
+mod certificates;
 mod cluster_events;
 mod disk;
 mod live_reconfig;

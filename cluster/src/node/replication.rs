@@ -170,12 +170,9 @@ mod tests {
         let cluster = ClusterId([4; 16]);
         let ca = CertificateAuthority::generate(cluster).unwrap();
         let key = NodeKey::generate().unwrap();
-        let credentials = TlsCredentials {
-            cluster,
-            certificate: sign_csr(&ca, cluster, NodeId(1), &key.create_csr().unwrap()).unwrap(),
-            authority: ca.certificate().clone(),
-            key: key.to_pkcs8().to_vec().into(),
-        };
+        let certificate = sign_csr(&ca, cluster, NodeId(1), &key.create_csr().unwrap()).unwrap();
+        let key = key.to_pkcs8().to_vec().into();
+        let credentials = TlsCredentials::new(cluster, certificate, ca.certificate().clone(), key).unwrap();
         let (_peers, table) = watch::channel(Arc::new(PeerTable::new()));
         let client = Arc::new(Client::new(&credentials, table).unwrap());
         let (sender, receiver) = mpsc::channel::<Bytes>(1);
