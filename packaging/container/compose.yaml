@@ -103,5 +103,5 @@ volumes:
   node-2:
   node-3:
   files:
-  # Whoever can write to this volume can join the cluster.
+  # Anyone who can write to this volume can join the cluster.
   bootstrap:
