@@ -6,6 +6,7 @@ mod bootstrap;
 mod certificates;
 mod cluster_events;
 mod disk;
+mod jobs;
 mod live_reconfig;
 mod members;
 mod node_key;
