@@ -47,14 +47,17 @@ impl Vfs {
         path: &VirtualPath,
         content: impl Stream<Item = Result<Bytes, E>>,
     ) -> Result<(), E> {
-        let (pool, rel) = (self.inner.pool(storage), relative(path)?);
+        let (pool, rel) = (self.inner.pool(storage), writable_path(storage, path)?);
         let (inner, target) = (self.inner.clone(), storage.clone());
         let mut staged = pool.run(move || stage(&inner, &target)).await?;
         let mut content = std::pin::pin!(content);
         while let Some(chunk) = content.try_next().await? {
             let write = move || match (&staged.file).write_all(&chunk) {
                 Ok(()) => Ok(staged),
-                Err(error) => Err(map_errno("writing the file", Errno::from_io_error(&error).unwrap_or(Errno::IO))),
+                Err(error) => Err(map_errno(
+                    "writing the file",
+                    Errno::from_io_error(&error).unwrap_or(Errno::IO),
+                )),
             };
             staged = pool.run(write).await?;
         }
@@ -64,7 +67,7 @@ impl Vfs {
 
     /// Removes the file `path` from `storage`, if it exists.
     pub async fn remove_system_file(&self, storage: &Arc<Object<Storage>>, path: &VirtualPath) -> Result<(), VfsError> {
-        let (inner, target, rel) = (self.inner.clone(), storage.clone(), relative(path)?);
+        let (inner, target, rel) = (self.inner.clone(), storage.clone(), writable_path(storage, path)?);
         let remove = move || {
             let (folder, name) = split(&rel);
             let folder = inner.open_root(&target)?.open_folder(folder)?;
@@ -77,7 +80,11 @@ impl Vfs {
     }
 }
 
-fn relative(path: &VirtualPath) -> Result<Vec<u8>, VfsError> {
+/// Returns `path` relative to the storage's root, if the node may write there.
+fn writable_path(storage: &Object<Storage>, path: &VirtualPath) -> Result<Vec<u8>, VfsError> {
+    if storage.spec.read_only {
+        return Err(VfsError::Forbidden("the storage is read-only".to_owned()));
+    }
     if path.components().any(is_staging) {
         return Err(VfsError::InvalidName("the staging folder is reserved".to_owned()));
     }

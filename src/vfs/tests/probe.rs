@@ -113,6 +113,17 @@ async fn read_only_storage_is_never_written() {
     ] {
         assert!(matches!(result, Err(VfsError::Denied(_))), "{result:?}");
     }
+    let storage = (alice.vfs.inner.view)().storages.get("disk").unwrap().clone();
+    let (old, new) = (path("/alice/old"), path("/backup"));
+    for result in [
+        alice
+            .vfs
+            .create_system_file(&storage, &new, futures_util::stream::empty())
+            .await,
+        alice.vfs.remove_system_file(&storage, &old).await,
+    ] {
+        assert!(matches!(result, Err(VfsError::Forbidden(_))), "{result:?}");
+    }
     // A missing home is not created, and the cleanup removes nothing.
     let listing = alice.vfs.list(&fixture.session("bob"), &path("/")).await;
     assert_eq!(listing.err(), Some(VfsError::NotFound));
