@@ -89,7 +89,9 @@ impl Written {
 
 /// Returns whether a backup is due. One is also due after a change of folder, or if the clock was set far back.
 fn is_due(schedule: &BackupSchedule, written: Option<&Written>, now: UnixMillis) -> bool {
-    let newest = written.filter(|written| written.is_in_folder_of(schedule)).and_then(Written::newest);
+    let newest = written
+        .filter(|written| written.is_in_folder_of(schedule))
+        .and_then(Written::newest);
     schedule.enabled && newest.is_none_or(|newest| (now.0 - newest).abs() >= schedule.interval.signed_millis())
 }
 
@@ -166,7 +168,9 @@ impl BackupJob {
         // After a clock change, the name of an earlier backup that someone has removed can be used again.
         written.times.retain(|time| time / 1000 != summary.created_ms / 1000);
         written.times.push(summary.created_ms);
-        written.times = written.times.split_off(written.times.len().saturating_sub(MAX_TRACKED_BACKUPS));
+        written.times = written
+            .times
+            .split_off(written.times.len().saturating_sub(MAX_TRACKED_BACKUPS));
         lease.store(STATE_KEY, &written).await?;
         let expired = written.times.len().saturating_sub(spec.retention.max(1) as usize);
         if expired > 0 {
@@ -192,7 +196,10 @@ impl BackupJob {
         let context = Secret::context(Kind::BackupSchedule, &schedule.name);
         let passphrase = self.cluster.unseal(&context, &schedule.spec.passphrase.sealed).await?;
         self.cluster.linearize(READ_TIMEOUT).await?;
-        let backup = self.cluster.backup(Passphrase::new(passphrase)?, self.clock.now().0).await?;
+        let backup = self
+            .cluster
+            .backup(Passphrase::new(passphrase)?, self.clock.now().0)
+            .await?;
         let summary = backup.summary.clone();
         let chunks = futures_util::stream::try_unfold(backup, |mut backup: Backup| async move {
             Ok::<_, ScheduleError>(backup.next_chunk().await?.map(|chunk| (chunk, backup)))
@@ -203,13 +210,19 @@ impl BackupJob {
     }
 
     /// Records the event of an attempt, and returns its error.
-    fn record(&self, schedule: &Object<BackupSchedule>, result: Result<BackupSummary, ScheduleError>) -> Option<String> {
+    fn record(
+        &self,
+        schedule: &Object<BackupSchedule>,
+        result: Result<BackupSummary, ScheduleError>,
+    ) -> Option<String> {
         let error = result.as_ref().err().map(ToString::to_string);
         if let Some(error) = &error {
             tracing::error!(schedule = %schedule.name, error, "a scheduled backup failed");
         }
         let summary = result.ok();
-        let path = summary.as_ref().and_then(|summary| file_path(schedule, summary.created_ms).ok());
+        let path = summary
+            .as_ref()
+            .and_then(|summary| file_path(schedule, summary.created_ms).ok());
         self.journal.record(Event::ScheduledBackup {
             schedule: schedule.name.clone(),
             storage: schedule.spec.storage.name().clone(),

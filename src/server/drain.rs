@@ -105,7 +105,12 @@ impl NodeDrain {
     pub fn register_metrics(self: &Arc<Self>, metrics: &Metrics) {
         let drain = self.clone();
         metrics.on_scrape("drain", move |samples| {
-            samples.gauge("argosy_node_drained", "1 if this node is drained.", &[], drain.is_drained());
+            samples.gauge(
+                "argosy_node_drained",
+                "1 if this node is drained.",
+                &[],
+                drain.is_drained(),
+            );
         });
     }
 
@@ -154,7 +159,11 @@ impl NodeDrain {
                 io::Error::new(error.kind(), format!("failed to update {}: {error}", marker.display()))
             })?;
             tracing::info!(drained, "drain state changed");
-            self.journal.record(if drained { Event::NodeDrained } else { Event::NodeUndrained });
+            self.journal.record(if drained {
+                Event::NodeDrained
+            } else {
+                Event::NodeUndrained
+            });
         }
         self.mode.send_replace(mode);
         Ok(())
@@ -200,7 +209,12 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let start = || {
             let delay = Arc::new(ShutdownDelay::new(Some(Duration::from_secs(600))));
-            NodeDrain::load(dir.path(), delay, watch::channel(Default::default()).1, Journal::default())
+            NodeDrain::load(
+                dir.path(),
+                delay,
+                watch::channel(Default::default()).1,
+                Journal::default(),
+            )
         };
         let drain = start();
         assert_eq!(drain.not_ready_reason(), None);

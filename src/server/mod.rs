@@ -108,13 +108,13 @@ impl Node {
         let (replica_problems, problems_rx) = watch::channel(Vec::new());
         let data_dirs = cluster::data_dirs::of_this_node(&config);
         let probes = StorageProbes::default();
-        let backup_times = backup_schedule::BackupTimes::default();
-        let (times, views, cluster_clock) = (backup_times.clone(), view.clone(), clock.clone());
-        metrics.on_scrape("backups", move |samples| {
-            times.report_metrics(samples, &views(), cluster_clock.now());
-        });
         let shutdown_delay = Arc::new(shutdown_delay::ShutdownDelay::new(config.shutdown_delay));
-        let drain = drain::NodeDrain::load(&config.data_dir, shutdown_delay.clone(), enforced_rx.clone(), journal.clone());
+        let drain = drain::NodeDrain::load(
+            &config.data_dir,
+            shutdown_delay.clone(),
+            enforced_rx.clone(),
+            journal.clone(),
+        );
         drain.register_metrics(&metrics);
         let enforcement = enforcement_source(
             drain.clone(),
@@ -244,6 +244,11 @@ impl Node {
         let reconciler = workers::start_reconcilers(&supervisor, reconciler, prepare, stopped.clone());
 
         register_state_metrics(&metrics, &cluster, &registry, &vfs, &enforced_rx, &clocks);
+        let backup_times = backup_schedule::BackupTimes::default();
+        let (times, views, cluster_clock) = (backup_times.clone(), view.clone(), clock.clone());
+        metrics.on_scrape("backups", move |samples| {
+            times.report_metrics(samples, &views(), cluster_clock.now());
+        });
         let admin = AdminApi::new(AdminApiDeps {
             cluster: Arc::new(cluster.clone()),
             registry: registry.clone(),

@@ -91,7 +91,9 @@ pub fn start_housekeeping(supervisor: &Supervisor, context: WorkerContext, stop:
     workers.spawn("ban-expiry", |cx, stop| {
         bans::remove_expired(cx.cluster, cx.clocks.cluster, cx.node, stop)
     });
-    workers.spawn("backup-age", |cx, stop| until_stopped(stop, cx.backup_times.refresh(cx.cluster)));
+    workers.spawn("backup-age", |cx, stop| {
+        until_stopped(stop, cx.backup_times.refresh(cx.cluster))
+    });
     workers.spawn("job-scheduler", |cx, stop| {
         until_stopped(stop, scheduler::run(job_context(&cx)))
     });

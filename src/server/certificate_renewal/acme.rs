@@ -17,8 +17,8 @@ use futures_util::future::{BoxFuture, join_all};
 use http::StatusCode;
 use http_body_util::{BodyExt, Full};
 use instant_acme::{
-    Account, AuthorizationStatus, BodyWrapper, BytesResponse, ChallengeStatus, ChallengeType, Error, ExternalAccountKey,
-    Identifier, NewAccount, NewOrder, Order, OrderStatus, RetryPolicy,
+    Account, AuthorizationStatus, BodyWrapper, BytesResponse, ChallengeStatus, ChallengeType, Error,
+    ExternalAccountKey, Identifier, NewAccount, NewOrder, Order, OrderStatus, RetryPolicy,
 };
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -37,7 +37,10 @@ pub fn challenge_source(cluster: Cluster<Catalog>, clock: Clock) -> ChallengeSou
         // The clock of the node that orders may be ahead.
         let now = add(clock.now(), Duration::from_millis(limits::MAX_CLOCK_SKEW_MILLIS));
         let (cluster, view) = (cluster.clone(), cluster.view());
-        let due = view.certificates.values().filter(|object| object.spec.acme.is_some() && is_due(object, now));
+        let due = view
+            .certificates
+            .values()
+            .filter(|object| object.spec.acme.is_some() && is_due(object, now));
         let due: Vec<_> = due.map(|object| JobId::new(JOB_KIND, &object.name)).collect();
         Box::pin(async move {
             let mut challenges = Vec::new();
@@ -64,7 +67,10 @@ impl instant_acme::HttpClient for Transport {
         Box::pin(async move {
             let (head, body) = request.into_parts();
             let Ok(body) = body.collect().await;
-            let response = transport.client.send(http::Request::from_parts(head, body.to_bytes())).await;
+            let response = transport
+                .client
+                .send(http::Request::from_parts(head, body.to_bytes()))
+                .await;
             let response = response.map_err(|error| Error::Other(error.into()))?;
             let status = response.status();
             if matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE) {
@@ -95,7 +101,11 @@ struct StoredOrder {
 }
 
 /// Returns a new chain for `key`.
-pub(super) async fn obtain(attempt: &mut Attempt<'_>, settings: &Acme, key: &GeneratedKey) -> Result<Vec<x509::Certificate>, RenewalError> {
+pub(super) async fn obtain(
+    attempt: &mut Attempt<'_>,
+    settings: &Acme,
+    key: &GeneratedKey,
+) -> Result<Vec<x509::Certificate>, RenewalError> {
     let challenge_type = challenge_type(&attempt.job.cluster.view(), settings.challenge)?;
     let trust = match &settings.ca_certificates {
         Some(text) => ServerTrust::Authorities(pem::parse_certificates(text)?),
@@ -136,13 +146,19 @@ pub(super) async fn obtain(attempt: &mut Attempt<'_>, settings: &Acme, key: &Gen
 
 /// Chooses a challenge that an enabled service can answer, preferring services on the ports that CAs connect to.
 fn challenge_type(view: &View, wanted: Option<AcmeChallenge>) -> Result<ChallengeType, RenewalError> {
-    let enabled = view.services.values().map(|object| &object.spec).filter(|service| service.enabled);
+    let enabled = view
+        .services
+        .values()
+        .map(|object| &object.spec)
+        .filter(|service| service.enabled);
     let candidates = enabled.filter_map(|service| match service.kind {
         ServiceKind::Http => Some((service.port != 80, AcmeChallenge::Http01)),
         ServiceKind::Https => Some((service.port != 443, AcmeChallenge::TlsAlpn01)),
         _ => None,
     });
-    let best = candidates.filter(|(_, challenge)| wanted.is_none_or(|wanted| wanted == *challenge)).min();
+    let best = candidates
+        .filter(|(_, challenge)| wanted.is_none_or(|wanted| wanted == *challenge))
+        .min();
     match best {
         Some((_, AcmeChallenge::Http01)) => Ok(ChallengeType::Http01),
         Some((_, AcmeChallenge::TlsAlpn01)) => Ok(ChallengeType::TlsAlpn01),
@@ -155,16 +171,25 @@ fn challenge_type(view: &View, wanted: Option<AcmeChallenge>) -> Result<Challeng
 }
 
 /// Returns the certificate's account with its contacts up to date. Registers one if the CA does not know it.
-async fn open_account(attempt: &mut Attempt<'_>, settings: &Acme, transport: &Transport) -> Result<Account, RenewalError> {
+async fn open_account(
+    attempt: &mut Attempt<'_>,
+    settings: &Acme,
+    transport: &Transport,
+) -> Result<Account, RenewalError> {
     let builder = || Account::builder_with_http(Box::new(transport.clone()));
-    let contacts: Vec<_> = settings.contacts.iter().map(|address| format!("mailto:{address}")).collect();
+    let contacts: Vec<_> = settings
+        .contacts
+        .iter()
+        .map(|address| format!("mailto:{address}"))
+        .collect();
     let contacts: Vec<_> = contacts.iter().map(String::as_str).collect();
     if let Some(stored) = &attempt.spec.acme_account {
         let credentials = serde_json::from_slice(&attempt.unseal(stored).await?)?;
         let account = builder().from_credentials(credentials).await?;
         match account.update_contacts(&contacts).await {
             Ok(()) => return Ok(account),
-            Err(Error::Api(problem)) if problem.r#type.as_deref() == Some("urn:ietf:params:acme:error:accountDoesNotExist") => {}
+            Err(Error::Api(problem))
+                if problem.r#type.as_deref() == Some("urn:ietf:params:acme:error:accountDoesNotExist") => {}
             Err(error) => return Err(error.into()),
         }
     }
@@ -178,7 +203,9 @@ async fn open_account(attempt: &mut Attempt<'_>, settings: &Acme, transport: &Tr
         terms_of_service_agreed: settings.agree_to_terms,
         only_return_existing: false,
     };
-    let (account, credentials) = builder().create(&request, settings.directory.clone(), binding.as_ref()).await?;
+    let (account, credentials) = builder()
+        .create(&request, settings.directory.clone(), binding.as_ref())
+        .await?;
     attempt.spec.acme_account = Some(attempt.seal(&Zeroizing::new(serde_json::to_vec(&credentials)?))?);
     attempt.commit().await?;
     Ok(account)
@@ -222,7 +249,10 @@ async fn validate(attempt: &Attempt<'_>, order: &mut Order, challenge_type: Chal
                 return Err(RenewalError::ChallengeNotOffered(name));
             };
             let key_authorization = challenge.key_authorization().as_str().to_owned();
-            challenges.push(Challenge { name, key_authorization });
+            challenges.push(Challenge {
+                name,
+                key_authorization,
+            });
         }
     }
     let revision = attempt.lease.store(CHALLENGES_KEY, &challenges).await?;
@@ -269,8 +299,12 @@ async fn wait_for_members(cluster: &Cluster<Catalog>, revision: u64) {
         };
         let request = peers::encode(&request).ok()?;
         loop {
-            let response = cluster.call(node, ENFORCED, request.clone(), limits::CHALLENGE_PUBLISH_TIMEOUT).await;
-            let report = response.ok().and_then(|response| peers::decode::<EnforcementReport>(ENFORCED, &response).ok());
+            let response = cluster
+                .call(node, ENFORCED, request.clone(), limits::CHALLENGE_PUBLISH_TIMEOUT)
+                .await;
+            let report = response
+                .ok()
+                .and_then(|response| peers::decode::<EnforcementReport>(ENFORCED, &response).ok());
             if report.is_some_and(|report| report.revision >= revision) {
                 return Some(());
             }
@@ -287,9 +321,16 @@ mod tests {
 
     #[test]
     fn parses_both_forms_of_retry_after() {
-        for (text, seconds) in [("90", Some(90)), ("Thu, 01 Jan 1970 01:00:00 GMT", Some(3600)), ("soon", None)] {
+        for (text, seconds) in [
+            ("90", Some(90)),
+            ("Thu, 01 Jan 1970 01:00:00 GMT", Some(3600)),
+            ("soon", None),
+        ] {
             let headers = http::HeaderMap::from_iter([(http::header::RETRY_AFTER, text.parse().unwrap())]);
-            assert_eq!(retry_after(&headers, SystemTime::UNIX_EPOCH), seconds.map(Duration::from_secs));
+            assert_eq!(
+                retry_after(&headers, SystemTime::UNIX_EPOCH),
+                seconds.map(Duration::from_secs)
+            );
         }
     }
 }

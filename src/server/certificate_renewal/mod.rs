@@ -13,7 +13,8 @@ use argosy_admin::certificates::pem::PemError;
 use argosy_cluster::{Cluster, NodeError};
 use argosy_events::{Event, Journal};
 use argosy_model::catalog::{
-    Catalog, Certificate, IssuedCertificate, Kind, Object, ObjectKey, Precondition, Secret, ServiceKind, Transaction, View,
+    Catalog, Certificate, IssuedCertificate, Kind, Object, ObjectKey, Precondition, Secret, ServiceKind, Transaction,
+    View,
 };
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::ids::Name;
@@ -88,7 +89,11 @@ impl Backoff {
         Self {
             failures: earlier.saturating_add(1),
             reason: error.to_string(),
-            retry_at: add(now, own.min(limits::MAX_RENEWAL_RETRY_DELAY).max(requested.unwrap_or_default())),
+            retry_at: add(
+                now,
+                own.min(limits::MAX_RENEWAL_RETRY_DELAY)
+                    .max(requested.unwrap_or_default()),
+            ),
             revision,
             rate_limited: requested.is_some(),
         }
@@ -96,12 +101,17 @@ impl Backoff {
 
     /// Returns whether to try again. A change of configuration ends the wait, because it may have fixed the cause.
     fn is_over(&self, certificate_revision: u64, service_revision: u64, now: UnixMillis) -> bool {
-        now >= self.retry_at || certificate_revision > self.revision || (service_revision > self.revision && !self.rate_limited)
+        now >= self.retry_at
+            || certificate_revision > self.revision
+            || (service_revision > self.revision && !self.rate_limited)
     }
 }
 
 fn add(time: UnixMillis, duration: Duration) -> UnixMillis {
-    UnixMillis(time.0.saturating_add(i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)))
+    UnixMillis(
+        time.0
+            .saturating_add(i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)),
+    )
 }
 
 fn is_due(object: &Object<Certificate>, now: UnixMillis) -> bool {
@@ -135,7 +145,8 @@ impl Job for CertificateRenewal {
 
     fn instances(&self, view: &View) -> Vec<Name> {
         let certificates = view.certificates.values();
-        let renewed = certificates.filter(|object| object.spec.pending_key.is_some() || object.spec.renews_at().is_some());
+        let renewed =
+            certificates.filter(|object| object.spec.pending_key.is_some() || object.spec.renews_at().is_some());
         renewed.map(|object| object.name.clone()).collect()
     }
 
@@ -160,7 +171,10 @@ impl CertificateRenewal {
                 if backoff.take().is_some() {
                     lease.store(BACKOFF_KEY, &backoff).await?;
                 }
-            } else if backoff.as_ref().is_none_or(|backoff| backoff.is_over(object.revision, services, now)) {
+            } else if backoff
+                .as_ref()
+                .is_none_or(|backoff| backoff.is_over(object.revision, services, now))
+            {
                 let mut attempt = Attempt {
                     job: self,
                     lease,
@@ -187,7 +201,8 @@ impl CertificateRenewal {
                     }
                 }
             }
-            let describe = |backoff: &Backoff| format!("{} (next attempt at {})", backoff.reason, backoff.retry_at.to_rfc3339());
+            let describe =
+                |backoff: &Backoff| format!("{} (next attempt at {})", backoff.reason, backoff.retry_at.to_rfc3339());
             lease.report(backoff.as_ref().map(describe)).await?;
             tokio::time::sleep(limits::RENEWAL_CHECK_INTERVAL).await;
         }
