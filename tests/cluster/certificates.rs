@@ -125,15 +125,15 @@ fn custom_admin_certificate_is_presented_only_for_its_names() {
     cluster.wait_ready(0);
     let cluster_ca = node.data_dir.join("cluster/ca.crt");
     let (chain, key) = (cluster.path("admin.crt"), cluster.path("admin.key"));
-    let import = |name: &str, options: &[&str]| {
+    let import = |name: &str| {
         let certified = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
         std::fs::write(&chain, certified.cert.pem()).unwrap();
         std::fs::write(&key, certified.signing_key.serialize_pem()).unwrap();
         let files = ["--chain", chain.to_str().unwrap(), "--private", key.to_str().unwrap()];
-        let args = [&["certificate", "import", "admin", "--wait"], &files[..], options].concat();
+        let args = [&["certificate", "import", "admin", "--wait"], &files[..]].concat();
         cluster.cli(0, &args, b"")
     };
-    import(CUSTOM, &[]).assert_ok();
+    import(CUSTOM).assert_ok();
     assert!(!curl_accepts(&cluster, 0, CUSTOM, &chain));
     let select = ["settings", "set", "--admin-certificate", "admin", "--wait"];
     cluster.cli(0, &select, b"").assert_ok();
@@ -146,9 +146,9 @@ fn custom_admin_certificate_is_presented_only_for_its_names() {
         .delete("/api/v1/certificates/admin")
         .assert_problem(&[409]);
 
-    import(CUSTOM, &["--replace"]).assert_ok();
+    import(CUSTOM).assert_ok();
     assert!(curl_accepts(&cluster, 0, CUSTOM, &chain));
-    let unusable = import("192.0.2.7", &["--replace"]).assert_failed();
+    let unusable = import("192.0.2.7").assert_failed();
     assert!(unusable.combined().contains("DNS name"), "{}", unusable.combined());
     cluster
         .api(0)
