@@ -201,6 +201,8 @@ fn recovered_learner_rejects_old_members() {
     learner.start();
     cluster.nodes.push(learner);
     cluster.wait_ready(2);
+    super::certificates::rotate_key(&cluster, 0, "n3");
+    cluster.cli(2, &["cluster-ca", "rotate"], b"").assert_ok();
     let old_token = cluster.join_token(0);
     let kept = Account::create(&cluster);
     let recover = |flags: &[&str]| cluster.cli(2, &[&["recover", "-o", "json"], flags].concat(), b"");

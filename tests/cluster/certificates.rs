@@ -61,7 +61,8 @@ fn expiry(cluster: &Cluster, name: &str) -> f64 {
     metric(cluster, 0, &series)
 }
 
-fn rotate_key(cluster: &Cluster, via: usize, name: &str) {
+/// Rotates the key of the node `name` through node `via`.
+pub(super) fn rotate_key(cluster: &Cluster, via: usize, name: &str) {
     // The command fails if an election intervenes, and is then repeated.
     eventually("a new key", limits::START, || {
         let output = cluster.cli(via, &["node", "rotate-key", name], b"");
