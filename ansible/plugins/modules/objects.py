@@ -46,14 +46,13 @@ def stored(kind, objects):
 
 
 def keep_generated_keys(objects):
-    """Omits the request for a self-signed certificate or a CSR if the certificate exists."""
+    """Omits a signing request if one is pending, or if the certificate has the requested names."""
     for spec, current in stored("certificate", objects):
         names = {name.partition(":")[2] for name in current["names"]}
-        for field in {"self_signed", "request"} & spec.keys():
-            is_pending = field == "request" and current["csr"]
-            if is_pending or names == {name.lower() for name in spec[field].get("names", [])}:
-                del spec[field]
-                spec.pop("algorithm", None)
+        request = spec.get("request")
+        if request and (current["csr"] or names == {name.lower() for name in request.get("names", [])}):
+            del spec["request"]
+            spec.pop("algorithm", None)
 
 
 def keep_passwords(objects):
@@ -83,8 +82,10 @@ def keep_other_secrets(objects, changes):
         if change.get("action") == "update":
             # The server does compare private keys and hashes.
             for field in set(change.get("secrets_changed", [])) - {"password", "private", "secret_hash"}:
-                if item["spec"].get(field):
-                    del item["spec"][field]
+                parent, _, name = field.rpartition(".")
+                fields = (item["spec"].get(parent) or {}) if parent else item["spec"]
+                if fields.get(name):
+                    del fields[name]
                     found = True
     return found
 
