@@ -215,7 +215,7 @@ impl Node {
             tls_configs.admin_identity(),
         ));
         let scraped = admin_tls.clone();
-        metrics.on_scrape("admin-tls", move |samples| scraped.report_metrics(samples));
+        metrics.on_scrape("admin_tls", move |samples| scraped.report_metrics(samples));
         let reconciler = Reconciler {
             view: view.clone(),
             revisions: cluster.revisions(),

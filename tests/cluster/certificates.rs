@@ -149,7 +149,8 @@ fn custom_admin_certificate_is_presented_only_for_its_names() {
 
     import(CUSTOM).assert_ok();
     assert!(curl_accepts(&cluster, 0, CUSTOM, &chain));
-    let unusable = import("192.0.2.7").assert_failed();
+    import("192.0.2.7").assert_ok();
+    let unusable = cluster.cli(0, &select, b"").assert_failed();
     assert!(unusable.combined().contains("DNS name"), "{}", unusable.combined());
     cluster
         .api(0)
