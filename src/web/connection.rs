@@ -58,8 +58,8 @@ pub struct Connection {
     failures: AtomicU32,
     /// Notified when the maximum number of failed logins is reached.
     too_many_failures: Notify,
-    /// Set once a request has arrived over HTTP/2.
-    is_http2: AtomicBool,
+    /// Set if an HTTP/2 client has started a request on a drained node, and must send later ones elsewhere.
+    needs_goaway: AtomicBool,
 }
 
 impl Connection {
@@ -154,7 +154,7 @@ pub async fn serve(service: Arc<HttpService>, settings: Arc<Object<Service>>, ac
         limiter: RequestLimiter::new(&REQUEST_POOL, Some(permit)),
         accepted_credentials: Mutex::new(None),
         failures: AtomicU32::new(0),
-        is_http2: AtomicBool::new(false),
+        needs_goaway: AtomicBool::new(false),
         too_many_failures: Notify::new(),
     });
     let spec = &connection.settings.spec;
@@ -164,12 +164,16 @@ pub async fn serve(service: Arc<HttpService>, settings: Arc<Object<Service>>, ac
     let http_service = service_fn(move |request: Request<Incoming>| {
         let (limiter, connection, drain) = (handler.limiter.clone(), handler.clone(), handler_drain.clone());
         let is_http2 = request.version() == Version::HTTP_2;
-        connection.is_http2.store(is_http2, Ordering::Relaxed);
+        connection
+            .needs_goaway
+            .store(is_http2 && drain.is_closing_idle(), Ordering::Relaxed);
         limiter.serve(request, move |request| {
             handle(connection, request).map(move |mut response| {
                 // Announce the close, so that the client sends its next request on a new connection.
                 if !is_http2 && drain.is_closing_idle() {
-                    response.headers_mut().insert(header::CONNECTION, http::HeaderValue::from_static("close"));
+                    response
+                        .headers_mut()
+                        .insert(header::CONNECTION, http::HeaderValue::from_static("close"));
                 }
                 response
             })
@@ -204,8 +208,8 @@ pub async fn serve(service: Arc<HttpService>, settings: Arc<Object<Service>>, ac
             () = tokio::time::sleep(WATCHDOG_INTERVAL) => {
                 let now = Instant::now();
                 let is_drained = drain.is_closing_idle();
-                // The end of a response may still be buffered, so the shutdown itself gets the normal timeout.
-                let drained_idle = (is_drained && !shutting_down).then_some(DRAINED_IDLE_TIMEOUT);
+                // The end of a response may still be buffered, so the shutdown itself gets as long as a stalled body.
+                let drained_idle = is_drained.then_some(if shutting_down { stall } else { DRAINED_IDLE_TIMEOUT });
                 let idle = idle.into_iter().chain(drained_idle).min();
                 match watchdog.check(&activity, now, idle, stall) {
                     Liveness::Stalled => {
@@ -216,7 +220,7 @@ pub async fn serve(service: Arc<HttpService>, settings: Arc<Object<Service>>, ac
                     Liveness::Idle if shutting_down => return,
                     Liveness::Idle => true,
                     // GOAWAY lets the running requests finish.
-                    Liveness::Active if is_drained && connection.is_http2.load(Ordering::Relaxed) => true,
+                    Liveness::Active if connection.needs_goaway.load(Ordering::Relaxed) => true,
                     Liveness::Active => now >= login_deadline && !connection.is_authenticated() || connection.lacks_certificate(),
                 }
             }

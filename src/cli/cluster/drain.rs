@@ -41,12 +41,15 @@ pub async fn drain(context: &Context, args: DrainArgs) -> Result<(), CliError> {
         return output::print_message(context.format, &format!("node {name} is drained"), &state);
     }
     if state["drained"] != true {
-        return Err(CliError::new(Exit::Precondition, format!("node {name} was undrained by another request")));
+        return Err(CliError::new(
+            Exit::Precondition,
+            format!("node {name} was undrained by another request"),
+        ));
     }
     output::print_message(context.format, &format!("node {name} is still draining"), &state)?;
     let message = format!(
         "timed out waiting for {}; run the command again to keep waiting, or add --force to close the connections",
-        strings(&state["waiting_for"]).join(" and ")
+        strings(&state["waiting_for"]).join(", ")
     );
     Err(CliError::new(Exit::Partial, message))
 }
@@ -64,7 +67,7 @@ async fn wait(context: &Context, path: &str, mut state: Value, timeout: Duration
     let started = Instant::now();
     let (mut shown, mut shown_at, mut responded_at) = (String::new(), started, started);
     while state["drained"] == true && state["complete"] != true && started.elapsed() < timeout {
-        let progress = strings(&state["waiting_for"]).join(" and ");
+        let progress = strings(&state["waiting_for"]).join(", ");
         if progress != shown || shown_at.elapsed() >= limits::DRAIN_REPORT_INTERVAL {
             let (name, elapsed) = (output::format_scalar(&state["name"]), started.elapsed().as_secs());
             let line = format!("{name}: waiting for {progress} ({elapsed}s of {})", TimeSpan(timeout));
@@ -91,5 +94,9 @@ async fn node_path(context: &Context, node: Option<String>, verb: &str) -> Resul
 }
 
 fn strings(list: &Value) -> Vec<&str> {
-    list.as_array().into_iter().flatten().filter_map(Value::as_str).collect()
+    list.as_array()
+        .into_iter()
+        .flatten()
+        .filter_map(Value::as_str)
+        .collect()
 }
