@@ -26,8 +26,9 @@ pub const SNAPSHOT_SEND_TIMEOUT: Duration = Duration::from_secs(600);
 pub const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for one leadership confirmation (ReadIndex) in the Raft core.
 pub const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum number of log entries in one message to a follower.
-pub const MAX_APPEND_ENTRIES: u64 = 64;
+/// Maximum number of log entries in one message to a follower. A new leader finds the end of a follower's log by a
+/// binary search with messages of this size, each of which takes a round trip.
+pub const MAX_APPEND_ENTRIES: u64 = 2_048;
 /// Maximum number of AppendEntries messages in flight to one member. The member writes one to disk while the next is in
 /// transit; entries that arrive in the meantime are batched.
 pub const MAX_APPENDS_IN_FLIGHT: usize = 2;
@@ -93,8 +94,9 @@ pub const LOG_SYNC_WAIT: Duration = Duration::from_micros(20);
 /// Time that a commit index update waits to be written together with log entries. A node that is killed during the wait
 /// and restarts without its peers resumes from the older commit index.
 pub const LOG_COMMIT_WAIT: Duration = Duration::from_millis(20);
-/// Maximum bytes of log entries in one message to a follower. A larger entry is sent on its own.
-pub const MAX_APPEND_BYTES: usize = MAX_COMMAND_BYTES;
+/// Maximum bytes of log entries in one message to a follower. A larger entry is sent on its own. A message must
+/// cross a slow link within [`APPEND_TIMEOUT`].
+pub const MAX_APPEND_BYTES: usize = 512 * 1024;
 /// Maximum number of rows returned by one read.
 pub const MAX_READ_ROWS: usize = 1_000;
 /// Maximum bytes of keys and values returned by one read. A larger row is returned on its own.

@@ -68,7 +68,7 @@ pub(super) struct Inner<RT: AsyncRuntime, M: StateMachine> {
     pub(super) fatal: FatalLatch,
     stopping: AtomicBool,
     pub(super) last_leader_contact: Mutex<Option<RT::Instant>>,
-    pub(super) links: Mutex<PeerLinks>,
+    pub(super) links: Arc<Mutex<PeerLinks>>,
     pub(super) health: Mutex<LocalHealth>,
     /// Transport for the RPCs that do not go through openraft (state reports and repair).
     pub(super) peer_transport: Box<dyn DynPeerTransport>,
@@ -100,7 +100,8 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
         .map_err(|error| stopped(error.to_string()))?;
         let published = machine.published();
         let peer_transport = Box::new(transport.clone());
-        let network = Network::<RT, T>::new(transport);
+        let links = Arc::<Mutex<PeerLinks>>::default();
+        let network = Network::<RT, T>::new(transport, links.clone());
         let raft = Raft::new(config.node.0, Arc::new(raft_config), network, log, machine)
             .await
             .map_err(|error| stopped(error.to_string()))?;
@@ -114,7 +115,7 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
                 fatal,
                 stopping: AtomicBool::new(false),
                 last_leader_contact: Mutex::new(None),
-                links: Mutex::default(),
+                links,
                 health: Mutex::default(),
                 peer_transport,
             }),

@@ -4,6 +4,7 @@
 
 use std::future::Future;
 use std::marker::PhantomData;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -18,10 +19,12 @@ use openraft::raft::{
     VoteRequest, VoteResponse,
 };
 use openraft::{AsyncRuntime, RaftNetworkFactory, RaftNetworkV2};
+use parking_lot::Mutex;
 
 use super::convert;
 use super::pipeline;
 use super::snapshot::{SnapshotData, SnapshotReader};
+use super::timing::PeerLinks;
 use super::types::{NodeRecord, RaftSnapshot, RaftVote, TypeConfig};
 use crate::NodeId;
 use crate::envelope::wire::{AppendReplyV1, Framed, SnapshotHeaderV1, SnapshotReplyV1, TransferReplyV1, VoteReplyV1};
@@ -179,13 +182,15 @@ impl<T: PeerTransport> DynPeerTransport for T {
 /// Creates one [`Connection`] per member.
 pub(super) struct Network<RT, T> {
     transport: T,
+    links: Arc<Mutex<PeerLinks>>,
     runtime: PhantomData<fn() -> RT>,
 }
 
 impl<RT, T> Network<RT, T> {
-    pub(super) fn new(transport: T) -> Self {
+    pub(super) fn new(transport: T, links: Arc<Mutex<PeerLinks>>) -> Self {
         Self {
             transport,
+            links,
             runtime: PhantomData,
         }
     }
@@ -197,6 +202,7 @@ impl<RT: AsyncRuntime, T: PeerTransport> RaftNetworkFactory<TypeConfig<RT>> for 
     async fn new_client(&mut self, target: u64, node: &NodeRecord) -> Connection<RT, T> {
         Connection {
             transport: self.transport.clone(),
+            links: self.links.clone(),
             peer: Peer {
                 id: NodeId(target),
                 record: node.clone(),
@@ -210,6 +216,7 @@ impl<RT: AsyncRuntime, T: PeerTransport> RaftNetworkFactory<TypeConfig<RT>> for 
 /// RPC client for one member.
 pub(super) struct Connection<RT, T> {
     transport: T,
+    links: Arc<Mutex<PeerLinks>>,
     peer: Peer,
     /// True once a failed snapshot transfer has been logged.
     snapshot_failure_logged: bool,
@@ -285,7 +292,8 @@ impl<RT: AsyncRuntime, T: PeerTransport> RaftNetworkV2<TypeConfig<RT>> for Conne
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig<RT>>> + openraft::OptionalSend + Unpin + 'static,
     {
-        let (appends, in_flight) = pipeline::encode_requests(input);
+        let applied = self.links.lock().applied(self.peer.id);
+        let (appends, in_flight) = pipeline::encode_requests(input, applied);
         let replies = self.transport.stream_appends(&self.peer, appends, option.hard_ttl());
         Box::pin(async move { Ok(pipeline::decode_replies(replies, in_flight)) })
     }

@@ -46,7 +46,10 @@ impl Shared {
 }
 
 /// Returns a stream of encoded requests. Each request is taken from `input` only once a permit is available.
-pub(super) fn encode_requests<RT, S>(input: S) -> (AppendStream, InFlightAppends)
+///
+/// Entries before `applied`, the member's last known applied index, are omitted. A new leader sends them only to find
+/// the end of the member's log, and commits nothing until they have arrived, which takes long over a distance.
+pub(super) fn encode_requests<RT, S>(input: S, applied: u64) -> (AppendStream, InFlightAppends)
 where
     RT: AsyncRuntime,
     S: Stream<Item = AppendEntriesRequest<TypeConfig<RT>>> + Send + Unpin + 'static,
@@ -56,11 +59,18 @@ where
         permits: Semaphore::new(MAX_APPENDS_IN_FLIGHT),
     });
     let (cancel_on_drop, cancelled) = oneshot::channel();
-    let next = |(mut input, shared): (S, Arc<Shared>)| async move {
+    let next = move |(mut input, shared): (S, Arc<Shared>)| async move {
         shared.permits.acquire().await.ok()?.forget();
-        let request = input.next().await?;
+        let mut request = input.next().await?;
         let last = request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id);
-        shared.ranges().push_back((request.prev_log_id, last));
+        let mut previous = request.prev_log_id;
+        let omitted = request.entries.partition_point(|entry| entry.log_id.index < applied);
+        if let Some(entry) = request.entries.drain(..omitted).next_back() {
+            // The member checks this ID as usual, so a wrong `applied` is safe. A conflict then says nothing about the
+            // position that openraft asked for.
+            (request.prev_log_id, previous) = (Some(entry.log_id), None);
+        }
+        shared.ranges().push_back((previous, last));
         Some((convert::append_to_wire(&request).encode(), (input, shared)))
     };
     let appends = futures_util::stream::unfold((input, shared.clone()), next).take_until(cancelled);
@@ -114,10 +124,55 @@ fn decode_reply<RT: AsyncRuntime>(
             (Ok(Ok(upto)), upto == last)
         }
         (AppendReplyV1::Conflict, Some(previous)) => (Ok(Err(StreamAppendError::Conflict(previous))), false),
-        (AppendReplyV1::Conflict, None) => (Err(protocol_error("conflict reported at the start of the log")), false),
+        (AppendReplyV1::Conflict, None) => (
+            Err(protocol_error("conflict at the start of the log or in omitted entries")),
+            false,
+        ),
         (AppendReplyV1::HigherVote(vote), _) => (
             Ok(Err(StreamAppendError::HigherVote(convert::vote_from_wire(&vote)))),
             false,
         ),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use openraft::entry::RaftEntry;
+    use openraft_rt_tokio::TokioRuntime;
+
+    use super::*;
+    use crate::envelope::wire::AppendV1;
+    use crate::raft::types::{LeaderId, LogEntry, RaftVote};
+
+    #[tokio::test]
+    async fn omits_entries_that_member_has_applied() {
+        let id = |index| LogId::new(LeaderId { term: 1, node_id: 1 }, index);
+        for (applied, sent, reply, expected) in [
+            (0, 10, AppendReplyV1::Success, "matches 19"),
+            (0, 10, AppendReplyV1::Conflict, "conflict"),
+            (15, 5, AppendReplyV1::Success, "matches 19"),
+            (15, 5, AppendReplyV1::Conflict, "retry"),
+            (99, 0, AppendReplyV1::Success, "matches 19"),
+        ] {
+            let request = AppendEntriesRequest::<TypeConfig<TokioRuntime>> {
+                vote: RaftVote::new(1, 1),
+                prev_log_id: Some(id(9)),
+                entries: (10..20)
+                    .map(|index| LogEntry::new(id(index), openraft::EntryPayload::Blank))
+                    .collect(),
+                leader_commit: None,
+            };
+            let (mut appends, in_flight) = encode_requests(futures_util::stream::iter([request]), applied);
+            let append = AppendV1::decode(&appends.next().await.unwrap()).unwrap();
+            assert_eq!(append.entries.len() as u64, sent);
+            assert_eq!(append.previous.unwrap().index, 19 - sent);
+            let replies = futures_util::stream::iter([Ok(reply.encode())]).boxed();
+            let outcome = match decode_replies::<TokioRuntime>(replies, in_flight).next().await.unwrap() {
+                Ok(Ok(matching)) => format!("matches {}", matching.unwrap().index),
+                Ok(Err(_)) => "conflict".to_owned(),
+                Err(_) => "retry".to_owned(),
+            };
+            assert_eq!(outcome, expected, "applied {applied}");
+        }
     }
 }

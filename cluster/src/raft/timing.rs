@@ -30,12 +30,20 @@ pub struct PeerLink {
 
 /// Recent probe results for each other member.
 #[derive(Debug, Default)]
-pub(super) struct PeerLinks(BTreeMap<NodeId, (PeerLink, VecDeque<Duration>)>);
+pub(super) struct PeerLinks(BTreeMap<NodeId, Probes>);
+
+#[derive(Debug, Default)]
+struct Probes {
+    link: PeerLink,
+    samples: VecDeque<Duration>,
+    /// The last applied index that the member reported.
+    applied: u64,
+}
 
 impl PeerLinks {
     /// Records the duration of a probe, or `None` if it failed.
     pub(super) fn record(&mut self, peer: NodeId, elapsed: Option<Duration>) {
-        let (link, samples) = self.0.entry(peer).or_default();
+        let Probes { link, samples, .. } = self.0.entry(peer).or_default();
         link.reachable = elapsed.is_some();
         samples.extend(elapsed);
         if samples.len() > ROUND_TRIP_SAMPLES {
@@ -47,6 +55,16 @@ impl PeerLinks {
         link.round_trip = sorted.get(sorted.len().saturating_sub(1) / 2).copied();
     }
 
+    /// Records the last applied index that `peer` reported.
+    pub(super) fn record_applied(&mut self, peer: NodeId, index: u64) {
+        self.0.entry(peer).or_default().applied = index;
+    }
+
+    /// Returns the last applied index that `peer` reported, or 0.
+    pub(super) fn applied(&self, peer: NodeId) -> u64 {
+        self.0.get(&peer).map_or(0, |probes| probes.applied)
+    }
+
     /// Discards the results of nodes that are no longer members.
     pub(super) fn retain(&mut self, is_member: impl Fn(&NodeId) -> bool) {
         self.0.retain(|peer, _| is_member(peer));
@@ -56,7 +74,7 @@ impl PeerLinks {
 impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
     /// Returns the link to `peer`, or `None` if it has not been probed yet.
     pub fn link(&self, peer: NodeId) -> Option<PeerLink> {
-        self.inner.links.lock().0.get(&peer).map(|(link, _)| *link)
+        self.inner.links.lock().0.get(&peer).map(|probes| probes.link)
     }
 
     /// Returns the longest measured round trip to one of `peers`, or zero. It is capped at [`MAX_ROUND_TRIP`], so that
@@ -133,7 +151,7 @@ mod tests {
                 reachable: probe.is_some(),
                 round_trip: expected.map(Duration::from_millis),
             };
-            assert_eq!(links.0[&NodeId(2)].0, link, "after {probe:?}");
+            assert_eq!(links.0[&NodeId(2)].link, link, "after {probe:?}");
         }
     }
 }

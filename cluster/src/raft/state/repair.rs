@@ -164,7 +164,10 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
                 .await;
             let elapsed = response.is_ok().then(|| openraft::Instant::elapsed(&sent));
             self.inner.links.lock().record(*id, elapsed);
-            Some((*id, StateReportV1::decode(&response.ok()?).ok()?))
+            let report = StateReportV1::decode(&response.ok()?).ok()?;
+            let applied = report.current.map_or(0, |(index, _)| index);
+            self.inner.links.lock().record_applied(*id, applied);
+            Some((*id, report))
         });
         let mut reports: BTreeMap<_, _> = join_all(requests).await.into_iter().flatten().collect();
         let repairing_peers: BTreeSet<NodeId> =
