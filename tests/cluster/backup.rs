@@ -149,7 +149,7 @@ fn schedule_retains_own_backups_and_does_not_follow_links() {
     let create = "backup-schedule create often --storage files --folder /backups --interval 1s --retention 2 \
                   --backup-passphrase-file -";
     let create: Vec<_> = create.split_whitespace().collect();
-    assert_error(cluster.cli(0, &create, b"short\n"), "at least 8 characters");
+    assert_error(cluster.cli(0, &create, b"short\n"), "needs at least 8");
     cluster
         .cli(0, &create, format!("{PASSPHRASE}\n").as_bytes())
         .assert_ok();

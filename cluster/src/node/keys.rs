@@ -299,7 +299,9 @@ pub(super) async fn key_pull_loop<M: StateMachine>(node: Arc<Node<M>>) {
     let mut rejected_since: Option<Instant> = None;
     loop {
         let lacking = node.lacks_keys();
-        if (lacking || node.is_leaderless()) && node.core.fatal().reason().is_none() {
+        // This includes a leader that has lost its quorum.
+        let superseded = node.superseded_reason().is_some() && !node.core.metrics().quorum;
+        if (lacking || superseded || node.is_leaderless()) && node.core.fatal().reason().is_none() {
             let report = node.pull_keys().await;
             if lacking && !node.lacks_keys() {
                 logged = false;
@@ -308,7 +310,7 @@ pub(super) async fn key_pull_loop<M: StateMachine>(node: Arc<Node<M>>) {
                 logged = true;
                 tracing::info!(last_error = report.last_error, "cluster keys are missing; retrying");
             }
-            let rejected = report.indicates_removal(node.core.metrics().quorum);
+            let rejected = superseded || report.indicates_removal(node.core.metrics().quorum);
             let since = rejected.then(|| *rejected_since.get_or_insert_with(Instant::now));
             rejected_since = since;
             if since.is_some_and(|since| since.elapsed() >= limits::REMOVAL_DETECTION_DELAY) {
