@@ -21,7 +21,7 @@ use super::unlock::UnlockArgs;
 use crate::cli::client::Client;
 use crate::cli::client::endpoint::Endpoint;
 use crate::cli::error::{self, CliError, Exit};
-use crate::cli::{SOCKET_NAME, input, limits, sys};
+use crate::cli::{Cli, Command, SOCKET_NAME, input, limits, sys};
 use crate::server::config;
 
 /// Exists in the data directory while the node is being created, so that an interrupted attempt can be discarded.
@@ -41,8 +41,7 @@ const NODE_VARIABLES: [(&str, &str, bool); 5] = [
 ];
 
 /// The command that the environment stands for.
-#[derive(Debug, Parser)]
-#[command(no_binary_name = true)]
+#[derive(Debug)]
 enum Creation {
     Init(InitArgs),
     Join(JoinArgs),
@@ -68,7 +67,7 @@ impl Creation {
                 return Err(CliError::usage(message));
             }
         };
-        let mut arguments: Vec<_> = words.iter().map(|word| (*word).to_owned()).collect();
+        let mut arguments: Vec<_> = ["argosy"].iter().chain(words).map(|word| (*word).to_owned()).collect();
         for (name, flag, required) in NODE_VARIABLES {
             match variable(name) {
                 Some(value) => arguments.push(format!("{flag}={value}")),
@@ -76,14 +75,19 @@ impl Creation {
                 None => {}
             }
         }
-        Self::try_parse_from(arguments).map_err(|error| {
+        let cli = Cli::try_parse_from(arguments).map_err(|error| {
             let text = error.to_string();
             let reason = text.lines().next().unwrap_or_default().trim_start_matches("error: ");
             let usage = CliError::usage(reason);
             NODE_VARIABLES
                 .iter()
                 .fold(usage, |usage, (name, flag, _)| usage.rename(flag, name))
-        })
+        })?;
+        match cli.command {
+            Command::Init(args) => Ok(Self::Init(args)),
+            Command::Join(args) => Ok(Self::Join(args)),
+            _ => Err(CliError::usage("ARGOSY_BOOTSTRAP does not select a command")),
+        }
     }
 
     fn run(&self, data: &Path, passphrase: Option<Passphrase>) -> Result<(), CliError> {
