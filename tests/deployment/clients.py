@@ -1,6 +1,9 @@
-"""Client load: OpenSSH and curl upload random files, download them again and compare them."""
+"""Client load: OpenSSH, curl and ftplib upload random files, download them again and compare them."""
 
+import ftplib
+import io
 import os
+import ssl
 import subprocess
 import threading
 import time
@@ -48,6 +51,14 @@ class Client:
         assert result.returncode == 0, f"{protocol} {verb} exited with {result.returncode}: {result.stderr}"
 
     def put(self, protocol, name, contents):
+        if protocol == "ftps":
+            # curl 7.88 omits close_notify if its send buffer is full, so the server rejects about 1% of its uploads.
+            context = ssl.create_default_context(cafile=self.folder / "files.crt")
+            options = {"context": context, "timeout": TRANSFER_TIMEOUT, "source_address": (ADDRESSES[protocol], 0)}
+            with ftplib.FTP_TLS(self.server, "alice", self.password, **options) as session:
+                session.prot_p()
+                session.storbinary(f"STOR {name}", io.BytesIO(contents))
+            return
         local = self.folder / f"{protocol}.put"
         local.write_bytes(contents)
         self.transfer(protocol, "put", name, local)
@@ -96,8 +107,8 @@ class Load:
                 if self.client.get(protocol, name) != contents:
                     self.corrupt.append(name)
                 self.verified[protocol] += 1
-            except (AssertionError, OSError) as error:
-                self.failures.append(Failure(protocol, start, time.monotonic(), str(error)))
+            except Exception as error:
+                self.failures.append(Failure(protocol, start, time.monotonic(), repr(error)))
 
     def wait_for_progress(self):
         before = dict(self.verified)

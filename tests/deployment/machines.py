@@ -35,7 +35,7 @@ def eventually(description, probe, timeout=WAIT_TIMEOUT):
         try:
             if last := probe():
                 return last
-        except (AssertionError, OSError) as error:
+        except (AssertionError, EOFError, OSError) as error:
             last = error
         assert time.monotonic() < deadline, f"timed out waiting for {description}: {last}"
         time.sleep(0.3)

@@ -111,7 +111,7 @@ def argosy(machine, *arguments):
 class Scenario:
     """Each stage starts from the state that the previous one left."""
 
-    STAGES = ["prepare", "install", "fail_over", "replace", "upgrade", "back_up", "recover", "resize", "restore"]
+    STAGES = ["prepare", "install", "serve", "fail_over", "replace", "upgrade", "back_up", "recover", "resize", "restore"]
 
     def __init__(self, arguments):
         self.program, self.ansible = arguments.program, arguments.tools / "ansible/bin"
@@ -220,11 +220,11 @@ class Scenario:
         print(f"  from prepared machines to three serving nodes: {time.monotonic() - playbook.start:.0f} s")
         playbook.succeeds()
         assert len(self.members(self.nodes[0])) == 3
-        revision = argosy(self.nodes[0], "export")["revision"]
         history = argosy(self.nodes[0], "history")
         assert self.playbook("install").succeeds() == 0
-        assert argosy(self.nodes[0], "history") == history, f"the second run made a change after revision {revision}"
+        assert argosy(self.nodes[0], "history") == history, "the second run changed an object"
 
+    def serve(self):
         (self.folder / "files.crt").write_text(argosy(self.nodes[0], "certificate", "show", "files")["spec"]["chain"])
         keys = run("ssh-keyscan", "-T", "60", "-p", "2022", self.nodes[0].address)
         (self.folder / "known_hosts").write_text(keys.replace(f"[{self.nodes[0].address}]", f"[{VIRTUAL_ADDRESS}]"))

@@ -37,28 +37,27 @@ OPTIONS = {
 ENFORCEMENT_TIMEOUT = 30
 
 
-def stored(kind, objects):
-    """Yields the wanted and the stored spec of each existing object of one kind."""
-    wanted = {item["name"]: item["spec"] for item in objects if item["kind"] == kind}
+def stored(kind, field, objects):
+    """Yields the wanted and the stored spec of each existing object of one kind that sets `field`."""
+    wanted = {item["name"]: item["spec"] for item in objects if item["kind"] == kind and item["spec"].get(field)}
     for item in node.query(kind, "list") if wanted else []:
         if item["name"] in wanted:
             yield wanted[item["name"]], item["spec"]
 
 
-def keep_generated_keys(objects):
-    """Omits a signing request if one is pending, or if the certificate has the requested names."""
-    for spec, current in stored("certificate", objects):
+def keep_requested_keys(objects):
+    """Omits a certificate signing request that is pending or fulfilled, because each one generates a key."""
+    for spec, current in stored("certificate", "request", objects):
         names = {name.partition(":")[2] for name in current["names"]}
-        request = spec.get("request")
-        if request and (current["csr"] or names == {name.lower() for name in request.get("names", [])}):
+        if current["csr"] or names == {name.lower() for name in spec["request"].get("names", [])}:
             del spec["request"]
             spec.pop("algorithm", None)
 
 
 def keep_passwords(objects):
     for kind in ("account", "administrator"):
-        for spec, current in stored(kind, objects):
-            if spec.get("password") and current["password_set"]:
+        for spec, current in stored(kind, "password", objects):
+            if current["password_set"]:
                 del spec["password"]
 
 
@@ -96,7 +95,7 @@ def apply(module):
         if not (isinstance(item, dict) and {"kind", "name"} <= item.keys() and isinstance(item.get("spec"), dict)):
             raise node.NodeError(f"object {index + 1} needs `kind`, `name` and `spec`")
     keeps_secrets = not module.params["update_secrets"]
-    keep_generated_keys(objects)
+    keep_requested_keys(objects)
     if keeps_secrets:
         keep_passwords(objects)
     changes = plan(objects)
