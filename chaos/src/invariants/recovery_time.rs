@@ -11,11 +11,17 @@ pub const GUARANTEE: &str = "after the faults end, every node serves again withi
 /// Maximum recovery time.
 pub const MAX_RECOVERY_TIME: Duration = Duration::from_secs(5);
 
-/// Checks the recovery time of each probe. `None` means that the probe never succeeded.
-pub fn check(recovery_times: &[(String, Option<Duration>)]) -> Vec<Violation> {
+/// Returns the maximum recovery time of real nodes that are `round_trip` apart. A restarted node opens connections in
+/// both directions and catches up before it serves, which takes many round trips.
+pub fn limit_at(round_trip: Duration) -> Duration {
+    MAX_RECOVERY_TIME + round_trip * 16
+}
+
+/// Checks the recovery time of each probe against `limit`. `None` means that the probe never succeeded.
+pub fn check(recovery_times: &[(String, Option<Duration>)], limit: Duration) -> Vec<Violation> {
     let late = recovery_times
         .iter()
-        .filter(|(_, elapsed)| elapsed.is_none_or(|elapsed| elapsed > MAX_RECOVERY_TIME));
+        .filter(|(_, elapsed)| elapsed.is_none_or(|elapsed| elapsed > limit));
     late.map(|(probe, elapsed)| {
         Violation::new(
             "recovery-time",
@@ -61,11 +67,14 @@ mod tests {
     #[test]
     fn reports_late_or_missing_recovery() {
         let probe = |seconds| ("n1".to_owned(), seconds);
-        let violations = check(&[
-            probe(Some(MAX_RECOVERY_TIME)),
-            probe(Some(MAX_RECOVERY_TIME * 2)),
-            probe(None),
-        ]);
+        let violations = check(
+            &[
+                probe(Some(MAX_RECOVERY_TIME)),
+                probe(Some(MAX_RECOVERY_TIME * 2)),
+                probe(None),
+            ],
+            limit_at(Duration::ZERO),
+        );
         assert_eq!(violations.len(), 2, "{violations:?}");
         assert_eq!(check_gap(MAX_RECOVERY_TIME, MAX_WRITE_GAP), None);
         assert!(check_gap(MAX_RECOVERY_TIME, MAX_WRITE_GAP * 2).is_some());

@@ -84,7 +84,10 @@ impl CheckContext<'_> {
         let observed = self.files.results();
         self.check_files(&observed, result);
         if result.not_run.is_none() {
-            result.violations.extend(recovery_time::check(&result.recovery_times));
+            let limit = recovery_time::limit_at(self.options.nemesis.round_trip());
+            result
+                .violations
+                .extend(recovery_time::check(&result.recovery_times, limit));
             self.check_logins(&observed, result);
             self.check_resource_usage(result);
             if self.options.nemesis.spares_transfers() {

@@ -286,7 +286,11 @@ impl Run {
         }
         if self.plan.max_pause > MAX_LIVENESS_PAUSE {
             // Slow clients would take too long to reach every node, which would overstate the recovery time.
-            self.spawn_clients(self.plan.clients..self.plan.clients + LIVENESS_CLIENTS, MAX_LIVENESS_PAUSE, &registers);
+            self.spawn_clients(
+                self.plan.clients..self.plan.clients + LIVENESS_CLIENTS,
+                MAX_LIVENESS_PAUSE,
+                &registers,
+            );
         }
         self.check_liveness().await?;
         self.check_final_state().await
@@ -387,8 +391,11 @@ impl Run {
         if expect_stable_leader {
             let violations = leader_stability::check(&fault.name(), term, self.newest_term());
             self.violations.extend(violations);
-            self.violations
-                .extend(leader_stability::check_gap(&fault.name(), self.gap_since(started), self.round_trip()));
+            self.violations.extend(leader_stability::check_gap(
+                &fault.name(),
+                self.gap_since(started),
+                self.round_trip(),
+            ));
         }
         faults::heal(&self.cluster).await?;
         self.injected_faults.push((started, now(), fault));
@@ -448,7 +455,8 @@ impl Run {
             .iter()
             .map(|id| (format!("node {id}"), recovery_times.get(id).copied()));
         let recovery_times: Vec<_> = nodes.chain([("writes".to_owned(), first_write)]).collect();
-        self.violations.extend(recovery_time::check(&recovery_times));
+        self.violations
+            .extend(recovery_time::check(&recovery_times, recovery_time::MAX_RECOVERY_TIME));
         Ok(())
     }
 

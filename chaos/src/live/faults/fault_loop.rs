@@ -144,7 +144,9 @@ impl FaultLoop<'_> {
             let (name, after) = (nemesis.name(), self.cluster.term());
             result.violations.extend(leader_stability::check(&name, term, after));
             let gap = longest_write_gap(&self.load.history.operations(), from, self.now());
-            result.violations.extend(leader_stability::check_gap(&name, gap, nemesis.round_trip()));
+            result
+                .violations
+                .extend(leader_stability::check_gap(&name, gap, nemesis.round_trip()));
         }
         let reverted = fault.revert(self.cluster, rng, &mut result.violations);
         reverted.map_err(with_time)?;
@@ -210,7 +212,7 @@ impl FaultLoop<'_> {
             from,
             to,
         };
-        let to = self.now() + recovery_time::MAX_RECOVERY_TIME;
+        let to = self.now() + recovery_time::limit_at(self.options.nemesis.round_trip());
         let until_recovered = fault.down.iter().map(|index| downtime(index, to));
         until_recovered
             .chain(fault.restarted.iter().map(|index| downtime(index, injected_at)))
