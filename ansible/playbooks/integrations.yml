@@ -3,6 +3,8 @@
   hosts: argosy_haproxy
   become: true
   gather_facts: false
+  vars:
+    ansible_pipelining: true
   roles:
     - argosy.cluster.argosy_haproxy
 
@@ -10,6 +12,8 @@
   hosts: argosy
   become: true
   gather_facts: false
+  vars:
+    ansible_pipelining: true
   tasks:
     - name: Read the files
       ansible.builtin.import_role:
@@ -21,5 +25,7 @@
   hosts: argosy_prometheus
   become: true
   gather_facts: false
+  vars:
+    ansible_pipelining: true
   roles:
     - argosy.cluster.argosy_prometheus

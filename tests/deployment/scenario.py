@@ -194,9 +194,6 @@ class Scenario:
         command = [self.ansible / "ansible-galaxy", "collection", "install", "--force", "--offline"]
         run(*command, REPOSITORY / "ansible", env=environment, stdin=subprocess.DEVNULL)
         shutil.copytree(REPOSITORY / "ansible/examples", self.folder / "inventory", dirs_exist_ok=True)
-        # This only saves time. The role for the nodes must turn on pipelining itself.
-        with open(self.folder / "inventory/group_vars/argosy_haproxy.yml", "a", encoding="utf-8") as file:
-            file.write("ansible_pipelining: true\n")
 
     def prepare(self):
         self.folder.mkdir(parents=True, exist_ok=True)
@@ -242,6 +239,11 @@ class Scenario:
 
     def replace(self):
         """Destroys the node that created the cluster, which a careless playbook would initialize again."""
+
+        def replace(*options):
+            # The addresses stay the same, so this skips the load balancers.
+            return self.playbook("replace_node", "--limit=argosy", *options, argosy_node=lost.name)
+
         lost, survivor, _ = self.nodes
         before, balancer = self.members(survivor), self.active_balancer()
         self.check_disk(lost)
@@ -255,10 +257,10 @@ class Scenario:
         self.playbook("install").refuses("cannot inspect node-1")
         boot(lost)
         self.playbook("install").refuses("run the replace_node playbook")
-        assert self.playbook("replace_node", "--check", "--limit=argosy", argosy_node=lost.name).succeeds() > 0
-        playbook = self.playbook("replace_node", argosy_node=lost.name)
+        assert replace("--check").succeeds() > 0
+        playbook = replace()
         playbook.interrupt_when("join tokens", lambda: "no join tokens" in playbook.log.read_text())
-        self.playbook("replace_node", argosy_node=lost.name).succeeds()
+        replace().succeeds()
 
         after = self.members(lost)
         assert after.keys() == before.keys()
@@ -314,7 +316,7 @@ class Scenario:
         assert self.playbook("configure", argosy_objects=objects).succeeds() == 1
         assert [group["name"] for group in argosy(node, "group", "list")] == ["partners"]
 
-        token = argosy(node, "api-token", "create", "remote", "--administrator", "admin")["token"]
+        token = argosy(node, "api-token", "create", "remote", "--administrator", "admin")["secrets"][0]["secret"]
         self.client.put("sftp", "before-backup", b"contents")
         self.playbook("backup", "--check", argosy_backup_file="cluster.backup").succeeds()
         assert not (self.folder / "cluster.backup").exists()
