@@ -56,6 +56,9 @@ check("install", [A, B, node("c", None, cluster="y")], "different clusters")
 check("install", [A, C, B], "host b has the node c")
 check("install", [node("a", status("ab")), node("b", None), node("c", None)], "c is no longer a member")
 check("replace_node", [node("a", status("a")), B, C], "separate quorums", target="b")
+# The recovered node keeps its ID, so the old quorum still lists it.
+for action in ("replace_node", "configure", "backup"):
+    check(action, [*DEGRADED, node("c", status("c"))], "separate quorums", target="c")
 
 check("replace_node", [*DEGRADED, EMPTY], {"remove": "c", "join": "c"}, target="c")
 check("replace_node", [*DEGRADED, node("c", None)], {"remove": "c", "join": "c"}, target="c")

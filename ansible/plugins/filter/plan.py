@@ -57,10 +57,13 @@ class Survey:
         if len(clusters) > 1:
             groups = " and ".join(f"[{', '.join(hosts)}]" for hosts in clusters.values())
             raise Refusal(f"{groups} belong to different clusters; correct the inventory, or empty /var/lib/argosy")
-        # A restored or recovered cluster keeps its ID, but has other members.
+        # A restored or recovered cluster keeps its ID, but has other members. The old cluster still lists a recovered
+        # node, so both directions must be checked.
         for host in self.with_quorum:
-            if not self.is_member(host):
-                raise Refusal(f"{self.with_quorum[0]} and {host} have separate quorums; stop the outdated nodes")
+            member_ids = {member["id"] for member in self.nodes[host]["status"]["nodes"]}
+            for other in self.with_quorum:
+                if self.nodes[other]["node"]["id"] not in member_ids:
+                    raise Refusal(f"{host} and {other} have separate quorums; stop the outdated nodes")
 
     def is_member(self, host):
         """Returns whether the host has a node that is still a member."""
