@@ -56,8 +56,8 @@ pub(crate) struct PingReplyV1 {
 /// A member's log position, as reported to a node that is about to be recovered.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PositionReplyV1 {
-    /// Highest index in the member's log.
-    pub(crate) last_log: u64,
+    /// Term and index of the last entry in the member's log.
+    pub(crate) last_log: (u64, u64),
     /// Set if the member is in contact with a leader that has a quorum.
     pub(crate) quorum: bool,
 }

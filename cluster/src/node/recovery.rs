@@ -157,12 +157,8 @@ impl<M: StateMachine> StoppedNode<M> {
             names.insert(0, self.identity.name.clone());
             return Err(RecoverError::QuorumReachable(names));
         }
-        match positions.into_iter().map(|(name, position)| (position.last_log, name)).max() {
-            Some((revision, peer)) if revision > self.state.revision() => {
-                Err(RecoverError::NewerSurvivor { peer, revision })
-            }
-            _ => Ok(names),
-        }
+        let logs = positions.into_iter().map(|(name, position)| (position.last_log, name));
+        check_newest(self.state.last_log(), logs).map(|()| names)
     }
 
     /// Applies a command. It takes effect together with [`start_epoch`](Self::start_epoch), or not at all.
@@ -189,6 +185,15 @@ impl<M: StateMachine> StoppedNode<M> {
         };
         self.state.start_epoch(record, next_node, key_id).await.map_err(state_error)?;
         Ok(next_node.epoch())
+    }
+}
+
+/// Checks that none of the `others` has a newer log. Logs are compared by the term and then the index of their last
+/// entry, because a deposed leader can have a longer log that lacks acknowledged changes.
+fn check_newest(own: (u64, u64), others: impl Iterator<Item = ((u64, u64), String)>) -> Result<(), RecoverError> {
+    match others.max() {
+        Some((last, peer)) if last > own => Err(RecoverError::NewerSurvivor { peer, revision: last.1 }),
+        _ => Ok(()),
     }
 }
 
@@ -241,6 +246,24 @@ pub(super) async fn epoch_check_loop<M: StateMachine>(node: Arc<Node<M>>) {
         let mut pings: FuturesUnordered<_> = peers.into_iter().map(ping).collect();
         while let Some((peer, response)) = pings.next().await {
             node.check_epoch(peer, response.as_ref().err());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn survivor_with_later_term_is_newer_than_one_with_longer_log() {
+        for (own, other, is_newest) in [
+            ((3, 100), (3, 100), true),
+            ((3, 100), (3, 101), false),
+            ((3, 100), (2, 150), true),
+            ((2, 150), (3, 100), false),
+        ] {
+            let result = check_newest(own, [(other, "n2".to_owned())].into_iter());
+            assert_eq!(result.is_ok(), is_newest, "{own:?} against {other:?}");
         }
     }
 }

@@ -189,8 +189,7 @@ impl<M: StateMachine> Node<M> {
             SUCCESSOR if self.app.is_drained() => Err(StatusError::new(DRAINED, "this node is drained")),
             PING | SUCCESSOR => self.handle_ping().map(|ping| ping.encode()),
             POSITION => {
-                let status = self.status();
-                let (last_log, quorum) = (status.last_log, status.quorum);
+                let (last_log, quorum) = (self.core.last_log(), self.status().quorum);
                 Ok(super::messages::PositionReplyV1 { last_log, quorum }.encode())
             }
             PROPOSE => Ok(self.propose_forwarded(&body).await?.encode()),

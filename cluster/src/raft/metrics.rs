@@ -25,6 +25,13 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
         }
     }
 
+    /// Returns the term and index of the last entry in the log.
+    pub fn last_log(&self) -> (u64, u64) {
+        let receiver = self.inner.raft.data_metrics();
+        let last = receiver.borrow_watched().last_log;
+        last.map_or((0, 0), |last| (last.leader_id.term, last.index))
+    }
+
     fn has_quorum(&self, role: Role, raft: &RaftMetrics<TypeConfig<RT>>) -> bool {
         match role {
             Role::Leader => {

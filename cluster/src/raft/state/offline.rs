@@ -78,9 +78,10 @@ impl<M: StateMachine> OfflineState<M> {
         self.replica.view()
     }
 
-    /// Returns the index of the last entry that the state includes.
-    pub fn revision(&self) -> u64 {
-        self.replica.revision()
+    /// Returns the term and index of the last entry that the state includes.
+    pub fn last_log(&self) -> (u64, u64) {
+        let last = self.replica.position().0;
+        last.map_or((0, 0), |last| (last.leader_id.term, last.index))
     }
 
     /// Returns the cluster metadata rows.
@@ -151,12 +152,12 @@ impl<M: StateMachine> OfflineState<M> {
 
     /// Returns the ID of a new entry, in a term that this node has not seen.
     fn next_log_id(&self) -> LogId {
-        let last_term = self.replica.position().0.map_or(0, |last| last.leader_id.term);
+        let (last_term, last_index) = self.last_log();
         let leader = LeaderId {
             term: last_term.max(self.log.vote_term()) + 1,
             node_id: self.node.0,
         };
-        LogId::new(leader, self.revision() + 1)
+        LogId::new(leader, last_index + 1)
     }
 
     fn apply_entry(&mut self, entry: &LogEntry) -> io::Result<ApplyResult> {
