@@ -159,7 +159,7 @@ impl HttpClient {
         };
         let first = addresses.first().copied();
         let proxy = proxy.filter(|_| !first.is_some_and(|address| address.ip().is_loopback()));
-        let proxied_to = first.filter(|_| proxy.is_some());
+        let is_proxied = proxy.is_some();
         let client = self.build_client(addresses, proxy).map_err(RequestError::Client)?;
         let response = match client.execute(request).await.map_err(reqwest::Error::without_url) {
             Ok(response) => response,
@@ -167,8 +167,8 @@ impl HttpClient {
             Err(source) if is_tls => return Err(RequestError::ConnectTls { server, source }),
             Err(source) => return Err(RequestError::Connect { server, source }),
         };
-        // Without a known address, later requests may go to public addresses only.
-        let peer = proxied_to.or(response.remote_addr());
+        // The proxy's own address is never the origin. Without one, later requests may go to public addresses only.
+        let peer = if is_proxied { first } else { response.remote_addr() };
         self.origin.get_or_init(|| peer.map_or([255; 4].into(), |peer| peer.ip().to_canonical()));
         Ok(response)
     }

@@ -194,3 +194,17 @@ async fn proxy_serves_external_hosts_under_the_same_policy() {
     let error = download("http://192.0.2.1/b").await.unwrap_err();
     assert!(matches!(error, RequestError::Resolve { .. }), "{error}");
 }
+
+#[tokio::test]
+async fn server_behind_proxy_cannot_redirect_to_the_proxys_machine() {
+    let ((proxy, proxy_url), (local, local_url)) = (listen("http").await, listen("http").await);
+    let redirect = format!("HTTP/1.1 302 Found\r\nLocation: {local_url}/\r\nContent-Length: 0\r\n\r\n");
+    // This name is not valid in DNS, so its lookup fails without a query.
+    tokio::spawn(serve(proxy, None, vec![("http://crl..invalid/", redirect.into_bytes())]));
+    let secret = b"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\nsecret".to_vec();
+    tokio::spawn(serve(local, None, vec![("/", secret)]));
+    let mut client = client(&ServerTrust::Unverified);
+    client.proxies = Matcher::builder().all(proxy_url).build();
+    let error = client.download("http://crl..invalid/").await.unwrap_err();
+    assert!(error.to_string().contains("non-public address 127.0.0.1"), "{error}");
+}
