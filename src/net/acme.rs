@@ -4,15 +4,17 @@
 //! A validation request is answered and its connection closed, so it never reaches the service, and is not subject to
 //! its allowed networks, redirects or client certificates. Any other connection continues with the bytes already read.
 
+use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use rustls::server::Acceptor;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls_pki_types::PrivatePkcs8KeyDer;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::sync::Semaphore;
+use tokio::sync::oneshot;
 use tokio_rustls::server::StartHandshake;
 
 use crate::limits::{ACME_REQUEST_TIMEOUT, MAX_ACME_INSPECTIONS, MAX_ACME_REQUEST_BYTES};
@@ -22,7 +24,22 @@ const ALPN_PROTOCOL: &[u8] = b"acme-tls/1";
 /// The first byte of a TLS handshake record.
 const TLS_HANDSHAKE: u8 = 22;
 
-static INSPECTIONS: Semaphore = Semaphore::const_new(MAX_ACME_INSPECTIONS);
+/// The running inspections, oldest first. Dropping a sender ends its inspection.
+static INSPECTIONS: Mutex<VecDeque<oneshot::Sender<()>>> = Mutex::new(VecDeque::new());
+
+/// Registers an inspection, and returns a future that resolves when it must end.
+///
+/// At the limit, the oldest one ends. A CA sends its request at once, so idle connections cannot prevent a validation.
+fn start_inspection() -> oneshot::Receiver<()> {
+    let (sender, evicted) = oneshot::channel();
+    let mut inspections = INSPECTIONS.lock();
+    inspections.retain(|inspection| !inspection.is_closed());
+    if inspections.len() >= MAX_ACME_INSPECTIONS {
+        inspections.pop_front();
+    }
+    inspections.push_back(sender);
+    evicted
+}
 
 /// A challenge that a CA is about to validate. It contains no secret.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -46,14 +63,18 @@ where
     if challenges.is_empty() {
         return false;
     }
-    let Ok(_permit) = INSPECTIONS.try_acquire() else {
-        return false;
+    let mut evicted = start_inspection();
+    let request = tokio::select! {
+        request = tokio::time::timeout(ACME_REQUEST_TIMEOUT, read_request(socket, buffered, challenges)) => request,
+        _ = &mut evicted => return false,
     };
-    let request = tokio::time::timeout(ACME_REQUEST_TIMEOUT, read_request(socket, buffered, challenges)).await;
     let Ok(Some((challenge, hello))) = request else {
         return false;
     };
-    let result = tokio::time::timeout(ACME_REQUEST_TIMEOUT, respond(socket, challenge, hello)).await;
+    let result = tokio::select! {
+        result = tokio::time::timeout(ACME_REQUEST_TIMEOUT, respond(socket, challenge, hello)) => result,
+        _ = evicted => return true,
+    };
     tracing::debug!(name = %challenge.name, ?result, "answered an ACME challenge");
     true
 }
@@ -68,18 +89,26 @@ async fn read_request<'c>(
     loop {
         if buffered.first() == Some(&TLS_HANDSHAKE) {
             while parsed < buffered.len() {
-                parsed += acceptor.read_tls(&mut &buffered[parsed..]).ok().filter(|read| *read > 0)?;
-                let Some(accepted) = acceptor.accept().ok()? else { continue };
+                parsed += acceptor
+                    .read_tls(&mut &buffered[parsed..])
+                    .ok()
+                    .filter(|read| *read > 0)?;
+                let Some(accepted) = acceptor.accept().ok()? else {
+                    continue;
+                };
                 let hello = accepted.client_hello();
                 let name = hello.server_name()?.to_ascii_lowercase();
                 let is_validation = hello.alpn()?.eq([ALPN_PROTOCOL]);
-                let challenge = challenges.iter().find(|challenge| is_validation && challenge.name == name)?;
+                let challenge = challenges
+                    .iter()
+                    .find(|challenge| is_validation && challenge.name == name)?;
                 return Some((challenge, Some(accepted)));
             }
         } else if let Some(rest) = buffered.strip_prefix(HTTP_PREFIX) {
             if rest.ends_with(b"\r\n\r\n") {
                 let token = rest.split(|byte| *byte == b' ').next();
-                let has_token = |challenge: &&Challenge| challenge.key_authorization.split('.').next().map(str::as_bytes) == token;
+                let has_token =
+                    |challenge: &&Challenge| challenge.key_authorization.split('.').next().map(str::as_bytes) == token;
                 return Some((challenges.iter().find(has_token)?, None));
             }
         } else if !HTTP_PREFIX.starts_with(buffered) {
@@ -87,7 +116,12 @@ async fn read_request<'c>(
         }
         let room = MAX_ACME_REQUEST_BYTES.saturating_sub(buffered.len());
         buffered.reserve(room);
-        (&mut *socket).take(room as u64).read_buf(buffered).await.ok().filter(|read| *read > 0)?;
+        (&mut *socket)
+            .take(room as u64)
+            .read_buf(buffered)
+            .await
+            .ok()
+            .filter(|read| *read > 0)?;
     }
 }
 
@@ -118,7 +152,9 @@ fn tls_config(challenge: &Challenge) -> Result<rustls::ServerConfig, Box<dyn std
     let key = rcgen::KeyPair::generate()?;
     let chain = vec![params.self_signed(&key)?.der().clone()];
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let key = provider.key_provider.load_private_key(PrivatePkcs8KeyDer::from(key.serialize_der()).into())?;
+    let key = provider
+        .key_provider
+        .load_private_key(PrivatePkcs8KeyDer::from(key.serialize_der()).into())?;
     // `with_single_cert` would reject the critical extension.
     let mut config = rustls::ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
@@ -147,13 +183,31 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn idle_connections_do_not_prevent_validation() {
+        let challenges = [Challenge {
+            name: "files.example.org".to_owned(),
+            key_authorization: "token.thumbprint".to_owned(),
+        }];
+        let mut idle: Vec<_> = (0..MAX_ACME_INSPECTIONS).map(|_| start_inspection()).collect();
+        let (mut ca, mut socket) = tokio::io::duplex(1024);
+        let request = [HTTP_PREFIX, b"token HTTP/1.1\r\n\r\n"].concat();
+        ca.write_all(&request).await.unwrap();
+        assert!(answer(&mut socket, &mut Vec::new(), &challenges).await);
+        assert_eq!(idle[0].try_recv(), Err(oneshot::error::TryRecvError::Closed));
+        assert_eq!(idle[1].try_recv(), Err(oneshot::error::TryRecvError::Empty));
+    }
+
+    #[tokio::test]
     async fn recognizes_only_pending_challenges_and_keeps_other_bytes() {
         let challenges = [Challenge {
             name: "files.example.org".to_owned(),
             key_authorization: "token.thumbprint".to_owned(),
         }];
         let get = |path: &str| format!("GET {path} HTTP/1.1\r\nHost: a\r\n\r\n").into_bytes();
-        let too_long = format!("/.well-known/acme-challenge/token {}", "x".repeat(MAX_ACME_REQUEST_BYTES));
+        let too_long = format!(
+            "/.well-known/acme-challenge/token {}",
+            "x".repeat(MAX_ACME_REQUEST_BYTES)
+        );
         for (case, (bytes, expected)) in [
             (get("/.well-known/acme-challenge/token"), true),
             (get("/.well-known/acme-challenge/tok"), false),

@@ -103,6 +103,6 @@ pub const MAX_REDIRECTS: usize = 3;
 pub const ACME_REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum size of an ACME validation request: an HTTP request head or a TLS ClientHello.
 pub const MAX_ACME_REQUEST_BYTES: usize = 8 * 1024;
-/// Maximum number of connections per node that are checked for an ACME validation request at once. Further ones are
-/// treated as ordinary clients.
+/// Maximum number of connections per node that are checked for an ACME validation request at once. At the limit, the
+/// oldest one is treated as an ordinary client.
 pub const MAX_ACME_INSPECTIONS: usize = 256;
