@@ -207,17 +207,6 @@ fn change_events() -> Vec<(u32, &'static str, Event)> {
             },
         ),
         (
-            101,
-            "scheduled-backup",
-            Event::ScheduledBackup {
-                schedule: name(),
-                storage: name(),
-                path: None,
-                revision: None,
-                outcome: EventOutcome::Error(text()),
-            },
-        ),
-        (
             102,
             "epoch-started",
             Event::EpochStarted {
@@ -323,6 +312,17 @@ fn node_events() -> Vec<(u32, &'static str, Event)> {
             Event::JobFailed {
                 job: text(),
                 reason: text(),
+            },
+        ),
+        (
+            101,
+            "scheduled-backup",
+            Event::ScheduledBackup {
+                schedule: name(),
+                storage: name(),
+                path: None,
+                revision: None,
+                outcome: EventOutcome::Error(text()),
             },
         ),
         (60, "storage-unhealthy", unhealthy),

@@ -29,7 +29,7 @@ const KINDS: [(&str, &str); 13] = [
 ];
 
 /// All other routes, each with the minimum role that may use it.
-const OTHER_ROUTES: [(&str, &str, &str); 32] = [
+const OTHER_ROUTES: &[(&str, &str, &str)] = &[
     ("GET", "/health/live", "nobody"),
     ("GET", "/health/ready", "nobody"),
     ("GET", "/health/cluster", "nobody"),
@@ -46,6 +46,9 @@ const OTHER_ROUTES: [(&str, &str, &str); 32] = [
     ("GET", "/api/v1/history", "viewer"),
     ("GET", "/api/v1/history/diff", "viewer"),
     ("GET", "/api/v1/history/{revision}", "viewer"),
+    ("GET", "/api/v1/jobs", "viewer"),
+    ("POST", "/api/v1/jobs/pause", "owner"),
+    ("POST", "/api/v1/jobs/resume", "owner"),
     ("GET", "/api/v1/nodes", "viewer"),
     ("DELETE", "/api/v1/nodes/{id}", "owner"),
     ("POST", "/api/v1/nodes/{id}/transfer-leader", "owner"),
@@ -66,8 +69,8 @@ const OTHER_ROUTES: [(&str, &str, &str); 32] = [
 
 fn expected_routes() -> Vec<(String, String, &'static str)> {
     let mut rows: Vec<_> = OTHER_ROUTES
-        .into_iter()
-        .map(|(method, path, role)| (method.to_owned(), path.to_owned(), role))
+        .iter()
+        .map(|&(method, path, role)| (method.to_owned(), path.to_owned(), role))
         .collect();
     for (kind, writer) in KINDS {
         let list = collection_path(kind);
