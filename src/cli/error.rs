@@ -139,6 +139,9 @@ fn describe_problem(problem: &Value) -> Option<String> {
         ("precondition-failed", Some((kind, name))) if problem["exists"] == true => {
             format!("{kind} `{name}` already exists; choose another name, or change it with `argosy {kind} set {name}`")
         }
+        ("in-use", Some(("settings", _))) => {
+            format!("{what}; remove the reference first; `argosy settings show` shows it")
+        }
         ("in-use", Some((kind, name))) => {
             format!("{what}; remove the reference first; `argosy {kind} show {name}` shows it")
         }
@@ -152,7 +155,9 @@ fn describe_problem(problem: &Value) -> Option<String> {
             format!("{what}; run `argosy status`; if there is no quorum, see docs/operations/quorum-loss.md")
         }
         ("not-confirmed", _) if problem["alternative"] == "consistency=local" => {
-            format!("{what}; use `list`, `show` or `export` with --local to read this node's copy, which may be stale")
+            format!(
+                "{what}; use `list`, `show`, `export` or `backup create` with --local to read this node's copy, which may be stale"
+            )
         }
         // The client adds the advice, because it knows whether the request can be retried.
         ("outcome-unknown", _) => what.to_owned(),

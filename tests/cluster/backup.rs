@@ -213,6 +213,10 @@ fn recovered_learner_rejects_old_members() {
     assert_error(recover(&["--yes"]), "a quorum is reachable");
     cluster.api(0).put("/api/v1/accounts/lost", &json!({})).assert_ok();
     cluster.nodes[0].kill();
+    eventually("n2 to notice the loss of its quorum", limits::START, || {
+        let status = cluster.api(1).request("GET", "/health/cluster", &[], b"")?.status;
+        (status == 503).then_some(()).ok_or(status.to_string())
+    });
     assert_error(recover(&["--yes"]), "run the recovery on n2 instead");
     let file = cluster.path("local.backup");
     let on_survivor = |command: &mut std::process::Command| {

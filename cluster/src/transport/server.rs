@@ -109,7 +109,7 @@ struct Server {
     service: Arc<dyn Service>,
     member_connections: Arc<Semaphore>,
     handshake_limiter: HandshakeLimiter,
-    /// Source address of each member's latest connection. It stands in for a peer address that is a DNS name.
+    /// Source address of each member's latest connection. It is used in place of a peer address that is a DNS name.
     member_sources: Arc<Mutex<BTreeMap<NodeId, IpAddr>>>,
 }
 

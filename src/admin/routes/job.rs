@@ -21,7 +21,7 @@ use crate::security::authn::Caller;
 /// Returns the job routes.
 pub fn routes() -> Vec<Route> {
     let optional_text = || json!({ "type": ["string", "null"] });
-    let states = ["running", "failing", "paused", "unassigned"];
+    let states = ["running", "failing", "paused", "unassigned", "no-quorum"];
     let job = object_schema(&[
         ("name", type_schema("string")),
         ("state", json!({ "type": "string", "enum": states })),
@@ -59,6 +59,7 @@ async fn list(State(api): State<Arc<AdminApi>>) -> Response {
     let jobs = view.operational.leases.iter().map(|(job, lease)| {
         let state = match lease.node {
             _ if pause.is_some() => "paused",
+            _ if !status.quorum => "no-quorum",
             None => "unassigned",
             Some(_) if lease.error.is_some() => "failing",
             Some(_) => "running",

@@ -93,7 +93,7 @@ impl Lease {
 
     /// Records why the job is failing, or with `None` that it works.
     ///
-    /// A job that retries by itself calls this. For other jobs, the runner records the error that ends a run, and clears
+    /// A job with its own retry loop calls this. For other jobs, the runner records the error that ends a run, and clears
     /// it when a later run has lasted for a while.
     pub async fn report(&self, error: Option<String>) -> Result<(), LeaseError> {
         self.has_reported.store(true, Ordering::Relaxed);
