@@ -206,15 +206,6 @@ fn change_events() -> Vec<(u32, &'static str, Event)> {
                 revision: Some(1),
             },
         ),
-        (
-            102,
-            "epoch-started",
-            Event::EpochStarted {
-                operation: "recover",
-                epoch: 1,
-                revision: 1,
-            },
-        ),
     ]
 }
 
@@ -323,6 +314,15 @@ fn node_events() -> Vec<(u32, &'static str, Event)> {
                 path: None,
                 revision: None,
                 outcome: EventOutcome::Error(text()),
+            },
+        ),
+        (
+            102,
+            "epoch-started",
+            Event::EpochStarted {
+                operation: "recover",
+                epoch: 1,
+                revision: 1,
             },
         ),
         (60, "storage-unhealthy", unhealthy),

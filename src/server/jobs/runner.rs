@@ -27,9 +27,11 @@ pub async fn run(context: JobContext, journal: Journal) {
     let mut running: BTreeMap<JobId, AbortHandle> = BTreeMap::new();
     loop {
         let view = context.cluster.view();
+        // A node whose state has diverged, or whose cluster was replaced by a recovery, must not act on that state.
+        let is_current = || context.cluster.status().health.not_ready.is_none();
         let may_run = view.operational.pause.is_none() && context.cluster.leader_contact_age() < LEASE_TTL;
         let mut held = context.configured(&view);
-        held.retain(|job, _| may_run && held_token(&context, job).is_some());
+        held.retain(|job, _| may_run && held_token(&context, job).is_some() && is_current());
         drop(view);
 
         while tasks.try_join_next().is_some() {}
