@@ -54,7 +54,11 @@ pub const ALL: &[(&str, &[Fault], &[Nemesis])] = &[
         &[Fault::Delay],
         &[Nemesis::SlowLinks, Nemesis::LinkLatency],
     ),
-    ("distant datacenters", &[], &[Nemesis::Distant, Nemesis::DistantKillLeader]),
+    (
+        "distant datacenters",
+        &[],
+        &[Nemesis::Distant, Nemesis::DistantKillLeader],
+    ),
     ("slow or stalled log disk", &[Fault::SlowDisk, Fault::StalledDisk], &[]),
     (
         "disk error or full disk",

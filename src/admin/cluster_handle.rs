@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_cluster::{
-    Backup, BackupError, Passphrase,    CaError, Cluster, ClusterCertificates, ClusterStatus, Committed, IssuedJoinToken, NodeError, NodeId, PeerError,
-    ProposeError, ReadError, RequestId, Row, RowQuery,
+    Backup, BackupError, CaError, Cluster, ClusterCertificates, ClusterStatus, Committed, IssuedJoinToken, NodeError,
+    NodeId, Passphrase, PeerError, ProposeError, ReadError, RequestId, Row, RowQuery,
 };
 use argosy_model::catalog::{Catalog, Command, Outcome, View};
 use bytes::Bytes;

@@ -308,12 +308,24 @@ pub struct PeerHandler {
 impl PeerHandler {
     /// Creates a handler that responds with data from `registry` and `enforcement`.
     pub fn new(registry: Arc<Registry>, enforcement: EnforcementSource) -> Arc<Self> {
-        Arc::new(Self { registry, enforcement, drain: None })
+        Arc::new(Self {
+            registry,
+            enforcement,
+            drain: None,
+        })
     }
 
     /// Like [`new`](Self::new), for a node that can be drained.
-    pub fn with_drain(registry: Arc<Registry>, enforcement: EnforcementSource, drain: Arc<dyn DrainControl>) -> Arc<Self> {
-        Arc::new(Self { registry, enforcement, drain: Some(drain) })
+    pub fn with_drain(
+        registry: Arc<Registry>,
+        enforcement: EnforcementSource,
+        drain: Arc<dyn DrainControl>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            registry,
+            enforcement,
+            drain: Some(drain),
+        })
     }
 
     /// Returns this node's session registry.
@@ -383,8 +395,16 @@ impl PeerHandler {
                 encode(&CloseSessionResponse { closed })
             }
             DRAIN => {
-                let drain = self.drain.clone().ok_or_else(|| PeerMessageError::UnknownRoute(DRAIN.to_owned()))?;
-                encode(&drain.handle(decode(route, body)?).await.map_err(PeerMessageError::Drain)?)
+                let drain = self
+                    .drain
+                    .clone()
+                    .ok_or_else(|| PeerMessageError::UnknownRoute(DRAIN.to_owned()))?;
+                encode(
+                    &drain
+                        .handle(decode(route, body)?)
+                        .await
+                        .map_err(PeerMessageError::Drain)?,
+                )
             }
             ENFORCED => encode(&self.enforced(&decode(route, body)?).await),
             unknown => Err(PeerMessageError::UnknownRoute(unknown.escape_debug().to_string())),

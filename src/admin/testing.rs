@@ -229,7 +229,11 @@ impl ClusterHandle for FakeCluster {
         })
     }
 
-    fn backup(&self, _: argosy_cluster::Passphrase, _: i64) -> BoxFuture<'_, Result<argosy_cluster::Backup, argosy_cluster::BackupError>> {
+    fn backup(
+        &self,
+        _: argosy_cluster::Passphrase,
+        _: i64,
+    ) -> BoxFuture<'_, Result<argosy_cluster::Backup, argosy_cluster::BackupError>> {
         Box::pin(async { Err(argosy_cluster::BackupError::Busy) })
     }
 

@@ -83,7 +83,12 @@ impl AtomicFile {
     /// could read the content.
     pub fn create(path: &Path, mode: u32) -> Result<Self, SysError> {
         let temp_path = parent_dir(path).join(format!(".argosy-{}.new", new_request_id()?));
-        let file = File::options().read(true).write(true).create_new(true).mode(mode).open(&temp_path);
+        let file = File::options()
+            .read(true)
+            .write(true)
+            .create_new(true)
+            .mode(mode)
+            .open(&temp_path);
         Ok(Self {
             file: file.map_err(|error| SysError::Write(path.to_owned(), error))?,
             temp_path,

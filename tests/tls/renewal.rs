@@ -46,16 +46,29 @@ impl Pebble {
             "externalAccountMACKeys": {"kid": EAB_KEY},
         }});
         let mut dns = process::command("pebble-challtestsrv");
-        dns.args(["-http01=", "-https01=", "-tlsalpn01=", "-defaultIPv6=", "-defaultIPv4", &address.to_string()])
-            .args([format!("-dns01={address}:8053"), format!("-management={address}:8055")]);
+        dns.args([
+            "-http01=",
+            "-https01=",
+            "-tlsalpn01=",
+            "-defaultIPv6=",
+            "-defaultIPv4",
+            &address.to_string(),
+        ])
+        .args([format!("-dns01={address}:8053"), format!("-management={address}:8055")]);
         let mut ca = process::command("pebble");
         ca.args(["-config", &write("pebble.json", &config.to_string())])
             .arg(format!("-dnsserver={address}:8053"))
-            .envs([("PEBBLE_VA_NOSLEEP", "1"), ("PEBBLE_WFE_NONCEREJECT", "0"), ("PEBBLE_AUTHZREUSE", "0")]);
+            .envs([
+                ("PEBBLE_VA_NOSLEEP", "1"),
+                ("PEBBLE_WFE_NONCEREJECT", "0"),
+                ("PEBBLE_AUTHZREUSE", "0"),
+            ]);
         let log = cluster.path("pebble.log");
         let processes = [Process::start("DNS", dns, &log), Process::start("pebble", ca, &log)];
         for port in [8053, 8055, 14000] {
-            eventually("pebble listens", limits::START, || TcpStream::connect((address, port)).map_err(|error| error.to_string()));
+            eventually("pebble listens", limits::START, || {
+                TcpStream::connect((address, port)).map_err(|error| error.to_string())
+            });
         }
         let flags = format!(
             "--acme --agree-to-terms --acme-directory https://{address}:14000/dir --acme-ca-file {certificate} \
@@ -84,14 +97,20 @@ impl Pebble {
 
 #[track_caller]
 fn run(cluster: &Cluster, node: usize, line: &str) -> String {
-    cluster.cli(node, &line.split(' ').collect::<Vec<_>>(), b"").assert_ok().stdout
+    cluster
+        .cli(node, &line.split(' ').collect::<Vec<_>>(), b"")
+        .assert_ok()
+        .stdout
 }
 
 /// Waits until the certificate `main` satisfies `condition`, and returns it.
 #[track_caller]
 fn wait_for(cluster: &Cluster, node: usize, description: &str, condition: impl Fn(&Value) -> bool) -> Value {
     eventually(description, ORDER_TIMEOUT, || {
-        let object = cluster.api(node).request("GET", "/api/v1/certificates/main", &[], b"")?.json();
+        let object = cluster
+            .api(node)
+            .request("GET", "/api/v1/certificates/main", &[], b"")?
+            .json();
         condition(&object).then(|| object.clone()).ok_or(object.to_string())
     })
 }
@@ -101,7 +120,9 @@ fn wait_for(cluster: &Cluster, node: usize, description: &str, condition: impl F
 fn wait_renewed(cluster: &Cluster, node: usize, previous: &Value) -> Value {
     let object = wait_for(cluster, node, "a new certificate", |object| {
         let spec = &object["spec"];
-        spec["renewal_pending"] == false && spec["serial"] != previous["serial"] && object["status"]["renewal_error"].is_null()
+        spec["renewal_pending"] == false
+            && spec["serial"] != previous["serial"]
+            && object["status"]["renewal_error"].is_null()
     });
     let address = SocketAddr::from((cluster.nodes[node].address, FTPS_PORT));
     eventually("the service presents it", limits::START, || {
@@ -113,7 +134,11 @@ fn wait_renewed(cluster: &Cluster, node: usize, previous: &Value) -> Value {
 
 #[track_caller]
 fn wait_error(cluster: &Cluster, node: usize, part: &str) -> Value {
-    let has_error = |object: &Value| object["status"]["renewal_error"].as_str().is_some_and(|error| error.contains(part));
+    let has_error = |object: &Value| {
+        object["status"]["renewal_error"]
+            .as_str()
+            .is_some_and(|error| error.contains(part))
+    };
     wait_for(cluster, node, part, has_error)
 }
 
@@ -124,17 +149,28 @@ fn public_key(spec: &Value) -> Vec<u8> {
 
 fn lease_holder(cluster: &Cluster) -> usize {
     let jobs = cluster.api(0).get("/api/v1/jobs").assert_ok().json();
-    let holder = cluster.nodes.iter().position(|node| jobs["jobs"][0]["node"] == node.name);
+    let holder = cluster
+        .nodes
+        .iter()
+        .position(|node| jobs["jobs"][0]["node"] == node.name);
     holder.unwrap_or_else(|| panic!("{jobs}"))
 }
 
 fn create_ftps(cluster: &Cluster) {
-    run(cluster, 0, &format!("service create ftps --kind ftps-implicit --port {FTPS_PORT} --certificate main"));
+    run(
+        cluster,
+        0,
+        &format!("service create ftps --kind ftps-implicit --port {FTPS_PORT} --certificate main"),
+    );
 }
 
 fn create_http(cluster: &Cluster) {
     let restrictions = "--redirect-port 443 --allowed-network 192.0.2.0/24";
-    run(cluster, 0, &format!("service create http --kind http --port {HTTP_PORT} {restrictions}"));
+    run(
+        cluster,
+        0,
+        &format!("service create http --kind http --port {HTTP_PORT} {restrictions}"),
+    );
 }
 
 #[test]
@@ -142,7 +178,11 @@ fn every_node_answers_both_acme_challenges() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(3);
     let pebble = Pebble::start(&cluster);
-    run(&cluster, 1, &format!("certificate create main {NAMES} {}", pebble.flags));
+    run(
+        &cluster,
+        1,
+        &format!("certificate create main {NAMES} {}", pebble.flags),
+    );
     create_ftps(&cluster);
     let placeholder = wait_error(&cluster, 0, "no enabled service")["spec"].clone();
 
@@ -155,29 +195,48 @@ fn every_node_answers_both_acme_challenges() {
     }
     let holder = lease_holder(&cluster);
     let fields = [("certificate", json!("main"))];
-    eventually("the failure event", limits::START, || find_event(&cluster, holder, 54, &fields));
+    eventually("the failure event", limits::START, || {
+        find_event(&cluster, holder, 54, &fields)
+    });
 
     (0..3).for_each(|node| pebble.resolve(&cluster, "example.org", node, node));
     run(&cluster, 2, "certificate renew main");
     let first = wait_renewed(&cluster, 0, &placeholder);
     assert!(first["issuer"].as_str().unwrap().contains("Pebble"), "{first}");
     assert_eq!(first["names"].as_array().unwrap().len(), 3);
-    eventually("the renewal event", limits::START, || find_event(&cluster, holder, 53, &fields));
+    eventually("the renewal event", limits::START, || {
+        find_event(&cluster, holder, 53, &fields)
+    });
 
-    let export = cluster.api(0).get("/api/v1/export?with_credentials=true").assert_ok().json();
+    let export = cluster
+        .api(0)
+        .get("/api/v1/export?with_credentials=true")
+        .assert_ok()
+        .json();
     cluster.api(0).post("/api/v1/apply", &export).assert_ok();
     let applied = cluster.api(0).get("/api/v1/certificates/main").json();
     assert_eq!(applied["spec"], first);
 
     let authority = json!({"kind": "tls-client", "certificates": [TestCa::new("Partners").pem()]});
-    cluster.api(0).put("/api/v1/authorities/partners", &authority).assert_ok();
+    cluster
+        .api(0)
+        .put("/api/v1/authorities/partners", &authority)
+        .assert_ok();
     let restrictions = "--client-certificates required --tls-authority partners --allowed-network 192.0.2.0/24";
-    run(&cluster, 0, &format!("service create https --kind https --port {HTTPS_PORT} --certificate main {restrictions}"));
+    run(
+        &cluster,
+        0,
+        &format!("service create https --kind https --port {HTTPS_PORT} --certificate main {restrictions}"),
+    );
     run(&cluster, 0, "service disable http");
     // A changed name cannot reuse an earlier validation.
     let new_names = NAMES.replace(".example.org", ".example.net");
     (0..3).for_each(|node| pebble.resolve(&cluster, "example.net", node, node));
-    run(&cluster, 1, &format!("certificate set main --acme --agree-to-terms {new_names}"));
+    run(
+        &cluster,
+        1,
+        &format!("certificate set main --acme --agree-to-terms {new_names}"),
+    );
     let second = wait_renewed(&cluster, 1, &first);
     assert!(second["names"].to_string().contains("n3.example.net"), "{second}");
     assert_eq!(public_key(&second), public_key(&first));
@@ -196,7 +255,11 @@ fn acme_keeps_backoff_and_account_after_losing_the_lease_holder() {
     let cluster = Cluster::start(3);
     let pebble = Pebble::start(&cluster);
     create_http(&cluster);
-    run(&cluster, 0, &format!("certificate create main {NAMES} {}", pebble.flags));
+    run(
+        &cluster,
+        0,
+        &format!("certificate create main {NAMES} {}", pebble.flags),
+    );
     create_ftps(&cluster);
     let failed = wait_error(&cluster, 0, "could not validate");
     let holder = lease_holder(&cluster);
@@ -204,16 +267,27 @@ fn acme_keeps_backoff_and_account_after_losing_the_lease_holder() {
     cluster.nodes[holder].kill();
     eventually("the lease moves", ORDER_TIMEOUT, || {
         let has_started = |node: usize| node != holder && cluster.nodes[node].log_text().contains("job started");
-        (0..3).any(has_started).then_some(()).ok_or("no other node runs the job".to_owned())
+        (0..3)
+            .any(has_started)
+            .then_some(())
+            .ok_or("no other node runs the job".to_owned())
     });
     // An attempt would fail within this time, and change the time of the next one.
     std::thread::sleep(Duration::from_secs(13));
-    assert_eq!(wait_error(&cluster, survivor, "could not validate")["status"], failed["status"]);
+    assert_eq!(
+        wait_error(&cluster, survivor, "could not validate")["status"],
+        failed["status"]
+    );
 
     // Removing a node rotates the data key.
-    cluster.api(survivor).delete(&format!("/api/v1/nodes/{}", cluster.nodes[holder].name)).assert_ok();
+    cluster
+        .api(survivor)
+        .delete(&format!("/api/v1/nodes/{}", cluster.nodes[holder].name))
+        .assert_ok();
     (0..3).for_each(|node| pebble.resolve(&cluster, "example.org", node, survivor));
-    wait_for(&cluster, survivor, "resealing", |object| object["revision"].as_u64() > failed["revision"].as_u64());
+    wait_for(&cluster, survivor, "resealing", |object| {
+        object["revision"].as_u64() > failed["revision"].as_u64()
+    });
     run(&cluster, survivor, "certificate renew main");
     wait_renewed(&cluster, survivor, &failed["spec"]);
     let log = std::fs::read_to_string(cluster.path("pebble.log")).unwrap();
@@ -226,7 +300,11 @@ fn self_signed_certificate_renews_with_the_same_key() {
     let cluster = Cluster::start(1);
     let subject = "--self-signed --name files.example.org --organization Example --days 90";
     run(&cluster, 0, &format!("certificate create main {subject}"));
-    run(&cluster, 0, &format!("certificate create pinned {subject} --auto-renew false"));
+    run(
+        &cluster,
+        0,
+        &format!("certificate create pinned {subject} --auto-renew false"),
+    );
     create_ftps(&cluster);
     let pinned = || cluster.api(0).get("/api/v1/certificates/pinned").assert_ok().json();
     let (first, before) = (wait_renewed(&cluster, 0, &Value::Null), pinned());
@@ -238,6 +316,9 @@ fn self_signed_certificate_renews_with_the_same_key() {
     cluster.wait_ready(0);
     let third = wait_renewed(&cluster, 0, &second);
     assert!(third["renews_at"].as_str() > second["not_after"].as_str(), "{third}");
-    assert_eq!((public_key(&third), &third["subject"]), (public_key(&first), &first["subject"]));
+    assert_eq!(
+        (public_key(&third), &third["subject"]),
+        (public_key(&first), &first["subject"])
+    );
     assert_eq!(pinned(), before);
 }

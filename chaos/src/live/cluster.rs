@@ -253,7 +253,12 @@ impl Cluster {
         let data = self.nodes[via].data.display().to_string();
         let output = self.run_cli(via, &["join-token", "create", "--data", &data], "")?;
         let token = last_word(&output).ok_or("no join token was printed")?;
-        self.run_setup(index, "join", &[&["--token-stdin"], flags].concat(), &format!("{token}\n"))?;
+        self.run_setup(
+            index,
+            "join",
+            &[&["--token-stdin"], flags].concat(),
+            &format!("{token}\n"),
+        )?;
         self.serve(index)
     }
 

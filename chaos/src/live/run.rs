@@ -185,7 +185,9 @@ pub fn run(options: &RunOptions) -> Result<RunResult, HarnessError> {
     let apis = (0..cluster.nodes.len())
         .map(|index| cluster.api(index))
         .collect::<Result<_, _>>()?;
-    let addresses = (0..cluster.nodes.len()).map(|index| cluster.net.address(index)).collect();
+    let addresses = (0..cluster.nodes.len())
+        .map(|index| cluster.net.address(index))
+        .collect();
     let files = FileWorkload::new(addresses, options.folder.clone(), cluster.key_file());
     let mut load = LoadContext::new(apis);
     load.timeout += options.nemesis.round_trip() * 4;

@@ -213,7 +213,9 @@ pub async fn heal(cluster: &SimCluster) -> Result<(), HarnessError> {
 async fn swap_roles(cluster: &SimCluster, leader: u64, rng: &mut SimRng) {
     let Some(status) = cluster.status(leader) else { return };
     let followers: Vec<u64> = status.voters.iter().copied().filter(|id| *id != leader).collect();
-    let Some(demoted) = rng.pick(&followers).copied() else { return };
+    let Some(demoted) = rng.pick(&followers).copied() else {
+        return;
+    };
     let result = cluster.demote(leader, demoted).await;
     sleep(Duration::from_millis(rng.below(1_000))).await;
     let mut learners = status.members;
@@ -224,7 +226,9 @@ async fn swap_roles(cluster: &SimCluster, leader: u64, rng: &mut SimRng) {
 
 /// Permanently removes a member, and adds a node with a new ID and the same role.
 async fn replace(cluster: &SimCluster, leader: u64, removed: u64, new_id: u64) {
-    let is_voter = cluster.status(leader).is_none_or(|status| status.voters.contains(&removed));
+    let is_voter = cluster
+        .status(leader)
+        .is_none_or(|status| status.voters.contains(&removed));
     let deadline = now() + MEMBERSHIP_TIMEOUT;
     let mut via = leader;
     while cluster.remove(via, removed).await.is_err() && now() < deadline {

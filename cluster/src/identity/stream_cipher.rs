@@ -16,8 +16,8 @@ use std::io::{self, Read, Write};
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use zeroize::Zeroizing;
 
-use super::seal::{Passphrase, SealError, SealingKey};
 use super::random;
+use super::seal::{Passphrase, SealError, SealingKey};
 use crate::BackupError;
 
 const MAGIC: &[u8; 8] = b"ARGOBACK";
@@ -78,7 +78,10 @@ impl<W: Write> Encryptor<W> {
 
     fn write_chunk(&mut self) -> io::Result<()> {
         let nonce = self.key.next_nonce(self.chunk.len() < CHUNK_BYTES);
-        let sealed = self.key.key.seal_in_place_append_tag(nonce, Aad::empty(), &mut *self.chunk);
+        let sealed = self
+            .key
+            .key
+            .seal_in_place_append_tag(nonce, Aad::empty(), &mut *self.chunk);
         sealed.map_err(io::Error::other)?;
         self.output.write_all(&self.chunk)?;
         self.chunk.clear();
@@ -190,8 +193,14 @@ mod tests {
         encryptor.finish().unwrap();
         assert_eq!(decrypt(&file, "right").unwrap(), plaintext);
         assert!(matches!(decrypt(&file, "wrong"), Err(BackupError::WrongPassphrase)));
-        assert!(matches!(decrypt(b"kind: account", "right"), Err(BackupError::NotBackup)));
-        assert!(matches!(decrypt(b"ARGOBACK\x02", "right"), Err(BackupError::UnknownFormat(2))));
+        assert!(matches!(
+            decrypt(b"kind: account", "right"),
+            Err(BackupError::NotBackup)
+        ));
+        assert!(matches!(
+            decrypt(b"ARGOBACK\x02", "right"),
+            Err(BackupError::UnknownFormat(2))
+        ));
 
         let flipped = |offset: usize| [&file[..offset], &[file[offset] ^ 1], &file[offset + 1..]].concat();
         let (header, body) = file.split_at(HEADER_BYTES);
@@ -204,7 +213,10 @@ mod tests {
             ("reordered", [header, chunks[1], chunks[0], chunks[2]].concat()),
             ("appended data", [&file[..], b"x"].concat()),
         ] {
-            assert!(matches!(decrypt(&damaged, "right"), Err(BackupError::Damaged)), "{case}");
+            assert!(
+                matches!(decrypt(&damaged, "right"), Err(BackupError::Damaged)),
+                "{case}"
+            );
         }
     }
 }

@@ -131,7 +131,10 @@ impl<M: StateMachine> Node<M> {
         };
         // Raft remembers a leader until another one is elected, which never happens without a quorum.
         let has_leader = quorum || self.leader_contact.age() < self.max_election_timeout;
-        let peers = metrics.members.keys().filter_map(|id| Some((*id, self.core.link(*id)?)));
+        let peers = metrics
+            .members
+            .keys()
+            .filter_map(|id| Some((*id, self.core.link(*id)?)));
         let rows = self.core.cluster_rows();
         let members = metrics.members.iter().map(|(id, record)| {
             let voter = metrics.settled_voters.contains(id);

@@ -22,9 +22,7 @@ use super::lifecycle::{Node, to_peer};
 use super::messages::PositionReplyV1;
 use super::{InitOptions, limits, serve};
 use crate::envelope::wire::Framed;
-use crate::identity::{
-    ClusterKeys, Identity, KeyStore, check_node_name, fingerprint, new_data_key, random,
-};
+use crate::identity::{ClusterKeys, Identity, KeyStore, check_node_name, fingerprint, new_data_key, random};
 use crate::raft::{FatalLatch, NodeRecord, OfflineState, on_disk};
 use crate::transport::{CallError, Client, Lane, NEW_EPOCH_MARKER, PeerTable, REMOVED_PREFIX, TlsCredentials};
 use crate::{NodeError, NodeId, Passphrase, RequestId, StateMachine, store};
@@ -86,7 +84,9 @@ impl<M: StateMachine> StoppedNode<M> {
         check_node_name(&options.name)?;
         check_peer_address(&options.peer_address)?;
         let (manifest, mut snapshot) = backup::open(backup, passphrase)?;
-        manifest.keys.create_node(options, first_node_id(manifest.summary.epoch + 1)?)?;
+        manifest
+            .keys
+            .create_node(options, first_node_id(manifest.summary.epoch + 1)?)?;
         let mut node = Self::open(&options.dir, options.passphrase.as_ref())?;
         node.state.load(&mut snapshot)?;
         snapshot.finish()?;
@@ -105,7 +105,11 @@ impl<M: StateMachine> StoppedNode<M> {
 
     /// Returns the names of the other members.
     pub fn other_members(&self) -> Vec<String> {
-        let others = self.state.members().into_iter().filter(|(id, _)| *id != self.identity.node);
+        let others = self
+            .state
+            .members()
+            .into_iter()
+            .filter(|(id, _)| *id != self.identity.node);
         others.map(|(_, record)| record.name).collect()
     }
 
@@ -183,7 +187,10 @@ impl<M: StateMachine> StoppedNode<M> {
             fingerprint: fingerprint(&self.identity.certificate),
             next_fingerprint: None,
         };
-        self.state.start_epoch(record, next_node, key_id).await.map_err(state_error)?;
+        self.state
+            .start_epoch(record, next_node, key_id)
+            .await
+            .map_err(state_error)?;
         Ok(next_node.epoch())
     }
 }

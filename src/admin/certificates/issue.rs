@@ -55,7 +55,9 @@ pub fn generate(algorithm: &str) -> Result<GeneratedKey, IssueError> {
 impl GeneratedKey {
     /// Loads a key that was generated earlier, from the form in which it is stored.
     pub fn from_pem(private: &[u8]) -> Result<Self, IssueError> {
-        let pair = str::from_utf8(private).ok().and_then(|text| KeyPair::from_pem(text).ok());
+        let pair = str::from_utf8(private)
+            .ok()
+            .and_then(|text| KeyPair::from_pem(text).ok());
         pair.map(Self).ok_or(IssueError::UnreadableKey)
     }
 

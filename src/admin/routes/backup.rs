@@ -31,9 +31,13 @@ pub fn routes() -> Vec<Route> {
     let mut body = schema::object(Map::from_iter([("passphrase".to_owned(), passphrase)]));
     body["required"] = json!(["passphrase"]);
     let file = json!({ "type": "string", "format": "binary" });
-    let doc = OperationDoc::with_media_type("Download a backup that is encrypted with a passphrase", MEDIA_TYPE, file)
-        .with_consistency()
-        .body(body);
+    let doc = OperationDoc::with_media_type(
+        "Download a backup that is encrypted with a passphrase",
+        MEDIA_TYPE,
+        file,
+    )
+    .with_consistency()
+    .body(body);
     vec![Route::new("POST", "/api/v1/backups", post(create), doc)]
 }
 
@@ -63,7 +67,8 @@ fn parse_passphrase(body: Value) -> Result<Passphrase, Problem> {
     fields.finish()?;
     match text {
         Some(Value::String(text)) if text.chars().count() >= MIN_BACKUP_PASSPHRASE_CHARS => {
-            Passphrase::new(Zeroizing::new(text.into_bytes())).map_err(|_| Problem::invalid("passphrase", "is too long"))
+            Passphrase::new(Zeroizing::new(text.into_bytes()))
+                .map_err(|_| Problem::invalid("passphrase", "is too long"))
         }
         _ => Err(Problem::invalid(
             "passphrase",

@@ -1,9 +1,9 @@
 //! The routes of the admin API, with one module per resource. `route_authz` defines the role that each route requires.
 
 pub mod apply;
+pub mod backup;
 pub mod cluster_keys;
 pub mod drain;
-pub mod backup;
 pub mod export;
 pub mod health;
 pub mod history;

@@ -32,7 +32,8 @@ fn stored(node: &TestNode) -> argosy_model::catalog::Certificate {
 }
 
 async fn patch(node: &TestNode, fields: Value) -> TestResponse {
-    node.request("PATCH", "/api/v1/certificates/main", &[], &spec(&fields)).await
+    node.request("PATCH", "/api/v1/certificates/main", &[], &spec(&fields))
+        .await
 }
 
 #[tokio::test]
@@ -43,7 +44,11 @@ async fn renewing_certificate_survives_apply_and_export() {
     ] {
         let (node, other) = (TestNode::new(), TestNode::new());
         node.put("certificates/main", source.clone()).await;
-        node.put("services/web", json!({ "kind": "https", "port": 443, "tls": { "certificates": ["main"] } })).await;
+        node.put(
+            "services/web",
+            json!({ "kind": "https", "port": 443, "tls": { "certificates": ["main"] } }),
+        )
+        .await;
         let before = stored(&node);
         let file = json!({ "objects": [{ "kind": "certificate", "name": "main", "spec": source }] });
         for document in [file, export(&node, false).await, export(&node, true).await] {
@@ -52,7 +57,10 @@ async fn renewing_certificate_survives_apply_and_export() {
                 assert_eq!(applied.status, 200, "{}", applied.text);
             }
             assert_eq!(stored(&node), before, "{document}");
-            assert_ne!(stored(&other).next_key().unwrap().public, before.next_key().unwrap().public);
+            assert_ne!(
+                stored(&other).next_key().unwrap().public,
+                before.next_key().unwrap().public
+            );
         }
 
         assert_eq!(patch(&node, json!({ "renew": true })).await.status, 200);
@@ -62,7 +70,12 @@ async fn renewing_certificate_survives_apply_and_export() {
         assert_ne!(stored(&node).next_key(), before.next_key());
 
         let mut imported = import_spec(&node);
-        assert_problem(&patch(&node, imported.clone()).await, 422, "invalid", "set the other to null");
+        assert_problem(
+            &patch(&node, imported.clone()).await,
+            422,
+            "invalid",
+            "set the other to null",
+        );
         (imported["self_signed"], imported["acme"]) = (Value::Null, Value::Null);
         assert_eq!(patch(&node, imported).await.status, 200);
         assert_eq!((stored(&node).renews_at(), stored(&node).pending_key), (None, None));
@@ -77,13 +90,20 @@ async fn switching_to_acme_keeps_chain_and_hides_binding_key() {
     let mut source = acme("eab_key_id", json!("id"));
     source["acme"]["eab_key"] = json!("c2VjcmV0");
     assert_eq!(patch(&node, source).await.status, 200);
-    assert_eq!(patch(&node, json!({ "acme": { "challenge": "http-01" } })).await.status, 200);
+    assert_eq!(
+        patch(&node, json!({ "acme": { "challenge": "http-01" } })).await.status,
+        200
+    );
     let certificate = stored(&node);
     assert_eq!(certificate.issued, imported);
     assert_ne!(certificate.pending_key.unwrap(), imported.unwrap().key);
     let response = node.request("GET", "/api/v1/certificates/main", &[], "").await;
     assert_eq!(response.body["spec"]["acme"]["eab_key_set"], true);
-    assert!(!response.text.contains("c2VjcmV0") && !response.text.contains("sealed"), "{}", response.text);
+    assert!(
+        !response.text.contains("c2VjcmV0") && !response.text.contains("sealed"),
+        "{}",
+        response.text
+    );
 }
 
 async fn export(node: &TestNode, with_credentials: bool) -> Value {
@@ -256,10 +276,26 @@ async fn rejects_invalid_certificate_with_field() {
             "spec.acme.agree_to_terms",
             "must be true",
         ),
-        (acme("names", json!(["*.example.org"])), "spec.acme.names[0]", "wildcards"),
-        (acme("directory", json!("http://ca.example/")), "spec.acme.directory", "https://"),
-        (acme("contacts", json!(["nobody"])), "spec.acme.contacts[0]", "e-mail address"),
-        (acme("ca_certificates", json!("x")), "spec.acme.ca_certificates", "contains no certificate"),
+        (
+            acme("names", json!(["*.example.org"])),
+            "spec.acme.names[0]",
+            "wildcards",
+        ),
+        (
+            acme("directory", json!("http://ca.example/")),
+            "spec.acme.directory",
+            "https://",
+        ),
+        (
+            acme("contacts", json!(["nobody"])),
+            "spec.acme.contacts[0]",
+            "e-mail address",
+        ),
+        (
+            acme("ca_certificates", json!("x")),
+            "spec.acme.ca_certificates",
+            "contains no certificate",
+        ),
         (acme("eab_key_id", json!("id")), "spec.acme.eab_key_id", "together"),
         (acme("eab_key", json!("?")), "spec.acme.eab_key", "base64url"),
         (json!({ "renew": true }), "spec", "self-signed or ACME"),

@@ -1,7 +1,7 @@
 //! Commands on the running cluster: nodes and sessions.
 
 pub mod ca;
-pub mod job;
 mod drain;
+pub mod job;
 pub mod node;
 pub mod session;

@@ -78,7 +78,15 @@ pub struct SourceArgs {
 }
 
 impl ToPatch for SourceArgs {
-    const REPLACES: &'static [&'static str] = &["chain", "private", "pkcs12", "pkcs12_password", "request", "renew", "new_key"];
+    const REPLACES: &'static [&'static str] = &[
+        "chain",
+        "private",
+        "pkcs12",
+        "pkcs12_password",
+        "request",
+        "renew",
+        "new_key",
+    ];
 
     fn to_patch(self, _label: &str) -> Result<Fields, CliError> {
         let mut fields = Fields::new();
@@ -94,7 +102,11 @@ impl ToPatch for SourceArgs {
         }
         put(&mut fields, "acme.agree_to_terms", self.agree_to_terms.then_some(true));
         if let Some(file) = &self.ca_certificates {
-            put(&mut fields, "acme.ca_certificates", Some(input::read_pem(file, "CERTIFICATE")?));
+            put(
+                &mut fields,
+                "acme.ca_certificates",
+                Some(input::read_pem(file, "CERTIFICATE")?),
+            );
         }
         Ok(fields)
     }
@@ -242,7 +254,12 @@ impl Run for CertificateCommand {
                 let response = edit::replace(context, Kind::Certificate, &target.name, spec.into(), &write).await?;
                 edit::print_result(context, &format!("{label} imported"), &response)
             }
-            Self::Request { target, names, params, write } => {
+            Self::Request {
+                target,
+                names,
+                params,
+                write,
+            } => {
                 let mut spec = Fields::new();
                 put(&mut spec, "algorithm", params.algorithm.clone());
                 put(&mut spec, "request", Some(params.into_fields(names)));
@@ -260,12 +277,27 @@ impl Run for CertificateCommand {
                 edit::check_enforced(&response)
             }
             Self::Renew { target, new_key, write } => {
-                let fields = Fields::from_iter([("renew".to_owned(), true.into()), ("new_key".to_owned(), new_key.into())]);
-                resource::patch(context, Kind::Certificate, &target.name, fields, &write, "will be renewed now").await
+                let fields = Fields::from_iter([
+                    ("renew".to_owned(), true.into()),
+                    ("new_key".to_owned(), new_key.into()),
+                ]);
+                resource::patch(
+                    context,
+                    Kind::Certificate,
+                    &target.name,
+                    fields,
+                    &write,
+                    "will be renewed now",
+                )
+                .await
             }
             Self::Chain { target, chain, write } => {
                 let chain = input::read_pem(&chain, "CERTIFICATE")?;
-                let fields = [("chain", chain.into()), ("self_signed", Value::Null), ("acme", Value::Null)];
+                let fields = [
+                    ("chain", chain.into()),
+                    ("self_signed", Value::Null),
+                    ("acme", Value::Null),
+                ];
                 let fields = Fields::from_iter(fields.map(|(name, value)| (name.to_owned(), value)));
                 resource::patch(
                     context,

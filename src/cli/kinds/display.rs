@@ -156,7 +156,10 @@ fn describe_certificate(fields: &mut Value) {
     });
     fields["renewal_error"] = fields["status"]["renewal_error"].take();
     fields["self_signed"] = fields["self_signed"].is_object().then_some(true).into();
-    remove(&mut fields["acme"], &["agree_to_terms", "ca_certificates", "eab_key_set"]);
+    remove(
+        &mut fields["acme"],
+        &["agree_to_terms", "ca_certificates", "eab_key_set"],
+    );
     remove(fields, &["chain", "issued", "renewal_pending"]);
 }
 

@@ -53,7 +53,9 @@ impl Cutoff {
         let record = row.map(|row| codec::decode_record(&row)).transpose();
         Ok(Self {
             revision: node.view().revision,
-            last_change: record.map_err(CliError::other)?.map(|record| (record.revision, record.at)),
+            last_change: record
+                .map_err(CliError::other)?
+                .map(|record| (record.revision, record.at)),
         })
     }
 
@@ -82,10 +84,12 @@ pub fn recover(data: &Path, args: &RecoverArgs, format: Format) -> Result<(), Cl
         return output::print_message(format, &message, &json!({ "node": config.name, "changed": false }));
     }
     let runtime = sys::runtime()?;
-    let running = runtime.block_on(node.check_recoverable()).map_err(|error| match error {
-        RecoverError::Node(_) | RecoverError::Unsynchronized => CliError::other(error),
-        _ => CliError::new(Exit::Precondition, error.to_string()),
-    })?;
+    let running = runtime
+        .block_on(node.check_recoverable())
+        .map_err(|error| match error {
+            RecoverError::Node(_) | RecoverError::Unsynchronized => CliError::other(error),
+            _ => CliError::new(Exit::Precondition, error.to_string()),
+        })?;
     for name in running {
         eprintln!("warning: node `{name}` is still running; it will stop when the recovered node rejects it");
     }
@@ -97,7 +101,11 @@ pub fn recover(data: &Path, args: &RecoverArgs, format: Format) -> Result<(), Cl
     }
     let (cutoff, removed) = (Cutoff::of(&node)?, node.other_members());
     if !args.yes {
-        eprintln!("This permanently removes {} from the cluster. {}", removed.join(", "), cutoff.describe());
+        eprintln!(
+            "This permanently removes {} from the cluster. {}",
+            removed.join(", "),
+            cutoff.describe()
+        );
         if !confirm::is_interactive() {
             return Err(CliError::usage(
                 "the recovery needs confirmation; check that all other nodes are powered down, then pass --yes",
@@ -107,7 +115,14 @@ pub fn recover(data: &Path, args: &RecoverArgs, format: Format) -> Result<(), Cl
     }
     let epoch = runtime.block_on(start_epoch(node, &config, "recover", &cutoff))?;
     let headline = format!("Recovered node `{}` and removed {}.", config.name, removed.join(", "));
-    report(&config, "recover", epoch, &cutoff, (headline, json!({ "removed": removed })), format)
+    report(
+        &config,
+        "recover",
+        epoch,
+        &cutoff,
+        (headline, json!({ "removed": removed })),
+        format,
+    )
 }
 
 /// Runs `argosy backup restore`, which creates a node in `data`.
@@ -143,7 +158,14 @@ pub fn restore(data: &Path, args: &RestoreArgs, format: Format) -> Result<(), Cl
         config.name,
         data.display()
     );
-    report(&config, "restore", epoch, &cutoff, (headline, json!({ "backup": summary_value(&summary) })), format)
+    report(
+        &config,
+        "restore",
+        epoch,
+        &cutoff,
+        (headline, json!({ "backup": summary_value(&summary) })),
+        format,
+    )
 }
 
 /// Pauses all jobs, revokes all join tokens and starts the new epoch, in one atomic step.
@@ -209,6 +231,10 @@ fn report(
     value["changed"] = json!(true);
     value["epoch"] = json!(epoch);
     value["revision"] = json!(revision);
-    value["last_change"] = json!(cutoff.last_change.map(|(revision, at)| json!({ "revision": revision, "at": at })));
+    value["last_change"] = json!(
+        cutoff
+            .last_change
+            .map(|(revision, at)| json!({ "revision": revision, "at": at }))
+    );
     output::print_message(format, &message, &value)
 }

@@ -18,7 +18,8 @@ const FIRST: &[&str] = &[
 const LAST: &[&str] = &["last_change", "revision"];
 /// Words that are not written in lowercase in a label.
 const ACRONYMS: &[&str] = &[
-    "ACME", "API", "CRL", "CRLs", "CSR", "DSA", "EAB", "FTP", "HSTS", "HTTP", "IDs", "MACs", "SAN", "SSH", "TLS", "URL", "WebDAV",
+    "ACME", "API", "CRL", "CRLs", "CSR", "DSA", "EAB", "FTP", "HSTS", "HTTP", "IDs", "MACs", "SAN", "SSH", "TLS",
+    "URL", "WebDAV",
 ];
 const INDENT: &str = "  ";
 

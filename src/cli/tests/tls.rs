@@ -40,8 +40,14 @@ fn validates_tls_arguments_before_sending() {
     check("certificate set c --days 9", Err("--self-signed"));
     check("certificate create c --acme --name a --agree-to-terms", Ok(()));
     check("certificate create c --acme --name a", Err("--agree-to-terms"));
-    check("certificate create c --acme --name a --agree-to-terms --days 9", Err("cannot be used with"));
-    check("certificate create c --self-signed --name a --acme-contact a@b", Err("cannot be used with"));
+    check(
+        "certificate create c --acme --name a --agree-to-terms --days 9",
+        Err("cannot be used with"),
+    );
+    check(
+        "certificate create c --self-signed --name a --acme-contact a@b",
+        Err("cannot be used with"),
+    );
     check("certificate renew c --new-key", Ok(()));
     check("certificate import c --chain c.pem --private k.pem", Ok(()));
     check("certificate import c --chain c.pem --private -", Ok(()));

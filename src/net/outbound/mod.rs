@@ -113,7 +113,8 @@ impl HttpClient {
 
     /// Sends one request and reads the response, whatever its status. Does not follow redirects.
     pub async fn send(&self, request: http::Request<Bytes>) -> Result<http::Response<Bytes>, RequestError> {
-        self.execute(Request::try_from(request).map_err(|_| RequestError::InvalidUrl)?).await
+        self.execute(Request::try_from(request).map_err(|_| RequestError::InvalidUrl)?)
+            .await
     }
 
     /// Downloads `url`, following redirects. Any final status other than 200 is an error.
@@ -129,7 +130,9 @@ impl HttpClient {
                 _ => {}
             }
             let location = response.headers().get(header::LOCATION);
-            let location = location.and_then(|value| value.to_str().ok()).filter(|text| !text.is_empty());
+            let location = location
+                .and_then(|value| value.to_str().ok())
+                .filter(|text| !text.is_empty());
             let next = location.and_then(|text| url.join(text).ok());
             url = next.ok_or(RequestError::InvalidRedirect { server })?;
         }
@@ -169,11 +172,16 @@ impl HttpClient {
         };
         // The proxy's own address is never the origin. Without one, later requests may go to public addresses only.
         let peer = if is_proxied { first } else { response.remote_addr() };
-        self.origin.get_or_init(|| peer.map_or([255; 4].into(), |peer| peer.ip().to_canonical()));
+        self.origin
+            .get_or_init(|| peer.map_or([255; 4].into(), |peer| peer.ip().to_canonical()));
         Ok(response)
     }
 
-    async fn read(&self, mut response: reqwest::Response, server: String) -> Result<http::Response<Bytes>, RequestError> {
+    async fn read(
+        &self,
+        mut response: reqwest::Response,
+        server: String,
+    ) -> Result<http::Response<Bytes>, RequestError> {
         let (mut body, limit) = (BytesMut::new(), self.limits.max_response_bytes);
         loop {
             match response.chunk().await {
@@ -231,7 +239,9 @@ fn tls_config(trust: &ServerTrust) -> Result<ClientConfig, RequestError> {
             }
             builder.with_root_certificates(roots)
         }
-        ServerTrust::Unverified => builder.dangerous().with_custom_certificate_verifier(Arc::new(AcceptAnyServerCert(schemes))),
+        ServerTrust::Unverified => builder
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(AcceptAnyServerCert(schemes))),
     };
     Ok(builder.with_no_client_auth())
 }

@@ -1,164 +1,165 @@
-    use rustls::SupportedProtocolVersion;
-    use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-    use tokio::net::TcpListener;
-    use tokio_rustls::TlsAcceptor;
+use rustls::SupportedProtocolVersion;
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::TcpListener;
+use tokio_rustls::TlsAcceptor;
 
-    use super::*;
+use super::*;
 
-    /// Serves the entry of `responses` for each request's path, optionally over TLS, and closes the connection.
-    async fn serve(listener: TcpListener, tls: Option<TlsAcceptor>, responses: Vec<(&'static str, Vec<u8>)>) {
-        loop {
-            let (stream, _) = listener.accept().await.unwrap();
-            match &tls {
-                Some(tls) => {
-                    if let Ok(stream) = tls.accept(stream).await {
-                        respond(stream, &responses).await;
-                    }
+/// Serves the entry of `responses` for each request's path, optionally over TLS, and closes the connection.
+async fn serve(listener: TcpListener, tls: Option<TlsAcceptor>, responses: Vec<(&'static str, Vec<u8>)>) {
+    loop {
+        let (stream, _) = listener.accept().await.unwrap();
+        match &tls {
+            Some(tls) => {
+                if let Ok(stream) = tls.accept(stream).await {
+                    respond(stream, &responses).await;
                 }
-                None => respond(stream, &responses).await,
             }
+            None => respond(stream, &responses).await,
         }
     }
+}
 
-    async fn respond(mut stream: impl AsyncRead + AsyncWrite + Unpin, responses: &[(&'static str, Vec<u8>)]) {
-        let mut request = Vec::new();
-        while !request.ends_with(b"\r\n\r\n") {
-            request.push(stream.read_u8().await.unwrap());
-        }
-        let request = String::from_utf8(request).unwrap();
-        let path = request.split(' ').nth(1).unwrap();
-        let response = responses.iter().find(|(known, _)| *known == path);
-        let _ = stream.write_all(&response.unwrap().1).await;
-        let _ = stream.shutdown().await;
+async fn respond(mut stream: impl AsyncRead + AsyncWrite + Unpin, responses: &[(&'static str, Vec<u8>)]) {
+    let mut request = Vec::new();
+    while !request.ends_with(b"\r\n\r\n") {
+        request.push(stream.read_u8().await.unwrap());
     }
+    let request = String::from_utf8(request).unwrap();
+    let path = request.split(' ').nth(1).unwrap();
+    let response = responses.iter().find(|(known, _)| *known == path);
+    let _ = stream.write_all(&response.unwrap().1).await;
+    let _ = stream.shutdown().await;
+}
 
-    /// Returns an acceptor whose certificate is expired, self-signed and issued for a different name.
-    fn acceptor(version: &'static SupportedProtocolVersion) -> TlsAcceptor {
-        let key = rcgen::KeyPair::generate().unwrap();
-        let mut params = rcgen::CertificateParams::new(vec!["other.example".to_owned()]).unwrap();
-        params.not_after = rcgen::date_time_ymd(2020, 1, 1);
-        let certificate = params.self_signed(&key).unwrap().der().clone();
-        let key = rustls_pki_types::PrivateKeyDer::try_from(key.serialize_der()).unwrap();
-        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let config = rustls::ServerConfig::builder_with_provider(provider)
-            .with_protocol_versions(&[version])
-            .unwrap()
-            .with_no_client_auth()
-            .with_single_cert(vec![certificate], key)
-            .unwrap();
-        TlsAcceptor::from(Arc::new(config))
+/// Returns an acceptor whose certificate is expired, self-signed and issued for a different name.
+fn acceptor(version: &'static SupportedProtocolVersion) -> TlsAcceptor {
+    let key = rcgen::KeyPair::generate().unwrap();
+    let mut params = rcgen::CertificateParams::new(vec!["other.example".to_owned()]).unwrap();
+    params.not_after = rcgen::date_time_ymd(2020, 1, 1);
+    let certificate = params.self_signed(&key).unwrap().der().clone();
+    let key = rustls_pki_types::PrivateKeyDer::try_from(key.serialize_der()).unwrap();
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let config = rustls::ServerConfig::builder_with_provider(provider)
+        .with_protocol_versions(&[version])
+        .unwrap()
+        .with_no_client_auth()
+        .with_single_cert(vec![certificate], key)
+        .unwrap();
+    TlsAcceptor::from(Arc::new(config))
+}
+
+async fn listen(scheme: &str) -> (TcpListener, String) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("{scheme}://{}", listener.local_addr().unwrap());
+    (listener, url)
+}
+
+const LIMITS: RequestLimits = RequestLimits {
+    timeout: Duration::from_secs(60),
+    max_response_bytes: 100_000,
+};
+
+fn client(trust: &ServerTrust) -> HttpClient {
+    let mut client = HttpClient::new(trust, LIMITS).unwrap();
+    client.proxies = Matcher::builder().build();
+    client
+}
+
+async fn check(url: &str, expected: Result<&str, &str>) {
+    match (client(&ServerTrust::Unverified).download(url).await, expected) {
+        (Ok(found), Ok(body)) => assert_eq!(found, body.as_bytes(), "{url}"),
+        (Err(reason), Err(part)) => assert!(reason.to_string().contains(part), "{url}: {reason}"),
+        (found, _) => panic!("{url}: {found:?}"),
     }
+}
 
-    async fn listen(scheme: &str) -> (TcpListener, String) {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let url = format!("{scheme}://{}", listener.local_addr().unwrap());
-        (listener, url)
-    }
-
-    const LIMITS: RequestLimits = RequestLimits {
-        timeout: Duration::from_secs(60),
-        max_response_bytes: 100_000,
+#[tokio::test]
+async fn limits_response_size_and_redirect_targets() {
+    let ok = |body: &[u8]| [b"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n", body].concat();
+    let redirect_to = |location: &str| {
+        format!("HTTP/1.1 302 Found\r\nLocation: {location}\r\nContent-Length: 0\r\n\r\n").into_bytes()
     };
-
-    fn client(trust: &ServerTrust) -> HttpClient {
-        let mut client = HttpClient::new(trust, LIMITS).unwrap();
-        client.proxies = Matcher::builder().build();
-        client
-    }
-
-    async fn check(url: &str, expected: Result<&str, &str>) {
-        match (client(&ServerTrust::Unverified).download(url).await, expected) {
-            (Ok(found), Ok(body)) => assert_eq!(found, body.as_bytes(), "{url}"),
-            (Err(reason), Err(part)) => assert!(reason.to_string().contains(part), "{url}: {reason}"),
-            (found, _) => panic!("{url}: {found:?}"),
+    for version in [&rustls::version::TLS12, &rustls::version::TLS13] {
+        let ((plain, http), (secure, https)) = (listen("http").await, listen("https").await);
+        let responses = vec![
+            ("/ca.crl?x=1", ok(b"list")),
+            ("/moved", redirect_to("/ca.crl?x=1")),
+            ("/plain", redirect_to(&format!("{http}/moved"))),
+            ("/secure", redirect_to(&format!("{https}/moved"))),
+            ("/back", redirect_to(&format!("{https}/plain"))),
+            ("/round", redirect_to("/round")),
+            ("/relative", redirect_to("ca.crl?x=1")),
+            ("/pki/old/parent", redirect_to("../../ca.crl?x=1")),
+            ("/ca.crl", redirect_to("?x=1")),
+            (
+                "/name",
+                redirect_to(&format!("{}/moved", http.replace("127.0.0.1", "localhost"))),
+            ),
+            ("/schemeless", redirect_to("//127.0.0.2:1/ca.crl")),
+            ("/decimal", redirect_to("http://2130706434:1/ca.crl")),
+            ("/mapped", redirect_to("http://[::ffff:127.0.0.2]:1/ca.crl")),
+            ("/later", redirect_to("/machine")),
+            ("/ftp", redirect_to("ftp://127.0.0.1/ca.crl")),
+            ("/file", redirect_to("file:///etc/passwd")),
+            ("/nowhere", redirect_to("")),
+            ("/machine", redirect_to("http://127.0.0.2:1/ca.crl")),
+            ("/cloud", redirect_to("http://169.254.169.254/latest/meta-data/")),
+            ("/gone", b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n".to_vec()),
+            ("/long", ok(&vec![0; LIMITS.max_response_bytes + 1])),
+            ("/ssh", b"SSH-2.0-OpenSSH\r\n".to_vec()),
+        ];
+        tokio::spawn(serve(plain, None, responses.clone()));
+        tokio::spawn(serve(secure, Some(acceptor(version)), responses));
+        for (path, expected) in [
+            ("/ca.crl?x=1", Ok("list")),
+            ("/moved", Ok("list")),
+            ("/plain", Ok("list")),
+            ("/secure", Ok("list")),
+            ("/back", Ok("list")),
+            ("/relative", Ok("list")),
+            ("/pki/old/parent", Ok("list")),
+            ("/ca.crl", Ok("list")),
+            ("/name", Ok("list")),
+            ("/schemeless", Err("non-public address 127.0.0.2")),
+            ("/decimal", Err("non-public address 127.0.0.2")),
+            ("/mapped", Err("non-public address")),
+            ("/later", Err("non-public address 127.0.0.2")),
+            ("/round", Err("too many redirects")),
+            ("/ftp", Err("not an http:// or https:// URL")),
+            ("/file", Err("not")),
+            ("/nowhere", Err("not")),
+            ("/machine", Err("non-public address 127.0.0.2")),
+            ("/cloud", Err("non-public address 169.254.169.254")),
+            ("/gone", Err("404")),
+            ("/long", Err("exceeds the limit")),
+            ("/ssh", Err("invalid HTTP response")),
+        ] {
+            check(&format!("{http}{path}"), expected).await;
+            check(&format!("{https}{path}"), expected).await;
         }
     }
+    let (silent, url) = listen("https").await;
+    tokio::spawn(async move { drop(silent.accept().await) });
+    check(&url, Err("with TLS")).await;
+}
 
-    #[tokio::test]
-    async fn limits_response_size_and_redirect_targets() {
-        let ok = |body: &[u8]| [b"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n", body].concat();
-        let redirect_to = |location: &str| {
-            format!("HTTP/1.1 302 Found\r\nLocation: {location}\r\nContent-Length: 0\r\n\r\n").into_bytes()
-        };
-        for version in [&rustls::version::TLS12, &rustls::version::TLS13] {
-            let ((plain, http), (secure, https)) = (listen("http").await, listen("https").await);
-            let responses = vec![
-                ("/ca.crl?x=1", ok(b"list")),
-                ("/moved", redirect_to("/ca.crl?x=1")),
-                ("/plain", redirect_to(&format!("{http}/moved"))),
-                ("/secure", redirect_to(&format!("{https}/moved"))),
-                ("/back", redirect_to(&format!("{https}/plain"))),
-                ("/round", redirect_to("/round")),
-                ("/relative", redirect_to("ca.crl?x=1")),
-                ("/pki/old/parent", redirect_to("../../ca.crl?x=1")),
-                ("/ca.crl", redirect_to("?x=1")),
-                (
-                    "/name",
-                    redirect_to(&format!("{}/moved", http.replace("127.0.0.1", "localhost"))),
-                ),
-                ("/schemeless", redirect_to("//127.0.0.2:1/ca.crl")),
-                ("/decimal", redirect_to("http://2130706434:1/ca.crl")),
-                ("/mapped", redirect_to("http://[::ffff:127.0.0.2]:1/ca.crl")),
-                ("/later", redirect_to("/machine")),
-                ("/ftp", redirect_to("ftp://127.0.0.1/ca.crl")),
-                ("/file", redirect_to("file:///etc/passwd")),
-                ("/nowhere", redirect_to("")),
-                ("/machine", redirect_to("http://127.0.0.2:1/ca.crl")),
-                ("/cloud", redirect_to("http://169.254.169.254/latest/meta-data/")),
-                ("/gone", b"HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n".to_vec()),
-                ("/long", ok(&vec![0; LIMITS.max_response_bytes + 1])),
-                ("/ssh", b"SSH-2.0-OpenSSH\r\n".to_vec()),
-            ];
-            tokio::spawn(serve(plain, None, responses.clone()));
-            tokio::spawn(serve(secure, Some(acceptor(version)), responses));
-            for (path, expected) in [
-                ("/ca.crl?x=1", Ok("list")),
-                ("/moved", Ok("list")),
-                ("/plain", Ok("list")),
-                ("/secure", Ok("list")),
-                ("/back", Ok("list")),
-                ("/relative", Ok("list")),
-                ("/pki/old/parent", Ok("list")),
-                ("/ca.crl", Ok("list")),
-                ("/name", Ok("list")),
-                ("/schemeless", Err("non-public address 127.0.0.2")),
-                ("/decimal", Err("non-public address 127.0.0.2")),
-                ("/mapped", Err("non-public address")),
-                ("/later", Err("non-public address 127.0.0.2")),
-                ("/round", Err("too many redirects")),
-                ("/ftp", Err("not an http:// or https:// URL")),
-                ("/file", Err("not")),
-                ("/nowhere", Err("not")),
-                ("/machine", Err("non-public address 127.0.0.2")),
-                ("/cloud", Err("non-public address 169.254.169.254")),
-                ("/gone", Err("404")),
-                ("/long", Err("exceeds the limit")),
-                ("/ssh", Err("invalid HTTP response")),
-            ] {
-                check(&format!("{http}{path}"), expected).await;
-                check(&format!("{https}{path}"), expected).await;
-            }
-        }
-        let (silent, url) = listen("https").await;
-        tokio::spawn(async move { drop(silent.accept().await) });
-        check(&url, Err("with TLS")).await;
-    }
-
-    #[tokio::test]
-    async fn client_connects_only_to_checked_addresses() {
-        let (listener, _) = listen("http").await;
-        let address = listener.local_addr().unwrap();
-        tokio::spawn(serve(
-            listener,
-            None,
-            vec![("/", b"HTTP/1.1 204 No Content\r\n\r\n".to_vec())],
-        ));
-        // This name does not resolve, so the request succeeds only without a second lookup.
-        let request = client(&ServerTrust::Unverified).build_client(vec![address], None)
-            .unwrap()
-            .get(format!("http://crl.invalid:{}/", address.port()));
-        assert_eq!(request.send().await.unwrap().remote_addr(), Some(address));
-    }
+#[tokio::test]
+async fn client_connects_only_to_checked_addresses() {
+    let (listener, _) = listen("http").await;
+    let address = listener.local_addr().unwrap();
+    tokio::spawn(serve(
+        listener,
+        None,
+        vec![("/", b"HTTP/1.1 204 No Content\r\n\r\n".to_vec())],
+    ));
+    // This name does not resolve, so the request succeeds only without a second lookup.
+    let request = client(&ServerTrust::Unverified)
+        .build_client(vec![address], None)
+        .unwrap()
+        .get(format!("http://crl.invalid:{}/", address.port()));
+    assert_eq!(request.send().await.unwrap().remote_addr(), Some(address));
+}
 
 #[tokio::test]
 async fn rejects_untrusted_and_silent_servers() {
@@ -200,7 +201,11 @@ async fn server_behind_proxy_cannot_redirect_to_the_proxys_machine() {
     let ((proxy, proxy_url), (local, local_url)) = (listen("http").await, listen("http").await);
     let redirect = format!("HTTP/1.1 302 Found\r\nLocation: {local_url}/\r\nContent-Length: 0\r\n\r\n");
     // This name is not valid in DNS, so its lookup fails without a query.
-    tokio::spawn(serve(proxy, None, vec![("http://crl..invalid/", redirect.into_bytes())]));
+    tokio::spawn(serve(
+        proxy,
+        None,
+        vec![("http://crl..invalid/", redirect.into_bytes())],
+    ));
     let secret = b"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\nsecret".to_vec();
     tokio::spawn(serve(local, None, vec![("/", secret)]));
     let mut client = client(&ServerTrust::Unverified);

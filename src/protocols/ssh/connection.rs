@@ -195,7 +195,9 @@ impl Supervisor {
             let quiet_at =
                 drain_deadline.map(|deadline: Instant| if logged_in { deadline.min(quiet_at) } else { quiet_at });
             let last_active = self.control.last_active();
-            let idle_expired = self.drain.idle_expired(last_active.max(last_busy.unwrap_or(last_active)));
+            let idle_expired = self
+                .drain
+                .idle_expired(last_active.max(last_busy.unwrap_or(last_active)));
             tokio::select! {
                 reason = closed => return Termination::session_closed(&reason),
                 deadline = self.drain.started(), if drain_deadline.is_none() => drain_deadline = Some(deadline),

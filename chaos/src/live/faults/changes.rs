@@ -53,7 +53,12 @@ pub fn find_learner(cluster: &Cluster) -> Result<usize, HarnessError> {
     let list = cluster.api(0)?.get("/api/v1/nodes", CHANGE_TIMEOUT)?;
     let mut members = list["nodes"].as_array().into_iter().flatten();
     let learner = members.find(|member| member["voter"] == false);
-    let index = learner.and_then(|learner| cluster.nodes.iter().position(|node| learner["name"] == node.name.as_str()));
+    let index = learner.and_then(|learner| {
+        cluster
+            .nodes
+            .iter()
+            .position(|node| learner["name"] == node.name.as_str())
+    });
     index.ok_or_else(|| harness_error!("there is no learner: {list}"))
 }
 

@@ -168,7 +168,12 @@ impl Nemesis {
     pub fn spares_leader(self) -> bool {
         matches!(
             self,
-            Self::LinkLatency | Self::Distant | Self::EioFiles | Self::StalledStorage | Self::Certificate | Self::NoFault
+            Self::LinkLatency
+                | Self::Distant
+                | Self::EioFiles
+                | Self::StalledStorage
+                | Self::Certificate
+                | Self::NoFault
         )
     }
 

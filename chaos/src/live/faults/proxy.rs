@@ -18,7 +18,9 @@ use argosy_cluster::sim::{HarnessError, SimRng};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::net::LinkFault;
-use crate::live::limits::{CONNECT_TIMEOUT, MAX_PROXY_CHUNKS, PEER_PORT, PROXY_CHUNK_BYTES, PROXY_POLL_INTERVAL, RETRANSMIT_DELAY};
+use crate::live::limits::{
+    CONNECT_TIMEOUT, MAX_PROXY_CHUNKS, PEER_PORT, PROXY_CHUNK_BYTES, PROXY_POLL_INTERVAL, RETRANSMIT_DELAY,
+};
 
 /// Percentage of lost packets that break the connection.
 const DISCONNECT_PERCENT: u64 = 3;

@@ -11,9 +11,9 @@ use std::sync::Arc;
 use openraft::entry::{EntryPayload, RaftEntry};
 
 use super::applied_store::StateSnapshot;
+use super::cluster;
 use super::replica::{Replica, on_disk, range};
 use super::rows::{ClusterRows, MACHINE};
-use super::cluster;
 use crate::envelope::{AppCommand, ApplyResult, Blob, Envelope, VoteV1};
 use crate::limits::MAX_APPEND_BYTES;
 use crate::raft::log::DiskLog;
@@ -53,7 +53,9 @@ impl<M: StateMachine> OfflineState<M> {
         };
         loop {
             let last = state.replica.position().0;
-            let entries = state.log.entries(last.map_or(0, |last| last.index + 1).., MAX_APPEND_BYTES)?;
+            let entries = state
+                .log
+                .entries(last.map_or(0, |last| last.index + 1).., MAX_APPEND_BYTES)?;
             // Entries from an older term are the remains of a log that a snapshot has replaced.
             if entries.first().map(|entry| entry.log_id) <= last {
                 return Ok(state);
@@ -106,7 +108,9 @@ impl<M: StateMachine> OfflineState<M> {
     /// Returns the value of the state machine's last row whose key starts with `prefix`.
     pub fn last_value(&self, prefix: &[u8]) -> io::Result<Option<Arc<[u8]>>> {
         let rows = self.replica.rows();
-        let last = range(&rows, MACHINE).filter(|(key, _)| key[1..].starts_with(prefix)).last();
+        let last = range(&rows, MACHINE)
+            .filter(|(key, _)| key[1..].starts_with(prefix))
+            .last();
         match last {
             Some((key, _)) if on_disk::<M>(key) => self.applied.value(key),
             last => Ok(last.map(|(_, value)| value.into())),

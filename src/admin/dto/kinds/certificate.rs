@@ -69,7 +69,10 @@ struct Renewal<'a> {
 impl Renewal<'_> {
     /// Returns the key of `current`, unless the request asks for another one.
     fn kept_key<'c>(&self, current: &'c Certificate) -> Option<&'c CertificateKey> {
-        let has_algorithm = |key: &&CertificateKey| self.algorithm.is_none_or(|name| name == KeyKind::from_spki(&key.public).name());
+        let has_algorithm = |key: &&CertificateKey| {
+            self.algorithm
+                .is_none_or(|name| name == KeyKind::from_spki(&key.public).name())
+        };
         current.next_key().filter(has_algorithm).filter(|_| !self.new_key)
     }
 }
@@ -226,8 +229,7 @@ impl Extension for Certificate {
 
     fn output(&self) -> Output {
         let (issued, requested, metadata) = (self.issued.as_ref(), self.requested.as_ref(), self.metadata());
-        let key = self.next_key()
-            .or(requested.map(|requested| &requested.key));
+        let key = self.next_key().or(requested.map(|requested| &requested.key));
         Output {
             issued: issued.is_some(),
             chain: issued.map(|issued| pem::encode_chain(&issued.chain)),
@@ -274,7 +276,12 @@ impl Extension for Certificate {
 }
 
 /// Keeps the current self-signed certificate if it matches `settings`, and otherwise generates one with a new key.
-fn self_signed(settings: SelfSigned, renewal: &Renewal<'_>, current: Option<&Certificate>, request: &Request<'_>) -> Result<Certificate, Problem> {
+fn self_signed(
+    settings: SelfSigned,
+    renewal: &Renewal<'_>,
+    current: Option<&Certificate>,
+    request: &Request<'_>,
+) -> Result<Certificate, Problem> {
     let is_same = |old: &SelfSigned| old.subject == settings.subject && old.days == settings.days;
     let mut certificate = if let Some(current) = current
         && current.self_signed.as_ref().is_some_and(is_same)
@@ -297,7 +304,12 @@ fn self_signed(settings: SelfSigned, renewal: &Renewal<'_>, current: Option<&Cer
 
 /// Prepares a certificate for the job that orders it. Until then, services present the current chain, or a self-signed
 /// certificate if there is none.
-fn acme(settings: Acme, renewal: &Renewal<'_>, current: Option<&Certificate>, request: &Request<'_>) -> Result<Certificate, Problem> {
+fn acme(
+    settings: Acme,
+    renewal: &Renewal<'_>,
+    current: Option<&Certificate>,
+    request: &Request<'_>,
+) -> Result<Certificate, Problem> {
     if let Some(text) = &settings.ca_certificates {
         let invalid = |error: &dyn std::fmt::Display| request.invalid("acme.ca_certificates", error);
         for certificate in pem::parse_certificates(text).map_err(|error| invalid(&error))? {
@@ -311,7 +323,9 @@ fn acme(settings: Acme, renewal: &Renewal<'_>, current: Option<&Certificate>, re
         certificate.acme_account = None;
     }
     match renewal.kept_key(&certificate).filter(|_| old.is_some()).cloned() {
-        Some(key) if renewal.renew || same_ca.is_none_or(|old| old.names != settings.names) => certificate.pending_key = Some(key),
+        Some(key) if renewal.renew || same_ca.is_none_or(|old| old.names != settings.names) => {
+            certificate.pending_key = Some(key)
+        }
         Some(_) => {}
         None => {
             request.context.count_expensive()?;
@@ -321,7 +335,10 @@ fn acme(settings: Acme, renewal: &Renewal<'_>, current: Option<&Certificate>, re
             if certificate.issued.is_none() {
                 let leaf = generated.self_signed(&subject, PLACEHOLDER_DAYS, request.context.now);
                 let chain = vec![leaf.map_err(|error| request.invalid("acme", error))?];
-                certificate.issued = Some(IssuedCertificate { chain, key: key.clone() });
+                certificate.issued = Some(IssuedCertificate {
+                    chain,
+                    key: key.clone(),
+                });
             }
             (certificate.pending_key, certificate.created_at) = (Some(key), request.context.now);
         }

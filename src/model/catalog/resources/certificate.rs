@@ -65,7 +65,10 @@ pub struct CertificateSubject {
 impl CertificateSubject {
     /// Returns a subject that has only these names.
     pub fn with_names(names: Vec<String>) -> Self {
-        Self { names, ..Self::default() }
+        Self {
+            names,
+            ..Self::default()
+        }
     }
 }
 
@@ -188,13 +191,18 @@ Examples:
         let is_label = |label: &str| {
             (1..=63).contains(&label.len()) && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
         };
-        let is_name = |name: &String| name.len() <= 253 && name.split('.').all(is_label) && name.parse::<std::net::IpAddr>().is_err();
+        let is_name = |name: &String| {
+            name.len() <= 253 && name.split('.').all(is_label) && name.parse::<std::net::IpAddr>().is_err()
+        };
         if let Some(index) = acme.names.iter().position(|name| !is_name(name)) {
             let reason = "must be a DNS name in ASCII; wildcards and IP addresses are not supported with ACME";
             return Err(FieldError::new(format!("acme.names[{index}]"), reason));
         }
         let (field, reason) = if !acme.agree_to_terms {
-            ("acme.agree_to_terms", "must be true; read the CA's terms of service first")
+            (
+                "acme.agree_to_terms",
+                "must be true; read the CA's terms of service first",
+            )
         } else if !acme.directory.starts_with("https://") {
             ("acme.directory", "must be an `https://` URL")
         } else if acme.eab_key_id.is_some() != acme.eab_key.is_some() {
@@ -218,7 +226,9 @@ impl Certificate {
 
     /// Returns the key that the next renewal is for.
     pub fn next_key(&self) -> Option<&CertificateKey> {
-        self.pending_key.as_ref().or(self.issued.as_ref().map(|issued| &issued.key))
+        self.pending_key
+            .as_ref()
+            .or(self.issued.as_ref().map(|issued| &issued.key))
     }
 
     /// Returns the metadata of the leaf certificate, if one has been issued.

@@ -308,7 +308,9 @@ pub struct ServiceOverride {
 /// A first and a last port, written `50000-50999`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct PortRange(#[serde(serialize_with = "serialize_ports", deserialize_with = "deserialize_ports")] pub (u16, u16));
+pub struct PortRange(
+    #[serde(serialize_with = "serialize_ports", deserialize_with = "deserialize_ports")] pub (u16, u16),
+);
 
 /// SSH algorithms and rekeying. An empty list means the algorithms of the policy.
 #[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]

@@ -47,8 +47,9 @@ impl ExpectedPeer {
     /// Returns whether the two sessions cannot share a port: a connection could match both, or one session's client
     /// could be mistaken for the other's load balancer.
     fn conflicts_with(&self, other: &Self) -> bool {
-        let looks_like_balancer =
-            |client: &Self, other: &Self| !client.trusts_balancer(client.client) && other.trusts_balancer(client.client);
+        let looks_like_balancer = |client: &Self, other: &Self| {
+            !client.trusts_balancer(client.client) && other.trusts_balancer(client.client)
+        };
         match (self.policy, other.policy) {
             _ if looks_like_balancer(self, other) || looks_like_balancer(other, self) => true,
             (DataPeer::Resumed, _) | (_, DataPeer::Resumed) => true,
