@@ -186,10 +186,6 @@ pub struct Metrics {
     /// Highest log index applied and published on this node.
     pub applied: u64,
     /// Term of the entry at `applied`.
-    #[cfg_attr(
-        not(any(test, feature = "sim")),
-        expect(dead_code, reason = "for tests and debuggers")
-    )]
     pub applied_term: u64,
     /// Index of the last entry in the local log.
     pub last_log: u64,
