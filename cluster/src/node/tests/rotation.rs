@@ -101,6 +101,7 @@ async fn rotates_all_keys_unless_member_is_down() {
     }
     cluster.machines[0].kill();
     cluster.machines[0].start().await;
+    cluster.wait_until("a quorum", |status| status.quorum).await;
     // The new node replays a log that contains the old keys.
     put(cluster.machines[0].node(), "before", "join").await;
     cluster.add_node().await;
@@ -122,6 +123,7 @@ async fn key_rotation_survives_crash_after_each_step() {
     leader.change_membership(announcement.clone()).await.unwrap();
     cluster.machines[1].kill();
     cluster.machines[1].start().await;
+    cluster.wait_until("a quorum", |status| status.quorum).await;
     put(cluster.machines[1].node(), "after", "step 1").await;
 
     let new = cluster.machines[1].node().node().switch_key().await.unwrap().to.0;
@@ -132,6 +134,7 @@ async fn key_rotation_survives_crash_after_each_step() {
     cluster.machines[1].start().await;
     cluster.wait_for_only_key(2, new).await;
     cluster.machines[2].start().await;
+    cluster.wait_until("a quorum", |status| status.quorum).await;
     put(cluster.machines[2].node(), "after", "step 2").await;
     cluster.wait_for_only_key(2, new).await;
 }
