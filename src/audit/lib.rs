@@ -1,0 +1,1 @@
+//! The search index and verification of the audit log.

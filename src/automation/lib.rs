@@ -1,0 +1,1 @@
+//! Event handlers: filters, templates, actions and delivery.
