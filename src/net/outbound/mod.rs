@@ -9,6 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::Duration;
 
+use argosy_model::catalog::{ClientTls, FieldError};
 use argosy_model::x509::Certificate;
 use bytes::{Bytes, BytesMut};
 use http::{Method, StatusCode, header};
@@ -16,11 +17,13 @@ use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 use reqwest::{Client, Proxy, Request, Url, redirect};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::sign::SingleCertAndKey;
 use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
 pub use self::ssrf_guard::ResolveError;
 use crate::limits::MAX_REDIRECTS;
+use crate::tls::{Identity, TlsIdentityError};
 
 /// A failed outbound request. `server` is its host and port, because the rest of a URL can be secret.
 #[derive(Debug, thiserror::Error)]
@@ -52,6 +55,10 @@ pub enum RequestError {
     NoSystemAuthorities,
     #[error("cannot configure TLS: {0}")]
     TlsConfig(#[from] rustls::Error),
+    #[error("invalid TLS settings: {0}")]
+    TlsSettings(#[from] FieldError),
+    #[error("cannot use the client certificate: {0}")]
+    ClientCertificate(#[from] TlsIdentityError),
     #[error("cannot create the HTTP client: {}", root_cause(.0))]
     Client(#[source] reqwest::Error),
 }
@@ -217,6 +224,22 @@ fn server_of(url: &Url) -> Result<String, RequestError> {
         ("http" | "https", Some(host), Some(port)) => Ok(format!("{host}:{port}")),
         _ => Err(RequestError::InvalidUrl),
     }
+}
+
+/// Builds the TLS configuration for one destination. `client_key` is the unsealed `client_key` of `tls`.
+///
+/// # Errors
+/// Fails if there is no usable CA certificate to trust, or if the key does not belong to the client certificate.
+pub fn client_config(tls: &ClientTls, client_key: Option<&[u8]>) -> Result<ClientConfig, RequestError> {
+    let mut config = match tls.authorities()? {
+        authorities if authorities.is_empty() => tls_config(&ServerTrust::System)?,
+        authorities => tls_config(&ServerTrust::Authorities(authorities))?,
+    };
+    if let Some(key) = client_key {
+        let identity = Identity::load(&tls.client_chain()?, key)?;
+        config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(identity.certified_key()));
+    }
+    Ok(config)
 }
 
 fn tls_config(trust: &ServerTrust) -> Result<ClientConfig, RequestError> {

@@ -68,6 +68,11 @@ impl Identity {
         matches.then(|| self.key.clone())
     }
 
+    /// Returns the chain and key.
+    pub fn certified_key(&self) -> Arc<CertifiedKey> {
+        self.key.clone()
+    }
+
     /// Returns whether the certificate has a DNS name. Clients do not send IP addresses with SNI.
     pub fn has_dns_name(&self) -> bool {
         !self.names.is_empty()

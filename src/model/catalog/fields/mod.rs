@@ -2,6 +2,7 @@
 
 mod account_token;
 mod boxed_default;
+mod client_tls;
 mod mount;
 mod network;
 mod operation;
@@ -12,6 +13,7 @@ mod secret;
 
 pub use account_token::{AccountToken, CredentialKind, TokenAccess, TokenScope};
 pub use boxed_default::{BoxedDefault, StaticDefault};
+pub use client_tls::ClientTls;
 pub use mount::{Grant, GrantScope, Mount};
 pub(super) use mount::{Home, validate_mounts};
 pub use network::{Network, NetworkError};

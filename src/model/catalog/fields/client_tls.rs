@@ -1,0 +1,64 @@
+//! TLS settings for connections to other servers.
+
+use rustls_pki_types::CertificateDer;
+use rustls_pki_types::pem::PemObject;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::catalog::{FieldError, Secret};
+use crate::x509::Certificate;
+
+/// How a server is verified, and which certificate is presented to it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct ClientTls {
+    /// CA certificates in PEM format that verify the server, instead of those of the operating system.
+    #[schemars(length(max = 65_536), extend("x-verbatim" = true, "x-file" = true, "x-flag" = "ca-file"))]
+    pub ca_certificates: Option<String>,
+    /// The client certificate for mutual TLS in PEM format, followed by its intermediate certificates.
+    #[schemars(length(max = 65_536), extend("x-verbatim" = true, "x-file" = true))]
+    pub client_certificate: Option<String>,
+    /// The unencrypted private key of the client certificate in PEM format.
+    pub client_key: Option<Secret>,
+}
+
+impl ClientTls {
+    /// Checks that the certificates can be parsed, and that a client certificate has a key.
+    pub fn validate(&self) -> Result<(), FieldError> {
+        self.authorities()?;
+        match (self.client_chain()?.is_empty(), &self.client_key) {
+            (false, None) => Err(FieldError::new(
+                "client_key",
+                "is missing; the client certificate needs its key",
+            )),
+            (true, Some(_)) => Err(FieldError::new(
+                "client_certificate",
+                "is missing; the key needs its certificate",
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns the CAs to trust. Empty if those of the operating system apply.
+    pub fn authorities(&self) -> Result<Vec<Certificate>, FieldError> {
+        parse_pem("ca_certificates", self.ca_certificates.as_deref())
+    }
+
+    /// Returns the client's certificate chain, leaf first. Empty if there is none.
+    pub fn client_chain(&self) -> Result<Vec<Certificate>, FieldError> {
+        parse_pem("client_certificate", self.client_certificate.as_deref())
+    }
+}
+
+fn parse_pem(field: &str, text: Option<&str>) -> Result<Vec<Certificate>, FieldError> {
+    let Some(text) = text else { return Ok(Vec::new()) };
+    if text.contains("PRIVATE KEY-----") {
+        let reason = "contains a private key, which every viewer could read; give the key as `client_key`";
+        return Err(FieldError::new(field, reason));
+    }
+    let parsed = CertificateDer::pem_slice_iter(text.as_bytes()).map(|der| Certificate::parse(&der.ok()?).ok());
+    parsed
+        .collect::<Option<Vec<_>>>()
+        .filter(|certificates| !certificates.is_empty())
+        .ok_or_else(|| FieldError::new(field, "must be one or more certificates in PEM format"))
+}
