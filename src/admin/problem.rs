@@ -1,6 +1,7 @@
 //! Error responses as problem details (RFC 9457). Each kind has a fixed type, title and status.
 
 use argosy_cluster::{ProposeError, ReadError};
+use argosy_events::ReasonCode;
 use argosy_model::catalog::Rejection;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderValue, StatusCode, header};
@@ -86,6 +87,26 @@ impl ProblemKind {
             Self::NotConfirmed => ("not-confirmed", 503, "Current state cannot be confirmed"),
             Self::NodeOperationFailed => ("node-operation-failed", 503, "Cluster operation failed"),
             Self::OutcomeUnknown => ("outcome-unknown", 504, "Outcome unknown"),
+        }
+    }
+
+    /// Returns the reason code of an event about a request that failed with this problem.
+    pub fn reason_code(self) -> ReasonCode {
+        match self {
+            Self::Unauthorized | Self::Forbidden => ReasonCode::Permission,
+            Self::Banned => ReasonCode::Banned,
+            Self::NotFound | Self::Gone => ReasonCode::NotFound,
+            Self::InUse | Self::PreconditionFailed | Self::RequestReused => ReasonCode::Conflict,
+            Self::TooLarge | Self::TooManyFailures | Self::TooManyWatchers => ReasonCode::Limit,
+            Self::Malformed
+            | Self::MethodNotAllowed
+            | Self::UnsupportedMediaType
+            | Self::Invalid
+            | Self::MissingReference => ReasonCode::Invalid,
+            Self::BodyTimeout => ReasonCode::Interrupted,
+            Self::Internal => ReasonCode::Internal,
+            Self::Unavailable | Self::NotConfirmed | Self::NodeOperationFailed => ReasonCode::Unavailable,
+            Self::OutcomeUnknown => ReasonCode::OutcomeUnknown,
         }
     }
 

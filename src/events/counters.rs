@@ -5,7 +5,7 @@ use std::time::Duration;
 use argosy_model::ids::Name;
 
 use super::metrics::{Counter, CounterVec, HistogramVec, Metrics};
-use super::{Event, EventOutcome};
+use super::{Event, EventOutcome, ReasonCode};
 
 /// Operations whose duration is that of a file transfer.
 const TRANSFERS: [&str; 5] = [
@@ -52,7 +52,7 @@ impl Counters {
             ),
             operations: metrics.counter_vec(
                 "argosy_operations_total",
-                "File and folder operations by outcome. The cause is that of the event, or none.",
+                "File and folder operations by outcome. The cause is the reason code of a failure, or none.",
                 ["cause", "operation", "outcome", "protocol", "service"],
             ),
             transfer_duration: metrics.histogram_vec(
@@ -105,8 +105,14 @@ impl Counters {
             } => self.logins.with([method, protocol, "failed", service.as_str()]).add(1),
             Event::ConnectionRejected { .. } | Event::ConnectionBanned { .. } => self.connections_rejected.add(1),
             Event::FileOperation(operation) => {
-                let name = operation.verb.into();
-                let (cause, outcome) = (operation.cause.unwrap_or("none"), operation.outcome.as_str());
+                let name = operation.verb.name();
+                let code = operation.outcome.code();
+                let cause = if code == ReasonCode::Success {
+                    "none"
+                } else {
+                    code.as_str()
+                };
+                let outcome = code.outcome().as_str();
                 let labels = [cause, name, outcome, operation.protocol, operation.service.as_str()];
                 self.operations.with(labels).add(1);
                 if operation.outcome == EventOutcome::Success {

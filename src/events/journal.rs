@@ -286,10 +286,7 @@ fn build_line(prefix: &str, sequence: u64, body: &[u8]) -> Vec<u8> {
 mod tests {
     use std::fs::OpenOptions;
 
-    use argosy_model::ids::SessionId;
-
     use super::*;
-    use crate::{AdminRequest, EventOutcome};
 
     fn lines(dir: &Path) -> Vec<serde_json::Value> {
         let mut all = Vec::new();
@@ -408,66 +405,6 @@ mod tests {
         assert!(unmounted.unwrap().success());
         assert!((10..500).contains(&complete), "{complete} lines fitted");
         assert!(text.ends_with('\n') && text.lines().count() == complete, "{text}");
-    }
-
-    #[test]
-    fn admin_requests_record_actor_peer_and_outcome() {
-        let dir = tempfile::tempdir().unwrap();
-        let journal = Journal::open(dir.path(), "n", Clock::system()).unwrap();
-        let request = |outcome| AdminRequest {
-            actor: "anna".to_owned(),
-            from: "192.0.2.7:4000".to_owned(),
-            outcome,
-        };
-        journal.record(Event::JoinTokenIssued {
-            name: None,
-            ttl_seconds: 60,
-            request: request(EventOutcome::Success),
-        });
-        journal.record(Event::NodeRemoved {
-            target: "node-2".to_owned(),
-            request: request(EventOutcome::Error("no\nquorum".to_owned())),
-        });
-        journal.record(Event::LeadershipTransferred {
-            target: "node-2".to_owned(),
-            request: request(EventOutcome::Success),
-        });
-        journal.record(Event::SessionCloseRequested {
-            session: SessionId(0xff),
-            target: None,
-            request: request(EventOutcome::Error("session not found".to_owned())),
-        });
-        let lines = lines(dir.path());
-        let recorded: Vec<_> = lines
-            .iter()
-            .map(|line| (line["number"].as_u64().unwrap(), line["event"].as_str().unwrap()))
-            .collect();
-        let expected = [
-            (42, "join-token-issued"),
-            (43, "node-removed"),
-            (44, "leadership-transferred"),
-            (45, "session-close-requested"),
-        ];
-        assert_eq!(recorded, expected);
-        for line in &lines {
-            assert_eq!(
-                (&line["actor"], &line["from"]),
-                (&"anna".into(), &"192.0.2.7:4000".into())
-            );
-        }
-        assert_eq!(
-            (&lines[0]["outcome"], &lines[0]["ttl_seconds"]),
-            (&"success".into(), &60.into())
-        );
-        assert_eq!(
-            (&lines[1]["outcome"], &lines[1]["reason"]),
-            (&"error".into(), &"no\nquorum".into())
-        );
-        assert_eq!(lines[2]["target"], "node-2");
-        assert_eq!(
-            (&lines[3]["session"], &lines[3]["target"]),
-            (&"000000000000000000000000000000ff".into(), &serde_json::Value::Null)
-        );
     }
 
     #[test]

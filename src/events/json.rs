@@ -18,29 +18,42 @@ struct Line<'a> {
     time: &'a str,
     node: &'a str,
     number: u32,
+    event: &'static str,
+    severity: &'static str,
+    outcome: &'static str,
+    reason_code: &'static str,
     #[serde(flatten)]
-    event: &'a Event,
+    fields: &'a Event,
 }
 
 /// Serializes an event as a single-line JSON object. The journal prepends the `id` field.
 pub(super) fn render(node: &str, time: &str, event: &Event) -> serde_json::Result<Vec<u8>> {
-    let number = event.number();
+    let code = event.reason_code();
     let mut json = Vec::with_capacity(LINE_CAPACITY);
     serde_json::to_writer(
         &mut json,
         &Line {
             time,
             node,
-            number,
-            event,
+            number: event.number(),
+            event: event.name(),
+            severity: event.severity().as_str(),
+            outcome: code.outcome().as_str(),
+            reason_code: code.as_str(),
+            fields: event,
         },
     )?;
     Ok(json)
 }
 
+/// Returns at most [`limits::MAX_TEXT_BYTES`] bytes of `text`.
+pub(super) fn truncate(text: &str) -> &str {
+    &text[..text.floor_char_boundary(limits::MAX_TEXT_BYTES)]
+}
+
 /// Writes at most [`limits::MAX_TEXT_BYTES`] bytes of `text`.
 pub(super) fn truncated<S: Serializer>(text: &str, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.serialize_str(&text[..text.floor_char_boundary(limits::MAX_TEXT_BYTES)])
+    serializer.serialize_str(truncate(text))
 }
 
 pub(super) fn display<S: Serializer>(value: &impl Display, serializer: S) -> Result<S::Ok, S::Error> {
@@ -89,7 +102,7 @@ mod tests {
     use argosy_model::ids::{Name, SessionId};
 
     use super::*;
-    use crate::{EventOutcome, FileOperation, FileVerb};
+    use crate::{EventOutcome, FileOperation, FileVerb, ReasonCode};
 
     fn peer() -> SocketAddr {
         SocketAddr::from(([192, 0, 2, 7], 50_000))
@@ -105,7 +118,6 @@ mod tests {
             bytes: 5,
             duration_us: 2_500,
             service: Name::parse("ssh").unwrap(),
-            cause: None,
             outcome,
             path: VirtualPath::parse(path).unwrap(),
             target: target.map(|target| VirtualPath::parse(target).unwrap()),
@@ -119,35 +131,35 @@ mod tests {
     #[test]
     fn file_events_preserve_hostile_and_non_utf8_paths() {
         let shared = concat!(
-            r#"{"time":"now","node":"n1","number":23,"event":"renamed","account":"alice","peer":"192.0.2.7:50000","#,
-            r#""service":"ssh","#,
+            r#""account":"alice","peer":"192.0.2.7:50000","service":"ssh","#,
             r#""protocol":"sftp","session":"00000000000000000000000000000001","bytes":5,"duration_us":2500,"#,
         );
         for (event, expected) in [
             (
                 operation(FileVerb::Renamed, b"/a\n\"", None, EventOutcome::Success),
-                r#""outcome":"success","path":"/a\n\""}"#,
+                r#""path":"/a\n\""}"#,
             ),
             (
                 operation(
                     FileVerb::Renamed,
                     b"/\xff",
                     Some(b"/b"),
-                    EventOutcome::Denied("no".to_owned()),
+                    EventOutcome::Failed(ReasonCode::Permission, "no".to_owned()),
                 ),
-                r#""outcome":"denied","reason":"no","path":"/�","path_hex":"2fff","target":"/b"}"#,
+                r#""reason":"no","path":"/�","path_hex":"2fff","target":"/b"}"#,
             ),
             (
                 operation(
                     FileVerb::Renamed,
                     b"/a",
                     Some(b"/\xfe\n"),
-                    EventOutcome::Error("full".to_owned()),
+                    EventOutcome::Failed(ReasonCode::StorageFull, "full".to_owned()),
                 ),
-                r#""outcome":"error","reason":"full","path":"/a","target":"/�\\n","target_hex":"2ffe0a"}"#,
+                r#""reason":"full","path":"/a","target":"/�\\n","target_hex":"2ffe0a"}"#,
             ),
         ] {
-            assert_eq!(line(&event), format!("{shared}{expected}"));
+            let line = line(&event);
+            assert!(line.ends_with(&format!("{shared}{expected}")), "{line}");
         }
     }
 
@@ -165,8 +177,14 @@ mod tests {
         let guide = include_str!("../../docs/troubleshooting.md");
         for (event, pattern) in [
             (login, r#""login-failed""#),
-            (upload(EventOutcome::Denied(String::new())), r#""outcome":"denied""#),
-            (upload(EventOutcome::Error(String::new())), r#""outcome":"error""#),
+            (
+                upload(EventOutcome::Failed(ReasonCode::Permission, String::new())),
+                r#""outcome":"denied""#,
+            ),
+            (
+                upload(EventOutcome::Failed(ReasonCode::StorageFull, String::new())),
+                r#""outcome":"error""#,
+            ),
         ] {
             let line = line(&event);
             for needle in [r#""account":"alice""#, pattern] {

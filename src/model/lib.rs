@@ -7,6 +7,7 @@ pub mod access;
 pub mod catalog;
 pub mod clock;
 pub mod credential;
+pub mod events;
 pub mod ids;
 #[cfg(feature = "injected-bugs")]
 pub mod injected_bugs;

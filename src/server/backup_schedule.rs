@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use argosy_cluster::{Backup, BackupError, BackupSummary, Cluster, NodeError, Passphrase, ReadError};
 use argosy_events::metrics::Samples;
-use argosy_events::{Event, EventOutcome, Journal};
+use argosy_events::{Event, EventOutcome, Journal, ReasonCode};
 use argosy_model::catalog::{BackupSchedule, Catalog, JobId, Kind, Object, Secret, Storage, View};
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::ids::Name;
@@ -228,7 +228,9 @@ impl BackupJob {
             storage: schedule.spec.storage.name().clone(),
             path: path.map(|path| path.to_string()),
             revision: summary.map(|summary| summary.revision),
-            outcome: error.clone().map_or(EventOutcome::Success, EventOutcome::Error),
+            outcome: error.clone().map_or(EventOutcome::Success, |reason| {
+                EventOutcome::Failed(ReasonCode::JobFailed, reason)
+            }),
         });
         error
     }

@@ -3,7 +3,7 @@
 //! A path-based change is recorded by the pool thread that performs it. The change completes even if the client
 //! disconnects before the response, and the caller would then no longer be there to record it.
 
-use argosy_events::{Event, EventOutcome, FileOperation, FileVerb};
+use argosy_events::{Event, EventOutcome, FileOperation, FileVerb, ReasonCode};
 use argosy_model::catalog::Operation;
 use argosy_model::path::VirtualPath;
 
@@ -22,40 +22,32 @@ pub(super) fn event_recorder(
 
 impl From<&VfsError> for EventOutcome {
     fn from(error: &VfsError) -> Self {
-        match error {
-            VfsError::Denied(_)
-            | VfsError::OutOfTokenScope(_)
-            | VfsError::Forbidden(_)
-            | VfsError::OutOfMount
-            | VfsError::Filtered(_)
-            | VfsError::Limit(_)
-            | VfsError::Revoked(_) => Self::Denied(error.to_string()),
-            _ => Self::Error(error.to_string()),
-        }
+        Self::Failed(reason_code(error), error.to_string())
     }
 }
 
-/// Returns the `cause` of a failed operation in events and metrics.
-fn cause(error: &VfsError) -> &'static str {
+/// Returns the reason code of a failed operation.
+fn reason_code(error: &VfsError) -> ReasonCode {
     match error {
         VfsError::Denied(_)
         | VfsError::OutOfTokenScope(_)
         | VfsError::Forbidden(_)
         | VfsError::OutOfMount
         | VfsError::Filtered(_)
-        | VfsError::Revoked(_) => "permission",
-        VfsError::Limit(_) | VfsError::Busy(_) => "limit",
-        VfsError::NotFound => "not-found",
-        VfsError::Exists | VfsError::NotEmpty | VfsError::TakenOver | VfsError::Interrupted(_) => "conflict",
+        | VfsError::Revoked(_) => ReasonCode::Permission,
+        VfsError::Limit(_) => ReasonCode::Limit,
+        VfsError::Busy(_) => ReasonCode::Busy,
+        VfsError::NotFound => ReasonCode::NotFound,
+        VfsError::Exists | VfsError::NotEmpty | VfsError::TakenOver | VfsError::Interrupted(_) => ReasonCode::Conflict,
         VfsError::IsFolder
         | VfsError::NotFolder
         | VfsError::Unsupported(_)
         | VfsError::CrossesStorages
-        | VfsError::InvalidName(_) => "invalid",
-        VfsError::Stale(_) => "stale",
-        VfsError::Full => "storage-full",
-        VfsError::StorageDenied => "storage-denied",
-        VfsError::Io(_) => "storage-error",
+        | VfsError::InvalidName(_) => ReasonCode::Invalid,
+        VfsError::Stale(_) => ReasonCode::Stale,
+        VfsError::Full => ReasonCode::StorageFull,
+        VfsError::StorageDenied => ReasonCode::StorageDenied,
+        VfsError::Io(_) => ReasonCode::StorageError,
     }
 }
 
@@ -94,12 +86,16 @@ impl OpContext {
             target: target.cloned(),
             bytes,
             duration_us: u64::try_from(self.age().as_micros()).unwrap_or(u64::MAX),
-            cause: error.map(cause).or((!succeeded).then_some("interrupted")),
             outcome: match (error, verb) {
                 (Some(error), _) => error.into(),
-                (None, FileVerb::UploadAborted) => {
-                    EventOutcome::Error("the upload ended before the client completed and closed the file".to_owned())
-                }
+                (None, FileVerb::UploadAborted) => EventOutcome::Failed(
+                    ReasonCode::Interrupted,
+                    "the upload ended before the client completed and closed the file".to_owned(),
+                ),
+                (None, FileVerb::DownloadAborted) => EventOutcome::Failed(
+                    ReasonCode::Interrupted,
+                    "the download ended before the end of the file".to_owned(),
+                ),
                 (None, _) => EventOutcome::Success,
             },
         });

@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use argosy_events::{AdminRequest, Event, EventOutcome};
+use argosy_events::{AdminRequest, Event, EventOutcome, Requester};
 use argosy_model::catalog::apply::actor_role;
 use argosy_model::catalog::{Actor, AdminRole, ApiToken, Denial, Memo, ObjectMap};
 use argosy_model::ids::Name;
@@ -45,6 +45,20 @@ impl Origin {
             Self::Remote(peer) => Some(peer.ip().to_canonical()),
         }
     }
+
+    /// Describes an unidentified client of this listener for the event journal.
+    fn requester(self) -> Requester {
+        let (peer, local_user) = match self {
+            Self::Local { uid } => (None, Some(local_user::socket_user(uid))),
+            Self::Remote(peer) => (Some(peer), None),
+        };
+        Requester {
+            peer,
+            local_user,
+            protocol: SERVICE_NAME,
+            ..Requester::default()
+        }
+    }
 }
 
 impl std::fmt::Display for Origin {
@@ -71,13 +85,24 @@ impl Caller {
     /// Describes a request by this caller and its result for the event journal.
     pub fn audit<T>(&self, result: &Result<T, Problem>) -> AdminRequest {
         AdminRequest {
-            actor: self.to_string(),
-            from: self.origin.to_string(),
+            requester: self.requester(),
             outcome: match result {
                 Ok(_) => EventOutcome::Success,
-                Err(problem) if problem.kind == ProblemKind::Forbidden => EventOutcome::Denied(problem.detail.clone()),
-                Err(problem) => EventOutcome::Error(problem.detail.clone()),
+                Err(problem) => EventOutcome::Failed(problem.kind.reason_code(), problem.detail.clone()),
             },
+        }
+    }
+
+    /// Describes this caller for the event journal.
+    pub fn requester(&self) -> Requester {
+        let token = match &self.actor {
+            Actor::Administrator { token, .. } => Some(token.clone()),
+            Actor::Root { .. } | Actor::Account { .. } => None,
+        };
+        Requester {
+            actor: self.to_string(),
+            token,
+            ..self.origin.requester()
         }
     }
 

@@ -26,6 +26,12 @@ pub(super) fn socket_actor(node: &str, uid: u32) -> Actor {
     }
 }
 
+/// Returns the name of a client of the local socket.
+pub(super) fn socket_user(uid: u32) -> String {
+    let user = PROCESS_USER.as_deref().filter(|_| uid != 0);
+    user.unwrap_or("root").to_owned()
+}
+
 /// Looks up `uid` in the text of a passwd(5) file, and falls back to the number.
 fn user_name(passwd: &str, uid: u32) -> String {
     let uid = uid.to_string();

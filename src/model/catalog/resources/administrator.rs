@@ -26,8 +26,10 @@ pub struct Administrator {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum AdminRole {
-    /// Reads everything except secrets.
+    /// Reads everything except secrets and the audit log.
     Viewer,
+    /// Also searches, exports and verifies the audit log.
+    Auditor,
     /// Also changes accounts, groups and bans, and closes sessions.
     Operator,
     /// Changes everything, including services, keys, storages, administrators and nodes.
@@ -39,6 +41,7 @@ impl AdminRole {
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Viewer => "viewer",
+            Self::Auditor => "auditor",
             Self::Operator => "operator",
             Self::Owner => "owner",
         }

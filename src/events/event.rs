@@ -1,0 +1,467 @@
+//! The definition of every event except [file operations](crate::FileOperation).
+
+use std::net::SocketAddr;
+
+use argosy_model::clock::UnixMillis;
+use argosy_model::ids::{Name, SessionId};
+use serde::Serialize;
+
+use crate::{AdminRequest, EventOutcome, FileOperation, FileVerb, Outcome, ReasonCode, Severity, json};
+
+/// Defines [`Event`]. Each variant has a doc comment and the attribute `#[event(NUMBER, NAME, SEVERITY, CODE)]`.
+///
+/// `CODE` is a variant of [`ReasonCode`] or an expression over the event's fields, such as `request.outcome.code()`,
+/// or `*code` for a field `#[serde(skip)] code: ReasonCode`. It determines the outcome and may raise the severity.
+macro_rules! events {
+    ($(
+        $(#[doc = $doc:literal])+
+        #[event($number:literal, $name:literal, $severity:ident, $code:expr)]
+        $variant:ident $({ $($(#[$attribute:meta])* $field:ident: $type:ty),* $(,)? })?,
+    )*) => {
+        /// An entry of the journal.
+        ///
+        /// Names, numbers and fields are a public interface: add new ones, but do not change existing ones. Serialize
+        /// every `String` with `json::truncated`, so that a client cannot make a line arbitrarily long.
+        #[derive(Debug, Clone, Serialize)]
+        #[serde(untagged)]
+        #[allow(missing_docs, reason = "fields carry the names used in the journal")]
+        pub enum Event {
+            $($(#[doc = $doc])+ $variant $({ $($(#[$attribute])* $field: $type),* })?,)*
+            /// An operation on a file or folder. Its [`FileVerb`] supplies the event's name and number.
+            FileOperation(FileOperation),
+        }
+
+        const NAMES: &[&str] = &[$($name),*];
+
+        impl Event {
+            fn definition(&self) -> (u32, &'static str, Severity) {
+                match self {
+                    $(Self::$variant { .. } => ($number, $name, Severity::$severity),)*
+                    Self::FileOperation(operation) => (operation.verb as u32, operation.verb.name(), Severity::Info),
+                }
+            }
+
+            /// Returns the `reason_code` field.
+            #[allow(unused_variables, clippy::enum_glob_use, reason = "`CODE` may use any field and any code")]
+            pub fn reason_code(&self) -> ReasonCode {
+                use ReasonCode::*;
+                match self {
+                    $(Self::$variant { $($($field),*)? } => $code,)*
+                    Self::FileOperation(operation) => operation.outcome.code(),
+                }
+            }
+        }
+    };
+}
+
+/// The name of every event.
+pub const EVENT_NAMES: &[&str] = &{
+    let mut names = [""; NAMES.len() + FileVerb::NAMES.len()];
+    let (general, file) = names.split_at_mut(NAMES.len());
+    general.copy_from_slice(NAMES);
+    file.copy_from_slice(FileVerb::NAMES);
+    names
+};
+
+impl Event {
+    /// Returns the stable number that identifies this type of event.
+    pub fn number(&self) -> u32 {
+        self.definition().0
+    }
+
+    /// Returns the `event` field.
+    pub fn name(&self) -> &'static str {
+        self.definition().1
+    }
+
+    /// Returns the severity of this type of event or that of its reason code, whichever is higher.
+    pub fn severity(&self) -> Severity {
+        self.definition().2.max(self.reason_code().severity())
+    }
+
+    /// Returns the `outcome` field.
+    pub fn outcome(&self) -> Outcome {
+        self.reason_code().outcome()
+    }
+}
+
+events! {
+    /// The node started.
+    #[event(1, "node-started", Info, Success)]
+    NodeStarted {
+        version: &'static str,
+    },
+    /// The node shut down cleanly.
+    #[event(2, "node-stopped", Info, Success)]
+    NodeStopped {
+        #[serde(serialize_with = "json::truncated")]
+        reason: String,
+    },
+    /// A login succeeded.
+    #[event(10, "login-accepted", Info, Success)]
+    LoginAccepted {
+        account: Name,
+        peer: SocketAddr,
+        service: Name,
+        protocol: &'static str,
+        method: &'static str,
+        #[serde(serialize_with = "json::display")]
+        session: SessionId,
+    },
+    /// A login failed. `account` is the name that the client sent.
+    #[event(11, "login-failed", Warning, Permission)]
+    LoginFailed {
+        #[serde(serialize_with = "json::truncated")]
+        account: String,
+        peer: SocketAddr,
+        service: Name,
+        protocol: &'static str,
+        method: &'static str,
+        #[serde(serialize_with = "json::truncated")]
+        reason: String,
+    },
+    /// A session ended.
+    #[event(12, "session-ended", Info, Success)]
+    SessionEnded {
+        account: Name,
+        peer: SocketAddr,
+        protocol: &'static str,
+        #[serde(serialize_with = "json::display")]
+        session: SessionId,
+        #[serde(serialize_with = "json::truncated")]
+        reason: String,
+        bytes_in: u64,
+        bytes_out: u64,
+    },
+    /// A connection was rejected or closed before login.
+    #[event(13, "connection-rejected", Warning, Permission)]
+    ConnectionRejected {
+        peer: SocketAddr,
+        service: Name,
+        #[serde(serialize_with = "json::truncated")]
+        reason: String,
+    },
+    /// A connection was rejected because its address is banned.
+    #[event(14, "connection-banned", Warning, Banned)]
+    ConnectionBanned {
+        peer: SocketAddr,
+        service: Name,
+        #[serde(serialize_with = "json::truncated")]
+        reason: String,
+    },
+    /// The catalog was changed through this node.
+    #[event(40, "catalog-changed", Info, Success)]
+    CatalogChanged {
+        #[serde(serialize_with = "json::truncated")]
+        actor: String,
+        #[serde(serialize_with = "json::truncated")]
+        from: String,
+        protocol: &'static str,
+        revision: u64,
+        objects: Vec<String>,
+    },
+    /// A change to the catalog was rejected.
+    #[event(41, "change-rejected", Warning, Invalid)]
+    ChangeRejected {
+        #[serde(serialize_with = "json::truncated")]
+        actor: String,
+        #[serde(serialize_with = "json::truncated")]
+        from: String,
+        protocol: &'static str,
+        #[serde(serialize_with = "json::truncated")]
+        reason: String,
+    },
+    /// A join token was requested. `name` identifies it in lists and in the history; its secret is never recorded.
+    #[event(42, "join-token-issued", Info, request.outcome.code())]
+    JoinTokenIssued {
+        #[serde(flatten)]
+        request: AdminRequest,
+        name: Option<Name>,
+        ttl_seconds: u64,
+    },
+    /// A backup was requested through the admin API. `revision` is the last one that it includes.
+    #[event(100, "backup-requested", Info, request.outcome.code())]
+    BackupRequested {
+        #[serde(flatten)]
+        request: AdminRequest,
+        revision: Option<u64>,
+    },
+    /// The audit log was read. `query` has the parameters of the request.
+    #[event(130, "audit-read", Info, request.outcome.code())]
+    AuditRead {
+        #[serde(flatten)]
+        request: AdminRequest,
+        operation: &'static str,
+        #[serde(serialize_with = "json::truncated")]
+        query: String,
+    },
+    /// A backup schedule wrote the file `path`, or failed to.
+    #[event(101, "scheduled-backup", Info, outcome.code())]
+    ScheduledBackup {
+        schedule: Name,
+        storage: Name,
+        path: Option<String>,
+        revision: Option<u64>,
+        #[serde(flatten)]
+        outcome: EventOutcome,
+    },
+    /// A `recover` or `restore` made this node the only member of a new epoch. Changes after `revision` were lost.
+    #[event(102, "epoch-started", Warning, Success)]
+    EpochStarted {
+        operation: &'static str,
+        epoch: u64,
+        revision: u64,
+    },
+    /// The removal of the node `target` was requested.
+    #[event(43, "node-removed", Info, request.outcome.code())]
+    NodeRemoved {
+        #[serde(flatten)]
+        request: AdminRequest,
+        #[serde(serialize_with = "json::truncated")]
+        target: String,
+    },
+    /// A leadership transfer to the node `target` was requested.
+    #[event(44, "leadership-transferred", Info, request.outcome.code())]
+    LeadershipTransferred {
+        #[serde(flatten)]
+        request: AdminRequest,
+        #[serde(serialize_with = "json::truncated")]
+        target: String,
+    },
+    /// Making the node `target` a `voter` or a `learner` was requested.
+    #[event(48, "node-role-requested", Info, request.outcome.code())]
+    NodeRoleRequested {
+        #[serde(flatten)]
+        request: AdminRequest,
+        #[serde(serialize_with = "json::truncated")]
+        target: String,
+        role: &'static str,
+    },
+    /// Changing the drain state of the node `target` was requested. `action` is `drain`, `force` or `undrain`.
+    #[event(49, "drain-requested", Info, request.outcome.code())]
+    DrainRequested {
+        #[serde(flatten)]
+        request: AdminRequest,
+        #[serde(serialize_with = "json::truncated")]
+        target: String,
+        action: &'static str,
+    },
+    /// This node was drained.
+    #[event(3, "node-drained", Info, Success)]
+    NodeDrained,
+    /// This node was returned to service after a drain.
+    #[event(4, "node-undrained", Info, Success)]
+    NodeUndrained,
+    /// A new key for the node `target` was requested.
+    #[event(90, "node-key-rotated", Info, request.outcome.code())]
+    NodeKeyRotated {
+        #[serde(flatten)]
+        request: AdminRequest,
+        #[serde(serialize_with = "json::truncated")]
+        target: String,
+    },
+    /// A new cluster CA was requested. Clients that trust the previous one keep working for `overlap_seconds`.
+    #[event(91, "cluster-ca-rotated", Info, request.outcome.code())]
+    ClusterCaRotated {
+        #[serde(flatten)]
+        request: AdminRequest,
+        overlap_seconds: u64,
+    },
+    /// Ending the overlap of the previous cluster CA was requested.
+    #[event(92, "cluster-ca-retired", Info, request.outcome.code())]
+    ClusterCaRetired {
+        #[serde(flatten)]
+        request: AdminRequest,
+    },
+    /// Closing a session was requested. `target` is the node on which it was found.
+    #[event(45, "session-close-requested", Info, request.outcome.code())]
+    SessionCloseRequested {
+        #[serde(flatten)]
+        request: AdminRequest,
+        #[serde(serialize_with = "json::display")]
+        session: SessionId,
+        target: Option<String>,
+    },
+    /// An account changed one of its own credentials through this node.
+    #[event(46, "credential-changed", Info, Success)]
+    CredentialChanged {
+        account: Name,
+        #[serde(flatten, serialize_with = "json::peer_and_ip")]
+        peer: SocketAddr,
+        protocol: &'static str,
+        /// `password-changed`, `key-added`, `key-deleted`, `token-created` or `token-deleted`.
+        change: &'static str,
+        /// The key's fingerprint or the token's name. Empty for the password.
+        #[serde(serialize_with = "json::truncated")]
+        subject: String,
+        revision: u64,
+    },
+    /// A change may or may not have been committed. If it was, it appears in the catalog's history.
+    #[event(47, "change-outcome-unknown", Warning, OutcomeUnknown)]
+    ChangeOutcomeUnknown {
+        #[serde(serialize_with = "json::truncated")]
+        actor: String,
+        #[serde(serialize_with = "json::truncated")]
+        from: String,
+        protocol: &'static str,
+        #[serde(serialize_with = "json::truncated")]
+        reason: String,
+    },
+    /// A port was opened.
+    #[event(50, "service-opened", Info, Success)]
+    ServiceOpened {
+        service: Name,
+        address: SocketAddr,
+    },
+    /// A port was closed.
+    #[event(51, "service-closed", Info, Success)]
+    ServiceClosed {
+        service: Name,
+        address: SocketAddr,
+        #[serde(serialize_with = "json::truncated")]
+        reason: String,
+    },
+    /// A port could not be opened.
+    #[event(52, "service-failed", Error, ListenFailed)]
+    ServiceFailed {
+        service: Name,
+        address: SocketAddr,
+        #[serde(serialize_with = "json::truncated")]
+        reason: String,
+    },
+    /// This node started enforcing a ban. `target` is a network or an account.
+    #[event(55, "ban-started", Warning, Success)]
+    BanStarted {
+        ban: Name,
+        #[serde(serialize_with = "json::truncated")]
+        target: String,
+        #[serde(serialize_with = "json::truncated")]
+        reason: String,
+        #[serde(serialize_with = "json::optional_rfc3339")]
+        until: Option<UnixMillis>,
+        automatic: bool,
+    },
+    /// This node stopped enforcing a ban.
+    #[event(56, "ban-ended", Info, Success)]
+    BanEnded {
+        ban: Name,
+        #[serde(serialize_with = "json::truncated")]
+        target: String,
+        reason: &'static str,
+    },
+    /// A certificate or CRL expires in `days` days, or has expired (0).
+    #[event(57, "certificate-expiring", Warning, Success)]
+    CertificateExpiring {
+        /// `certificate`, `host-certificate`, `authority` or `revocation-list`.
+        kind: &'static str,
+        /// The name of the certificate, host key or authority in the catalog.
+        name: Name,
+        /// The certificate's subject, or the key ID of an SSH host certificate.
+        #[serde(serialize_with = "json::truncated")]
+        subject: String,
+        #[serde(serialize_with = "json::rfc3339")]
+        not_after: UnixMillis,
+        days: u32,
+    },
+    /// This node renewed a certificate, or obtained the first one from an ACME CA.
+    #[event(53, "certificate-renewed", Info, Success)]
+    CertificateRenewed {
+        certificate: Name,
+        #[serde(serialize_with = "json::truncated")]
+        issuer: String,
+        #[serde(serialize_with = "json::rfc3339")]
+        not_after: UnixMillis,
+    },
+    /// An attempt to obtain or renew a certificate failed. The next one is at `retry_at`.
+    #[event(54, "certificate-renewal-failed", Error, RenewalFailed)]
+    CertificateRenewalFailed {
+        certificate: Name,
+        #[serde(serialize_with = "json::truncated")]
+        reason: String,
+        #[serde(serialize_with = "json::rfc3339")]
+        retry_at: UnixMillis,
+    },
+    /// A CRL could not be fetched or was invalid. Recorded once until a fetch succeeds.
+    #[event(58, "revocation-fetch-failed", Error, FetchFailed)]
+    RevocationFetchFailed {
+        authority: Name,
+        #[serde(serialize_with = "json::truncated")]
+        url: String,
+        #[serde(serialize_with = "json::truncated")]
+        reason: String,
+    },
+    /// A storage failed a probe or an operation. Recorded once until it recovers.
+    #[event(60, "storage-unhealthy", Critical, StorageError)]
+    StorageUnhealthy {
+        storage: Name,
+        #[serde(serialize_with = "json::truncated")]
+        reason: String,
+    },
+    /// An unhealthy storage passed a probe again, or accepted an upload after a failed operation.
+    #[event(61, "storage-recovered", Info, Success)]
+    StorageRecovered {
+        storage: Name,
+    },
+    // Every node records the following cluster events as it observes them.
+    /// A node joined the cluster as a learner.
+    #[event(70, "node-admitted", Info, Success)]
+    NodeAdmitted {
+        #[serde(serialize_with = "json::truncated")]
+        target: String,
+        target_id: u64,
+        address: String,
+    },
+    /// A learner caught up and became a voter.
+    #[event(71, "node-promoted", Info, Success)]
+    NodePromoted {
+        #[serde(serialize_with = "json::truncated")]
+        target: String,
+        target_id: u64,
+    },
+    /// A voter became a permanent learner.
+    #[event(77, "node-demoted", Info, Success)]
+    NodeDemoted {
+        #[serde(serialize_with = "json::truncated")]
+        target: String,
+        target_id: u64,
+    },
+    /// A node left the cluster.
+    #[event(72, "node-left", Info, Success)]
+    NodeLeft {
+        #[serde(serialize_with = "json::truncated")]
+        target: String,
+        target_id: u64,
+    },
+    /// A job failed and will be retried. Repeated failures for the same reason are recorded once.
+    #[event(120, "job-failed", Error, JobFailed)]
+    JobFailed {
+        #[serde(serialize_with = "json::truncated")]
+        job: String,
+        #[serde(serialize_with = "json::truncated")]
+        reason: String,
+    },
+    /// A leader was elected, possibly the same node again.
+    #[event(73, "leader-changed", Info, Success)]
+    LeaderChanged {
+        #[serde(serialize_with = "json::truncated")]
+        leader: String,
+        term: u64,
+    },
+    /// This node lost contact with the quorum. Changes are rejected; logins and transfers continue.
+    #[event(74, "quorum-lost", Critical, NoQuorum)]
+    QuorumLost,
+    /// This node regained contact with the quorum after `duration_ms` milliseconds.
+    #[event(75, "quorum-regained", Info, Success)]
+    QuorumRegained {
+        duration_ms: u64,
+    },
+    /// A request to join the cluster was rejected. `name` is the name that the peer sent.
+    #[event(76, "join-rejected", Warning, JoinRejected)]
+    JoinRejected {
+        #[serde(serialize_with = "json::truncated")]
+        name: String,
+        peer: SocketAddr,
+        #[serde(serialize_with = "json::truncated")]
+        reason: String,
+    },
+}

@@ -1,0 +1,118 @@
+//! Reason codes, which say why an event has its outcome.
+
+use serde::{Serialize, Serializer};
+
+use crate::{Outcome, Severity, json};
+
+/// Defines [`ReasonCode`] from lines of the form `Variant = (NAME, OUTCOME, MINIMUM_SEVERITY),`.
+macro_rules! reason_codes {
+    ($($(#[doc = $doc:literal])+ $variant:ident = ($name:literal, $outcome:ident, $severity:ident),)*) => {
+        /// The `reason_code` of an event. Each code belongs to one outcome. The names are a public interface.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        pub enum ReasonCode {
+            $($(#[doc = $doc])+ $variant,)*
+        }
+
+        impl ReasonCode {
+            fn definition(self) -> (&'static str, Outcome, Severity) {
+                match self {
+                    $(Self::$variant => ($name, Outcome::$outcome, Severity::$severity),)*
+                }
+            }
+        }
+    };
+}
+
+reason_codes! {
+    /// The operation succeeded, or the event only reports a fact.
+    Success = ("ok", Success, Info),
+    /// A permission, role or restriction does not allow the operation.
+    Permission = ("permission", Denied, Warning),
+    /// A limit on sizes, rates, connections or sessions was reached.
+    Limit = ("limit", Denied, Warning),
+    /// The client's address or the account is banned.
+    Banned = ("banned", Denied, Warning),
+    /// A node was not allowed to join the cluster.
+    JoinRejected = ("join-rejected", Denied, Warning),
+    /// The client or the connection ended the operation before it was complete.
+    Interrupted = ("interrupted", Aborted, Warning),
+    /// The file, folder or object does not exist.
+    NotFound = ("not-found", Error, Warning),
+    /// The operation conflicts with the current state or with another operation.
+    Conflict = ("conflict", Error, Warning),
+    /// The request is malformed, or is not possible for this file or object.
+    Invalid = ("invalid", Error, Warning),
+    /// The node or the storage has too much work. The client may retry.
+    Busy = ("busy", Error, Warning),
+    /// An open file was replaced or removed.
+    Stale = ("stale", Error, Warning),
+    /// The storage has no space left.
+    StorageFull = ("storage-full", Error, Error),
+    /// The storage denied the server access.
+    StorageDenied = ("storage-denied", Error, Error),
+    /// The storage failed or did not respond.
+    StorageError = ("storage-error", Error, Error),
+    /// The node cannot reach a quorum.
+    NoQuorum = ("no-quorum", Error, Error),
+    /// The operation timed out and may still have taken effect.
+    OutcomeUnknown = ("outcome-unknown", Error, Warning),
+    /// The node cannot serve the request at the moment.
+    Unavailable = ("unavailable", Error, Warning),
+    /// Another node or an external system cannot be reached.
+    Unreachable = ("unreachable", Error, Error),
+    /// A port could not be opened.
+    ListenFailed = ("listen-failed", Error, Error),
+    /// A certificate could not be obtained.
+    RenewalFailed = ("renewal-failed", Error, Error),
+    /// A CRL could not be fetched or was invalid.
+    FetchFailed = ("fetch-failed", Error, Error),
+    /// A background job failed.
+    JobFailed = ("job-failed", Error, Error),
+    /// The server failed unexpectedly.
+    Internal = ("internal", Error, Error),
+}
+
+impl ReasonCode {
+    /// Returns the value of the `reason_code` field.
+    pub fn as_str(self) -> &'static str {
+        self.definition().0
+    }
+
+    /// Returns the outcome of events with this code.
+    pub fn outcome(self) -> Outcome {
+        self.definition().1
+    }
+
+    /// Returns the minimum severity of events with this code.
+    pub fn severity(self) -> Severity {
+        self.definition().2
+    }
+}
+
+/// The result of an operation. As a flattened field, it writes `reason` unless the operation succeeded.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum EventOutcome {
+    /// The server reported no error.
+    Success,
+    /// The operation was denied, failed or was aborted, as the code says. The text is for people.
+    Failed(ReasonCode, String),
+}
+
+impl EventOutcome {
+    /// Returns the reason code.
+    pub fn code(&self) -> ReasonCode {
+        match self {
+            Self::Success => ReasonCode::Success,
+            Self::Failed(code, _) => *code,
+        }
+    }
+}
+
+impl Serialize for EventOutcome {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Self::Success => serializer.serialize_none(),
+            Self::Failed(_, reason) => serializer.collect_map([("reason", json::truncate(reason))]),
+        }
+    }
+}
