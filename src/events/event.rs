@@ -455,6 +455,31 @@ events! {
     QuorumRegained {
         duration_ms: u64,
     },
+    /// The node `source` has a copy of `journal` that contradicts this node's copy or a checkpoint. Nothing was
+    /// overwritten.
+    #[event(150, "audit-conflict", Critical, Conflict)]
+    AuditConflict {
+        #[serde(serialize_with = "json::truncated")]
+        journal: String,
+        #[serde(serialize_with = "json::truncated")]
+        source: String,
+        #[serde(serialize_with = "json::truncated")]
+        reason: String,
+    },
+    /// This node deleted its copy of the records of `journal` up to the sequence number `through`. `limit` is
+    /// `max_age` or `max_size`.
+    #[event(151, "audit-expired", Info, Success)]
+    AuditExpired {
+        #[serde(serialize_with = "json::truncated")]
+        journal: String,
+        through: u64,
+        limit: &'static str,
+    },
+    /// A verification of the audit log reported `findings` records or ranges as changed, removed, reordered or cut off.
+    #[event(152, "audit-verification-failed", Critical, Invalid)]
+    AuditVerificationFailed {
+        findings: u64,
+    },
     /// A request to join the cluster was rejected. `name` is the name that the peer sent.
     #[event(76, "join-rejected", Warning, JoinRejected)]
     JoinRejected {

@@ -357,6 +357,29 @@ fn node_events() -> Vec<(u32, &'static str, Event)> {
         (75, "quorum-regained", Event::QuorumRegained { duration_ms: 1 }),
         (76, "join-rejected", join),
         (
+            150,
+            "audit-conflict",
+            Event::AuditConflict {
+                journal: text(),
+                source: text(),
+                reason: text(),
+            },
+        ),
+        (
+            151,
+            "audit-expired",
+            Event::AuditExpired {
+                journal: text(),
+                through: 1,
+                limit: "max_age",
+            },
+        ),
+        (
+            152,
+            "audit-verification-failed",
+            Event::AuditVerificationFailed { findings: 1 },
+        ),
+        (
             77,
             "node-demoted",
             Event::NodeDemoted {

@@ -4,6 +4,7 @@
 
 pub mod account_store;
 pub mod apply;
+pub mod checkpoints;
 pub mod codec;
 pub mod command;
 pub mod ephemeral;

@@ -10,6 +10,7 @@ use argosy_cluster::{Change, CodecError, NodeId};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
+use super::checkpoints::{CommittedJournals, JournalOp};
 use super::limits::{MAX_JOB_STATE_KEY_BYTES, MAX_JOB_STATE_VALUE_BYTES};
 use super::{Rejection, Violation, codec};
 use crate::clock::UnixMillis;
@@ -84,6 +85,8 @@ pub struct OperationalState {
     pub leases: OrdMap<JobId, LeaseRecord>,
     /// Set while all jobs are paused.
     pub pause: Option<Pause>,
+    /// The checkpoints of the audit log.
+    pub journals: CommittedJournals,
 }
 
 /// A change to the operational state. Each `token` must be the lease's current one, or the transaction is rejected.
@@ -120,6 +123,8 @@ pub enum OperationalOp {
     Resume,
     /// Revokes all leases and pauses all jobs, because the cluster continues from a state that may be out of date.
     Reset { reason: String },
+    /// Records a checkpoint or the expiry of a part of a journal.
+    Journal { journal: String, change: JournalOp },
 }
 
 impl OperationalOp {
@@ -188,7 +193,9 @@ impl OperationalState {
                     changes.push(self.set_lease(job, Some(assigned(None, Some(lease)))));
                 }
                 changes.push(self.set_pause(Some(pause(reason))));
+                self.journals.reset(changes);
             }
+            OperationalOp::Journal { journal, change } => changes.push(self.journals.apply(journal, *change)),
         }
         Ok(())
     }
@@ -198,6 +205,8 @@ impl OperationalState {
         if let Some(job) = key.strip_prefix(LEASE_PREFIX.as_bytes()) {
             let job = JobId(String::from_utf8_lossy(job).into_owned());
             self.leases.insert(job, codec::decode("lease", row)?);
+        } else if self.journals.restore(key, row)? {
+            return Ok(true);
         } else if key == PAUSE_KEY.as_bytes() {
             self.pause = Some(codec::decode("job pause", row)?);
         } else {
