@@ -10,6 +10,7 @@ pub mod pattern;
 mod reference;
 mod restrictions;
 mod secret;
+mod temporary_names;
 
 pub use account_token::{AccountToken, CredentialKind, TokenAccess, TokenScope};
 pub use boxed_default::{BoxedDefault, StaticDefault};
@@ -20,8 +21,10 @@ pub use network::{Network, NetworkError};
 pub use operation::{Operation, Operations};
 pub use pattern::Pattern;
 pub use reference::Ref;
+pub(super) use restrictions::FilePattern;
 pub use restrictions::{Hours, Restrictions};
 pub use secret::{PasswordHash, Secret};
+pub use temporary_names::TemporaryNames;
 
 /// Serializes bytes as base64. Use it with `#[serde(with = "base64_bytes")]`.
 pub(crate) mod base64_bytes {

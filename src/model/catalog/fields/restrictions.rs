@@ -55,19 +55,8 @@ impl StaticDefault for Restrictions {
 impl Restrictions {
     /// Checks the rules that the schema cannot express. Error paths start with `restrictions`.
     pub(crate) fn validate(&self) -> Result<(), FieldError> {
-        for (field, patterns) in [
-            ("files_allowed", &self.files_allowed),
-            ("files_denied", &self.files_denied),
-        ] {
-            for (index, pattern) in patterns.iter().enumerate() {
-                let path = format!("restrictions.{field}[{index}]");
-                if pattern.source().contains('/') {
-                    return Err(FieldError::new(path, "contains `/`; it matches file names, not paths"));
-                }
-                Pattern::parse(pattern.syntax(), Scope::FileName, pattern.source())
-                    .map_err(|error| FieldError::new(path, error))?;
-            }
-        }
+        validate_patterns("restrictions.files_allowed", &self.files_allowed)?;
+        validate_patterns("restrictions.files_denied", &self.files_denied)?;
         for (index, hours) in self.hours.iter().enumerate() {
             if hours.from_minute == hours.to_minute || hours.from_minute == MINUTES_PER_DAY || hours.to_minute == 0 {
                 let reason = "must be before 24:00 and differ from `to`, which must be after 00:00";
@@ -78,10 +67,23 @@ impl Restrictions {
     }
 }
 
+/// Checks the list of file name patterns in `field`.
+pub(super) fn validate_patterns(field: &str, patterns: &[Pattern]) -> Result<(), FieldError> {
+    for (index, pattern) in patterns.iter().enumerate() {
+        let path = format!("{field}[{index}]");
+        if pattern.source().contains('/') {
+            return Err(FieldError::new(path, "contains `/`; it matches file names, not paths"));
+        }
+        Pattern::parse(pattern.syntax(), Scope::FileName, pattern.source())
+            .map_err(|error| FieldError::new(path, error))?;
+    }
+    Ok(())
+}
+
 /// A pattern for file names. ASCII case is ignored.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(untagged, deny_unknown_fields)]
-enum FilePattern {
+pub(crate) enum FilePattern {
     Short(#[schemars(extend("format" = "glob"))] String),
     Glob {
         /// Matches the file names that fit this glob, such as `*.csv`.
@@ -95,7 +97,7 @@ enum FilePattern {
     },
 }
 
-fn serialize_patterns<S: Serializer>(patterns: &[Pattern], serializer: S) -> Result<S::Ok, S::Error> {
+pub(super) fn serialize_patterns<S: Serializer>(patterns: &[Pattern], serializer: S) -> Result<S::Ok, S::Error> {
     serializer.collect_seq(patterns.iter().map(|pattern| {
         let source = pattern.source().to_owned();
         match pattern.syntax() {
@@ -105,7 +107,7 @@ fn serialize_patterns<S: Serializer>(patterns: &[Pattern], serializer: S) -> Res
     }))
 }
 
-fn deserialize_patterns<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Pattern>, D::Error> {
+pub(super) fn deserialize_patterns<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Pattern>, D::Error> {
     let compile = |pattern| match pattern {
         FilePattern::Short(glob) | FilePattern::Glob { glob } => {
             Pattern::from_stored(Syntax::Glob, Scope::FileName, &glob)

@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use smart_default::SmartDefault;
 
-use crate::catalog::limits::{MAX_NETWORKS, MAX_PASSWORD_HISTORY};
-use crate::catalog::{Certificate, FieldError, KindMetadata, Network, Ref, Resource};
+use crate::catalog::limits::{MAX_FILE_PATTERNS, MAX_NETWORKS, MAX_PASSWORD_HISTORY};
+use crate::catalog::{Certificate, FieldError, FilePattern, KindMetadata, Network, Ref, Resource, TemporaryNames};
 use crate::units::TimeSpan;
 
 /// The name of the only settings object.
@@ -32,6 +32,9 @@ pub struct Settings {
     #[default(TimeSpan::days(7))]
     #[schemars(extend("x-min" = "1h", "x-max" = "3650d"))]
     pub max_staged_age: TimeSpan,
+    /// Names under which clients store a file until it is complete. No `file-arrived` event is recorded for them.
+    #[schemars(with = "Vec<FilePattern>", length(max = MAX_FILE_PATTERNS))]
+    pub temporary_names: TemporaryNames,
     /// A node rejects logins and file operations after this time without contact with a leader.
     #[schemars(extend("x-min" = "30s", "x-max" = "3650d"))]
     pub max_staleness: Option<TimeSpan>,
@@ -104,6 +107,6 @@ impl Resource for Settings {
             let reason = format!("must be at least `login_delay`, which is {}", self.login_delay);
             return Err(FieldError::new("max_login_delay", reason));
         }
-        Ok(())
+        self.temporary_names.validate()
     }
 }

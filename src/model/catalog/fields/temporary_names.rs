@@ -1,0 +1,91 @@
+//! The names under which clients store a file until it is complete.
+
+use std::sync::{Arc, LazyLock};
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use super::Pattern;
+use super::pattern::{Scope, Syntax};
+use super::restrictions::{deserialize_patterns, serialize_patterns, validate_patterns};
+use crate::catalog::FieldError;
+
+/// The documentation of file events names the client behind each pattern.
+const DEFAULT_PATTERNS: [(Syntax, &str); 14] = [
+    (Syntax::Glob, "*.filepart"),
+    (Syntax::Glob, "*.partial"),
+    (Syntax::Glob, "*.part"),
+    (Syntax::Glob, "*.tmp"),
+    (Syntax::Glob, "*.temp"),
+    (Syntax::Glob, "*.writing"),
+    (Syntax::Glob, "*.uploading"),
+    (Syntax::Glob, "*.crdownload"),
+    (Syntax::Glob, ".in.*"),
+    (Syntax::Glob, ".goutputstream-*"),
+    (Syntax::Glob, "~$*"),
+    (Syntax::Glob, "._*"),
+    (Syntax::Glob, ".DS_Store"),
+    // Cyberduck appends eight random letters and digits. Requiring an early letter excludes dates.
+    (Syntax::Regex, r".+\.[a-z]\w{1,3}-([a-z]\w\w|\d[a-z]\w|\d\d[a-z])\w{5}"),
+];
+
+/// Patterns for temporary file names. Clones are cheap.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TemporaryNames(Arc<[Pattern]>);
+
+impl TemporaryNames {
+    /// Returns whether `name`, the last component of a path, is temporary.
+    pub fn contains(&self, name: &[u8]) -> bool {
+        self.0.iter().any(|pattern| pattern.matches(name))
+    }
+
+    pub(crate) fn validate(&self) -> Result<(), FieldError> {
+        validate_patterns("temporary_names", &self.0)
+    }
+}
+
+impl Default for TemporaryNames {
+    fn default() -> Self {
+        static DEFAULT: LazyLock<Arc<[Pattern]>> = LazyLock::new(|| {
+            let compile = |(syntax, source)| Pattern::parse(syntax, Scope::FileName, source).ok();
+            DEFAULT_PATTERNS.into_iter().filter_map(compile).collect()
+        });
+        Self(DEFAULT.clone())
+    }
+}
+
+impl Serialize for TemporaryNames {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serialize_patterns(&self.0, serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for TemporaryNames {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserialize_patterns(deserializer).map(|patterns| Self(patterns.into()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn defaults_match_only_temporary_names() {
+        let names = TemporaryNames::default();
+        assert_eq!(names.0.len(), DEFAULT_PATTERNS.len());
+        for name in [
+            "a.csv.filepart",
+            "a.csv.5f3a9c1e.partial",
+            "A.TMP",
+            ".in.a.csv",
+            "~$a.docx",
+            "._a.csv",
+            "a.csv-4fQx81Zk",
+        ] {
+            assert!(names.contains(name.as_bytes()), "{name}");
+        }
+        for name in ["a.csv", "a.part1.rar", "tmp", "access.log-20260101", "acme-invoices"] {
+            assert!(!names.contains(name.as_bytes()), "{name}");
+        }
+    }
+}
