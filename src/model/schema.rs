@@ -131,14 +131,21 @@ pub fn variant<'s>(schema: &'s Value, value: &Value) -> &'s Value {
     };
     let same_type = || variants.iter().filter(|variant| variant["type"] == type_name(value));
     let fits = |variant: &&Value| {
-        let tagged = |(name, property): (&String, &Value)| match property.get("const") {
-            Some(tag) => value[name] == *tag,
-            None => !is_required(variant, name) || property["x-secret"] == true || !value[name].is_null(),
+        let is_given = |(name, property): (&String, &Value)| {
+            !is_required(variant, name) || property["x-secret"] == true || !value[name].is_null()
         };
-        variant.get("const").is_none_or(|constant| constant == value) && properties(variant).all(tagged)
+        match tag(variant) {
+            Some((name, tag)) => value[name] == tag,
+            None => variant.get("const").is_none_or(|constant| constant == value) && properties(variant).all(is_given),
+        }
     };
     let only = || same_type().next().filter(|_| same_type().count() == 1);
     same_type().find(fits).or_else(only).unwrap_or(schema)
+}
+
+/// Returns the name and value of the field that identifies an alternative of a tagged union.
+pub fn tag(variant: &Value) -> Option<(&str, &str)> {
+    properties(variant).find_map(|(name, property)| Some((name.as_str(), property["const"].as_str()?)))
 }
 
 /// Returns the schema of the member `name` of a struct or map.

@@ -12,11 +12,12 @@ use crate::support::{AdminClient, Cluster, collection_path, concurrent_guard};
 const ROLES: [&str; 4] = ["nobody", "viewer", "operator", "owner"];
 
 /// Each kind with the minimum role that may modify it. Viewers may read all kinds.
-const KINDS: [(&str, &str); 13] = [
+const KINDS: &[(&str, &str)] = &[
     ("account", "operator"),
     ("group", "operator"),
     ("ban", "operator"),
     ("role", "owner"),
+    ("event-handler", "owner"),
     ("authority", "owner"),
     ("administrator", "owner"),
     ("api-token", "owner"),
@@ -72,7 +73,7 @@ fn expected_routes() -> Vec<(String, String, &'static str)> {
         .iter()
         .map(|&(method, path, role)| (method.to_owned(), path.to_owned(), role))
         .collect();
-    for (kind, writer) in KINDS {
+    for &(kind, writer) in KINDS {
         let list = collection_path(kind);
         let item = format!("{list}/{{name}}");
         rows.push(("GET".to_owned(), list, "viewer"));

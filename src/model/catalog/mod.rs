@@ -3,10 +3,12 @@
 //! This module does no I/O and reads no clock. The cluster crate replicates it, and `admin` exposes it as an API.
 
 pub mod account_store;
+pub mod actions;
 pub mod apply;
 pub mod checkpoints;
 pub mod codec;
 pub mod command;
+pub mod delivery;
 pub mod ephemeral;
 pub mod feature_level;
 pub mod fields;

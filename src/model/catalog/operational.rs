@@ -11,6 +11,7 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::checkpoints::{CommittedJournals, JournalOp};
+use super::delivery::{Deliveries, DeliveryOp};
 use super::limits::{MAX_JOB_STATE_KEY_BYTES, MAX_JOB_STATE_VALUE_BYTES};
 use super::{Rejection, Violation, codec};
 use crate::clock::UnixMillis;
@@ -83,6 +84,8 @@ pub struct Pause {
 pub struct OperationalState {
     /// The lease of each job. A job that has state always has an entry.
     pub leases: OrdMap<JobId, LeaseRecord>,
+    /// The progress of event handlers.
+    pub deliveries: Deliveries,
     /// Set while all jobs are paused.
     pub pause: Option<Pause>,
     /// The checkpoints of the audit log.
@@ -117,6 +120,8 @@ pub enum OperationalOp {
     },
     /// Removes the lease of a job that no longer exists, after its state has been removed.
     Remove { job: JobId, token: u64 },
+    /// Changes the cursors or dead letters of an event handler.
+    Delivery { handler: Name, change: DeliveryOp },
     /// Stops all jobs until they are resumed.
     Pause { reason: String },
     /// Lets jobs run again.
@@ -130,7 +135,10 @@ pub enum OperationalOp {
 impl OperationalOp {
     /// Returns whether an administrator may request this change. Only nodes may request the others.
     pub(super) fn is_administrative(&self) -> bool {
-        matches!(self, Self::Pause { .. } | Self::Resume)
+        match self {
+            Self::Delivery { change, .. } => !matches!(change, DeliveryOp::Advance(_)),
+            other => matches!(other, Self::Pause { .. } | Self::Resume),
+        }
     }
 }
 
@@ -183,6 +191,7 @@ impl OperationalState {
                 self.check(job, Some(*token))?;
                 changes.push(self.set_lease(job, None));
             }
+            OperationalOp::Delivery { handler, change } => self.deliveries.apply(handler, change, changes),
             OperationalOp::Pause { reason } => {
                 let pause = self.pause.clone().unwrap_or_else(|| pause(reason));
                 changes.push(self.set_pause(Some(pause)));
@@ -210,7 +219,7 @@ impl OperationalState {
         } else if key == PAUSE_KEY.as_bytes() {
             self.pause = Some(codec::decode("job pause", row)?);
         } else {
-            return Ok(key.starts_with(STATE_PREFIX.as_bytes()));
+            return Ok(key.starts_with(STATE_PREFIX.as_bytes()) || self.deliveries.restore(key, row)?);
         }
         Ok(true)
     }

@@ -12,6 +12,7 @@ use argosy_cluster::{
     Applied, ApplyContext, Change, CodecError, RestoreError, StateMachine, StoredRow, TokenRedemption, interlaced,
 };
 
+use super::delivery::Creation;
 use super::ephemeral::EphemeralKey;
 use super::history::{self, HistoryRetention, Record};
 use super::{
@@ -159,7 +160,7 @@ impl Catalog {
         delete_invalid_join_tokens(&self.view, &mut next, command.at, &mut touched);
         integrity::check(&next, &touched)?;
         let ephemeral = change_ephemeral(&mut next, command, &touched)?;
-        let mut changes = change_operational(&mut next, revision, command)?;
+        let mut changes = change_operational(&mut next, revision, command, &touched)?;
 
         let before = std::mem::replace(&mut self.view, next);
         for (key, _) in touched.iter().filter(|(_, put)| put.is_none()) {
@@ -300,9 +301,21 @@ fn change_ephemeral(
     Ok(changed)
 }
 
-/// Changes leases and the state of jobs, and returns the final value of each changed row.
-fn change_operational(next: &mut View, revision: u64, command: &Command) -> Result<Vec<Change>, Rejection> {
+/// Changes the operational state, and returns the final value of each changed row.
+fn change_operational(
+    next: &mut View,
+    revision: u64,
+    command: &Command,
+    touched: &Touched,
+) -> Result<Vec<Change>, Rejection> {
     let mut changes = Vec::new();
+    for (key, put) in touched.iter().filter(|(key, _)| key.kind == Kind::EventHandler) {
+        let (deliveries, at) = (&mut next.operational.deliveries, command.at);
+        match put {
+            Some(_) => deliveries.create(&key.name, Creation { revision, at }, &mut changes),
+            None => deliveries.remove(&key.name, &mut changes),
+        }
+    }
     for operation in &command.transaction.operational {
         next.operational.apply(operation, revision, command.at, &mut changes)?;
     }

@@ -1,0 +1,153 @@
+//! The actions of event handlers, one in each module.
+
+use std::fmt::Display;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use argosy_events::Record;
+use argosy_model::catalog::actions::ActionSpec;
+use argosy_model::catalog::{FieldError, Kind, Secret, View};
+use argosy_model::clock::Clock;
+use argosy_model::ids::Name;
+use futures_util::future::BoxFuture;
+use zeroize::Zeroizing;
+
+/// Sends events to a target. Each node has one for each handler, which a single task uses.
+pub trait Action: Send {
+    /// Returns how events are collected for [`deliver`](Self::deliver).
+    fn batch_policy(&self) -> BatchPolicy;
+
+    /// Sends `events`, of which there is at least one. `Ok` means that the target has all of them.
+    ///
+    /// The action's own timeout bounds the call. The future may be dropped at any await.
+    fn deliver<'a>(&'a mut self, events: &'a [Record]) -> BoxFuture<'a, Result<(), DeliveryError>>;
+}
+
+/// Creates the action of a handler, without connecting to its target.
+///
+/// # Errors
+/// Fails if a secret cannot be decrypted, or if this node cannot perform the action.
+pub async fn build(spec: &ActionSpec, context: &ActionContext) -> Result<Box<dyn Action>, DeliveryError> {
+    let _ = context;
+    match *spec {}
+}
+
+/// Makes the checks before saving that `argosy_model` cannot make. The path of an error is relative to the action.
+pub(crate) fn validate(spec: &ActionSpec) -> Result<(), FieldError> {
+    match *spec {}
+}
+
+/// How events are collected into one delivery.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct BatchPolicy {
+    /// The largest batch.
+    pub max_events: usize,
+    /// How long to wait for more events after the first. With zero, a batch has the events that are already waiting.
+    pub max_wait: Duration,
+}
+
+/// Why a delivery failed. The message is shown to administrators and must not contain a secret.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum DeliveryError {
+    /// A later attempt may succeed. This includes wrong credentials and configuration, which can be corrected.
+    #[error("{message}")]
+    Temporary {
+        /// The cause.
+        message: String,
+        /// The earliest time for the next attempt, if the target names one.
+        retry_after: Option<Duration>,
+    },
+    /// The target will never accept these events. A batch is then delivered one by one, and each event that is rejected
+    /// becomes a dead letter.
+    #[error("{message}")]
+    Rejected {
+        /// The cause.
+        message: String,
+    },
+}
+
+impl DeliveryError {
+    /// Creates an error after which the delivery is retried.
+    pub fn temporary(message: impl Display) -> Self {
+        Self::Temporary {
+            message: message.to_string(),
+            retry_after: None,
+        }
+    }
+
+    /// Creates an error for events that the target will never accept.
+    pub fn rejected(message: impl Display) -> Self {
+        Self::Rejected {
+            message: message.to_string(),
+        }
+    }
+}
+
+/// What a node's own configuration file allows actions to do.
+#[derive(Debug, Clone, Default)]
+pub struct LocalPolicy {
+    /// The node's data directory, which no action may reach.
+    pub data_dir: PathBuf,
+}
+
+/// Decrypts a ciphertext, given its associated data and the ciphertext.
+pub type Unsealer =
+    Arc<dyn Fn(Vec<u8>, Vec<u8>) -> BoxFuture<'static, Result<Zeroizing<Vec<u8>>, DeliveryError>> + Send + Sync>;
+
+/// What an action is built from, besides its spec.
+///
+/// The action is built again when the handler, the settings or an object that the handler refers to changes, directly
+/// or through other objects.
+#[derive(Clone)]
+pub struct ActionContext {
+    /// The name of this node.
+    pub node: String,
+    /// The name of the handler.
+    pub handler: Name,
+    /// The view that contains the handler.
+    pub view: Arc<View>,
+    /// The node's clock.
+    pub clock: Clock,
+    /// The node's own configuration.
+    pub local: Arc<LocalPolicy>,
+    /// Decrypts secrets.
+    pub unsealer: Unsealer,
+}
+
+impl ActionContext {
+    /// Decrypts a secret of the handler.
+    ///
+    /// # Errors
+    /// Fails if this node lacks the data key.
+    pub async fn unseal(&self, secret: &Secret) -> Result<Zeroizing<String>, DeliveryError> {
+        let plaintext = self.unseal_from(Kind::EventHandler, &self.handler, secret).await?;
+        Ok(Zeroizing::new(String::from_utf8_lossy(&plaintext).into_owned()))
+    }
+
+    /// Decrypts a secret of another object.
+    ///
+    /// # Errors
+    /// Fails if this node lacks the data key.
+    pub async fn unseal_from(
+        &self,
+        kind: Kind,
+        name: &Name,
+        secret: &Secret,
+    ) -> Result<Zeroizing<Vec<u8>>, DeliveryError> {
+        (self.unsealer)(Secret::context(kind, name), secret.sealed.clone()).await
+    }
+
+    /// Returns a context for the handler `test` on `node-1`, in which `Secret::new(b"text".to_vec())` unseals to `text`.
+    #[cfg(test)]
+    pub(crate) fn for_test(view: View, local: LocalPolicy) -> Self {
+        Self {
+            node: "node-1".to_owned(),
+            handler: Name::parse("test").unwrap(),
+            view: Arc::new(view),
+            clock: Clock::system(),
+            local: Arc::new(local),
+            unsealer: Arc::new(|_, sealed| Box::pin(async { Ok(Zeroizing::new(sealed)) })),
+        }
+    }
+}

@@ -1,0 +1,19 @@
+//! The actions of event handlers, one in each file. `argosy_automation::actions` implements them.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::FieldError;
+
+/// What an event handler does with the events.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(tag = "type", rename_all = "kebab-case")]
+#[allow(clippy::large_enum_variant, reason = "there are few handlers")]
+pub enum ActionSpec {}
+
+impl ActionSpec {
+    /// Checks the rules that the schema cannot express. The path of an error is relative to the action.
+    pub(super) fn validate(&mut self) -> Result<(), FieldError> {
+        match *self {}
+    }
+}

@@ -1,0 +1,174 @@
+//! The replicated progress of event handlers: a cursor for each journal, and the dead letters.
+//!
+//! It is operational state, which is created and removed with the handler. A dead letter only refers to its event, so
+//! events never pass through Raft.
+
+use std::collections::BTreeMap;
+
+use argosy_cluster::{Change, CodecError};
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+use super::codec;
+use crate::clock::UnixMillis;
+use crate::ids::Name;
+
+/// Key prefix of the rows. `NAME` follows for a handler's position, and `NAME/EVENT` for a dead letter.
+const ROW_PREFIX: &str = "delivery/";
+
+/// The creation of a handler, which distinguishes it from earlier handlers of the same name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Creation {
+    /// The revision that created the handler.
+    pub revision: u64,
+    /// The time of the request. Earlier events are not delivered.
+    pub at: UnixMillis,
+}
+
+/// How far a handler has come.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Position {
+    /// The handler's creation.
+    pub created: Creation,
+    /// By journal ID, the sequence number up to which every event has been delivered, skipped or dead-lettered.
+    pub cursors: BTreeMap<String, u64>,
+}
+
+/// An event that a handler has given up on.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeadLetter {
+    /// The time of the last attempt.
+    pub failed_at: UnixMillis,
+    /// Why it failed.
+    pub error: String,
+    /// Whether an administrator has requested another delivery, which has not ended yet.
+    pub retry: bool,
+}
+
+/// What a node has done for a handler since its last report.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Progress {
+    /// The cursors that have advanced.
+    pub position: Position,
+    /// By event ID, new dead letters, and `None` for those that have been delivered.
+    pub dead_letters: BTreeMap<String, Option<DeadLetter>>,
+}
+
+/// A change to the state of one handler. Unknown handlers and events are ignored.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case", deny_unknown_fields)]
+pub enum DeliveryOp {
+    /// Records progress. Cursors never move back, so several nodes may report on one journal.
+    Advance(Progress),
+    /// Requests another attempt for the dead letters with these event IDs.
+    Retry(Vec<String>),
+    /// Removes the dead letters with these event IDs.
+    Discard(Vec<String>),
+}
+
+/// The state of all handlers. Cloning is cheap.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Deliveries {
+    /// The position of every handler.
+    pub positions: OrdMap<Name, Position>,
+    dead_letters: OrdMap<Name, OrdMap<String, DeadLetter>>,
+}
+
+impl Deliveries {
+    /// Returns the dead letters of a handler, by event ID.
+    pub fn dead_letters(&self, handler: &Name) -> OrdMap<String, DeadLetter> {
+        self.dead_letters.get(handler).cloned().unwrap_or_default()
+    }
+
+    /// Adds the state of a handler that has been put, unless it has some.
+    pub(super) fn create(&mut self, handler: &Name, created: Creation, changes: &mut Vec<Change>) {
+        if !self.positions.contains_key(handler) {
+            let cursors = BTreeMap::new();
+            changes.push(self.set_position(handler, Some(Position { created, cursors })));
+        }
+    }
+
+    /// Removes the state of a deleted handler.
+    pub(super) fn remove(&mut self, handler: &Name, changes: &mut Vec<Change>) {
+        for id in self.dead_letters(handler).keys() {
+            changes.push(self.set_dead_letter(handler, id, None));
+        }
+        changes.push(self.set_position(handler, None));
+    }
+
+    /// Applies `operation`, and appends the changed rows to `changes`.
+    pub(super) fn apply(&mut self, handler: &Name, operation: &DeliveryOp, changes: &mut Vec<Change>) {
+        let letters = self.dead_letters(handler);
+        match operation {
+            DeliveryOp::Advance(progress) => self.advance(handler, progress, changes),
+            DeliveryOp::Retry(ids) => {
+                for (id, letter) in ids.iter().filter_map(|id| Some((id, letters.get(id)?))) {
+                    let mut letter = letter.clone();
+                    letter.retry = true;
+                    changes.push(self.set_dead_letter(handler, id, Some(letter)));
+                }
+            }
+            DeliveryOp::Discard(ids) => {
+                for id in ids.iter().filter(|id| letters.contains_key(*id)) {
+                    changes.push(self.set_dead_letter(handler, id, None));
+                }
+            }
+        }
+    }
+
+    fn advance(&mut self, handler: &Name, progress: &Progress, changes: &mut Vec<Change>) {
+        let position = self.positions.get(handler);
+        let Some(mut position) = position.filter(|old| old.created == progress.position.created).cloned() else {
+            return;
+        };
+        for (journal, sequence) in &progress.position.cursors {
+            let cursor = position.cursors.entry(journal.clone()).or_default();
+            *cursor = (*cursor).max(*sequence);
+        }
+        changes.push(self.set_position(handler, Some(position)));
+        for (id, letter) in &progress.dead_letters {
+            changes.push(self.set_dead_letter(handler, id, letter.clone()));
+        }
+    }
+
+    /// Loads a stored row. Returns `false` if the row belongs to no handler.
+    pub(super) fn restore(&mut self, key: &[u8], row: &[u8]) -> Result<bool, CodecError> {
+        let Some(key) = key.strip_prefix(ROW_PREFIX.as_bytes()).map(String::from_utf8_lossy) else {
+            return Ok(false);
+        };
+        let (handler, id) = key.split_once('/').unwrap_or((&key, ""));
+        let handler = Name::parse(handler).map_err(|error| CodecError {
+            item: "key of a handler's state",
+            reason: error.to_string(),
+        })?;
+        match id {
+            "" => self.set_position(&handler, Some(codec::decode("position of a handler", row)?)),
+            id => self.set_dead_letter(&handler, id, Some(codec::decode("dead letter", row)?)),
+        };
+        Ok(true)
+    }
+
+    fn set_position(&mut self, handler: &Name, position: Option<Position>) -> Change {
+        let value = position.as_ref().map(|position| codec::encode(position).into());
+        match position {
+            Some(position) => self.positions.insert(handler.clone(), position),
+            None => self.positions.remove(handler),
+        };
+        let key = format!("{ROW_PREFIX}{handler}").into_bytes();
+        Change { key, value }
+    }
+
+    fn set_dead_letter(&mut self, handler: &Name, id: &str, letter: Option<DeadLetter>) -> Change {
+        let value = letter.as_ref().map(|letter| codec::encode(letter).into());
+        let letters = self.dead_letters.entry(handler.clone()).or_default();
+        match letter {
+            Some(letter) => letters.insert(id.to_owned(), letter),
+            None => letters.remove(id),
+        };
+        if letters.is_empty() {
+            self.dead_letters.remove(handler);
+        }
+        let key = format!("{ROW_PREFIX}{handler}/{id}").into_bytes();
+        Change { key, value }
+    }
+}

@@ -1,0 +1,116 @@
+//! The `event-handler` resource.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::catalog::actions::ActionSpec;
+use crate::catalog::limits::{MAX_FILTER_VALUES, MAX_NETWORKS};
+use crate::catalog::{FieldError, Group, KindMetadata, Network, Ref, Resource};
+use crate::events::{Outcome, Severity};
+use crate::ids::Name;
+use crate::units::TimeSpan;
+
+/// Delivers the events that match a filter to a target, at least once.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct EventHandler {
+    /// A disabled handler delivers nothing. When it is enabled again, it continues where it stopped.
+    #[serde(default = "crate::catalog::resource::enabled")]
+    #[schemars(extend("x-filter" = true))]
+    pub enabled: bool,
+    /// The events to deliver. The default is all events.
+    #[serde(default)]
+    #[schemars(title = "Filter")]
+    pub filter: EventFilter,
+    /// What to do with the events.
+    pub action: ActionSpec,
+    /// Move events to the dead-letter list after this many failed attempts. By default, retries never end.
+    #[serde(default)]
+    #[schemars(range(min = 1, max = 1_000_000))]
+    pub max_attempts: Option<u32>,
+    /// The longest time between two attempts. The delay doubles after each failure until it reaches this.
+    #[serde(default = "default_max_retry_delay")]
+    #[schemars(extend("x-min" = "100ms", "x-max" = "1h"))]
+    pub max_retry_delay: TimeSpan,
+}
+
+/// Selects events. An event must meet every condition that is set, and one value of each list that is not empty.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+#[schemars(extend("x-exclusive" = ["path", "path_regex"]))]
+pub struct EventFilter {
+    /// Only events of these types, such as `file-arrived`.
+    #[schemars(length(max = MAX_FILTER_VALUES), extend("uniqueItems" = true, "x-comma" = true))]
+    pub events: Vec<String>,
+    /// No events of these types.
+    #[schemars(length(max = MAX_FILTER_VALUES), extend("uniqueItems" = true, "x-comma" = true))]
+    pub exclude_events: Vec<String>,
+    /// Only events with these outcomes.
+    #[schemars(extend("uniqueItems" = true, "x-comma" = true))]
+    pub outcomes: Vec<Outcome>,
+    /// Only events of at least this severity.
+    pub min_severity: Option<Severity>,
+    /// Only events of these accounts.
+    // Plain names, so that an account can be deleted while it is listed here.
+    #[schemars(length(max = MAX_FILTER_VALUES), extend("uniqueItems" = true))]
+    pub accounts: Vec<Name>,
+    /// Only events of the members of these groups.
+    #[schemars(length(max = MAX_FILTER_VALUES), extend("uniqueItems" = true))]
+    pub groups: Vec<Ref<Group>>,
+    /// Only events whose virtual path matches this glob, such as `**/*.csv` or `/in/*`.
+    #[schemars(extend("format" = "glob"))]
+    pub path: Option<String>,
+    /// Only events whose entire virtual path matches this regular expression.
+    #[schemars(extend("format" = "byte-regex"))]
+    pub path_regex: Option<String>,
+    /// Only events of these protocols, such as `sftp`.
+    #[schemars(length(max = MAX_FILTER_VALUES), extend("uniqueItems" = true, "x-comma" = true))]
+    pub protocols: Vec<String>,
+    /// Only events of clients in these networks.
+    #[schemars(length(max = MAX_NETWORKS))]
+    pub networks: Vec<Network>,
+}
+
+fn default_max_retry_delay() -> TimeSpan {
+    TimeSpan::secs(30)
+}
+
+impl EventHandler {
+    /// Creates an enabled handler for all events.
+    pub fn new(action: ActionSpec) -> Self {
+        Self {
+            enabled: true,
+            filter: EventFilter::default(),
+            action,
+            max_attempts: None,
+            max_retry_delay: default_max_retry_delay(),
+        }
+    }
+}
+
+impl Resource for EventHandler {
+    const METADATA: KindMetadata = KindMetadata {
+        columns: &[
+            ("NAME", "name"),
+            ("ACTION", "spec.action.type"),
+            ("STATE", "status.state"),
+            ("BACKLOG", "status.backlog"),
+            ("LAG", "status.lag"),
+            ("DEAD-LETTERS", "status.dead_letters"),
+            ("LAST-ERROR", "last_error"),
+        ],
+        example: "\
+Example:
+  argosy event-handler create erp --event file-arrived --path '**/*.csv' --type webhook --url https://erp.example.org/hook",
+        ..KindMetadata::new("event-handler", "event-handlers", "Manage the handlers that send events to other systems")
+    };
+
+    fn validate(&mut self) -> Result<(), FieldError> {
+        let glob = self.filter.path.as_deref();
+        if let Some(glob) = glob.filter(|glob| !glob.starts_with(['/', '{']) && !glob.starts_with("**")) {
+            let reason = format!("never matches, because paths begin with a slash; for any folder, use **/{glob}");
+            return Err(FieldError::new("filter.path", reason));
+        }
+        self.action.validate().map_err(|error| error.within("action"))
+    }
+}
