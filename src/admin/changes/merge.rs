@@ -1,5 +1,6 @@
 //! Applies a JSON merge patch (RFC 7396) to a spec in response form, producing the spec to put.
 
+use argosy_model::schema::{properties, tag, variant};
 use serde_json::{Map, Value};
 
 use crate::dto::fields::type_of;
@@ -44,7 +45,15 @@ pub fn extract_patch(body: Value, schema: &Value) -> Result<Map<String, Value>, 
 /// Applies `patch` to a spec in response form, and returns the spec to put. `schema` is the kind's input schema.
 pub fn apply(current: &Value, patch: Map<String, Value>, schema: &Value) -> Value {
     let patch = Value::Object(patch);
-    let mut merged = merge(current.clone(), &patch);
+    let mut current = current.clone();
+    // A patch that selects another alternative of a tagged union replaces the union, whose other fields no longer apply.
+    for (name, field) in properties(schema) {
+        let tag = tag(variant(field, &patch[name])).filter(|(tag, _)| !patch[name][tag].is_null());
+        if tag.is_some_and(|(tag, value)| current[name][tag] != value) {
+            current[name] = Value::Null;
+        }
+    }
+    let mut merged = merge(current, &patch);
     restore_nulls(schema, &patch, &mut merged);
     merged
 }
@@ -74,6 +83,21 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn another_tag_replaces_a_union() {
+        let variant = |tag: &str| json!({ "type": "object", "properties": { "type": { "const": tag } } });
+        let schema = json!({ "properties": { "action": { "anyOf": [variant("a"), variant("b")] } } });
+        let current = json!({ "action": { "type": "a", "x": 1 } });
+        for (patch, expected) in [
+            (json!({ "y": 2 }), json!({ "type": "a", "x": 1, "y": 2 })),
+            (json!({ "type": "a" }), json!({ "type": "a", "x": 1 })),
+            (json!({ "type": "b", "y": 2 }), json!({ "type": "b", "y": 2 })),
+        ] {
+            let patch = Map::from_iter([("action".to_owned(), patch)]);
+            assert_eq!(apply(&current, patch, &schema)["action"], expected);
+        }
+    }
 
     #[test]
     fn matches_rfc_7396_examples() {

@@ -10,7 +10,7 @@ use argosy_model::catalog::{Network, Pattern};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
-use argosy_model::schema::{is_required, member, properties, type_name, variant};
+use argosy_model::schema::{is_required, member, properties, tag, type_name, variant};
 use argosy_model::units::{ByteSize, TimeSpan};
 use serde::Deserialize;
 use serde_json::{Map, Value};
@@ -29,6 +29,11 @@ fn check_value(declared: &Value, value: &mut Value, path: &str, verbatim: bool) 
     let schema = variant(declared, value);
     let verbatim = verbatim || declared["x-verbatim"] == true || schema["x-secret"] == true;
     if let Some(variants) = schema["anyOf"].as_array() {
+        let tags: Option<Vec<_>> = variants.iter().map(tag).collect();
+        if let Some(tags @ [(name, _), ..]) = tags.as_deref().filter(|_| value.is_object()) {
+            let reason = format!("must be one of {}", quoted(tags.iter().map(|(_, tag)| *tag)));
+            return Err(Problem::invalid(&join(path, name), reason));
+        }
         let forms: Vec<_> = variants.iter().map(describe).collect();
         return Err(Problem::invalid(path, format!("must be {}", forms.join(" or "))));
     }

@@ -3,6 +3,9 @@
 //! A scalar field gets a flag with its name in kebab-case. A list of scalars gets a repeatable flag in the singular.
 //! Fields of nested objects are treated like top-level fields. Maps and lists of objects get no flag.
 //!
+//! A tagged union gets a flag for its tag, and the flags of all its alternatives. Alternatives share the flag of a field
+//! that they have in common. If another field has the same flag, the tag becomes its prefix, as in `--file-path`.
+//!
 //! | Keyword | Effect |
 //! |---|---|
 //! | `x-flag` | A string replaces the flag's name. `false` omits the field and everything inside it, as `readOnly` does. |
@@ -19,10 +22,11 @@ use std::sync::OnceLock;
 
 use argosy_admin::dto::input_schema;
 use argosy_model::catalog::Kind;
+use argosy_model::schema::{is_required, properties, tag};
 use argosy_model::units::{ByteSize, TimeSpan, UnitError};
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser, ValueParser};
 use clap::{Arg, ArgAction, ArgMatches};
-use serde_json::{Number, Value};
+use serde_json::{Number, Value, json};
 
 use crate::cli::error::CliError;
 use crate::cli::parse::{self, NONE, ValueError};
@@ -31,9 +35,12 @@ use crate::cli::{input, output};
 /// Prefix of every derived flag's argument ID, which prevents collisions with other arguments.
 pub const ID_PREFIX: &str = "spec.";
 
+/// The global flags, whose names no field of a tagged union may take.
+const GLOBAL_FLAGS: [&str; 6] = ["data", "server", "ca", "token-file", "profile", "output"];
+
 /// A flag that sets one field.
 pub struct Flag {
-    /// [`ID_PREFIX`] and the field's dotted path.
+    /// [`ID_PREFIX`] and the field's dotted path. `#` and a tag follow if another flag has the same path.
     id: String,
     long: String,
     heading: Option<&'static str>,
@@ -42,6 +49,8 @@ pub struct Flag {
     field: &'static Value,
     /// The schema of one value: that of the field, or of a list's items.
     scalar: &'static Value,
+    /// For a field of a tagged union, the tag and the field's schema in each alternative that has it.
+    alternatives: Vec<(&'static str, &'static Value)>,
 }
 
 /// Returns the flags of a kind.
@@ -55,11 +64,72 @@ pub fn for_kind(kind: Kind) -> &'static [Flag] {
 fn derive(schema: &'static Value) -> Vec<Flag> {
     let mut flags = Vec::new();
     collect(schema, ID_PREFIX, "", None, &mut flags);
+    for (name, field) in properties(schema).filter(|(_, field)| field["x-flag"] != false) {
+        collect_union(
+            field,
+            &format!("{ID_PREFIX}{name}."),
+            is_required(schema, name),
+            &mut flags,
+        );
+    }
     flags
 }
 
+/// Adds the flags of `union`, if it is a tagged union.
+fn collect_union(union: &'static Value, id: &str, required: bool, flags: &mut Vec<Flag>) {
+    let variants = union["anyOf"].as_array().into_iter().flatten();
+    let variants: Vec<_> = variants.filter_map(|variant| Some((tag(variant)?, variant))).collect();
+    let Some(((tag_field, _), _)) = variants.first() else {
+        return;
+    };
+    let heading = union["title"].as_str();
+    let tags: Vec<_> = variants.iter().map(|((_, tag), _)| *tag).collect();
+    let described = variants
+        .iter()
+        .map(|((_, tag), variant)| ((*tag).to_owned(), variant["description"].clone()));
+    let field = leak(json!({
+        "type": "string",
+        "description": union["description"],
+        "enum": tags,
+        "x-enum-descriptions": Value::Object(described.collect()),
+    }));
+    let tag_id = format!("{id}{tag_field}");
+    flags.push(Flag {
+        id: tag_id.clone(),
+        long: (*tag_field).to_owned(),
+        heading,
+        required,
+        field,
+        scalar: field,
+        alternatives: Vec::new(),
+    });
+    for ((_, tag), variant) in variants {
+        let mut own = Vec::new();
+        collect(variant, id, "", None, &mut own);
+        for mut flag in own.into_iter().filter(|flag| flag.id != tag_id) {
+            if let Some(shared) = flags.iter_mut().find(|other| other.is_like(&flag)) {
+                shared.share_with(tag, &flag);
+                continue;
+            }
+            if GLOBAL_FLAGS.contains(&flag.long()) || flags.iter().any(|other| other.long == flag.long) {
+                flag.long = format!("{tag}-{}", flag.long);
+            }
+            if flags.iter().any(|other| other.id == flag.id) {
+                flag.id = format!("{}#{tag}", flag.id);
+            }
+            (flag.heading, flag.alternatives) = (heading, vec![(tag, flag.field)]);
+            flags.push(flag);
+        }
+    }
+}
+
+/// Flags are derived once for each kind, and clap needs a static lifetime.
+fn leak(schema: Value) -> &'static Value {
+    Box::leak(Box::new(schema))
+}
+
 fn collect(object: &'static Value, id: &str, prefix: &str, heading: Option<&'static str>, flags: &mut Vec<Flag>) {
-    for (name, field) in argosy_model::schema::properties(object) {
+    for (name, field) in properties(object) {
         if field["readOnly"] == true || field["x-flag"] == false {
             continue;
         }
@@ -89,6 +159,7 @@ fn collect(object: &'static Value, id: &str, prefix: &str, heading: Option<&'sta
             required: id == ID_PREFIX && strings(&object["required"]).any(|other| other == name.as_str()),
             field,
             scalar,
+            alternatives: Vec::new(),
         });
     }
 }
@@ -141,7 +212,31 @@ impl Flag {
 
     /// Returns the field's dotted path in the spec.
     pub fn path(&self) -> &str {
-        &self.id[ID_PREFIX.len()..]
+        let path = &self.id[ID_PREFIX.len()..];
+        path.split_once('#').map_or(path, |(path, _)| path)
+    }
+
+    /// Returns whether `other`, from another alternative of a union, has the same name and takes the same values.
+    fn is_like(&self, other: &Self) -> bool {
+        let same_type = ["type", "format"]
+            .iter()
+            .all(|keyword| self.scalar[keyword] == other.scalar[keyword]);
+        (self.path(), self.long(), self.is_list()) == (other.path(), other.long(), other.is_list())
+            && self.scalar["enum"].is_array() == other.scalar["enum"].is_array()
+            && same_type
+    }
+
+    /// Makes the flag also stand for `other`, in the alternative `tag`.
+    fn share_with(&mut self, tag: &'static str, other: &Self) {
+        self.alternatives.push((tag, other.field));
+        if self.scalar["enum"].is_array() && self.scalar["enum"] != other.scalar["enum"] {
+            let mut names: Vec<_> = strings(&self.scalar["enum"])
+                .chain(strings(&other.scalar["enum"]))
+                .collect();
+            names.sort_unstable();
+            names.dedup();
+            self.scalar = leak(json!({ "type": "string", "enum": names }));
+        }
     }
 
     /// Returns whether the flag sets the field at the dotted `path`, or a field inside it.
@@ -175,6 +270,24 @@ impl Flag {
     }
 
     fn help(&self, create: bool) -> String {
+        if self.alternatives.is_empty() {
+            return self.describe(self.field, create);
+        }
+        let mut parts: Vec<(Vec<&str>, String)> = Vec::new();
+        for &(tag, field) in &self.alternatives {
+            let text = self.describe(field, create);
+            match parts.iter_mut().find(|(_, other)| *other == text) {
+                Some((tags, _)) => tags.push(tag),
+                None => parts.push((vec![tag], text)),
+            }
+        }
+        let parts = parts
+            .iter()
+            .map(|(tags, text)| format!("For {}: {text}", tags.join(", ")));
+        parts.collect::<Vec<_>>().join(". ")
+    }
+
+    fn describe(&self, field: &Value, create: bool) -> String {
         let secret = is_secret(self.field);
         let notes = [
             (secret, "read from this file, or from standard input for `-`"),
@@ -185,13 +298,13 @@ impl Flag {
             (self.field["x-comma"] == true, "comma-separated"),
             (self.is_list(), "can be repeated"),
         ];
-        let mut help = summary(&self.field["description"]);
+        let mut help = summary(&field["description"]);
         for (_, note) in notes.iter().filter(|(applies, _)| *applies) {
             help += if help.is_empty() { "" } else { "; " };
             help += note;
         }
         // `set` leaves an omitted field unchanged, so a default would mislead there.
-        match &self.field["default"] {
+        match &field["default"] {
             Value::String(text) if create && !text.is_empty() => {
                 format!("{help} [default: {}]", output::sanitize(text))
             }
@@ -322,7 +435,6 @@ mod tests {
     use std::sync::LazyLock;
 
     use clap::Command;
-    use serde_json::json;
 
     use super::*;
     use crate::cli::resource::{Fields, put};
@@ -427,6 +539,45 @@ mod tests {
         assert_eq!(help("port", true), "The TCP port");
         assert_eq!(help("active", true), "Serve clients [default: true]");
         assert_eq!(help("active", false), "Serve clients");
+    }
+
+    #[test]
+    fn alternatives_of_a_union_share_flags_or_get_a_prefix() {
+        let text = json!({ "type": "string" });
+        let variant = |tag: &str, mut fields: Value| {
+            fields["type"] = json!({ "type": "string", "const": tag });
+            json!({ "type": "object", "properties": fields })
+        };
+        let choice = |name: &str| json!({ "type": "string", "enum": [name] });
+        let variants = [
+            variant("a", json!({ "format": choice("x"), "path": text, "size": text })),
+            variant(
+                "b",
+                json!({ "format": choice("y"), "server": text, "size": { "type": "integer" } }),
+            ),
+        ];
+        let schema = json!({ "properties": { "action": { "anyOf": variants }, "path": text } });
+        let flags: &'static [Flag] = derive(leak(schema)).leak();
+        for (line, expected) in [
+            (
+                "--type a --format x --a-path p --size s --path q",
+                json!({ "action": { "type": "a", "format": "x", "path": "p", "size": "s" }, "path": "q" }),
+            ),
+            (
+                "--format y --b-server s --b-size 1",
+                json!({ "action": { "format": "y", "server": "s", "size": 1 } }),
+            ),
+        ] {
+            let command = Command::new("test")
+                .no_binary_name(true)
+                .args(flags.iter().map(|flag| flag.arg(true)));
+            let matches = command.try_get_matches_from(line.split(' ')).unwrap();
+            let mut fields = Fields::new();
+            for flag in flags {
+                put(&mut fields, flag.path(), flag.value(&matches).unwrap());
+            }
+            assert_eq!(Value::from(fields), expected, "{line}");
+        }
     }
 
     #[test]

@@ -23,6 +23,7 @@ pub struct EventHandler {
     #[schemars(title = "Filter")]
     pub filter: EventFilter,
     /// What to do with the events.
+    #[schemars(title = "Action")]
     pub action: ActionSpec,
     /// Move events to the dead-letter list after this many failed attempts. By default, retries never end.
     #[serde(default)]
