@@ -2,6 +2,7 @@
 //!
 //! Proxies are taken from the node's environment: `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`.
 
+mod pooled;
 mod ssrf_guard;
 
 use std::error::Error;
@@ -15,12 +16,13 @@ use bytes::{Bytes, BytesMut};
 use http::{Method, StatusCode, header};
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
-use reqwest::{Client, Proxy, Request, Url, redirect};
+use reqwest::{Client, ClientBuilder, Proxy, Request, Url, redirect};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::sign::SingleCertAndKey;
 use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
+pub use self::pooled::{PooledClient, check_url};
 pub use self::ssrf_guard::ResolveError;
 use crate::limits::MAX_REDIRECTS;
 use crate::tls::{Identity, TlsIdentityError};
@@ -150,7 +152,7 @@ impl HttpClient {
         let (server, timeout) = (server_of(request.url())?, self.limits.timeout);
         let exchange = async {
             let response = self.start(request, server.clone()).await?;
-            self.read(response, server.clone()).await
+            read(response, server.clone(), self.limits.max_response_bytes).await
         };
         let result = tokio::time::timeout(timeout, exchange).await;
         result.map_err(|_| RequestError::Timeout { server, timeout })?
@@ -158,9 +160,7 @@ impl HttpClient {
 
     /// Sends `request` to an allowed address of its host, or through a proxy.
     async fn start(&self, request: Request, server: String) -> Result<reqwest::Response, RequestError> {
-        let is_tls = request.url().scheme() == "https";
-        let uri = request.url().as_str().parse::<http::Uri>();
-        let proxy = uri.ok().and_then(|uri| self.proxies.intercept(&uri));
+        let proxy = proxy_for(&self.proxies, request.url());
         let addresses = match ssrf_guard::resolve(&server, self.origin.get().copied()).await {
             Ok(addresses) => addresses,
             // Often only the proxy can resolve external names.
@@ -171,12 +171,7 @@ impl HttpClient {
         let proxy = proxy.filter(|_| !first.is_some_and(|address| address.ip().is_loopback()));
         let is_proxied = proxy.is_some();
         let client = self.build_client(addresses, proxy).map_err(RequestError::Client)?;
-        let response = match client.execute(request).await.map_err(reqwest::Error::without_url) {
-            Ok(response) => response,
-            Err(source) if !source.is_connect() => return Err(RequestError::Http { server, source }),
-            Err(source) if is_tls => return Err(RequestError::ConnectTls { server, source }),
-            Err(source) => return Err(RequestError::Connect { server, source }),
-        };
+        let response = start(&client, request, server).await?;
         // The proxy's own address is never the origin. Without one, later requests may go to public addresses only.
         let peer = if is_proxied { first } else { response.remote_addr() };
         self.origin
@@ -184,37 +179,62 @@ impl HttpClient {
         Ok(response)
     }
 
-    async fn read(
-        &self,
-        mut response: reqwest::Response,
-        server: String,
-    ) -> Result<http::Response<Bytes>, RequestError> {
-        let (mut body, limit) = (BytesMut::new(), self.limits.max_response_bytes);
-        loop {
-            match response.chunk().await {
-                Ok(None) => return Ok(http::Response::from(response).map(|_| body.freeze())),
-                Ok(Some(chunk)) if body.len() + chunk.len() <= limit => body.extend_from_slice(&chunk),
-                Ok(Some(_)) => return Err(RequestError::TooLarge { server, limit }),
-                Err(source) => return Err(RequestError::Body { server, source }),
-            }
-        }
-    }
-
     /// Builds a client that connects only to `proxy` if there is one, and otherwise only to `addresses`.
     fn build_client(&self, addresses: Vec<SocketAddr>, proxy: Option<Intercept>) -> reqwest::Result<Client> {
-        let builder = Client::builder()
-            .tls_backend_preconfigured(self.tls.clone())
-            .no_proxy()
-            .redirect(redirect::Policy::none())
-            .user_agent(concat!("argosy/", env!("CARGO_PKG_VERSION")));
-        let Some(intercept) = proxy else {
-            return builder.dns_resolver(PinnedResolver(addresses)).build();
-        };
-        let mut proxy = Proxy::all(intercept.uri().to_string())?;
-        if let Some(credentials) = intercept.basic_auth() {
-            proxy = proxy.custom_http_auth(credentials.clone());
+        match proxy {
+            Some(proxy) => client_builder(&self.tls).proxy(to_proxy(&proxy)?).build(),
+            None => client_builder(&self.tls)
+                .dns_resolver(PinnedResolver(addresses))
+                .build(),
         }
-        builder.proxy(proxy).build()
+    }
+}
+
+fn client_builder(tls: &ClientConfig) -> ClientBuilder {
+    Client::builder()
+        .tls_backend_preconfigured(tls.clone())
+        .no_proxy()
+        .redirect(redirect::Policy::none())
+        .user_agent(concat!("argosy/", env!("CARGO_PKG_VERSION")))
+}
+
+fn proxy_for(proxies: &Matcher, url: &Url) -> Option<Intercept> {
+    proxies.intercept(&url.as_str().parse().ok()?)
+}
+
+fn to_proxy(intercept: &Intercept) -> reqwest::Result<Proxy> {
+    let proxy = Proxy::all(intercept.uri().to_string())?;
+    Ok(match intercept.basic_auth() {
+        Some(credentials) => proxy.custom_http_auth(credentials.clone()),
+        None => proxy,
+    })
+}
+
+/// Sends `request` and waits for the head of the response.
+async fn start(client: &Client, request: Request, server: String) -> Result<reqwest::Response, RequestError> {
+    let is_tls = request.url().scheme() == "https";
+    match client.execute(request).await.map_err(reqwest::Error::without_url) {
+        Ok(response) => Ok(response),
+        Err(source) if !source.is_connect() => Err(RequestError::Http { server, source }),
+        Err(source) if is_tls => Err(RequestError::ConnectTls { server, source }),
+        Err(source) => Err(RequestError::Connect { server, source }),
+    }
+}
+
+/// Reads a body of at most `limit` bytes.
+async fn read(
+    mut response: reqwest::Response,
+    server: String,
+    limit: usize,
+) -> Result<http::Response<Bytes>, RequestError> {
+    let mut body = BytesMut::new();
+    loop {
+        match response.chunk().await.map_err(reqwest::Error::without_url) {
+            Ok(None) => return Ok(http::Response::from(response).map(|_| body.freeze())),
+            Ok(Some(chunk)) if body.len() + chunk.len() <= limit => body.extend_from_slice(&chunk),
+            Ok(Some(_)) => return Err(RequestError::TooLarge { server, limit }),
+            Err(source) => return Err(RequestError::Body { server, source }),
+        }
     }
 }
 

@@ -22,6 +22,17 @@ pub enum ResolveError {
         "the host name resolves to the link-local or cloud metadata address {0}; if it is intended, use the address in the URL"
     )]
     MetadataName(IpAddr),
+    /// The address is not public, and the configuration allows only public ones.
+    #[error("{0} is not a public address; if it is intended, set `allow_private_network`")]
+    Private(IpAddr),
+    /// A cloud metadata service may have the address.
+    #[error("{0} is a link-local or cloud metadata address, which is never allowed")]
+    Metadata(IpAddr),
+    /// A proxy would choose the address, and the configuration allows only public ones.
+    #[error(
+        "the proxy might connect to a private address; use an https:// URL whose host this node can resolve, or set `allow_private_network`"
+    )]
+    UncheckedProxy,
 }
 
 /// Non-public IPv4 networks from the IANA special-purpose address registry, with their prefix lengths. The last entry
@@ -81,6 +92,18 @@ pub async fn resolve(server: &str, origin: Option<IpAddr>) -> Result<Vec<SocketA
         Some(denied) if origin.is_some() => Err(ResolveError::InternalRedirect(denied.ip())),
         Some(denied) => Err(ResolveError::MetadataName(denied.ip())),
         None => Ok(allowed),
+    }
+}
+
+/// Checks an address that receives data from the node. Metadata services are excluded even with `allow_private_network`.
+pub(super) fn check_address(address: IpAddr, allow_private_network: bool) -> Result<(), ResolveError> {
+    let address = address.to_canonical();
+    if is_metadata(without_nat64(address)) {
+        Err(ResolveError::Metadata(address))
+    } else if allow_private_network || is_public(address) {
+        Ok(())
+    } else {
+        Err(ResolveError::Private(address))
     }
 }
 

@@ -213,3 +213,84 @@ async fn server_behind_proxy_cannot_redirect_to_the_proxys_machine() {
     let error = client.download("http://crl..invalid/").await.unwrap_err();
     assert!(error.to_string().contains("non-public address 127.0.0.1"), "{error}");
 }
+
+fn pooled(allow_private_network: bool, proxy: Option<&str>) -> PooledClient {
+    let tls = tls_config(&ServerTrust::Unverified).unwrap();
+    let mut client = PooledClient::new(tls, LIMITS, allow_private_network).unwrap();
+    client.proxies = Matcher::builder().all(proxy.unwrap_or_default().to_owned()).build();
+    client
+}
+
+fn get(url: &str) -> http::Request<Bytes> {
+    http::Request::get(url).body(Bytes::new()).unwrap()
+}
+
+#[tokio::test]
+async fn pooled_client_rejects_private_and_metadata_literals() {
+    let private = "127.0.0.1 localhost LOCALHOST. 2130706433 0x7f.1 0177.0.0.1 0 10.1.2.3 [::1] [::ffff:10.0.0.1] [64:ff9b::a00:1]";
+    let metadata = "169.254.169.254 2852039166 [::ffff:a9fe:a9fe] [fd00:ec2::254] [fe80::1] 168.63.129.16";
+    for (hosts, is_metadata) in [(private, false), (metadata, true)] {
+        for host in hosts.split(' ') {
+            let url = format!("http://{host}:1/token");
+            assert_eq!(check_url(&url, true).is_err(), is_metadata, "{host}");
+            assert!(check_url(&url, false).is_err(), "{host}");
+            for proxy in [None, Some("http://127.0.0.1:1")] {
+                let error = pooled(is_metadata, proxy).send(get(&url)).await.unwrap_err();
+                assert!(matches!(error, RequestError::Resolve { .. }), "{host}: {error}");
+                assert!(!error.to_string().contains("token"), "{error}");
+            }
+        }
+    }
+    assert_eq!(
+        check_url("https://erp.example.org/x", false).unwrap(),
+        "erp.example.org:443"
+    );
+}
+
+#[tokio::test]
+async fn pooled_client_checks_resolved_addresses_and_follows_no_redirect() {
+    let (listener, url) = listen("http").await;
+    let redirect = b"HTTP/1.1 302 Found\r\nConnection: close\r\nLocation: /long\r\n\r\n".to_vec();
+    let long = [
+        &b"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n"[..],
+        &vec![0; LIMITS.max_response_bytes + 1],
+    ]
+    .concat();
+    tokio::spawn(serve(listener, None, vec![("/", redirect), ("/long", long)]));
+    let url = url.replace("127.0.0.1", "localhost");
+    // `send` would reject this name before it is resolved.
+    let error = pooled(false, None).direct.get(&url).send().await.unwrap_err();
+    let cause = root_cause(&error).to_string();
+    assert!(cause.contains("is not a public address"), "{cause}");
+
+    let (client, long) = (pooled(true, None), format!("{url}/long"));
+    assert_eq!(client.send(get(&url)).await.unwrap().status(), 302);
+    assert_eq!(client.send_ignoring_body(get(&long)).await.unwrap().0, 200);
+    let error = client.send(get(&long)).await.unwrap_err();
+    assert!(matches!(error, RequestError::TooLarge { .. }), "{error}");
+}
+
+#[tokio::test]
+async fn pooled_client_leaves_a_name_to_the_proxy_only_if_private_addresses_are_allowed() {
+    let (listener, proxy) = listen("http").await;
+    let ok = b"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n".to_vec();
+    // This name is not valid in DNS, so its lookup fails without a query.
+    let (unknown, public) = ("http://erp..invalid/", "http://8.8.8.8/");
+    tokio::spawn(serve(listener, None, vec![(unknown, ok.clone()), (public, ok)]));
+    let (strict, lenient) = (pooled(false, Some(&proxy)), pooled(true, Some(&proxy)));
+    assert_eq!(strict.send(get(public)).await.unwrap().status(), 200);
+    assert_eq!(lenient.send(get(unknown)).await.unwrap().status(), 200);
+    for url in [unknown, "https://erp..invalid/"] {
+        let error = strict.send(get(url)).await.unwrap_err();
+        assert!(
+            matches!(
+                error,
+                RequestError::Resolve {
+                    source: ResolveError::UncheckedProxy,
+                    ..
+                }
+            ),
+            "{error}"
+        );
+    }
+}

@@ -1,0 +1,180 @@
+//! A long-lived HTTP client that keeps its connections open.
+
+use std::collections::HashMap;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+
+use bytes::Bytes;
+use http::{HeaderMap, StatusCode};
+use hyper_util::client::proxy::matcher::Matcher;
+use parking_lot::Mutex;
+use reqwest::dns::{Addrs, Name, Resolve, Resolving};
+use reqwest::{Client, ClientBuilder, Request, Url};
+use rustls::ClientConfig;
+use tokio::net::lookup_host;
+use tokio::time::{Instant, timeout_at};
+
+use super::ssrf_guard::check_address;
+use super::{RequestError, RequestLimits, ResolveError, client_builder, proxy_for, read, server_of, start, to_proxy};
+use crate::limits::{MAX_IDLE_OUTBOUND_CONNECTIONS, OUTBOUND_IDLE_TIMEOUT};
+
+/// A client for repeated requests to configured URLs. It does not follow redirects.
+///
+/// It connects only to public addresses unless `allow_private_network` is set, and never to a link-local or cloud
+/// metadata address. The address of every new connection is checked.
+pub struct PooledClient {
+    tls: ClientConfig,
+    limits: RequestLimits,
+    allow_private_network: bool,
+    pub(super) proxies: Matcher,
+    pub(super) direct: Client,
+    /// The client for the proxy of each URL scheme.
+    proxied: Mutex<HashMap<String, Client>>,
+}
+
+impl PooledClient {
+    /// Creates a client. `tls` usually comes from [`client_config`](super::client_config).
+    pub fn new(tls: ClientConfig, limits: RequestLimits, allow_private_network: bool) -> Result<Self, RequestError> {
+        let direct = pooled_builder(&tls).dns_resolver(CheckingResolver { allow_private_network });
+        Ok(Self {
+            direct: direct.build().map_err(RequestError::Client)?,
+            tls,
+            limits,
+            allow_private_network,
+            proxies: Matcher::from_env(),
+            proxied: Mutex::default(),
+        })
+    }
+
+    /// Sends one request and reads the response, whatever its status.
+    pub async fn send(&self, request: http::Request<Bytes>) -> Result<http::Response<Bytes>, RequestError> {
+        let deadline = Instant::now() + self.limits.timeout;
+        let (response, server) = self.start(request, deadline).await?;
+        let body = read(response, server.clone(), self.limits.max_response_bytes);
+        timeout_at(deadline, body).await.map_err(|_| self.timed_out(server))?
+    }
+
+    /// Sends one request and returns the status and headers of the response. A faulty or large body is not an error.
+    pub async fn send_ignoring_body(
+        &self,
+        request: http::Request<Bytes>,
+    ) -> Result<(StatusCode, HeaderMap), RequestError> {
+        let deadline = Instant::now() + self.limits.timeout;
+        let (mut response, server) = self.start(request, deadline).await?;
+        let head = (response.status(), std::mem::take(response.headers_mut()));
+        // A connection can be reused only after the body has been read.
+        let _ = timeout_at(deadline, read(response, server, self.limits.max_response_bytes)).await;
+        Ok(head)
+    }
+
+    async fn start(
+        &self,
+        request: http::Request<Bytes>,
+        deadline: Instant,
+    ) -> Result<(reqwest::Response, String), RequestError> {
+        let request = Request::try_from(request).map_err(|_| RequestError::InvalidUrl)?;
+        let server = server_of(request.url())?;
+        let exchange = async {
+            let client = self.route(request.url(), &server).await?;
+            start(&client, request, server.clone()).await
+        };
+        match timeout_at(deadline, exchange).await {
+            Ok(response) => Ok((response?, server)),
+            Err(_) => Err(self.timed_out(server)),
+        }
+    }
+
+    fn timed_out(&self, server: String) -> RequestError {
+        let timeout = self.limits.timeout;
+        RequestError::Timeout { server, timeout }
+    }
+
+    /// Returns the client that may serve `url`.
+    async fn route(&self, url: &Url, server: &str) -> Result<Client, RequestError> {
+        let denied = |source| RequestError::Resolve {
+            server: server.to_owned(),
+            source,
+        };
+        // reqwest does not pass IP literals to the resolver.
+        check_host(url, self.allow_private_network).map_err(denied)?;
+        let Some(proxy) = proxy_for(&self.proxies, url) else {
+            return Ok(self.direct.clone());
+        };
+        let addresses: Vec<SocketAddr> = lookup_host(server).await.into_iter().flatten().collect();
+        for address in &addresses {
+            check_address(address.ip(), self.allow_private_network).map_err(denied)?;
+        }
+        if addresses.first().is_some_and(|address| address.ip().is_loopback()) {
+            return Ok(self.direct.clone());
+        }
+        // The proxy resolves the name again and may get another address. Only the server's certificate then keeps the
+        // request from an internal server.
+        let is_verified = known_address(url).is_some() || (url.scheme() == "https" && !addresses.is_empty());
+        if !is_verified && !self.allow_private_network {
+            return Err(denied(ResolveError::UncheckedProxy));
+        }
+        let mut proxied = self.proxied.lock();
+        if let Some(client) = proxied.get(url.scheme()) {
+            return Ok(client.clone());
+        }
+        let client = to_proxy(&proxy).and_then(|proxy| pooled_builder(&self.tls).proxy(proxy).build());
+        let client = client.map_err(RequestError::Client)?;
+        proxied.insert(url.scheme().to_owned(), client.clone());
+        Ok(client)
+    }
+}
+
+fn pooled_builder(tls: &ClientConfig) -> ClientBuilder {
+    client_builder(tls)
+        .pool_idle_timeout(OUTBOUND_IDLE_TIMEOUT)
+        .pool_max_idle_per_host(MAX_IDLE_OUTBOUND_CONNECTIONS)
+}
+
+/// Checks, without a DNS lookup, that a [`PooledClient`] may use `url`. Returns its `HOST:PORT`.
+pub fn check_url(url: &str, allow_private_network: bool) -> Result<String, RequestError> {
+    let url = Url::parse(url).map_err(|_| RequestError::InvalidUrl)?;
+    let server = server_of(&url)?;
+    match check_host(&url, allow_private_network) {
+        Ok(()) => Ok(server),
+        Err(source) => Err(RequestError::Resolve { server, source }),
+    }
+}
+
+fn check_host(url: &Url, allow_private_network: bool) -> Result<(), ResolveError> {
+    known_address(url).map_or(Ok(()), |address| check_address(address, allow_private_network))
+}
+
+/// Returns the address of a host that is an IP literal or `localhost`. `Url` has normalized forms such as `0x7f.1`.
+fn known_address(url: &Url) -> Option<IpAddr> {
+    match url.host_str()?.trim_end_matches('.') {
+        "localhost" => Some(Ipv4Addr::LOCALHOST.into()),
+        host => host.trim_matches(['[', ']']).parse().ok(),
+    }
+}
+
+/// Resolves a name to its allowed addresses. The connection uses this result, so DNS cannot change in between.
+struct CheckingResolver {
+    allow_private_network: bool,
+}
+
+impl CheckingResolver {
+    async fn lookup(host: String, allow_private_network: bool) -> Result<Addrs, ResolveError> {
+        let (mut allowed, mut denial) = (Vec::new(), None);
+        for address in lookup_host((host, 0)).await? {
+            match check_address(address.ip(), allow_private_network) {
+                Ok(()) => allowed.push(address),
+                Err(error) => denial = Some(error),
+            }
+        }
+        match denial {
+            Some(error) if allowed.is_empty() => Err(error),
+            _ => Ok(Box::new(allowed.into_iter())),
+        }
+    }
+}
+
+impl Resolve for CheckingResolver {
+    fn resolve(&self, name: Name) -> Resolving {
+        let lookup = Self::lookup(name.as_str().to_owned(), self.allow_private_network);
+        Box::pin(async move { Ok(lookup.await?) })
+    }
+}
