@@ -28,6 +28,7 @@ pub struct Counters {
     bytes: CounterVec<3>,
     changes: Counter,
     journal_failures: Counter,
+    events_dropped: Counter,
 }
 
 impl Default for Counters {
@@ -82,6 +83,10 @@ impl Counters {
             journal_failures: metrics.counter(
                 "argosy_journal_failures_total",
                 "Failed writes and syncs of the event journal.",
+            ),
+            events_dropped: metrics.counter(
+                "argosy_journal_dropped_events_total",
+                "Events that were lost because the queue of the event journal was full.",
             ),
         }
     }
@@ -142,6 +147,10 @@ impl Counters {
     /// Counts bytes of a file sent to a client.
     pub fn sent(&self, protocol: &'static str, service: &Name, bytes: u64) {
         self.bytes.with(["out", protocol, service.as_str()]).add(bytes);
+    }
+
+    pub(super) fn event_dropped(&self) {
+        self.events_dropped.add(1);
     }
 
     pub(super) fn journal_failed(&self) {

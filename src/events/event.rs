@@ -97,6 +97,17 @@ events! {
         #[serde(serialize_with = "json::truncated")]
         reason: String,
     },
+    /// The sequence numbers from `first_skipped` to `last_skipped` were skipped, because events were or may have been
+    /// lost. `count` is the number of lost events, if it is known.
+    #[event(5, "events-lost", Warning, *code)]
+    EventsLost {
+        first_skipped: u64,
+        last_skipped: u64,
+        count: Option<u64>,
+        reason: &'static str,
+        #[serde(skip)]
+        code: ReasonCode,
+    },
     /// A login succeeded.
     #[event(10, "login-accepted", Info, Success)]
     LoginAccepted {

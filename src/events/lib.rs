@@ -10,17 +10,22 @@ mod json;
 pub mod limits;
 pub mod metrics;
 mod reason;
+mod record;
 mod request;
 mod segments;
+mod store;
 mod timestamp;
 
 pub use argosy_model::events::{Outcome, Severity};
 pub use counters::Counters;
 pub use event::{EVENT_NAMES, Event};
 pub use file::{FileOperation, FileVerb};
-pub use journal::{Journal, JournalError};
+pub use journal::{Journal, JournalError, JournalFailure};
 pub use reason::{EventOutcome, ReasonCode};
+pub use record::{ChainHash, Fields, Head, JournalId, Record, RecordError};
 pub use request::{AdminRequest, Requester};
+pub use segments::{Segment, list_segments};
+pub use store::{AppendError, JournalInfo, JournalStore, Reader};
 
 #[cfg(test)]
 mod tests;

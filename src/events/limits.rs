@@ -4,11 +4,27 @@ use std::time::Duration;
 
 /// Size in bytes at which a journal file is rotated.
 pub const MAX_FILE_BYTES: u64 = 64 * 1024 * 1024;
-/// Age at which a journal file is rotated. A restart of the node resets the age.
+/// Age at which a journal file is rotated. Every start of the node also begins a new file.
 pub const MAX_FILE_AGE: Duration = Duration::from_secs(24 * 3600);
-/// Number of journal files to retain. The oldest are deleted first.
-pub const MAX_FILES: usize = 64;
-/// Interval at which written events are synced to stable storage.
-pub const SYNC_INTERVAL: Duration = Duration::from_millis(500);
+/// Number of journals that a node stores, including those of former members.
+pub const MAX_JOURNALS: usize = 10_000;
+/// Memory for events that wait to be written, enough for 15,000 to 30,000. Further events are dropped.
+pub const MAX_QUEUE_BYTES: usize = 16 * 1024 * 1024;
+/// Length in bytes that no line reaches, because its event would not fit in the queue.
+pub const MAX_LINE_BYTES: usize = MAX_QUEUE_BYTES + 1024;
+/// Number of events in one write.
+pub const MAX_BATCH_EVENTS: usize = 1024;
+/// Number of records that may be written but not synced. This many sequence numbers are skipped after an unclean stop.
+pub const MAX_UNSYNCED: u64 = 100_000;
+/// Time after a write during which further events are collected, unless somebody waits for them.
+pub const WRITE_LINGER: Duration = Duration::from_millis(2);
+/// Time between syncs while events are being written. The first write after a pause is synced at once.
+pub const SYNC_INTERVAL: Duration = Duration::from_millis(50);
+/// Time between attempts to write while the disk is full or failing.
+pub const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+/// Time that an operation waits for its event to be stored.
+pub const MAX_WAIT: Duration = Duration::from_secs(5);
+/// Time that a stopping node waits for its events to be synced.
+pub const FLUSH_TIMEOUT: Duration = Duration::from_secs(20);
 /// Length in bytes at which a text field, such as a reason or an account name sent by a client, is truncated.
 pub const MAX_TEXT_BYTES: usize = 1024;

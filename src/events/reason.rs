@@ -68,6 +68,10 @@ reason_codes! {
     FetchFailed = ("fetch-failed", Error, Error),
     /// A background job failed.
     JobFailed = ("job-failed", Error, Error),
+    /// The node was killed, crashed or lost power.
+    UncleanStop = ("unclean-stop", Error, Warning),
+    /// The node could not write its event journal.
+    JournalFailed = ("journal-failed", Error, Critical),
     /// The server failed unexpectedly.
     Internal = ("internal", Error, Error),
 }

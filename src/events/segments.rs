@@ -1,123 +1,226 @@
-//! Naming, creation and crash recovery of journal files.
+//! The files of a journal: naming, appending, searching and crash recovery.
 
-use std::fs::{File, OpenOptions};
+use std::fs::{DirBuilder, File, OpenOptions};
+use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
-/// Opens or creates the file whose first event has the sequence number `first`, and truncates any partial last line
-/// left by a crash.
-///
-/// Returns the file, its length and the sequence number of the next event.
-pub(super) fn open_or_create(dir: &Path, first: u64) -> std::io::Result<(File, u64, u64)> {
-    let path = dir.join(format!("events-{first:020}.jsonl"));
-    let file = OpenOptions::new().create(true).append(true).open(&path)?;
-    let lines = std::fs::read(&path)?;
-    let complete_len = lines
-        .iter()
-        .rposition(|byte| *byte == b'\n')
-        .map_or(0, |index| index + 1);
-    file.set_len(complete_len as u64)?;
-    let last = lines[..complete_len]
-        .split(|byte| *byte == b'\n')
-        .rev()
-        .find_map(parse_sequence);
-    Ok((file, complete_len as u64, last.map_or(first, |last| last + 1)))
+use argosy_model::clock::UnixMillis;
+
+use crate::{Record, limits};
+
+/// The unit of reading. A binary search continues line by line once its range is this small.
+const BLOCK_BYTES: u64 = 32 * 1024;
+
+/// One file of a journal.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Segment {
+    /// The file's path.
+    pub path: PathBuf,
+    /// The sequence number in the file's name. No record in the file has a lower one, and all earlier records do.
+    pub first: u64,
+    /// The file's length. The newest file may end with records that are not synced yet.
+    pub bytes: u64,
 }
 
-/// Creates the file whose first event has the sequence number `first`, failing if it exists.
-///
-/// A failure must leave no file behind, because a restart would continue the sequence from that file.
-pub(super) fn create(dir: &Path, first: u64) -> std::io::Result<File> {
-    let path = dir.join(format!("events-{first:020}.jsonl"));
-    OpenOptions::new().create_new(true).append(true).open(path)
-}
-
-/// Syncs the directory, so that the names of its files are durable.
-pub(super) fn sync_dir(dir: &Path) -> std::io::Result<()> {
-    File::open(dir)?.sync_all()
-}
-
-/// Returns the journal files, oldest first.
-///
-/// Each file is named after the sequence number of its first event. Files with other names, such as manual copies, are
-/// ignored.
-pub(super) fn list_files(dir: &Path) -> std::io::Result<Vec<PathBuf>> {
+/// Returns the segments in `dir`, oldest first. Files with other names, such as manual copies, are ignored.
+pub fn list_segments(dir: &Path) -> io::Result<Vec<Segment>> {
     let mut found = Vec::new();
-    for entry in std::fs::read_dir(dir)? {
+    for entry in ignore_missing(std::fs::read_dir(dir))?.into_iter().flatten() {
         let path = entry?.path();
-        if first_sequence(&path).is_some() {
-            found.push(path);
+        if let Some(first) = first_sequence(&path)
+            && let Some(metadata) = ignore_missing(path.metadata())?.filter(std::fs::Metadata::is_file)
+        {
+            let bytes = metadata.len();
+            found.push(Segment { path, first, bytes });
         }
     }
-    found.sort();
+    found.sort_by_key(|segment| segment.first);
     Ok(found)
 }
 
-/// Parses the sequence number of the first event from a file's name.
-pub(super) fn first_sequence(file: &Path) -> Option<u64> {
+fn first_sequence(file: &Path) -> Option<u64> {
     let name = file.file_name()?.to_str()?;
     name.strip_prefix("events-")?.strip_suffix(".jsonl")?.parse().ok()
 }
 
-/// Parses the sequence number from the `id` field of a line.
-fn parse_sequence(line: &[u8]) -> Option<u64> {
-    let value: serde_json::Value = serde_json::from_slice(line).ok()?;
-    value.get("id")?.as_str()?.rsplit('-').next()?.parse().ok()
+/// Returns `None` for a file that does not exist, because it may have expired a moment ago.
+pub(super) fn ignore_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
 }
 
-#[cfg(test)]
-mod tests {
-    use argosy_model::clock::{Clock, UnixMillis};
+/// Creates a directory and its parents, and makes its name durable.
+pub(super) fn create_dir(dir: &Path) -> io::Result<()> {
+    // A journal reveals accounts, addresses and file names, and the parent directory may be world-readable.
+    DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+    sync_dir(&dir.join(".."))
+}
 
-    use super::*;
-    use crate::{Event, Journal, limits};
+/// Syncs the directory, so that the names of its files are durable.
+pub(super) fn sync_dir(dir: &Path) -> io::Result<()> {
+    File::open(dir)?.sync_all()
+}
 
-    const DAY_MILLIS: i64 = 24 * 3600 * 1000;
+/// Truncates a partial last line left by a crash, syncs the rest, and returns the segments and the last record.
+pub(super) fn recover(dir: &Path) -> io::Result<(Vec<Segment>, Option<Record>)> {
+    let mut segments = list_segments(dir)?;
+    for index in (0..segments.len()).rev() {
+        let segment = &mut segments[index];
+        let Some(mut cursor) = Cursor::open(segment)? else {
+            continue;
+        };
+        let last = cursor.seek_past(|_| true)?;
+        if cursor.offset < segment.bytes {
+            OpenOptions::new()
+                .write(true)
+                .open(&segment.path)?
+                .set_len(cursor.offset)?;
+            segment.bytes = cursor.offset;
+        }
+        cursor.file.get_ref().sync_data()?;
+        if last.is_some() {
+            return Ok((segments, last));
+        }
+    }
+    Ok((segments, None))
+}
 
-    /// Returns the sequence numbers of all events, in file order.
-    fn numbers(dir: &Path) -> Vec<u64> {
-        let files = list_files(dir).unwrap();
-        let text: Vec<u8> = files.iter().flat_map(|file| std::fs::read(file).unwrap()).collect();
-        text.split(|byte| *byte == b'\n').filter_map(parse_sequence).collect()
+/// The segment that records are appended to.
+#[derive(Debug)]
+pub(super) struct OpenSegment {
+    pub file: Arc<File>,
+    pub first: u64,
+    pub bytes: u64,
+    created_at: UnixMillis,
+    /// Set while the file may be longer than `bytes`.
+    needs_truncation: bool,
+}
+
+impl OpenSegment {
+    /// Creates a segment and makes its name durable. An empty file that an earlier attempt has left is reused.
+    pub(super) fn create(dir: &Path, first: u64, now: UnixMillis) -> io::Result<Self> {
+        let path = dir.join(format!("events-{first:020}.jsonl"));
+        let file = OpenOptions::new().create(true).append(true).open(&path)?;
+        sync_dir(dir)?;
+        Ok(Self {
+            bytes: file.metadata()?.len(),
+            file: Arc::new(file),
+            first,
+            created_at: now,
+            needs_truncation: false,
+        })
     }
 
-    #[test]
-    fn failed_rotation_loses_no_event() {
-        for (case, obstacles) in [("create", 101..=101), ("delete", 1..=limits::MAX_FILES as u64)] {
-            let dir = tempfile::tempdir().unwrap();
-            let path = |first: u64| dir.path().join(format!("events-{first:020}.jsonl"));
-            std::fs::write(path(100), "").unwrap();
-            let clock = Clock::fixed(UnixMillis(0));
-            let journal = Journal::open(dir.path(), "n", clock.clone()).unwrap();
-            journal.record(Event::NodeStarted { version: "1" });
-            // Use directories as obstacles, because even root cannot write to or unlink one.
-            for first in obstacles.clone() {
-                std::fs::create_dir(path(first)).unwrap();
+    /// Returns whether the next record belongs in a new segment, after `pending` more bytes in this one.
+    pub(super) fn is_complete(&self, pending: usize, now: UnixMillis) -> bool {
+        // A clock that jumps back counts too. Otherwise the file would grow until the clock caught up.
+        let age = u128::from(now.0.abs_diff(self.created_at.0));
+        let bytes = self.bytes + pending as u64;
+        bytes >= limits::MAX_FILE_BYTES || (bytes > 0 && age >= limits::MAX_FILE_AGE.as_millis())
+    }
+
+    /// Appends all of `lines` or nothing.
+    pub(super) fn append(&mut self, lines: &[u8]) -> io::Result<()> {
+        self.finish_truncation()?;
+        let written = (&*self.file).write_all(lines);
+        match written {
+            Ok(()) => self.bytes += lines.len() as u64,
+            // A full disk may have accepted some of the bytes.
+            Err(_) => self.truncate(self.bytes),
+        }
+        written
+    }
+
+    /// Discards everything after `bytes`. If that fails, the next append tries again.
+    pub(super) fn truncate(&mut self, bytes: u64) {
+        self.bytes = bytes;
+        self.needs_truncation = self.file.set_len(bytes).is_err();
+    }
+
+    /// Repeats a truncation that has failed.
+    pub(super) fn finish_truncation(&mut self) -> io::Result<()> {
+        if self.needs_truncation {
+            self.file.set_len(self.bytes)?;
+            self.needs_truncation = false;
+        }
+        Ok(())
+    }
+}
+
+/// A position at the start of a line of a segment.
+#[derive(Debug)]
+pub(super) struct Cursor {
+    file: BufReader<File>,
+    pub first: u64,
+    offset: u64,
+    line: Vec<u8>,
+}
+
+impl Cursor {
+    /// Opens a segment at its start. Returns `None` if it has been deleted.
+    pub(super) fn open(segment: &Segment) -> io::Result<Option<Self>> {
+        Ok(ignore_missing(File::open(&segment.path))?.map(|file| Self {
+            file: BufReader::with_capacity(BLOCK_BYTES as usize, file),
+            first: segment.first,
+            offset: 0,
+            line: Vec::new(),
+        }))
+    }
+
+    /// Discards buffered bytes. Those that were not synced when they were read may have been replaced since.
+    pub(super) fn refresh(&mut self) -> io::Result<()> {
+        self.seek(self.offset)
+    }
+
+    fn seek(&mut self, offset: u64) -> io::Result<()> {
+        self.offset = self.file.seek(SeekFrom::Start(offset))?;
+        Ok(())
+    }
+
+    /// Returns the next record, skipping lines that are not records, or `None` after the last complete line.
+    pub(super) fn next_record(&mut self) -> io::Result<Option<Record>> {
+        loop {
+            self.line.clear();
+            let mut limited = (&mut self.file).take(limits::MAX_LINE_BYTES as u64);
+            let length = limited.read_until(b'\n', &mut self.line)?;
+            if !self.line.ends_with(b"\n") && length < limits::MAX_LINE_BYTES {
+                self.refresh()?;
+                return Ok(None);
             }
-            clock.set(UnixMillis(DAY_MILLIS));
-            journal.record(Event::NodeStarted { version: "1" });
-            for first in obstacles {
-                std::fs::remove_dir(path(first)).unwrap();
+            self.offset += length as u64;
+            if let Ok(record) = Record::parse(&self.line) {
+                return Ok(Some(record));
             }
-            journal.record(Event::NodeStarted { version: "1" });
-            assert_eq!(numbers(dir.path()), [100, 101, 102], "{case}");
-            assert_eq!(list_files(dir.path()).unwrap().len(), 2, "{case}");
         }
     }
 
-    #[test]
-    fn stray_copy_does_not_repeat_sequence_after_restart() {
-        let dir = tempfile::tempdir().unwrap();
-        let clock = Clock::fixed(UnixMillis(0));
-        let open = || Journal::open(dir.path(), "n", clock.clone()).unwrap();
-        let journal = open();
-        for day in 0..3 {
-            clock.set(UnixMillis(day * DAY_MILLIS));
-            journal.record(Event::NodeStarted { version: "1" });
+    /// Moves past the leading records that satisfy `is_before`, by binary search, and returns the last of them.
+    pub(super) fn seek_past(&mut self, is_before: impl Fn(&Record) -> bool) -> io::Result<Option<Record>> {
+        let (mut low, mut high, mut last) = (0, self.file.get_ref().metadata()?.len(), None);
+        while low + BLOCK_BYTES < high {
+            let middle = low.midpoint(high);
+            // The rest of the line at `middle` does not parse, because only the start of a line has an `id`.
+            self.seek(middle)?;
+            match self
+                .next_record()?
+                .filter(|record| record.has_valid_hash() && is_before(record))
+            {
+                Some(record) => (low, last) = (self.offset, Some(record)),
+                None => high = middle,
+            }
         }
-        drop(journal);
-        let first = list_files(dir.path()).unwrap().remove(0);
-        std::fs::copy(first, dir.path().join("incident.jsonl")).unwrap();
-        open().record(Event::NodeStarted { version: "1" });
-        assert_eq!(numbers(dir.path()), [1, 2, 3, 4]);
+        self.seek(low)?;
+        while let Some(record) = self.next_record()? {
+            if !is_before(&record) {
+                self.seek(low)?;
+                break;
+            }
+            (low, last) = (self.offset, Some(record));
+        }
+        Ok(last)
     }
 }

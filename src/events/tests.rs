@@ -310,6 +310,17 @@ fn node_events() -> Vec<(u32, &'static str, Event)> {
         (2, "node-stopped", Event::NodeStopped { reason: text() }),
         (3, "node-drained", Event::NodeDrained),
         (4, "node-undrained", Event::NodeUndrained),
+        (
+            5,
+            "events-lost",
+            Event::EventsLost {
+                first_skipped: 1,
+                last_skipped: 2,
+                count: None,
+                reason: "x",
+                code: ReasonCode::UncleanStop,
+            },
+        ),
         (50, "service-opened", opened),
         (51, "service-closed", closed),
         (52, "service-failed", failed),

@@ -288,6 +288,7 @@ mod tests {
             limiter.record_rejected_connection(&journal, &service, "192.0.2.1:5".parse().unwrap(), "no SSH handshake");
         }
         assert_eq!(journal.counters().counts().connections_rejected, 1_000);
+        journal.flush();
         let files = std::fs::read_dir(folder.path()).unwrap();
         let text: String = files
             .map(|file| std::fs::read_to_string(file.unwrap().path()).unwrap())

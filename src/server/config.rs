@@ -216,6 +216,16 @@ impl NodeConfig {
         self.data_dir.join("events")
     }
 
+    /// Returns the directory of the search index and the replicas of other nodes' journals.
+    pub fn audit_dir(&self) -> PathBuf {
+        self.data_dir.join("audit")
+    }
+
+    /// Returns the directory that has a subdirectory for each replica of a journal.
+    pub fn replicas_dir(&self) -> PathBuf {
+        self.audit_dir().join("journals")
+    }
+
     /// Returns the path of the admin API's Unix socket, which is for root and the user that runs the node.
     pub fn admin_socket(&self) -> PathBuf {
         self.data_dir.join("admin.sock")

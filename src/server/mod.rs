@@ -31,7 +31,7 @@ use argosy_admin::{AdminApi, AdminApiDeps, NodeHealth, Readiness};
 use argosy_auth::Authenticator;
 use argosy_cluster::{Cluster, Passphrase, StartOptions};
 use argosy_events::metrics::Metrics;
-use argosy_events::{Event, Journal};
+use argosy_events::{Event, Journal, JournalStore};
 use argosy_model::catalog::{AgeSource, Catalog, ViewSource};
 use argosy_model::clock::Clock;
 use argosy_net::tls::SharedSecret;
@@ -102,6 +102,8 @@ impl Node {
         let metrics = Metrics::default();
         let journal = Journal::open_with_metrics(&config.events_dir(), &config.name, clocks.system.clone(), &metrics)
             .map_err(|error| StartError::Journal(error.into()))?;
+        let journals =
+            JournalStore::open(&journal, &config.replicas_dir()).map_err(|error| StartError::Journal(error.into()))?;
         let registry = Arc::new(Registry::default());
         let (enforced_tx, enforced_rx) = watch::channel(EnforcementStatus::default());
         let supervisor = Supervisor::new(RestartPolicy::default(), &metrics);
@@ -275,6 +277,7 @@ impl Node {
             node: config.name.clone(),
             clocks,
             journal: journal.clone(),
+            journals,
             registry: registry.clone(),
             vfs,
             locks: lock_service,
@@ -354,10 +357,9 @@ impl Node {
             let _ = tokio::time::timeout(limits::SHUTDOWN_STEP_TIMEOUT, task).await;
         }
         self.cluster.stop().await;
-        self.journal.record(Event::NodeStopped {
+        self.journal.stop_after(Event::NodeStopped {
             reason: reason.to_owned(),
         });
-        self.journal.stop();
     }
 }
 

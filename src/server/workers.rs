@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use argosy_cluster::Cluster;
-use argosy_events::Journal;
+use argosy_events::{Journal, JournalStore};
 use argosy_model::catalog::Catalog;
 use argosy_session::Registry;
 use argosy_vfs::Vfs;
@@ -32,6 +32,8 @@ pub struct WorkerContext {
     pub node: String,
     pub clocks: Clocks,
     pub journal: Journal,
+    #[allow(dead_code, reason = "for the workers of the audit log")]
+    pub journals: JournalStore,
     pub registry: Arc<Registry>,
     pub vfs: Vfs,
     pub locks: Arc<LockService>,

@@ -227,6 +227,7 @@ mod tests {
             health.record_upload_success(&disk, &journal);
             health.record_upload_success(&disk, &journal);
         }
+        journal.flush();
         let file = std::fs::read_dir(folder.path()).unwrap().next().unwrap().unwrap();
         let text = std::fs::read_to_string(file.path()).unwrap();
         let events = text.lines().map(|line| {

@@ -152,6 +152,7 @@ async fn token_flood_is_fully_counted_but_partly_journaled() {
         let response = remote_request(&node, "GET", "/api/v1/status", &["Bearer argosy_x"]).await;
         assert_eq!(response.status, 401);
     }
+    journal.flush();
     let file = std::fs::read_dir(folder.path()).unwrap().next().unwrap().unwrap();
     let recorded = std::fs::read_to_string(file.path()).unwrap().lines().count();
     assert!((1..REQUESTS).contains(&recorded), "{recorded}");

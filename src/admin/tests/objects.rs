@@ -399,6 +399,7 @@ async fn unknown_outcome_is_not_journaled_as_rejection() {
         .request("PUT", "/api/v1/accounts/alice", &[], &spec(&json!({})))
         .await;
     assert_problem(&put, 504, "outcome-unknown", "outcome of the change is unknown");
+    node.api.journal.flush();
     let file = std::fs::read_dir(folder.path()).unwrap().next().unwrap().unwrap();
     let events = std::fs::read_to_string(file.path()).unwrap();
     assert!(

@@ -206,14 +206,16 @@ fn report(
     format: Format,
 ) -> Result<(), CliError> {
     let revision = cutoff.revision;
+    if let Err(error) = Journal::archive(&config.events_dir(), &config.replicas_dir()) {
+        eprintln!("warning: failed to start a new event journal: {}", error.source);
+    }
     match Journal::open(&config.events_dir(), &config.name, Clock::system()) {
         Ok(journal) => {
-            journal.record(Event::EpochStarted {
+            journal.stop_after(Event::EpochStarted {
                 operation,
                 epoch,
                 revision,
             });
-            journal.stop();
         }
         Err(error) => eprintln!("warning: {error}"),
     }

@@ -156,6 +156,12 @@ impl View {
         settings.map(|object| object.spec.clone()).unwrap_or_default()
     }
 
+    /// Returns the settings of the audit log, without copying the other settings.
+    pub fn audit_settings(&self) -> super::AuditSettings {
+        let settings = self.settings.get(SETTINGS_NAME);
+        settings.map(|object| object.spec.audit.clone()).unwrap_or_default()
+    }
+
     /// Explains why the view is too old to be used, if it is. `age` is called only if a limit is set.
     pub fn staleness_error(&self, age: impl FnOnce() -> Duration) -> Option<String> {
         let max = self.settings.get(SETTINGS_NAME)?.spec.max_staleness?.0;

@@ -367,7 +367,7 @@ mod tests {
         let peers = PeerDispatcher::new(
             admin,
             BanCoordinator::new(Clock::system(), "n".to_owned()),
-            journal,
+            journal.clone(),
             Clock::system(),
             Default::default(),
         );
@@ -378,6 +378,7 @@ mod tests {
                 reason: "no such token".to_owned(),
             });
         }
+        journal.flush();
         let file = std::fs::read_dir(dir.path()).unwrap().next().unwrap().unwrap();
         let recorded = std::fs::read_to_string(file.path()).unwrap().lines().count();
         let expected = MAX_RECORDS_PER_SECOND as usize..500;

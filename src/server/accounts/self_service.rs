@@ -170,14 +170,16 @@ mod tests {
             subject: String::new(),
         };
         assert_eq!(writer.write(change).now_or_never(), None);
-        let file = std::fs::read_dir(events.path())
-            .unwrap()
-            .next()
-            .unwrap()
-            .unwrap()
-            .path();
+        let is_recorded = || {
+            let mut files = std::fs::read_dir(events.path()).unwrap();
+            files.any(|file| {
+                std::fs::read_to_string(file.unwrap().path())
+                    .unwrap()
+                    .contains("account alice")
+            })
+        };
         let recorded = async {
-            while !std::fs::read_to_string(&file).unwrap().contains("account alice") {
+            while !is_recorded() {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         };

@@ -263,6 +263,7 @@ mod tests {
         let mut expiries = ExpiryMonitor::new(journal.clone(), clock.clone());
         let initial = view(1);
         let warnings = |dir: &std::path::Path| -> Vec<u64> {
+            journal.flush();
             let mut days = Vec::new();
             let files = std::fs::read_dir(dir).unwrap().map(|file| file.unwrap().path());
             let mut files: Vec<_> = files.collect();

@@ -208,7 +208,7 @@ async fn link_event_records_resolved_target() {
     symlink("deep/down", fixture.on_disk("short")).unwrap();
     let events = tempfile::tempdir().unwrap();
     let journal = Journal::open(events.path(), "n", fixture.clock.clone()).unwrap();
-    let (vfs, alice) = (fixture.node_with_journal(journal), fixture.session("alice"));
+    let (vfs, alice) = (fixture.node_with_journal(journal.clone()), fixture.session("alice"));
     let table = [
         ("/deep/down/file", "/link1", "/deep/down/file"),
         ("file", "/short/link2", "/deep/down/file"),
@@ -219,6 +219,7 @@ async fn link_event_records_resolved_target() {
         let result = vfs.create_symlink(&alice, target.as_bytes(), &path(link_path)).await;
         assert_eq!(result.is_ok(), link_path != "/refused", "{link_path}: {result:?}");
     }
+    journal.flush();
     let file = std::fs::read_dir(events.path()).unwrap().next().unwrap().unwrap();
     let text = std::fs::read_to_string(file.path()).unwrap();
     assert_eq!(text.lines().count(), table.len(), "{text}");

@@ -7,7 +7,7 @@ use smart_default::SmartDefault;
 
 use crate::catalog::limits::{MAX_FILE_PATTERNS, MAX_NETWORKS, MAX_PASSWORD_HISTORY};
 use crate::catalog::{Certificate, FieldError, FilePattern, KindMetadata, Network, Ref, Resource, TemporaryNames};
-use crate::units::TimeSpan;
+use crate::units::{ByteSize, TimeSpan};
 
 /// The name of the only settings object.
 pub const SETTINGS_NAME: &str = "cluster";
@@ -50,6 +50,38 @@ pub struct Settings {
     /// Thresholds for automatic bans after failed logins.
     #[schemars(title = "Bans for failed logins")]
     pub throttle: Throttle,
+    /// Retention and guarantees of the audit log.
+    #[schemars(title = "Audit log", extend("x-flag-prefix" = "audit"))]
+    pub audit: AuditSettings,
+}
+
+/// Settings of the audit log.
+#[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct AuditSettings {
+    /// What a node does with file operations while it cannot write its journal.
+    pub on_failure: AuditFailurePolicy,
+    /// Events are deleted after this time. The default is 13 months.
+    #[default(TimeSpan::days(397))]
+    #[schemars(extend("x-min" = "1d", "x-max" = "36500d"))]
+    pub max_age: TimeSpan,
+    /// The oldest events are deleted when all journals and the search index on one node exceed this size.
+    #[default(ByteSize(20 << 30))]
+    #[schemars(extend("x-min" = "1MiB", "x-max" = "1000TiB"))]
+    pub max_size: ByteSize,
+    /// Record the SHA-256 of files that are transferred from start to end.
+    pub hash_files: bool,
+}
+
+/// What a node does with file operations while it cannot write its journal.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum AuditFailurePolicy {
+    /// Keep serving. Events wait in memory, and are lost if too many accumulate.
+    #[default]
+    Continue,
+    /// Refuse file operations, and acknowledge a change only when its event is on stable storage.
+    Refuse,
 }
 
 /// Password policy. It applies to accounts, not to administrators or imported hashes.

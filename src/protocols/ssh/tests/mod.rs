@@ -418,6 +418,7 @@ async fn repeated_key_offers_do_not_flood_journal() {
         let key = PrivateKeyWithHashAlg::new(key.clone(), None);
         assert!(!client.authenticate_publickey("bob", key).await.unwrap().success());
     }
+    journal.flush();
     let file = std::fs::read_dir(folder.path()).unwrap().next().unwrap().unwrap();
     let recorded = std::fs::read_to_string(file.path()).unwrap().lines().count();
     assert!((1..OFFERS).contains(&recorded), "{recorded}");

@@ -1,0 +1,440 @@
+//! The event journal: this node's events, stored as hash-chained JSON lines.
+//!
+//! [`Journal::record`] only queues an event. One thread numbers and writes the queue, and another syncs the file, so
+//! that a slow sync does not delay writes. Callers that must not lose an event wait for either step.
+
+mod writer;
+
+use std::collections::VecDeque;
+use std::fs::{File, TryLockError};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Instant;
+
+use argosy_model::clock::Clock;
+use parking_lot::{Condvar, Mutex, MutexGuard};
+
+use self::writer::Writer;
+use crate::counters::Counters;
+use crate::metrics::Metrics;
+use crate::store::Extents;
+use crate::timestamp::TimestampFormatter;
+use crate::{Event, Head, JournalId, JournalInfo, json, limits, segments};
+
+/// A failure to open the journal.
+#[derive(Debug, thiserror::Error)]
+#[error("failed to open the event journal at {}", path.display())]
+pub struct JournalError {
+    /// The journal's directory.
+    pub path: PathBuf,
+    /// The underlying I/O error.
+    pub source: io::Error,
+}
+
+/// The reason why the journal cannot store events at the moment.
+#[derive(Debug, Clone, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum JournalFailure {
+    #[error("{0}")]
+    Io(Arc<io::Error>),
+    #[error("the disk has not responded for {} seconds", limits::MAX_WAIT.as_secs())]
+    Stalled,
+    #[error("events were dropped because they could not be stored in time")]
+    Dropped,
+}
+
+/// A cheaply cloneable handle to the event journal. Dropping the last handle [stops](Self::stop) it.
+///
+/// The default journal counts events without writing them, which is useful in tests.
+#[derive(Debug, Clone, Default)]
+pub struct Journal {
+    counters: Arc<Counters>,
+    open: Option<Arc<OpenJournal>>,
+}
+
+/// Keeps the threads running and other processes out of the directory.
+#[derive(Debug)]
+struct OpenJournal {
+    shared: Arc<Shared>,
+    locked_dir: File,
+}
+
+/// What the handles and the two threads share.
+#[derive(Debug)]
+struct Shared {
+    id: JournalId,
+    dir: PathBuf,
+    node: String,
+    clock: Clock,
+    timestamps: TimestampFormatter,
+    counters: Arc<Counters>,
+    extents: Arc<Extents>,
+    state: Mutex<State>,
+    wake_writer: Condvar,
+    wake_syncer: Condvar,
+    /// Notified after every attempt to write or sync.
+    progress: Condvar,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    queue: VecDeque<Entry>,
+    queued_bytes: usize,
+    /// The number of entries that were ever queued.
+    queued: u64,
+    written: Progress,
+    synced: Progress,
+    /// The segment that has the records between `synced` and `written`, and the number in its name.
+    segment: Option<(Arc<File>, u64)>,
+    /// Set while the writer sleeps without a timeout.
+    is_writer_idle: bool,
+    /// Set if somebody waits for the next sync.
+    is_sync_urgent: bool,
+    /// Set after a failed sync, until the writer has discarded the records that it covered.
+    must_rewind: bool,
+    last_loss: Option<Instant>,
+    is_stopped: bool,
+    has_writer_finished: bool,
+}
+
+#[derive(Debug)]
+enum Entry {
+    /// An event from [`json::render`].
+    Event(Vec<u8>),
+    /// A number of consecutive events that did not fit in the queue.
+    Dropped(u64),
+}
+
+/// How far writing or syncing has got.
+#[derive(Debug, Clone, Default)]
+struct Progress {
+    entries: u64,
+    head: Head,
+    /// The length of the open segment.
+    bytes: u64,
+    /// Set if the last attempt failed.
+    failure: Option<JournalFailure>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    Written,
+    Synced,
+}
+
+impl Journal {
+    /// Opens the journal in `dir`, or starts a new one with a new ID if there is none. Fails if it is already open.
+    ///
+    /// Nothing is written before the first event. If the journal was not stopped cleanly, that is `events-lost`.
+    pub fn open(dir: &Path, node: &str, clock: Clock) -> Result<Self, JournalError> {
+        Self::open_with_metrics(dir, node, clock, &Metrics::default())
+    }
+
+    /// Like [`Journal::open`], and registers the journal's [`Counters`] and its state in `metrics`.
+    pub fn open_with_metrics(dir: &Path, node: &str, clock: Clock, metrics: &Metrics) -> Result<Self, JournalError> {
+        let counters = Arc::new(Counters::new(metrics));
+        let open = OpenJournal::start(dir, node, clock, counters.clone()).map_err(|source| JournalError {
+            path: dir.to_owned(),
+            source,
+        })?;
+        let shared = open.shared.clone();
+        metrics.on_scrape("journal", move |samples| {
+            let is_writable = shared.state.lock().failure().is_none();
+            samples.gauge(
+                "argosy_journal_writable",
+                "1 if the event journal is being written, 0 if events are waiting in memory or being dropped.",
+                &[],
+                u8::from(is_writable),
+            );
+        });
+        let open = Some(Arc::new(open));
+        Ok(Self { counters, open })
+    }
+
+    /// Moves the journal in `dir` to `replicas_dir`, so that the node starts a new one.
+    ///
+    /// This is for a data directory that may be an old copy: continuing its journal would use IDs a second time.
+    pub fn archive(dir: &Path, replicas_dir: &Path) -> Result<(), JournalError> {
+        let archive = || {
+            let _locked = lock_dir(dir)?;
+            if let (_, Some(last)) = segments::recover(dir)? {
+                segments::create_dir(replicas_dir)?;
+                std::fs::rename(dir, replicas_dir.join(last.journal().as_str()))?;
+                segments::sync_dir(replicas_dir)?;
+            }
+            Ok(())
+        };
+        let path = dir.to_owned();
+        archive().map_err(|source| JournalError { path, source })
+    }
+
+    /// Counts an event and queues it for writing. Never blocks on I/O.
+    ///
+    /// While the journal cannot be written, events wait in the queue. Those that do not fit are dropped and reported
+    /// by an `events-lost` event.
+    pub fn record(&self, event: Event) {
+        self.enqueue(&event, false);
+    }
+
+    /// Records `node-stopped` or `epoch-started` as the last event, which marks a clean stop, and [stops](Self::stop).
+    pub fn stop_after(&self, event: Event) {
+        self.enqueue(&event, true);
+        self.stop();
+    }
+
+    fn enqueue(&self, event: &Event, is_last: bool) {
+        self.counters.count(event);
+        let Some(shared) = self.shared() else { return };
+        let body = shared.render(event).ok();
+        let mut state = shared.state.lock();
+        if state.is_stopped {
+            return;
+        }
+        state.is_stopped = is_last;
+        match body.filter(|body| state.queued_bytes + body.capacity() <= limits::MAX_QUEUE_BYTES) {
+            Some(body) => {
+                state.queued_bytes += body.capacity();
+                state.queue.push_back(Entry::Event(body));
+                state.queued += 1;
+            }
+            None => {
+                self.counters.event_dropped();
+                state.last_loss = Some(Instant::now());
+                if let Some(Entry::Dropped(count)) = state.queue.back_mut() {
+                    *count += 1;
+                } else {
+                    state.queue.push_back(Entry::Dropped(1));
+                    state.queued += 1;
+                }
+            }
+        }
+        if state.is_writer_idle {
+            drop(state);
+            shared.wake_writer.notify_one();
+        }
+    }
+
+    /// Counts an event without writing it. Used for events that are too frequent to write individually.
+    pub fn count(&self, event: &Event) {
+        self.counters.count(event);
+    }
+
+    /// Returns the counters that are derived from events.
+    pub fn counters(&self) -> &Counters {
+        &self.counters
+    }
+
+    /// Returns why the journal cannot store events, if it cannot. It recovers without intervention.
+    pub fn failure(&self) -> Option<JournalFailure> {
+        self.shared()?.state.lock().failure()
+    }
+
+    /// Blocks until all events recorded so far are in the file, where they survive the end of the process.
+    ///
+    /// # Errors
+    /// Fails at once if the journal is failing, and otherwise after [`limits::MAX_WAIT`].
+    pub fn wait_until_written(&self) -> Result<(), JournalFailure> {
+        self.shared().map_or(Ok(()), |shared| shared.wait(Stage::Written))
+    }
+
+    /// Like [`Self::wait_until_written`], but waits until the events survive a power failure.
+    pub fn wait_until_synced(&self) -> Result<(), JournalFailure> {
+        self.shared().map_or(Ok(()), |shared| shared.wait(Stage::Synced))
+    }
+
+    /// Blocks until all events recorded so far are synced, or writing them has failed, or for [`limits::FLUSH_TIMEOUT`].
+    pub fn flush(&self) {
+        if let Some(shared) = self.shared() {
+            shared.flush();
+        }
+    }
+
+    /// Flushes the journal and stops its threads. Later events are only counted.
+    pub fn stop(&self) {
+        if let Some(open) = &self.open {
+            open.stop();
+        }
+    }
+
+    pub(crate) fn id(&self) -> JournalId {
+        self.shared()
+            .map_or_else(JournalId::placeholder, |shared| shared.id.clone())
+    }
+
+    pub(crate) fn dir(&self) -> PathBuf {
+        self.shared().map(|shared| shared.dir.clone()).unwrap_or_default()
+    }
+
+    pub(crate) fn extents(&self) -> Arc<Extents> {
+        self.shared().map(|shared| shared.extents.clone()).unwrap_or_default()
+    }
+
+    fn shared(&self) -> Option<&Shared> {
+        self.open.as_ref().map(|open| &*open.shared)
+    }
+}
+
+/// Creates `dir` if necessary and locks it, because two writers would fork the chain.
+fn lock_dir(dir: &Path) -> io::Result<File> {
+    segments::create_dir(dir)?;
+    let file = File::open(dir)?;
+    match file.try_lock() {
+        Ok(()) => Ok(file),
+        Err(TryLockError::WouldBlock) => Err(io::Error::new(
+            io::ErrorKind::WouldBlock,
+            "it is locked by another process; check whether this node is already running",
+        )),
+        Err(TryLockError::Error(error)) => Err(error),
+    }
+}
+
+impl OpenJournal {
+    fn start(dir: &Path, node: &str, clock: Clock, counters: Arc<Counters>) -> io::Result<Self> {
+        let locked_dir = lock_dir(dir)?;
+        let (segments, last) = segments::recover(dir)?;
+        let (id, head) = match &last {
+            Some(last) => (last.journal(), last.head()),
+            None => (JournalId::generate(node)?, Head::default()),
+        };
+        let extents = Arc::<Extents>::default();
+        let info = JournalInfo::new(id.clone(), &segments, head);
+        extents.journals.lock().insert(id.clone(), info);
+        let progress = Progress {
+            head,
+            ..Progress::default()
+        };
+        let shared = Arc::new(Shared {
+            id,
+            dir: dir.to_owned(),
+            node: node.to_owned(),
+            clock,
+            timestamps: TimestampFormatter::default(),
+            counters,
+            extents,
+            state: Mutex::new(State {
+                written: progress.clone(),
+                synced: progress,
+                ..State::default()
+            }),
+            wake_writer: Condvar::new(),
+            wake_syncer: Condvar::new(),
+            progress: Condvar::new(),
+        });
+        let writer = Writer::new(shared.clone(), segments.last(), last.as_ref());
+        let syncer = shared.clone();
+        let open = Self { shared, locked_dir };
+        let thread = |name: &str| std::thread::Builder::new().name(name.to_owned());
+        thread("journal-write").spawn(move || writer.run())?;
+        thread("journal-sync").spawn(move || writer::sync_until_stopped(&syncer))?;
+        Ok(open)
+    }
+
+    fn stop(&self) {
+        self.shared.state.lock().is_stopped = true;
+        let is_flushed = self.shared.flush();
+        self.shared.wake_writer.notify_one();
+        // Closing would not be enough: a child process that is being started has a copy of the descriptor.
+        if is_flushed && let Err(error) = self.locked_dir.unlock() {
+            tracing::warn!(%error, "failed to unlock the event journal");
+        }
+    }
+}
+
+impl Drop for OpenJournal {
+    fn drop(&mut self) {
+        if !self.shared.state.lock().is_stopped {
+            self.stop();
+        }
+    }
+}
+
+impl Shared {
+    fn render(&self, event: &Event) -> serde_json::Result<Vec<u8>> {
+        json::render(&self.node, &self.timestamps.format(self.clock.now()), event)
+    }
+
+    fn wait(&self, stage: Stage) -> Result<(), JournalFailure> {
+        let mut state = self.state.lock();
+        let (target, deadline) = (state.queued, Instant::now() + limits::MAX_WAIT);
+        loop {
+            // A failure that does not affect this stage must not shorten the wait.
+            let failure = match stage {
+                Stage::Written => state.written.failure.clone(),
+                Stage::Synced => state.failure(),
+            };
+            if let Some(failure) = failure {
+                return Err(failure);
+            }
+            if state.progress(stage).entries >= target {
+                return Ok(());
+            }
+            if !self.hurry(&mut state, stage, target, deadline) && state.progress(stage).entries < target {
+                // Later callers do not wait until the thread has made progress again.
+                let stalled = if state.written.entries < target {
+                    Stage::Written
+                } else {
+                    Stage::Synced
+                };
+                self.set_failure(state.progress(stalled), Some(JournalFailure::Stalled));
+            }
+        }
+    }
+
+    /// Returns whether all entries are synced.
+    fn flush(&self) -> bool {
+        let mut state = self.state.lock();
+        let (target, deadline) = (state.queued, Instant::now() + limits::FLUSH_TIMEOUT);
+        let has_failed = |progress: &Progress| matches!(progress.failure, Some(JournalFailure::Io(_)));
+        while state.synced.entries < target
+            && !has_failed(&state.synced)
+            && !(has_failed(&state.written) && state.synced.entries == state.written.entries)
+            && self.hurry(&mut state, Stage::Synced, target, deadline)
+        {}
+        state.synced.entries >= target
+    }
+
+    /// Wakes the thread that must act next for `target` entries to reach `stage`, and waits for any progress. Returns
+    /// `false` at the deadline.
+    fn hurry(&self, state: &mut MutexGuard<'_, State>, stage: Stage, target: u64, deadline: Instant) -> bool {
+        if state.written.entries < target {
+            self.wake_writer.notify_one();
+        } else if stage == Stage::Synced {
+            state.is_sync_urgent = true;
+            self.wake_syncer.notify_one();
+        }
+        !self.progress.wait_until(state, deadline).timed_out()
+    }
+
+    /// Stores the result of an attempt. Every failure is counted, but only the first is logged until the next success.
+    fn set_failure(&self, progress: &mut Progress, failure: Option<JournalFailure>) {
+        let dir = self.dir.display();
+        match (&progress.failure, &failure) {
+            (None, Some(error)) => tracing::error!(%dir, %error, "failed to write the event journal; retrying"),
+            (Some(_), None) => tracing::info!(%dir, "writing to the event journal has recovered"),
+            _ => {}
+        }
+        if failure.is_some() {
+            self.counters.journal_failed();
+        }
+        progress.failure = failure;
+    }
+}
+
+impl State {
+    fn progress(&mut self, stage: Stage) -> &mut Progress {
+        match stage {
+            Stage::Written => &mut self.written,
+            Stage::Synced => &mut self.synced,
+        }
+    }
+
+    fn failure(&self) -> Option<JournalFailure> {
+        let has_lost = self.last_loss.is_some_and(|at| at.elapsed() < limits::MAX_WAIT);
+        let failure = self.written.failure.as_ref().or(self.synced.failure.as_ref());
+        failure.cloned().or(has_lost.then_some(JournalFailure::Dropped))
+    }
+}
+
+#[cfg(test)]
+mod tests;

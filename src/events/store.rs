@@ -1,0 +1,359 @@
+//! Access to all journals on a node: its own and the replicas of the others. Only synced records are visible.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use argosy_model::clock::UnixMillis;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use crate::segments::{self, Cursor, OpenSegment, Segment, ignore_missing, list_segments};
+use crate::{Head, Journal, JournalError, JournalId, Record, limits};
+
+/// The extent of a journal on this node.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct JournalInfo {
+    /// The journal's ID.
+    pub id: JournalId,
+    /// Records with a lower sequence number have expired or were never received.
+    pub first: u64,
+    /// The last record that is on stable storage.
+    pub head: Head,
+    /// The total size of the journal's files.
+    pub bytes: u64,
+}
+
+impl JournalInfo {
+    pub(super) fn new(id: JournalId, segments: &[Segment], head: Head) -> Self {
+        Self {
+            id,
+            first: segments.first().map_or(1, |segment| segment.first),
+            head,
+            bytes: segments.iter().map(|segment| segment.bytes).sum(),
+        }
+    }
+}
+
+/// The extents of all journals, which the local journal shares with the store.
+#[derive(Debug, Default)]
+pub(super) struct Extents {
+    pub journals: Mutex<BTreeMap<JournalId, JournalInfo>>,
+    changed: watch::Sender<()>,
+}
+
+impl Extents {
+    /// Makes `bytes` of synced records visible, which end with `head` and are in the segment `segment_first`.
+    pub(super) fn advance(&self, id: &JournalId, segment_first: u64, head: Head, bytes: u64) {
+        let mut journals = self.journals.lock();
+        let info = journals.entry(id.clone()).or_insert_with(|| JournalInfo {
+            id: id.clone(),
+            first: segment_first,
+            head,
+            bytes: 0,
+        });
+        info.head = head;
+        info.bytes += bytes;
+        drop(journals);
+        self.changed.send_replace(());
+    }
+}
+
+/// A failure to append to a replica.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum AppendError {
+    #[error("only this node writes its own journal")]
+    LocalJournal,
+    #[error("this node already stores {} journals", limits::MAX_JOURNALS)]
+    TooManyJournals,
+    #[error("record {id} belongs to another journal or does not match its hash")]
+    Damaged { id: String },
+    #[error("record {id} does not follow record {after} of the replica")]
+    BrokenChain { id: String, after: u64 },
+    #[error("failed to write the replica: {0}")]
+    Io(#[from] io::Error),
+}
+
+/// This node's journal and the replicas of other journals. Methods that return an I/O error block.
+#[derive(Debug, Clone)]
+pub struct JournalStore {
+    local: JournalId,
+    local_dir: Arc<Path>,
+    replicas_dir: Arc<Path>,
+    extents: Arc<Extents>,
+    /// The segments of the replicas that have been appended to. Held during every change to a journal's files.
+    open_segments: Arc<Mutex<BTreeMap<JournalId, OpenSegment>>>,
+}
+
+impl JournalStore {
+    /// Opens the replicas, which are the subdirectories of `replicas_dir` that are named after a journal.
+    pub fn open(journal: &Journal, replicas_dir: &Path) -> Result<Self, JournalError> {
+        let store = Self {
+            local: journal.id(),
+            local_dir: journal.dir().into(),
+            replicas_dir: replicas_dir.into(),
+            extents: journal.extents(),
+            open_segments: Arc::default(),
+        };
+        let path = replicas_dir.to_owned();
+        store.load_replicas().map_err(|source| JournalError { path, source })?;
+        Ok(store)
+    }
+
+    fn load_replicas(&self) -> io::Result<()> {
+        segments::create_dir(&self.replicas_dir)?;
+        for entry in std::fs::read_dir(&self.replicas_dir)? {
+            let entry = entry?;
+            let id = entry.file_name().to_string_lossy().parse::<JournalId>().ok();
+            let Some(id) = id.filter(|id| *id != self.local) else {
+                continue;
+            };
+            let (mut segments, last) = segments::recover(&entry.path())?;
+            while let Some(empty) = segments.pop_if(|segment| segment.bytes == 0) {
+                std::fs::remove_file(empty.path)?;
+            }
+            if let Some(last) = last {
+                let info = JournalInfo::new(id.clone(), &segments, last.head());
+                self.extents.journals.lock().insert(id, info);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the ID of this node's journal.
+    pub fn local(&self) -> JournalId {
+        self.local.clone()
+    }
+
+    /// Returns all journals, including this node's, in the order of their IDs.
+    pub fn journals(&self) -> Vec<JournalInfo> {
+        self.extents.journals.lock().values().cloned().collect()
+    }
+
+    /// Returns one journal, or `None` if this node does not have it.
+    pub fn info(&self, id: &JournalId) -> Option<JournalInfo> {
+        self.extents.journals.lock().get(id).cloned()
+    }
+
+    /// Returns a receiver that is notified whenever the head of any journal advances.
+    pub fn subscribe(&self) -> watch::Receiver<()> {
+        self.extents.changed.subscribe()
+    }
+
+    /// Returns a reader of the records after the sequence number `after`, or from the oldest if that has expired.
+    pub fn reader(&self, id: &JournalId, after: u64) -> Reader {
+        Reader {
+            store: self.clone(),
+            id: id.clone(),
+            after,
+            cursor: None,
+        }
+    }
+
+    /// Returns the sequence number of the last record before `time`, or 0 if there is none.
+    ///
+    /// The search assumes that times increase, so the result is approximate where the node's clock was set back.
+    pub fn sequence_before(&self, id: &JournalId, time: UnixMillis) -> io::Result<u64> {
+        let head = self.head(id).sequence;
+        let is_before = |record: &Record| record.sequence() <= head && record.time().is_some_and(|at| at < time);
+        for segment in self.segments(id)?.iter().rev() {
+            if let Some(mut cursor) = Cursor::open(segment)?
+                && cursor.next_record()?.is_some_and(|first| is_before(&first))
+            {
+                return Ok(cursor.seek_past(is_before)?.map_or(0, |record| record.sequence()));
+            }
+        }
+        Ok(0)
+    }
+
+    /// Returns the files of a journal, oldest first.
+    pub fn segments(&self, id: &JournalId) -> io::Result<Vec<Segment>> {
+        list_segments(&self.dir(id))
+    }
+
+    /// Appends records to a replica and syncs them. A new replica may start with any record.
+    ///
+    /// Leading records that the replica already has are ignored. Nothing is written unless the rest continue its chain.
+    pub fn append_replica(&self, id: &JournalId, records: &[Record]) -> Result<(), AppendError> {
+        self.append(id, records, false)
+    }
+
+    /// Like [`Self::append_replica`], but accepts that records are missing before the first new one, because they have
+    /// expired or are damaged at the source. The gap stays visible in the chain.
+    pub fn append_replica_after_gap(&self, id: &JournalId, records: &[Record]) -> Result<(), AppendError> {
+        self.append(id, records, true)
+    }
+
+    fn append(&self, id: &JournalId, records: &[Record], allow_gap: bool) -> Result<(), AppendError> {
+        if *id == self.local {
+            return Err(AppendError::LocalJournal);
+        }
+        let mut open_segments = self.open_segments.lock();
+        let head = self.head(id);
+        if head.sequence == 0 && self.extents.journals.lock().len() >= limits::MAX_JOURNALS {
+            return Err(AppendError::TooManyJournals);
+        }
+        let is_known = |record: &&Record| record.sequence() < head.sequence || record.head() == head;
+        let mut rest = &records[records.iter().take_while(is_known).count()..];
+        check_chain(id, head, rest, allow_gap || head.sequence == 0)?;
+        // A replica is divided by the time of its records, so that history that arrives at once expires by day.
+        let time = |record: &Record| record.time().unwrap_or(UnixMillis(0));
+        while let Some(next) = rest.first() {
+            if let Some(segment) = open_segments.get_mut(id) {
+                segment.finish_truncation()?;
+            }
+            let current = open_segments.remove(id);
+            let segment = match current.filter(|segment| !segment.is_complete(0, time(next))) {
+                Some(segment) => segment,
+                None => {
+                    segments::create_dir(&self.dir(id))?;
+                    OpenSegment::create(&self.dir(id), next.sequence(), time(next))?
+                }
+            };
+            let segment = open_segments.entry(id.clone()).or_insert(segment);
+            let (mut lines, mut head) = (Vec::new(), head);
+            while let Some((record, tail)) = rest.split_first()
+                && (lines.is_empty() || !segment.is_complete(lines.len(), time(record)))
+            {
+                lines.extend_from_slice(record.line().as_bytes());
+                lines.push(b'\n');
+                (head, rest) = (record.head(), tail);
+            }
+            let synced_bytes = segment.bytes;
+            segment.append(&lines)?;
+            if let Err(error) = segment.file.sync_data() {
+                segment.truncate(synced_bytes);
+                return Err(error.into());
+            }
+            self.extents.advance(id, segment.first, head, lines.len() as u64);
+        }
+        Ok(())
+    }
+
+    /// Deletes the segments whose records all have sequence numbers up to `through`. The segment with the head stays.
+    pub fn expire(&self, id: &JournalId, through: u64) -> io::Result<()> {
+        let _changing = self.open_segments.lock();
+        let keep_from = through.saturating_add(1).min(self.head(id).sequence);
+        for pair in self
+            .segments(id)?
+            .windows(2)
+            .take_while(|pair| pair[1].first <= keep_from)
+        {
+            ignore_missing(std::fs::remove_file(&pair[0].path))?;
+            if let Some(info) = self.extents.journals.lock().get_mut(id) {
+                info.first = pair[1].first;
+                info.bytes = info.bytes.saturating_sub(pair[0].bytes);
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes a replica entirely. Does nothing for this node's journal.
+    pub fn remove_replica(&self, id: &JournalId) -> io::Result<()> {
+        if *id != self.local {
+            self.expire(id, u64::MAX)?;
+            let mut open_segments = self.open_segments.lock();
+            ignore_missing(std::fs::remove_dir_all(self.dir(id)))?;
+            open_segments.remove(id);
+            self.extents.journals.lock().remove(id);
+        }
+        Ok(())
+    }
+
+    fn head(&self, id: &JournalId) -> Head {
+        self.info(id).map(|info| info.head).unwrap_or_default()
+    }
+
+    fn dir(&self, id: &JournalId) -> PathBuf {
+        match *id == self.local {
+            true => self.local_dir.to_path_buf(),
+            false => self.replicas_dir.join(id.as_str()),
+        }
+    }
+}
+
+fn check_chain(id: &JournalId, mut head: Head, records: &[Record], mut allow_gap: bool) -> Result<(), AppendError> {
+    for record in records {
+        let record_id = || record.id().to_owned();
+        if record.journal() != *id || !record.has_valid_hash() {
+            return Err(AppendError::Damaged { id: record_id() });
+        }
+        if record.sequence() <= head.sequence || (record.prev_hash() != head.hash && !allow_gap) {
+            let (id, after) = (record_id(), head.sequence);
+            return Err(AppendError::BrokenChain { id, after });
+        }
+        (head, allow_gap) = (record.head(), false);
+    }
+    Ok(())
+}
+
+/// Reads the records of one journal in order, and follows it as it grows. Lines that are not records are skipped.
+#[derive(Debug)]
+pub struct Reader {
+    store: JournalStore,
+    id: JournalId,
+    after: u64,
+    cursor: Option<Cursor>,
+}
+
+impl Reader {
+    /// Returns the next records, or none at the head. Blocks. After an error, the next call returns the same records.
+    ///
+    /// The last record may take the total beyond `max_bytes`, so a record of any size can be read.
+    pub fn read(&mut self, max_records: usize, max_bytes: usize) -> io::Result<Vec<Record>> {
+        let head = self.store.head(&self.id).sequence;
+        if self.after >= head {
+            return Ok(Vec::new());
+        }
+        let (mut records, mut bytes, mut after) = (Vec::new(), 0, self.after);
+        let mut cursor = match self.cursor.take() {
+            Some(cursor) => Some(cursor),
+            None => self.open(|segments| {
+                segments
+                    .iter()
+                    .rposition(|segment| segment.first <= after + 1)
+                    .or(Some(0))
+            })?,
+        };
+        cursor.as_mut().map(Cursor::refresh).transpose()?;
+        while let Some(current) = &mut cursor
+            && after < head
+            && records.len() < max_records
+            && (bytes < max_bytes || records.is_empty())
+        {
+            let Some(record) = current.next_record()? else {
+                let finished = current.first;
+                cursor = self.open(|segments| segments.iter().position(|segment| segment.first > finished))?;
+                continue;
+            };
+            // Believing a damaged sequence number would hide all records up to that number.
+            let sequence = record.sequence();
+            if sequence == after + 1 || (sequence > after && record.has_valid_hash()) {
+                if sequence > head {
+                    cursor = None;
+                    break;
+                }
+                (after, bytes) = (sequence, bytes + record.line().len());
+                records.push(record);
+            }
+        }
+        (self.after, self.cursor) = (after, cursor);
+        Ok(records)
+    }
+
+    /// Opens the segment that `choose` selects, or the next that still exists, after the records that were read.
+    fn open(&self, choose: impl FnOnce(&[Segment]) -> Option<usize>) -> io::Result<Option<Cursor>> {
+        let segments = self.store.segments(&self.id)?;
+        for segment in segments.iter().skip(choose(&segments).unwrap_or(usize::MAX)) {
+            if let Some(mut cursor) = Cursor::open(segment)? {
+                if segment.first <= self.after {
+                    cursor.seek_past(|record| record.sequence() <= self.after)?;
+                }
+                return Ok(Some(cursor));
+            }
+        }
+        Ok(None)
+    }
+}
