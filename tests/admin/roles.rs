@@ -18,6 +18,7 @@ const KINDS: &[(&str, &str)] = &[
     ("ban", "operator"),
     ("role", "owner"),
     ("event-handler", "owner"),
+    ("smtp-server", "owner"),
     ("authority", "owner"),
     ("administrator", "owner"),
     ("api-token", "owner"),

@@ -1,5 +1,8 @@
 //! The actions of event handlers, one in each module.
 
+mod email;
+mod webhook;
+
 use std::fmt::Display;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -29,13 +32,32 @@ pub trait Action: Send {
 /// # Errors
 /// Fails if a secret cannot be decrypted, or if this node cannot perform the action.
 pub async fn build(spec: &ActionSpec, context: &ActionContext) -> Result<Box<dyn Action>, DeliveryError> {
-    let _ = context;
-    match *spec {}
+    match spec {
+        ActionSpec::Webhook(spec) => webhook::build(spec, context).await,
+        ActionSpec::Email(spec) => email::build(spec, context).await,
+    }
 }
 
 /// Makes the checks before saving that `argosy_model` cannot make. The path of an error is relative to the action.
 pub(crate) fn validate(spec: &ActionSpec) -> Result<(), FieldError> {
-    match *spec {}
+    match spec {
+        ActionSpec::Webhook(spec) => webhook::validate(spec),
+        ActionSpec::Email(spec) => email::validate(spec),
+    }
+}
+
+/// Checks the secrets in the JSON of an action, before they are sealed. The path of an error is relative to the action.
+pub fn validate_secrets(action: &serde_json::Value) -> Result<(), FieldError> {
+    match action["type"].as_str() {
+        Some("webhook") => webhook::validate_secrets(action),
+        _ => Ok(()),
+    }
+}
+
+/// Returns 32 hexadecimal digits that depend only on `scope` and the IDs of `events`.
+fn batch_id(scope: &str, events: &[Record]) -> String {
+    let ids: Vec<_> = events.iter().map(Record::id).collect();
+    hex::encode(&argosy_model::x509::sha256(format!("{scope} {}", ids.join(" ")).as_bytes())[..16])
 }
 
 /// How events are collected into one delivery.

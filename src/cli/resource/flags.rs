@@ -15,6 +15,7 @@
 //! | `x-exclusive`, `x-exclusive-required` | On the spec: at most one of these flags, and in `create` exactly one. |
 //! | `x-optional` | The flag accepts `none`, which clears the field. |
 //! | `x-secret` | The flag is `--NAME-file FILE`, so that the secret never appears in the process list. |
+//! | `x-file` | The flag is `--NAME-file FILE`, for long text that is not secret. |
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -148,7 +149,7 @@ fn collect(object: &'static Value, id: &str, prefix: &str, heading: Option<&'sta
             Some(long) => long.to_owned(),
             None => {
                 let stem = if is_list { singular(name) } else { name.clone() };
-                let suffix = if is_secret(field) { "-file" } else { "" };
+                let suffix = if is_read_from_file(field) { "-file" } else { "" };
                 format!("{prefix}{}{suffix}", stem.replace('_', "-"))
             }
         };
@@ -176,8 +177,8 @@ fn scalar(schema: &'static Value) -> Option<&'static Value> {
     schema["anyOf"].as_array()?.iter().find(|form| form["type"] == "string")
 }
 
-fn is_secret(field: &Value) -> bool {
-    field["x-secret"] == true || field["items"]["x-secret"] == true
+fn is_read_from_file(field: &Value) -> bool {
+    field["x-file"] == true || field["x-secret"] == true || field["items"]["x-secret"] == true
 }
 
 /// Iterates over the strings in a JSON array.
@@ -288,9 +289,11 @@ impl Flag {
     }
 
     fn describe(&self, field: &Value, create: bool) -> String {
-        let secret = is_secret(self.field);
         let notes = [
-            (secret, "read from this file, or from standard input for `-`"),
+            (
+                is_read_from_file(self.field),
+                "read from this file, or from standard input for `-`",
+            ),
             (
                 self.scalar["format"] == "date-time",
                 "RFC 3339, or a duration from now such as 30d",
@@ -313,9 +316,9 @@ impl Flag {
         }
     }
 
-    /// Returns the value's placeholder in the help, and its parser. All but secrets parse into a JSON value.
+    /// Returns the value's placeholder in the help, and its parser. All but files parse into a JSON value.
     fn parser(&self, create: bool) -> (&'static str, ValueParser) {
-        if is_secret(self.field) {
+        if is_read_from_file(self.field) {
             return ("FILE", ValueParser::path_buf());
         }
         let schema = self.scalar;
@@ -357,10 +360,15 @@ impl Flag {
 
     /// Returns the field's new value, or `None` if the flag was not given. Reads the file of a secret.
     pub fn value(&self, matches: &ArgMatches) -> Result<Option<Value>, CliError> {
-        let mut values: Vec<Value> = if is_secret(self.field) {
+        let mut values: Vec<Value> = if is_read_from_file(self.field) {
             let files = matches.get_many::<PathBuf>(&self.id).into_iter().flatten();
-            let secrets = files.map(|file| input::read_secret_file(file).map(Value::from));
-            secrets.collect::<Result<_, _>>()?
+            let contents = files.map(
+                |file| match file.as_os_str() == NONE && self.field["x-optional"] == true {
+                    true => Ok(Value::Null),
+                    false => input::read_secret_file(file).map(Value::from),
+                },
+            );
+            contents.collect::<Result<_, _>>()?
         } else {
             let values = matches.get_many::<Value>(&self.id).into_iter().flatten();
             values.cloned().collect()

@@ -96,6 +96,8 @@ pub const MAX_SELF_SIGNED_DAYS: u32 = 3_650;
 /// Longest time before its expiry at which a certificate is renewed, in milliseconds.
 pub const MAX_RENEWAL_MARGIN_MILLIS: i64 = 30 * 24 * 3600 * 1000;
 
+/// Maximum length of a template for the body of a message.
+pub const MAX_TEMPLATE_CHARS: usize = 16_384;
 /// Maximum number of values in one list of an event filter.
 pub const MAX_FILTER_VALUES: usize = 200;
 /// Number of dead letters of one event handler at which a node adds no more, and retries the event instead.

@@ -262,6 +262,11 @@ pub fn client_config(tls: &ClientTls, client_key: Option<&[u8]>) -> Result<Clien
     Ok(config)
 }
 
+/// Returns a configuration that trusts no server. It serves `http://` URLs on a node without CA certificates.
+pub fn plain_config() -> Result<ClientConfig, RequestError> {
+    tls_config(&ServerTrust::Authorities(Vec::new()))
+}
+
 fn tls_config(trust: &ServerTrust) -> Result<ClientConfig, RequestError> {
     /// Read from disk once.
     static SYSTEM_ROOTS: LazyLock<Arc<RootCertStore>> = LazyLock::new(|| {

@@ -1,19 +1,32 @@
 //! The actions of event handlers, one in each file. `argosy_automation::actions` implements them.
 
+mod email;
+mod webhook;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub use self::email::EmailAction;
+pub use self::webhook::{WebhookAction, WebhookFormat};
 use super::FieldError;
 
 /// What an event handler does with the events.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "type", rename_all = "kebab-case")]
 #[allow(clippy::large_enum_variant, reason = "there are few handlers")]
-pub enum ActionSpec {}
+pub enum ActionSpec {
+    /// Post to an HTTP endpoint.
+    Webhook(WebhookAction),
+    /// Send e-mail.
+    Email(EmailAction),
+}
 
 impl ActionSpec {
     /// Checks the rules that the schema cannot express. The path of an error is relative to the action.
     pub(super) fn validate(&mut self) -> Result<(), FieldError> {
-        match *self {}
+        match self {
+            Self::Webhook(action) => action.validate(),
+            Self::Email(action) => action.validate(),
+        }
     }
 }

@@ -1,0 +1,217 @@
+//! Sends events by e-mail, singly or combined.
+
+use std::time::{Duration, Instant};
+
+use argosy_events::Record;
+use argosy_model::catalog::actions::EmailAction;
+use argosy_model::catalog::{FieldError, Kind};
+use argosy_model::ids::Name;
+use futures_util::future::BoxFuture;
+
+use super::{Action, ActionContext, BatchPolicy, DeliveryError, batch_id};
+use crate::mail::{Mail, MailError, Mailer};
+use crate::template::{Escaping, Template};
+
+/// Maximum number of events in one message.
+const MAX_EVENTS_PER_MESSAGE: usize = 1000;
+/// Maximum size of a body, which is below the usual limit of mail servers.
+const MAX_BODY_BYTES: usize = 8 * 1024 * 1024;
+/// Maximum number of messages that are sent in quick succession before the rate limit applies.
+const MAX_BURST: u32 = 10;
+
+const DEFAULT_SUBJECT: &str = "[Argosy] {{ event }}{% if outcome != 'success' %} ({{ outcome }}){% endif %}\
+    {% if path %} {{ path }}{% endif %}{% if account or actor %} by {{ account or actor }}{% else %} on {{ node }}{% endif %}";
+
+pub(super) fn validate(spec: &EmailAction) -> Result<(), FieldError> {
+    Content::new(spec).map(drop)
+}
+
+pub(super) async fn build(spec: &EmailAction, context: &ActionContext) -> Result<Box<dyn Action>, DeliveryError> {
+    let name = spec.smtp_server.name();
+    let server = context.view.smtp_servers.get(name);
+    let server = &server
+        .ok_or_else(|| DeliveryError::temporary(format!("smtp-server {name} does not exist")))?
+        .spec;
+    let (mut password, mut key) = (None, None);
+    if let Some(secret) = &server.password {
+        password = Some(context.unseal_from(Kind::SmtpServer, name, secret).await?);
+    }
+    if let Some(secret) = &server.tls.client_key {
+        key = Some(context.unseal_from(Kind::SmtpServer, name, secret).await?);
+    }
+    let mailer = Mailer::new(server, password, key.as_ref().map(|key| key.as_slice()));
+    Ok(Box::new(Email {
+        mailer: mailer.map_err(|error| failure(name, &error))?,
+        content: Content::new(spec).map_err(DeliveryError::temporary)?,
+        rate: RateLimit::new(spec.max_messages_per_hour, Instant::now()),
+        handler: context.handler.clone(),
+        spec: spec.clone(),
+    }))
+}
+
+fn failure(server: &Name, error: &MailError) -> DeliveryError {
+    let message = format!("cannot send through smtp-server {server}: {error}");
+    match error {
+        MailError::MessageRejected { .. } => DeliveryError::rejected(message),
+        _ => DeliveryError::temporary(message),
+    }
+}
+
+struct Email {
+    spec: EmailAction,
+    handler: Name,
+    mailer: Mailer,
+    content: Content,
+    rate: RateLimit,
+}
+
+impl Action for Email {
+    fn batch_policy(&self) -> BatchPolicy {
+        self.rate
+            .batch_policy(self.spec.digest.map(|digest| digest.0), Instant::now())
+    }
+
+    fn deliver<'a>(&'a mut self, events: &'a [Record]) -> BoxFuture<'a, Result<(), DeliveryError>> {
+        Box::pin(async move {
+            let mail = Mail {
+                // Mailboxes discard a repeated ID, so two handlers must not share one.
+                id: batch_id(self.handler.as_str(), events),
+                to: self.spec.to.clone(),
+                subject: self.content.subject(events)?,
+                body: self.content.body(events)?,
+                is_html: self.spec.html,
+            };
+            tokio::time::sleep(self.rate.delay(Instant::now())).await;
+            let result = self.mailer.send(&mail).await;
+            result.map_err(|error| failure(self.spec.smtp_server.name(), &error))?;
+            self.rate.count_message(Instant::now());
+            Ok(())
+        })
+    }
+}
+
+/// Renders the subject and body of a message.
+struct Content {
+    subject: Template,
+    body: Option<Template>,
+}
+
+impl Content {
+    fn new(spec: &EmailAction) -> Result<Self, FieldError> {
+        let escaping = if spec.html { Escaping::Markup } else { Escaping::Text };
+        let body = spec
+            .body
+            .as_deref()
+            .map(|source| Template::parse("body", source, escaping));
+        Ok(Self {
+            subject: Template::parse(
+                "subject",
+                spec.subject.as_deref().unwrap_or(DEFAULT_SUBJECT),
+                Escaping::Text,
+            )?,
+            body: body.transpose()?,
+        })
+    }
+
+    fn subject(&mut self, events: &[Record]) -> Result<String, DeliveryError> {
+        let first = self
+            .subject
+            .render(&events.first().map(Record::to_json).unwrap_or_default());
+        let first = first.map_err(|error| DeliveryError::rejected(FieldError::new("subject", error)))?;
+        Ok(match events.len() {
+            0 | 1 => first,
+            count => format!("{first} (and {} more)", count - 1),
+        })
+    }
+
+    /// Renders each event separately, so that a template for one event omits nothing from a combined message.
+    fn body(&mut self, events: &[Record]) -> Result<String, DeliveryError> {
+        let mut body = String::new();
+        for event in events.iter().map(Record::to_json) {
+            let text = match &mut self.body {
+                Some(template) => template.render(&event),
+                None => Ok(format!("{:#}", serde_json::Value::Object(event))),
+            };
+            body += &text.map_err(|error| DeliveryError::rejected(FieldError::new("body", error)))?;
+            body.push('\n');
+            if body.len() > MAX_BODY_BYTES {
+                return Err(DeliveryError::rejected(format!(
+                    "the message exceeds {MAX_BODY_BYTES} bytes"
+                )));
+            }
+        }
+        Ok(body)
+    }
+}
+
+/// A token bucket, stored as the time at which it is full again.
+struct RateLimit {
+    interval: Duration,
+    burst: u32,
+    full_at: Instant,
+}
+
+impl RateLimit {
+    fn new(per_hour: u32, now: Instant) -> Self {
+        Self {
+            interval: Duration::from_secs(3600) / per_hour.max(1),
+            burst: per_hour.clamp(1, MAX_BURST),
+            full_at: now,
+        }
+    }
+
+    /// Returns how long the next message must wait.
+    fn delay(&self, now: Instant) -> Duration {
+        let until_full = self.full_at.saturating_duration_since(now);
+        until_full.saturating_sub(self.interval * (self.burst - 1))
+    }
+
+    fn count_message(&mut self, now: Instant) {
+        self.full_at = self.full_at.max(now) + self.interval;
+    }
+
+    /// Without a digest, events are combined only in the message that takes the last token.
+    fn batch_policy(&self, digest: Option<Duration>, now: Instant) -> BatchPolicy {
+        let has_spare = self.full_at.saturating_duration_since(now) + self.interval * 2 <= self.interval * self.burst;
+        BatchPolicy {
+            max_events: if has_spare && digest.is_none() {
+                1
+            } else {
+                MAX_EVENTS_PER_MESSAGE
+            },
+            max_wait: self.delay(now).max(digest.unwrap_or_default()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rate_limit_allows_a_burst_and_then_combines_events() {
+        let (start, minute) = (Instant::now(), Duration::from_secs(60));
+        let mut rate = RateLimit::new(60, start);
+        let policy = |rate: &RateLimit, digest, now| {
+            let policy = rate.batch_policy(digest, now);
+            (policy.max_events, policy.max_wait.as_secs())
+        };
+        assert_eq!(policy(&rate, Some(minute * 5), start), (MAX_EVENTS_PER_MESSAGE, 300));
+        for _ in 1..MAX_BURST {
+            assert_eq!(policy(&rate, None, start), (1, 0));
+            rate.count_message(start);
+        }
+        assert_eq!(policy(&rate, None, start), (MAX_EVENTS_PER_MESSAGE, 0));
+        for minutes in 0..3 {
+            let now = start + minute * minutes;
+            assert_eq!(rate.delay(now), Duration::ZERO);
+            rate.count_message(now);
+            assert_eq!(policy(&rate, None, now), (MAX_EVENTS_PER_MESSAGE, 60));
+        }
+        assert_eq!(policy(&rate, None, start + minute * 4), (1, 0));
+
+        let mut hourly = RateLimit::new(1, start);
+        hourly.count_message(start);
+        assert_eq!(policy(&hourly, Some(minute), start), (MAX_EVENTS_PER_MESSAGE, 3600));
+    }
+}

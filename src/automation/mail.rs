@@ -1,0 +1,350 @@
+//! Sends e-mail through an `smtp-server`.
+//!
+//! lettre formats the message. Its SMTP client is not used, because in version 0.11.23 it accepts plain-text replies that
+//! were injected before STARTTLS, reads lines of any length, and cannot take a `ClientConfig`.
+
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use argosy_model::catalog::{SmtpSecurity, SmtpServer};
+use argosy_net::outbound::{RequestError, client_config};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use lettre::message::header::{ContentTransferEncoding, ContentType, HeaderName, HeaderValue, MIME_VERSION_1_0};
+use lettre::message::{Mailbox, Message};
+use rustls::pki_types::ServerName;
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+use zeroize::Zeroizing;
+
+/// Maximum size of a reply with all its lines.
+const MAX_REPLY_BYTES: u64 = 16 * 1024;
+/// Maximum length of a reply in an error message.
+const MAX_QUOTED_REPLY_CHARS: usize = 300;
+/// Maximum length of a subject, which keeps every header line within the limit of RFC 5322.
+const MAX_SUBJECT_CHARS: usize = 250;
+/// How long to wait for the reply to `QUIT`.
+const QUIT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A message to send.
+#[derive(Debug, Clone)]
+pub struct Mail {
+    /// The left part of the `Message-ID`: letters, digits and hyphens. Use the same one when sending again.
+    pub id: String,
+    /// The recipients' addresses, in ASCII.
+    pub to: Vec<String>,
+    /// The subject, which may contain any text.
+    pub subject: String,
+    /// The body.
+    pub body: String,
+    /// Whether the body is HTML instead of plain text.
+    pub is_html: bool,
+}
+
+/// Why a message was not sent.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages describe the variants")]
+pub enum MailError {
+    #[error(transparent)]
+    TlsSettings(#[from] RequestError),
+    #[error("invalid address: {0}")]
+    Address(#[from] lettre::address::AddressError),
+    #[error("cannot format the message: {0}")]
+    Format(#[from] lettre::error::Error),
+    #[error("{0}")]
+    Io(#[from] io::Error),
+    #[error("TLS handshake failed: {0}")]
+    Tls(#[source] io::Error),
+    #[error("timed out after {0:?}; check `port` and `security`")]
+    Timeout(Duration),
+    #[error("the server closed the connection or did not reply in SMTP; check `port` and `security`")]
+    InvalidReply,
+    #[error("the server does not offer STARTTLS; check `port` and `security`")]
+    NoStartTls,
+    #[error("the server offers neither AUTH PLAIN nor AUTH LOGIN")]
+    NoAuthMechanism,
+    #[error("the server rejected {what}: {code} {text}")]
+    Rejected { what: String, code: u16, text: String },
+    /// Unlike the other errors, this one depends on the content of the message.
+    #[error("the server permanently rejected the message: {code} {text}")]
+    MessageRejected { code: u16, text: String },
+}
+
+/// Sends messages through one server, each on a new connection.
+pub struct Mailer {
+    server: SmtpServer,
+    password: Option<Zeroizing<Vec<u8>>>,
+    /// `None` if the connection is not encrypted.
+    tls: Option<TlsConnector>,
+}
+
+impl Mailer {
+    /// Creates a mailer from a server and its unsealed secrets, without connecting.
+    pub fn new(
+        server: &SmtpServer,
+        password: Option<Zeroizing<Vec<u8>>>,
+        client_key: Option<&[u8]>,
+    ) -> Result<Self, MailError> {
+        let tls = match server.security {
+            SmtpSecurity::None => None,
+            SmtpSecurity::Starttls | SmtpSecurity::Tls => {
+                Some(Arc::new(client_config(&server.tls, client_key)?).into())
+            }
+        };
+        Ok(Self {
+            server: server.clone(),
+            password,
+            tls,
+        })
+    }
+
+    /// Sends `mail` to all its recipients, or to none if the server rejects one of them.
+    pub async fn send(&self, mail: &Mail) -> Result<(), MailError> {
+        let (message, timeout) = (self.format(mail)?, self.server.timeout.0);
+        let result = tokio::time::timeout(timeout, self.submit(&mail.to, &message)).await;
+        let mut session = result.map_err(|_| MailError::Timeout(timeout))??;
+        let _ = tokio::time::timeout(QUIT_TIMEOUT, session.command("QUIT", 2, "QUIT")).await;
+        Ok(())
+    }
+
+    /// Returns the message as it follows the `DATA` command, up to the final dot.
+    fn format(&self, mail: &Mail) -> Result<String, MailError> {
+        let from = Mailbox::new(self.server.from_name.clone(), self.server.from.parse()?);
+        // Mail programs would decode text that looks like an encoded word (RFC 2047).
+        let subject = mail.subject.replace(char::is_control, " ").replace("=?", "= ?");
+        // RFC 3834: prevents out-of-office replies.
+        let automatic = HeaderValue::new(
+            HeaderName::new_from_ascii_str("Auto-Submitted"),
+            "auto-generated".to_owned(),
+        );
+        let mut message = Message::builder()
+            .message_id(Some(format!("<{}@{}>", mail.id, from.email.domain())))
+            .from(from)
+            .subject(subject.chars().take(MAX_SUBJECT_CHARS).collect::<String>())
+            .raw_header(automatic)
+            .header(MIME_VERSION_1_0)
+            .header(if mail.is_html {
+                ContentType::TEXT_HTML
+            } else {
+                ContentType::TEXT_PLAIN
+            })
+            .header(ContentTransferEncoding::QuotedPrintable);
+        for address in &mail.to {
+            message = message.to(Mailbox::new(None, address.parse()?));
+        }
+        let message = message.body(mail.body.clone())?.formatted();
+        Ok(String::from_utf8_lossy(&message).replace("\n.", "\n..") + "\r\n.")
+    }
+
+    async fn submit(&self, recipients: &[String], message: &str) -> Result<Session<Box<dyn Stream>>, MailError> {
+        let (mut session, extensions) = self.connect().await?;
+        if let (Some(username), Some(password)) = (&self.server.username, &self.password) {
+            session.authenticate(&extensions, username, password).await?;
+        }
+        session
+            .command(&format!("MAIL FROM:<{}>", self.server.from), 2, "the sender")
+            .await?;
+        for address in recipients {
+            session.command(&format!("RCPT TO:<{address}>"), 2, address).await?;
+        }
+        session.command("DATA", 3, "DATA").await?;
+        match session.command(message, 2, "the message").await {
+            Err(MailError::Rejected { code, text, .. }) if code >= 500 => {
+                Err(MailError::MessageRejected { code, text })
+            }
+            result => result.map(|_| session),
+        }
+    }
+
+    /// Returns a session that is encrypted as configured, and the server's extensions.
+    async fn connect(&self) -> Result<(Session<Box<dyn Stream>>, Vec<String>), MailError> {
+        let mut socket = TcpStream::connect((self.server.host.as_str(), self.server.port())).await?;
+        socket.set_nodelay(true)?;
+        let hello = match socket.local_addr()?.ip() {
+            IpAddr::V4(address) => format!("EHLO [{address}]"),
+            IpAddr::V6(address) => format!("EHLO [IPv6:{address}]"),
+        };
+        let is_starttls = self.server.security == SmtpSecurity::Starttls;
+        if is_starttls {
+            // Anything that was buffered before the handshake is dropped with this session (RFC 3207, section 4.2).
+            let mut plain = Session(BufReader::new(&mut socket));
+            plain.reply(2, "the connection").await?;
+            let extensions = plain.command(&hello, 2, "EHLO").await?;
+            if !extensions.iter().any(|line| line.eq_ignore_ascii_case("STARTTLS")) {
+                return Err(MailError::NoStartTls);
+            }
+            plain.command("STARTTLS", 2, "STARTTLS").await?;
+        }
+        let stream: Box<dyn Stream> = match &self.tls {
+            Some(tls) => Box::new(self.handshake(tls, socket).await.map_err(MailError::Tls)?),
+            None => Box::new(socket),
+        };
+        let mut session = Session(BufReader::new(stream));
+        if !is_starttls {
+            session.reply(2, "the connection").await?;
+        }
+        let extensions = session.command(&hello, 2, "EHLO").await?;
+        Ok((session, extensions))
+    }
+
+    async fn handshake(&self, tls: &TlsConnector, socket: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+        let name = ServerName::try_from(self.server.host.clone()).map_err(io::Error::other)?;
+        tls.connect(name, socket).await
+    }
+}
+
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+/// The client's side of an SMTP connection (RFC 5321).
+struct Session<S>(BufReader<S>);
+
+impl<S: Stream> Session<S> {
+    /// Sends `line` and reads the reply as [`reply`](Self::reply) does.
+    async fn command(&mut self, line: &str, class: u16, what: &str) -> Result<Vec<String>, MailError> {
+        self.0
+            .write_all(Zeroizing::new([line, "\r\n"].concat()).as_bytes())
+            .await?;
+        self.0.flush().await?;
+        self.reply(class, what).await
+    }
+
+    /// Reads a reply whose first digit must be `class`, and returns the text of its lines. `what` is for the error.
+    async fn reply(&mut self, class: u16, what: &str) -> Result<Vec<String>, MailError> {
+        let (mut reader, mut lines) = ((&mut self.0).take(MAX_REPLY_BYTES), Vec::new());
+        let code = loop {
+            let mut line = Vec::new();
+            reader.read_until(b'\n', &mut line).await?;
+            let line = String::from_utf8_lossy(&line);
+            let code = line.get(..3).filter(|_| line.ends_with('\n'));
+            let code: u16 = code.and_then(|code| code.parse().ok()).ok_or(MailError::InvalidReply)?;
+            lines.push(line.get(4..).unwrap_or_default().trim().replace(char::is_control, " "));
+            if line.get(3..4) != Some("-") {
+                break code;
+            }
+        };
+        if code / 100 == class {
+            return Ok(lines);
+        }
+        let (what, text) = (
+            what.to_owned(),
+            lines.join(" ").chars().take(MAX_QUOTED_REPLY_CHARS).collect(),
+        );
+        Err(MailError::Rejected { what, code, text })
+    }
+
+    /// Authenticates with PLAIN (RFC 4616), or with LOGIN, which is all that Exchange offers.
+    async fn authenticate(&mut self, extensions: &[String], username: &str, password: &[u8]) -> Result<(), MailError> {
+        let offers = |mechanism: &str| {
+            extensions.iter().map(|line| line.to_ascii_uppercase()).any(|line| {
+                let mut words = line.split([' ', '=']);
+                words.next() == Some("AUTH") && words.any(|word| word == mechanism)
+            })
+        };
+        let secret = Zeroizing::new(if offers("PLAIN") {
+            self.command("AUTH PLAIN", 3, "AUTH").await?;
+            [&b""[..], username.as_bytes(), password].join(&0)
+        } else if offers("LOGIN") {
+            self.command("AUTH LOGIN", 3, "AUTH").await?;
+            self.command(&STANDARD.encode(username), 3, "the user name").await?;
+            password.to_vec()
+        } else {
+            return Err(MailError::NoAuthMechanism);
+        });
+        let response = Zeroizing::new(STANDARD.encode(&*secret));
+        self.command(&response, 2, "the user name or password").await.map(drop)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    fn mailer(port: u16, security: SmtpSecurity) -> Mailer {
+        let server = SmtpServer {
+            host: "127.0.0.1".to_owned(),
+            port: Some(port),
+            security,
+            from: "mft@example.org".to_owned(),
+            from_name: Some("Files, \"Süd\"".to_owned()),
+            ..SmtpServer::default()
+        };
+        Mailer {
+            server,
+            password: None,
+            tls: None,
+        }
+    }
+
+    fn mail() -> Mail {
+        Mail {
+            id: "1".to_owned(),
+            to: vec!["ops@example.org".to_owned()],
+            subject: format!("a\r\nBcc: x@example.org =?utf-8?q?=0A?= {}", "x".repeat(2000)),
+            body: "\r\n.\r\nMAIL FROM:<x>\n.\n\r.\r".to_owned(),
+            is_html: false,
+        }
+    }
+
+    #[test]
+    fn text_cannot_add_a_header_or_end_the_message() {
+        let mailer = mailer(25, SmtpSecurity::None);
+        let message = mailer.format(&mail()).unwrap();
+        let lines: Vec<_> = message.split("\r\n").collect();
+        assert_eq!(
+            lines.iter().position(|line| *line == "."),
+            Some(lines.len() - 1),
+            "{message}"
+        );
+        let is_valid = |line: &&str| line.len() < 998 && !line.contains(['\r', '\n']) && !line.starts_with("Bcc");
+        assert!(
+            lines.iter().all(is_valid) && !message.contains("=?utf-8?q?=0A"),
+            "{message}"
+        );
+        assert!(lines.contains(&"Message-ID: <1@example.org>"), "{message}");
+        for address in ["a@example.org>\r\nRCPT TO:<x@example.org", "\"a\r\n\"@example.org"] {
+            let to = vec![address.to_owned()];
+            assert!(matches!(
+                mailer.format(&Mail { to, ..mail() }),
+                Err(MailError::Address(_))
+            ));
+        }
+    }
+
+    #[tokio::test]
+    async fn only_a_permanent_reply_to_the_content_rejects_the_message() {
+        let (plain, starttls) = (SmtpSecurity::None, SmtpSecurity::Starttls);
+        let endless = "220-x\r\n".repeat(3000);
+        for (security, replies, expected) in [
+            (starttls, "220 a\r\n250-a\r\n250 AUTH PLAIN\r\n", "NoStartTls"),
+            (plain, "SSH-2.0-OpenSSH\r\n", "InvalidReply"),
+            (plain, endless.as_str(), "InvalidReply"),
+            (plain, "220\r\n250\r\n530 log in\r\n", "Rejected"),
+            (plain, "220\r\n250\r\n250\r\n554 relay denied\r\n", "Rejected"),
+            (plain, "220\r\n250\r\n250\r\n250\r\n354\r\n451 later\r\n", "Rejected"),
+            (
+                plain,
+                "220\r\n250\r\n250\r\n250\r\n354\r\n552 too large\r\n",
+                "MessageRejected",
+            ),
+        ] {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let (mailer, mail) = (mailer(listener.local_addr().unwrap().port(), security), mail());
+            let serve = async {
+                let (mut socket, _) = listener.accept().await.unwrap();
+                let _ = socket.write_all(replies.as_bytes()).await;
+                socket
+            };
+            let (result, _socket) = tokio::join!(mailer.send(&mail), serve);
+            let error = format!("{:?}", result.unwrap_err());
+            assert!(error.starts_with(expected), "{error}");
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! The `email` action.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::catalog::limits::MAX_TEMPLATE_CHARS;
+use crate::catalog::{FieldError, Ref, SmtpServer};
+use crate::units::TimeSpan;
+
+/// Sends events by e-mail.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct EmailAction {
+    /// The mail server.
+    pub smtp_server: Ref<SmtpServer>,
+    /// The recipients' addresses.
+    #[schemars(length(min = 1, max = 50), inner(email, length(max = 254)), extend("uniqueItems" = true))]
+    pub to: Vec<String>,
+    /// A template for the subject. The default names the event, its path and its account.
+    #[serde(default)]
+    #[schemars(length(min = 1, max = 1024))]
+    pub subject: Option<String>,
+    /// A template for the body. The default is the event's JSON.
+    #[serde(default)]
+    #[schemars(length(min = 1, max = MAX_TEMPLATE_CHARS), extend("x-multiline" = true))]
+    pub body: Option<String>,
+    /// The body's template produces HTML instead of plain text.
+    #[serde(default)]
+    pub html: bool,
+    /// Collect events for this long after the first, and send them in one message.
+    #[serde(default)]
+    #[schemars(extend("x-min" = "1s", "x-max" = "1d"))]
+    pub digest: Option<TimeSpan>,
+    /// The sustained rate of messages from each node, after a burst of up to 10. Further events wait and are combined.
+    #[serde(default = "default_rate")]
+    #[schemars(range(min = 1, max = 360_000))]
+    pub max_messages_per_hour: u32,
+}
+
+fn default_rate() -> u32 {
+    60
+}
+
+impl EmailAction {
+    pub(super) fn validate(&self) -> Result<(), FieldError> {
+        if let Some(index) = self.to.iter().position(|address| !address.is_ascii()) {
+            let reason = "must be in ASCII; write an international domain as Punycode";
+            return Err(FieldError::new(format!("to[{index}]"), reason));
+        }
+        if self.html && self.body.is_none() {
+            return Err(FieldError::new("body", "is missing; `html` needs a template"));
+        }
+        Ok(())
+    }
+}
