@@ -82,7 +82,7 @@ pub async fn serve<S>(
     };
     // Connection errors are caused by the peer, and rejected requests already got a response, so debug level is enough.
     if let Ok(Err(error)) = result {
-        tracing::debug!(%origin, %error, "admin connection failed");
+        tracing::debug!(?origin, %error, "admin connection failed");
     }
 }
 

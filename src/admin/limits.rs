@@ -88,6 +88,16 @@ pub const MAX_PUT_ATTEMPTS: u32 = 3;
 pub const MAX_QUICK_BODY_BYTES: usize = 16 * 1024;
 /// Maximum number of changed fields reported for one object.
 pub const MAX_DIFF_FIELDS: usize = 1_000;
+/// Maximum number of objects that a `catalog-changed` event lists.
+pub const MAX_EVENT_OBJECTS: usize = 100;
+/// Maximum size of the `changes` of a `catalog-changed` event, in bytes of JSON.
+pub const MAX_EVENT_CHANGES_BYTES: usize = 16 * 1024;
+/// Maximum size of the old and new value of a field in that event, in bytes of JSON. Larger values are omitted.
+pub const MAX_EVENT_VALUES_BYTES: usize = 1024;
+/// Interval at which the continued use of a token from one address is recorded as a login.
+pub const LOGIN_EVENT_INTERVAL: Duration = Duration::from_secs(3600);
+/// Maximum number of pairs of token and address whose last login event is remembered.
+pub const MAX_RECENT_LOGINS: usize = 4096;
 /// Number of history rows fetched per read.
 pub const HISTORY_BATCH_SIZE: usize = 500;
 /// Maximum number of history rows scanned for one page.

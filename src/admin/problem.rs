@@ -237,6 +237,8 @@ impl IntoResponse for Problem {
             }
             _ => {}
         }
+        // For the middleware, which records denied requests.
+        response.extensions_mut().insert(self);
         response
     }
 }

@@ -71,6 +71,8 @@ pub enum AuthError {
     #[error("{0}")]
     Throttled(String),
     #[error("{0}")]
+    Banned(String),
+    #[error("{0}")]
     MustChangePassword(String),
     #[error("internal error while verifying the password")]
     VerificationFailed,
@@ -363,7 +365,7 @@ impl Authenticator {
     /// Fails if every password from this client would be rejected.
     fn check_passwords_accepted(&self, username: &str, client_ip: IpAddr) -> Result<(), AuthError> {
         match self.inner.throttle.lockout(username, client_ip, AuthMethod::Password) {
-            Some(Lockout::Immediate(reason)) => Err(AuthError::Throttled(reason)),
+            Some(Lockout::Immediate(error)) => Err(error),
             Some(Lockout::AfterVerification(_)) | None => self.check_staleness(),
         }
     }
@@ -401,7 +403,7 @@ impl Authenticator {
         };
         // Check the lockout again, because attempts on other nodes may have failed in the meantime.
         let result = match throttle.lockout(username, client_ip, AuthMethod::Password) {
-            Some(Lockout::Immediate(reason) | Lockout::AfterVerification(reason)) => Err(AuthError::Throttled(reason)),
+            Some(Lockout::Immediate(error) | Lockout::AfterVerification(error)) => Err(error),
             None => self.check_password_login(username, stored.as_deref(), matches, service, client_ip),
         };
         if result.is_ok() {

@@ -144,7 +144,7 @@ impl Authenticator {
 
     pub(super) fn check_key_lockout(&self, username: &str, client_ip: IpAddr) -> Result<(), AuthError> {
         match self.inner.throttle.lockout(username, client_ip, AuthMethod::Key) {
-            Some(Lockout::Immediate(reason) | Lockout::AfterVerification(reason)) => Err(AuthError::Throttled(reason)),
+            Some(Lockout::Immediate(error) | Lockout::AfterVerification(error)) => Err(error),
             None => Ok(()),
         }
     }

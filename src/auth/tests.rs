@@ -314,7 +314,12 @@ async fn password_change_shares_limit() {
     };
     let results = join_all(["a", "b", "c", "secret"].map(change)).await;
     assert!(
-        matches!(results[3], Err(PasswordChangeError::Auth(AuthError::Throttled(_)))),
+        matches!(
+            results[3],
+            Err(PasswordChangeError::Auth(
+                AuthError::Banned(_) | AuthError::Throttled(_)
+            ))
+        ),
         "{results:?}"
     );
 }

@@ -6,7 +6,7 @@ use argosy_model::clock::UnixMillis;
 use argosy_model::ids::{Name, SessionId};
 use serde::Serialize;
 
-use crate::{AdminRequest, EventOutcome, FileOperation, FileVerb, Outcome, ReasonCode, Severity, json};
+use crate::{AdminRequest, EventOutcome, FileOperation, FileVerb, Outcome, ReasonCode, Requester, Severity, json};
 
 /// Defines [`Event`]. Each variant has a doc comment and the attribute `#[event(NUMBER, NAME, SEVERITY, CODE)]`.
 ///
@@ -112,30 +112,50 @@ events! {
     #[event(10, "login-accepted", Info, Success)]
     LoginAccepted {
         account: Name,
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        groups: Vec<Name>,
         peer: SocketAddr,
         service: Name,
         protocol: &'static str,
         method: &'static str,
+        /// The credential for display, with a token's name or a certificate's identity and serial number.
+        #[serde(serialize_with = "json::truncated")]
+        credential: String,
+        /// `SHA256:...` for an SSH key or certificate, or the SHA-256 of a TLS client certificate in hexadecimal.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        fingerprint: Option<String>,
         #[serde(serialize_with = "json::display")]
         session: SessionId,
     },
     /// A login failed. `account` is the name that the client sent.
-    #[event(11, "login-failed", Warning, Permission)]
+    #[event(11, "login-failed", Warning, *code)]
     LoginFailed {
         #[serde(serialize_with = "json::truncated")]
         account: String,
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        groups: Vec<Name>,
         peer: SocketAddr,
         service: Name,
         protocol: &'static str,
         method: &'static str,
+        /// The key or certificate that the client offered, as in `login-accepted`.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        fingerprint: Option<String>,
+        #[serde(skip)]
+        code: ReasonCode,
         #[serde(serialize_with = "json::truncated")]
         reason: String,
     },
     /// A session ended.
-    #[event(12, "session-ended", Info, Success)]
+    #[event(12, "session-ended", Info, *code)]
     SessionEnded {
         account: Name,
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        groups: Vec<Name>,
         peer: SocketAddr,
+        service: Name,
+        #[serde(skip)]
+        code: ReasonCode,
         protocol: &'static str,
         #[serde(serialize_with = "json::display")]
         session: SessionId,
@@ -145,8 +165,10 @@ events! {
         bytes_out: u64,
     },
     /// A connection was rejected or closed before login.
-    #[event(13, "connection-rejected", Warning, Permission)]
+    #[event(13, "connection-rejected", Warning, *code)]
     ConnectionRejected {
+        #[serde(skip)]
+        code: ReasonCode,
         peer: SocketAddr,
         service: Name,
         #[serde(serialize_with = "json::truncated")]
@@ -163,22 +185,24 @@ events! {
     /// The catalog was changed through this node.
     #[event(40, "catalog-changed", Info, Success)]
     CatalogChanged {
-        #[serde(serialize_with = "json::truncated")]
-        actor: String,
-        #[serde(serialize_with = "json::truncated")]
-        from: String,
-        protocol: &'static str,
+        #[serde(flatten)]
+        requester: Requester,
         revision: u64,
+        /// What was put and deleted. The list is cut off for a large change; `argosy history REVISION` has all of it.
         objects: Vec<String>,
+        /// The length of `objects` before it was cut off.
+        object_count: usize,
+        /// For each object, as far as space allows: `kind`, `name`, `action`, the names of `secrets_changed`, and `fields`,
+        /// each with its name in `field` and, unless they are large, its values `before` and `after`.
+        changes: Vec<serde_json::Value>,
     },
     /// A change to the catalog was rejected.
-    #[event(41, "change-rejected", Warning, Invalid)]
+    #[event(41, "change-rejected", Warning, *code)]
     ChangeRejected {
-        #[serde(serialize_with = "json::truncated")]
-        actor: String,
-        #[serde(serialize_with = "json::truncated")]
-        from: String,
-        protocol: &'static str,
+        #[serde(skip)]
+        code: ReasonCode,
+        #[serde(flatten)]
+        requester: Requester,
         #[serde(serialize_with = "json::truncated")]
         reason: String,
     },
@@ -206,12 +230,49 @@ events! {
         #[serde(serialize_with = "json::truncated")]
         query: String,
     },
-    /// A backup schedule wrote the file `path`, or failed to.
+    /// An API token or the local socket was used. Recorded at the first request from an address, and hourly after that.
+    #[event(131, "admin-login", Info, Success)]
+    AdminLogin {
+        #[serde(flatten)]
+        requester: Requester,
+        role: &'static str,
+    },
+    /// The admin API rejected a token or a banned address. `actor` and `token` are present if the token exists.
+    #[event(132, "admin-login-failed", Warning, *code)]
+    AdminLoginFailed {
+        #[serde(flatten)]
+        requester: Requester,
+        #[serde(skip)]
+        code: ReasonCode,
+        #[serde(serialize_with = "json::truncated")]
+        reason: String,
+    },
+    /// An administrator was not authorized to make a request.
+    #[event(133, "admin-request-denied", Warning, Permission)]
+    AdminRequestDenied {
+        #[serde(flatten)]
+        requester: Requester,
+        /// The HTTP method and path.
+        #[serde(serialize_with = "json::truncated")]
+        request: String,
+        #[serde(serialize_with = "json::truncated")]
+        reason: String,
+    },
+    /// A page of an export with password hashes, keys and other secrets was requested.
+    #[event(134, "credentials-exported", Warning, request.outcome.code())]
+    CredentialsExported {
+        #[serde(flatten)]
+        request: AdminRequest,
+        revision: Option<u64>,
+        /// The number of objects on the page.
+        object_count: usize,
+    },
+    /// A backup schedule wrote the file `storage_path`, or failed to.
     #[event(101, "scheduled-backup", Info, outcome.code())]
     ScheduledBackup {
         schedule: Name,
         storage: Name,
-        path: Option<String>,
+        storage_path: Option<String>,
         revision: Option<u64>,
         #[serde(flatten)]
         outcome: EventOutcome,
@@ -219,6 +280,8 @@ events! {
     /// A `recover` or `restore` made this node the only member of a new epoch. Changes after `revision` were lost.
     #[event(102, "epoch-started", Warning, Success)]
     EpochStarted {
+        #[serde(flatten)]
+        requester: Requester,
         operation: &'static str,
         epoch: u64,
         revision: u64,
@@ -297,7 +360,8 @@ events! {
     #[event(46, "credential-changed", Info, Success)]
     CredentialChanged {
         account: Name,
-        #[serde(flatten, serialize_with = "json::peer_and_ip")]
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        groups: Vec<Name>,
         peer: SocketAddr,
         protocol: &'static str,
         /// `password-changed`, `key-added`, `key-deleted`, `token-created` or `token-deleted`.
@@ -310,11 +374,8 @@ events! {
     /// A change may or may not have been committed. If it was, it appears in the catalog's history.
     #[event(47, "change-outcome-unknown", Warning, OutcomeUnknown)]
     ChangeOutcomeUnknown {
-        #[serde(serialize_with = "json::truncated")]
-        actor: String,
-        #[serde(serialize_with = "json::truncated")]
-        from: String,
-        protocol: &'static str,
+        #[serde(flatten)]
+        requester: Requester,
         #[serde(serialize_with = "json::truncated")]
         reason: String,
     },
@@ -490,6 +551,21 @@ events! {
     #[event(152, "audit-verification-failed", Critical, Invalid)]
     AuditVerificationFailed {
         findings: u64,
+    },
+    /// The node `target` has not responded to this node for several seconds. Recorded once per outage.
+    #[event(135, "peer-down", Error, Unreachable)]
+    PeerDown {
+        #[serde(serialize_with = "json::truncated")]
+        target: String,
+        target_id: u64,
+    },
+    /// The node `target` responds again after `duration_ms` milliseconds.
+    #[event(136, "peer-up", Info, Success)]
+    PeerUp {
+        #[serde(serialize_with = "json::truncated")]
+        target: String,
+        target_id: u64,
+        duration_ms: u64,
     },
     /// A request to join the cluster was rejected. `name` is the name that the peer sent.
     #[event(76, "join-rejected", Warning, JoinRejected)]

@@ -1,7 +1,6 @@
 //! The JSON envelope of an event, and serializers for fields that need a special format.
 
 use std::fmt::Display;
-use std::net::SocketAddr;
 
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
@@ -68,11 +67,6 @@ pub(super) fn optional_rfc3339<S: Serializer>(time: &Option<UnixMillis>, seriali
     time.map(UnixMillis::to_rfc3339).serialize(serializer)
 }
 
-/// Writes the field `peer`, and its IP address as `from`, which every event about a change has.
-pub(super) fn peer_and_ip<S: Serializer>(peer: &SocketAddr, serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.collect_map([("from", peer.ip().to_string()), ("peer", peer.to_string())])
-}
-
 pub(super) fn path<S: Serializer>(path: &VirtualPath, serializer: S) -> Result<S::Ok, S::Error> {
     path_fields("path", path, serializer)
 }
@@ -99,6 +93,8 @@ fn path_fields<S: Serializer>(key: &str, path: &VirtualPath, serializer: S) -> R
 
 #[cfg(test)]
 mod tests {
+    use std::net::SocketAddr;
+
     use argosy_model::ids::{Name, SessionId};
 
     use super::*;
@@ -171,6 +167,9 @@ mod tests {
             service: Name::parse("sftp").unwrap(),
             protocol: "sftp",
             method: "password",
+            groups: Vec::new(),
+            fingerprint: None,
+            code: ReasonCode::AccountDisabled,
             reason: "the account is disabled".to_owned(),
         };
         let upload = |outcome| operation(FileVerb::Uploaded, b"/a", None, outcome);

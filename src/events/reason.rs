@@ -32,10 +32,58 @@ reason_codes! {
     Limit = ("limit", Denied, Warning),
     /// The client's address or the account is banned.
     Banned = ("banned", Denied, Warning),
+    /// There were too many failed logins, and no leader was available to create a ban.
+    Throttled = ("throttled", Denied, Warning),
+    /// The account does not exist.
+    UnknownAccount = ("unknown-account", Denied, Warning),
+    /// The password is wrong or empty, or the account has none.
+    WrongPassword = ("wrong-password", Denied, Warning),
+    /// The key or certificate is not authorized for the account.
+    UnknownKey = ("unknown-key", Denied, Warning),
+    /// The token is malformed, unknown or deleted.
+    InvalidToken = ("invalid-token", Denied, Warning),
+    /// The certificate is malformed, untrusted, not yet valid or has unsupported options.
+    InvalidCertificate = ("invalid-certificate", Denied, Warning),
+    /// The certificate is revoked, or its issuer's CRL is out of date.
+    CertificateRevoked = ("certificate-revoked", Denied, Warning),
+    /// The key, certificate or token has expired.
+    CredentialExpired = ("credential-expired", Denied, Warning),
+    /// The password is correct, but must be changed first.
+    PasswordChangeRequired = ("password-change-required", Denied, Warning),
+    /// The account or the service requires another method, key type or algorithm.
+    MethodNotAllowed = ("method-not-allowed", Denied, Warning),
+    /// The account or administrator is disabled.
+    AccountDisabled = ("account-disabled", Denied, Warning),
+    /// The account has expired.
+    AccountExpired = ("account-expired", Denied, Warning),
+    /// The account has not been used for too long.
+    AccountInactive = ("account-inactive", Denied, Warning),
+    /// The account, certificate or service does not allow the client's address.
+    NetworkNotAllowed = ("network-not-allowed", Denied, Warning),
+    /// The account or service does not allow access at this time.
+    OutsideHours = ("outside-hours", Denied, Warning),
+    /// The service does not allow the account.
+    ServiceNotAllowed = ("service-not-allowed", Denied, Warning),
+    /// The session's access was withdrawn, for example by a change to its account.
+    Revoked = ("revoked", Denied, Warning),
     /// A node was not allowed to join the cluster.
     JoinRejected = ("join-rejected", Denied, Warning),
     /// The client or the connection ended the operation before it was complete.
     Interrupted = ("interrupted", Aborted, Warning),
+    /// The client disconnected without completing a login.
+    LoginAbandoned = ("login-abandoned", Aborted, Warning),
+    /// The connection broke, or the client closed it without logging out.
+    ConnectionLost = ("connection-lost", Aborted, Info),
+    /// The client was idle, stopped reading or did not log in soon enough.
+    Timeout = ("timeout", Aborted, Info),
+    /// An administrator closed the session.
+    ClosedByAdministrator = ("closed-by-administrator", Aborted, Info),
+    /// The node was stopped or drained, or the service was disabled or changed.
+    Shutdown = ("shutdown", Aborted, Info),
+    /// The SSH or TLS handshake failed.
+    HandshakeFailed = ("handshake-failed", Error, Warning),
+    /// The client violated the protocol, or its PROXY header was missing, invalid or untrusted.
+    ProtocolError = ("protocol-error", Error, Warning),
     /// The file, folder or object does not exist.
     NotFound = ("not-found", Error, Warning),
     /// The operation conflicts with the current state or with another operation.
@@ -44,7 +92,7 @@ reason_codes! {
     Invalid = ("invalid", Error, Warning),
     /// The node or the storage has too much work. The client may retry.
     Busy = ("busy", Error, Warning),
-    /// An open file was replaced or removed.
+    /// The node has been without a leader for longer than `max_staleness`.
     Stale = ("stale", Error, Warning),
     /// The storage has no space left.
     StorageFull = ("storage-full", Error, Error),
@@ -98,7 +146,7 @@ impl ReasonCode {
 pub enum EventOutcome {
     /// The server reported no error.
     Success,
-    /// The operation was denied, failed or was aborted, as the code says. The text is for people.
+    /// The operation was denied, failed or was aborted, as the code says. The text is its `reason`.
     Failed(ReasonCode, String),
 }
 

@@ -11,7 +11,7 @@ use crate::{EventOutcome, json};
 #[derive(Debug, Clone, Default, Serialize)]
 #[expect(missing_docs, reason = "fields carry the names used in the journal")]
 pub struct Requester {
-    #[serde(serialize_with = "json::truncated")]
+    #[serde(serialize_with = "json::truncated", skip_serializing_if = "String::is_empty")]
     pub actor: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub account: Option<Name>,

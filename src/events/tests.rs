@@ -69,6 +69,9 @@ fn client_events() -> Vec<(u32, &'static str, Event)> {
         protocol,
         method,
         session,
+        groups: vec![name()],
+        credential: text(),
+        fingerprint: Some("SHA256:x".to_owned()),
     };
     let rejected = Event::LoginFailed {
         account: text(),
@@ -76,9 +79,15 @@ fn client_events() -> Vec<(u32, &'static str, Event)> {
         service: service.clone(),
         protocol,
         method,
+        groups: Vec::new(),
+        fingerprint: None,
+        code: ReasonCode::WrongPassword,
         reason: text(),
     };
     let ended = Event::SessionEnded {
+        groups: Vec::new(),
+        service: name(),
+        code: ReasonCode::Timeout,
         account,
         peer: peer(),
         protocol,
@@ -88,6 +97,7 @@ fn client_events() -> Vec<(u32, &'static str, Event)> {
         bytes_out: 0,
     };
     let connection = Event::ConnectionRejected {
+        code: ReasonCode::Limit,
         peer: peer(),
         service: service.clone(),
         reason: text(),
@@ -123,16 +133,15 @@ fn client_events() -> Vec<(u32, &'static str, Event)> {
 /// Returns the events about changes requested by administrators and accounts.
 fn change_events() -> Vec<(u32, &'static str, Event)> {
     let changed = Event::CatalogChanged {
-        actor: text(),
-        from: text(),
-        protocol: "admin",
+        requester: requester(),
         revision: 1,
         objects: Vec::new(),
+        object_count: 0,
+        changes: Vec::new(),
     };
     let rejected = Event::ChangeRejected {
-        actor: text(),
-        from: text(),
-        protocol: "admin",
+        code: ReasonCode::Conflict,
+        requester: requester(),
         reason: text(),
     };
     let token = Event::JoinTokenIssued {
@@ -154,6 +163,7 @@ fn change_events() -> Vec<(u32, &'static str, Event)> {
         target: None,
     };
     let credential = Event::CredentialChanged {
+        groups: Vec::new(),
         account: name(),
         peer: peer(),
         protocol: "https",
@@ -162,9 +172,7 @@ fn change_events() -> Vec<(u32, &'static str, Event)> {
         revision: 1,
     };
     let unknown = Event::ChangeOutcomeUnknown {
-        actor: text(),
-        from: text(),
-        protocol: "https",
+        requester: requester(),
         reason: text(),
     };
     vec![
@@ -199,6 +207,41 @@ fn change_events() -> Vec<(u32, &'static str, Event)> {
                 request: request(),
                 operation: "search",
                 query: text(),
+            },
+        ),
+        (
+            131,
+            "admin-login",
+            Event::AdminLogin {
+                requester: requester(),
+                role: "owner",
+            },
+        ),
+        (
+            132,
+            "admin-login-failed",
+            Event::AdminLoginFailed {
+                requester: requester(),
+                code: ReasonCode::InvalidToken,
+                reason: text(),
+            },
+        ),
+        (
+            133,
+            "admin-request-denied",
+            Event::AdminRequestDenied {
+                requester: requester(),
+                request: text(),
+                reason: text(),
+            },
+        ),
+        (
+            134,
+            "credentials-exported",
+            Event::CredentialsExported {
+                request: request(),
+                revision: None,
+                object_count: 0,
             },
         ),
         (46, "credential-changed", credential),
@@ -344,7 +387,7 @@ fn node_events() -> Vec<(u32, &'static str, Event)> {
             Event::ScheduledBackup {
                 schedule: name(),
                 storage: name(),
-                path: None,
+                storage_path: None,
                 revision: None,
                 outcome: EventOutcome::Failed(ReasonCode::Internal, text()),
             },
@@ -353,6 +396,7 @@ fn node_events() -> Vec<(u32, &'static str, Event)> {
             102,
             "epoch-started",
             Event::EpochStarted {
+                requester: requester(),
                 operation: "recover",
                 epoch: 1,
                 revision: 1,
@@ -366,6 +410,23 @@ fn node_events() -> Vec<(u32, &'static str, Event)> {
         (73, "leader-changed", leader),
         (74, "quorum-lost", Event::QuorumLost),
         (75, "quorum-regained", Event::QuorumRegained { duration_ms: 1 }),
+        (
+            135,
+            "peer-down",
+            Event::PeerDown {
+                target: text(),
+                target_id,
+            },
+        ),
+        (
+            136,
+            "peer-up",
+            Event::PeerUp {
+                target: text(),
+                target_id,
+                duration_ms: 1,
+            },
+        ),
         (76, "join-rejected", join),
         (
             150,
@@ -437,10 +498,40 @@ fn event_numbers_and_names_are_stable() {
 }
 
 #[test]
-fn change_events_include_protocol() {
+fn change_events_include_protocol_and_peer() {
     for (number, name, event) in change_events() {
         let line: Value = serde_json::from_slice(&render("n1", "now", &event).unwrap()).unwrap();
-        let by_account = matches!(number, 46 | 47);
+        let by_account = number == 46;
+        assert_eq!(line["peer"], "192.0.2.7:50000", "{name}");
         assert_eq!(line["protocol"], if by_account { "https" } else { "admin" }, "{name}");
     }
+}
+
+#[test]
+fn reason_code_determines_outcome_and_raises_severity() {
+    let failed = |code| EventOutcome::Failed(code, "why".to_owned());
+    for (outcome, expected) in [
+        (EventOutcome::Success, json!(["info", "success", "ok", null])),
+        (
+            failed(ReasonCode::Permission),
+            json!(["warning", "denied", "permission", "why"]),
+        ),
+        (
+            failed(ReasonCode::Interrupted),
+            json!(["warning", "aborted", "interrupted", "why"]),
+        ),
+        (
+            failed(ReasonCode::Internal),
+            json!(["error", "error", "internal", "why"]),
+        ),
+    ] {
+        let request = AdminRequest { outcome, ..request() };
+        let line = render("n1", "now", &Event::ClusterCaRetired { request }).unwrap();
+        let line: Value = serde_json::from_slice(&line).unwrap();
+        assert_eq!(
+            json!(["severity", "outcome", "reason_code", "reason"].map(|key| &line[key])),
+            expected
+        );
+    }
+    assert_eq!(Event::QuorumLost.severity(), Severity::Critical);
 }

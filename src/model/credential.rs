@@ -86,6 +86,18 @@ impl Credential {
         }
     }
 
+    /// Returns the fingerprint of the SSH key or the TLS client certificate, if the credential includes one.
+    pub fn fingerprint(&self) -> Option<String> {
+        match self {
+            Self::Password { .. } | Self::Token { .. } => None,
+            Self::Key { fingerprint, .. } => Some(fingerprint.clone()),
+            Self::Certificate(certified) => Some(certified.fingerprint.clone()),
+            Self::ClientCertificate(certificate) => Some(certificate.fingerprint_hex()),
+            Self::WithClientCertificate(pair) => Some(pair.1.fingerprint_hex()),
+            Self::Both(both) => both.0.fingerprint().or_else(|| both.1.fingerprint()),
+        }
+    }
+
     /// Describes the credential for display: `password`, a token's name, a key's fingerprint, or a certificate's
     /// identity and serial number.
     pub fn describe(&self) -> String {

@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use argosy_events::metrics::{CounterVec, Metrics};
-use argosy_events::{Event, Journal};
+use argosy_events::{Event, Journal, ReasonCode};
 use argosy_model::ids::Name;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
@@ -50,6 +50,17 @@ impl RejectReason {
             Self::Banned(_) => "banned",
             Self::Proxy(_) => "proxy",
             Self::Tls(_) => "tls",
+        }
+    }
+
+    fn code(&self) -> ReasonCode {
+        match self {
+            Self::Unavailable(_) => ReasonCode::Unavailable,
+            Self::Limit(_) | Self::Evicted => ReasonCode::Limit,
+            Self::AddressNotAllowed(_) => ReasonCode::NetworkNotAllowed,
+            Self::Banned(_) => ReasonCode::Banned,
+            Self::Proxy(_) => ReasonCode::ProtocolError,
+            Self::Tls(_) => ReasonCode::HandshakeFailed,
         }
     }
 }
@@ -174,7 +185,12 @@ impl ConnectionRecorder {
         self.limiter
             .record(&self.journal, rejection.to_string(), |reason| match rejection {
                 RejectReason::Banned(_) => Event::ConnectionBanned { peer, service, reason },
-                _ => Event::ConnectionRejected { peer, service, reason },
+                _ => Event::ConnectionRejected {
+                    code: rejection.code(),
+                    peer,
+                    service,
+                    reason,
+                },
             });
     }
 }
@@ -205,15 +221,6 @@ impl LogLimiter {
             reason.push_str(&format!(" ({suppressed} earlier rejections were not recorded)"));
         }
         journal.record(event(reason));
-    }
-
-    /// Records that a connection closed before login, subject to the rate limit.
-    pub fn record_rejected_connection(&self, journal: &Journal, service: &Name, peer: SocketAddr, reason: &str) {
-        self.record(journal, reason.to_owned(), |reason| Event::ConnectionRejected {
-            peer,
-            service: service.clone(),
-            reason,
-        });
     }
 
     /// Like [`Self::try_acquire`], at the time `now`.
@@ -285,7 +292,14 @@ mod tests {
         let journal = Journal::open(folder.path(), "n", argosy_model::clock::Clock::system()).unwrap();
         let (limiter, service) = (LogLimiter::default(), Name::parse("sftp").unwrap());
         for _ in 0..1_000 {
-            limiter.record_rejected_connection(&journal, &service, "192.0.2.1:5".parse().unwrap(), "no SSH handshake");
+            limiter.record(&journal, "no SSH handshake".to_owned(), |reason| {
+                Event::ConnectionRejected {
+                    code: ReasonCode::HandshakeFailed,
+                    peer: "192.0.2.1:5".parse().unwrap(),
+                    service: service.clone(),
+                    reason,
+                }
+            });
         }
         assert_eq!(journal.counters().counts().connections_rejected, 1_000);
         journal.flush();

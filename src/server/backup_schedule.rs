@@ -226,7 +226,7 @@ impl BackupJob {
         self.journal.record(Event::ScheduledBackup {
             schedule: schedule.name.clone(),
             storage: schedule.spec.storage.name().clone(),
-            path: path.map(|path| path.to_string()),
+            storage_path: path.map(|path| path.to_string()),
             revision: summary.map(|summary| summary.revision),
             outcome: error.clone().map_or(EventOutcome::Success, |reason| {
                 EventOutcome::Failed(ReasonCode::JobFailed, reason)

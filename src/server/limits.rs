@@ -103,6 +103,8 @@ pub const SELF_SERVICE_TIMEOUT: Duration = Duration::from_secs(10);
 pub const CLUSTER_EVENT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Time without contact with a quorum after which it is reported as lost. An election on a LAN takes less.
 pub const QUORUM_LOSS_THRESHOLD: Duration = Duration::from_secs(1);
+/// Time for which all probes of another node must fail before it is reported as down.
+pub const PEER_DOWN_THRESHOLD: Duration = Duration::from_secs(2);
 /// Number of round trips between nodes that are added to [`QUORUM_LOSS_THRESHOLD`].
 pub const ELECTION_ROUND_TRIPS: u32 = 6;
 /// Number of successful readiness probes within [`BALANCER_PROBE_WINDOW`] that makes a drain wait for a load balancer.

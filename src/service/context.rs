@@ -8,7 +8,7 @@ use std::sync::Arc;
 use argosy_auth::password::RandomError;
 use argosy_auth::{AuthError, Authenticator};
 use argosy_events::{Event, Journal};
-use argosy_model::catalog::{Network, Object, Service, ViewSource};
+use argosy_model::catalog::{Network, Object, Service, ViewSource, inherit};
 use argosy_model::clock::Clock;
 use argosy_model::ids::{Name, SessionId};
 use argosy_model::x509::ClientCertificate;
@@ -19,6 +19,7 @@ use argosy_vfs::Vfs;
 
 use super::account_sessions::AccountSessions;
 use super::locks::{Locks, SignOuts};
+use super::reason::{Reason, ReasonCode};
 
 /// The parts of a node that its services use.
 #[derive(Clone)]
@@ -80,6 +81,8 @@ pub struct FailedLogin<'a> {
     pub method: &'static str,
     /// The certificate that the client presented in the TLS handshake, if it counts as a credential.
     pub certificate: Option<&'a Arc<ClientCertificate>>,
+    /// The fingerprint of the SSH key or certificate that the client offered.
+    pub key_fingerprint: Option<&'a str>,
 }
 
 /// The reason why a session could not be started.
@@ -174,13 +177,17 @@ impl ServiceContext {
             service: service.clone(),
             protocol,
             method,
+            groups: inherit::group_names(&view, session.account().as_str()),
+            credential: session.principal.credential.describe(),
+            fingerprint: session.principal.credential.fingerprint(),
             session: session.id,
         });
         Ok(registered)
     }
 
     /// Records a failed login, subject to `limiter`, because any unauthenticated client can cause one at will.
-    pub fn record_failed_login(&self, limiter: &LogLimiter, login: &FailedLogin<'_>, mut reason: String) {
+    pub fn record_failed_login(&self, limiter: &LogLimiter, login: &FailedLogin<'_>, reason: Reason) {
+        let Reason { code, text: mut reason } = reason;
         if let Some(certificate) = login.certificate {
             let origin = (login.service, login.peer.ip());
             reason = self
@@ -193,12 +200,32 @@ impl ServiceContext {
             service: login.service.clone(),
             protocol: login.protocol,
             method: login.method,
+            groups: inherit::group_names(&(self.views)(), login.user),
+            fingerprint: match login.certificate {
+                Some(certificate) => Some(certificate.fingerprint_hex()),
+                None => login.key_fingerprint.map(str::to_owned),
+            },
+            code,
+            reason,
+        });
+    }
+
+    /// Records that a connection closed before login, subject to `limiter`.
+    pub fn record_rejected_connection(&self, limiter: &LogLimiter, service: &Name, peer: SocketAddr, reason: Reason) {
+        let code = match reason.code {
+            ReasonCode::Success | ReasonCode::ConnectionLost => ReasonCode::LoginAbandoned,
+            code => code,
+        };
+        limiter.record(&self.journal, reason.text, |reason| Event::ConnectionRejected {
+            code,
+            peer,
+            service: service.clone(),
             reason,
         });
     }
 
     /// Records that a session has ended.
-    pub fn record_session_end(&self, registered: &RegisteredSession, reason: String) {
+    pub fn record_session_end(&self, registered: &RegisteredSession, reason: Reason) {
         let session = registered.session();
         let (bytes_in, bytes_out) = session.bytes();
         self.journal.record(Event::SessionEnded {
@@ -206,7 +233,10 @@ impl ServiceContext {
             peer: session.peer,
             protocol: session.protocol(),
             session: session.id,
-            reason,
+            groups: inherit::group_names(&(self.views)(), session.account().as_str()),
+            service: session.service.clone(),
+            code: reason.code,
+            reason: reason.text,
             bytes_in,
             bytes_out,
         });

@@ -9,6 +9,7 @@ use argosy_auth::{
 };
 use argosy_model::ids::Name;
 use argosy_service::context::{FailedLogin, LoginRequest, SessionStartError};
+use argosy_service::reason::{Reason, ReasonCode};
 use argosy_session::{Credential, Principal};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -150,8 +151,11 @@ pub async fn authenticate(connection: &Connection, headers: &HeaderMap) -> Resul
                 started.map(|guard| sessions.insert(cache_key, guard))
             }
         },
-        Ok(AuthOutcome::MustChange(reason)) => Err(LoginError::Rejected(reason)),
-        Err(error) => Err(LoginError::Rejected(error.to_string())),
+        Ok(AuthOutcome::MustChange(reason)) => Err(LoginError::Rejected(Reason::new(
+            ReasonCode::PasswordChangeRequired,
+            reason,
+        ))),
+        Err(error) => Err(LoginError::Rejected(Reason::from(&error))),
     };
     match result {
         Ok(guard) => {
@@ -198,11 +202,11 @@ pub fn must_change_password(connection: &Connection, account: &Name) -> bool {
 }
 
 /// Records a failed password login.
-pub fn record_failed_password(connection: &Connection, claimed_user: &str, reason: String) {
+pub fn record_failed_password(connection: &Connection, claimed_user: &str, reason: Reason) {
     record_failed_login(connection, claimed_user, "password", reason);
 }
 
-fn record_failed_login(connection: &Connection, claimed_user: &str, method: &'static str, reason: String) {
+fn record_failed_login(connection: &Connection, claimed_user: &str, method: &'static str, reason: Reason) {
     connection.count_failed_login();
     let service = &connection.service;
     let login = FailedLogin {
@@ -213,6 +217,7 @@ fn record_failed_login(connection: &Connection, claimed_user: &str, method: &'st
         method,
         // A token is never combined with a certificate.
         certificate: connection.certificate.as_ref().filter(|_| method == "password"),
+        key_fingerprint: None,
     };
     service
         .node
@@ -246,7 +251,11 @@ impl<'a> PendingLogin<'a> {
 impl Drop for PendingLogin<'_> {
     fn drop(&mut self) {
         if !self.completed {
-            record_failed_password(self.connection, self.claimed_user, CLIENT_DISCONNECTED.to_owned());
+            record_failed_password(
+                self.connection,
+                self.claimed_user,
+                Reason::new(ReasonCode::LoginAbandoned, CLIENT_DISCONNECTED),
+            );
         }
     }
 }
@@ -262,7 +271,7 @@ pub enum AuthOutcome {
 /// The reason why a session could not be started.
 pub enum LoginError {
     /// The login was rejected. The reason is for the journal only.
-    Rejected(String),
+    Rejected(Reason),
     /// A session limit was reached. The message is sent to the client.
     TooManySessions(&'static str),
 }
@@ -469,6 +478,7 @@ pub async fn start_session(
     shared_slot: u128,
 ) -> Result<SessionGuard, LoginError> {
     let service = &connection.service;
+    let account = principal.account.clone();
     let request = LoginRequest {
         principal,
         peer: connection.peer,
@@ -480,7 +490,21 @@ pub async fn start_session(
     };
     match service.node.start_session(request).await {
         Ok(registered) => Ok(SessionGuard::new(registered, service.node.clone())),
-        Err(SessionStartError::Rejected(reason)) => Err(LoginError::Rejected(reason.to_string())),
-        Err(SessionStartError::TooManySessions(limit)) => Err(LoginError::TooManySessions(limit.message())),
+        Err(SessionStartError::Rejected(reason)) => Err(LoginError::Rejected(Reason::from(&reason))),
+        Err(SessionStartError::TooManySessions(limit)) => {
+            let login = FailedLogin {
+                user: account.as_str(),
+                peer: connection.peer,
+                service: &service.name,
+                protocol: connection.protocol(),
+                method,
+                certificate: None,
+                key_fingerprint: None,
+            };
+            service
+                .node
+                .record_failed_login(&service.failed_login_log, &login, Reason::new(ReasonCode::Limit, limit));
+            Err(LoginError::TooManySessions(limit.message()))
+        }
     }
 }

@@ -134,10 +134,12 @@ pub async fn serve(service: Arc<HttpService>, settings: Arc<Object<Service>>, ac
     let certificate = match verified {
         Ok(certificate) => certificate,
         Err(error) => {
-            let journal = &service.node.journal;
-            return service
-                .rejection_log
-                .record_rejected_connection(journal, &service.name, peer, &error.to_string());
+            return service.node.record_rejected_connection(
+                &service.rejection_log,
+                &service.name,
+                peer,
+                (&error).into(),
+            );
         }
     };
     let activity = Arc::new(Activity::default());

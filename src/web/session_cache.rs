@@ -9,7 +9,8 @@ use std::sync::Arc;
 
 use argosy_model::clock::UnixMillis;
 use argosy_service::ServiceContext;
-use argosy_session::{RegisteredSession, Session};
+use argosy_service::reason::{Reason, ReasonCode};
+use argosy_session::{CloseReason, RegisteredSession, Session};
 use aws_lc_rs::hmac;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
@@ -54,8 +55,8 @@ impl SessionGuard {
 impl Drop for SessionGuard {
     fn drop(&mut self) {
         let reason = match self.session().check() {
-            Err(reason) => reason.to_string(),
-            Ok(()) => "no further requests".to_owned(),
+            Err(reason) => Reason::from(&reason),
+            Ok(()) => Reason::new(ReasonCode::Success, "no further requests"),
         };
         self.node.record_session_end(&self.registered, reason);
     }
@@ -186,7 +187,7 @@ impl SessionCache {
             let web = entry.guard.session().web_session();
             let ended = web.is_some_and(|web| now >= web.until || is_signed_out(web.id));
             if ended {
-                entry.guard.session().close(super::web_session::signed_out_reason());
+                entry.guard.session().close(CloseReason::SignedOut);
             }
         }
     }

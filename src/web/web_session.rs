@@ -10,6 +10,7 @@ use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_net::tls::SharedSecret;
 use argosy_service::locks::LockError;
+use argosy_service::reason::{Reason, ReasonCode};
 use argosy_session::{CloseReason, Credential, Principal, WebSessionId};
 use aws_lc_rs::aead::{AES_256_GCM, Aad, Nonce, RandomizedNonceKey};
 use base64::Engine;
@@ -242,7 +243,7 @@ pub async fn start(
     method: &'static str,
     response: &mut Response,
 ) -> Result<(), LoginError> {
-    let rejected = |text: &str| LoginError::Rejected(text.to_owned());
+    let rejected = |text: &str| LoginError::Rejected(Reason::new(ReasonCode::Unavailable, text));
     let service = &connection.service;
     let web = WebSession::new(connection, principal);
     let web = web.ok_or_else(|| rejected("cannot start a web session with this credential"))?;
@@ -344,7 +345,7 @@ fn open_cookie<'a>(connection: &Connection, headers: &'a HeaderMap) -> Result<(W
     let seconds = u32::try_from(connection.http_settings().web_session.0.as_secs()).unwrap_or(u32::MAX);
     if web.is_expired(seconds, node.clock.now()) || node.sign_outs.is_signed_out(web.id) {
         if let Some(guard) = service.sessions.get(&cookie_cache_key(connection, sealed)) {
-            guard.session().close(signed_out_reason());
+            guard.session().close(CloseReason::SignedOut);
         }
         return Err(RequestAuthError::SessionExpired);
     }
@@ -364,7 +365,7 @@ pub async fn sign_out(connection: &Connection, headers: &HeaderMap) -> Result<()
         .sign_out(web.id, web.account, web.expires_at)
         .await;
     if let Some(guard) = service.sessions.get(&cookie_cache_key(connection, sealed)) {
-        guard.session().close(signed_out_reason());
+        guard.session().close(CloseReason::SignedOut);
     }
     result
 }
@@ -426,11 +427,6 @@ fn cached_session(
     }
     connection.set_authenticated();
     Ok(Some(guard))
-}
-
-/// Returns the close reason for sessions whose web session has ended.
-pub fn signed_out_reason() -> CloseReason {
-    CloseReason::Revoked("the user signed out or the web session expired".to_owned())
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::support::{Account, Cluster, Login, concurrent_guard, eventually, limits};
+use crate::support::{Account, Cluster, Login, concurrent_guard, eventually, limits, process, shared_cluster};
 
 /// Returns all events in the journal of `node`.
 pub fn read_journal(cluster: &Cluster, node: usize) -> Vec<Value> {
@@ -37,9 +37,10 @@ fn assert_event(events: &[Value], number: u64, name: &str, outcome: &str, fields
         found["actor"].as_str().is_some_and(|actor| !actor.is_empty()),
         "{found}"
     );
-    let from = found["from"].as_str().unwrap();
-    let is_address = from.parse::<std::net::SocketAddr>().is_ok();
-    assert!(is_address || from == "local socket", "{found}");
+    let has_peer = found["peer"]
+        .as_str()
+        .is_some_and(|peer| peer.parse::<std::net::SocketAddr>().is_ok());
+    assert!(has_peer != found["local_user"].is_string(), "{found}");
     assert_eq!(found["reason"].is_string(), outcome == "error", "{found}");
 }
 
@@ -128,5 +129,68 @@ fn administrative_actions_are_journaled() {
     assert!(
         !text.contains(token["token"].as_str().unwrap()),
         "the journal contains a join token"
+    );
+}
+
+#[test]
+fn logins_have_reason_codes_fingerprints_and_groups() {
+    let cluster = shared_cluster();
+    let mut account = Account::create(&cluster);
+    let group = format!("{}-group", account.name);
+    cluster
+        .api(0)
+        .put(&format!("/api/v1/groups/{group}"), &json!({}))
+        .assert_ok();
+    account.update(&cluster, 0, json!({"groups": [group]}));
+    let mut command = std::process::Command::new("ssh-keygen");
+    command.arg("-lf").arg(&account.key);
+    let listing = process::run(command, b"").assert_ok().stdout;
+    let fingerprint = listing.split(' ').nth(1).unwrap();
+    let name = account.name.clone();
+    let expect = |event: &str, code: &str, fields: Value| {
+        eventually(&format!("{event} with {code} and {fields}"), limits::START, || {
+            let mut events = read_journal(&cluster, 0);
+            events.retain(|found| found["account"] == name.as_str());
+            let is_match = |found: &Value| {
+                found["event"] == event
+                    && found["reason_code"] == code
+                    && found["groups"] == json!([group])
+                    && fields
+                        .as_object()
+                        .unwrap()
+                        .iter()
+                        .all(|(key, value)| found[key] == *value)
+            };
+            events
+                .iter()
+                .any(is_match)
+                .then_some(())
+                .ok_or_else(|| format!("{events:?}"))
+        });
+    };
+
+    Login::new(&cluster, &account, 0).sftp("pwd").assert_ok();
+    expect(
+        "login-accepted",
+        "ok",
+        json!({"fingerprint": fingerprint, "severity": "info"}),
+    );
+    expect("session-ended", "ok", json!({"outcome": "success"}));
+
+    let mut guesser = account.clone();
+    guesser.password = "wrong".to_owned();
+    assert!(!Login::new(&cluster, &guesser, 0).with_password().succeeds());
+    expect(
+        "login-failed",
+        "wrong-password",
+        json!({"fingerprint": null, "outcome": "denied"}),
+    );
+
+    account.update(&cluster, 0, json!({"enabled": false}));
+    assert!(!Login::new(&cluster, &account, 0).succeeds());
+    expect(
+        "login-failed",
+        "account-disabled",
+        json!({"fingerprint": fingerprint, "severity": "warning"}),
     );
 }

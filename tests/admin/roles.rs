@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::support::{AdminClient, Cluster, collection_path, concurrent_guard};
 
 /// Roles in order of increasing privilege. `nobody` is an unauthenticated caller.
-const ROLES: [&str; 4] = ["nobody", "viewer", "operator", "owner"];
+const ROLES: [&str; 5] = ["nobody", "viewer", "auditor", "operator", "owner"];
 
 /// Each kind with the minimum role that may modify it. Viewers may read all kinds.
 const KINDS: &[(&str, &str)] = &[

@@ -91,7 +91,11 @@ fn peer_outage_is_logged_once() {
     let down = wait_for_line("peer unreachable");
     std::thread::sleep(Duration::from_secs(2));
     assert_eq!(log().matches(&down).count(), 1, "{}", log());
+    let target = json!({"target": peer.name});
+    let observer = (leader + 2) % 3;
+    wait_for_event(&cluster, observer, "peer-down", &target);
     peer.start();
     wait_for_line("peer reachable again");
+    wait_for_event(&cluster, observer, "peer-up", &target);
     assert!(!log().contains("openraft"), "{}", log());
 }

@@ -75,6 +75,14 @@ impl ObjectDiff {
     }
 }
 
+/// Returns the fields of a new object that differ from their defaults, in the form of [`ObjectDiff::fields`].
+pub(super) fn initial_fields(spec: &Spec) -> Vec<Value> {
+    let (mut value, mut fields) = (dto::spec_to_json(spec), Vec::new());
+    argosy_model::schema::omit_defaults(spec.kind().schema(), &mut value);
+    compare("spec", &json!({}), &value, &mut fields);
+    fields
+}
+
 fn compare(path: &str, before: &Value, after: &Value, changes: &mut Vec<Value>) {
     if before == after || changes.len() >= limits::MAX_DIFF_FIELDS {
         return;

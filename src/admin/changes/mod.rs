@@ -2,6 +2,7 @@
 
 pub mod diff;
 pub mod enforced;
+mod events;
 pub mod history;
 pub mod merge;
 pub mod plan;

@@ -5,11 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_auth::ssh_algorithms::{self, SshSettingsError};
-use argosy_cluster::{Committed, ProposeError, RequestId};
-use argosy_events::Event;
+use argosy_cluster::{Committed, RequestId};
 use argosy_model::catalog::{
-    Ban, BanTarget, Command, Kind, ObjectKey, OperationalOp, Outcome, Precondition, Rejection, Service, ServiceKind,
-    Spec, Transaction, View, codec, feature_level,
+    Ban, BanTarget, Command, Kind, ObjectKey, Outcome, Precondition, Rejection, Service, ServiceKind, Spec,
+    Transaction, View, codec, feature_level,
 };
 use argosy_model::ids::Name;
 use axum::response::{IntoResponse, Response};
@@ -21,7 +20,7 @@ use super::enforced::{self, EnforcementTarget};
 use crate::dto;
 use crate::problem::{Problem, ProblemKind};
 use crate::request::etag;
-use crate::security::authn::{Caller, SERVICE_NAME};
+use crate::security::authn::Caller;
 use crate::{AdminApi, crypto, limits};
 
 /// Identifies a request and its content, so that a retry can be recognized.
@@ -278,7 +277,7 @@ async fn propose(
             .await;
         let is_stale = |outcome: &Outcome| matches!(outcome, Outcome::Rejected(Rejection::PreconditionFailed { .. }));
         if !(will_retry && result.as_ref().is_ok_and(|committed| is_stale(&committed.outcome))) {
-            record_outcome(&api, &caller, &transaction, &result);
+            super::events::record_outcome(&api, &caller, &transaction, &result).await;
         }
         match result {
             Ok(Committed {
@@ -380,66 +379,4 @@ pub fn rejection_to_problem(rejection: &Rejection, transaction: &Transaction) ->
         }
     }
     problem
-}
-
-fn record_outcome(
-    api: &AdminApi,
-    caller: &Caller,
-    transaction: &Transaction,
-    result: &Result<Committed<Outcome>, ProposeError>,
-) {
-    let (actor, from) = (caller.to_string(), caller.origin.to_string());
-    let rejected = |reason: String| Event::ChangeRejected {
-        actor: actor.clone(),
-        from: from.clone(),
-        protocol: SERVICE_NAME,
-        reason,
-    };
-    let event = match result {
-        Ok(Committed {
-            revision,
-            outcome: Outcome::Applied,
-        }) => {
-            let puts = transaction
-                .puts
-                .iter()
-                .map(|(name, spec)| format!("put {} `{name}`", spec.kind().as_str()));
-            // The catalog also deletes the join tokens of an issuer who loses access.
-            let view = api.cluster.view();
-            let deleted = view.deleted.since(revision.saturating_sub(1)).into_iter().flatten();
-            let join_tokens = deleted
-                .filter(|(at, key)| at == revision && key.kind == Kind::JoinToken && !transaction.deletes.contains(key))
-                .map(|(_, key)| key);
-            let deletes = transaction
-                .deletes
-                .iter()
-                .chain(join_tokens)
-                .map(|key| format!("delete {key}"));
-            let jobs = transaction.operational.iter().filter_map(|operation| match operation {
-                OperationalOp::Pause { .. } => Some("pause jobs".to_owned()),
-                OperationalOp::Resume => Some("resume jobs".to_owned()),
-                _ => None,
-            });
-            let objects = puts.chain(deletes).chain(jobs).collect();
-            Event::CatalogChanged {
-                actor: actor.clone(),
-                from: from.clone(),
-                protocol: SERVICE_NAME,
-                revision: *revision,
-                objects,
-            }
-        }
-        Ok(Committed {
-            outcome: Outcome::Rejected(rejection),
-            ..
-        }) => rejected(rejection.to_string()),
-        Err(error @ ProposeError::OutcomeUnknown { .. }) => Event::ChangeOutcomeUnknown {
-            actor: actor.clone(),
-            from: from.clone(),
-            protocol: SERVICE_NAME,
-            reason: error.to_string(),
-        },
-        Err(error) => rejected(error.to_string()),
-    };
-    api.journal.record(event);
 }

@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use argosy_events::Event;
 use argosy_model::catalog::{AdminRole, Kind, Object, ObjectKey, Secret, Spec};
 use axum::Extension;
 use axum::extract::State;
@@ -60,10 +61,27 @@ async fn export(
     Extension(caller): Extension<Caller>,
     QueryParams(query): QueryParams<ExportQuery>,
 ) -> Result<Response, Problem> {
-    if query.with_credentials {
-        caller.require_role(AdminRole::Owner)?;
-        caller.confirm_role(&api, AdminRole::Owner).await?;
+    if !query.with_credentials {
+        return Ok(propose::json_response(
+            StatusCode::OK,
+            &export_page(&api, &query).await?,
+        ));
     }
+    caller.require_role(AdminRole::Owner)?;
+    let page = match caller.confirm_role(&api, AdminRole::Owner).await {
+        Ok(()) => export_page(&api, &query).await,
+        Err(problem) => Err(problem),
+    };
+    let exported = page.as_ref().ok();
+    api.journal.record(Event::CredentialsExported {
+        request: caller.audit(&page),
+        revision: exported.and_then(|page| page["revision"].as_u64()),
+        object_count: exported.and_then(|page| page["objects"].as_array()).map_or(0, Vec::len),
+    });
+    Ok(propose::json_response(StatusCode::OK, &page?))
+}
+
+async fn export_page(api: &AdminApi, query: &ExportQuery) -> Result<Value, Problem> {
     let limit = query
         .limit
         .as_deref()
@@ -73,7 +91,7 @@ async fn export(
         consistency: query.consistency,
         min_revision: query.min_revision,
     };
-    let view = query::read_view(&api, &read).await?;
+    let view = query::read_view(api, &read).await?;
     let kinds = Kind::export_order()
         .iter()
         .copied()
@@ -104,15 +122,14 @@ async fn export(
                     .map(|description| json!({ "kind": kind, "name": name, "description": description })),
             );
             if let Some(mut spec) = export.spec {
-                unseal(&api, &object, &mut spec).await?;
+                unseal(api, &object, &mut spec).await?;
                 objects.push(json!({ "kind": kind, "name": name, "spec": spec }));
             }
             last = Some(format!("{kind}/{name}"));
             cursor = Some(object.name);
         }
     }
-    let body = json!({ "revision": view.revision, "objects": objects, "omitted": omitted, "next": next });
-    Ok(propose::json_response(StatusCode::OK, &body))
+    Ok(json!({ "revision": view.revision, "objects": objects, "omitted": omitted, "next": next }))
 }
 
 /// Parses a pagination cursor of the form `KIND/NAME`.

@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use argosy_events::{AdminRequest, Event, EventOutcome, Requester};
+use argosy_events::{AdminRequest, Event, EventOutcome, ReasonCode, Requester};
 use argosy_model::catalog::apply::actor_role;
 use argosy_model::catalog::{Actor, AdminRole, ApiToken, Denial, Memo, ObjectMap};
 use argosy_model::ids::Name;
@@ -57,15 +57,6 @@ impl Origin {
             local_user,
             protocol: SERVICE_NAME,
             ..Requester::default()
-        }
-    }
-}
-
-impl std::fmt::Display for Origin {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Local { .. } => f.write_str("local socket"),
-            Self::Remote(address) => write!(f, "{address}"),
         }
     }
 }
@@ -157,7 +148,7 @@ impl std::fmt::Display for Caller {
 }
 
 /// Authenticates and authorizes a request, attaches the [`Caller`], and runs the handler with a deadline.
-pub async fn guard(State(api): State<Arc<AdminApi>>, mut request: Request, next: Next) -> Response {
+pub async fn guard(State(api): State<Arc<AdminApi>>, request: Request, next: Next) -> Response {
     let path = request.extensions().get::<MatchedPath>().cloned();
     let requirement = path
         .as_ref()
@@ -173,13 +164,7 @@ pub async fn guard(State(api): State<Arc<AdminApi>>, mut request: Request, next:
         }
         match caller {
             Err(problem) => problem.into_response(),
-            Ok(caller) => match authorize(&caller, &request, requirement) {
-                Err(problem) => problem.into_response(),
-                Ok(()) => {
-                    request.extensions_mut().insert(caller);
-                    run_with_deadline(request, next).await
-                }
-            },
+            Ok(caller) => run_as(&api, caller, requirement, request, next).await,
         }
     };
     let headers = response.headers_mut();
@@ -187,6 +172,32 @@ pub async fn guard(State(api): State<Arc<AdminApi>>, mut request: Request, next:
     headers
         .entry(header::CACHE_CONTROL)
         .or_insert(HeaderValue::from_static("no-store"));
+    response
+}
+
+/// Authorizes and runs the request of an authenticated caller. Records a denial, whether by this check or the handler.
+async fn run_as(
+    api: &AdminApi,
+    caller: Caller,
+    requirement: Option<Option<Requirement>>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    api.access_log.record_use(&api.journal, &caller, api.clock.now());
+    let (method, uri) = (request.method().clone(), request.uri().clone());
+    let response = match authorize(&caller, &request, requirement) {
+        Err(problem) => problem.into_response(),
+        Ok(()) => {
+            request.extensions_mut().insert(caller.clone());
+            run_with_deadline(request, next).await
+        }
+    };
+    let problem = response.extensions().get::<Problem>();
+    if let Some(problem) = problem.filter(|problem| problem.kind == ProblemKind::Forbidden) {
+        let request = format!("{method} {}", uri.path());
+        api.access_log
+            .record_denial(&api.journal, &caller, request, problem.detail.clone());
+    }
     response
 }
 
@@ -225,8 +236,8 @@ async fn authenticate(api: &AdminApi, origin: Option<Origin>, credential: Creden
         return Err(unauthorized());
     };
     // Bans are checked only here, so a banned load balancer can still reach the health and metrics routes.
-    if let (Origin::Remote(peer), Some(reason)) = (origin, api.ban_reason(origin)) {
-        throttle_failure(api, peer, reason).await?;
+    if let Some(reason) = api.ban_reason(origin) {
+        throttle_failure(api, origin, LoginFailure::new(ReasonCode::Banned, &reason)).await?;
         let detail = "this address is banned; connect from another address, or use the local socket on a node";
         return Err(Problem::new(ProblemKind::Banned, detail));
     }
@@ -237,14 +248,40 @@ async fn authenticate(api: &AdminApi, origin: Option<Origin>, credential: Creden
             origin,
         });
     }
-    let found = match &credential {
+    let verified = match &credential {
+        Credential::Missing => return Err(unauthorized()),
+        Credential::Malformed => Err(LoginFailure::invalid_token()),
         Credential::Token(token) => verify_token(api, token),
-        Credential::Missing | Credential::Malformed => None,
     };
-    if let Some((actor, role)) = found {
-        return Ok(Caller { actor, role, origin });
+    match verified {
+        Ok((actor, role)) => Ok(Caller { actor, role, origin }),
+        Err(failure) => {
+            throttle_failure(api, origin, failure).await?;
+            Err(unauthorized())
+        }
     }
-    reject(api, origin, &credential).await
+}
+
+/// The reason for a failed authentication, which is recorded in the journal and is not sent to the client.
+struct LoginFailure {
+    code: ReasonCode,
+    reason: String,
+    /// The names of the administrator and the token, if the token exists.
+    identity: Option<(Name, Name)>,
+}
+
+impl LoginFailure {
+    fn new(code: ReasonCode, reason: &str) -> Self {
+        Self {
+            code,
+            reason: reason.to_owned(),
+            identity: None,
+        }
+    }
+
+    fn invalid_token() -> Self {
+        Self::new(ReasonCode::InvalidToken, "invalid API token")
+    }
 }
 
 /// Returns the same error for missing, malformed, unknown, expired and disabled credentials.
@@ -255,30 +292,23 @@ fn unauthorized() -> Problem {
     )
 }
 
-async fn reject(api: &AdminApi, origin: Origin, credential: &Credential) -> Result<Caller, Problem> {
-    let Origin::Remote(peer) = origin else {
-        return Err(unauthorized());
-    };
-    if *credential != Credential::Missing {
-        throttle_failure(api, peer, "invalid API token".to_owned()).await?;
-    }
-    Err(unauthorized())
-}
-
 /// Records a failed login, subject to a per-second limit, and delays the response according to the recent failures of
 /// the peer's address.
-async fn throttle_failure(api: &AdminApi, peer: SocketAddr, reason: String) -> Result<(), Problem> {
-    if let Ok(service) = Name::parse(SERVICE_NAME) {
-        let log_limiter = &api.token_throttle.log_limiter;
-        log_limiter.record(&api.journal, reason, |reason| Event::LoginFailed {
-            account: String::new(),
-            peer,
-            service,
-            protocol: "admin",
-            method: "token",
-            reason,
-        });
+async fn throttle_failure(api: &AdminApi, origin: Origin, failure: LoginFailure) -> Result<(), Problem> {
+    let LoginFailure { code, reason, identity } = failure;
+    let mut requester = origin.requester();
+    if let Some((administrator, token)) = identity {
+        (requester.actor, requester.token) = (administrator.to_string(), Some(token));
     }
+    let log_limiter = &api.token_throttle.log_limiter;
+    log_limiter.record(&api.journal, reason, |reason| Event::AdminLoginFailed {
+        requester,
+        code,
+        reason,
+    });
+    let Origin::Remote(peer) = origin else {
+        return Ok(());
+    };
     if api.token_throttle.delay(peer.ip(), api.clock.now()).await {
         return Ok(());
     }
@@ -319,23 +349,33 @@ pub type TokenIndex = Memo<ObjectMap<ApiToken>, HashMap<[u8; 32], Name>>;
 ///
 /// An unauthenticated client can present any number of tokens, so the lookup uses an index instead of scanning all
 /// tokens. It need not be constant-time, because a partial hash match reveals nothing about the secret.
-fn verify_token(api: &AdminApi, token: &str) -> Option<(Actor, AdminRole)> {
+fn verify_token(api: &AdminApi, token: &str) -> Result<(Actor, AdminRole), LoginFailure> {
     let (view, now) = (api.cluster.view(), api.clock.now());
     let names = api.tokens.get_or_compute(
         |tokens| tokens.ptr_eq(&view.api_tokens),
         || (view.api_tokens.clone(), index_by_hash(&view.api_tokens)),
     );
-    let stored = view.api_tokens.get(names.get(&sha256(token.as_bytes()))?)?;
+    let stored = names
+        .get(&sha256(token.as_bytes()))
+        .and_then(|name| view.api_tokens.get(name));
+    let stored = stored.ok_or_else(LoginFailure::invalid_token)?;
+    let failure = |code, reason| LoginFailure {
+        identity: Some((stored.spec.administrator.name().clone(), stored.name.clone())),
+        ..LoginFailure::new(code, reason)
+    };
     if stored.spec.expires_at.is_some_and(|expires_at| expires_at <= now) {
-        return None;
+        return Err(failure(ReasonCode::CredentialExpired, "the API token has expired"));
     }
-    let administrator = view.administrators.get(stored.spec.administrator.name())?;
+    let administrator = view.administrators.get(stored.spec.administrator.name());
+    let Some(administrator) = administrator.filter(|administrator| administrator.spec.enabled) else {
+        return Err(failure(ReasonCode::AccountDisabled, "the administrator is disabled"));
+    };
     let actor = Actor::Administrator {
         name: administrator.name.clone(),
         token: stored.name.clone(),
         secret_hash: stored.spec.secret_hash,
     };
-    administrator.spec.enabled.then_some((actor, administrator.spec.role))
+    Ok((actor, administrator.spec.role))
 }
 
 /// Builds the token index. If two tokens have the same secret, the first one wins.

@@ -2,6 +2,7 @@
 
 use std::sync::LazyLock;
 
+use argosy_events::Requester;
 use argosy_model::catalog::Actor;
 
 /// The name of the user that runs this process, or its UID if it has no name. `None` for root.
@@ -15,6 +16,16 @@ pub fn node_actor(node: &str) -> Actor {
     Actor::Root {
         node: node.to_owned(),
         user: PROCESS_USER.clone(),
+    }
+}
+
+/// Describes the user who runs a command on the data directory of the stopped node `node`, for the event journal.
+pub fn offline_requester(node: &str) -> Requester {
+    Requester {
+        actor: node_actor(node).to_string(),
+        local_user: Some(socket_user(rustix::process::geteuid().as_raw())),
+        protocol: "offline",
+        ..Requester::default()
     }
 }
 

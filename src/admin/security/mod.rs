@@ -1,5 +1,6 @@
 //! Authenticates and authorizes callers of the admin API.
 
+pub mod access_log;
 pub mod authn;
 pub mod local_user;
 pub mod route_authz;

@@ -68,7 +68,12 @@ async fn roles_are_enforced_per_route_table() {
 
     use crate::security::route_authz::Requirement;
     let node = TestNode::new();
-    for role in [AdminRole::Viewer, AdminRole::Operator, AdminRole::Owner] {
+    for role in [
+        AdminRole::Viewer,
+        AdminRole::Auditor,
+        AdminRole::Operator,
+        AdminRole::Owner,
+    ] {
         let token = create_administrator(&node, role.as_str(), role.as_str()).await;
         let header = format!("Bearer {token}");
         for (method, path, requirement) in route_authz::table() {

@@ -47,7 +47,7 @@ async fn paginates_and_filters_lists() {
     for (query, fragment) in [
         ("accounts?enabled=1", "true or false"),
         ("accounts?root=/", "unknown field `root`"),
-        ("administrators?role=god", "viewer, operator, owner"),
+        ("administrators?role=god", "viewer, auditor, operator, owner"),
         ("accounts?name=", "`name` must be from 1 to"),
         ("accounts?limit=1&limit=2", "duplicate query parameter"),
     ] {

@@ -3,6 +3,7 @@
 mod access;
 mod callers;
 mod certificates;
+mod events;
 mod history;
 mod join_tokens;
 mod lists;

@@ -403,7 +403,7 @@ async fn unknown_outcome_is_not_journaled_as_rejection() {
     let file = std::fs::read_dir(folder.path()).unwrap().next().unwrap().unwrap();
     let events = std::fs::read_to_string(file.path()).unwrap();
     assert!(
-        events.contains("\"change-outcome-unknown\"") && events.lines().count() == 1,
+        events.contains("\"change-outcome-unknown\"") && !events.contains("\"change-rejected\""),
         "{events}"
     );
 }

@@ -212,6 +212,7 @@ fn report(
     match Journal::open(&config.events_dir(), &config.name, Clock::system()) {
         Ok(journal) => {
             journal.stop_after(Event::EpochStarted {
+                requester: argosy_admin::security::local_user::offline_requester(&config.name),
                 operation,
                 epoch,
                 revision,

@@ -122,7 +122,7 @@ fn validates_arguments_before_sending() {
     check("argosy administrator create anna --role owner", Ok(()));
     check(
         "argosy administrator create anna --role god",
-        Err("viewer, operator, owner"),
+        Err("viewer, auditor, operator, owner"),
     );
     check(
         "argosy api-token create t --administrator anna --expires 2027-01-31T12:00:00Z",

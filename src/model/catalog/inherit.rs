@@ -19,6 +19,12 @@ pub fn groups<'a>(view: &'a View, account: &Account) -> Result<Vec<&'a Arc<Objec
     breadth_first(&view.groups, account.groups.iter(), |group| &group.groups)
 }
 
+/// Returns the names of the direct and inherited groups of the account `name`, for events.
+pub fn group_names(view: &View, name: &str) -> Vec<Name> {
+    let found = view.account(name).and_then(|account| groups(view, &account.spec).ok());
+    found.into_iter().flatten().map(|group| group.name.clone()).collect()
+}
+
 /// Returns the `direct` roles and all roles that they include, breadth first and without duplicates.
 pub fn roles<'a, 'n>(
     view: &'a View,

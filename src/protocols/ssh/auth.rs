@@ -7,11 +7,12 @@
 use std::borrow::Cow;
 
 use argosy_auth::{
-    AuthError, AuthProgress, MissingMethod, PasswordChangeContext, PasswordChangeError, PasswordOutcome,
+    AuthError, AuthProgress, MissingMethod, PasswordChangeContext, PasswordChangeError, PasswordOutcome, keys,
 };
 use argosy_service::context::{FailedLogin, LoginRequest, SessionStartError};
+use argosy_service::reason::{Reason, ReasonCode};
 use argosy_session::Principal;
-use russh::keys::{Algorithm, Certificate, PublicKey};
+use russh::keys::{Algorithm, Certificate, HashAlg, PublicKey};
 use russh::server::{Auth, PublicKeyOffer, VerifiedPublicKey};
 use russh::{MethodKind, MethodSet};
 use zeroize::Zeroizing;
@@ -42,7 +43,7 @@ fn hidden_prompts(instructions: String, prompts: &[&'static str]) -> Auth {
 impl Drop for ConnectionHandler {
     fn drop(&mut self) {
         if let Some((user, method)) = self.login.abandoned_attempt() {
-            self.record_failure(user, method, ABANDONED_REASON.to_owned());
+            self.record_failure(user, method, Reason::new(ReasonCode::LoginAbandoned, ABANDONED_REASON));
         }
     }
 }
@@ -60,7 +61,7 @@ impl ConnectionHandler {
         super::auth_methods(self.login.missing_method())
     }
 
-    fn fail_login(&mut self, user: &str, method: &'static str, reason: String) -> Auth {
+    fn fail_login(&mut self, user: &str, method: &'static str, reason: Reason) -> Auth {
         self.fail_login_with_methods(user, method, reason, self.remaining_methods())
     }
 
@@ -69,7 +70,7 @@ impl ConnectionHandler {
         &mut self,
         user: &str,
         method: &'static str,
-        reason: String,
+        reason: Reason,
         methods: MethodSet,
     ) -> Auth {
         self.record_failure(user, method, reason);
@@ -80,7 +81,7 @@ impl ConnectionHandler {
         }
     }
 
-    fn record_failure(&self, user: &str, method: &'static str, reason: String) {
+    fn record_failure(&self, user: &str, method: &'static str, reason: Reason) {
         let failure = FailedLogin {
             user,
             peer: self.peer,
@@ -88,6 +89,7 @@ impl ConnectionHandler {
             protocol: PROTOCOL,
             method,
             certificate: None,
+            key_fingerprint: self.offered_key.as_deref().filter(|_| method == "publickey"),
         };
         self.service
             .node
@@ -102,7 +104,7 @@ impl ConnectionHandler {
         self.fail_login_with_methods(
             user,
             method,
-            error.to_string(),
+            Reason::from(&error),
             super::auth_methods(Some(MissingMethod::Key)),
         )
     }
@@ -138,7 +140,12 @@ impl ConnectionHandler {
                         let mut methods = self.remaining_methods();
                         methods.remove(MethodKind::Password);
                         let reason = format!("{reason}; use keyboard-interactive authentication to change it");
-                        self.fail_login_with_methods(user, "password", reason, methods)
+                        self.fail_login_with_methods(
+                            user,
+                            "password",
+                            Reason::new(ReasonCode::PasswordChangeRequired, reason),
+                            methods,
+                        )
                     }
                     Err(error) => self.require_key_first(user, error, "password"),
                 }
@@ -229,7 +236,10 @@ impl ConnectionHandler {
         self.fail_login(
             user,
             KEYBOARD_INTERACTIVE,
-            "no acceptable new password was entered".to_owned(),
+            Reason::new(
+                ReasonCode::PasswordChangeRequired,
+                "no acceptable new password was entered",
+            ),
         )
     }
 
@@ -239,10 +249,11 @@ impl ConnectionHandler {
         if !self.login.set_user(user) {
             return self.reject();
         }
+        self.offered_key = Some(keys::fingerprint(offer.public_key));
         match self.verify_key(user, offer.public_key, offer.algorithm) {
             Ok(_) => Auth::Accept,
             Err(_) if self.may_be_certified(offer.algorithm) => Auth::Accept,
-            Err(reason) => self.fail_login(user, "publickey", reason.to_string()),
+            Err(reason) => self.fail_login(user, "publickey", Reason::from(&reason)),
         }
     }
 
@@ -251,6 +262,7 @@ impl ConnectionHandler {
         if !self.login.set_user(user) {
             return self.reject();
         }
+        self.offered_key = Some(keys::fingerprint(key.public_key));
         let verified = self.verify_key(user, key.public_key, key.algorithm);
         self.finish_attempt(user, verified, "publickey").await
     }
@@ -261,6 +273,7 @@ impl ConnectionHandler {
         if !self.login.set_user(user) {
             return self.reject();
         }
+        self.offered_key = Some(certificate.public_key().fingerprint(HashAlg::Sha256).to_string());
         let authenticator = &self.service.node.authenticator;
         let verified = authenticator.authenticate_certificate(user, certificate, &self.service.name, self.peer.ip());
         self.finish_attempt(user, verified, "publickey").await
@@ -325,7 +338,7 @@ impl ConnectionHandler {
                 Auth::Accept
             }
             Err(reason) => {
-                let rejection = self.fail_login(user, method, reason.to_string());
+                let rejection = self.fail_login(user, method, Reason::from(&reason));
                 // The session limit can be reported to the client only after authentication succeeds. `auth_succeeded`
                 // disconnects in the same step, and the connection is unusable without a session anyway.
                 if self.session_limit_message.is_some() {

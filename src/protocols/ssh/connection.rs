@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_net::{AcceptedConnection, BUSY_MESSAGE, ConnectionState, is_untrusted_proxy_header};
+use argosy_service::reason::{Reason, ReasonCode};
 use argosy_session::{CloseReason, RegisteredSession};
 use russh::Disconnect;
 use russh::server::Handle;
@@ -34,15 +35,14 @@ struct Termination {
     /// The disconnect message to send, or `None` if the peer is already gone.
     disconnect: Option<(Disconnect, String)>,
     /// The reason recorded in the journal.
-    reason: String,
+    reason: Reason,
 }
 
 impl Termination {
-    fn by_server(code: Disconnect, text: impl Into<String>) -> Self {
-        let text = text.into();
+    fn by_server(code: ReasonCode, text: &str) -> Self {
         Self {
-            disconnect: Some((code, text.clone())),
-            reason: text,
+            disconnect: Some((Disconnect::ByApplication, text.to_owned())),
+            reason: Reason::new(code, text),
         }
     }
 
@@ -54,7 +54,7 @@ impl Termination {
         };
         Self {
             disconnect: Some((Disconnect::ByApplication, text)),
-            reason: reason.to_string(),
+            reason: reason.into(),
         }
     }
 }
@@ -90,7 +90,7 @@ pub(super) async fn serve(service: Arc<SshService>, prepared: Arc<PreparedConfig
     let socket = Socket::new(stream, control.clone(), flow.clone());
     let started = tokio::select! {
         started = timeout_at(login_deadline, russh::server::run_stream(prepared.config.clone(), socket, handler)) => started,
-        _ = drain.started() => return record_rejection(&service, &state, peer, "the service is shutting down".to_owned()),
+        _ = drain.started() => return record_rejection(&service, &state, peer, Reason::new(ReasonCode::Shutdown, "the service is shutting down")),
     };
     let mut running = match started {
         Ok(Ok(running)) => running,
@@ -98,8 +98,8 @@ pub(super) async fn serve(service: Arc<SshService>, prepared: Arc<PreparedConfig
         Ok(Err(russh::Error::IO(error))) if is_untrusted_proxy_header(&error) => return,
         failed => {
             let reason = match failed {
-                Ok(Err(error)) => format!("SSH handshake failed: {error}"),
-                _ => "SSH handshake timed out".to_owned(),
+                Ok(Err(error)) => Reason::new(ReasonCode::HandshakeFailed, format!("SSH handshake failed: {error}")),
+                _ => Reason::new(ReasonCode::Timeout, "SSH handshake timed out"),
             };
             record_rejection(&service, &state, peer, reason);
             return;
@@ -124,13 +124,22 @@ pub(super) async fn serve(service: Arc<SshService>, prepared: Arc<PreparedConfig
             reason: match result {
                 Ok(()) => {
                     sent_disconnect.send_replace(true);
-                    "the client closed the connection".to_owned()
+                    Reason::new(ReasonCode::Success, "the client closed the connection")
                 }
                 Err(russh::Error::Join(_)) => {
                     tracing::error!(%peer, "SSH connection task panicked; other connections are not affected");
-                    "internal server error".to_owned()
+                    Reason::new(ReasonCode::Internal, "internal server error")
                 }
-                Err(error) => format!("connection error: {error}"),
+                Err(error) => {
+                    let code = match error {
+                        russh::Error::IO(_) | russh::Error::HUP | russh::Error::Disconnect | russh::Error::KeepaliveTimeout => {
+                            ReasonCode::ConnectionLost
+                        }
+                        russh::Error::NoCommonAlgo { .. } => ReasonCode::HandshakeFailed,
+                        _ => ReasonCode::ProtocolError,
+                    };
+                    Reason::new(code, format!("connection error: {error}"))
+                }
             },
         },
         termination = supervisor.watch() => termination,
@@ -206,14 +215,14 @@ impl Supervisor {
                     if logged_in && !expired && self.flow.is_busy() {
                         self.control.touch();
                     } else if expired || self.control.last_active() + DRAIN_QUIET_PERIOD <= Instant::now() {
-                        return Termination::by_server(Disconnect::ByApplication, "the service is shutting down");
+                        return Termination::by_server(ReasonCode::Shutdown, "the service is shutting down");
                     }
                 }
                 () = idle_expired => {
                     // A transfer may pause for any time, for example while a slow client empties its buffers.
                     let has_open_files = self.registered.as_ref().is_some_and(|registered| self.vfs.has_open_handles(registered.session()));
                     if !self.flow.is_busy() && !has_open_files && self.control.last_active() == last_active {
-                        return Termination::by_server(Disconnect::ByApplication, "the node is drained; please reconnect");
+                        return Termination::by_server(ReasonCode::Shutdown, "the node is drained; please reconnect");
                     }
                     last_busy = Some(Instant::now()).filter(|_| self.control.last_active() == last_active);
                 }
@@ -224,24 +233,27 @@ impl Supervisor {
                         self.permit = None;
                     }
                     Notification::Stalled => {
-                        return Termination::by_server(Disconnect::ByApplication, "the client stopped reading");
+                        return Termination::by_server(ReasonCode::Timeout, "the client stopped reading");
                     }
                     Notification::TooManyClosedChannels => {
-                        return Termination::by_server(Disconnect::ByApplication, "too many channels used; please reconnect");
+                        return Termination::by_server(ReasonCode::Limit, "too many channels used; please reconnect");
                     }
                 },
                 () = self.state.evicted(), if !logged_in => {
-                    return Termination::by_server(Disconnect::TooManyConnections, BUSY_MESSAGE);
+                    return Termination {
+                        disconnect: Some((Disconnect::TooManyConnections, BUSY_MESSAGE.to_owned())),
+                        reason: Reason::new(ReasonCode::Limit, BUSY_MESSAGE),
+                    };
                 }
                 () = sleep_until(self.login_deadline), if !logged_in => {
-                    return Termination::by_server(Disconnect::ByApplication, "login timed out");
+                    return Termination::by_server(ReasonCode::Timeout, "login timed out");
                 }
                 () = sleep_until(idle_at), if logged_in && !self.idle_timeout.is_zero() => {
                     // A connection with a request in flight is not idle.
                     if self.flow.is_busy() {
                         self.control.touch();
                     } else if self.control.last_active() + self.idle_timeout <= Instant::now() {
-                        return Termination::by_server(Disconnect::ByApplication, "the session was idle for too long");
+                        return Termination::by_server(ReasonCode::Timeout, "the session was idle for too long");
                     }
                 }
             }
@@ -260,12 +272,11 @@ impl Supervisor {
     }
 }
 
-fn record_rejection(service: &SshService, state: &ConnectionState, peer: std::net::SocketAddr, reason: String) {
+fn record_rejection(service: &SshService, state: &ConnectionState, peer: std::net::SocketAddr, reason: Reason) {
     if state.is_recorded_by_listener() {
         return;
     }
-    let journal = &service.node.journal;
     service
-        .rejected_connection_log
-        .record_rejected_connection(journal, &service.name, peer, &reason);
+        .node
+        .record_rejected_connection(&service.rejected_connection_log, &service.name, peer, reason);
 }

@@ -39,6 +39,8 @@ pub(super) struct ConnectionHandler {
     pub(super) notifications: mpsc::Sender<Notification>,
     pub(super) prepared: Arc<PreparedConfig>,
     pub(super) login: LoginState,
+    /// The fingerprint of the key or certificate in the latest `publickey` request, for events.
+    pub(super) offered_key: Option<String>,
     pub(super) session: Option<Arc<argosy_session::Session>>,
     /// The disconnect message for an authenticated user who has reached a session limit.
     pub(super) session_limit_message: Option<String>,
@@ -76,6 +78,7 @@ impl ConnectionHandler {
             flow,
             notifications,
             login: LoginState::default(),
+            offered_key: None,
             session: None,
             session_limit_message: None,
             publish_on_logout: None,

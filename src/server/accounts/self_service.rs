@@ -5,9 +5,9 @@
 
 use argosy_auth::{AccountWriteError, AccountWriter, CredentialChange};
 use argosy_cluster::{Cluster, RequestId};
-use argosy_events::{Event, Journal};
+use argosy_events::{Event, Journal, ReasonCode, Requester};
 use argosy_model::catalog::{
-    Actor, Catalog, Command, Kind, ObjectKey, Outcome, Precondition, Rejection, Spec, Transaction,
+    Actor, Catalog, Command, Kind, ObjectKey, Outcome, Precondition, Rejection, Spec, Transaction, inherit,
 };
 use argosy_model::clock::Clock;
 use futures_util::future::BoxFuture;
@@ -70,6 +70,7 @@ impl SelfServiceWriter {
         let (action, subject) = (change.action, change.subject.clone());
         match self.propose_change(change).await {
             Ok(revision) => self.journal.record(Event::CredentialChanged {
+                groups: inherit::group_names(&self.cluster.view(), account.as_str()),
                 account,
                 peer,
                 protocol,
@@ -79,19 +80,19 @@ impl SelfServiceWriter {
             }),
             Err(AccountWriteError::Stale) => return Err(AccountWriteError::Stale),
             Err(error) => {
-                let (actor, from) = (format!("account {account}"), peer.to_string());
+                let requester = Requester {
+                    actor: format!("account {account}"),
+                    account: Some(account),
+                    peer: Some(peer),
+                    protocol,
+                    ..Requester::default()
+                };
                 let reason = error.to_string();
                 self.journal.record(match error {
-                    AccountWriteError::Unknown(_) => Event::ChangeOutcomeUnknown {
-                        actor,
-                        from,
-                        protocol,
-                        reason,
-                    },
+                    AccountWriteError::Unknown(_) => Event::ChangeOutcomeUnknown { requester, reason },
                     AccountWriteError::Stale | AccountWriteError::Rejected(_) => Event::ChangeRejected {
-                        actor,
-                        from,
-                        protocol,
+                        code: ReasonCode::Invalid,
+                        requester,
                         reason,
                     },
                 });

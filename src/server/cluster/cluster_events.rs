@@ -1,5 +1,5 @@
 //! Journals cluster changes as this node observes them: members joining, changing roles and leaving, leader changes,
-//! and quorum loss.
+//! peer outages and quorum loss.
 //!
 //! Administrator requests are recorded by the admin API. A rejected join is recorded by the node that received it.
 
@@ -74,6 +74,13 @@ struct StatusTracker {
     leader: Option<(NodeId, u64)>,
     last_quorum_contact: Instant,
     quorum_lost: bool,
+    outages: BTreeMap<NodeId, Outage>,
+}
+
+/// A period in which another node does not respond.
+struct Outage {
+    since: Instant,
+    recorded: bool,
 }
 
 impl StatusTracker {
@@ -83,12 +90,14 @@ impl StatusTracker {
             leader: None,
             last_quorum_contact: now,
             quorum_lost: false,
+            outages: BTreeMap::new(),
         }
     }
 
     /// Returns the events for everything that changed since the last call.
     fn update(&mut self, now: Instant, status: &ClusterStatus) -> Vec<Event> {
         let mut events = self.update_members(&status.members);
+        events.extend(self.update_outages(now, status));
         let leader = status.leader.map(|leader| (leader, status.term));
         if let Some((id, term)) = leader.filter(|_| leader != self.leader) {
             self.leader = leader;
@@ -110,6 +119,34 @@ impl StatusTracker {
         } else if since_quorum >= threshold && !self.quorum_lost {
             self.quorum_lost = true;
             events.push(Event::QuorumLost);
+        }
+        events
+    }
+
+    fn update_outages(&mut self, now: Instant, status: &ClusterStatus) -> Vec<Event> {
+        self.outages.retain(|id, _| status.members.contains_key(id));
+        let mut events = Vec::new();
+        for (id, link) in &status.peers {
+            let Some(member) = status.members.get(id) else { continue };
+            let (target, target_id) = (member.name.clone(), id.0);
+            if !link.reachable {
+                let outage = self.outages.entry(*id).or_insert(Outage {
+                    since: now,
+                    recorded: false,
+                });
+                if !outage.recorded && now.saturating_duration_since(outage.since) >= limits::PEER_DOWN_THRESHOLD {
+                    outage.recorded = true;
+                    events.push(Event::PeerDown { target, target_id });
+                }
+            } else if let Some(outage) = self.outages.remove(id).filter(|outage| outage.recorded) {
+                let duration = now.saturating_duration_since(outage.since);
+                let duration_ms = u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
+                events.push(Event::PeerUp {
+                    target,
+                    target_id,
+                    duration_ms,
+                });
+            }
         }
         events
     }
@@ -179,6 +216,28 @@ pub(in crate::server) mod tests {
             log_fsyncs: 0,
             log_fsync_seconds: 0.0,
             health: Default::default(),
+        }
+    }
+
+    #[test]
+    fn records_each_peer_outage_once_and_ignores_one_failed_probe() {
+        let (started, mut status) = (Instant::now(), status(&[(1, true), (2, false)], None, 1, true));
+        let mut tracker = StatusTracker::new(started, &status);
+        for (second, reachable, expected) in [
+            (0, false, None),
+            (1, true, None),
+            (2, false, None),
+            (4, false, Some("peer-down")),
+            (60, false, None),
+            (61, true, Some("peer-up")),
+            (62, true, None),
+            (63, false, None),
+            (65, false, Some("peer-down")),
+        ] {
+            status.peers.entry(NodeId(2)).or_default().reachable = reachable;
+            let events = tracker.update(started + Duration::from_secs(second), &status);
+            let names: Vec<_> = events.iter().map(Event::name).collect();
+            assert_eq!(names, Vec::from_iter(expected), "at {second}");
         }
     }
 

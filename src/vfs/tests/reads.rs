@@ -94,6 +94,9 @@ async fn counts_bytes_per_session_and_once_per_node() {
     assert_eq!(transferred(), (1000, 1000));
     // The session's final event reports the same bytes, which must not be counted again.
     journal.record(Event::SessionEnded {
+        groups: Vec::new(),
+        service: alice.session.service.clone(),
+        code: argosy_events::ReasonCode::Success,
         account: alice.session.account().clone(),
         peer: alice.session.peer,
         protocol: "sftp",

@@ -277,7 +277,7 @@ async fn change_password(
     match auth::change_password(connection, &name, old, Zeroizing::new(request.new)).await {
         Ok(_) => Ok(response::empty(StatusCode::NO_CONTENT)),
         Err(PasswordChangeError::Auth(error)) => {
-            auth::record_failed_password(connection, &name, error.to_string());
+            auth::record_failed_password(connection, &name, (&error).into());
             Err(Box::new(RequestAuthError::InvalidCredentials.to_response_for(head)))
         }
         Err(PasswordChangeError::Policy(violations)) => {

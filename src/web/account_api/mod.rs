@@ -50,7 +50,7 @@ pub async fn confirm_password(
         .await
         .map(drop)
         .map_err(|error| {
-            auth::record_failed_password(connection, account, error.to_string());
+            auth::record_failed_password(connection, account, (&error).into());
             let text = "The password is incorrect, or there have been too many attempts. Nothing was changed";
             SelfServiceError::Forbidden(text.to_owned())
         })

@@ -185,7 +185,7 @@ pub(super) async fn change_password(connection: &Connection, head: &Parts, body:
     let principal = match auth::change_password(connection, account.as_str(), old, new).await {
         Ok(principal) => principal,
         Err(PasswordChangeError::Auth(error)) => {
-            auth::record_failed_password(connection, account.as_str(), error.to_string());
+            auth::record_failed_password(connection, account.as_str(), (&error).into());
             return context
                 .render_invalid(
                     "The current password is incorrect. Your password wasn’t changed.",

@@ -113,7 +113,7 @@ pub(super) async fn post(connection: &Connection, body: &mut Incoming) -> Respon
             }
             Err(PasswordChangeError::Auth(error)) => {
                 form.change_password = false;
-                Err(error.to_string())
+                Err(error)
             }
         }
     } else {
@@ -125,12 +125,12 @@ pub(super) async fn post(connection: &Connection, body: &mut Incoming) -> Respon
                 form.message = &text;
                 return form.to_response(connection, StatusCode::OK);
             }
-            Err(reason) => Err(reason.to_string()),
+            Err(error) => Err(error),
         }
     };
     let result = match authenticated {
         Ok((principal, method)) => start_session(connection, &principal, method, form.next).await,
-        Err(reason) => Err(LoginError::Rejected(reason)),
+        Err(error) => Err(LoginError::Rejected((&error).into())),
     };
     match result {
         Ok(response) => response,

@@ -23,6 +23,7 @@ use tokio::time::Instant;
 use super::backoff::{FailureCounters, FailureKey, truncate_username};
 use super::bans::{BanEntry, BanIndex, BanIndexCache};
 use super::slots::{AttemptSlot, AttemptSlots};
+use crate::AuthError;
 use crate::bounded_map::BoundedMap;
 use crate::limits::{FAILURE_REPORT_TIMEOUT, MAX_RECENT_LOGINS, MAX_REMEMBERED_ATTEMPTS, RECENT_LOGIN_TTL_SECONDS};
 
@@ -80,9 +81,9 @@ impl FailureReporter for Standalone {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Lockout {
     /// Reject before checking the credential. The client already knows that its address is blocked.
-    Immediate(String),
+    Immediate(AuthError),
     /// Reject after checking the credential, as if it were wrong, to avoid revealing that the account exists.
-    AfterVerification(String),
+    AfterVerification(AuthError),
 }
 
 /// The type of credential in a login attempt.
@@ -172,19 +173,21 @@ impl Throttle {
         let view = (self.views)();
         let (index, now) = (self.bans.get(&view), self.clock.now());
         if let Some(ban) = index.address_ban(client_ip, now) {
-            return Some(Lockout::Immediate(format!("{client_ip} is {ban}")));
+            return Some(Lockout::Immediate(AuthError::Banned(format!("{client_ip} is {ban}"))));
         }
         // Other clients in a banned IPv6 prefix can still use passwords from addresses with a recent login.
         if method == AuthMethod::Password
             && let Some(ban) = index.password_ban(client_ip, now)
             && !(ban.is_wide_prefix && self.has_recent_login(username, client_ip))
         {
-            return Some(Lockout::Immediate(format!(
+            return Some(Lockout::Immediate(AuthError::Banned(format!(
                 "password logins from {client_ip} are {ban}"
-            )));
+            ))));
         }
         if let Some(ban) = self.account_ban(&index, username, client_ip, method) {
-            return Some(Lockout::AfterVerification(format!("the account is {ban}")));
+            return Some(Lockout::AfterVerification(AuthError::Banned(format!(
+                "the account is {ban}"
+            ))));
         }
         self.local_lockout(&view.settings(), username, client_ip, method)
     }
@@ -234,16 +237,16 @@ impl Throttle {
                 .failures
                 .unsettled(&FailureKey::unreported(client_ip), settings, now);
             return exceeds_share(failures, throttle.max_failures_per_address).then(|| {
-                Lockout::Immediate(format!(
+                Lockout::Immediate(AuthError::Throttled(format!(
                     "{failures} failed logins from {client_ip}: this node's limit while the leader does not respond"
-                ))
+                )))
             });
         }
         if exceeds_share(address_failures, throttle.max_failures_per_address) {
             let text = format!(
                 "{address_failures} failed logins from {client_ip}: this node's limit while there is no leader"
             );
-            return Some(Lockout::Immediate(text));
+            return Some(Lockout::Immediate(AuthError::Throttled(text)));
         }
         let mut prefixes = failed_prefixes.into_iter();
         if let Some((prefix, failures)) =
@@ -252,14 +255,14 @@ impl Throttle {
         {
             let network = prefix.network;
             let text = format!("{failures} failed logins from {network}: this node's limit while there is no leader");
-            return Some(Lockout::Immediate(text));
+            return Some(Lockout::Immediate(AuthError::Throttled(text)));
         }
         if exceeds_share(account_failures, throttle.max_failures_per_account)
             && !self.has_recent_login(username, client_ip)
         {
             let text =
                 format!("{account_failures} failed logins to the account: this node's limit while there is no leader");
-            return Some(Lockout::AfterVerification(text));
+            return Some(Lockout::AfterVerification(AuthError::Throttled(text)));
         }
         None
     }

@@ -1,4 +1,4 @@
-//! The event reference. Doc comments do not exist at run time, so it is read from the source of the `Event` enum.
+//! The event reference. Doc comments do not exist at run time, so it is read from the source of `argosy-events`.
 
 use regex::Regex;
 
@@ -7,9 +7,42 @@ use super::{code_list, repository_path, table};
 const INTRODUCTION: &str = "\
 # Events
 
-Each node writes events to its journal, one JSON object per line. Every line has the fields `id`, `time`, `node`, `number`
-and `event`, followed by the fields listed here. `outcome` is `success`, `denied` or `error`, and `reason` accompanies the
-last two. If a path is not valid UTF-8, `path_hex` or `target_hex` has its exact bytes.
+Each node writes events to its journal, one JSON object per line.
+
+## Common fields
+
+Every event has these fields:
+
+| Field | Meaning |
+|---|---|
+| `id` | Identifies the event for ever: the ID of its journal and its sequence number. |
+| `time` | The node's local time with its UTC offset (RFC 3339). |
+| `node` | The node that recorded the event. |
+| `number`, `event` | The type of event. |
+| `severity` | `info`, `warning`, `error` or `critical`: that of the type or of the reason code, whichever is higher. |
+| `outcome` | `success`, `denied`, `error` or `aborted`. It follows from the reason code. |
+| `reason_code` | One of the [reason codes](#reason-codes). Match on this field, not on `reason`. |
+| `prev_hash`, `hash` | The links of the journal's hash chain. |
+
+These fields have the same meaning in every event that has them, and are omitted where they do not apply:
+
+| Field | Meaning |
+|---|---|
+| `reason` | A human-readable explanation. Its wording may change. |
+| `peer` | The client's address and port. Behind a load balancer, it is taken from the PROXY header. |
+| `account` | The account that a client used. |
+| `groups` | The account's direct and inherited groups at the time of the event. |
+| `actor` | Who made a change or an admin API request: an administrator, a local user or an account. |
+| `token` | The name of the API token that the administrator used. |
+| `local_user` | The operating system user, for the local socket and for commands on a stopped node. These have no `peer`. |
+| `protocol` | The client's protocol, `admin` for the admin API, or `offline` for a command on a stopped node. |
+| `service`, `session` | The service that the client connected to, and the ID of its session. |
+
+If a path is not valid UTF-8, a field such as `path_hex` has its exact bytes. Failed logins, rejected connections and denied
+admin API requests are rate limited; the `reason` of the next such event says how many were not recorded. Health checks and
+requests for metrics record no event.
+
+## Event types
 
 ";
 
@@ -20,11 +53,6 @@ fn find_all<const N: usize>(pattern: &str, text: &str) -> Vec<[String; N]> {
         std::array::from_fn(|index| found.get(index + 1).map_or("", |group| group.as_str()).to_owned())
     };
     regex.captures_iter(text).map(groups).collect()
-}
-
-/// Returns the first group of the first match of `pattern`.
-fn find(pattern: &str, text: &str) -> Option<String> {
-    find_all::<1>(pattern, text).into_iter().next().map(|[group]| group)
 }
 
 /// Matches the doc comments and attributes before a variant or field.
@@ -46,70 +74,80 @@ fn fields(source: &str, body: &str) -> Vec<(String, String)> {
     let mut found = Vec::new();
     let pattern = format!("{PREAMBLE} *(?:pub )?([a-z_0-9]+): ([^,\n]+)");
     for [preamble, name, type_name] in find_all::<3>(&pattern, body) {
-        let undocumented = |[key]: [String; 1]| (key, String::new());
-        if preamble.contains("rename = \"event\"") {
+        if preamble.contains("serde(skip)") {
+            continue;
+        } else if type_name == "EventOutcome" {
+            found.push(("reason".to_owned(), String::new()));
             continue;
         } else if preamble.contains("serde(flatten)") {
-            let [attributes, body] = definition(source, &type_name);
-            found.extend(
-                find_all::<1>("(?:tag|content) = \"([a-z_]+)\"", &attributes)
-                    .into_iter()
-                    .map(undocumented),
-            );
+            let [_, body] = definition(source, type_name.trim_start_matches("Box<").trim_end_matches('>'));
             found.extend(fields(source, &body));
             continue;
-        } else if let Some(function) = find("flatten, serialize_with = \"json::([a-z_]+)\"", &preamble) {
-            let body = find(&format!(r"fn {function}<((?s:.*?))\n\}}"), source).unwrap();
-            let keys = find_all::<1>(r#"\("([a-z_]+)","#, &body).into_iter();
-            found.extend(keys.filter(|[key]| *key != name).map(undocumented));
         }
         found.push((name, doc(&preamble)));
     }
     found
 }
 
-fn row(name: &str, number: &str, meaning: &str, fields: &[(String, String)]) -> (u32, [String; 4]) {
-    assert!(!meaning.is_empty(), "event {name} has no doc comment");
+/// Returns the documented fields, each after `separator`.
+fn notes(fields: &[(String, String)], separator: &str) -> String {
     let documented = fields.iter().filter(|(_, doc)| !doc.is_empty());
-    let notes: String = documented.map(|(name, doc)| format!("<br>`{name}`: {doc}")).collect();
-    let names = code_list(fields.iter().map(|(name, _)| name));
-    let cells = [
-        format!("`{name}`"),
-        number.to_owned(),
-        meaning.to_owned() + &notes,
-        names,
-    ];
-    (number.parse().unwrap(), cells)
+    documented
+        .map(|(name, doc)| format!("{separator}`{name}`: {doc}"))
+        .collect()
+}
+
+fn names(fields: &[(String, String)]) -> String {
+    code_list(fields.iter().map(|(name, _)| name))
+}
+
+fn reason_codes(source: &str) -> String {
+    let pattern = format!(r#"{PREAMBLE} *\w+ = \("(.*)", (\w+), (\w+)\),"#);
+    let rows = find_all::<4>(&pattern, source)
+        .into_iter()
+        .map(|[preamble, name, outcome, severity]| {
+            [
+                format!("`{name}`"),
+                outcome.to_lowercase(),
+                severity.to_lowercase(),
+                doc(&preamble),
+            ]
+        });
+    table(["Code", "Outcome", "Severity", "Meaning"], rows)
 }
 
 pub fn page() -> String {
     let read = |file: &str| std::fs::read_to_string(repository_path("src/events").join(file)).unwrap();
-    let source = read("lib.rs") + &read("json.rs");
-    let ([_, events], mut rows) = (definition(&source, "Event"), Vec::new());
-    for [variant, number] in find_all::<2>(r"Self::([A-Za-z]+)(?: \{ \.\. \})? => ([0-9]+),", &source) {
-        let pattern = format!(r"(?m)^{PREAMBLE}    {variant}(?:,| \{{([^}}]*)\}})");
-        let [preamble, body] = find_all::<2>(&pattern, &events).remove(0);
-        let words = find_all::<1>("([A-Z][a-z]*)", &variant).into_iter();
-        let name = words.map(|[word]| word.to_lowercase()).collect::<Vec<_>>().join("-");
-        rows.push(row(&name, &number, &doc(&preamble), &fields(&source, &body)));
-    }
-    // Every variant except `FileOperation` has a number of its own.
-    assert_eq!(rows.len() + 1, find_all::<1>("(?m)^    ([A-Z])", &events).len());
-
-    let [_, verbs] = definition(&source, "FileVerb");
-    for [preamble, variant, number] in find_all::<3>(&format!("{PREAMBLE} *([A-Za-z]+) = ([0-9]+),"), &verbs) {
-        let name = find(&format!("FileVerb::{variant} => \"(.*)\""), &source).unwrap();
-        let mut row = row(&name, &number, &doc(&preamble), &[]);
-        row.1[3] = "[file operation](#fields-of-file-operations)".to_owned();
-        rows.push(row);
-    }
-    rows.sort();
-    let rows = rows.into_iter().map(|(_, cells)| cells);
+    let source = ["event.rs", "file.rs", "request.rs"].map(read).concat();
+    let pattern = r#"((?: *///.*\n)+) *#\[event\((\d+), "([a-z-]+)"(?:, (\w+))?.*\n *\w+(?:,| \{([^}]*)\})"#;
+    let mut events = find_all::<5>(pattern, &source);
+    assert_eq!(events.len(), argosy_events::EVENT_NAMES.len());
+    events.sort_by_key(|[_, number, ..]| number.parse::<u32>().unwrap());
+    let rows = events.into_iter().map(|[preamble, number, name, severity, body]| {
+        let fields = fields(&source, &body);
+        // File operations share one severity and one set of fields.
+        let (severity, names) = match severity.as_str() {
+            "" => (
+                "info".to_owned(),
+                "[file operation](#fields-of-file-operations)".to_owned(),
+            ),
+            _ => (severity.to_lowercase(), names(&fields)),
+        };
+        [
+            format!("`{name}`"),
+            number,
+            severity,
+            doc(&preamble) + &notes(&fields, "<br>"),
+            names,
+        ]
+    });
     let [_, operation] = definition(&source, "FileOperation");
-    let (_, [.., notes, names]) = row("file operation", "0", ".", &fields(&source, &operation));
+    let operation = fields(&source, &operation);
     format!(
-        "{INTRODUCTION}{}\n## Fields of file operations\n\n{names}{}\n",
-        table(["Event", "Number", "Meaning", "Fields"], rows),
-        notes.replacen("<br>", "\n<br>", 1).replace("<br>", "\n- "),
+        "{INTRODUCTION}{}\n## Fields of file operations\n\n{}.\n{}\n\n## Reason codes\n\n{}",
+        table(["Event", "Number", "Severity", "Meaning", "Fields"], rows),
+        names(&operation),
+        notes(&operation, "\n- "),
+        reason_codes(&read("reason.rs")),
     )
 }

@@ -54,6 +54,8 @@ pub fn page() -> String {
     let mut rows: Vec<_> = definition.captures_iter(&code).map(row).collect();
     rows.sort();
     rows.dedup();
+    // The default value of a field, such as the name of a table, is not a metric.
+    let code = code.replace("#[default(\"", "");
     for found in Regex::new(r#""(argosy_[a-z_0-9]*[a-z0-9])""#)
         .unwrap()
         .captures_iter(&code)

@@ -6,6 +6,7 @@ use argosy_auth::{AuthError, AuthProgress};
 use argosy_model::catalog::DataPeer;
 use argosy_net::tls::TlsConfigError;
 use argosy_service::context::{FailedLogin, LoginRequest, SessionStartError};
+use argosy_service::reason::{Reason, ReasonCode};
 use argosy_session::Principal;
 use tokio::time::Instant;
 use zeroize::Zeroizing;
@@ -150,15 +151,17 @@ impl Connection {
                     certificate: None,
                     ..self.failed_login(user, method)
                 };
-                self.record_failed_login(&attempt, text.clone());
-                Err(self.disconnect(&text).await)
+                self.record_failed_login(&attempt, Reason::new(ReasonCode::Limit, &text));
+                Err(self.disconnect(ReasonCode::Limit, &text).await)
             }
             Err(SessionStartError::Rejected(reason)) => {
-                self.record_failed_login(&self.failed_login(user, method), reason.to_string());
+                self.record_failed_login(&self.failed_login(user, method), Reason::from(&reason));
                 self.state.on_login_failed();
                 self.failed_logins += 1;
                 if self.failed_logins >= self.settings.spec.max_login_attempts {
-                    return Err(self.disconnect("too many failed login attempts").await);
+                    return Err(self
+                        .disconnect(ReasonCode::Limit, "too many failed login attempts")
+                        .await);
                 }
                 self.send_reply(&Reply::new(530, "Login incorrect.")).await
             }
@@ -173,10 +176,11 @@ impl Connection {
             protocol: self.protocol(),
             method,
             certificate: self.certificate.as_ref(),
+            key_fingerprint: None,
         }
     }
 
-    fn record_failed_login(&self, attempt: &FailedLogin<'_>, reason: String) {
+    fn record_failed_login(&self, attempt: &FailedLogin<'_>, reason: Reason) {
         self.service
             .node
             .record_failed_login(&self.service.failed_login_log, attempt, reason);
@@ -187,14 +191,16 @@ impl Connection {
         if let Some(registered) = self.registered.take() {
             self.service
                 .node
-                .record_session_end(&registered, "client sent REIN".to_owned());
+                .record_session_end(&registered, Reason::new(ReasonCode::Success, "client sent REIN"));
             self.login_deadline = Instant::now() + self.settings.spec.login_grace.0;
         }
         // A connection keeps the settings that it started with. If they have changed (for example, to require TLS), the
         // next login must not use the old ones.
         let latest = self.service.node.settings(&self.service.name);
         if latest.is_none_or(|latest| latest.spec != self.settings.spec) {
-            return Err(self.disconnect("service settings changed; please reconnect").await);
+            return Err(self
+                .disconnect(ReasonCode::Shutdown, "service settings changed; please reconnect")
+                .await);
         }
         self.send_reply(&reply).await
     }

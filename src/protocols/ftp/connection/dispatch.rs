@@ -6,6 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 use std::sync::Arc;
 
 use argosy_model::catalog::PassiveAddress;
+use argosy_service::reason::ReasonCode;
 use argosy_session::Credential;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
@@ -47,7 +48,9 @@ impl Connection {
                 self.bad_lines += u32::from(contains_nul || reply.code == 500);
                 self.send_reply(&reply).await?;
                 if self.bad_lines > MAX_BAD_LINES {
-                    return Err(self.disconnect("too many invalid commands").await);
+                    return Err(self
+                        .disconnect(ReasonCode::ProtocolError, "too many invalid commands")
+                        .await);
                 }
                 Ok(())
             }
@@ -88,7 +91,11 @@ impl Connection {
             match self.control.framer.next_line() {
                 Ok(Some(line)) => self.on_line(line).await?,
                 Ok(None) => break,
-                Err(_) => return Err(self.disconnect("command line too long").await),
+                Err(_) => {
+                    return Err(self
+                        .disconnect(ReasonCode::ProtocolError, "command line too long")
+                        .await);
+                }
             }
         }
         let is_transfer = self.job.as_ref().is_some_and(Job::is_transfer);

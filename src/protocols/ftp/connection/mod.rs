@@ -16,6 +16,7 @@ use std::time::Duration;
 use argosy_model::catalog::{Network, Object, Service, ServiceKind};
 use argosy_model::x509::ClientCertificate;
 use argosy_net::{AcceptedConnection, BUSY_MESSAGE, ConnectionState, Drain, Permit, contains};
+use argosy_service::reason::{Reason, ReasonCode};
 use argosy_session::{CloseReason, Principal, RegisteredSession};
 use ipnet::IpNet;
 use tokio::sync::Semaphore;
@@ -36,8 +37,8 @@ use job::{Job, JobOutcome};
 enum ConnectionEndError {
     #[error(transparent)]
     Control(#[from] ControlError),
-    #[error("{0}")]
-    ClosedByServer(String),
+    #[error("{1}")]
+    ClosedByServer(ReasonCode, String),
     #[error("{0}")]
     SessionClosed(CloseReason),
     #[error("TLS negotiation failed: {0}")]
@@ -50,6 +51,28 @@ enum ConnectionEndError {
     DisconnectedInTransfer,
     #[error("client disconnected at the end of an upload; the file was not published")]
     DisconnectedBeforePublish,
+}
+
+impl ConnectionEndError {
+    fn to_reason(&self) -> Reason {
+        let code = match self {
+            Self::Quit => ReasonCode::Success,
+            Self::ClosedByServer(code, _) => *code,
+            Self::SessionClosed(reason) => return reason.into(),
+            Self::Control(ControlError::ClientCertificate(error))
+            | Self::Tls(ControlError::ClientCertificate(error)) => Reason::from(error).code,
+            Self::Tls(_)
+            | Self::Control(ControlError::Handshake(_) | ControlError::Config(_) | ControlError::Resumption(_)) => {
+                ReasonCode::HandshakeFailed
+            }
+            Self::Control(ControlError::ReplyTimeout) => ReasonCode::Timeout,
+            Self::Disconnected | Self::Control(ControlError::Closed | ControlError::Io(_)) => {
+                ReasonCode::ConnectionLost
+            }
+            Self::DisconnectedInTransfer | Self::DisconnectedBeforePublish => ReasonCode::Interrupted,
+        };
+        Reason::new(code, self)
+    }
 }
 
 /// A control connection.
@@ -115,14 +138,13 @@ enum ConnectionEvent {
 /// Serves one connection.
 pub(super) async fn serve(service: Arc<FtpService>, settings: Arc<Object<Service>>, accepted: AcceptedConnection) {
     let peer = accepted.peer;
-    let record_rejection = |reason: String| {
-        let journal = &service.node.journal;
+    let record_rejection = |reason: Reason| {
         service
-            .rejection_log
-            .record_rejected_connection(journal, &service.name, peer, &reason);
+            .node
+            .record_rejected_connection(&service.rejection_log, &service.name, peer, reason);
     };
     let Some(mut connection) = Connection::new(&service, settings, accepted) else {
-        return record_rejection("the random number generator failed".to_owned());
+        return record_rejection(Reason::new(ReasonCode::Internal, "the random number generator failed"));
     };
     let reason = match connection.greet().await {
         Ok(()) => connection.run().await,
@@ -131,9 +153,9 @@ pub(super) async fn serve(service: Arc<FtpService>, settings: Arc<Object<Service
     // Cancel the job before its session ends.
     connection.job = None;
     match connection.registered.take() {
-        Some(registered) => service.node.record_session_end(&registered, reason.to_string()),
+        Some(registered) => service.node.record_session_end(&registered, reason.to_reason()),
         None if connection.control.rejection_recorded || connection.admission.is_recorded_by_listener() => {}
-        None => record_rejection(reason.to_string()),
+        None => record_rejection(reason.to_reason()),
     }
     // Release the connection slot now; it need not be held while the client reads the TLS alert.
     connection.permit = None;
@@ -208,10 +230,10 @@ impl Connection {
     }
 
     /// Sends a best-effort 421 reply with `reason` and closes the connection.
-    async fn disconnect(&mut self, reason: &str) -> ConnectionEndError {
+    async fn disconnect(&mut self, code: ReasonCode, reason: &str) -> ConnectionEndError {
         let _ = self.send_reply(&Reply::new(421, to_sentence(reason))).await;
         self.control.close().await;
-        ConnectionEndError::ClosedByServer(reason.to_owned())
+        ConnectionEndError::ClosedByServer(code, reason.to_owned())
     }
 
     /// Runs the event loop and returns the reason why the connection ended.
@@ -297,8 +319,10 @@ impl Connection {
                 self.drain_deadline = Some(deadline);
                 self.close_if_draining().await
             }
-            ConnectionEvent::IdleExpired => Err(self.disconnect("the node is drained; please reconnect").await),
-            ConnectionEvent::Evicted => Err(self.disconnect(BUSY_MESSAGE).await),
+            ConnectionEvent::IdleExpired => Err(self
+                .disconnect(ReasonCode::Shutdown, "the node is drained; please reconnect")
+                .await),
+            ConnectionEvent::Evicted => Err(self.disconnect(ReasonCode::Limit, BUSY_MESSAGE).await),
             ConnectionEvent::Tick => self.check_timeouts().await,
         }
     }
@@ -308,7 +332,9 @@ impl Connection {
         if self.drain_deadline.is_none() || self.job.is_some() {
             return Ok(());
         }
-        Err(self.disconnect("service is shutting down; try again later").await)
+        Err(self
+            .disconnect(ReasonCode::Shutdown, "service is shutting down; try again later")
+            .await)
     }
 
     /// Notifies the client that its session was closed, without revealing what an administrator changed.
@@ -318,7 +344,7 @@ impl Connection {
             CloseReason::Revoked(_) => "access settings changed; session closed".to_owned(),
             other => other.to_string(),
         };
-        self.disconnect(&message).await;
+        self.disconnect(Reason::from(reason).code, &message).await;
         ConnectionEndError::SessionClosed(reason.clone())
     }
 
@@ -342,7 +368,7 @@ impl Connection {
         }
         if self.registered.is_none() {
             if self.login_deadline <= now {
-                return Err(self.disconnect("login timeout").await);
+                return Err(self.disconnect(ReasonCode::Timeout, "login timeout").await);
             }
             return Ok(());
         }
@@ -354,7 +380,7 @@ impl Connection {
         }
         let idle = self.settings.spec.idle.0;
         if !idle.is_zero() && self.last_activity + idle <= now {
-            return Err(self.disconnect("idle timeout").await);
+            return Err(self.disconnect(ReasonCode::Timeout, "idle timeout").await);
         }
         Ok(())
     }

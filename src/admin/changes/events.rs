@@ -1,0 +1,103 @@
+//! Records the outcome of a proposed change in the journal, with the fields that it changed.
+
+use argosy_cluster::{Committed, ProposeError};
+use argosy_events::{Event, Requester};
+use argosy_model::catalog::history::Record;
+use argosy_model::catalog::{Kind, OperationalOp, Outcome, Transaction};
+use serde_json::{Value, json};
+
+use super::diff::ObjectDiff;
+use super::history;
+use crate::problem::Problem;
+use crate::security::authn::Caller;
+use crate::{AdminApi, limits};
+
+pub(super) async fn record_outcome(
+    api: &AdminApi,
+    caller: &Caller,
+    transaction: &Transaction,
+    result: &Result<Committed<Outcome>, ProposeError>,
+) {
+    let rejected = |problem: Problem| Event::ChangeRejected {
+        requester: caller.requester(),
+        code: problem.kind.reason_code(),
+        reason: problem.detail,
+    };
+    let event = match result {
+        Ok(Committed { revision, outcome }) => match outcome {
+            Outcome::Applied => catalog_changed(api, caller.requester(), transaction, *revision).await,
+            Outcome::Rejected(rejection) => rejected(Problem::from_rejection(rejection)),
+        },
+        Err(error @ ProposeError::OutcomeUnknown { .. }) => Event::ChangeOutcomeUnknown {
+            requester: caller.requester(),
+            reason: error.to_string(),
+        },
+        Err(error) => rejected(Problem::from_propose(error)),
+    };
+    api.journal.record(event);
+}
+
+async fn catalog_changed(api: &AdminApi, requester: Requester, transaction: &Transaction, revision: u64) -> Event {
+    let mut objects = list_objects(api, transaction, revision);
+    let object_count = objects.len();
+    objects.truncate(limits::MAX_EVENT_OBJECTS);
+    // Only the history has the exact previous versions. A view from before the proposal could miss a concurrent change.
+    let records = history::read(api, Some((revision, 0)), objects.len().max(1), false).await;
+    let records = records.unwrap_or_else(|problem| {
+        tracing::warn!(revision, error = %problem.detail, "failed to read the changed fields for an event");
+        Vec::new()
+    });
+    let records = records.iter().filter(|(_, record)| record.revision == revision);
+    let mut space = limits::MAX_EVENT_CHANGES_BYTES;
+    let changes = records.map(|(_, record)| describe(record)).filter(|change| {
+        let remaining = space.checked_sub(change.to_string().len());
+        space = remaining.unwrap_or(space);
+        remaining.is_some()
+    });
+    Event::CatalogChanged {
+        requester,
+        revision,
+        objects,
+        object_count,
+        changes: changes.collect(),
+    }
+}
+
+fn list_objects(api: &AdminApi, transaction: &Transaction, revision: u64) -> Vec<String> {
+    let puts = transaction
+        .puts
+        .iter()
+        .map(|(name, spec)| format!("put {} `{name}`", spec.kind().as_str()));
+    // The catalog also deletes the join tokens of an issuer who loses access.
+    let view = api.cluster.view();
+    let deleted = view.deleted.since(revision.saturating_sub(1)).into_iter().flatten();
+    let join_tokens = deleted
+        .filter(|(at, key)| *at == revision && key.kind == Kind::JoinToken && !transaction.deletes.contains(key))
+        .map(|(_, key)| key);
+    let deletes = transaction
+        .deletes
+        .iter()
+        .chain(join_tokens)
+        .map(|key| format!("delete {key}"));
+    let jobs = transaction.operational.iter().filter_map(|operation| match operation {
+        OperationalOp::Pause { .. } => Some("pause jobs".to_owned()),
+        OperationalOp::Resume => Some("resume jobs".to_owned()),
+        _ => None,
+    });
+    puts.chain(deletes).chain(jobs).collect()
+}
+
+/// Describes the change to one object. It contains only what a viewer can read.
+fn describe(record: &Record) -> Value {
+    let [before, after] = [&record.before, &record.after].map(|object| object.as_ref().map(|object| &object.spec));
+    let mut diff = ObjectDiff::between(record.key.clone(), before, after);
+    if let (None, Some(created)) = (before, after) {
+        diff.fields = super::diff::initial_fields(created);
+    }
+    for field in &mut diff.fields {
+        if field.to_string().len() > limits::MAX_EVENT_VALUES_BYTES {
+            *field = json!({ "field": field["field"] });
+        }
+    }
+    diff.to_json()
+}

@@ -1,0 +1,109 @@
+//! Why a login failed or a connection ended, as recorded in the journal.
+
+use argosy_auth::AuthError;
+pub use argosy_events::ReasonCode;
+use argosy_session::CloseReason;
+
+use crate::context::SessionStartError;
+
+/// The `reason_code` and `reason` of an event. Neither is sent to the client.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Reason {
+    /// The reason code.
+    pub code: ReasonCode,
+    /// The human-readable explanation.
+    pub text: String,
+}
+
+impl Reason {
+    /// Creates a reason.
+    pub fn new(code: ReasonCode, text: impl std::fmt::Display) -> Self {
+        Self {
+            code,
+            text: text.to_string(),
+        }
+    }
+}
+
+impl From<&CloseReason> for Reason {
+    fn from(reason: &CloseReason) -> Self {
+        let code = match reason {
+            CloseReason::Revoked(_) => ReasonCode::Revoked,
+            CloseReason::SignedOut => ReasonCode::Success,
+            CloseReason::Administrator => ReasonCode::ClosedByAdministrator,
+            CloseReason::ServiceDisabled | CloseReason::Stopping => ReasonCode::Shutdown,
+        };
+        Self::new(code, reason)
+    }
+}
+
+impl From<&SessionStartError> for Reason {
+    fn from(error: &SessionStartError) -> Self {
+        match error {
+            SessionStartError::Rejected(error) => error.into(),
+            SessionStartError::TooManySessions(limit) => Self::new(ReasonCode::Limit, limit),
+        }
+    }
+}
+
+impl From<&AuthError> for Reason {
+    fn from(error: &AuthError) -> Self {
+        use AuthError as E;
+        let code = match error {
+            E::Busy => ReasonCode::Busy,
+            E::Stale(_) => ReasonCode::Stale,
+            E::Random(_) | E::VerificationFailed => ReasonCode::Internal,
+            E::PasswordChangeFailed(_) => ReasonCode::Unavailable,
+            E::ServiceRemoved | E::SessionClosed(CloseReason::ServiceDisabled | CloseReason::Stopping) => {
+                ReasonCode::Shutdown
+            }
+            E::SessionClosed(_) | E::PasswordRemoved | E::PasswordChanged | E::PasswordChangedDuringLogin => {
+                ReasonCode::Revoked
+            }
+            E::ConnectionClosing => ReasonCode::LoginAbandoned,
+            E::Throttled(_) => ReasonCode::Throttled,
+            E::Banned(_) => ReasonCode::Banned,
+            E::MustChangePassword(_) | E::PasswordChangeNeedsKey => ReasonCode::PasswordChangeRequired,
+            E::UnknownAccount => ReasonCode::UnknownAccount,
+            E::NoPassword | E::EmptyPassword | E::WrongPassword => ReasonCode::WrongPassword,
+            E::AccountDisabled => ReasonCode::AccountDisabled,
+            E::AccountExpired => ReasonCode::AccountExpired,
+            E::AccountInactive(_) => ReasonCode::AccountInactive,
+            E::AccountNetwork(_) | E::ServiceNetwork(_) | E::CertificateNetwork(_) => ReasonCode::NetworkNotAllowed,
+            E::AccountHours(_) | E::ServiceHours(_) => ReasonCode::OutsideHours,
+            E::ServiceNotAllowed => ReasonCode::ServiceNotAllowed,
+            E::UnknownKey(_) | E::Key(_) | E::WrongPrincipal(_) | E::WrongSubject(_) | E::AccountMismatch => {
+                ReasonCode::UnknownKey
+            }
+            E::KeyExpired(_) | E::TokenExpired | E::CertificateExpired => ReasonCode::CredentialExpired,
+            E::TokenDeleted | E::MalformedToken | E::TokenOfOtherAccount | E::UnknownToken => ReasonCode::InvalidToken,
+            E::SshCertificateRevoked(_) | E::CertificateRevoked | E::StaleCrl => ReasonCode::CertificateRevoked,
+            E::HostCertificate
+            | E::CertificateSignature(_)
+            | E::CertificateKey(_)
+            | E::NoPrincipal
+            | E::CertificateTooLarge
+            | E::InvalidSourceAddress
+            | E::ForcedCommand
+            | E::UnknownCriticalOption(_)
+            | E::UntrustedAuthority
+            | E::CertificateNotYetValid
+            | E::TrustPath(_)
+            | E::InvalidCertificate(_) => ReasonCode::InvalidCertificate,
+            E::PasswordNotAllowed
+            | E::KeyNotAllowed
+            | E::PasswordAndKeyRequired
+            | E::PasswordRequired
+            | E::KeyRequired
+            | E::DsaNotAllowed
+            | E::SignatureAlgorithm(_)
+            | E::ClientCertificateRequired
+            | E::ClientCertificatesOff
+            | E::SessionCertificateMissing
+            | E::RepeatedMethod
+            | E::Incomplete
+            | E::NoCredential => ReasonCode::MethodNotAllowed,
+        };
+        Self::new(code, error)
+    }
+}
