@@ -8,8 +8,9 @@ use super::metrics::{Counter, CounterVec, HistogramVec, Metrics};
 use super::{Event, EventOutcome, ReasonCode};
 
 /// Operations whose duration is that of a file transfer.
-const TRANSFERS: [&str; 5] = [
+const TRANSFERS: [&str; 6] = [
     "file-uploaded",
+    "file-edited",
     "file-downloaded",
     "upload-aborted",
     "upload-appended",
@@ -121,7 +122,8 @@ impl Counters {
                 let outcome = code.outcome().as_str();
                 let labels = [cause, name, outcome, operation.protocol, operation.service.as_str()];
                 self.operations.with(labels).add(1);
-                if operation.outcome == EventOutcome::Success {
+                // An arrival repeats the duration of the operation that caused it.
+                if operation.outcome == EventOutcome::Success && operation.verb != crate::FileVerb::Arrived {
                     let histogram = if TRANSFERS.contains(&name) {
                         &self.transfer_duration
                     } else {

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use argosy_model::ids::{Name, SessionId};
 use argosy_model::path::VirtualPath;
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 
 use crate::{EventOutcome, json};
 
@@ -31,6 +31,75 @@ pub struct FileOperation {
     /// The second path of a rename or hard link, or the target of a symbolic link.
     #[serde(flatten, serialize_with = "json::target")]
     pub target: Option<VirtualPath>,
+    #[serde(flatten)]
+    pub details: Box<FileDetails>,
+}
+
+/// The fields of a [`FileOperation`] that are omitted where they do not apply.
+#[derive(Debug, Clone, Default, Serialize)]
+pub struct FileDetails {
+    /// The account's direct and indirect groups at the time of the event.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub groups: Vec<Name>,
+    /// The storage that holds `path`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub storage: Option<Name>,
+    /// The location of `path` below the root of its storage.
+    #[serde(flatten, serialize_with = "storage_path")]
+    pub storage_path: Option<VirtualPath>,
+    /// The storage that holds `target`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub target_storage: Option<Name>,
+    /// The location of `target` below the root of its storage.
+    #[serde(flatten, serialize_with = "target_storage_path")]
+    pub target_storage_path: Option<VirtualPath>,
+    /// The size of the whole file in bytes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub size: Option<u64>,
+    /// The SHA-256 of the whole file in hexadecimal, if the setting `audit.hash_files` is on.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sha256: Option<String>,
+    /// How a file arrived: `upload`, `edit`, `rename`, `copy` or `link`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub via: Option<ArrivalRoute>,
+    /// The path from which an arrived file was renamed, copied or linked.
+    #[serde(flatten, serialize_with = "source")]
+    pub source: Option<VirtualPath>,
+}
+
+/// How a file came to be at its path.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ArrivalRoute {
+    /// A client sent a new file, or replaced one.
+    Upload,
+    /// A client wrote an existing file in place, up to its end.
+    Edit,
+    /// A file was renamed or moved within its storage.
+    Rename,
+    /// The server copied a file, possibly to move it to another storage.
+    Copy,
+    /// A hard link was created.
+    Link,
+}
+
+fn storage_path<S: Serializer>(path: &Option<VirtualPath>, serializer: S) -> Result<S::Ok, S::Error> {
+    optional_path("storage_path", path.as_ref(), serializer)
+}
+
+fn target_storage_path<S: Serializer>(path: &Option<VirtualPath>, serializer: S) -> Result<S::Ok, S::Error> {
+    optional_path("target_storage_path", path.as_ref(), serializer)
+}
+
+fn source<S: Serializer>(path: &Option<VirtualPath>, serializer: S) -> Result<S::Ok, S::Error> {
+    optional_path("source", path.as_ref(), serializer)
+}
+
+fn optional_path<S: Serializer>(key: &str, path: Option<&VirtualPath>, serializer: S) -> Result<S::Ok, S::Error> {
+    match path {
+        Some(path) => json::path_fields(key, path, serializer),
+        None => serializer.serialize_none(),
+    }
 }
 
 /// Defines [`FileVerb`]. Each variant has the attribute `#[event(NUMBER, NAME)]`.
@@ -56,7 +125,7 @@ macro_rules! file_verbs {
 }
 
 file_verbs! {
-    /// An upload ended.
+    /// An upload was published, possibly under a temporary name.
     #[event(20, "file-uploaded")]
     Uploaded,
     /// A download ended.
@@ -83,7 +152,7 @@ file_verbs! {
     /// A hard or symbolic link was created.
     #[event(28, "linked")]
     Linked,
-    /// An upload was interrupted, or its client never closed the file.
+    /// An upload or edit was interrupted, failed or was rejected.
     #[event(29, "upload-aborted")]
     UploadAborted,
     /// A file could not be opened. A successful open is recorded as a transfer when the file is closed.
@@ -95,7 +164,13 @@ file_verbs! {
     /// A download was interrupted.
     #[event(32, "download-aborted")]
     DownloadAborted,
-    /// A client requested the checksum of a file by its path.
+    /// A client requested the checksum of a file by its path, or the server finished a `sha256` in the background.
     #[event(33, "file-hashed")]
     Hashed,
+    /// A complete file appeared under a name that is not temporary. See [File events](../concepts/file-events.md).
+    #[event(34, "file-arrived")]
+    Arrived,
+    /// An existing file was appended to or changed in place.
+    #[event(35, "file-edited")]
+    Edited,
 }

@@ -79,7 +79,7 @@ pub(super) fn target<S: Serializer>(target: &Option<VirtualPath>, serializer: S)
 }
 
 /// Writes the field `key`. If the path is not UTF-8, that text is lossy and `<key>_hex` has the exact bytes.
-fn path_fields<S: Serializer>(key: &str, path: &VirtualPath, serializer: S) -> Result<S::Ok, S::Error> {
+pub(super) fn path_fields<S: Serializer>(key: &str, path: &VirtualPath, serializer: S) -> Result<S::Ok, S::Error> {
     let mut map = serializer.serialize_map(None)?;
     match std::str::from_utf8(path.as_bytes()) {
         Ok(text) => map.serialize_entry(key, text)?,
@@ -117,6 +117,7 @@ mod tests {
             outcome,
             path: VirtualPath::parse(path).unwrap(),
             target: target.map(|target| VirtualPath::parse(target).unwrap()),
+            details: Box::default(),
         })
     }
 

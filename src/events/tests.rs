@@ -20,6 +20,7 @@ fn operation(verb: FileVerb) -> Event {
         session: SessionId(1),
         path: VirtualPath::root(),
         target: None,
+        details: Box::default(),
         bytes: 0,
         duration_us: 0,
         service: name(),
@@ -127,6 +128,8 @@ fn client_events() -> Vec<(u32, &'static str, Event)> {
         (31, "upload-appended", operation(FileVerb::UploadAppended)),
         (32, "download-aborted", operation(FileVerb::DownloadAborted)),
         (33, "file-hashed", operation(FileVerb::Hashed)),
+        (34, "file-arrived", operation(FileVerb::Arrived)),
+        (35, "file-edited", operation(FileVerb::Edited)),
     ]
 }
 

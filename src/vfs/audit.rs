@@ -3,8 +3,8 @@
 //! A path-based change is recorded by the pool thread that performs it. The change completes even if the client
 //! disconnects before the response, and the caller would then no longer be there to record it.
 
-use argosy_events::{Event, EventOutcome, FileOperation, FileVerb, ReasonCode};
-use argosy_model::catalog::Operation;
+use argosy_events::{Event, EventOutcome, FileDetails, FileOperation, FileVerb, ReasonCode};
+use argosy_model::catalog::{Operation, inherit};
 use argosy_model::path::VirtualPath;
 
 use super::resolve::{MountedPath, OpContext};
@@ -60,22 +60,72 @@ impl OpContext {
         target: Option<&VirtualPath>,
         result: Result<T, VfsError>,
     ) -> Result<T, VfsError> {
-        self.record(verb, path, target, 0, result.as_ref().err());
+        self.record(verb, path, target, result.as_ref().err());
         result
     }
 
-    /// Records an operation that has just finished. Events for successful operations inside a staged folder are
-    /// deferred until the folder is published.
+    /// Records an operation that has just finished.
     pub(super) fn record(
         &self,
         verb: FileVerb,
         path: &VirtualPath,
         target: Option<&VirtualPath>,
-        bytes: u64,
         error: Option<&VfsError>,
     ) {
-        let succeeded = error.is_none() && !matches!(verb, FileVerb::UploadAborted | FileVerb::DownloadAborted);
-        let event = Event::FileOperation(FileOperation {
+        self.emit(self.describe(verb, path, target, error));
+    }
+
+    /// Records `event`. Events for successful operations inside a staged folder are deferred until the folder is
+    /// published.
+    pub(super) fn emit(&self, event: FileOperation) {
+        let succeeded = event.outcome == EventOutcome::Success;
+        match self.staged_dir_at(&event.path).filter(|_| succeeded) {
+            Some(staged_dir) => staged_dir.record(Event::FileOperation(event)),
+            None => self.inner.journal.record(Event::FileOperation(event)),
+        }
+    }
+
+    /// Returns the event for an operation on paths, which it locates by the account's current mounts.
+    pub(super) fn describe(
+        &self,
+        verb: FileVerb,
+        path: &VirtualPath,
+        target: Option<&VirtualPath>,
+        error: Option<&VfsError>,
+    ) -> FileOperation {
+        let locate = |path: &VirtualPath| {
+            let mounted = self.locate(path).ok()??;
+            Some((mounted.storage.name.clone(), mounted.storage_path(path)?))
+        };
+        let mut event = self.new_event(verb, path, error);
+        event.target = target.cloned();
+        let details = &mut *event.details;
+        (details.storage, details.storage_path) = locate(path).unzip();
+        (details.target_storage, details.target_storage_path) = target.and_then(locate).unzip();
+        event
+    }
+
+    /// Returns the event for an operation on the file that was requested as `mounted` and found at `resolved`.
+    pub(super) fn describe_resolved(
+        &self,
+        verb: FileVerb,
+        mounted: &MountedPath,
+        resolved: &VirtualPath,
+        error: Option<&VfsError>,
+    ) -> FileOperation {
+        let mut event = self.new_event(verb, &mounted.path, error);
+        event.details.storage = Some(mounted.storage.name.clone());
+        event.details.storage_path = mounted.storage_path(resolved);
+        event
+    }
+
+    fn new_event(&self, verb: FileVerb, path: &VirtualPath, error: Option<&VfsError>) -> FileOperation {
+        let view = (self.inner.view)();
+        let account = view.accounts.get(self.session.account());
+        let groups = account.and_then(|account| inherit::groups(&view, &account.spec).ok());
+        let groups = groups.into_iter().flatten().map(|group| group.name.clone()).collect();
+        let interrupted = |reason: &str| EventOutcome::Failed(ReasonCode::Interrupted, reason.to_owned());
+        FileOperation {
             verb,
             account: self.session.account().clone(),
             peer: self.peer,
@@ -83,25 +133,21 @@ impl OpContext {
             protocol: self.protocol,
             session: self.session.id,
             path: path.clone(),
-            target: target.cloned(),
-            bytes,
+            target: None,
+            bytes: 0,
             duration_us: u64::try_from(self.age().as_micros()).unwrap_or(u64::MAX),
             outcome: match (error, verb) {
                 (Some(error), _) => error.into(),
-                (None, FileVerb::UploadAborted) => EventOutcome::Failed(
-                    ReasonCode::Interrupted,
-                    "the upload ended before the client completed and closed the file".to_owned(),
-                ),
-                (None, FileVerb::DownloadAborted) => EventOutcome::Failed(
-                    ReasonCode::Interrupted,
-                    "the download ended before the end of the file".to_owned(),
-                ),
+                (None, FileVerb::UploadAborted) => {
+                    interrupted("the upload ended before the client completed and closed the file")
+                }
+                (None, FileVerb::DownloadAborted) => interrupted("the download ended before the end of the file"),
                 (None, _) => EventOutcome::Success,
             },
-        });
-        match self.staged_dir_at(path).filter(|_| succeeded) {
-            Some(staged_dir) => staged_dir.record(event),
-            None => self.inner.journal.record(event),
+            details: Box::new(FileDetails {
+                groups,
+                ..FileDetails::default()
+            }),
         }
     }
 }
@@ -124,12 +170,12 @@ impl Vfs {
     }
 
     /// Like `change_path`, for two paths on the same storage. Both must be authorized.
-    pub(super) async fn change_path_pair(
+    pub(super) async fn change_path_pair<T: 'static>(
         context: &OpContext,
         operations: (Operation, Operation),
         paths: (&VirtualPath, &VirtualPath),
-        job: impl FnOnce(&OpContext, MountedPath, MountedPath) -> Result<(), VfsError> + Send + 'static,
-        record: impl Fn(&OpContext, Result<(), VfsError>) -> Result<(), VfsError> + Clone + Send + 'static,
+        job: impl FnOnce(&OpContext, MountedPath, MountedPath) -> Result<T, VfsError> + Send + 'static,
+        record: impl Fn(&OpContext, Result<T, VfsError>) -> Result<(), VfsError> + Clone + Send + 'static,
     ) -> Result<(), VfsError> {
         let job_record = record.clone();
         let job = move |context: &OpContext, first: MountedPath, second: MountedPath| {

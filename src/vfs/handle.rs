@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures_util::future::Either;
 
 use super::audit::event_recorder;
+use super::content_hash::DownloadHash;
 use super::file::OpenFileInner;
 use super::handle_authz::CachedPermission;
 use super::rate_limit::Direction;
@@ -80,6 +81,7 @@ impl OpenFile {
     pub async fn read_chunk(&self, offset: u64, length: usize) -> Result<Chunk, VfsError> {
         let file = self.inner()?;
         file.check_read(offset, length)?;
+        let pending_hash = file.download_hash.as_deref().map(DownloadHash::start_read);
         Self::prepare_read(file).await?;
         let charge = file.throttle(Direction::Download, length as u64).await?;
         let mut chunk = file.context.inner.buffers.take(length);
@@ -90,6 +92,9 @@ impl OpenFile {
             chunk = Self::run(file, move |file| file.read_rest(offset, chunk, filled)).await?;
         }
         charge.refund((length - chunk.len()) as u64);
+        if let Some(pending_hash) = pending_hash {
+            pending_hash.finish(offset, chunk.as_ref()).await;
+        }
         file.count_read(chunk.len());
         Ok(chunk)
     }
@@ -111,6 +116,9 @@ impl OpenFile {
         let mut chunk = file.context.inner.buffers.take(length);
         if file.read_cached(offset, chunk.as_mut_slice()) != (length, true) {
             return None;
+        }
+        if let Some(hash) = &file.download_hash {
+            hash.record_read(offset, chunk.as_ref());
         }
         file.count_read(length);
         Some(chunk.into())
@@ -194,18 +202,22 @@ impl OpenFile {
         }
     }
 
-    /// Changes attributes of the open file.
+    /// Changes attributes of the open file. A successful change of an unpublished upload is part of that upload and has
+    /// no event of its own.
     pub async fn set_attributes(&self, change: &AttributeChange) -> Result<(), VfsError> {
         let file = self.inner()?;
         let context = file.context.for_new_operation();
         let record = event_recorder(FileVerb::AttributesSet, &file.mounted.path, None);
+        let (job_change, job_context, job_record) = (change.clone(), context.clone(), record.clone());
+        let apply = move |file: &OpenFileInner| match file.set_attributes(&job_change) {
+            Ok(()) if file.is_unpublished() => Ok(()),
+            result => job_record(&job_context, result),
+        };
         // Truncating may free a lot of memory, which is too slow to do inline.
         if file.is_in_memory() && change.size.is_none() && !file.is_undecided() {
-            return record(&context, file.set_attributes(change));
+            return apply(file.as_ref());
         }
-        let (change, job_context, job_record) = (change.clone(), context.clone(), record.clone());
-        let job = move |file: &OpenFileInner| Ok(job_record(&job_context, file.set_attributes(&change)));
-        let result = Self::run(file, job).await;
+        let result = Self::run(file, move |file| Ok(apply(file))).await;
         result.unwrap_or_else(|error| record(&context, Err(error)))
     }
 

@@ -146,7 +146,11 @@ impl OpenFile {
         target_offset: u64,
     ) -> Result<u64, VfsError> {
         let mut copied = 0;
-        let mut use_kernel_copy = source.mounted.storage.name == target.mounted.storage.name && !target.append;
+        let _ = target.io_state.copied_from.set(source.mounted.path.clone());
+        // The data of a kernel copy would bypass the upload's hash.
+        let mut use_kernel_copy = source.mounted.storage.name == target.mounted.storage.name
+            && !target.append
+            && target.upload_hash().is_none();
         while copied < length {
             source.check_read(source_offset + copied, 0)?;
             target.check_write(target_offset.saturating_add(copied), 0)?;

@@ -23,9 +23,11 @@
 //! - Blocking work runs on a per-storage thread pool. Only work that is served from memory runs on the caller's thread:
 //!   reads from the page cache, cached lookups and opens on local file systems, and small uploads to tmpfs.
 
+mod arrival;
 mod audit;
 mod buffers;
 mod case;
+mod content_hash;
 mod data_dirs;
 mod fast_path;
 mod file;
@@ -63,7 +65,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
-use argosy_events::{FileVerb, Journal};
+use argosy_events::{ArrivalRoute, FileVerb, Journal};
 use argosy_model::catalog::{AgeSource, Object, Operation, Storage, View, ViewSource};
 use argosy_model::clock::Clock;
 use argosy_model::ids::Name;
@@ -71,7 +73,9 @@ use argosy_model::path::VirtualPath;
 use argosy_session::Session;
 use bytes::Bytes;
 use parking_lot::Mutex;
+use tokio::sync::Semaphore;
 
+use arrival::new_name_recorder;
 use audit::event_recorder;
 use case::CaseSensitivity;
 use data_dirs::DataDirs;
@@ -109,6 +113,8 @@ pub struct Vfs {
     peer: Option<SocketAddr>,
     /// The staged folder that is being filled through this handle, if any.
     staged_dir: Option<Arc<staged::staged_dir::StagedDir>>,
+    /// Whether files that are created or renamed through this handle are recorded as `file-arrived`.
+    records_arrivals: bool,
 }
 
 struct Inner {
@@ -127,6 +133,8 @@ struct Inner {
     faults: Faults,
     buffers: Arc<BufferPool>,
     rate_limiter: Arc<RateLimiter>,
+    /// Limits the files that are hashed after their event was recorded.
+    background_hashes: Arc<Semaphore>,
     /// Next ID for [`Vfs::for_client`].
     next_client: AtomicU64,
     /// Returns the time since the last confirmed leader contact. While unset, the view is never considered stale.
@@ -171,6 +179,7 @@ impl Vfs {
                 faults,
                 buffers: Arc::default(),
                 rate_limiter: Arc::default(),
+                background_hashes: Arc::new(Semaphore::new(limits::MAX_BACKGROUND_HASHES)),
                 next_client: AtomicU64::new(1),
                 leader_contact_age: OnceLock::new(),
             }),
@@ -178,6 +187,7 @@ impl Vfs {
             client: Some(0),
             peer: None,
             staged_dir: None,
+            records_arrivals: true,
         }
     }
 
@@ -228,6 +238,7 @@ impl Vfs {
         );
         let mut context = OpContext::new(self.inner.clone(), session.clone(), origin, self.client);
         context.staged_dir.clone_from(&self.staged_dir);
+        context.records_arrivals = self.records_arrivals;
         context
     }
 
@@ -307,7 +318,7 @@ impl Vfs {
         let context = self.context(session);
         let result = Self::open_file(&context, path, options).await;
         if let Err(error) = &result {
-            context.record(FileVerb::OpenFailed, path, None, 0, Some(error));
+            context.record(FileVerb::OpenFailed, path, None, Some(error));
         }
         result
     }
@@ -397,7 +408,13 @@ impl Vfs {
     /// Removes a file or a link.
     pub async fn remove(&self, session: &Arc<Session>, path: &VirtualPath) -> Result<(), VfsError> {
         let context = self.context(session);
-        let record = event_recorder(FileVerb::Deleted, path, None);
+        let removed = path.clone();
+        let record = move |context: &OpContext, result: Result<Option<u64>, VfsError>| {
+            let mut event = context.describe(FileVerb::Deleted, &removed, None, result.as_ref().err());
+            event.details.size = result.as_ref().ok().copied().flatten();
+            context.emit(event);
+            result.map(|_| ())
+        };
         Self::change_path(&context, [Operation::Delete], path, path_ops::remove, record).await
     }
 
@@ -415,7 +432,7 @@ impl Vfs {
         let context = self.context(session);
         let operations = (Operation::Rename, Operation::Rename);
         let job = move |context: &OpContext, from, to| rename_link::rename(context, from, to, overwrite);
-        let record = event_recorder(FileVerb::Renamed, from, Some(to));
+        let record = new_name_recorder(FileVerb::Renamed, ArrivalRoute::Rename, from, to);
         Self::change_path_pair(&context, operations, (from, to), job, record).await
     }
 
@@ -448,7 +465,7 @@ impl Vfs {
     ) -> Result<(), VfsError> {
         let context = self.context(session);
         let operations = (Operation::Links, Operation::Links);
-        let record = event_recorder(FileVerb::Linked, existing, Some(link));
+        let record = new_name_recorder(FileVerb::Linked, ArrivalRoute::Link, existing, link);
         Self::change_path_pair(
             &context,
             operations,

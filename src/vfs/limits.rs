@@ -53,6 +53,10 @@ pub const MAX_HEADER_BYTES: usize = 64;
 pub const BULK_STEP_BYTES: u64 = 64 * 1024 * 1024;
 /// Size of each read while hashing or copying.
 pub const BULK_READ_BYTES: usize = 256 * 1024;
+/// How long a response waits while a file is read back for the hash in its event.
+pub const MAX_HASH_DELAY: Duration = Duration::from_secs(5);
+/// Maximum number of files per node whose hash is completed in the background. Each occupies a pool thread.
+pub const MAX_BACKGROUND_HASHES: usize = 4;
 /// Maximum size of one write.
 pub const MAX_WRITE_BYTES: usize = 16 * 1024 * 1024;
 /// Maximum size of a file's property xattr. Many file systems allow less (ext4 about 4,000 bytes).

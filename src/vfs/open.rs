@@ -48,7 +48,7 @@ impl Vfs {
         if attributes.is_ok_and(|attributes| attributes.file_type == FileType::Folder) {
             return Ok(None);
         }
-        context.record(FileVerb::OpenFailed, path, None, 0, Some(&error));
+        context.record(FileVerb::OpenFailed, path, None, Some(&error));
         Err(error)
     }
 }
@@ -264,6 +264,7 @@ impl Opener<'_> {
             self.finish(mounted, path, Arc::new(fd), (reads, writes), None)
         };
         file.hidden_partial = hidden_partial;
+        file.download_hash = (file.write_permission.is_none() && context.inner.hashes_files()).then(Box::default);
         file.replaced_size = metadata.attributes.size;
         file.attributes_at_open = Some(metadata.attributes);
         // Prime the permission cache while `Access` is at hand, so that the first read or write need not rebuild it. A
@@ -388,6 +389,7 @@ impl Opener<'_> {
             staged,
             replaced_size: 0,
             hidden_partial: None,
+            download_hash: None,
             fs_kind,
             io_state: IoState::default(),
             write_queue: WriteQueue::default(),

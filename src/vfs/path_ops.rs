@@ -241,7 +241,9 @@ pub(super) fn remove_folder(context: &OpContext, mounted: MountedPath) -> Result
 }
 
 /// Removes a file or link. For the session's own upload or a partial upload, removes the staged file.
-pub(super) fn remove(context: &OpContext, mounted: MountedPath) -> Result<(), VfsError> {
+///
+/// Returns the size of a published file.
+pub(super) fn remove(context: &OpContext, mounted: MountedPath) -> Result<Option<u64>, VfsError> {
     check_not_mount(context, &mounted.path, VfsError::IsFolder)?;
     let resolved = context.resolve(mounted, false)?;
     context.authorize_resolved(Operation::Delete, &resolved)?;
@@ -250,15 +252,18 @@ pub(super) fn remove(context: &OpContext, mounted: MountedPath) -> Result<(), Vf
     if let Some(staged) = &own {
         staged.discard(context)?;
     }
-    if resolved.stat.is_none() {
+    let Some(stat) = &resolved.stat else {
         let removed = own.is_some() || partial::remove(context, &resolved)?;
-        return if removed { Ok(()) } else { Err(VfsError::NotFound) };
-    }
+        return if removed { Ok(None) } else { Err(VfsError::NotFound) };
+    };
+    let Attributes { file_type, size, .. } = stat.metadata.attributes;
     match rustix::fs::unlinkat(resolved.parent_fd()?, resolved.name(), AtFlags::empty()) {
         // The file was only the name reservation, which was removed with the upload.
-        Err(Errno::NOENT) if own.is_some() => Ok(()),
+        Err(Errno::NOENT) if own.is_some() => Ok(None),
         Err(errno) => Err(map_errno("removing the file", errno)),
-        Ok(()) => context.sync_parent(&resolved),
+        Ok(()) => context
+            .sync_parent(&resolved)
+            .map(|()| (file_type == FileType::File).then_some(size)),
     }
 }
 

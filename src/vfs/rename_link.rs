@@ -17,6 +17,7 @@ use bytes::Bytes;
 use rustix::fs::AtFlags;
 use rustix::io::Errno;
 
+use super::arrival::NewName;
 use super::local::{FaultPoint, StatHandle, is_staging, link_target, map_errno, rename_no_replace};
 use super::path_ops::{apply_own_rewrite, check_not_mount, own_upload};
 use super::resolve::{MountedPath, OpContext, ResolvedPath};
@@ -24,8 +25,8 @@ use super::staged::safe_unlink::remove_if;
 use super::staged::{parent_rename, partial};
 use super::{FileType, VfsError};
 
-/// Renames a file, link or folder.
-pub(super) fn rename(context: &OpContext, from: MountedPath, to: MountedPath, overwrite: bool) -> Result<(), VfsError> {
+/// Renames a file, link or folder. Returns the new name if it is that of a published file.
+pub(super) fn rename(context: &OpContext, from: MountedPath, to: MountedPath, overwrite: bool) -> Result<Option<NewName>, VfsError> {
     let reject_mount = |path: &VirtualPath| check_not_mount(context, path, VfsError::Denied(Operation::Rename));
     reject_mount(&from.path)?;
     reject_mount(&to.path)?;
@@ -51,7 +52,7 @@ pub(super) fn rename(context: &OpContext, from: MountedPath, to: MountedPath, ov
         check_no_gain(context, &from, &to)?;
     }
     if from.rel == to.rel {
-        return if overwrite { Ok(()) } else { Err(VfsError::Exists) };
+        return if overwrite { Ok(None) } else { Err(VfsError::Exists) };
     }
     let below_itself = to
         .rel
@@ -85,14 +86,17 @@ pub(super) fn rename(context: &OpContext, from: MountedPath, to: MountedPath, ov
             context.authorize_resolved(Operation::Overwrite, &from)?;
         }
         staged.move_to(context, to)?;
-        return old.map_or(Ok(()), |old| remove_old(context, &from, staged.folder(), old));
+        if let Some(old) = old {
+            remove_old(context, &from, staged.folder(), old)?;
+        }
+        return Ok(None);
     }
     move_on_disk(context, &from, &to, overwrite)?;
     if let Some(staged) = own_upload(context, &to) {
         // The session renamed a file over its own unfinished upload, which is discarded like any replaced file.
         let _ = staged.discard(context);
     }
-    Ok(())
+    Ok(NewName::new(from, to))
 }
 
 /// Removes the old file after the session has truncated and then renamed it. The old content would otherwise stay under
@@ -184,7 +188,7 @@ fn check_filters_on_both(context: &OpContext, from: &ResolvedPath, to: &Resolved
 ///
 /// Different grants apply under the new name, so the account must already hold every permission to modify the file at
 /// the existing name. Otherwise the link and read permissions would add up to write access.
-pub(super) fn create_hard_link(context: &OpContext, existing: MountedPath, link: MountedPath) -> Result<(), VfsError> {
+pub(super) fn create_hard_link(context: &OpContext, existing: MountedPath, link: MountedPath) -> Result<Option<NewName>, VfsError> {
     check_not_mount(context, &link.path, VfsError::Exists)?;
     let existing = context.resolve(existing, false)?;
     let link = context.resolve(link, false)?;
@@ -224,7 +228,8 @@ pub(super) fn create_hard_link(context: &OpContext, existing: MountedPath, link:
     let (source, target) = (existing.parent_fd()?, link.parent_fd()?);
     rustix::fs::linkat(source, existing.name(), target, link.name(), AtFlags::empty())
         .map_err(|errno| map_errno("linking", errno))?;
-    context.sync_parent(&link)
+    context.sync_parent(&link)?;
+    Ok(NewName::new(existing, link))
 }
 
 /// Creates a symbolic link and returns its path, with any links in its ancestors resolved.

@@ -26,6 +26,8 @@ pub(super) struct OpContext {
     pub(super) session: Arc<Session>,
     /// The staged folder that the operation is filling, if any.
     pub(super) staged_dir: Option<Arc<StagedDir>>,
+    /// Whether the operation may record `file-arrived`.
+    pub(super) records_arrivals: bool,
     /// Protocol name recorded in events, together with `peer`.
     pub(super) protocol: &'static str,
     pub(super) peer: SocketAddr,
@@ -56,6 +58,11 @@ impl MountedPath {
     /// Returns the path relative to the mount point.
     pub(super) fn path_in_mount(&self) -> &[u8] {
         self.path.relative_to(&self.mount_point).unwrap_or_default()
+    }
+
+    /// Returns the location on the storage of `path`, which is in this mount.
+    pub(super) fn storage_path(&self, path: &VirtualPath) -> Option<VirtualPath> {
+        VirtualPath::resolve(&self.folder, path.relative_to(&self.mount_point)?).ok()
     }
 
     /// Returns whether the account still has the same mount at this path.
@@ -180,6 +187,7 @@ impl OpContext {
             inner,
             session,
             staged_dir: None,
+            records_arrivals: true,
             protocol,
             peer,
             client,

@@ -84,7 +84,7 @@ impl Vfs {
         let context = self.context(session);
         let result = create(&context, new).await;
         if let Err(error) = &result {
-            context.record(FileVerb::OpenFailed, &new.path, None, 0, Some(error));
+            context.record(FileVerb::OpenFailed, &new.path, None, Some(error));
         }
         result
     }
@@ -148,7 +148,7 @@ impl Vfs {
             };
             resume_record::remove(&folder, location.id)?;
             // Record the event inside the job, because the client may have disconnected.
-            context.record(FileVerb::UploadAborted, &locked.record.path()?, None, 0, None);
+            context.record(FileVerb::UploadAborted, &locked.record.path()?, None, None);
             Ok(Some(()))
         });
         Ok(aborted.await?.is_some())
@@ -227,7 +227,7 @@ impl ResumableUpload {
                     .staged
                     .as_ref()
                     .map_or(0, |staged| staged.written_ranges().contiguous_len());
-                file.close(verb, None);
+                file.close(verb);
                 drop(file);
                 Ok(contiguous_len)
             })

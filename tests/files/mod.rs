@@ -1,6 +1,7 @@
 //! Folders, uploads and storage behavior.
 
 mod case;
+mod events;
 mod folders;
 mod overwrite;
 mod permissions;

@@ -213,7 +213,7 @@ fn interrupt_overwrite(cluster: &Cluster, service: &Service<'_>, line: &str, sto
     let event = &await_upload_events(cluster, &account, 1)[0];
     assert!(is_unchanged(&account), "`{line}` changed the file: {event}");
     // An interrupted tus request does not end its upload.
-    let is_aborted = event["event"] == "upload-aborted" && event["outcome"] == "error";
+    let is_aborted = event["event"] == "upload-aborted" && event["outcome"] == "aborted";
     assert!(is_aborted || event["event"] == "upload-appended", "`{line}`: {event}");
     account
 }

@@ -154,7 +154,7 @@ fn unclosed_upload_is_reported_and_published_only_on_request() {
             let published = name == "close-not-awaited" || publish && logged_out.contains(&name);
             let expected = match published {
                 true => (json!("file-uploaded"), json!("success"), Some(b"content".to_vec())),
-                false => (json!("upload-aborted"), json!("error"), None),
+                false => (json!("upload-aborted"), json!("aborted"), None),
             };
             let content = std::fs::read(account.home.join(name)).ok();
             assert_eq!(

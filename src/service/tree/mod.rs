@@ -208,9 +208,10 @@ impl TreeOps<'_> {
         to: &VirtualPath,
         backup_path: &VirtualPath,
     ) -> Result<Vec<EntryFailure>, VfsError> {
-        self.vfs.rename(self.session, to, backup_path, false).await?;
+        let backup_vfs = self.vfs.without_arrivals();
+        backup_vfs.rename(self.session, to, backup_path, false).await?;
         if let Err(error) = self.vfs.rename(self.session, from, to, false).await {
-            let _ = self.vfs.rename(self.session, backup_path, to, false).await;
+            let _ = backup_vfs.rename(self.session, backup_path, to, false).await;
             return Err(error);
         }
         match self.vfs.attributes(self.session, backup_path, false).await?.file_type {
@@ -264,25 +265,26 @@ impl TreeOps<'_> {
         copy: &CopyOver,
         cancel: oneshot::Receiver<()>,
     ) -> Result<Vec<EntryFailure>, VfsError> {
+        let entries = match !copy.is_file && copy.recursive {
+            true => self.walk(&copy.from).await?,
+            false => Vec::new(),
+        };
+        let vfs = &self.vfs.without_arrivals();
+        let temp_ops = TreeOps { vfs, session: self.session };
         let copied = if copy.is_file {
             tokio::select! {
-                copied = self.copy_file(&copy.from, &copy.temp_path, false) => copied.map(|()| Vec::new()),
+                copied = temp_ops.copy_file(&copy.from, &copy.temp_path, false) => copied.map(|()| Vec::new()),
                 error = wait_for_cancel(cancel) => Err(error),
             }
         } else {
-            let entries = if copy.recursive {
-                self.walk(&copy.from).await?
-            } else {
-                Vec::new()
-            };
-            self.copy_staged((&copy.from, &copy.temp_path), &entries, true, wait_for_cancel(cancel))
+            temp_ops.copy_staged((&copy.from, &copy.temp_path), &entries, true, wait_for_cancel(cancel))
                 .await
         };
         // A failed folder copy leaves nothing at the temporary path.
         let temp_may_exist = copy.is_file || copied.is_ok();
         let replaced = match copied {
             Ok(failures) => {
-                let not_removed = self.replace(&copy.temp_path, &copy.to, &copy.backup_path).await;
+                let not_removed = self.replace_with_copy(copy, &entries).await;
                 let failures = failures.into_iter().map(|failure| copy.map_to_destination(failure));
                 not_removed.map(|not_removed| failures.chain(not_removed).collect())
             }
@@ -295,6 +297,28 @@ impl TreeOps<'_> {
             };
         }
         replaced
+    }
+
+    /// Renames a finished copy of `entries` over the destination, and records the arrival of its files there.
+    async fn replace_with_copy(self, copy: &CopyOver, entries: &[TreeEntry]) -> Result<Vec<EntryFailure>, VfsError> {
+        let (vfs, session) = (&self.vfs.without_arrivals(), self.session);
+        let not_removed = TreeOps { vfs, session }.replace(&copy.temp_path, &copy.to, &copy.backup_path).await?;
+        let files = entries.iter().filter(|entry| entry.attributes.file_type == FileType::File);
+        let mut sources: Vec<&VirtualPath> = files.map(|entry| &entry.path).collect();
+        if copy.is_file {
+            sources.push(&copy.from);
+        }
+        for source in sources {
+            let path = match source.relative_to(&copy.from) {
+                None | Some([]) => Ok(copy.to.clone()),
+                Some(rest) => copy.to.join(rest),
+            };
+            if let Ok(path) = path {
+                // This fails for a file that was not copied.
+                let _ = self.vfs.record_arrival(session, &path, source).await;
+            }
+        }
+        Ok(not_removed)
     }
 
     /// Moves an entry from another storage over an existing entry, which is protected as in
@@ -321,13 +345,15 @@ impl TreeOps<'_> {
                 .map(|()| (true, not_removed));
         }
         let entries = self.walk(&copy.from).await?;
-        let copied = self.copy_staged((&copy.from, &copy.temp_path), &entries, false, wait_for_cancel(cancel));
+        let vfs = &self.vfs.without_arrivals();
+        let temp_ops = TreeOps { vfs, session: self.session };
+        let copied = temp_ops.copy_staged((&copy.from, &copy.temp_path), &entries, false, wait_for_cancel(cancel));
         let failures = copied.await?;
         if !failures.is_empty() {
             let failures = failures.into_iter().map(|failure| copy.map_to_destination(failure));
             return Ok((false, failures.collect()));
         }
-        let replaced = self.replace(&copy.temp_path, &copy.to, &copy.backup_path).await;
+        let replaced = self.replace_with_copy(copy, &entries).await;
         if replaced.is_err() {
             let _ = self.remove_temporary(&copy.temp_path).await;
         }

@@ -16,6 +16,7 @@ use argosy_model::path::VirtualPath;
 use parking_lot::{Mutex, MutexGuard};
 use rustix::io::{Errno, ReadWriteFlags};
 
+use super::content_hash::{DownloadHash, PrefixHash};
 use super::handle_authz::CachedPermission;
 use super::handle_limits::OpenSlot;
 use super::limits::{MAX_INLINE_READ_BYTES, MAX_READ_BYTES, MAX_WRITE_BYTES, SPACE_CHECK_INTERVAL_BYTES};
@@ -45,6 +46,8 @@ pub(super) struct OpenFileInner {
     pub(super) replaced_size: u64,
     /// An interrupted upload that was to replace the file, and that this handle must not continue.
     pub(super) hidden_partial: Option<HiddenPartial>,
+    /// Set for a file that is open only for reading, if files are hashed.
+    pub(super) download_hash: Option<Box<DownloadHash>>,
     /// Kind of file system, if it could be determined.
     pub(super) fs_kind: Option<FsKind>,
     pub(super) io_state: IoState,
@@ -59,6 +62,10 @@ pub(super) struct IoState {
     /// Number of bytes that make the download complete. Defaults to the file size at open.
     pub(super) expected_bytes: OnceLock<u64>,
     written: AtomicU64,
+    /// Offset of the end of the furthest write.
+    written_end: AtomicU64,
+    /// The file from which the server first copied data into this one.
+    pub(super) copied_from: OnceLock<VirtualPath>,
     /// Whether the file was resized in place.
     resized: AtomicBool,
     /// Value of `written` at the last free-space check.
@@ -83,6 +90,17 @@ impl OpenFileInner {
     /// Returns the staged upload, unless it is a rewrite that has become an edit.
     pub(super) fn upload(&self) -> Option<&StagedUpload> {
         self.staged.as_deref().filter(|staged| !staged.is_edit())
+    }
+
+    /// Returns the hash of the staged upload, if files are hashed.
+    pub(super) fn upload_hash(&self) -> Option<&Mutex<PrefixHash>> {
+        self.upload()?.hash.as_deref()
+    }
+
+    /// Returns whether this is an upload that has not been published yet.
+    pub(super) fn is_unpublished(&self) -> bool {
+        let staged = self.upload().filter(|staged| !staged.is_undecided());
+        staged.is_some_and(|staged| staged.read().stage != Stage::Published)
     }
 
     /// Returns whether this is an undecided rewrite. Its operations may have to apply it, so they must run on the pool.
@@ -325,6 +343,9 @@ impl OpenFileInner {
             // For an in-place append the kernel finds the end of the file, but it still rejects an out-of-range offset.
             let offset = if self.append { self.attributes()?.size } else { offset };
             self.write_all(offset, chunk)?;
+            if let Some(hash) = self.upload_hash() {
+                hash.lock().record_write(offset, chunk);
+            }
             Ok((offset..offset + chunk.len() as u64, ()))
         })
     }
@@ -364,6 +385,7 @@ impl OpenFileInner {
             Ok((written, result)) => {
                 let bytes = written.end - written.start;
                 self.io_state.written.fetch_add(bytes, Ordering::Relaxed);
+                self.io_state.written_end.fetch_max(written.end, Ordering::Relaxed);
                 self.context.session.bytes_in.fetch_add(bytes, Ordering::Relaxed);
                 let counters = self.context.inner.journal.counters();
                 counters.received(self.context.protocol, &self.context.session.service, bytes);

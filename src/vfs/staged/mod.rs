@@ -33,6 +33,7 @@ use rustix::io::Errno;
 use self::name::hash;
 use self::registry::Holder;
 use self::rewrite::Rewrite;
+use super::content_hash::PrefixHash;
 use super::limits::MAX_ATTEMPTS;
 use super::local::{self, MODE_MASK, Root, STAGING_FOLDER, client_mode, fstat, map_errno, split, stat_at};
 use super::resolve::{MountedPath, OpContext, ResolvedPath};
@@ -67,6 +68,8 @@ pub(super) struct StagedUpload {
     pub(super) precondition: OnceLock<Precondition>,
     state: RwLock<State>,
     pub(super) written_ranges: Mutex<WrittenRanges>,
+    /// The hash of what has been written in order, if files are hashed. Updated while the state is locked.
+    pub(super) hash: Option<Box<Mutex<PrefixHash>>>,
     /// Serializes appends across handles.
     pub(super) appending: Mutex<()>,
     /// The first failed or rejected write of any handle. Every handle reports it on commit.
@@ -266,6 +269,7 @@ impl StagedUpload {
                 replaced: resolved.stat.map(|stat| stat.metadata.identity),
             }),
             written_ranges: Mutex::new(written_ranges),
+            hash: context.inner.hashes_files().then(Box::default),
             appending: Mutex::default(),
             error: Mutex::default(),
         });
@@ -326,6 +330,9 @@ impl StagedUpload {
 
     /// Sets the size of the staged file. The caller holds the state lock.
     fn resize(&self, size: u64) -> Result<(), VfsError> {
+        if let Some(hash) = &self.hash {
+            hash.lock().discard_from(size);
+        }
         rustix::fs::ftruncate(&*self.file, size).map_err(|errno| map_errno("changing the size", errno))?;
         self.mark_changed();
         self.written_ranges().resize(size);

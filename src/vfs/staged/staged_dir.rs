@@ -110,7 +110,7 @@ impl StagedFolder {
             if let Err(error) = &result
                 && !is_recorded
             {
-                context.record(FileVerb::FolderCreated, &mounted.path, None, 0, Some(error));
+                context.record(FileVerb::FolderCreated, &mounted.path, None, Some(error));
             }
             result
         } else {

@@ -79,6 +79,6 @@ async fn rejected_resume_is_not_recorded_as_download() {
     file.write_at(3, Bytes::from_static(b"x")).await.unwrap_err();
     file.commit().await.unwrap_err();
     let operations = journal.counters().counts().operations;
-    let count = |event| operations.iter().filter(|((name, _), _)| *name == event).count();
-    assert_eq!((count("file-uploaded"), count("file-downloaded")), (1, 0));
+    let expected = [("upload-aborted", "aborted"), ("upload-aborted", "error")];
+    assert_eq!(operations, expected.map(|key| (key, 1)).into());
 }

@@ -83,7 +83,7 @@ async fn interrupted_upload_is_discarded_on_disk_error() {
 }
 
 #[tokio::test]
-async fn aborted_upload_is_recorded_as_error() {
+async fn unfinished_upload_is_recorded_as_aborted_or_error() {
     for errno in [None, Some(Errno::NOSPC)] {
         let fixture = Fixture::new();
         let faults = Faults::from_hook(move |point| errno.filter(|_| point == FaultPoint::Write));
@@ -95,7 +95,7 @@ async fn aborted_upload_is_recorded_as_error() {
         let operations = alice.vfs.inner.journal.counters().counts().operations;
         assert_eq!(
             operations.into_keys().collect::<Vec<_>>(),
-            [("upload-aborted", "error")]
+            [("upload-aborted", errno.map_or("aborted", |_| "error"))]
         );
     }
 }

@@ -154,16 +154,18 @@ impl Fixture {
     }
 
     pub(super) fn node_with_faults(&self, id: u64, faults: Faults) -> Vfs {
-        let view = self.view.clone();
-        let source = Arc::new(move || view.lock().clone());
-        Vfs::with_faults(source, self.clock.clone(), Journal::default(), id, faults)
+        self.node_with(id, Journal::default(), faults)
     }
 
     /// Returns a node that records events in `journal`.
     pub(super) fn node_with_journal(&self, journal: Journal) -> Vfs {
+        self.node_with(1, journal, Faults::default())
+    }
+
+    pub(super) fn node_with(&self, id: u64, journal: Journal, faults: Faults) -> Vfs {
         let view = self.view.clone();
         let source = Arc::new(move || view.lock().clone());
-        Vfs::new(source, self.clock.clone(), journal, 1)
+        Vfs::with_faults(source, self.clock.clone(), journal, id, faults)
     }
 
     /// Returns a node on which `point` fails with `errno`.

@@ -7,6 +7,7 @@ mod audit;
 mod case;
 mod conditions;
 mod disk;
+mod file_events;
 mod fixture;
 mod handles;
 mod hash_copy;

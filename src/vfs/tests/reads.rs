@@ -125,9 +125,10 @@ async fn interrupted_download_is_recorded_as_aborted() {
             false => alice.interrupt(file).await,
         }
         let operations = journal.counters().counts().operations;
+        let outcome = if expected == "download-aborted" { "aborted" } else { "success" };
         assert_eq!(
             operations,
-            [((expected, "success"), 1)].into(),
+            [((expected, outcome), 1)].into(),
             "{read} of {expected_bytes:?}, {closed}"
         );
     };
@@ -159,8 +160,8 @@ async fn read_write_handle_records_upload_and_download() {
         let operations = journal.counters().counts().operations;
         assert_eq!(operations, expected.map(|event| (event, 1)).into(), "{closed}");
     };
-    check(true, [("file-uploaded", "success"), ("file-downloaded", "success")]).await;
-    check(false, [("upload-aborted", "error"), ("download-aborted", "success")]).await;
+    check(true, [("file-edited", "success"), ("file-downloaded", "success")]).await;
+    check(false, [("upload-aborted", "aborted"), ("download-aborted", "aborted")]).await;
 }
 
 #[tokio::test]

@@ -91,10 +91,11 @@ async fn records_continued_aborted_and_uploaded_events() {
     let upload = alice.lock_resumable(id).await;
     upload.file().write_at(0, Bytes::from_static(b"ALL")).await.unwrap();
     assert_eq!(upload.release_aborted().await.unwrap().offset, 9);
-    expected.insert(0, ("upload-aborted", "error"));
+    expected.insert(0, ("upload-aborted", "aborted"));
     assert_eq!(events(), expected);
     alice.lock_resumable(id).await.publish().await.unwrap();
     expected.insert(0, ("file-uploaded", "success"));
+    expected.insert(0, ("file-arrived", "success"));
     assert_eq!(events(), expected);
 }
 

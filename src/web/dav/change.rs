@@ -79,7 +79,9 @@ pub async fn put(ctx: &RequestContext<'_>, body: &mut Incoming) -> Result<Respon
         ),
         error => ctx.error_response(&error),
     };
-    let file = ctx.vfs.open(ctx.session(), path, &options).await.map_err(reject)?;
+    let placeholder_vfs = is_placeholder(headers, body).then(|| ctx.vfs.without_arrivals());
+    let vfs = placeholder_vfs.as_ref().unwrap_or(&ctx.vfs);
+    let file = vfs.open(ctx.session(), path, &options).await.map_err(reject)?;
     recheck_preconditions_on_publish(&file, ctx.head).map_err(reject)?;
     let started = Instant::now();
     let received = receive_body(&file, ctx.connection, ctx.head, body, ctx.session()).await;
@@ -103,6 +105,17 @@ pub async fn put(ctx: &RequestContext<'_>, body: &mut Incoming) -> Result<Respon
         response::set_header(&mut response, MTIME_HEADER, "accepted");
     }
     Ok(response)
+}
+
+/// User agents that create a file empty, lock it, and then send its content: Windows Explorer and the macOS Finder.
+const PLACEHOLDER_AGENTS: [&str; 2] = ["Microsoft-WebDAV-MiniRedir/", "WebDAVFS/"];
+
+/// Returns whether a PUT only reserves the name. The PUT with the content has a lock token in its `If` header.
+fn is_placeholder(headers: &http::HeaderMap, body: &Incoming) -> bool {
+    let agent = headers.get(header::USER_AGENT).and_then(|agent| agent.to_str().ok());
+    body.is_end_stream()
+        && !headers.contains_key("if")
+        && agent.is_some_and(|agent| PLACEHOLDER_AGENTS.iter().any(|prefix| agent.starts_with(prefix)))
 }
 
 const MTIME_HEADER: header::HeaderName = header::HeaderName::from_static("x-oc-mtime");
@@ -446,12 +459,13 @@ async fn move_over(
         return check_failures(ctx, to, &failures);
     }
     // Fallback for an account that may not write under a temporary name in the destination folder.
-    let renamed = ctx.vfs.rename(ctx.session(), to, &backup, false).await;
+    let backup_vfs = ctx.vfs.without_arrivals();
+    let renamed = backup_vfs.rename(ctx.session(), to, &backup, false).await;
     renamed.map_err(reject)?;
     if let Err(error) = move_path(ctx, (from, source), to, false).await {
         // Restore the backup. If a partial result occupies the destination, this fails and both remain, so nothing is
         // lost.
-        drop(ctx.vfs.rename(ctx.session(), &backup, to, false).await);
+        drop(backup_vfs.rename(ctx.session(), &backup, to, false).await);
         return Err(error);
     }
     preconditions::release_all(ctx.locks(), &replaced_attributes, destination_location.as_ref()).await;

@@ -219,7 +219,8 @@ async fn create_empty_file(ctx: &RequestContext<'_>) -> Result<(), VfsError> {
         exclusive: true,
         ..OpenOptions::default()
     };
-    let file = ctx.vfs.open(ctx.session(), ctx.path(), &options).await?;
+    let vfs = ctx.vfs.without_arrivals();
+    let file = vfs.open(ctx.session(), ctx.path(), &options).await?;
     file.commit().await
 }
 

@@ -286,14 +286,14 @@ impl Fixture {
         remaining.drain(Duration::from_secs(60));
     }
 
-    /// Returns how often `event` was recorded as successful, and how often as denied or failed.
+    /// Returns how often `event` was recorded as successful or aborted, and how often as denied or failed.
     pub(super) fn event_counts(&self, event: &'static str) -> (u64, u64) {
         let operations = self.journal.counters().counts().operations;
         let count = |outcome| operations.get(&(event, outcome)).copied().unwrap_or_default();
-        (count("success"), count("denied") + count("error"))
+        (count("success") + count("aborted"), count("denied") + count("error"))
     }
 
-    /// Waits until `event` has been recorded `expected` times as successful and never as denied or failed. A transfer
+    /// Waits until `event` has been recorded `expected` times and never as denied or failed. A transfer
     /// is recorded only after its file is closed, which can be after the response.
     pub(super) async fn wait_for_events(&self, event: &'static str, expected: u64) {
         for _ in 0..6_000 {
