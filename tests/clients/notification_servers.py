@@ -1,0 +1,122 @@
+"""Runs HTTP and SMTP servers that report what they receive. Their certificates and keys are written to `folder`."""
+
+import asyncio
+import email
+import email.policy
+import http.server
+import logging
+import os
+import ssl
+import subprocess
+import threading
+import warnings
+
+import client
+from aiosmtpd.smtp import SMTP, AuthResult
+from client import ARGS
+from standardwebhooks import Webhook, WebhookVerificationError
+
+REPORT_LOCK = threading.Lock()
+
+
+def report(**fields):
+    with REPORT_LOCK:
+        client.report(**fields)
+
+
+def issue(name, *options):
+    command = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-noenc"]
+    command += ["-subj", "/CN=" + name, "-keyout", name + ".key", "-out", name + ".pem", *options]
+    subprocess.run(command, check=True, capture_output=True)
+
+
+def tls_context(verify_mode):
+    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH, cafile="ca.pem")
+    context.load_cert_chain("server.pem", "server.key")
+    context.verify_mode = verify_mode
+    return context
+
+
+class HookHandler(http.server.BaseHTTPRequestHandler):
+    """Accepts every request, except for the first one to a path that contains `busy`."""
+
+    protocol_version = "HTTP/1.1"
+    seen = set()
+
+    def do_POST(self):
+        body = self.rfile.read(int(self.headers["Content-Length"]))
+        headers = {name.lower(): value for name, value in self.headers.items()}
+        try:
+            Webhook(ARGS["signing_secret"]).verify(body, headers, json_parse=False)
+            signed = True
+        except WebhookVerificationError:
+            signed = False
+        status = 503 if "busy" in self.path and self.path not in self.seen else 200
+        self.seen.add(self.path)
+        report(path=self.path, headers=headers, body=body.decode(), signed=signed, port=self.client_address[1])
+        self.send_response(status)
+        self.send_header("Retry-After", "1")
+        self.send_header("Content-Length", "2")
+        self.end_headers()
+        self.wfile.write(b"ok")
+
+    def log_message(self, *_):
+        pass
+
+
+def serve_http(context=None):
+    server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), HookHandler)
+    if context:
+        server.socket = context.wrap_socket(server.socket, server_side=True)
+    threading.Thread(target=server.serve_forever, daemon=True).start()
+    return server.server_port
+
+
+class MailHandler:
+    async def handle_DATA(self, server, session, envelope):
+        message = email.message_from_bytes(envelope.content, policy=email.policy.default)
+        report(
+            recipients=envelope.rcpt_tos,
+            sender=envelope.mail_from,
+            authenticated=bool(session.authenticated),
+            headers={name.lower(): str(value) for name, value in message.items()},
+            body=message.get_content(),
+        )
+        return "250 OK"
+
+
+def authenticate(server, session, envelope, mechanism, credentials):
+    return AuthResult(success=tuple(credentials) == (b"mft", ARGS["password"].encode()), handled=False)
+
+
+async def serve_smtp(implicit_tls=None, **options):
+    def connection():
+        return SMTP(MailHandler(), hostname="mail.example.org", authenticator=authenticate, **options)
+
+    server = await asyncio.get_running_loop().create_server(connection, "127.0.0.1", 0, ssl=implicit_tls)
+    return server.sockets[0].getsockname()[1]
+
+
+async def main():
+    os.chdir(ARGS["folder"])
+    warnings.simplefilter("ignore")
+    logging.disable()
+    issue("ca")
+    issue("other-ca")
+    leaf = ["-CA", "ca.pem", "-CAkey", "ca.key", "-addext", "basicConstraints=CA:FALSE", "-addext"]
+    issue("server", *leaf, "subjectAltName=DNS:localhost")
+    issue("client", *leaf, "extendedKeyUsage=clientAuth")
+    tls, mutual_tls = tls_context(ssl.CERT_NONE), tls_context(ssl.CERT_REQUIRED)
+    ports = {
+        "http": serve_http(),
+        "https": serve_http(mutual_tls),
+        "none": await serve_smtp(),
+        "starttls": await serve_smtp(tls_context=tls, require_starttls=True, auth_required=True),
+        # aiosmtpd does not count implicit TLS as TLS. Like Exchange, this server offers only AUTH LOGIN.
+        "tls": await serve_smtp(mutual_tls, auth_require_tls=False, auth_exclude_mechanism=["PLAIN"]),
+    }
+    report(ports=ports)
+    await asyncio.Event().wait()
+
+
+asyncio.run(main())
