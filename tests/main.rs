@@ -23,6 +23,7 @@ mod packaging;
 mod serial;
 mod ssh;
 mod support;
+mod targets;
 mod tidy;
 mod tls;
 mod web;

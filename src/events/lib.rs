@@ -3,6 +3,7 @@
 //! Other crates record an [`Event`] in the [`Journal`], which writes it to local disk as one line of JSON.
 
 pub mod counters;
+pub mod csv;
 mod event;
 mod file;
 mod journal;

@@ -7,6 +7,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use argosy_automation::actions::DEFAULT_OUTPUT_DIR;
 use argosy_cluster::PeerAddress;
 use argosy_model::units::TimeSpan;
 use ipnet::IpNet;
@@ -60,6 +61,8 @@ pub struct NodeConfig {
     pub log_filter: String,
     /// File that contains the passphrase for the node's key file.
     pub passphrase_file: Option<PathBuf>,
+    /// Directory for the files and SQLite databases of event handlers, if it is not the default.
+    pub output_dir: Option<PathBuf>,
     /// How long the node keeps serving after a shutdown request while it reports not ready. If `None`, a default that
     /// suits most load balancers is used, but only if one is probing the node.
     pub shutdown_delay: Option<Duration>,
@@ -110,6 +113,9 @@ pub enum ParseError {
     /// An item of `admin_names` cannot be used in a certificate.
     #[error("`admin_names` contains {0:?}; use DNS names or IP addresses, without a port or wildcard")]
     AdminName(String),
+    /// `output_dir` is a relative path.
+    #[error("`output_dir` must be an absolute path")]
+    RelativeOutputDir,
     /// `shutdown_delay` exceeds [`MAX_SHUTDOWN_DELAY`].
     #[error("`shutdown_delay` must not exceed {MAX_SHUTDOWN_DELAY}")]
     ShutdownDelayTooLong,
@@ -129,6 +135,7 @@ struct RawConfig {
     log_format: Option<LogFormat>,
     log_filter: Option<String>,
     passphrase_file: Option<PathBuf>,
+    output_dir: Option<PathBuf>,
     shutdown_delay: Option<TimeSpan>,
 }
 
@@ -162,6 +169,7 @@ impl NodeConfig {
             "log_format",
             "log_filter",
             "passphrase_file",
+            "output_dir",
             "shutdown_delay",
         ] {
             if let Some(value) = environment(&format!("ARGOSY_{}", key.to_uppercase())) {
@@ -181,6 +189,9 @@ impl NodeConfig {
         let shutdown_delay = raw.shutdown_delay.map(|delay| delay.0);
         if shutdown_delay > Some(MAX_SHUTDOWN_DELAY.0) {
             return Err(ParseError::ShutdownDelayTooLong);
+        }
+        if raw.output_dir.as_deref().is_some_and(Path::is_relative) {
+            return Err(ParseError::RelativeOutputDir);
         }
         let admin_names = raw.admin_names.unwrap_or_default();
         if let Some(name) = admin_names
@@ -202,6 +213,7 @@ impl NodeConfig {
             log_format: raw.log_format.unwrap_or(LogFormat::Text),
             log_filter: raw.log_filter.unwrap_or_else(|| DEFAULT_LOG_FILTER.to_owned()),
             passphrase_file: raw.passphrase_file,
+            output_dir: raw.output_dir,
             shutdown_delay,
         })
     }
@@ -226,6 +238,13 @@ impl NodeConfig {
         self.audit_dir().join("journals")
     }
 
+    /// Returns the directory for the files and SQLite databases of event handlers.
+    pub fn output_dir(&self) -> PathBuf {
+        self.output_dir
+            .clone()
+            .unwrap_or_else(|| self.data_dir.join(DEFAULT_OUTPUT_DIR))
+    }
+
     /// Returns the path of the admin API's Unix socket, which is for root and the user that runs the node.
     pub fn admin_socket(&self) -> PathBuf {
         self.data_dir.join("admin.sock")
@@ -236,6 +255,10 @@ impl NodeConfig {
         let passphrase_file = match &self.passphrase_file {
             Some(file) => format!("passphrase_file = {}", toml::Value::from(file.display().to_string())),
             None => "# passphrase_file = \"/etc/argosy/unlock\"".to_owned(),
+        };
+        let output_dir = match &self.output_dir {
+            Some(dir) => format!("output_dir = {}", toml::Value::from(dir.display().to_string())),
+            None => "# output_dir = \"/var/log/argosy\"".to_owned(),
         };
         let shutdown_delay = match self.shutdown_delay {
             Some(delay) => format!("shutdown_delay = \"{}\"", TimeSpan(delay)),
@@ -284,6 +307,9 @@ impl NodeConfig {
             # File that contains the passphrase, if this node's key is sealed; see `argosy node-key seal --help`.\n\
             {passphrase_file}\n\
             \n\
+            # Directory for the files and SQLite databases of event handlers. The default is `output` next to this file.\n\
+            {output_dir}\n\
+            \n\
             # How long the node keeps serving after a shutdown request while /health/ready fails, so that load balancers\n\
             # reroute clients before the ports close. The default is 8s if a load balancer is probing the node (enough\n\
             # for HAProxy's defaults) and 0s otherwise. For other load balancers, use the check interval times the\n\
@@ -320,6 +346,7 @@ mod tests {
             log_format: LogFormat::Text,
             log_filter: DEFAULT_LOG_FILTER.to_owned(),
             passphrase_file: None,
+            output_dir: None,
             shutdown_delay: None,
         }
     }
@@ -332,6 +359,7 @@ mod tests {
         {
             let written = NodeConfig {
                 name: name.to_owned(),
+                output_dir: passphrase_file.clone(),
                 passphrase_file,
                 shutdown_delay,
                 ..config()
@@ -390,6 +418,7 @@ mod tests {
             ("shutdown_delay = \"soon\"", "shutdown_delay"),
             ("shutdown_delay = 8", "shutdown_delay"),
             ("shutdown_delay = \"601s\"", "shutdown_delay"),
+            ("output_dir = \"logs\"", "output_dir"),
             ("", "peer_address"),
             ("name = ", "name"),
         ] {

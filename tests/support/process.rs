@@ -4,7 +4,7 @@
 use std::fs::File;
 use std::io;
 use std::path::Path;
-use std::process::{Child, Command, ExitStatus, Output, Stdio};
+use std::process::{Child, ChildStdout, Command, ExitStatus, Output, Stdio};
 use std::sync::{LazyLock, Mutex, mpsc};
 use std::time::{Duration, Instant};
 
@@ -63,6 +63,15 @@ impl Process {
             name: name.to_owned(),
             child,
         }
+    }
+
+    /// Like [`start`](Self::start), with a pipe as standard output.
+    pub fn start_with_pipe(name: &str, mut command: Command, log: &Path) -> (Self, ChildStdout) {
+        let log = File::options().create(true).append(true).open(log).unwrap();
+        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log);
+        let mut child = spawn(command).unwrap_or_else(|error| panic!("cannot start {name}: {error}"));
+        let (name, stdout) = (name.to_owned(), child.stdout.take().unwrap());
+        (Self { name, child }, stdout)
     }
 
     fn signal(&self, signal: Signal) {

@@ -1,6 +1,12 @@
 //! The actions of event handlers, one in each module.
 
+mod database;
 mod email;
+mod file;
+mod output;
+mod syslog;
+#[cfg(test)]
+mod testing;
 mod webhook;
 
 use std::fmt::Display;
@@ -15,6 +21,8 @@ use argosy_model::clock::Clock;
 use argosy_model::ids::Name;
 use futures_util::future::BoxFuture;
 use zeroize::Zeroizing;
+
+pub use self::output::DEFAULT_OUTPUT_DIR;
 
 /// Sends events to a target. Each node has one for each handler, which a single task uses.
 pub trait Action: Send {
@@ -35,6 +43,9 @@ pub async fn build(spec: &ActionSpec, context: &ActionContext) -> Result<Box<dyn
     match spec {
         ActionSpec::Webhook(spec) => webhook::build(spec, context).await,
         ActionSpec::Email(spec) => email::build(spec, context).await,
+        ActionSpec::Syslog(spec) => syslog::build(spec, context).await,
+        ActionSpec::Database(spec) => database::build(spec, context).await,
+        ActionSpec::File(spec) => Ok(file::build(spec, context)),
     }
 }
 
@@ -43,6 +54,7 @@ pub(crate) fn validate(spec: &ActionSpec) -> Result<(), FieldError> {
     match spec {
         ActionSpec::Webhook(spec) => webhook::validate(spec),
         ActionSpec::Email(spec) => email::validate(spec),
+        ActionSpec::Syslog(_) | ActionSpec::Database(_) | ActionSpec::File(_) => Ok(()),
     }
 }
 
@@ -111,6 +123,8 @@ impl DeliveryError {
 pub struct LocalPolicy {
     /// The node's data directory, which no action may reach.
     pub data_dir: PathBuf,
+    /// The only directory in which actions write files.
+    pub output_dir: PathBuf,
 }
 
 /// Decrypts a ciphertext, given its associated data and the ciphertext.

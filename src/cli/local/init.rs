@@ -92,6 +92,7 @@ impl NewNodeArgs {
             log_format: LogFormat::Text,
             log_filter: config::DEFAULT_LOG_FILTER.to_owned(),
             passphrase_file: self.unlock.absolute_passphrase_file()?,
+            output_dir: None,
             shutdown_delay: None,
         };
         super::owner::switch_to_owner(data)?;

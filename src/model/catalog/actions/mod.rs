@@ -1,12 +1,18 @@
 //! The actions of event handlers, one in each file. `argosy_automation::actions` implements them.
 
+mod database;
 mod email;
+mod file;
+mod syslog;
 mod webhook;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub use self::database::{DatabaseAction, DatabaseDriver, DatabaseTlsMode};
 pub use self::email::EmailAction;
+pub use self::file::{FileAction, FileFormat};
+pub use self::syslog::{SyslogAction, SyslogFacility, SyslogFormat, SyslogFraming, SyslogTransport};
 pub use self::webhook::{WebhookAction, WebhookFormat};
 use super::FieldError;
 
@@ -19,6 +25,12 @@ pub enum ActionSpec {
     Webhook(WebhookAction),
     /// Send e-mail.
     Email(EmailAction),
+    /// Send to a syslog server.
+    Syslog(SyslogAction),
+    /// Insert into an SQL database.
+    Database(DatabaseAction),
+    /// Write to a file or to standard output.
+    File(FileAction),
 }
 
 impl ActionSpec {
@@ -27,6 +39,9 @@ impl ActionSpec {
         match self {
             Self::Webhook(action) => action.validate(),
             Self::Email(action) => action.validate(),
+            Self::Syslog(action) => action.validate(),
+            Self::Database(action) => action.validate(),
+            Self::File(action) => action.validate(),
         }
     }
 }
