@@ -28,6 +28,7 @@ mod tests;
 
 use std::sync::Arc;
 
+use argosy_audit::AuditIndex;
 use argosy_events::Journal;
 use argosy_model::clock::Clock;
 use argosy_net::BanCheck;
@@ -37,6 +38,7 @@ use tokio::sync::Semaphore;
 use self::changes::watch::{ChangeLog, ChangeRecorder};
 use self::cluster_handle::ClusterHandle;
 use self::metrics_cache::MetricsCache;
+use self::problem::{Problem, ProblemKind};
 use self::security::token_throttle::TokenThrottle;
 
 /// Readiness of the node to accept clients.
@@ -57,6 +59,12 @@ pub struct NodeHealth {
     pub workers: Arc<dyn Fn() -> serde_json::Value + Send + Sync>,
 }
 
+/// This node's copy of the audit log.
+pub struct AuditDeps {
+    /// The search index of all journals.
+    pub index: Arc<AuditIndex>,
+}
+
 /// Dependencies of an [`AdminApi`].
 pub struct AdminApiDeps {
     /// Handle to the cluster.
@@ -65,6 +73,8 @@ pub struct AdminApiDeps {
     pub registry: Arc<Registry>,
     /// Journal that receives audit events.
     pub journal: Journal,
+    /// The audit log. Only tests have none.
+    pub audit: Option<AuditDeps>,
     /// Source of the current time.
     pub clock: Clock,
     /// Name of this node.
@@ -80,6 +90,7 @@ pub struct AdminApi {
     pub(crate) cluster: Arc<dyn ClusterHandle>,
     pub(crate) registry: Arc<Registry>,
     pub(crate) journal: Journal,
+    audit: Option<AuditDeps>,
     pub(crate) clock: Clock,
     pub(crate) node: String,
     pub(crate) health: NodeHealth,
@@ -103,6 +114,7 @@ impl AdminApi {
             cluster: deps.cluster,
             registry: deps.registry,
             journal: deps.journal,
+            audit: deps.audit,
             clock: deps.clock,
             node: deps.node,
             health: deps.health,
@@ -127,6 +139,11 @@ impl AdminApi {
     /// Returns the reason if `origin` is currently banned. The local socket is never banned.
     pub(crate) fn ban_reason(&self, origin: security::authn::Origin) -> Option<String> {
         origin.address().and_then(|address| (self.banned)(address))
+    }
+
+    pub(crate) fn audit(&self) -> Result<&AuditDeps, Problem> {
+        let missing = || Problem::new(ProblemKind::NodeOperationFailed, "this node has no audit log");
+        self.audit.as_ref().ok_or_else(missing)
     }
 
     pub(crate) fn changes(&self) -> Arc<ChangeLog> {

@@ -28,6 +28,7 @@ pub enum ProblemKind {
     RequestReused,
     TooManyFailures,
     TooManyWatchers,
+    TooManySearches,
     Internal,
     Unavailable,
     NotConfirmed,
@@ -37,7 +38,7 @@ pub enum ProblemKind {
 
 impl ProblemKind {
     /// All kinds.
-    pub const ALL: [Self; 22] = [
+    pub const ALL: [Self; 23] = [
         Self::Malformed,
         Self::Unauthorized,
         Self::Forbidden,
@@ -55,6 +56,7 @@ impl ProblemKind {
         Self::RequestReused,
         Self::TooManyFailures,
         Self::TooManyWatchers,
+        Self::TooManySearches,
         Self::Internal,
         Self::Unavailable,
         Self::NotConfirmed,
@@ -82,6 +84,7 @@ impl ProblemKind {
             Self::RequestReused => ("request-reused", 422, "Request ID reused for a different change"),
             Self::TooManyFailures => ("too-many-failures", 429, "Too many failed authentication attempts"),
             Self::TooManyWatchers => ("too-many-watchers", 429, "Too many open watches"),
+            Self::TooManySearches => ("too-many-searches", 429, "Too many concurrent searches"),
             Self::Internal => ("internal", 500, "Internal server error"),
             Self::Unavailable => ("unavailable", 503, "Cluster unavailable; nothing was changed"),
             Self::NotConfirmed => ("not-confirmed", 503, "Current state cannot be confirmed"),
@@ -97,7 +100,7 @@ impl ProblemKind {
             Self::Banned => ReasonCode::Banned,
             Self::NotFound | Self::Gone => ReasonCode::NotFound,
             Self::InUse | Self::PreconditionFailed | Self::RequestReused => ReasonCode::Conflict,
-            Self::TooLarge | Self::TooManyFailures | Self::TooManyWatchers => ReasonCode::Limit,
+            Self::TooLarge | Self::TooManyFailures | Self::TooManyWatchers | Self::TooManySearches => ReasonCode::Limit,
             Self::Malformed
             | Self::MethodNotAllowed
             | Self::UnsupportedMediaType
@@ -232,6 +235,7 @@ impl IntoResponse for Problem {
             | ProblemKind::NotConfirmed
             | ProblemKind::TooManyFailures
             | ProblemKind::TooManyWatchers
+            | ProblemKind::TooManySearches
             | ProblemKind::NodeOperationFailed => {
                 headers.insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
             }

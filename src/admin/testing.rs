@@ -422,6 +422,7 @@ impl TestNode {
             registry: registry.clone(),
             journal: Journal::default(),
             clock: clock.clone(),
+            audit: None,
             node: "node-1".to_owned(),
             health: NodeHealth {
                 ready: Arc::new(move || readiness.lock().clone()),

@@ -34,6 +34,8 @@ pub const MAX_CONFLICT_ATTEMPTS: usize = 5;
 pub const PAGE_SIZE: usize = 1_000;
 /// Number of objects requested per page of a revision. Each includes its old and new state.
 pub const HISTORY_PAGE_SIZE: usize = 200;
+/// Number of events that a search prints as a table if no limit is given.
+pub const DEFAULT_TABLE_EVENTS: usize = 100;
 /// Number of objects per request of `apply --batched`.
 pub const BATCH_SIZE: usize = 500;
 /// Maximum number of pages fetched for one list.

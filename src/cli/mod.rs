@@ -10,6 +10,7 @@ mod completion;
 mod confirm;
 mod demo;
 pub mod error;
+mod events;
 mod health;
 mod help;
 mod input;
@@ -112,6 +113,9 @@ enum Command {
     /// List and close sessions
     #[command(subcommand)]
     Session(session::SessionCommand),
+    /// Search and follow the events of all nodes
+    #[command(subcommand)]
+    Events(events::EventsCommand),
     /// Manage cluster nodes
     #[command(subcommand)]
     Node(node::NodeCommand),
@@ -274,6 +278,7 @@ async fn run_api_command(context: &Context, command: Command) -> Result<(), CliE
         Command::Health => health::run(context).await,
         Command::Resource(command) => command.run(context).await,
         Command::Session(command) => command.run(context).await,
+        Command::Events(command) => command.run(context).await,
         Command::Node(command) => command.run(context).await,
         Command::Job(command) => command.run(context).await,
         Command::ClusterCa(command) => command.run(context).await,

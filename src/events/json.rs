@@ -175,21 +175,21 @@ mod tests {
         };
         let upload = |outcome| operation(FileVerb::Uploaded, b"/a", None, outcome);
         let guide = include_str!("../../docs/troubleshooting.md");
-        for (event, pattern) in [
-            (login, r#""login-failed""#),
+        assert!(guide.contains("argosy events search --account alice --outcome denied,error"));
+        for (event, outcome) in [
+            (login, "denied"),
             (
                 upload(EventOutcome::Failed(ReasonCode::Permission, String::new())),
-                r#""outcome":"denied""#,
+                "denied",
             ),
             (
                 upload(EventOutcome::Failed(ReasonCode::StorageFull, String::new())),
-                r#""outcome":"error""#,
+                "error",
             ),
         ] {
             let line = line(&event);
-            for needle in [r#""account":"alice""#, pattern] {
-                assert!(line.contains(needle), "{needle} is not in {line}");
-                assert!(guide.contains(needle), "{needle} is not in the troubleshooting guide");
+            for (field, value) in [("account", "alice"), ("outcome", outcome)] {
+                assert!(line.contains(&format!("\"{field}\":\"{value}\"")), "{line}");
             }
         }
     }

@@ -12,6 +12,8 @@ pub const MAX_JOURNALS: usize = 10_000;
 pub const MAX_QUEUE_BYTES: usize = 16 * 1024 * 1024;
 /// Length in bytes that no line reaches, because its event would not fit in the queue.
 pub const MAX_LINE_BYTES: usize = MAX_QUEUE_BYTES + 1024;
+/// Distance between two records up to which reading those in between is cheaper than a binary search.
+pub const MAX_SKIPPED_RECORDS: u64 = 64;
 /// Number of events in one write.
 pub const MAX_BATCH_EVENTS: usize = 1024;
 /// Number of records that may be written but not synced. This many sequence numbers are skipped after an unclean stop.

@@ -152,6 +152,47 @@ impl JournalStore {
         }
     }
 
+    /// Passes the records with the given ascending sequence numbers to `visit`, except for expired and damaged ones.
+    pub fn look_up(
+        &self,
+        id: &JournalId,
+        sequences: impl IntoIterator<Item = u64>,
+        mut visit: impl FnMut(Record),
+    ) -> io::Result<()> {
+        let segments = self.segments(id)?;
+        // The cursor after the previous record, and that record's sequence number.
+        let mut previous: Option<(Cursor, u64)> = None;
+        for sequence in sequences {
+            let Some(segment) = segments.iter().rfind(|segment| segment.first <= sequence) else {
+                continue;
+            };
+            let is_near = |(cursor, after): &(Cursor, u64)| {
+                cursor.first == segment.first && sequence.saturating_sub(*after) <= limits::MAX_SKIPPED_RECORDS
+            };
+            let mut cursor = match previous.take().filter(is_near) {
+                Some((cursor, _)) => cursor,
+                None => {
+                    let Some(mut cursor) = Cursor::open(segment)? else {
+                        continue;
+                    };
+                    cursor.seek_past(|record| record.sequence() < sequence)?;
+                    cursor
+                }
+            };
+            while let Some(record) = cursor.next_record()? {
+                if record.sequence() == sequence {
+                    visit(record);
+                    previous = Some((cursor, sequence));
+                    break;
+                }
+                if record.sequence() > sequence && record.has_valid_hash() {
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Returns the sequence number of the last record before `time`, or 0 if there is none.
     ///
     /// The search assumes that times increase, so the result is approximate where the node's clock was set back.

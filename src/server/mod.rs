@@ -27,7 +27,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use argosy_admin::peers::{EnforcementReport, EnforcementSource, PeerHandler};
-use argosy_admin::{AdminApi, AdminApiDeps, NodeHealth, Readiness};
+use argosy_admin::{AdminApi, AdminApiDeps, AuditDeps, NodeHealth, Readiness};
+use argosy_audit::{AuditIndex, CompletenessSource};
 use argosy_auth::Authenticator;
 use argosy_cluster::{Cluster, Passphrase, StartOptions};
 use argosy_events::metrics::Metrics;
@@ -251,7 +252,11 @@ impl Node {
         metrics.on_scrape("backups", move |samples| {
             times.report_metrics(samples, &views(), cluster_clock.now());
         });
+        let completeness: CompletenessSource = Arc::new(Vec::new);
+        let index = AuditIndex::new(&config.audit_dir(), journals.clone(), completeness, &metrics);
+        workers::start_indexer(&supervisor, index.clone(), until_dropped.clone());
         let admin = AdminApi::new(AdminApiDeps {
+            audit: Some(AuditDeps { index }),
             cluster: Arc::new(cluster.clone()),
             registry: registry.clone(),
             journal: journal.clone(),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use argosy_audit::AuditIndex;
 use argosy_cluster::Cluster;
 use argosy_events::{Journal, JournalStore};
 use argosy_model::catalog::Catalog;
@@ -106,6 +107,20 @@ pub fn start_housekeeping(supervisor: &Supervisor, context: WorkerContext, stop:
         staging_gc::run(cx.vfs, cx.cluster, cx.clocks, jump_detector.clone(), stop)
     });
     workers.tasks
+}
+
+/// Starts the worker that keeps the search index up to date.
+pub fn start_indexer(supervisor: &Supervisor, index: Arc<AuditIndex>, stop: StopSignal) {
+    supervisor.spawn("audit-index", Housekeeping, stop, move |mut stop| {
+        let run = index.clone().run();
+        async move {
+            tokio::select! {
+                biased;
+                _ = stop.wait_for(|stop| *stop) => Ok(()),
+                result = run => result.map(|never| match never {}),
+            }
+        }
+    });
 }
 
 /// Returns the kinds of job.

@@ -7,3 +7,4 @@ mod history;
 mod openapi;
 mod port;
 mod roles;
+mod search;

@@ -39,6 +39,8 @@ const OTHER_ROUTES: &[(&str, &str, &str)] = &[
     ("GET", "/api/v1/openapi.json", "viewer"),
     ("GET", "/api/v1/status", "viewer"),
     ("GET", "/api/v1/watch", "viewer"),
+    ("GET", "/api/v1/events", "auditor"),
+    ("GET", "/api/v1/events/follow", "auditor"),
     ("GET", "/api/v1/sessions", "viewer"),
     ("POST", "/api/v1/sessions/{id}/close", "operator"),
     ("POST", "/api/v1/apply", "operator"),
@@ -133,8 +135,8 @@ fn every_route_requires_expected_role() {
             .replace("{name}", "nobody")
             .replace("{id}", &"0".repeat(32))
             .replace("{revision}", "1");
-        // A valid watch request would never finish.
-        let uri = if path.ends_with("/watch") {
+        // A valid request for a stream would never finish.
+        let uri = if path.ends_with("/watch") || path.ends_with("/follow") {
             format!("{uri}?kinds=robot")
         } else {
             uri

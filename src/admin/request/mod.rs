@@ -2,5 +2,6 @@
 
 pub mod body_drain;
 pub mod etag;
+pub mod event_stream;
 pub mod list_query;
 pub mod query;

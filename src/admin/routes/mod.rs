@@ -4,6 +4,7 @@ pub mod apply;
 pub mod backup;
 pub mod cluster_keys;
 pub mod drain;
+pub mod events;
 pub mod export;
 pub mod health;
 pub mod history;
@@ -64,6 +65,7 @@ pub fn all() -> Vec<Route> {
         export::routes(),
         backup::routes(),
         history::routes(),
+        events::routes(),
         rollback::routes(),
         status::routes(),
         session::routes(),

@@ -16,18 +16,16 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use argosy_model::catalog::apply::actor_role;
 use argosy_model::catalog::{AdminRole, Kind};
 use axum::Extension;
-use axum::body::Body;
 use axum::extract::State;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use axum::routing::get;
 use bytes::Bytes;
-use http::{HeaderMap, HeaderValue, header};
+use http::HeaderMap;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
+use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
 use super::Route;
 use crate::changes::history;
@@ -35,6 +33,7 @@ use crate::changes::watch::{ChangeLog, LoggedChange, RevisionTooOldError};
 use crate::connection::ShutdownSignal;
 use crate::openapi::{OperationDoc, type_schema};
 use crate::problem::{Problem, ProblemKind};
+use crate::request::event_stream::{self, format_event};
 use crate::request::query::{self, QueryParams, ReadQuery};
 use crate::security::authn::Caller;
 use crate::{AdminApi, dto, limits};
@@ -99,10 +98,7 @@ async fn start_watch(
         Ok(_) => None,
         Err(too_old) => Some(read_backlog(&api, &changes, cursor, too_old, &kinds).await?),
     };
-    let (frames, receiver) = mpsc::channel(limits::MAX_WATCH_FRAMES);
-    let end_slot = frames.clone().try_reserve_owned();
-    let end_slot = end_slot.map_err(|_| Problem::new(ProblemKind::Internal, "failed to start the watch"))?;
-    let stop = shutdown.map_or_else(|| watch::channel(false).1, |Extension(ShutdownSignal(stop))| stop);
+    let (response, frames, end_slot) = event_stream::open()?;
     let watcher = Watcher {
         api,
         caller,
@@ -111,13 +107,8 @@ async fn start_watch(
         frames,
         _permit: permit,
     };
-    tokio::spawn(watcher.run(changes, backlog, end_slot, stop));
-    let body = futures_util::stream::unfold(receiver, async |mut receiver| {
-        let frame: Bytes = receiver.recv().await?;
-        Some((Ok::<_, std::convert::Infallible>(frame), receiver))
-    });
-    let content_type = [(header::CONTENT_TYPE, HeaderValue::from_static("text/event-stream"))];
-    Ok((content_type, Body::from_stream(body)).into_response())
+    tokio::spawn(watcher.run(changes, backlog, end_slot, shutdown));
+    Ok(response)
 }
 
 /// Reads the changes after `from` from the history. Returns them with the revision up to which they are complete.
@@ -221,14 +212,11 @@ impl Watcher {
         changes: Arc<ChangeLog>,
         backlog: Option<Backlog>,
         end_slot: mpsc::OwnedPermit<Bytes>,
-        mut stop: watch::Receiver<bool>,
+        shutdown: Option<Extension<ShutdownSignal>>,
     ) {
         let end = tokio::select! {
             end = self.stream_events(&changes, backlog) => end,
-            // A dropped sender is not a shutdown signal.
-            () = async { if stop.wait_for(|stop| *stop).await.is_err() { std::future::pending::<()>().await } } => {
-                EndReason::ShuttingDown
-            }
+            () = event_stream::shutdown(shutdown) => EndReason::ShuttingDown,
         };
         let (code, reason, advice) = match end {
             EndReason::Disconnected => return,
@@ -250,7 +238,7 @@ impl Watcher {
             ),
         };
         let data = json!({ "code": code, "reason": reason, "advice": advice, "revision": self.cursor });
-        end_slot.send(Bytes::from(format_event("end", None, &data)));
+        end_slot.send(Bytes::from(format_event("end", None::<u64>, &data)));
     }
 
     /// Sends the backlog and then new changes, until the watch must end.
@@ -351,23 +339,7 @@ impl Watcher {
 
     /// Fails with [`EndReason::Revoked`] if the caller is no longer allowed to watch.
     fn check_authorized(&self) -> Result<(), EndReason> {
-        if let Some(reason) = self.api.ban_reason(self.caller.origin) {
-            return Err(EndReason::Revoked(reason));
-        }
-        let role = actor_role(&self.api.cluster.view(), &self.caller.actor, self.api.clock.now());
-        let role = role.map_err(|denial| EndReason::Revoked(denial.to_string()))?;
-        if role < AdminRole::Viewer {
-            return Err(EndReason::Revoked(format!(
-                "the role {} is not allowed to watch",
-                role.as_str()
-            )));
-        }
-        Ok(())
+        let denial = event_stream::denial(&self.api, &self.caller, AdminRole::Viewer);
+        denial.map_or(Ok(()), |reason| Err(EndReason::Revoked(reason)))
     }
-}
-
-/// Formats a server-sent event (HTML standard, section 9.2).
-fn format_event(name: &str, id: Option<u64>, data: &Value) -> String {
-    let id = id.map(|id| format!("id: {id}\n")).unwrap_or_default();
-    format!("event: {name}\n{id}data: {data}\n\n")
 }

@@ -4,7 +4,7 @@
 
 use std::sync::LazyLock;
 
-use argosy_model::catalog::AdminRole::{self, Operator, Owner, Viewer};
+use argosy_model::catalog::AdminRole::{self, Auditor, Operator, Owner, Viewer};
 use argosy_model::catalog::Kind;
 
 /// The authorization that a route requires.
@@ -35,6 +35,8 @@ const FIXED: &[(&str, &str, Requirement)] = &[
     ("GET", "/api/v1/history", role(Viewer)),
     ("GET", "/api/v1/history/diff", role(Viewer)),
     ("GET", "/api/v1/history/{revision}", role(Viewer)),
+    ("GET", "/api/v1/events", role(Auditor)),
+    ("GET", "/api/v1/events/follow", role(Auditor)),
     ("GET", "/api/v1/status", role(Viewer)),
     ("GET", "/api/v1/watch", role(Viewer)),
     ("GET", "/api/v1/openapi.json", role(Viewer)),

@@ -4,6 +4,7 @@
 //! HTTP exchange.
 
 pub mod endpoint;
+pub mod event_stream;
 pub mod profile;
 mod profile_store;
 pub mod target;

@@ -70,17 +70,22 @@ pub fn print_message(format: Format, message: &str, document: &Value) -> Result<
 
 /// Writes text to standard output. A broken pipe, as with `| head`, is not an error.
 pub fn emit(text: &str) -> Result<(), CliError> {
+    try_emit(text).map(|_| ())
+}
+
+/// Like [`emit`], and returns false if the pipe is broken.
+pub fn try_emit(text: &str) -> Result<bool, CliError> {
     if cfg!(test) {
         // The test harness captures only the output of the print macros.
         print!("{text}");
-        return Ok(());
+        return Ok(true);
     }
     let mut out = std::io::stdout().lock();
     match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
         Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
             Err(CliError::failed("failed to write to standard output").with_source(error))
         }
-        _ => Ok(()),
+        result => Ok(result.is_ok()),
     }
 }
 

@@ -1,0 +1,56 @@
+//! Responses that stream server-sent events.
+
+use std::fmt::Display;
+
+use argosy_model::catalog::AdminRole;
+use argosy_model::catalog::apply::actor_role;
+use axum::Extension;
+use axum::body::Body;
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use http::{HeaderValue, header};
+use tokio::sync::mpsc;
+
+use crate::connection::ShutdownSignal;
+use crate::problem::{Problem, ProblemKind};
+use crate::security::authn::Caller;
+use crate::{AdminApi, limits};
+
+/// Returns a response, the sender of its frames, and a slot that is reserved for the last frame.
+pub(crate) fn open() -> Result<(Response, mpsc::Sender<Bytes>, mpsc::OwnedPermit<Bytes>), Problem> {
+    let (frames, receiver) = mpsc::channel(limits::MAX_WATCH_FRAMES);
+    let end_slot = frames.clone().try_reserve_owned();
+    let end_slot = end_slot.map_err(|_| Problem::new(ProblemKind::Internal, "failed to start the stream"))?;
+    let body = futures_util::stream::unfold(receiver, async |mut receiver| {
+        let frame: Bytes = receiver.recv().await?;
+        Some((Ok::<_, std::convert::Infallible>(frame), receiver))
+    });
+    let content_type = [(header::CONTENT_TYPE, HeaderValue::from_static("text/event-stream"))];
+    Ok(((content_type, Body::from_stream(body)).into_response(), frames, end_slot))
+}
+
+/// Resolves when the node shuts down. A dropped sender is not a shutdown signal.
+pub(crate) async fn shutdown(signal: Option<Extension<ShutdownSignal>>) {
+    let is_stopping = match signal {
+        Some(Extension(ShutdownSignal(mut stop))) => stop.wait_for(|stop| *stop).await.is_ok(),
+        None => false,
+    };
+    if !is_stopping {
+        std::future::pending::<()>().await;
+    }
+}
+
+/// Returns the reason if `caller` has been banned or no longer has the role `required`.
+pub(crate) fn denial(api: &AdminApi, caller: &Caller, required: AdminRole) -> Option<String> {
+    api.ban_reason(caller.origin)
+        .or_else(|| match actor_role(&api.cluster.view(), &caller.actor, api.clock.now()) {
+            Ok(role) => (role < required).then(|| format!("the role {} is not allowed to read this", role.as_str())),
+            Err(denial) => Some(denial.to_string()),
+        })
+}
+
+/// Formats a server-sent event (HTML standard, section 9.2). `data` must be a single line.
+pub(crate) fn format_event(name: &str, id: Option<impl Display>, data: &impl Display) -> String {
+    let id = id.map(|id| format!("id: {id}\n")).unwrap_or_default();
+    format!("event: {name}\n{id}data: {data}\n\n")
+}

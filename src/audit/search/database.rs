@@ -1,0 +1,238 @@
+//! The schema of the index, and its only writer.
+//!
+//! `events` has one row per record, which points into a journal. Its key is the event's time followed by a counter.
+//! `terms` is an inverted index with the same keys, so any combination of conditions is an intersection of lists that
+//! are already in order of time.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use argosy_events::{JournalInfo, JournalStore, Record};
+use argosy_model::clock::UnixMillis;
+use rusqlite::{Connection, ErrorCode, params};
+
+use super::{limits, terms};
+
+/// Changes with the schema and with the terms. An index of another version is rebuilt.
+const VERSION: i64 = 1;
+
+const SCHEMA: &str = "
+    CREATE TABLE journals (number INTEGER PRIMARY KEY, id TEXT NOT NULL UNIQUE, sequence INTEGER NOT NULL, time INTEGER);
+    CREATE TABLE events (key INTEGER PRIMARY KEY, journal INTEGER NOT NULL, sequence INTEGER NOT NULL);
+    CREATE INDEX events_by_sequence ON events (journal, sequence);
+    CREATE VIRTUAL TABLE terms USING fts5 (text, content='', contentless_delete=1, detail=none, tokenize=ascii);
+";
+
+/// Number of low bits of a key that distinguish the events of one millisecond.
+pub(super) const COUNTER_BITS: u32 = 20;
+
+/// Returns the first and last key of the millisecond `time`. Times before 1970 or after 2109 are clamped.
+pub(super) fn keys_at(time: i64) -> (i64, i64) {
+    let first = time.clamp(0, 1 << 42) << COUNTER_BITS;
+    (first, first + (1 << COUNTER_BITS) - 1)
+}
+
+/// A failure to update or read the index.
+#[derive(Debug, thiserror::Error)]
+pub enum IndexError {
+    /// The index cannot be used and must be rebuilt.
+    #[error("the audit index is unusable: {0}")]
+    Unusable(String),
+    /// SQLite failed, for example because the disk is full.
+    #[error("failed to use the audit index: {0}")]
+    Database(#[source] rusqlite::Error),
+    /// A journal or the folder of the index could not be accessed.
+    #[error("failed to access the audit log: {0}")]
+    Io(#[from] io::Error),
+}
+
+impl From<rusqlite::Error> for IndexError {
+    fn from(error: rusqlite::Error) -> Self {
+        // `Unknown` is the generic error, which a missing table or an unreadable FTS5 header causes.
+        match error.sqlite_error_code() {
+            Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase | ErrorCode::Unknown) => {
+                Self::Unusable(error.to_string())
+            }
+            _ => Self::Database(error),
+        }
+    }
+}
+
+/// How far a journal has been indexed.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Position {
+    /// The journal's number in `events`.
+    number: i64,
+    pub sequence: u64,
+    pub time: Option<UnixMillis>,
+}
+
+/// The position of each journal, by its ID.
+pub(super) type Positions = BTreeMap<String, Position>;
+
+/// Fails if the index file has been deleted.
+pub(super) fn check_exists(path: &Path) -> Result<(), IndexError> {
+    match path.try_exists()? {
+        true => Ok(()),
+        false => Err(IndexError::Unusable("its file is missing".to_owned())),
+    }
+}
+
+/// Deletes the index. No connection may be open.
+pub(super) fn delete(path: &Path) -> io::Result<()> {
+    for suffix in ["-wal", "-shm", ""] {
+        let mut name = path.as_os_str().to_owned();
+        name.push(suffix);
+        match std::fs::remove_file(name) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+pub(super) struct Writer {
+    db: Connection,
+    path: PathBuf,
+    /// Whether removed records may still take up space.
+    needs_compaction: bool,
+}
+
+impl Writer {
+    /// Opens the index, and creates it if it does not exist.
+    pub fn open(path: &Path) -> Result<Self, IndexError> {
+        path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
+        let db = Connection::open(path)?;
+        // A power failure can undo the last transactions, whose records are then indexed again.
+        db.execute_batch(
+            "PRAGMA auto_vacuum = INCREMENTAL; PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL;
+             PRAGMA journal_size_limit = 8388608; PRAGMA cache_size = -8192; PRAGMA temp_store = MEMORY;",
+        )?;
+        match db.pragma_query_value(None, "user_version", |row| row.get(0))? {
+            0_i64 => db.execute_batch(&format!("BEGIN; {SCHEMA} PRAGMA user_version = {VERSION}; COMMIT;"))?,
+            VERSION => {}
+            version => return Err(IndexError::Unusable(format!("it has the format version {version}"))),
+        }
+        Ok(Self {
+            db,
+            path: path.to_owned(),
+            needs_compaction: true,
+        })
+    }
+
+    pub fn positions(&self) -> Result<Positions, IndexError> {
+        let mut select = self.db.prepare_cached("SELECT id, number, sequence, time FROM journals")?;
+        let rows = select.query_map([], |row| {
+            let position = Position {
+                number: row.get(1)?,
+                sequence: row.get::<_, i64>(2)?.cast_unsigned(),
+                time: row.get::<_, Option<i64>>(3)?.map(UnixMillis),
+            };
+            Ok((row.get::<_, String>(0)?, position))
+        })?;
+        Ok(rows.collect::<Result<_, _>>()?)
+    }
+
+    /// Indexes one batch of new records of each journal, and removes one batch of expired ones. Returns whether there
+    /// is more to do.
+    pub fn step(&mut self, store: &JournalStore) -> Result<bool, IndexError> {
+        check_exists(&self.path)?;
+        let mut positions = self.positions()?;
+        let (mut is_behind, mut has_removed) = (false, false);
+        let transaction = self.db.unchecked_transaction()?;
+        for journal in store.journals() {
+            let position = positions.remove(journal.id.as_str());
+            is_behind |= self.add_batch(store, &journal, position)?;
+            if let Some(position) = position {
+                has_removed |= self.remove_batch(position.number, journal.first.cast_signed())?;
+            }
+        }
+        // The remaining journals have expired completely.
+        for Position { number, .. } in positions.into_values() {
+            if self.remove_batch(number, i64::MAX)? {
+                has_removed = true;
+            } else {
+                self.db.execute("DELETE FROM journals WHERE number = ?", [number])?;
+            }
+        }
+        transaction.commit()?;
+        self.needs_compaction = has_removed || (self.needs_compaction && self.compact()?);
+        Ok(is_behind || self.needs_compaction)
+    }
+
+    /// Returns whether the journal has more records.
+    fn add_batch(&self, store: &JournalStore, journal: &JournalInfo, position: Option<Position>) -> Result<bool, IndexError> {
+        let (indexed, head) = (position.map_or(0, |position| position.sequence), journal.head.sequence);
+        if indexed > head {
+            return Err(IndexError::Unusable(format!("it is ahead of the journal {}", journal.id)));
+        }
+        if indexed == head {
+            return Ok(false);
+        }
+        let mut reader = store.reader(&journal.id, indexed);
+        let records = reader.read(limits::INDEX_BATCH_RECORDS, limits::MAX_READ_BYTES)?;
+        // Without records, everything up to the head is damaged or has expired.
+        let sequence = records.last().map_or(head, Record::sequence);
+        let time = records.last().and_then(Record::time).map(|time| time.0);
+        let mut advance = self.db.prepare_cached(
+            "INSERT INTO journals (id, sequence, time) VALUES (?1, ?2, ?3)
+             ON CONFLICT (id) DO UPDATE SET sequence = ?2, time = ?3 RETURNING number",
+        )?;
+        let values = params![journal.id.as_str(), sequence.cast_signed(), time];
+        let number: i64 = advance.query_row(values, |row| row.get(0))?;
+
+        let mut last_key = self.db.prepare_cached("SELECT max(key) FROM events WHERE key BETWEEN ? AND ?")?;
+        let mut add_event = self.db.prepare_cached("INSERT INTO events VALUES (?, ?, ?)")?;
+        let mut add_terms = self.db.prepare_cached("INSERT INTO terms (rowid, text) VALUES (?, ?)")?;
+        for record in &records {
+            // `audit verify` reports a damaged record.
+            let Ok(fields) = record.fields() else { continue };
+            let (mut first, mut last) = keys_at(record.time().map_or(0, |time| time.0));
+            let key = loop {
+                match last_key.query_row([first, last], |row| row.get::<_, Option<i64>>(0))? {
+                    None => break first,
+                    Some(key) if key < last => break key + 1,
+                    // Only a broken clock uses up a millisecond.
+                    Some(_) => (first, last) = (last + 1, last + (1 << COUNTER_BITS)),
+                }
+            };
+            add_event.execute([key, number, record.sequence().cast_signed()])?;
+            add_terms.execute(params![key, terms::of_event(&fields)])?;
+        }
+        Ok(sequence < head)
+    }
+
+    /// Removes records before the sequence number `first`, and returns whether there were any.
+    fn remove_batch(&self, journal: i64, first: i64) -> Result<bool, IndexError> {
+        let expired = format!(
+            "SELECT key FROM events WHERE journal = ? AND sequence < ? ORDER BY sequence LIMIT {}",
+            limits::INDEX_BATCH_RECORDS
+        );
+        if !self.db.prepare_cached(&expired)?.exists([journal, first])? {
+            return Ok(false);
+        }
+        for table in ["terms", "events"] {
+            self.db.execute(&format!("DELETE FROM {table} WHERE rowid IN ({expired})"), [journal, first])?;
+        }
+        Ok(true)
+    }
+
+    /// Drops some removed records from `terms` and returns free pages to the file system. Returns whether there is more
+    /// to do.
+    fn compact(&self) -> Result<bool, IndexError> {
+        let changes = self.db.total_changes();
+        self.db.execute("INSERT INTO terms (terms, rank) VALUES ('merge', ?)", [limits::COMPACTION_PAGES])?;
+        // The command itself counts as one change.
+        let mut has_progressed = self.db.total_changes() - changes > 1;
+        // The pragma returns a row for each page that it releases.
+        self.db.pragma(None, "incremental_vacuum", limits::COMPACTION_PAGES, |_| {
+            has_progressed = true;
+            Ok(())
+        })?;
+        if !has_progressed {
+            self.db.execute_batch("PRAGMA wal_checkpoint(PASSIVE)")?;
+        }
+        Ok(has_progressed)
+    }
+}

@@ -1,0 +1,45 @@
+//! Limits of the index and of searches.
+
+use std::time::Duration;
+
+/// Maximum number of values in a filter.
+pub const MAX_FILTER_VALUES: usize = 128;
+/// Maximum length of one value in a filter, in bytes.
+pub const MAX_VALUE_BYTES: usize = 4096;
+/// Maximum length of a glob, in bytes. A longer path matches only literally.
+pub const MAX_GLOB_BYTES: usize = 256;
+
+/// Maximum number of records of one journal that one transaction adds or removes.
+pub const INDEX_BATCH_RECORDS: usize = 5_000;
+/// Maximum size of the records of one journal that one transaction adds, in bytes.
+pub const MAX_READ_BYTES: usize = 4 * 1024 * 1024;
+/// Time for which new records accumulate before they are indexed, unless a search waits for them.
+pub const INDEX_INTERVAL: Duration = Duration::from_millis(500);
+/// Interval at which an idle index looks for expired records.
+pub const EXPIRY_INTERVAL: Duration = Duration::from_secs(5);
+/// Number of database pages that one step of compaction merges or releases.
+pub const COMPACTION_PAGES: u32 = 1_000;
+
+/// Maximum concurrent searches on one node.
+pub const MAX_SEARCHES: u32 = 4;
+/// Time that a search waits for the index to catch up with the journals.
+pub const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);
+/// Time that a search waits for one of the others to finish.
+pub const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time after which a search returns what it has found, with a cursor to continue from.
+pub const PAGE_TIME: Duration = Duration::from_secs(2);
+/// Time after which a search that has not reached a position to continue from is interrupted.
+pub const SEARCH_TIMEOUT: Duration = Duration::from_secs(30);
+/// Size at which a page is full, in bytes.
+pub const MAX_PAGE_BYTES: usize = 4 * 1024 * 1024;
+/// Number of candidates that a search reads from the journals at once.
+pub const CANDIDATE_BATCH: usize = 256;
+
+/// Maximum concurrent followers on one node.
+pub const MAX_FOLLOWERS: usize = 16;
+/// Maximum number of records of one journal that a follower reads at once.
+pub const FOLLOW_BATCH_RECORDS: usize = 500;
+/// Maximum size of those records, in bytes.
+pub const FOLLOW_BATCH_BYTES: usize = 256 * 1024;
+/// Time for which new records accumulate before a follower reads them.
+pub const FOLLOW_INTERVAL: Duration = Duration::from_millis(50);

@@ -1,0 +1,251 @@
+//! Searches and follows the events of all journals on this node.
+//!
+//! The index is a SQLite database that only points into the journals, and can be rebuilt from them at any time.
+
+mod database;
+mod filter;
+mod follow;
+mod limits;
+mod query;
+mod terms;
+#[cfg(test)]
+mod tests;
+
+use std::convert::Infallible;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
+
+use argosy_events::metrics::{Counter, Metrics};
+use argosy_events::{JournalInfo, JournalStore};
+use parking_lot::Mutex;
+use rusqlite::{Connection, OpenFlags};
+use tokio::sync::{Notify, Semaphore, oneshot, watch};
+use tokio::time::timeout;
+
+pub use self::database::IndexError;
+use self::database::{Positions, Writer};
+pub use self::filter::{Filter, FilterError};
+pub use self::follow::{FollowCursor, Follower};
+pub use self::query::{Cursor, Page, Search};
+use crate::{CompletenessSource, MissingEvents};
+
+const FILE_NAME: &str = "index.sqlite";
+
+/// A failure to search or follow the audit log.
+#[derive(Debug, thiserror::Error)]
+pub enum SearchError {
+    /// The node is already serving this many searches, or this many followers.
+    #[error("this node has reached its limit of {0} concurrent requests of this kind; retry later, or use another node")]
+    Busy(usize),
+    /// The search found no position to continue from in time.
+    #[error("the search took longer than {:?}; choose a shorter period", limits::SEARCH_TIMEOUT)]
+    TimedOut,
+    /// The index has not been opened yet, or is about to be rebuilt.
+    #[error("the audit index of this node is not available yet; retry later, or use another node")]
+    NotReady,
+    /// The index or a journal could not be read.
+    #[error("{0}; use another node")]
+    Index(#[from] IndexError),
+}
+
+/// The search index of a node. It is updated only while [`run`](Self::run) runs.
+pub struct AuditIndex {
+    path: PathBuf,
+    store: JournalStore,
+    completeness: CompletenessSource,
+    writer: Mutex<Option<Writer>>,
+    /// `None` while there is no database to search.
+    positions: watch::Sender<Option<Positions>>,
+    needs_rebuild: AtomicBool,
+    /// Makes the writer skip its delay.
+    urgent: Notify,
+    searches: Arc<Semaphore>,
+    followers: Arc<Semaphore>,
+    failures: Counter,
+    rebuilds: Counter,
+}
+
+impl AuditIndex {
+    /// Creates the index of `store` in the folder `dir`, without accessing any file, and registers its metrics.
+    pub fn new(dir: &Path, store: JournalStore, completeness: CompletenessSource, metrics: &Metrics) -> Arc<Self> {
+        let positions = watch::Sender::new(None);
+        let (scraped_store, scraped_positions) = (store.clone(), positions.subscribe());
+        metrics.on_scrape("audit_index", move |samples| {
+            let (journals, positions) = (scraped_store.journals(), scraped_positions.borrow());
+            let lag: u64 = journals.iter().map(|journal| lag(journal, positions.as_ref())).sum();
+            samples.gauge(
+                "argosy_audit_index_lag_events",
+                "Events in the journals on this node that are not searchable yet.",
+                &[],
+                lag as f64,
+            );
+        });
+        Arc::new(Self {
+            path: dir.join(FILE_NAME),
+            store,
+            completeness,
+            writer: Mutex::default(),
+            positions,
+            needs_rebuild: AtomicBool::new(false),
+            urgent: Notify::new(),
+            searches: Arc::new(Semaphore::new(limits::MAX_SEARCHES as usize)),
+            followers: Arc::new(Semaphore::new(limits::MAX_FOLLOWERS)),
+            failures: metrics.counter(
+                "argosy_audit_index_failures_total",
+                "Failures to update or read the search index.",
+            ),
+            rebuilds: metrics.counter(
+                "argosy_audit_index_rebuilds_total",
+                "Times that the search index was found unusable and was rebuilt.",
+            ),
+        })
+    }
+
+    /// Keeps the index up to date. Cancel safe.
+    ///
+    /// # Errors
+    /// Returns a failure that rebuilding does not repair, such as a full disk. The next call continues.
+    pub async fn run(self: Arc<Self>) -> Result<Infallible, IndexError> {
+        let mut changes = self.store.subscribe();
+        loop {
+            changes.mark_unchanged();
+            match self.update().await.inspect_err(|error| self.note_failure(error)) {
+                Ok(true) => {}
+                Ok(false) => {
+                    let collect = async {
+                        let _ = timeout(limits::EXPIRY_INTERVAL, changes.changed()).await;
+                        tokio::time::sleep(limits::INDEX_INTERVAL).await;
+                    };
+                    tokio::select! {
+                        () = collect => {}
+                        () = self.urgent.notified() => {}
+                    }
+                }
+                Err(IndexError::Unusable(_)) => tokio::time::sleep(limits::INDEX_INTERVAL).await,
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// Does one batch of work, and returns whether there is more.
+    async fn update(self: &Arc<Self>) -> Result<bool, IndexError> {
+        if self.needs_rebuild.load(Ordering::SeqCst) {
+            // The files must not be replaced under an open connection.
+            let searches = self.searches.clone().acquire_many_owned(limits::MAX_SEARCHES).await;
+            let index = self.clone();
+            blocking(move || {
+                let _searches = searches;
+                index.positions.send_replace(None);
+                *index.writer.lock() = None;
+                database::delete(&index.path)?;
+                index.needs_rebuild.store(false, Ordering::SeqCst);
+                index.rebuilds.add(1);
+                Ok(())
+            })
+            .await?;
+        }
+        let index = self.clone();
+        blocking(move || {
+            let mut slot = index.writer.lock();
+            let writer = match &mut *slot {
+                Some(writer) => writer,
+                empty => empty.insert(Writer::open(&index.path)?),
+            };
+            // What has been indexed remains searchable even if nothing can be added.
+            let result = writer.step(&index.store);
+            index.positions.send_replace(Some(writer.positions()?));
+            result
+        })
+        .await
+    }
+
+    fn note_failure(&self, error: &IndexError) {
+        self.failures.add(1);
+        if matches!(error, IndexError::Unusable(_)) && !self.needs_rebuild.swap(true, Ordering::SeqCst) {
+            tracing::warn!(%error, "rebuilding the audit index from the journals");
+            self.urgent.notify_one();
+        }
+    }
+
+    /// Returns one page of events. Works without a quorum.
+    pub async fn search(self: &Arc<Self>, search: Search) -> Result<Page, SearchError> {
+        let mut missing = (self.completeness)();
+        missing.extend(self.wait_until_indexed().await);
+        missing.retain(|missing| concerns(&search.filter, missing));
+        let Ok(Ok(permit)) = timeout(limits::QUEUE_TIMEOUT, self.searches.clone().acquire_owned()).await else {
+            return Err(SearchError::Busy(limits::MAX_SEARCHES as usize));
+        };
+        if self.needs_rebuild.load(Ordering::SeqCst) || self.positions.borrow().is_none() {
+            return Err(SearchError::NotReady);
+        }
+        let (index, (send_interrupt, mut interrupt)) = (self.clone(), oneshot::channel());
+        let task = blocking(move || {
+            let _permit = permit;
+            database::check_exists(&index.path)?;
+            let db = Connection::open_with_flags(&index.path, OpenFlags::SQLITE_OPEN_READ_ONLY)?;
+            let _ = send_interrupt.send(db.get_interrupt_handle());
+            search.run(&db, &index.store, Instant::now() + limits::PAGE_TIME)
+        });
+        let Ok(result) = timeout(limits::SEARCH_TIMEOUT, task).await else {
+            if let Ok(handle) = interrupt.try_recv() {
+                handle.interrupt();
+            }
+            return Err(SearchError::TimedOut);
+        };
+        let page = result.inspect_err(|error| self.note_failure(error))?;
+        Ok(Page { missing, ..page })
+    }
+
+    /// Waits briefly until everything that is in the journals now is indexed, and returns what is not.
+    async fn wait_until_indexed(&self) -> Vec<MissingEvents> {
+        let journals = self.store.journals();
+        let is_indexed = |positions: &Option<Positions>| {
+            positions.is_some() && journals.iter().all(|journal| lag(journal, positions.as_ref()) == 0)
+        };
+        let mut positions = self.positions.subscribe();
+        if !is_indexed(&positions.borrow()) {
+            self.urgent.notify_one();
+            let _ = timeout(limits::CATCH_UP_TIMEOUT, positions.wait_for(is_indexed)).await;
+        }
+        let positions = positions.borrow();
+        let describe = |journal: &JournalInfo| {
+            let position = positions.as_ref().and_then(|positions| positions.get(journal.id.as_str()));
+            let lag = lag(journal, positions.as_ref());
+            (lag > 0).then(|| MissingEvents {
+                node: journal.id.node().to_owned(),
+                since: position.and_then(|position| position.time),
+                reason: format!("{lag} events have not been indexed yet"),
+            })
+        };
+        journals.iter().filter_map(describe).collect()
+    }
+
+    /// Starts to follow the journals: at `after`, or else at the filter's `since`, or else at their current ends.
+    pub async fn follow(&self, filter: Filter, after: Option<FollowCursor>) -> Result<Follower, SearchError> {
+        let permit = self.followers.clone().try_acquire_owned();
+        let permit = permit.map_err(|_| SearchError::Busy(limits::MAX_FOLLOWERS))?;
+        Follower::start(self.store.clone(), self.completeness.clone(), filter, after, permit).await
+    }
+}
+
+/// Returns whether `filter` could match one of the missing events.
+fn concerns(filter: &Filter, missing: &MissingEvents) -> bool {
+    filter.accepts("node", Some(&missing.node)) && filter.until.is_none_or(|until| missing.since < Some(until))
+}
+
+/// Returns the number of events of `journal` that have not been indexed.
+fn lag(journal: &JournalInfo, positions: Option<&Positions>) -> u64 {
+    let position = positions.and_then(|positions| positions.get(journal.id.as_str()));
+    let indexed = position.map_or(0, |position| position.sequence);
+    journal.head.sequence.saturating_sub(indexed.max(journal.first.saturating_sub(1)))
+}
+
+/// Runs `work` on a thread that may block.
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, IndexError> + Send + 'static,
+) -> Result<T, IndexError> {
+    let result = tokio::task::spawn_blocking(work).await;
+    result.unwrap_or_else(|error| Err(std::io::Error::other(error).into()))
+}

@@ -1,0 +1,121 @@
+//! Turns events into the terms of the inverted index, and filters into queries for those terms.
+//!
+//! A query finds at least the events that the filter matches; the filter then decides. Terms can therefore be short
+//! hashes, which also keeps names out of the query syntax.
+
+use std::fmt::Write;
+use std::net::IpAddr;
+
+use argosy_events::Fields;
+use ipnet::IpNet;
+
+use super::filter::{self, Filter, PathPattern};
+
+/// Length of the pieces of a file name by which a glob finds it, in bytes.
+const NGRAM_BYTES: usize = 3;
+
+/// Terms separated by spaces. As a query, they must all be present.
+#[derive(Default)]
+struct Terms(String);
+
+impl Terms {
+    fn add(&mut self, kind: &str, value: &[u8]) {
+        // FNV-1a, because the hash is stored and must be the same in every release.
+        let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
+        for byte in kind.as_bytes().iter().chain(value) {
+            hash = (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
+        }
+        let _ = write!(self.0, "{:x} ", (hash ^ (hash >> 40)) & 0xff_ffff_ffff);
+    }
+
+    /// Adds the indexed networks that contain all of `network`.
+    fn add_networks(&mut self, network: IpNet) {
+        let (octets, lengths): (Vec<u8>, &[usize]) = match network.addr() {
+            IpAddr::V4(address) => (address.octets().into(), &[1, 2, 3, 4]),
+            IpAddr::V6(address) => (address.octets().into(), &[2, 4, 6, 8, 16]),
+        };
+        for length in lengths.iter().filter(|length| **length * 8 <= usize::from(network.prefix_len())) {
+            self.add("network", &octets[..*length]);
+        }
+    }
+
+    fn add_components<'a>(&mut self, components: impl Iterator<Item = &'a str>) {
+        for component in components.filter(|component| !component.is_empty()) {
+            self.add("component", component.as_bytes());
+        }
+    }
+
+    fn add_ngrams(&mut self, text: &str) {
+        for ngram in text.as_bytes().windows(NGRAM_BYTES) {
+            self.add("ngram", ngram);
+        }
+    }
+
+    fn of(add: impl FnOnce(&mut Self)) -> String {
+        let mut terms = Self::default();
+        add(&mut terms);
+        terms.0
+    }
+}
+
+/// Returns the terms of an event.
+pub(super) fn of_event(fields: &Fields<'_>) -> String {
+    let mut terms = Terms::default();
+    for (name, value) in filter::keywords(fields) {
+        if let Some(value) = value {
+            terms.add(name, value.as_bytes());
+        }
+    }
+    if let Some(address) = filter::address(fields) {
+        terms.add_networks(address.into());
+    }
+    let mut previous_name = "";
+    for path in filter::paths(fields) {
+        terms.add_components(path.split('/'));
+        let name = filter::file_name(path);
+        if name != previous_name {
+            terms.add_ngrams(name);
+        }
+        previous_name = name;
+    }
+    terms.0
+}
+
+/// Returns the FTS5 query for `filter`, or `None` if any event may match.
+pub(super) fn query(filter: &Filter) -> Option<String> {
+    let mut conditions: Vec<Vec<String>> = Vec::new();
+    for (name, values) in &filter.keywords {
+        let term = |value: &String| Terms::of(|terms| terms.add(name, value.as_bytes()));
+        conditions.push(values.iter().map(term).collect());
+    }
+    conditions.extend(filter.network.map(|network| vec![Terms::of(|terms| terms.add_networks(network.0))]));
+    conditions.extend(filter.path.as_ref().map(path_alternatives));
+    let conditions: Vec<_> = conditions
+        .iter()
+        .filter(|alternatives| !alternatives.iter().any(String::is_empty))
+        .map(|alternatives| format!("({})", alternatives.join("OR ")))
+        .collect();
+    (!conditions.is_empty()).then(|| conditions.join(" AND "))
+}
+
+fn path_alternatives(pattern: &PathPattern) -> Vec<String> {
+    let text = &pattern.text;
+    let mut alternatives = vec![Terms::of(|terms| terms.add_components(text.split('/')))];
+    if pattern.glob.is_some() {
+        // Everything from the first class or alternation to the last is treated as unknown.
+        let simplified = match (text.find(['[', '{']), text.rfind([']', '}'])) {
+            (Some(start), Some(end)) if start < end => {
+                let unknown = if text[start..end].contains('/') { "*/*" } else { "*" };
+                format!("{}{unknown}{}", &text[..start], &text[end + 1..])
+            }
+            _ => text.clone(),
+        };
+        alternatives.push(Terms::of(|terms| {
+            terms.add_components(simplified.split('/').filter(|component| !component.contains(['*', '?'])));
+            for literal in filter::file_name(&simplified).split(['*', '?']) {
+                terms.add_ngrams(literal);
+            }
+        }));
+    }
+    alternatives
+}

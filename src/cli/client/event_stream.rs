@@ -1,0 +1,181 @@
+//! Reads server-sent events from the admin API. If the connection is lost, the stream resumes on the next server.
+
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use serde_json::Value;
+
+use super::Client;
+use crate::cli::error::{CliError, Exit};
+use crate::cli::{limits, output};
+
+/// A server-sent event (WHATWG HTML standard).
+#[derive(Debug, Default, PartialEq)]
+struct Event {
+    name: String,
+    id: Option<String>,
+    data: String,
+}
+
+/// An incremental parser for server-sent events.
+#[derive(Default)]
+struct EventParser {
+    pending: Vec<u8>,
+    event: Event,
+}
+
+impl EventParser {
+    /// Consumes `bytes` and returns the events that they complete. Fails if an event exceeds the size limit.
+    fn feed(&mut self, bytes: &[u8]) -> Result<Vec<Event>, CliError> {
+        self.pending.extend_from_slice(bytes);
+        let mut events = Vec::new();
+        while let Some(end) = self.pending.iter().position(|byte| *byte == b'\n') {
+            let line: Vec<u8> = self.pending.drain(..=end).collect();
+            let line = String::from_utf8_lossy(&line);
+            let line = line.trim_end_matches(['\n', '\r']);
+            if line.is_empty() {
+                let event = std::mem::take(&mut self.event);
+                if !event.data.is_empty() || !event.name.is_empty() {
+                    events.push(event);
+                }
+                continue;
+            }
+            let (field, value) = line.split_once(':').unwrap_or((line, ""));
+            let value = value.strip_prefix(' ').unwrap_or(value);
+            match field {
+                "event" => self.event.name = value.to_owned(),
+                "id" => self.event.id = Some(value.to_owned()),
+                "data" if self.event.data.is_empty() => self.event.data = value.to_owned(),
+                "data" => {
+                    self.event.data.push('\n');
+                    self.event.data.push_str(value);
+                }
+                _ => {}
+            }
+        }
+        if self.pending.len() + self.event.data.len() > limits::MAX_STREAM_EVENT_BYTES {
+            return Err(CliError::failed("the node sent an event that exceeds the size limit"));
+        }
+        Ok(events)
+    }
+}
+
+/// Passes the name and data of each event at `path` to `on_event`, until it returns false or the node ends the stream.
+///
+/// `on_interrupt` receives the reason and the last event ID before the stream resumes.
+pub async fn read(
+    client: &Client,
+    path: &str,
+    mut on_event: impl FnMut(&str, &Value) -> Result<bool, CliError>,
+    on_interrupt: impl Fn(&str, &str),
+) -> Result<(), CliError> {
+    let mut last_id: Option<String> = None;
+    let mut interrupted_at = Instant::now();
+    loop {
+        let mut headers = vec![("accept", "text/event-stream".to_owned())];
+        headers.extend(last_id.clone().map(|id| ("last-event-id", id)));
+        match client.stream(path, &headers).await {
+            Ok(response) => {
+                let Some(reason) = read_body(response.into_body(), &mut on_event, &mut last_id).await? else {
+                    return Ok(());
+                };
+                interrupted_at = Instant::now();
+                on_interrupt(&output::sanitize(&reason), last_id.as_deref().unwrap_or("0"));
+            }
+            // Reconnect only if the stream was established before.
+            Err(error) if last_id.is_none() || error.exit != Exit::Unavailable => return Err(error),
+            Err(error) if interrupted_at.elapsed() > limits::RETRY_TIMEOUT => return Err(error),
+            Err(_) => {}
+        }
+        tokio::time::sleep(limits::RETRY_INTERVAL).await;
+    }
+}
+
+/// Reads one response and updates `last_id`. Returns the reason if the stream was interrupted and can resume.
+async fn read_body(
+    mut body: Incoming,
+    on_event: &mut impl FnMut(&str, &Value) -> Result<bool, CliError>,
+    last_id: &mut Option<String>,
+) -> Result<Option<String>, CliError> {
+    let mut parser = EventParser::default();
+    loop {
+        let bytes = match next_chunk(&mut body, limits::STREAM_IDLE_TIMEOUT).await {
+            Ok(bytes) => bytes,
+            Err(reason) => return Ok(Some(reason.to_string())),
+        };
+        for event in parser.feed(&bytes)? {
+            let data: Value = serde_json::from_str(&event.data).unwrap_or_default();
+            if event.name == "end" {
+                let text = |field: &str| data[field].as_str().unwrap_or_default().to_owned();
+                if data["code"] == "shutting-down" {
+                    return Ok(Some(text("reason")));
+                }
+                let message = format!("the stream ended: {}; {}", text("reason"), text("advice"));
+                return Err(CliError::failed(message));
+            }
+            if !on_event(&event.name, &data)? {
+                return Ok(None);
+            }
+            *last_id = event.id.or(last_id.take());
+        }
+    }
+}
+
+/// Why a stream delivered no more data.
+#[derive(Debug, thiserror::Error)]
+enum StreamError {
+    #[error("no data received for {} s", .0.as_secs())]
+    Timeout(Duration),
+    #[error("the node closed the stream")]
+    Closed,
+    #[error(transparent)]
+    Http(hyper::Error),
+}
+
+async fn next_chunk(body: &mut Incoming, idle_timeout: Duration) -> Result<Bytes, StreamError> {
+    loop {
+        match tokio::time::timeout(idle_timeout, body.frame()).await {
+            Err(_) => return Err(StreamError::Timeout(idle_timeout)),
+            Ok(None) => return Err(StreamError::Closed),
+            Ok(Some(Err(error))) => return Err(StreamError::Http(error)),
+            Ok(Some(Ok(frame))) => {
+                if let Ok(bytes) = frame.into_data() {
+                    return Ok(bytes);
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_events_at_any_chunk_size() {
+        let text = b"event: put\nid: 12\ndata: {\"a\":\ndata: 1}\n\n: comment\nevent: heartbeat\r\ndata: {}\r\n\r\n";
+        for size in 1..text.len() {
+            let mut parser = EventParser::default();
+            let mut events = Vec::new();
+            for chunk in text.chunks(size) {
+                events.extend(parser.feed(chunk).unwrap());
+            }
+            let found: Vec<_> = events
+                .iter()
+                .map(|event| (event.name.as_str(), event.id.as_deref(), event.data.as_str()))
+                .collect();
+            let expected = [("put", Some("12"), "{\"a\":\n1}"), ("heartbeat", None, "{}")];
+            assert_eq!(found, expected, "chunk size {size}");
+        }
+    }
+
+    #[test]
+    fn rejects_oversized_event() {
+        let mut parser = EventParser::default();
+        let chunk = vec![b'x'; 1024 * 1024];
+        let result = (0..32).try_for_each(|_| parser.feed(&chunk).map(|_| ()));
+        assert!(result.is_err());
+    }
+}
