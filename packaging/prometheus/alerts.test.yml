@@ -217,10 +217,21 @@ tests:
     input_series:
       - {series: 'argosy_journal_failures_total{job="argosy", instance="n1"}', values: 0x55 1x35}
       - {series: 'argosy_journal_failures_total{job="argosy", instance="n2"}', values: 0 3x90}
+      - {series: 'argosy_journal_dropped_events_total{job="argosy", instance="n3"}', values: 0x55 9x35}
+      - {series: 'argosy_journal_writable{job="argosy", instance="n2"}', values: 1x90}
+      - {series: 'argosy_journal_writable{job="argosy", instance="n4"}', values: 1x5 0x85}
     alert_rule_test:
       - alertname: ArgosyJournalFailing
         eval_time: 60m
         exp_alerts:
+          - exp_labels: {job: argosy, instance: n3, severity: critical}
+            exp_annotations:
+              summary: n3 fails to write its event journal.
+              runbook: docs/operations/runbooks.md#argosyjournalfailing
+          - exp_labels: {job: argosy, instance: n4, severity: critical}
+            exp_annotations:
+              summary: n4 fails to write its event journal.
+              runbook: docs/operations/runbooks.md#argosyjournalfailing
           - exp_labels: {job: argosy, instance: n1, severity: critical}
             exp_annotations:
               summary: n1 fails to write its event journal.

@@ -126,7 +126,10 @@ groups:
           runbook: docs/operations/runbooks.md#argosydatadirectorylowonspace
 
       - alert: ArgosyJournalFailing
-        expr: increase(argosy_journal_failures_total[10m]) > 0
+        expr: >-
+          increase(argosy_journal_failures_total[10m]) > 0
+          or increase(argosy_journal_dropped_events_total[10m]) > 0
+          or argosy_journal_writable == 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} fails to write its event journal."

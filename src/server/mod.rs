@@ -128,6 +128,7 @@ impl Node {
             &data_dirs,
             probes.clone(),
         );
+        let enforcement = with_journal_problem(enforcement, journal.clone());
 
         let options = StartOptions {
             passphrase,
@@ -268,6 +269,7 @@ impl Node {
                 &config.name,
                 &supervisor,
                 &probes,
+                journal.clone(),
                 metrics,
             )),
             banned: ban_check,
@@ -420,6 +422,15 @@ fn enforcement_source(
     })
 }
 
+/// Adds the failure of the journal, if it has one, to the reports of `source`.
+fn with_journal_problem(source: EnforcementSource, journal: Journal) -> EnforcementSource {
+    Arc::new(move || {
+        let mut report = source();
+        report.advice.extend(ready::journal_problem(&journal));
+        report
+    })
+}
+
 /// Formats an error and all its sources on one line.
 fn error_chain(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
@@ -453,6 +464,7 @@ fn node_health(
     node: &str,
     supervisor: &Supervisor,
     probes: &StorageProbes,
+    journal: Journal,
     metrics: Metrics,
 ) -> NodeHealth {
     let ready = {
@@ -466,6 +478,7 @@ fn node_health(
             }));
             reasons.extend(supervisor.not_ready_reasons());
             reasons.extend(probes.not_ready_reasons());
+            reasons.extend(ready::journal_refusal(&view, &journal));
             Readiness { reasons }
         }
     };

@@ -5,7 +5,8 @@
 
 use std::time::Duration;
 
-use argosy_model::catalog::View;
+use argosy_events::Journal;
+use argosy_model::catalog::{AuditFailurePolicy, View};
 
 use crate::server::reconcile::EnforcementStatus;
 
@@ -38,6 +39,20 @@ pub fn not_ready_reasons(
         reasons.extend(failures.map(|(object, reason)| format!("{object}: {reason}")));
     }
     reasons
+}
+
+/// Describes the failure of the journal, if it has one.
+pub fn journal_problem(journal: &Journal) -> Option<String> {
+    let failure = journal.failure()?;
+    Some(format!(
+        "the event journal cannot be written: {failure}; check the disk of `events` in the data directory"
+    ))
+}
+
+/// Returns the failure of the journal if it makes the node refuse file operations.
+pub fn journal_refusal(view: &View, journal: &Journal) -> Option<String> {
+    let refuses = view.audit_settings().on_failure == AuditFailurePolicy::Refuse;
+    journal_problem(journal).filter(|_| refuses)
 }
 
 #[cfg(test)]

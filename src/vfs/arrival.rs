@@ -122,7 +122,13 @@ impl OpContext {
         let fd = resolved.root.open_at(&resolved.rel, flags, 0).ok()?;
         // The new name has changed the version tag, and may belong to another file by now.
         let current = fstat(&fd).ok()?;
-        let version = |metadata: &Metadata| (metadata.identity, metadata.attributes.size, metadata.attributes.modified);
+        let version = |metadata: &Metadata| {
+            (
+                metadata.identity,
+                metadata.attributes.size,
+                metadata.attributes.modified,
+            )
+        };
         if version(&current) != version(metadata) {
             return None;
         }

@@ -3,12 +3,12 @@
 //! A path-based change is recorded by the pool thread that performs it. The change completes even if the client
 //! disconnects before the response, and the caller would then no longer be there to record it.
 
-use argosy_events::{Event, EventOutcome, FileDetails, FileOperation, FileVerb, ReasonCode};
-use argosy_model::catalog::{Operation, inherit};
+use argosy_events::{Event, EventOutcome, FileDetails, FileOperation, FileVerb, ReasonCode, Stage};
+use argosy_model::catalog::{AuditFailurePolicy, Operation, View, inherit};
 use argosy_model::path::VirtualPath;
 
 use super::resolve::{MountedPath, OpContext};
-use super::{Vfs, VfsError};
+use super::{Inner, Vfs, VfsError};
 
 /// Returns a closure that records the result of a change as an event and passes the result through.
 pub(super) fn event_recorder(
@@ -45,9 +45,37 @@ fn reason_code(error: &VfsError) -> ReasonCode {
         | VfsError::CrossesStorages
         | VfsError::InvalidName(_) => ReasonCode::Invalid,
         VfsError::Stale(_) => ReasonCode::Stale,
+        VfsError::Unaudited(_) => ReasonCode::JournalFailed,
         VfsError::Full => ReasonCode::StorageFull,
         VfsError::StorageDenied => ReasonCode::StorageDenied,
         VfsError::Io(_) => ReasonCode::StorageError,
+    }
+}
+
+impl Inner {
+    /// Fails if the journal cannot be written and `audit.on_failure` is `refuse`.
+    pub(super) fn check_journal(&self, view: &View) -> Result<(), VfsError> {
+        match view.audit_settings().on_failure {
+            AuditFailurePolicy::Refuse if self.journal.failure().is_some() => {
+                Err(VfsError::Unaudited("file operations are refused until it can"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Delays the acknowledgment of a successful change until its event survives the end of the process or, if
+    /// `audit.on_failure` is `refuse`, a power failure.
+    pub(super) async fn acknowledge<T>(&self, result: Result<T, VfsError>) -> Result<T, VfsError> {
+        let value = result?;
+        let policy = (self.view)().audit_settings().on_failure;
+        let stage = match policy {
+            AuditFailurePolicy::Continue => Stage::Written,
+            AuditFailurePolicy::Refuse => Stage::Synced,
+        };
+        match (self.journal.wait_until(stage).await, policy) {
+            (Err(_), AuditFailurePolicy::Refuse) => Err(VfsError::Unaudited("the change was made but is not recorded")),
+            _ => Ok(value),
+        }
     }
 }
 
@@ -166,7 +194,8 @@ impl Vfs {
         let job = move |context: &OpContext, mounted: MountedPath| Ok(job_record(context, job(context, mounted)));
         let result = Self::run_on_path(context, any_of, path, job).await;
         // An outer error means that the job never started or its thread panicked, so nothing was recorded yet.
-        result.unwrap_or_else(|error| record(context, Err(error)))
+        let result = result.unwrap_or_else(|error| record(context, Err(error)));
+        context.inner.acknowledge(result).await
     }
 
     /// Like `change_path`, for two paths on the same storage. Both must be authorized.
@@ -182,7 +211,8 @@ impl Vfs {
             Ok(job_record(context, job(context, first, second)))
         };
         let result = Self::run_on_path_pair(context, operations, paths, job).await;
-        result.unwrap_or_else(|error| record(context, Err(error)))
+        let result = result.unwrap_or_else(|error| record(context, Err(error)));
+        context.inner.acknowledge(result).await
     }
 
     /// Runs `job` on the storage's pool if any operation in `any_of` is permitted at `path`.

@@ -84,7 +84,11 @@ pub(super) fn can_commit_inline(file: &OpenFileInner) -> bool {
     let sync_may_block = file.is_strict() && file.context.inner.faults.is_enabled();
     let may_block =
         sync_may_block || staged.is_undecided() || staged.resumable().is_some() || staged.precondition.get().is_some();
-    file.is_in_memory() && !may_block && is_recently_opened(file) && file.frees_at_most(MAX_INLINE_CLOSE_BYTES) && !file.needs_read_back()
+    file.is_in_memory()
+        && !may_block
+        && is_recently_opened(file)
+        && file.frees_at_most(MAX_INLINE_CLOSE_BYTES)
+        && !file.needs_read_back()
 }
 
 /// Returns whether the sizes recorded at open still bound how much memory closing will free. Other writers may grow or

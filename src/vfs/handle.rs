@@ -208,17 +208,23 @@ impl OpenFile {
         let file = self.inner()?;
         let context = file.context.for_new_operation();
         let record = event_recorder(FileVerb::AttributesSet, &file.mounted.path, None);
+        let is_unpublished = file.staged.is_some() && !file.is_undecided();
         let (job_change, job_context, job_record) = (change.clone(), context.clone(), record.clone());
         let apply = move |file: &OpenFileInner| match file.set_attributes(&job_change) {
             Ok(()) if file.is_unpublished() => Ok(()),
             result => job_record(&job_context, result),
         };
         // Truncating may free a lot of memory, which is too slow to do inline.
-        if file.is_in_memory() && change.size.is_none() && !file.is_undecided() {
-            return apply(file.as_ref());
+        let result = if file.is_in_memory() && change.size.is_none() && !file.is_undecided() {
+            apply(file.as_ref())
+        } else {
+            let result = Self::run(file, move |file| Ok(apply(file))).await;
+            result.unwrap_or_else(|error| record(&context, Err(error)))
+        };
+        match is_unpublished {
+            true => result,
+            false => context.inner.acknowledge(result).await,
         }
-        let result = Self::run(file, move |file| Ok(apply(file))).await;
-        result.unwrap_or_else(|error| record(&context, Err(error)))
     }
 
     /// Flushes the data written so far to stable storage, like fsync(2).
@@ -240,6 +246,8 @@ impl OpenFile {
     /// Like [`commit`](Self::commit), but returns the attributes of the published file, or `None` if there was no
     /// upload. A later lookup by name could already see a different file.
     pub fn publish(mut self) -> impl Future<Output = Result<Option<Attributes>, VfsError>> + Send + 'static {
+        let writer = self.inner.as_ref().filter(|file| file.write_permission.is_some());
+        let changed_vfs = writer.map(|file| file.context.inner.clone());
         let commit = match self.inner.take() {
             None => Either::Left(ready(Err(VfsError::NotFound))),
             Some(file) if fast_path::can_commit_inline(&file) => Either::Left(ready(file.commit())),
@@ -258,7 +266,12 @@ impl OpenFile {
             }
         };
         drop(self);
-        commit
+        async move {
+            match changed_vfs {
+                Some(vfs) => vfs.acknowledge(commit.await).await,
+                None => commit.await,
+            }
+        }
     }
 
     /// Returns whether the handle has started to rewrite an existing file, but has not completed it to a size that it

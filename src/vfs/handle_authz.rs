@@ -89,7 +89,7 @@ impl OpenFileInner {
         let view = (context.inner.view)();
         let is_cached = permission.checked_revision.load(Ordering::Acquire) == view.revision.wrapping_add(1);
         if is_cached && context.inner.clock.now().0 < permission.expires_at.load(Ordering::Relaxed) {
-            return context.inner.check_fresh(&view);
+            return context.inner.check_serving(&view);
         }
         let access = context.access()?;
         self.check_permission_in(&access, permission)

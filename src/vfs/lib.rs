@@ -142,8 +142,9 @@ struct Inner {
 }
 
 impl Inner {
-    /// Fails if `view` is older than the configured maximum staleness.
-    fn check_fresh(&self, view: &View) -> Result<(), VfsError> {
+    /// Fails if `view` is older than the configured maximum staleness, or if an operation could not be recorded.
+    fn check_serving(&self, view: &View) -> Result<(), VfsError> {
+        self.check_journal(view)?;
         let stale = self
             .leader_contact_age
             .get()

@@ -26,7 +26,12 @@ use super::staged::{parent_rename, partial};
 use super::{FileType, VfsError};
 
 /// Renames a file, link or folder. Returns the new name if it is that of a published file.
-pub(super) fn rename(context: &OpContext, from: MountedPath, to: MountedPath, overwrite: bool) -> Result<Option<NewName>, VfsError> {
+pub(super) fn rename(
+    context: &OpContext,
+    from: MountedPath,
+    to: MountedPath,
+    overwrite: bool,
+) -> Result<Option<NewName>, VfsError> {
     let reject_mount = |path: &VirtualPath| check_not_mount(context, path, VfsError::Denied(Operation::Rename));
     reject_mount(&from.path)?;
     reject_mount(&to.path)?;
@@ -188,7 +193,11 @@ fn check_filters_on_both(context: &OpContext, from: &ResolvedPath, to: &Resolved
 ///
 /// Different grants apply under the new name, so the account must already hold every permission to modify the file at
 /// the existing name. Otherwise the link and read permissions would add up to write access.
-pub(super) fn create_hard_link(context: &OpContext, existing: MountedPath, link: MountedPath) -> Result<Option<NewName>, VfsError> {
+pub(super) fn create_hard_link(
+    context: &OpContext,
+    existing: MountedPath,
+    link: MountedPath,
+) -> Result<Option<NewName>, VfsError> {
     check_not_mount(context, &link.path, VfsError::Exists)?;
     let existing = context.resolve(existing, false)?;
     let link = context.resolve(link, false)?;

@@ -233,7 +233,7 @@ impl OpContext {
     pub(super) fn access(&self) -> Result<Arc<Access>, VfsError> {
         self.session.check().map_err(VfsError::Revoked)?;
         let view = (self.inner.view)();
-        self.inner.check_fresh(&view)?;
+        self.inner.check_serving(&view)?;
         let revoked = |reason: &str| VfsError::Revoked(CloseReason::Revoked(reason.to_owned()));
         let mut access_cache = self.access_cache.as_ref().map(|access_cache| access_cache.lock());
         let access = match access_cache.as_deref() {

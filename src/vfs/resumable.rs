@@ -248,7 +248,8 @@ impl ResumableUpload {
             return Err(VfsError::NotFound);
         };
         let pool = file.context.inner.pool(&file.mounted.storage);
-        pool.start(move || {
+        let vfs = file.context.inner.clone();
+        let published = pool.start(move || {
             file.commit()?;
             if let Some(staged) = &file.staged
                 && let Some(resumable) = staged.resumable()
@@ -256,8 +257,8 @@ impl ResumableUpload {
                 resume_record::remove_record(staged.folder(), resumable.id);
             }
             Ok(())
-        })
-        .await
+        });
+        vfs.acknowledge(published.await).await
     }
 }
 

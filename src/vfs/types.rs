@@ -180,6 +180,9 @@ pub enum VfsError {
     /// This node has had no confirmed leader contact for too long. The message says how long.
     #[error("{0}")]
     Stale(String),
+    /// The node cannot write its journal, and `audit.on_failure` is `refuse`. The message says what was refused.
+    #[error("the server cannot write its audit log; {0}")]
+    Unaudited(&'static str),
     /// The upload was taken over by another session.
     #[error("another session has taken over this upload")]
     TakenOver,

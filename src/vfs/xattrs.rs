@@ -135,7 +135,8 @@ impl Vfs {
             }
             Err(error) => Err(error),
         };
-        result.unwrap_or_else(|error| record(&context, Err(error)))
+        let result = result.unwrap_or_else(|error| record(&context, Err(error)));
+        self.inner.acknowledge(result).await
     }
 
     /// Copies the xattr of one folder to another. Requires the permissions of [`xattr`](Self::xattr) and

@@ -6,12 +6,12 @@ use serde_json::{Value, json};
 
 use crate::support::{Account, Cluster, Login, concurrent_guard, eventually, limits, process, shared_cluster};
 
-/// Returns all events in the journal of `node`.
+/// Returns the events in the journal of `node`, oldest first. Only changes to files wait until their event is written.
 pub fn read_journal(cluster: &Cluster, node: usize) -> Vec<Value> {
     let folder = cluster.nodes[node].data_dir.join("events");
     let mut events = Vec::new();
-    for entry in std::fs::read_dir(folder).unwrap() {
-        let text = std::fs::read_to_string(entry.unwrap().path()).unwrap();
+    for segment in argosy_events::list_segments(&folder).unwrap() {
+        let text = std::fs::read_to_string(segment.path).unwrap();
         let complete_len = text.rfind('\n').map_or(0, |end| end + 1);
         events.extend(
             text[..complete_len]
@@ -20,6 +20,21 @@ pub fn read_journal(cluster: &Cluster, node: usize) -> Vec<Value> {
         );
     }
     events
+}
+
+/// Waits until the journal of `node` has an event that matches, and returns all its events.
+#[track_caller]
+pub fn await_event(cluster: &Cluster, node: usize, is_match: impl Fn(&Value) -> bool) -> Vec<Value> {
+    eventually("the event is in the journal", limits::LINE, || {
+        let events = read_journal(cluster, node);
+        match events.iter().any(&is_match) {
+            true => Ok(events),
+            false => Err(format!(
+                "the latest are {:?}",
+                events.iter().rev().take(20).collect::<Vec<_>>()
+            )),
+        }
+    })
 }
 
 #[track_caller]
@@ -98,7 +113,9 @@ fn administrative_actions_are_journaled() {
         has_stopped.then_some(()).ok_or_else(|| format!("{events:?}"))
     });
 
-    let events = read_journal(&cluster, 0);
+    let events = await_event(&cluster, 0, |event| {
+        event["event"] == "node-removed" && event["target"] == "n2"
+    });
     let issued = json!({"name": token["name"], "ttl_seconds": 77});
     assert_event(&events, 42, "join-token-issued", "success", &issued);
     assert_event(&events, 43, "node-removed", "error", &json!({"target": "n9"}));

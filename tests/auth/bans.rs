@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use crate::admin::events::await_event;
 use crate::support::background::BackgroundClient;
 use crate::support::{Account, Cluster, Login, Service, eventually, limits, process};
 
@@ -43,7 +44,15 @@ fn ban_names(cluster: &Cluster, node: usize) -> Vec<String> {
 
 /// Returns the number of passwords that were checked and found wrong, which excludes those rejected because of a ban.
 fn count_wrong_passwords(cluster: &Cluster) -> usize {
-    let events = cluster.nodes.iter().flat_map(read_events);
+    // The events of the latest attempts may still be queued. This one is written after them.
+    let events = (0..cluster.nodes.len()).flat_map(|node| {
+        let marker = cluster
+            .api(node)
+            .post("/api/v1/join-tokens", &json!({}))
+            .assert_ok()
+            .json();
+        await_event(cluster, node, |event| event["name"] == marker["name"])
+    });
     events
         .filter(|found| found["event"] == "login-failed" && found["reason"] == "the password is wrong")
         .count()
@@ -101,8 +110,8 @@ fn failures_across_nodes_trigger_cluster_wide_ban() {
         "the login failed after the ban was removed"
     );
     assert!(guess(&cluster, &attacker, 2), "the failure count was not reset");
-    for (index, node) in cluster.nodes.iter().enumerate() {
-        let events = read_events(node);
+    for index in 0..cluster.nodes.len() {
+        let events = await_event(&cluster, index, |found| found["event"] == "ban-ended");
         for (event, count) in [("ban-started", 1), ("ban-ended", 1)] {
             let found = events
                 .iter()
@@ -237,8 +246,7 @@ fn only_distinct_passwords_cause_ban_and_key_sessions_survive_it() {
         .env("SSH_ASKPASS", "/bin/false")
         .env("SSH_ASKPASS_REQUIRE", "force");
     process::run(cancel, b"").assert_failed();
-    let events = read_events(&cluster.nodes[0]);
-    assert!(events.iter().any(|found| found["reason"] == "no password was entered"));
+    await_event(&cluster, 0, |found| found["reason"] == "no password was entered");
     assert_eq!(ban_names(&cluster, 0), [""; 0]);
 
     assert!(guess(&cluster, &job, 0));
@@ -250,19 +258,6 @@ fn only_distinct_passwords_cause_ban_and_key_sessions_survive_it() {
     colleague.sftp("pwd").assert_ok();
     idle.send("list /");
     assert!(idle.expect("command")["error"].is_null(), "the ban ended a session");
-}
-
-/// Returns all events in the journal of `node`.
-fn read_events(node: &crate::support::cluster::Node) -> Vec<Value> {
-    let files = std::fs::read_dir(node.data_dir.join("events")).unwrap();
-    let texts = files.map(|file| std::fs::read_to_string(file.unwrap().path()).unwrap());
-    let lines: Vec<_> = texts
-        .flat_map(|text| text.lines().map(str::to_owned).collect::<Vec<_>>())
-        .collect();
-    lines
-        .iter()
-        .filter_map(|line| serde_json::from_str(line).ok())
-        .collect()
 }
 
 #[test]
@@ -309,8 +304,7 @@ fn manual_ban_closes_sessions_and_expires() {
         .assert_enforced();
     assert!((0..3).all(|node| active_bans(&cluster, node, "network") == 1));
     assert!(!logins[1].succeeds() && logins[0].succeeds());
-    let events = read_events(&cluster.nodes[1]);
-    assert!(events.iter().any(|found| found["event"] == "connection-banned"));
+    await_event(&cluster, 1, |found| found["event"] == "connection-banned");
     eventually("the ban has expired", limits::LINE, || logins[1].attempt());
     assert!((0..3).all(|node| active_bans(&cluster, node, "network") == 0));
     eventually("the expired ban is deleted", limits::START, || {

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
-use crate::admin::events::read_journal;
+use crate::admin::events::await_event;
 use crate::support::account::{public_key, test_key};
 use crate::support::service::ssh_keygen;
 use crate::support::{Account, Cluster, Login, Service, limits, process, shared_cluster};
@@ -114,10 +114,7 @@ fn enforces_principals_validity_and_options() {
     }
     let reason = "the certificate is for other principals (other-user); add one of them to the account's `principals`";
     let has_reason = |event: &Value| event["reason"].as_str().is_some_and(|text| text.contains(reason));
-    assert!(
-        read_journal(&shared, 1).iter().any(has_reason),
-        "the journal does not contain the reason"
-    );
+    await_event(&shared, 1, has_reason);
     assert!(
         !fixture.can_log_in(user, 1),
         "the key was accepted without its certificate"

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use crate::admin::events::await_event;
 use crate::auth::bans::timestamp_in;
 use crate::support::account::{self, random_bytes};
 use crate::support::{Account, Cluster, Login, Service, concurrent_guard, eventually, limits, process, shared_cluster};
@@ -217,10 +218,10 @@ fn check_administrator_view(web: &WebClient<'_>, upload_token: &str) {
         (Some(1), ""),
         "a token secret was written to disk"
     );
-    let journal: String = concatenate_files(&web.cluster.nodes[0].data_dir.join("events"));
     for change in ["token-created", "token-deleted"] {
-        let is_journaled = journal.lines().any(|line| line.contains(change) && line.contains(name));
-        assert!(is_journaled, "no {change} event");
+        await_event(web.cluster, 0, |event| {
+            event["change"] == change && event["account"] == name
+        });
     }
     let list = web.cluster.cli(1, &["account", "token", "list", name], b"").assert_ok();
     assert!(
@@ -235,13 +236,6 @@ fn check_administrator_view(web: &WebClient<'_>, upload_token: &str) {
         web.request(0, &format!("{TREE}/in/"), &["-H", upload_token]).status,
         401
     );
-}
-
-fn concatenate_files(folder: &std::path::Path) -> String {
-    let files = std::fs::read_dir(folder).unwrap().map(|file| file.unwrap().path());
-    files
-        .map(|file| std::fs::read_to_string(file).unwrap_or_default())
-        .collect()
 }
 
 #[test]

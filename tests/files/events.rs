@@ -22,13 +22,28 @@ DAV=$HTTP/dav TREE=$HTTP/api/files/v1/tree EXPLORER=Microsoft-WebDAV-MiniRedir/1
 /// The home has the files `old`, `source` and `tree/file`, and the folder `full`. `/other` is another storage.
 const ARRIVALS: &[(&str, &str, &str, &str)] = &[
     ("/sftp", "sftp", "upload", "batch 'put new sftp'"),
-    ("/winscp", "sftp", "rename", "batch 'put new winscp.filepart'; batch 'rename winscp.filepart winscp'"),
-    ("/reput", "sftp", "rename", "batch 'put head r.part' 'reput new r.part' 'rename r.part reput'"),
+    (
+        "/winscp",
+        "sftp",
+        "rename",
+        "batch 'put new winscp.filepart'; batch 'rename winscp.filepart winscp'",
+    ),
+    (
+        "/reput",
+        "sftp",
+        "rename",
+        "batch 'put head r.part' 'reput new r.part' 'rename r.part reput'",
+    ),
     ("/sftp-copy", "sftp", "copy", "batch 'cp source sftp-copy'"),
     ("/old", "sftp", "upload", "scp $SSH new $TO:old"),
     ("/scp", "scp", "upload", "scp -O -p $SSH new $TO:scp"),
     ("/ftp", "ftp", "upload", "web -T new $FTP/ftp"),
-    ("/lftp", "ftp", "rename", "lftp -c \"set xfer:use-temp-file on; open -u ${LOGIN/:/,} $FTP; put new -o lftp\""),
+    (
+        "/lftp",
+        "ftp",
+        "rename",
+        "lftp -c \"set xfer:use-temp-file on; open -u ${LOGIN/:/,} $FTP; put new -o lftp\"",
+    ),
     ("/api", "http", "upload", "web -T new $TREE/api"),
     (
         "/tus",
@@ -38,17 +53,42 @@ const ARRIVALS: &[(&str, &str, &str, &str)] = &[
          -H \"Upload-Metadata: path $(printf /tus | base64)\" --data-binary @head $HTTP/api/files/v1/uploads)
          tus -X PATCH -H \"Upload-Offset: $(stat -c %s head)\" --data-binary @tail $URL",
     ),
-    ("/api-copy", "http", "copy", "web -X POST \"$TREE/source?copy-to=/api-copy\""),
-    ("/other/moved", "http", "copy", "web -T new $TREE/m.tmp; web -X POST \"$TREE/m.tmp?move-to=/other/moved\""),
+    (
+        "/api-copy",
+        "http",
+        "copy",
+        "web -X POST \"$TREE/source?copy-to=/api-copy\"",
+    ),
+    (
+        "/other/moved",
+        "http",
+        "copy",
+        "web -T new $TREE/m.tmp; web -X POST \"$TREE/m.tmp?move-to=/other/moved\"",
+    ),
     (
         "/explorer",
         "webdav",
         "upload",
         "web -A $EXPLORER -X PUT -H 'Content-Length: 0' $DAV/explorer; web -A $EXPLORER -T new $DAV/explorer",
     ),
-    ("/locked", "webdav", "upload", "printf '%s\n' 'lock locked' 'put new locked' 'unlock locked' | cadaver $DAV/"),
-    ("/full/file", "webdav", "copy", "web -X COPY -H \"Destination: $DAV/full\" $DAV/tree"),
-    ("/full", "webdav", "copy", "web -X COPY -H \"Destination: $DAV/full\" $DAV/source"),
+    (
+        "/locked",
+        "webdav",
+        "upload",
+        "printf '%s\n' 'lock locked' 'put new locked' 'unlock locked' | cadaver $DAV/",
+    ),
+    (
+        "/full/file",
+        "webdav",
+        "copy",
+        "web -X COPY -H \"Destination: $DAV/full\" $DAV/tree",
+    ),
+    (
+        "/full",
+        "webdav",
+        "copy",
+        "web -X COPY -H \"Destination: $DAV/full\" $DAV/source",
+    ),
 ];
 
 /// A command that downloads `/source`, and its protocol.
@@ -66,7 +106,10 @@ fn every_protocol_records_arrivals_and_downloads_with_size_and_hash() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
     let settings = json!({"audit": {"hash_files": true}});
-    cluster.api(0).put("/api/v1/settings/cluster?wait=enforced&timeout=10s", &settings).assert_enforced();
+    cluster
+        .api(0)
+        .put("/api/v1/settings/cluster?wait=enforced&timeout=10s", &settings)
+        .assert_enforced();
     cluster.create_storage("second", "relaxed");
     let ftp = Service::create_as(&cluster, "ftp", &json!({"ftp": {"passive_ports": "23000-23999"}}));
     let http = Service::create_as(&cluster, "http", &json!({}));
@@ -82,7 +125,12 @@ fn every_protocol_records_arrivals_and_downloads_with_size_and_hash() {
     let (login, host) = (Login::new(&cluster, &account, 0), cluster.nodes[0].address);
     let netrc = format!("machine {host} login {} password {}\n", account.name, account.password);
     let (head, tail) = content.split_at(2_000_000);
-    for (name, data) in [("new", &content[..]), ("head", head), ("tail", tail), (".netrc", netrc.as_bytes())] {
+    for (name, data) in [
+        ("new", &content[..]),
+        ("head", head),
+        ("tail", tail),
+        (".netrc", netrc.as_bytes()),
+    ] {
         std::fs::write(local.path().join(name), data).unwrap();
     }
     for folder in ["tree", "full"] {

@@ -3,6 +3,7 @@
 mod case;
 mod events;
 mod folders;
+mod journal;
 mod overwrite;
 mod permissions;
 mod uploads;

@@ -208,10 +208,10 @@ fn resume_does_not_append_new_data_to_old_file() {
 }
 
 /// A tmpfs mount. Unmounts on drop.
-struct Tmpfs(std::path::PathBuf);
+pub(super) struct Tmpfs(std::path::PathBuf);
 
 impl Tmpfs {
-    fn mount(mount_point: std::path::PathBuf, options: &str) -> Self {
+    pub(super) fn mount(mount_point: std::path::PathBuf, options: &str) -> Self {
         std::fs::create_dir_all(&mount_point).unwrap();
         let status = Command::new("mount")
             .args(["-t", "tmpfs", "-o", options, "tmpfs"])

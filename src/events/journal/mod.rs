@@ -14,6 +14,7 @@ use std::time::Instant;
 
 use argosy_model::clock::Clock;
 use parking_lot::{Condvar, Mutex, MutexGuard};
+use tokio::sync::Notify;
 
 use self::writer::Writer;
 use crate::counters::Counters;
@@ -73,8 +74,9 @@ struct Shared {
     state: Mutex<State>,
     wake_writer: Condvar,
     wake_syncer: Condvar,
-    /// Notified after every attempt to write or sync.
+    /// These two are notified after every attempt to write or sync.
     progress: Condvar,
+    task_progress: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -117,9 +119,12 @@ struct Progress {
     failure: Option<JournalFailure>,
 }
 
+/// How safe an event is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Stage {
+pub enum Stage {
+    /// The event is in the file and survives the end of the process.
     Written,
+    /// The event is on stable storage and survives a power failure.
     Synced,
 }
 
@@ -230,17 +235,24 @@ impl Journal {
         self.shared()?.state.lock().failure()
     }
 
-    /// Blocks until all events recorded so far are in the file, where they survive the end of the process.
+    /// Waits until all events recorded so far have reached `stage`.
     ///
     /// # Errors
     /// Fails at once if the journal is failing, and otherwise after [`limits::MAX_WAIT`].
-    pub fn wait_until_written(&self) -> Result<(), JournalFailure> {
-        self.shared().map_or(Ok(()), |shared| shared.wait(Stage::Written))
-    }
-
-    /// Like [`Self::wait_until_written`], but waits until the events survive a power failure.
-    pub fn wait_until_synced(&self) -> Result<(), JournalFailure> {
-        self.shared().map_or(Ok(()), |shared| shared.wait(Stage::Synced))
+    pub async fn wait_until(&self, stage: Stage) -> Result<(), JournalFailure> {
+        let Some(shared) = self.shared() else { return Ok(()) };
+        let target = shared.state.lock().queued;
+        let reached = async {
+            loop {
+                let progress = shared.task_progress.notified();
+                match shared.poll(stage, target) {
+                    Some(result) => return result,
+                    None => progress.await,
+                }
+            }
+        };
+        let result = tokio::time::timeout(limits::MAX_WAIT, reached).await;
+        result.unwrap_or_else(|_| shared.report_stall(stage, target))
     }
 
     /// Blocks until all events recorded so far are synced, or writing them has failed, or for [`limits::FLUSH_TIMEOUT`].
@@ -320,6 +332,7 @@ impl OpenJournal {
             wake_writer: Condvar::new(),
             wake_syncer: Condvar::new(),
             progress: Condvar::new(),
+            task_progress: Notify::new(),
         });
         let writer = Writer::new(shared.clone(), segments.last(), last.as_ref());
         let syncer = shared.clone();
@@ -354,31 +367,38 @@ impl Shared {
         json::render(&self.node, &self.timestamps.format(self.clock.now()), event)
     }
 
-    fn wait(&self, stage: Stage) -> Result<(), JournalFailure> {
+    /// Returns the result of waiting for `target` entries to reach `stage`, or `None` if it is not known yet.
+    fn poll(&self, stage: Stage, target: u64) -> Option<Result<(), JournalFailure>> {
         let mut state = self.state.lock();
-        let (target, deadline) = (state.queued, Instant::now() + limits::MAX_WAIT);
-        loop {
-            // A failure that does not affect this stage must not shorten the wait.
-            let failure = match stage {
-                Stage::Written => state.written.failure.clone(),
-                Stage::Synced => state.failure(),
-            };
-            if let Some(failure) = failure {
-                return Err(failure);
-            }
-            if state.progress(stage).entries >= target {
-                return Ok(());
-            }
-            if !self.hurry(&mut state, stage, target, deadline) && state.progress(stage).entries < target {
-                // Later callers do not wait until the thread has made progress again.
-                let stalled = if state.written.entries < target {
-                    Stage::Written
-                } else {
-                    Stage::Synced
-                };
-                self.set_failure(state.progress(stalled), Some(JournalFailure::Stalled));
-            }
+        // A failure that does not affect this stage must not shorten the wait.
+        let failure = match stage {
+            Stage::Written => state.written.failure.clone(),
+            Stage::Synced => state.failure(),
+        };
+        if let Some(failure) = failure {
+            return Some(Err(failure));
         }
+        if state.progress(stage).entries >= target {
+            return Some(Ok(()));
+        }
+        self.hurry(&mut state, target);
+        None
+    }
+
+    /// Marks the thread that has kept `target` entries from reaching `stage`, so that nobody else waits for it.
+    fn report_stall(&self, stage: Stage, target: u64) -> Result<(), JournalFailure> {
+        let mut state = self.state.lock();
+        let stalled = if state.written.entries < target {
+            Stage::Written
+        } else {
+            stage
+        };
+        let progress = state.progress(stalled);
+        if progress.entries >= target {
+            return Ok(());
+        }
+        self.set_failure(progress, Some(JournalFailure::Stalled));
+        Err(JournalFailure::Stalled)
     }
 
     /// Returns whether all entries are synced.
@@ -386,24 +406,31 @@ impl Shared {
         let mut state = self.state.lock();
         let (target, deadline) = (state.queued, Instant::now() + limits::FLUSH_TIMEOUT);
         let has_failed = |progress: &Progress| matches!(progress.failure, Some(JournalFailure::Io(_)));
-        while state.synced.entries < target
-            && !has_failed(&state.synced)
-            && !(has_failed(&state.written) && state.synced.entries == state.written.entries)
-            && self.hurry(&mut state, Stage::Synced, target, deadline)
-        {}
+        while state.synced.entries < target && !has_failed(&state.synced) && Instant::now() < deadline {
+            if has_failed(&state.written) && state.synced.entries == state.written.entries {
+                break;
+            }
+            self.hurry(&mut state, target);
+            self.progress.wait_until(&mut state, deadline);
+        }
         state.synced.entries >= target
     }
 
-    /// Wakes the thread that must act next for `target` entries to reach `stage`, and waits for any progress. Returns
-    /// `false` at the deadline.
-    fn hurry(&self, state: &mut MutexGuard<'_, State>, stage: Stage, target: u64, deadline: Instant) -> bool {
+    /// Wakes the thread that must act next on the first `target` entries.
+    fn hurry(&self, state: &mut State, target: u64) {
         if state.written.entries < target {
             self.wake_writer.notify_one();
-        } else if stage == Stage::Synced {
+        } else {
             state.is_sync_urgent = true;
             self.wake_syncer.notify_one();
         }
-        !self.progress.wait_until(state, deadline).timed_out()
+    }
+
+    /// Wakes everybody who waits for an attempt to write or sync.
+    fn notify_progress(&self, state: &mut MutexGuard<'_, State>) {
+        self.progress.notify_all();
+        // The tasks need the lock as soon as they run.
+        MutexGuard::unlocked(state, || self.task_progress.notify_waiters());
     }
 
     /// Stores the result of an attempt. Every failure is counted, but only the first is logged until the next success.

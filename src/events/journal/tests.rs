@@ -143,8 +143,8 @@ fn events_are_written_and_synced_without_being_awaited() {
     }
 }
 
-#[test]
-fn failed_sync_discards_its_records_and_leaves_gap() {
+#[tokio::test]
+async fn failed_sync_discards_its_records_and_leaves_gap() {
     let dir = TempDir::new().unwrap();
     let journal = open(dir.path());
     record(&journal, 1);
@@ -156,7 +156,10 @@ fn failed_sync_discards_its_records_and_leaves_gap() {
         .segment
         .replace((Arc::new(File::open("/dev/null").unwrap()), 1));
     record(&journal, 1);
-    assert!(matches!(journal.wait_until_synced(), Err(JournalFailure::Io(_))));
+    assert!(matches!(
+        journal.wait_until(Stage::Synced).await,
+        Err(JournalFailure::Io(_))
+    ));
     assert_eq!(journal.extents().journals.lock()[&journal.id()].head.sequence, 1);
     state.lock().segment = segment;
     wait_until(|| state.lock().synced.failure.is_none());
@@ -165,15 +168,18 @@ fn failed_sync_discards_its_records_and_leaves_gap() {
     assert_eq!(records[1].fields().unwrap().reason_code, "journal-failed");
 }
 
-#[test]
-fn events_wait_while_writing_fails_and_overflow_leaves_gap() {
+#[tokio::test]
+async fn events_wait_while_writing_fails_and_overflow_leaves_gap() {
     let dir = TempDir::new().unwrap();
     let journal = open(dir.path());
     // A directory is an obstacle even for root.
     let obstacle = dir.path().join(format!("events-{:020}.jsonl", 1));
     std::fs::create_dir(&obstacle).unwrap();
     record(&journal, 1);
-    assert!(matches!(journal.wait_until_written(), Err(JournalFailure::Io(_))));
+    assert!(matches!(
+        journal.wait_until(Stage::Written).await,
+        Err(JournalFailure::Io(_))
+    ));
     record(&journal, 1);
     let state = &journal.shared().unwrap().state;
     state.lock().queued_bytes += limits::MAX_QUEUE_BYTES;
@@ -186,6 +192,29 @@ fn events_wait_while_writing_fails_and_overflow_leaves_gap() {
     let records = read_chain(dir.path());
     assert_eq!(sequences(&records), [1, 2, 8, 9]);
     assert_eq!(records[2].to_json()["count"], 5);
+}
+
+#[tokio::test]
+async fn concurrent_waiters_find_their_events_in_the_file() {
+    let dir = TempDir::new().unwrap();
+    let journal = open(dir.path());
+    let client = |number: usize| {
+        let (journal, dir) = (journal.clone(), dir.path().to_owned());
+        tokio::spawn(async move {
+            for round in 0..20 {
+                let reason = format!("event {number}.{round}.");
+                journal.record(Event::NodeStopped { reason: reason.clone() });
+                journal.wait_until(Stage::Written).await.unwrap();
+                let text = std::fs::read_to_string(&list_segments(&dir).unwrap()[0].path).unwrap();
+                assert!(text.contains(&reason));
+            }
+        })
+    };
+    for task in [0, 1, 2, 3].map(client) {
+        task.await.unwrap();
+    }
+    journal.flush();
+    assert_eq!(read_chain(dir.path()).len(), 80);
 }
 
 #[test]

@@ -90,7 +90,7 @@ impl Writer {
                 .map(|error| JournalFailure::Io(Arc::new(error)));
             let has_failed = failure.is_some();
             shared.set_failure(&mut state.written, failure);
-            shared.progress.notify_all();
+            shared.notify_progress(&mut state);
             if has_failed {
                 if state.is_stopped {
                     break;
@@ -269,6 +269,6 @@ pub(super) fn sync_until_stopped(shared: &Shared) {
         }
         let failure = result.err().map(|error| JournalFailure::Io(Arc::new(error)));
         shared.set_failure(&mut state.synced, failure);
-        shared.progress.notify_all();
+        shared.notify_progress(&mut state);
     }
 }

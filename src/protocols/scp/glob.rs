@@ -324,7 +324,9 @@ async fn list_matches(
     };
     let mut listing = match context.vfs.list(&context.session, &path).await {
         Ok(listing) => listing,
-        Err(error @ (VfsError::Revoked(_) | VfsError::Io(_) | VfsError::Busy(_))) => return Err(error),
+        Err(error @ (VfsError::Revoked(_) | VfsError::Io(_) | VfsError::Busy(_) | VfsError::Unaudited(_))) => {
+            return Err(error);
+        }
         Err(_) => return Ok(paths),
     };
     loop {

@@ -31,6 +31,7 @@ pub fn error_message(error: &VfsError) -> String {
         VfsError::NotEmpty
         | VfsError::Limit(_)
         | VfsError::Busy(_)
+        | VfsError::Unaudited(_)
         | VfsError::Unsupported(_)
         | VfsError::CrossesStorages
         | VfsError::InvalidName(_)

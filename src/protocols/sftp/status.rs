@@ -22,6 +22,7 @@ pub fn from_error(error: &VfsError) -> (Status, String) {
         | VfsError::NotEmpty
         | VfsError::Limit(_)
         | VfsError::Busy(_)
+        | VfsError::Unaudited(_)
         | VfsError::Full
         | VfsError::InvalidName(_)
         | VfsError::TakenOver

@@ -105,7 +105,7 @@ fn authorize_remove(permissions: &Permissions, path: &VirtualPath, file_type: Fi
 fn is_server_error(error: &VfsError) -> bool {
     matches!(
         error,
-        VfsError::Io(_) | VfsError::Full | VfsError::Busy(_) | VfsError::Stale(_)
+        VfsError::Io(_) | VfsError::Full | VfsError::Busy(_) | VfsError::Stale(_) | VfsError::Unaudited(_)
     )
 }
 
@@ -270,14 +270,18 @@ impl TreeOps<'_> {
             false => Vec::new(),
         };
         let vfs = &self.vfs.without_arrivals();
-        let temp_ops = TreeOps { vfs, session: self.session };
+        let temp_ops = TreeOps {
+            vfs,
+            session: self.session,
+        };
         let copied = if copy.is_file {
             tokio::select! {
                 copied = temp_ops.copy_file(&copy.from, &copy.temp_path, false) => copied.map(|()| Vec::new()),
                 error = wait_for_cancel(cancel) => Err(error),
             }
         } else {
-            temp_ops.copy_staged((&copy.from, &copy.temp_path), &entries, true, wait_for_cancel(cancel))
+            temp_ops
+                .copy_staged((&copy.from, &copy.temp_path), &entries, true, wait_for_cancel(cancel))
                 .await
         };
         // A failed folder copy leaves nothing at the temporary path.
@@ -302,8 +306,12 @@ impl TreeOps<'_> {
     /// Renames a finished copy of `entries` over the destination, and records the arrival of its files there.
     async fn replace_with_copy(self, copy: &CopyOver, entries: &[TreeEntry]) -> Result<Vec<EntryFailure>, VfsError> {
         let (vfs, session) = (&self.vfs.without_arrivals(), self.session);
-        let not_removed = TreeOps { vfs, session }.replace(&copy.temp_path, &copy.to, &copy.backup_path).await?;
-        let files = entries.iter().filter(|entry| entry.attributes.file_type == FileType::File);
+        let not_removed = TreeOps { vfs, session }
+            .replace(&copy.temp_path, &copy.to, &copy.backup_path)
+            .await?;
+        let files = entries
+            .iter()
+            .filter(|entry| entry.attributes.file_type == FileType::File);
         let mut sources: Vec<&VirtualPath> = files.map(|entry| &entry.path).collect();
         if copy.is_file {
             sources.push(&copy.from);
@@ -346,7 +354,10 @@ impl TreeOps<'_> {
         }
         let entries = self.walk(&copy.from).await?;
         let vfs = &self.vfs.without_arrivals();
-        let temp_ops = TreeOps { vfs, session: self.session };
+        let temp_ops = TreeOps {
+            vfs,
+            session: self.session,
+        };
         let copied = temp_ops.copy_staged((&copy.from, &copy.temp_path), &entries, false, wait_for_cancel(cancel));
         let failures = copied.await?;
         if !failures.is_empty() {

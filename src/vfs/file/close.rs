@@ -16,7 +16,10 @@ use crate::{Attributes, VfsError};
 #[derive(Clone, Copy)]
 enum Ending<'a> {
     /// The upload was published with these attributes. Only its last writer completes it.
-    Published { attributes: &'a Attributes, is_complete: bool },
+    Published {
+        attributes: &'a Attributes,
+        is_complete: bool,
+    },
     /// The changes, if any, were made in place.
     Edited,
     /// The file is not complete. The verb says whether the client is expected to continue.
@@ -30,7 +33,10 @@ impl OpenFileInner {
         self.io_state.closed.store(true, Ordering::SeqCst);
         let is_complete = self.release_writer();
         let ending = match &result {
-            Ok(Some(attributes)) => Ending::Published { attributes, is_complete },
+            Ok(Some(attributes)) => Ending::Published {
+                attributes,
+                is_complete,
+            },
             Ok(None) => Ending::Edited,
             Err(_) => Ending::Unfinished(FileVerb::UploadAborted),
         };
@@ -122,7 +128,9 @@ impl OpenFileInner {
     /// Returns whether closing the file would have to read it to complete its hash.
     pub(crate) fn needs_read_back(&self) -> bool {
         if self.write_permission.is_none() {
-            return self.downloaded_prefix().is_some_and(|(prefix, file)| prefix.length() < file.size);
+            return self
+                .downloaded_prefix()
+                .is_some_and(|(prefix, file)| prefix.length() < file.size);
         }
         if self.upload().is_none() {
             return self.context.inner.hashes_files();

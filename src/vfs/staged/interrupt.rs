@@ -79,6 +79,7 @@ impl StagedUpload {
             | VfsError::Denied(_)
             | VfsError::OutOfTokenScope(_)
             | VfsError::Revoked(_)
+            | VfsError::Unaudited(_)
             | VfsError::Stale(_) => true,
             // The target folder was removed, or renamed on another node. After a rename, the upload appears in the
             // renamed folder.

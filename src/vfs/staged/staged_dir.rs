@@ -112,7 +112,7 @@ impl StagedFolder {
             {
                 context.record(FileVerb::FolderCreated, &mounted.path, None, Some(error));
             }
-            result
+            context.inner.acknowledge(result).await
         } else {
             Ok(())
         };

@@ -35,7 +35,12 @@ impl Recorder {
         let (fixture, folder) = (Fixture::new(), tempfile::tempdir().unwrap());
         let journal = Journal::open(folder.path(), "n1", fixture.clock.clone()).unwrap();
         let seen = AtomicUsize::new(0);
-        let recorder = Self { fixture, journal, folder, seen };
+        let recorder = Self {
+            fixture,
+            journal,
+            folder,
+            seen,
+        };
         recorder.set_settings(json!({"audit": {"hash_files": true}}));
         recorder
     }
@@ -43,7 +48,8 @@ impl Recorder {
     fn set_settings(&self, spec: Value) {
         let settings: Settings = serde_json::from_value(spec).unwrap();
         self.fixture.update_view(|view| {
-            view.settings.insert(name(SETTINGS_NAME), object(SETTINGS_NAME, settings));
+            view.settings
+                .insert(name(SETTINGS_NAME), object(SETTINGS_NAME, settings));
         });
     }
 
@@ -52,14 +58,18 @@ impl Recorder {
     }
 
     fn alice_with(&self, node: u64, hook: impl Fn(FaultPoint) -> Option<Errno> + Send + Sync + 'static) -> User {
-        let vfs = self.fixture.node_with(node, self.journal.clone(), Faults::from_hook(hook));
+        let vfs = self
+            .fixture
+            .node_with(node, self.journal.clone(), Faults::from_hook(hook));
         User::new(&self.fixture, &vfs, "alice")
     }
 
     /// Returns the file events since the last call.
     fn take(&self) -> Vec<Value> {
         self.journal.flush();
-        let files = std::fs::read_dir(self.folder.path()).unwrap().map(|entry| entry.unwrap().path());
+        let files = std::fs::read_dir(self.folder.path())
+            .unwrap()
+            .map(|entry| entry.unwrap().path());
         let files = files.filter(|file| file.extension().is_some_and(|extension| extension == "jsonl"));
         let text: String = files.map(|file| std::fs::read_to_string(file).unwrap()).collect();
         let lines = text.split_inclusive('\n').filter(|line| line.ends_with('\n'));
@@ -98,11 +108,16 @@ fn arrived(path: &str, via: &str, content: &[u8]) -> Value {
 }
 
 async fn write(file: &OpenFile, offset: u64, data: &'static str) {
-    file.write_at(offset, Bytes::from_static(data.as_bytes())).await.unwrap();
+    file.write_at(offset, Bytes::from_static(data.as_bytes()))
+        .await
+        .unwrap();
 }
 
 async fn resize(file: &OpenFile, size: u64) {
-    let change = AttributeChange { size: Some(size), ..AttributeChange::default() };
+    let change = AttributeChange {
+        size: Some(size),
+        ..AttributeChange::default()
+    };
     file.set_attributes(&change).await.unwrap();
 }
 
@@ -110,7 +125,10 @@ async fn resize(file: &OpenFile, size: u64) {
 async fn events_have_locations_sizes_and_groups_but_no_hash_by_default() {
     let recorder = Recorder::new();
     recorder.set_settings(json!({}));
-    let child = Group { groups: vec![name("all").into()], ..Group::default() };
+    let child = Group {
+        groups: vec![name("all").into()],
+        ..Group::default()
+    };
     recorder.fixture.update_view(|view| {
         view.groups.insert(name("all"), object("all", Group::default()));
         view.groups.insert(name("partners"), object("partners", child));
@@ -220,7 +238,11 @@ async fn temporary_file_arrives_when_it_gets_its_final_name() {
     first.upload("/a.filepart", b"abc").await.unwrap();
     first.rename("/a.filepart", "/a.tmp", false).await.unwrap();
     recorder.expect(&[whole("file-uploaded", b"abc"), named("renamed")]);
-    second.vfs.create_hard_link(&second.session, &path("/a.tmp"), &path("/l")).await.unwrap();
+    second
+        .vfs
+        .create_hard_link(&second.session, &path("/a.tmp"), &path("/l"))
+        .await
+        .unwrap();
     recorder.expect(&[named("linked"), arrived("/l", "link", b"abc")]);
     second.rename("/a.tmp", "/l", false).await.unwrap_err();
     second.rename("/a.tmp", "/a", false).await.unwrap();
@@ -241,14 +263,21 @@ async fn temporary_file_arrives_when_it_gets_its_final_name() {
     recorder.set_settings(json!({"audit": {"hash_files": true}, "temporary_names": ["wip_*"]}));
     first.upload("/wip_c", b"x").await.unwrap();
     first.upload("/c.tmp", b"x").await.unwrap();
-    recorder.expect(&[named("file-uploaded"), named("file-uploaded"), arrived("/c.tmp", "upload", b"x")]);
+    recorder.expect(&[
+        named("file-uploaded"),
+        named("file-uploaded"),
+        arrived("/c.tmp", "upload", b"x"),
+    ]);
 }
 
 #[tokio::test]
 async fn edit_arrives_only_if_it_reaches_the_end() {
     let recorder = Recorder::new();
     let alice = recorder.alice(1);
-    let appending = OpenOptions { append: true, ..resuming() };
+    let appending = OpenOptions {
+        append: true,
+        ..resuming()
+    };
     for (options, offset, data, arrival) in [
         (resuming(), 0, "X", None),
         (resuming(), 1, "X", None),
@@ -370,6 +399,12 @@ async fn slow_hash_follows_the_arrival_as_its_own_event() {
     let events = recorder.take();
     let find = |name: &str| events.iter().find(|event| event["event"] == name).unwrap();
     let (arrival, hashed) = (find("file-arrived"), find("file-hashed"));
-    assert!(arrival["size"] == content.len() && arrival["sha256"].is_null(), "{arrival}");
-    assert!(hashed["path"] == "/a" && hashed["sha256"] == sha256(&content), "{hashed}");
+    assert!(
+        arrival["size"] == content.len() && arrival["sha256"].is_null(),
+        "{arrival}"
+    );
+    assert!(
+        hashed["path"] == "/a" && hashed["sha256"] == sha256(&content),
+        "{hashed}"
+    );
 }

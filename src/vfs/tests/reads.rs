@@ -125,7 +125,11 @@ async fn interrupted_download_is_recorded_as_aborted() {
             false => alice.interrupt(file).await,
         }
         let operations = journal.counters().counts().operations;
-        let outcome = if expected == "download-aborted" { "aborted" } else { "success" };
+        let outcome = if expected == "download-aborted" {
+            "aborted"
+        } else {
+            "success"
+        };
         assert_eq!(
             operations,
             [((expected, outcome), 1)].into(),

@@ -135,7 +135,7 @@ pub async fn handle(ctx: &RequestContext<'_>, body: &mut Incoming) -> Result<Res
     {
         if matches!(
             error,
-            VfsError::Revoked(_) | VfsError::Io(_) | VfsError::Stale(_) | VfsError::Busy(_)
+            VfsError::Revoked(_) | VfsError::Io(_) | VfsError::Stale(_) | VfsError::Unaudited(_) | VfsError::Busy(_)
         ) {
             return Err(ctx.error_response(&error));
         }

@@ -101,6 +101,9 @@ fn error_page(connection: &Connection, error: &VfsError, session: &Session) -> R
         VfsError::Stale(_) => {
             "This server has lost contact with its cluster. Your files will be available again once it reconnects."
         }
+        VfsError::Unaudited(_) => {
+            "This server can’t write its audit log. Your files will be available again once it can."
+        }
         VfsError::Revoked(_) => "Your session has expired. Sign in again to continue.",
         _ => "This folder couldn’t be loaded. Try again in a moment.",
     };
