@@ -29,6 +29,7 @@ mod tests;
 use std::sync::Arc;
 
 use argosy_audit::AuditIndex;
+use argosy_automation::engine::Engine;
 use argosy_events::Journal;
 use argosy_model::clock::Clock;
 use argosy_net::BanCheck;
@@ -75,6 +76,8 @@ pub struct AdminApiDeps {
     pub journal: Journal,
     /// The audit log. Only tests have none.
     pub audit: Option<AuditDeps>,
+    /// The event handlers of this node, if it runs any.
+    pub handlers: Option<Arc<Engine>>,
     /// Source of the current time.
     pub clock: Clock,
     /// Name of this node.
@@ -91,6 +94,7 @@ pub struct AdminApi {
     pub(crate) registry: Arc<Registry>,
     pub(crate) journal: Journal,
     audit: Option<AuditDeps>,
+    pub(crate) handlers: Option<Arc<Engine>>,
     pub(crate) clock: Clock,
     pub(crate) node: String,
     pub(crate) health: NodeHealth,
@@ -115,6 +119,7 @@ impl AdminApi {
             registry: deps.registry,
             journal: deps.journal,
             audit: deps.audit,
+            handlers: deps.handlers,
             clock: deps.clock,
             node: deps.node,
             health: deps.health,

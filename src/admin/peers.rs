@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use argosy_automation::engine::Engine;
 use argosy_cluster::{NodeId, PeerService, PeerServiceError};
 use argosy_model::ids::{Name, SessionId};
 use argosy_session::{CloseReason, Registry, Session};
@@ -48,6 +49,8 @@ pub const CLOSE_SESSION: &str = "close-session";
 pub const ENFORCED: &str = "enforced";
 /// Route that changes or reports the drain state.
 pub const DRAIN: &str = "drain";
+/// Route that reports the state of the event handlers. The request is ignored.
+pub const HANDLERS: &str = "event-handlers";
 
 /// Route that lists an account's sessions on behalf of that account.
 pub const ACCOUNT_SESSIONS: &str = "own-sessions";
@@ -303,6 +306,7 @@ pub struct PeerHandler {
     registry: Arc<Registry>,
     enforcement: EnforcementSource,
     drain: Option<Arc<dyn DrainControl>>,
+    handlers: Option<Arc<Engine>>,
 }
 
 impl PeerHandler {
@@ -312,19 +316,22 @@ impl PeerHandler {
             registry,
             enforcement,
             drain: None,
+            handlers: None,
         })
     }
 
-    /// Like [`new`](Self::new), for a node that can be drained.
+    /// Like [`new`](Self::new), for a node that can be drained and runs event handlers.
     pub fn with_drain(
         registry: Arc<Registry>,
         enforcement: EnforcementSource,
         drain: Arc<dyn DrainControl>,
+        handlers: Arc<Engine>,
     ) -> Arc<Self> {
         Arc::new(Self {
             registry,
             enforcement,
             drain: Some(drain),
+            handlers: Some(handlers),
         })
     }
 
@@ -406,6 +413,7 @@ impl PeerHandler {
                         .map_err(PeerMessageError::Drain)?,
                 )
             }
+            HANDLERS => encode(&self.handlers.as_ref().map(|handlers| handlers.report())),
             ENFORCED => encode(&self.enforced(&decode(route, body)?).await),
             unknown => Err(PeerMessageError::UnknownRoute(unknown.escape_debug().to_string())),
         }

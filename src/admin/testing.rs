@@ -423,6 +423,7 @@ impl TestNode {
             journal: Journal::default(),
             clock: clock.clone(),
             audit: None,
+            handlers: None,
             node: "node-1".to_owned(),
             health: NodeHealth {
                 ready: Arc::new(move || readiness.lock().clone()),

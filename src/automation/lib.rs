@@ -1,7 +1,20 @@
 //! Event handlers: filters, templates, actions and delivery.
 
 pub mod actions;
+pub mod engine;
+mod filter;
 pub mod mail;
 pub mod template;
 
+use argosy_model::catalog::{EventHandler, FieldError};
+
 pub use actions::{Action, ActionContext, BatchPolicy, DeliveryError, LocalPolicy};
+
+/// Makes the checks before saving a handler that `argosy_model` cannot make.
+///
+/// # Errors
+/// Fails for an unknown event or protocol, or an invalid template.
+pub fn validate(handler: &EventHandler) -> Result<(), FieldError> {
+    filter::validate(&handler.filter).map_err(|error| error.within("filter"))?;
+    actions::validate(&handler.action).map_err(|error| error.within("action"))
+}

@@ -512,6 +512,59 @@ events! {
         #[serde(serialize_with = "json::truncated")]
         reason: String,
     },
+    /// An event handler failed and will retry. Recorded once until it recovers, and at most every five minutes.
+    #[event(170, "handler-failed", Error, DeliveryFailed)]
+    HandlerFailed {
+        handler: Name,
+        #[serde(serialize_with = "json::truncated")]
+        reason: String,
+    },
+    /// An event handler works again after `handler-failed`.
+    #[event(171, "handler-recovered", Info, Success)]
+    HandlerRecovered {
+        handler: Name,
+    },
+    /// An event handler gave up on the event `event_id` and added it to its dead letters.
+    #[event(172, "handler-dead-letter", Error, DeliveryFailed)]
+    HandlerDeadLetter {
+        handler: Name,
+        #[serde(serialize_with = "json::truncated")]
+        event_id: String,
+        #[serde(serialize_with = "json::truncated")]
+        reason: String,
+    },
+    /// The events `first` to `last` of `journal` expired before an event handler reached them.
+    #[event(173, "handler-events-expired", Error, DeliveryFailed)]
+    HandlerEventsExpired {
+        handler: Name,
+        #[serde(serialize_with = "json::truncated")]
+        journal: String,
+        first: u64,
+        last: u64,
+    },
+    /// An administrator had a sample sent to the target of an event handler.
+    #[event(174, "handler-tested", Info, request.outcome.code())]
+    HandlerTested {
+        #[serde(flatten)]
+        request: AdminRequest,
+        handler: Name,
+    },
+    /// The sample that `argosy event-handler test` sends. It describes no real file and is never in a journal.
+    #[event(175, "handler-sample", Info, Success)]
+    HandlerSample {
+        handler: Name,
+        test: bool,
+        account: &'static str,
+        groups: [&'static str; 1],
+        peer: SocketAddr,
+        protocol: &'static str,
+        service: &'static str,
+        path: &'static str,
+        storage: &'static str,
+        storage_path: &'static str,
+        size: u64,
+        bytes: u64,
+    },
     /// A leader was elected, possibly the same node again.
     #[event(73, "leader-changed", Info, Success)]
     LeaderChanged {

@@ -114,6 +114,8 @@ reason_codes! {
     RenewalFailed = ("renewal-failed", Error, Error),
     /// A CRL could not be fetched or was invalid.
     FetchFailed = ("fetch-failed", Error, Error),
+    /// An event handler did not deliver an event.
+    DeliveryFailed = ("delivery-failed", Error, Error),
     /// A background job failed.
     JobFailed = ("job-failed", Error, Error),
     /// The node was killed, crashed or lost power.

@@ -465,9 +465,54 @@ fn node_events() -> Vec<(u32, &'static str, Event)> {
     ]
 }
 
+/// Returns the events about event handlers.
+fn handler_events() -> Vec<(u32, &'static str, Event)> {
+    let failed = Event::HandlerFailed {
+        handler: name(),
+        reason: text(),
+    };
+    let dead_letter = Event::HandlerDeadLetter {
+        handler: name(),
+        event_id: text(),
+        reason: text(),
+    };
+    let expired = Event::HandlerEventsExpired {
+        handler: name(),
+        journal: text(),
+        first: 1,
+        last: 2,
+    };
+    let tested = Event::HandlerTested {
+        request: request(),
+        handler: name(),
+    };
+    let sample = Event::HandlerSample {
+        handler: name(),
+        test: true,
+        account: "x",
+        groups: ["x"],
+        peer: peer(),
+        protocol: "sftp",
+        service: "x",
+        path: "/x",
+        storage: "x",
+        storage_path: "/x",
+        size: 0,
+        bytes: 0,
+    };
+    vec![
+        (170, "handler-failed", failed),
+        (171, "handler-recovered", Event::HandlerRecovered { handler: name() }),
+        (172, "handler-dead-letter", dead_letter),
+        (173, "handler-events-expired", expired),
+        (174, "handler-tested", tested),
+        (175, "handler-sample", sample),
+    ]
+}
+
 #[test]
 fn events_are_single_lines_with_envelope_and_bounded_text() {
-    for (number, name, event) in [client_events(), change_events(), node_events()].concat() {
+    for (number, name, event) in [client_events(), change_events(), handler_events(), node_events()].concat() {
         let line = String::from_utf8(render("n1", "now", &event).unwrap()).unwrap();
         let envelope = format!(r#"{{"time":"now","node":"n1","number":{number},"event":"{name}""#);
         assert!(line.starts_with(&envelope) && !line.contains('\n'), "{line}");
@@ -484,7 +529,7 @@ fn events_are_single_lines_with_envelope_and_bounded_text() {
 
 #[test]
 fn event_numbers_and_names_are_stable() {
-    let all = [client_events(), change_events(), node_events()].concat();
+    let all = [client_events(), change_events(), handler_events(), node_events()].concat();
     for (number, name, event) in &all {
         let line = render("n1", "now", event).unwrap();
         let line: Value = serde_json::from_slice(&line).unwrap();

@@ -10,6 +10,7 @@ mod cluster;
 pub mod config;
 mod crl_refresh;
 pub mod drain;
+mod handlers;
 pub mod jobs;
 pub mod limits;
 mod listeners;
@@ -87,6 +88,7 @@ pub struct Node {
     drain: Arc<drain::NodeDrain>,
     stop: watch::Sender<bool>,
     reconciler: JoinHandle<()>,
+    handlers: handlers::Handlers,
     tasks: Vec<JoinHandle<()>>,
     /// Stops the workers that serve draining connections when the node is dropped.
     _alive: watch::Sender<bool>,
@@ -135,7 +137,8 @@ impl Node {
             ..StartOptions::new(config.cluster_dir(), config.peer_listen)
         };
         let coordinator = accounts::bans::BanCoordinator::new(clock.clone(), config.name.clone());
-        let peers = PeerHandler::with_drain(registry.clone(), enforcement.clone(), drain.clone());
+        let engine = handlers::engine(&config, &journal, &journals, &clocks);
+        let peers = PeerHandler::with_drain(registry.clone(), enforcement.clone(), drain.clone(), engine.clone());
         let peers = accounts::bans::PeerDispatcher::new(
             peers,
             coordinator.clone(),
@@ -256,12 +259,15 @@ impl Node {
         let completeness: CompletenessSource = Arc::new(Vec::new);
         let index = AuditIndex::new(&config.audit_dir(), journals.clone(), completeness, &metrics);
         workers::start_indexer(&supervisor, index.clone(), until_dropped.clone());
+        let (scraped, views) = (engine.clone(), view.clone());
+        metrics.on_scrape("handlers", move |samples| scraped.report_metrics(samples, &views()));
         let admin = AdminApi::new(AdminApiDeps {
             audit: Some(AuditDeps { index }),
             cluster: Arc::new(cluster.clone()),
             registry: registry.clone(),
             journal: journal.clone(),
             clock: clock.clone(),
+            handlers: Some(engine.clone()),
             node: config.name.clone(),
             health: drain.wrap_health(node_health(
                 &cluster,
@@ -293,6 +299,7 @@ impl Node {
             replica_problems,
             probes,
         };
+        let handlers = handlers::Handlers::start(&supervisor, engine, context.clone());
         tasks.extend(workers::start_housekeeping(&supervisor, context, stopped));
 
         journal.record(Event::NodeStarted {
@@ -307,6 +314,7 @@ impl Node {
             drain,
             stop,
             reconciler,
+            handlers,
             tasks,
             _alive: alive,
         })
@@ -360,6 +368,7 @@ impl Node {
             }
         };
         let _ = tokio::time::timeout(limits::SHUTDOWN_STEP_TIMEOUT, sessions_closed).await;
+        self.handlers.stop().await;
         for task in self.tasks {
             let _ = tokio::time::timeout(limits::SHUTDOWN_STEP_TIMEOUT, task).await;
         }

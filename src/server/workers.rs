@@ -33,7 +33,6 @@ pub struct WorkerContext {
     pub node: String,
     pub clocks: Clocks,
     pub journal: Journal,
-    #[allow(dead_code, reason = "for the workers of the audit log")]
     pub journals: JournalStore,
     pub registry: Arc<Registry>,
     pub vfs: Vfs,

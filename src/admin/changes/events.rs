@@ -2,6 +2,7 @@
 
 use argosy_cluster::{Committed, ProposeError};
 use argosy_events::{Event, Requester};
+use argosy_model::catalog::delivery::DeliveryOp;
 use argosy_model::catalog::history::Record;
 use argosy_model::catalog::{Kind, OperationalOp, Outcome, Transaction};
 use serde_json::{Value, json};
@@ -82,6 +83,17 @@ fn list_objects(api: &AdminApi, transaction: &Transaction, revision: u64) -> Vec
     let jobs = transaction.operational.iter().filter_map(|operation| match operation {
         OperationalOp::Pause { .. } => Some("pause jobs".to_owned()),
         OperationalOp::Resume => Some("resume jobs".to_owned()),
+        OperationalOp::Delivery { handler, change } => match change {
+            DeliveryOp::Retry(ids) => Some(format!(
+                "retry dead letters of event-handler `{handler}`: {}",
+                ids.len()
+            )),
+            DeliveryOp::Discard(ids) => Some(format!(
+                "discard dead letters of event-handler `{handler}`: {}",
+                ids.len()
+            )),
+            DeliveryOp::Advance(_) => None,
+        },
         _ => None,
     });
     puts.chain(deletes).chain(jobs).collect()

@@ -26,7 +26,11 @@ pub(crate) fn open() -> Result<(Response, mpsc::Sender<Bytes>, mpsc::OwnedPermit
         Some((Ok::<_, std::convert::Infallible>(frame), receiver))
     });
     let content_type = [(header::CONTENT_TYPE, HeaderValue::from_static("text/event-stream"))];
-    Ok(((content_type, Body::from_stream(body)).into_response(), frames, end_slot))
+    Ok((
+        (content_type, Body::from_stream(body)).into_response(),
+        frames,
+        end_slot,
+    ))
 }
 
 /// Resolves when the node shuts down. A dropped sender is not a shutdown signal.
@@ -42,11 +46,12 @@ pub(crate) async fn shutdown(signal: Option<Extension<ShutdownSignal>>) {
 
 /// Returns the reason if `caller` has been banned or no longer has the role `required`.
 pub(crate) fn denial(api: &AdminApi, caller: &Caller, required: AdminRole) -> Option<String> {
-    api.ban_reason(caller.origin)
-        .or_else(|| match actor_role(&api.cluster.view(), &caller.actor, api.clock.now()) {
+    api.ban_reason(caller.origin).or_else(
+        || match actor_role(&api.cluster.view(), &caller.actor, api.clock.now()) {
             Ok(role) => (role < required).then(|| format!("the role {} is not allowed to read this", role.as_str())),
             Err(denial) => Some(denial.to_string()),
-        })
+        },
+    )
 }
 
 /// Formats a server-sent event (HTML standard, section 9.2). `data` must be a single line.

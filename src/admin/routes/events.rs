@@ -49,8 +49,11 @@ pub fn routes() -> Vec<Route> {
         .query("order", order, "Which events come first.")
         .with_pagination(text());
     let summary = "Follow the events of all nodes as server-sent events";
-    let follow = with_filter(OperationDoc::with_media_type(summary, "text/event-stream", text()))
-        .header("Last-Event-ID", text(), "Resume after this ID, which any node may have sent.");
+    let follow = with_filter(OperationDoc::with_media_type(summary, "text/event-stream", text())).header(
+        "Last-Event-ID",
+        text(),
+        "Resume after this ID, which any node may have sent.",
+    );
     vec![
         Route::new("GET", "/api/v1/events", get(get_events), search),
         Route::new("GET", "/api/v1/events/follow", get(start_follow), follow),
@@ -82,7 +85,10 @@ async fn get_events(
     // The records are passed on byte for byte, so that their hashes can be checked.
     let events: Vec<_> = page.events.iter().map(Record::line).collect();
     let (missing, next) = (json!(page.missing), json!(page.next.map(|next| next.to_string())));
-    let body = format!("{{\"events\":[{}],\"missing\":{missing},\"next\":{next}}}\n", events.join(","));
+    let body = format!(
+        "{{\"events\":[{}],\"missing\":{missing},\"next\":{next}}}\n",
+        events.join(",")
+    );
     Ok(([(header::CONTENT_TYPE, "application/json")], body).into_response())
 }
 
@@ -106,7 +112,12 @@ fn parse_search(api: &AdminApi, parameters: &Parameters) -> Result<Search, Probl
             ("limit", value) => limit = list_query::parse_limit(value)?,
             ("after", value) => after = Some(value.parse()?),
             ("order", "newest" | "oldest") => oldest_first = value == "oldest",
-            ("order", _) => return Err(Problem::new(ProblemKind::Malformed, "`order` must be `newest` or `oldest`")),
+            ("order", _) => {
+                return Err(Problem::new(
+                    ProblemKind::Malformed,
+                    "`order` must be `newest` or `oldest`",
+                ));
+            }
             condition => conditions.push(condition),
         }
     }
@@ -118,8 +129,17 @@ fn parse_search(api: &AdminApi, parameters: &Parameters) -> Result<Search, Probl
     })
 }
 
-fn record<T>(api: &AdminApi, caller: &Caller, operation: &'static str, parameters: &Parameters, result: &Result<T, Problem>) {
-    let pairs: Vec<_> = parameters.iter().map(|(name, value)| format!("{name}={value}")).collect();
+fn record<T>(
+    api: &AdminApi,
+    caller: &Caller,
+    operation: &'static str,
+    parameters: &Parameters,
+    result: &Result<T, Problem>,
+) {
+    let pairs: Vec<_> = parameters
+        .iter()
+        .map(|(name, value)| format!("{name}={value}"))
+        .collect();
     api.journal.record(Event::AuditRead {
         request: caller.audit(result),
         operation,
@@ -134,7 +154,10 @@ async fn start_follow(
     QueryParams(parameters): QueryParams<Parameters>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
-    let conditions: Vec<_> = parameters.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
+    let conditions: Vec<_> = parameters
+        .iter()
+        .map(|(name, value)| (name.as_str(), value.as_str()))
+        .collect();
     let filter = Filter::parse(conditions, api.clock.now())?;
     let last_id = headers.get("last-event-id").map(|id| id.to_str().unwrap_or_default());
     let after = last_id.map(str::parse::<FollowCursor>).transpose()?;

@@ -43,7 +43,7 @@ pub fn routes() -> Vec<Route> {
 pub(super) fn problems(view: &View) -> Vec<String> {
     let leases = &view.operational.leases;
     match &view.operational.pause {
-        Some(pause) if !leases.is_empty() => {
+        Some(pause) if !leases.is_empty() || !view.event_handlers.is_empty() => {
             vec![format!("jobs are paused ({}); run `argosy job resume`", pause.reason)]
         }
         _ => leases

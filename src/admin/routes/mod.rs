@@ -4,6 +4,7 @@ pub mod apply;
 pub mod backup;
 pub mod cluster_keys;
 pub mod drain;
+pub mod event_handler;
 pub mod events;
 pub mod export;
 pub mod health;
@@ -72,6 +73,7 @@ pub fn all() -> Vec<Route> {
         node::routes(),
         drain::routes(),
         job::routes(),
+        event_handler::routes(),
         cluster_keys::routes(),
         join_token::routes(),
         watch::routes(),

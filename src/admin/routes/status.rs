@@ -95,11 +95,14 @@ async fn status(State(api): State<Arc<AdminApi>>) -> Response {
         revision: 0,
         wait_millis: 0,
     };
-    let reports: Vec<MemberResponse<EnforcementReport>> = broadcast(&api, ENFORCED, &request).await;
+    let (reports, handler_warnings): (Vec<MemberResponse<EnforcementReport>>, _) = tokio::join!(
+        broadcast(&api, ENFORCED, &request),
+        super::event_handler::warnings(&api)
+    );
     let view = api.cluster.view();
     let failure_tolerance =
         status.failure_tolerance(|id| reports.iter().any(|report| report.id == id && report.result.is_ok()));
-    let warnings = warnings(&status, &reports);
+    let warnings = [warnings(&status, &reports), handler_warnings].concat();
     let (mut nodes, mut problems) = (Vec::new(), super::job::problems(&view));
     for MemberResponse { id, member, result } in reports {
         let mut node = member_to_json(&status, id, &member);

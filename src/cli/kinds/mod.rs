@@ -8,6 +8,7 @@ mod api_token;
 mod authority;
 mod certificate;
 mod display;
+mod event_handler;
 mod grant;
 mod group;
 mod host_key;
@@ -70,6 +71,7 @@ pub fn extension(kind: Kind) -> Extension {
             extension.set = CustomFlags::of::<certificate::SourceArgs>();
             extension.verbs = CustomVerbs::of::<certificate::CertificateCommand>();
         }
+        Kind::EventHandler => event_handler::customize(&mut extension),
         Kind::Group => extension.verbs = CustomVerbs::of::<group::GroupCommand>(),
         Kind::HostKey => {
             extension.create = CustomFlags::of::<host_key::HostKeyArgs>();

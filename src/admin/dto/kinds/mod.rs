@@ -6,12 +6,13 @@ mod api_token;
 pub(super) mod authority;
 mod ban;
 mod certificate;
+mod event_handler;
 mod host_key;
 mod join_token;
 mod service;
 
 use argosy_model::catalog::{
-    Account, Administrator, ApiToken, Authority, Ban, Certificate, HostKey, JoinToken, Kind, Service,
+    Account, Administrator, ApiToken, Authority, Ban, Certificate, EventHandler, HostKey, JoinToken, Kind, Service,
 };
 
 use super::KindApi;
@@ -24,6 +25,7 @@ pub(super) fn api(kind: Kind) -> KindApi {
         Kind::Authority => KindApi::extended::<Authority>(),
         Kind::Ban => KindApi::extended::<Ban>(),
         Kind::Certificate => KindApi::extended::<Certificate>(),
+        Kind::EventHandler => KindApi::extended::<EventHandler>(),
         Kind::HostKey => KindApi::extended::<HostKey>(),
         Kind::JoinToken => KindApi::extended::<JoinToken>(),
         Kind::Service => KindApi::extended::<Service>(),

@@ -99,3 +99,44 @@ fn an_account_cannot_change_operational_state() {
         Outcome::Rejected(Denial::OperationalChange.into())
     );
 }
+
+#[test]
+fn handler_state_is_stored_and_removed_with_the_handler() {
+    use crate::catalog::delivery::{DeadLetter, DeliveryOp, Progress};
+
+    let (mut fixture, kind) = (Fixture::new(), Kind::EventHandler);
+    let spec = serde_json::json!({ "action": { "type": "webhook", "url": "https://example.org" } });
+    let create = || put("erp", kind.deserialize_spec(&spec).unwrap());
+    fixture.apply_as_root(create());
+    let mut position = fixture.catalog.view.operational.deliveries.positions["erp"].clone();
+    position.cursors.insert("j".to_owned(), 5);
+    let letter = DeadLetter {
+        failed_at: UnixMillis(1),
+        error: "rejected".to_owned(),
+        retry: false,
+    };
+    let dead_letters = [("j-4".to_owned(), Some(letter))].into();
+    let (handler, change) = (name("erp"), DeliveryOp::Advance(Progress { position, dead_letters }));
+    let advance = only(OperationalOp::Delivery { handler, change });
+    let stored = |fixture: &Fixture| {
+        let mut rows = fixture.rows.iter().map(|(key, value)| (&key[..], value));
+        let state = Catalog::restore(&mut rows).unwrap().view.operational.deliveries;
+        assert_eq!(state, fixture.catalog.view.operational.deliveries);
+        let cursors = state.positions.get("erp").map(|position| position.cursors.len());
+        (cursors, state.dead_letters(&name("erp")).len())
+    };
+    fixture.apply_as_root(advance.clone());
+    assert_eq!(stored(&fixture), (Some(1), 1));
+
+    fixture.apply_as_root(Transaction {
+        deletes: vec![ObjectKey {
+            kind,
+            name: name("erp"),
+        }],
+        ..Transaction::default()
+    });
+    assert_eq!(stored(&fixture), (None, 0));
+    fixture.apply_as_root(create());
+    fixture.apply_as_root(advance);
+    assert_eq!(stored(&fixture), (Some(0), 0), "a late report changed the new handler");
+}

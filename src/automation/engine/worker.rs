@@ -1,0 +1,451 @@
+//! The task of one handler.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
+use std::sync::Arc;
+use std::time::Duration;
+
+use argosy_events::{Event, JournalId, JournalInfo, Record};
+use argosy_model::catalog::delivery::DeadLetter;
+use argosy_model::catalog::limits::MAX_DEAD_LETTERS;
+use argosy_model::catalog::{EventHandler, Kind, Object, ObjectKey, View};
+use argosy_model::clock::UnixMillis;
+use argosy_model::ids::Name;
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
+
+use super::queue::{Entry, Queue};
+use super::{Engine, Failure, HandlerState, Host, blocking, is_set, limits, parse_id};
+use crate::actions::{Action, BatchPolicy, DeliveryError};
+use crate::filter::Filter;
+
+/// Applies while there is no action because it could not be built.
+const NO_BATCHES: BatchPolicy = BatchPolicy {
+    max_events: 1,
+    max_wait: Duration::ZERO,
+};
+
+pub(super) struct Worker {
+    engine: Arc<Engine>,
+    host: Arc<dyn Host>,
+    name: Name,
+    state: Arc<Mutex<HandlerState>>,
+    /// The heads of the adopted journals that had no event since the handler's creation.
+    finished: BTreeMap<JournalId, u64>,
+    /// When `handler-failed` was last recorded, and whether `handler-recovered` is still to follow.
+    reported: Option<(Instant, bool)>,
+}
+
+/// The state that is discarded when the configuration changes.
+struct Run {
+    handler: Arc<Object<EventHandler>>,
+    view: Arc<View>,
+    /// The handler and everything that it refers to, with their revisions.
+    dependencies: BTreeMap<ObjectKey, Option<u64>>,
+    /// `None` if the handler is disabled or paused.
+    filter: Option<Arc<Filter>>,
+    action: Option<Box<dyn Action>>,
+    queue: Queue,
+    /// Failures since the last success, which determine the delay.
+    failures: u32,
+    next_attempt: Instant,
+    /// Whether the latest delivery failed, so that only another delivery can show a recovery.
+    is_target_failing: bool,
+    /// Failed attempts for the first events of the queue, and how many events took part in all of them.
+    attempts: Option<(u32, usize)>,
+    /// The number of events to deliver one by one, after their batch was rejected.
+    singles: usize,
+}
+
+impl Run {
+    fn is_current(&self, view: &View) -> bool {
+        view.operational.pause.is_some() == self.view.operational.pause.is_some()
+            && view.settings == self.view.settings
+            && self
+                .dependencies
+                .iter()
+                .all(|(key, revision)| view.revision_of(key) == *revision)
+    }
+}
+
+impl Worker {
+    pub fn new(engine: Arc<Engine>, host: Arc<dyn Host>, name: Name, state: Arc<Mutex<HandlerState>>) -> Self {
+        Self {
+            engine,
+            host,
+            name,
+            state,
+            finished: BTreeMap::new(),
+            reported: None,
+        }
+    }
+
+    /// Delivers events until `stop` is set or the handler is deleted.
+    pub async fn run(mut self, mut stop: watch::Receiver<bool>) {
+        let mut heads = self.engine.deps.journals.subscribe();
+        while let Some(mut run) = self.configure() {
+            let mut next_refresh = Instant::now();
+            while run.is_current(&self.host.view()) {
+                if is_set(&stop) {
+                    return;
+                }
+                heads.mark_unchanged();
+                if next_refresh <= Instant::now() {
+                    self.refresh_journals(&mut run).await;
+                    self.refresh_retries(&mut run).await;
+                    next_refresh = Instant::now() + limits::REFRESH_INTERVAL;
+                }
+                let idle_until = self.step(&mut run, next_refresh).await;
+                self.publish(&run);
+                match idle_until {
+                    Some(deadline) => tokio::select! {
+                        () = sleep_until(deadline) => {}
+                        Ok(()) = heads.changed(), if run.filter.is_some() => {}
+                        _ = stop.changed() => {}
+                    },
+                    // An action may complete without waiting.
+                    None => tokio::task::yield_now().await,
+                }
+            }
+        }
+    }
+
+    /// Starts afresh with the latest configuration. Returns `None` if the handler has been deleted.
+    fn configure(&mut self) -> Option<Run> {
+        let (view, created) = (self.host.view(), self.state.lock().progress.position.created);
+        let position = view.operational.deliveries.positions.get(&self.name)?;
+        let handler = view
+            .event_handlers
+            .get(&self.name)
+            .filter(|_| position.created == created)?;
+        let (kind, name) = (Kind::EventHandler, self.name.clone());
+        let (mut dependencies, mut pending) = (BTreeMap::new(), vec![ObjectKey { kind, name }]);
+        while let Some(key) = pending.pop() {
+            if dependencies.insert(key.clone(), view.revision_of(&key)).is_none() {
+                pending.extend(
+                    view.object(&key)
+                        .into_iter()
+                        .flat_map(|object| object.spec.references()),
+                );
+            }
+        }
+        let mut run = Run {
+            handler: handler.clone(),
+            view: view.clone(),
+            dependencies,
+            filter: None,
+            action: None,
+            queue: Queue::default(),
+            failures: 0,
+            next_attempt: Instant::now(),
+            is_target_failing: false,
+            attempts: None,
+            singles: 0,
+        };
+        // Whether the new configuration works is not known yet.
+        self.state.lock().activity.report.failing_since = None;
+        if handler.spec.enabled && view.operational.pause.is_none() {
+            match Filter::new(&handler.spec.filter) {
+                Ok(filter) => run.filter = Some(Arc::new(filter)),
+                Err(error) => self.fail(&mut run, error.within("filter"), None),
+            }
+        }
+        Some(run)
+    }
+
+    /// Opens and closes adopted journals, and skips the events that another node has delivered.
+    async fn refresh_journals(&mut self, run: &mut Run) {
+        let (view, store) = (self.host.view(), self.engine.deps.journals.clone());
+        let committed = view.operational.deliveries.positions.get(&self.name);
+        let (open, mut assigned) = (run.queue.cursors(), self.host.adopted_journals());
+        assigned.insert(store.local());
+        for journal in open.keys().filter(|journal| !assigned.contains(journal)) {
+            run.queue.seek(journal, None);
+        }
+        let mut journals = store.journals();
+        journals.retain(|journal| assigned.contains(&journal.id));
+        for journal in journals {
+            let key = journal.id.to_string();
+            let own = self.state.lock().progress.position.cursors.get(&key).copied();
+            let cursor = match own.max(committed.and_then(|position| position.cursors.get(&key).copied())) {
+                Some(cursor) => Some(cursor),
+                None => self.first_cursor(run, &journal).await,
+            };
+            if cursor > open.get(&journal.id).copied() {
+                run.queue.seek(&journal.id, cursor);
+            }
+        }
+        self.state.lock().activity.journals = assigned;
+    }
+
+    /// Returns the last event of `journal` before the handler's creation, or `None` if that is not known yet.
+    ///
+    /// The time decides, and not the moment at which this node learns of the handler, which may be much later.
+    async fn first_cursor(&mut self, run: &mut Run, journal: &JournalInfo) -> Option<u64> {
+        if self.finished.get(&journal.id) == Some(&journal.head.sequence) {
+            return None;
+        }
+        let engine = self.engine.clone();
+        let (deps, created) = (&engine.deps, self.state.lock().progress.position.created.at);
+        let start = UnixMillis(created.0 + (deps.system_clock.now().0 - deps.cluster_clock.now().0));
+        let (store, id) = (deps.journals.clone(), journal.id.clone());
+        match blocking(move || store.sequence_before(&id, start)).await {
+            // A replica that is still being copied may lack more events from before the creation.
+            Ok(cursor) if cursor >= journal.head.sequence && journal.id != deps.journals.local() => {
+                self.finished.insert(journal.id.clone(), journal.head.sequence);
+                None
+            }
+            Ok(cursor) => Some(cursor.max(journal.first.saturating_sub(1))),
+            Err(error) => {
+                self.fail(run, format_args!("failed to read the journal: {error}"), None);
+                None
+            }
+        }
+    }
+
+    /// Queues the dead letters that an administrator wants retried, if this node delivers their journals.
+    async fn refresh_retries(&mut self, run: &mut Run) {
+        // Read before the view, because a commit moves dead letters from here to there.
+        let uncommitted: BTreeSet<String> = self.state.lock().progress.dead_letters.keys().cloned().collect();
+        let letters = self.host.view().operational.deliveries.dead_letters(&self.name);
+        let is_requested = |id: &str| letters.get(id).is_some_and(|letter| letter.retry) && !uncommitted.contains(id);
+        run.queue.retain_retries(is_requested);
+        let queued = run.queue.entries().iter().take_while(|entry| entry.is_retry);
+        let queued: BTreeSet<String> = queued.map(|entry| entry.record.id().to_owned()).collect();
+        let journals = self.state.lock().activity.journals.clone();
+        let mut missing = Vec::new();
+        for id in letters.keys().filter(|id| is_requested(id) && !queued.contains(*id)) {
+            let place = parse_id(id).filter(|(journal, _)| journals.contains(journal) && run.filter.is_some());
+            missing.extend(place.map(|place| (place, id.clone())));
+        }
+        missing.sort();
+        for (_, id) in missing {
+            match self.engine.find_event(&id).await {
+                Ok(Some(record)) => run.queue.push_retry(record),
+                Ok(None) => self.put_dead_letter(&id, "the event is no longer in the audit log"),
+                Err(error) => self.put_dead_letter(&id, format_args!("failed to read the journal: {error}")),
+            }
+            (run.attempts, run.next_attempt) = (None, Instant::now());
+        }
+    }
+
+    /// Reads and delivers once. Returns until when, at most `latest`, there is nothing to do unless events arrive.
+    async fn step(&mut self, run: &mut Run, latest: Instant) -> Option<Instant> {
+        let Some(filter) = run.filter.clone() else {
+            return Some(latest);
+        };
+        if run.action.is_none() && run.next_attempt <= Instant::now() {
+            let context = self.engine.context(&self.name, run.view.clone(), self.host.unsealer());
+            let built = self.host.build_action(&run.handler.spec.action, &context).await;
+            match built {
+                Ok(action) => run.action = Some(action),
+                Err(error) => self.fail(run, error, None),
+            }
+        }
+        let policy = run.action.as_ref().map_or(NO_BATCHES, |action| action.batch_policy());
+        if !run.queue.is_full(policy.max_events) {
+            let filled = run.queue.fill(&self.engine.deps.journals, &filter).await;
+            for (journal, range) in filled.expired {
+                let (first, last) = range.into_inner();
+                tracing::error!(%journal, first, last, "events expired before the handler reached them");
+                self.state.lock().activity.report.expired += last - first + 1;
+                let (handler, journal) = (self.name.clone(), journal.to_string());
+                self.record(Event::HandlerEventsExpired {
+                    handler,
+                    journal,
+                    first,
+                    last,
+                });
+            }
+            match filled.error {
+                _ if !run.queue.entries().is_empty() => {}
+                Some(error) => self.fail(run, format_args!("failed to read the journal: {error}"), None),
+                None if run.failures > 0 && run.action.is_some() && !run.is_target_failing => self.recover(run),
+                None => {}
+            }
+            if filled.has_more && !run.queue.is_full(policy.max_events) {
+                return None;
+            }
+        }
+        let Some(first) = run.queue.entries().front().filter(|_| run.action.is_some()) else {
+            return Some(latest);
+        };
+        let is_complete = run.queue.is_full(policy.max_events) || run.singles > 0 || first.is_retry;
+        let due = run
+            .next_attempt
+            .max(first.queued + if is_complete { Duration::ZERO } else { policy.max_wait });
+        if due > Instant::now() {
+            return Some(due.min(latest));
+        }
+        if run.is_current(&self.host.view()) {
+            self.publish(run);
+            let max_events = if run.singles > 0 { 1 } else { policy.max_events.max(1) };
+            self.attempt(run, max_events).await;
+        }
+        None
+    }
+
+    /// Passes up to `max_events` events to the action, and handles the result.
+    async fn attempt(&mut self, run: &mut Run, max_events: usize) {
+        let batch: Vec<Record> = run
+            .queue
+            .entries()
+            .iter()
+            .take(max_events)
+            .map(|entry| entry.record.clone())
+            .collect();
+        let Some(action) = &mut run.action else { return };
+        let result = action.deliver(&batch).await;
+        match result {
+            Ok(()) => {
+                let mut state = self.state.lock();
+                for entry in batch
+                    .iter()
+                    .filter_map(|_| run.queue.pop())
+                    .filter(|entry| entry.is_retry)
+                {
+                    state.progress.dead_letters.insert(entry.record.id().to_owned(), None);
+                }
+                state.activity.report.delivered += batch.len() as u64;
+                drop(state);
+                (run.attempts, run.singles) = (None, run.singles.saturating_sub(1));
+                self.recover(run);
+            }
+            Err(DeliveryError::Rejected { .. }) if batch.len() > 1 => {
+                (run.attempts, run.singles) = (None, batch.len());
+                return;
+            }
+            Err(DeliveryError::Rejected { message }) => {
+                if self.give_up(run, 1, &message) {
+                    self.note_error(&message);
+                    self.recover(run);
+                }
+            }
+            Err(DeliveryError::Temporary { message, retry_after }) => {
+                let (attempts, events) = run.attempts.unwrap_or((0, batch.len()));
+                let (attempts, events) = (attempts.saturating_add(1), events.min(batch.len()));
+                (run.attempts, run.is_target_failing) = (Some((attempts, events)), true);
+                let is_last = run.handler.spec.max_attempts.is_some_and(|max| attempts >= max);
+                if !is_last || self.give_up(run, events, &message) {
+                    self.fail(run, message, retry_after);
+                }
+                if !is_last {
+                    return;
+                }
+            }
+        }
+        self.publish(run);
+        self.state.lock().has_delivered = true;
+    }
+
+    /// Turns the first `count` events into dead letters. If the list is full, records a failure and returns false.
+    fn give_up(&mut self, run: &mut Run, count: usize, error: &str) -> bool {
+        let uncommitted = self.state.lock().progress.dead_letters.values().flatten().count();
+        let listed = uncommitted + self.host.view().operational.deliveries.dead_letters(&self.name).len();
+        for letters in listed..listed + count {
+            if letters >= MAX_DEAD_LETTERS && run.queue.entries().front().is_some_and(|entry| !entry.is_retry) {
+                self.fail(
+                    run,
+                    format_args!("the dead-letter list is full; retry or discard its events: {error}"),
+                    None,
+                );
+                return false;
+            }
+            let Some(Entry { record, .. }) = run.queue.pop() else {
+                break;
+            };
+            self.put_dead_letter(record.id(), error);
+            // Reporting the rejection of such a report would never end.
+            if record
+                .fields()
+                .is_ok_and(|fields| fields.event != "handler-dead-letter")
+            {
+                let (handler, event_id, reason) = (self.name.clone(), record.id().to_owned(), error.to_owned());
+                self.record(Event::HandlerDeadLetter {
+                    handler,
+                    event_id,
+                    reason,
+                });
+            }
+            (run.attempts, run.singles) = (None, run.singles.saturating_sub(1));
+        }
+        true
+    }
+
+    fn put_dead_letter(&self, id: &str, error: impl Display) {
+        let letter = DeadLetter {
+            failed_at: self.engine.deps.cluster_clock.now(),
+            error: truncate(error),
+            retry: false,
+        };
+        self.state
+            .lock()
+            .progress
+            .dead_letters
+            .insert(id.to_owned(), Some(letter));
+    }
+
+    fn note_error(&self, error: impl Display) {
+        let (at, message) = (self.engine.deps.cluster_clock.now(), truncate(error));
+        let report = &mut self.state.lock().activity.report;
+        report.failures += 1;
+        report.last_error = Some(Failure { at, message });
+    }
+
+    /// Records a failure, and delays the next attempt.
+    fn fail(&mut self, run: &mut Run, error: impl Display, retry_after: Option<Duration>) {
+        let delay = limits::FIRST_RETRY_DELAY.saturating_mul(2_u32.saturating_pow(run.failures));
+        let requested = retry_after.unwrap_or_default().min(limits::MAX_RETRY_AFTER);
+        run.next_attempt = Instant::now() + delay.min(run.handler.spec.max_retry_delay.0).max(requested);
+        run.failures = run.failures.saturating_add(1);
+        self.note_error(&error);
+        let now = self.engine.deps.cluster_clock.now();
+        self.state.lock().activity.report.failing_since.get_or_insert(now);
+        if self
+            .reported
+            .is_none_or(|(at, is_open)| !is_open && at.elapsed() >= limits::FAILURE_EVENT_INTERVAL)
+        {
+            self.reported = Some((Instant::now(), true));
+            let (handler, reason) = (self.name.clone(), truncate(error));
+            tracing::warn!(error = reason, "event handler failed; will retry");
+            self.record(Event::HandlerFailed { handler, reason });
+        }
+    }
+
+    fn recover(&mut self, run: &mut Run) {
+        (run.failures, run.is_target_failing, run.next_attempt) = (0, false, Instant::now());
+        self.state.lock().activity.report.failing_since = None;
+        if let Some((at, true)) = self.reported {
+            self.reported = Some((at, false));
+            tracing::info!("event handler recovered");
+            let handler = self.name.clone();
+            self.record(Event::HandlerRecovered { handler });
+        }
+    }
+
+    /// Makes the cursors and the lag visible to the engine.
+    fn publish(&self, run: &Run) {
+        let max_wait = run
+            .action
+            .as_ref()
+            .map_or(NO_BATCHES, |action| action.batch_policy())
+            .max_wait;
+        let max_wait = i64::try_from(max_wait.as_millis()).unwrap_or(i64::MAX);
+        let oldest = run.queue.entries().iter().find(|entry| !entry.is_retry);
+        let oldest = oldest.and_then(|entry| entry.record.time());
+        let mut state = self.state.lock();
+        state.activity.due = oldest.map(|time| UnixMillis(time.0.saturating_add(max_wait)));
+        for (journal, cursor) in run.queue.cursors() {
+            state.progress.position.cursors.insert(journal.to_string(), cursor);
+        }
+    }
+
+    fn record(&self, event: Event) {
+        self.engine.deps.journal.record(event);
+    }
+}
+
+fn truncate(error: impl Display) -> String {
+    error.to_string().chars().take(limits::MAX_ERROR_CHARS).collect()
+}

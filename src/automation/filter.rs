@@ -1,0 +1,181 @@
+//! Decides which events a handler receives.
+
+use std::net::SocketAddr;
+
+use argosy_events::{EVENT_NAMES, Fields, Record, Severity};
+use argosy_model::catalog::fields::pattern::{Scope, Syntax};
+use argosy_model::catalog::{EventFilter, FieldError, Pattern};
+use serde::Deserialize;
+use serde::de::value::{self, StrDeserializer};
+
+/// The values of the `protocol` field of events.
+const PROTOCOLS: &[&str] = &["sftp", "scp", "exec", "ftp", "ftps", "http", "https", "webdav", "admin"];
+
+/// A compiled [`EventFilter`].
+pub(crate) struct Filter {
+    spec: EventFilter,
+    path: Option<Pattern>,
+    is_empty: bool,
+}
+
+impl Filter {
+    /// Compiles `spec`.
+    pub(crate) fn new(spec: &EventFilter) -> Result<Self, FieldError> {
+        let glob = spec.path.as_deref().map(|glob| ("path", Syntax::Glob, glob));
+        let regex = spec
+            .path_regex
+            .as_deref()
+            .map(|regex| ("path_regex", Syntax::Regex, regex));
+        let path = glob.or(regex).map(|(field, syntax, source)| {
+            Pattern::parse(syntax, Scope::Path, source).map_err(|error| FieldError::new(field, error))
+        });
+        Ok(Self {
+            spec: spec.clone(),
+            path: path.transpose()?,
+            is_empty: *spec == EventFilter::default(),
+        })
+    }
+
+    /// Returns whether `record` meets every condition. An event that lacks a field meets no condition on that field.
+    pub(crate) fn matches(&self, record: &Record) -> bool {
+        self.is_empty || record.fields().is_ok_and(|fields| self.matches_fields(&fields))
+    }
+
+    fn matches_fields(&self, event: &Fields<'_>) -> bool {
+        fn any<T>(values: &[T], matches: impl FnMut(&T) -> bool) -> bool {
+            values.is_empty() || values.iter().any(matches)
+        }
+        let spec = &self.spec;
+        let severity = || Severity::deserialize(StrDeserializer::<value::Error>::new(&event.severity));
+        let address = || Some(event.peer.as_deref()?.parse::<SocketAddr>().ok()?.ip().to_canonical());
+        // `target` is a path only in events that also have `path`.
+        let paths = || {
+            event
+                .path
+                .iter()
+                .flat_map(|path| [path].into_iter().chain(&event.target))
+        };
+        any(&spec.events, |name| *name == event.event)
+            && !spec.exclude_events.iter().any(|name| *name == event.event)
+            && any(&spec.outcomes, |outcome| outcome.as_str() == event.outcome)
+            && spec
+                .min_severity
+                .is_none_or(|min| severity().is_ok_and(|severity| severity >= min))
+            && any(&spec.accounts, |name| event.account.as_deref() == Some(name.as_str()))
+            && any(&spec.groups, |name| {
+                event.groups.iter().any(|group| group == name.as_str())
+            })
+            && any(&spec.protocols, |name| event.protocol.as_deref() == Some(name.as_str()))
+            && any(&spec.networks, |network| {
+                address().is_some_and(|address| network.contains(&address))
+            })
+            && any(self.path.as_slice(), |pattern| {
+                paths().any(|path| pattern.matches(path.as_bytes()))
+            })
+    }
+}
+
+/// Checks that `spec` names only events and protocols that exist.
+pub(crate) fn validate(spec: &EventFilter) -> Result<(), FieldError> {
+    for (field, names) in [("events", &spec.events), ("exclude_events", &spec.exclude_events)] {
+        if let Some(index) = names.iter().position(|name| !EVENT_NAMES.contains(&name.as_str())) {
+            let hint = match closest(&names[index]) {
+                Some(name) => format!("did you mean {name}?"),
+                None => "docs/reference/events.md lists them".to_owned(),
+            };
+            let reason = format!("is not the name of an event; {hint}");
+            return Err(FieldError::new(format_args!("{field}[{index}]"), reason));
+        }
+    }
+    match spec
+        .protocols
+        .iter()
+        .position(|name| !PROTOCOLS.contains(&name.as_str()))
+    {
+        Some(index) => {
+            let reason = format!("must be one of {}", PROTOCOLS.join(", "));
+            Err(FieldError::new(format_args!("protocols[{index}]"), reason))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Returns the event name that has the most three-letter sequences in common with `name`, if it has half of them.
+fn closest(name: &str) -> Option<&'static str> {
+    let name: Vec<u8> = name.to_lowercase().replace('_', "-").bytes().take(64).collect();
+    let shared = |known: &str| {
+        let is_shared = |part: &&[u8]| known.as_bytes().windows(3).any(|other| other == *part);
+        name.windows(3).filter(is_shared).count()
+    };
+    let best = EVENT_NAMES
+        .iter()
+        .max_by_key(|known| (shared(known), std::cmp::Reverse(known.len())))?;
+    (2 * shared(best) > name.len().saturating_sub(2)).then_some(*best)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::engine::sample_event;
+
+    fn spec(value: &Value) -> EventFilter {
+        serde_json::from_value(value.clone()).unwrap()
+    }
+
+    #[test]
+    fn every_condition_must_be_met() {
+        let record = Record::sample("node-1", &sample_event(&"a".parse().unwrap()));
+        for (filter, expected) in [
+            (json!({}), true),
+            (json!({ "events": ["renamed", "handler-sample"] }), true),
+            (json!({ "events": ["renamed"] }), false),
+            (json!({ "exclude_events": ["renamed"] }), true),
+            (json!({ "exclude_events": ["handler-sample"] }), false),
+            (json!({ "outcomes": ["success"], "min_severity": "info" }), true),
+            (json!({ "outcomes": ["denied", "error"] }), false),
+            (json!({ "min_severity": "warning" }), false),
+            (json!({ "accounts": ["argosy-test"], "groups": ["argosy-test"] }), true),
+            (json!({ "accounts": ["argosy-test"], "groups": ["other"] }), false),
+            (json!({ "accounts": ["argosy"] }), false),
+            (json!({ "path": "**/*.txt" }), true),
+            (json!({ "path": "**/*.csv" }), false),
+            (json!({ "path": "/in/**" }), false),
+            (json!({ "path_regex": "/[a-z-]+[.]txt" }), true),
+            (json!({ "path_regex": "test" }), false),
+            (json!({ "protocols": ["sftp"], "networks": ["192.0.2.0/24"] }), true),
+            (json!({ "protocols": ["ftp"] }), false),
+            (json!({ "networks": ["10.0.0.0/8", "::/0"] }), false),
+        ] {
+            assert_eq!(
+                Filter::new(&spec(&filter)).unwrap().matches(&record),
+                expected,
+                "{filter}"
+            );
+        }
+        let without_fields = Record::sample("node-1", &argosy_events::Event::NodeDrained);
+        for filter in [json!({ "path": "**" }), json!({ "networks": ["0.0.0.0/0"] })] {
+            assert!(
+                !Filter::new(&spec(&filter)).unwrap().matches(&without_fields),
+                "{filter}"
+            );
+        }
+    }
+
+    #[test]
+    fn unknown_names_are_rejected_with_a_hint() {
+        for (filter, path, hint) in [
+            (
+                json!({ "events": ["renamed", "file_uploded"] }),
+                "events[1]",
+                "file-uploaded?",
+            ),
+            (json!({ "exclude_events": ["xyz"] }), "exclude_events[0]", "events.md"),
+            (json!({ "protocols": ["ssh"] }), "protocols[0]", "sftp, scp"),
+        ] {
+            let error = validate(&spec(&filter)).unwrap_err();
+            assert!(error.path == path && error.reason.contains(hint), "{error}");
+        }
+    }
+}
