@@ -71,6 +71,10 @@ impl Action for Email {
             .batch_policy(self.spec.digest.map(|digest| digest.0), Instant::now())
     }
 
+    fn delay(&self) -> Duration {
+        self.rate.delay(Instant::now())
+    }
+
     fn deliver<'a>(&'a mut self, events: &'a [Record]) -> BoxFuture<'a, Result<(), DeliveryError>> {
         Box::pin(async move {
             let mail = Mail {
@@ -81,7 +85,6 @@ impl Action for Email {
                 body: self.content.body(events)?,
                 is_html: self.spec.html,
             };
-            tokio::time::sleep(self.rate.delay(Instant::now())).await;
             let result = self.mailer.send(&mail).await;
             result.map_err(|error| failure(self.spec.smtp_server.name(), &error))?;
             self.rate.count_message(Instant::now());
@@ -179,7 +182,7 @@ impl RateLimit {
             } else {
                 MAX_EVENTS_PER_MESSAGE
             },
-            max_wait: self.delay(now).max(digest.unwrap_or_default()),
+            max_wait: digest.unwrap_or_default(),
         }
     }
 }
@@ -194,7 +197,7 @@ mod tests {
         let mut rate = RateLimit::new(60, start);
         let policy = |rate: &RateLimit, digest, now| {
             let policy = rate.batch_policy(digest, now);
-            (policy.max_events, policy.max_wait.as_secs())
+            (policy.max_events, policy.max_wait.max(rate.delay(now)).as_secs())
         };
         assert_eq!(policy(&rate, Some(minute * 5), start), (MAX_EVENTS_PER_MESSAGE, 300));
         for _ in 1..MAX_BURST {

@@ -29,6 +29,11 @@ pub trait Action: Send {
     /// Returns how events are collected for [`deliver`](Self::deliver).
     fn batch_policy(&self) -> BatchPolicy;
 
+    /// Returns how long the next delivery must wait because of a rate limit.
+    fn delay(&self) -> Duration {
+        Duration::ZERO
+    }
+
     /// Sends `events`, of which there is at least one. `Ok` means that the target has all of them.
     ///
     /// The action's own timeout bounds the call. The future may be dropped at any await.

@@ -275,12 +275,16 @@ impl Worker {
         let due = run
             .next_attempt
             .max(first.queued + if is_complete { Duration::ZERO } else { policy.max_wait });
+        let delay = run.action.as_ref().map_or(Duration::ZERO, |action| action.delay());
+        let due = due.max(Instant::now() + delay);
         if due > Instant::now() {
             return Some(due.min(latest));
         }
         if run.is_current(&self.host.view()) {
             self.publish(run);
-            let max_events = if run.singles > 0 { 1 } else { policy.max_events.max(1) };
+            // A retry has the same events, so that the target can recognize it by the ID of the batch.
+            let max_events = run.attempts.map_or(policy.max_events.max(1), |(_, events)| events);
+            let max_events = if run.singles > 0 { 1 } else { max_events };
             self.attempt(run, max_events).await;
         }
         None
