@@ -2,6 +2,7 @@
 //!
 //! `resource` derives the commands of every resource kind from its schema; `kinds` holds the hand-written additions.
 
+mod audit;
 mod backup;
 mod catalog;
 mod client;
@@ -92,6 +93,9 @@ enum Command {
     /// The node must be stopped.
     #[command(subcommand)]
     NodeKey(node_key::NodeKeyCommand),
+    /// Verify and export the audit log, and show its replication
+    #[command(subcommand)]
+    Audit(audit::AuditCommand),
     /// Create, verify and restore backups
     #[command(subcommand)]
     Backup(backup::BackupCommand),
@@ -232,6 +236,7 @@ fn dispatch(cli: Cli) -> Result<(), Box<dyn Error>> {
         }
         Command::Serve(unlock) => serve::run(&data_dir, &unlock),
         Command::NodeKey(command) => Ok(node_key::run(&data_dir, &command, global.output)?),
+        Command::Audit(command) => Ok(audit::run(&global, &command)?),
         Command::Backup(command) => Ok(backup::run(&global, &command)?),
         Command::Recover(args) => Ok(recover::recover(&data_dir, &args, global.output)?),
         Command::Demo(args) => Ok(demo::run(&args)?),
@@ -267,6 +272,7 @@ async fn run_api_command(context: &Context, command: Command) -> Result<(), CliE
         | Command::Join(_)
         | Command::Serve(_)
         | Command::NodeKey(_)
+        | Command::Audit(_)
         | Command::Backup(_)
         | Command::Recover(_)
         | Command::Demo(_)

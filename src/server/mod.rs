@@ -3,6 +3,7 @@
 mod accounts;
 mod admin_ports;
 mod admin_tls;
+mod audit;
 mod backup_schedule;
 pub mod cert_expiry;
 mod certificate_renewal;
@@ -29,7 +30,7 @@ use std::time::Instant;
 
 use argosy_admin::peers::{EnforcementReport, EnforcementSource, PeerHandler};
 use argosy_admin::{AdminApi, AdminApiDeps, AuditDeps, NodeHealth, Readiness};
-use argosy_audit::{AuditIndex, CompletenessSource};
+use argosy_audit::AuditIndex;
 use argosy_auth::Authenticator;
 use argosy_cluster::{Cluster, Passphrase, StartOptions};
 use argosy_events::metrics::Metrics;
@@ -43,6 +44,7 @@ use argosy_vfs::Vfs;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+use self::audit::replication::Replication;
 use self::storage_probe::StorageProbes;
 use self::supervisor::{RestartPolicy, StopSignal, Supervisor, WorkerKind, until_stopped};
 use crate::server::config::NodeConfig;
@@ -84,6 +86,7 @@ pub struct Node {
     cluster: Cluster<Catalog>,
     registry: Arc<Registry>,
     journal: Journal,
+    replication: Arc<Replication>,
     shutdown_delay: Arc<shutdown_delay::ShutdownDelay>,
     drain: Arc<drain::NodeDrain>,
     stop: watch::Sender<bool>,
@@ -107,6 +110,13 @@ impl Node {
             .map_err(|error| StartError::Journal(error.into()))?;
         let journals =
             JournalStore::open(&journal, &config.replicas_dir()).map_err(|error| StartError::Journal(error.into()))?;
+        let replication = Replication::new(
+            journals.clone(),
+            journal.clone(),
+            clock.clone(),
+            config.audit_dir(),
+            &metrics,
+        );
         let registry = Arc::new(Registry::default());
         let (enforced_tx, enforced_rx) = watch::channel(EnforcementStatus::default());
         let supervisor = Supervisor::new(RestartPolicy::default(), &metrics);
@@ -131,6 +141,7 @@ impl Node {
             probes.clone(),
         );
         let enforcement = with_journal_problem(enforcement, journal.clone());
+        let enforcement = replication.add_problems(enforcement);
 
         let options = StartOptions {
             passphrase,
@@ -146,7 +157,7 @@ impl Node {
             clocks.system.clone(),
             probes.clone(),
         );
-        let cluster = Cluster::<Catalog>::start(options, peers).await?;
+        let cluster = Cluster::<Catalog>::start(options, replication.add_routes(peers)).await?;
         coordinator.set_cluster(cluster.clone());
         registry
             .slots()
@@ -256,8 +267,13 @@ impl Node {
         metrics.on_scrape("backups", move |samples| {
             times.report_metrics(samples, &views(), cluster_clock.now());
         });
-        let completeness: CompletenessSource = Arc::new(Vec::new);
-        let index = AuditIndex::new(&config.audit_dir(), journals.clone(), completeness, &metrics);
+        workers::start_replication(&supervisor, replication.clone(), cluster.clone(), until_dropped.clone());
+        let index = AuditIndex::new(
+            &config.audit_dir(),
+            journals.clone(),
+            replication.completeness(),
+            &metrics,
+        );
         workers::start_indexer(&supervisor, index.clone(), until_dropped.clone());
         let (scraped, views) = (engine.clone(), view.clone());
         metrics.on_scrape("handlers", move |samples| scraped.report_metrics(samples, &views()));
@@ -291,6 +307,7 @@ impl Node {
             clocks,
             journal: journal.clone(),
             journals,
+            replication: replication.clone(),
             registry: registry.clone(),
             vfs,
             locks: lock_service,
@@ -310,6 +327,7 @@ impl Node {
             cluster,
             registry,
             journal,
+            replication,
             shutdown_delay,
             drain,
             stop,
@@ -354,7 +372,7 @@ impl Node {
         tokio::join!(self.cluster.step_down(), tokio::time::sleep(delay));
     }
 
-    /// Stops the components in this order: ports, sessions, admin API, cluster, journal.
+    /// Stops the components in this order: ports, sessions, admin API, journal, cluster.
     pub async fn stop(self, reason: &str) {
         tracing::info!(reason, "node is stopping");
         self.stop.send_replace(true);
@@ -372,10 +390,11 @@ impl Node {
         for task in self.tasks {
             let _ = tokio::time::timeout(limits::SHUTDOWN_STEP_TIMEOUT, task).await;
         }
-        self.cluster.stop().await;
         self.journal.stop_after(Event::NodeStopped {
             reason: reason.to_owned(),
         });
+        self.replication.hand_over(&self.cluster).await;
+        self.cluster.stop().await;
     }
 }
 

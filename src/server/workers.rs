@@ -14,6 +14,8 @@ use tokio::task::JoinHandle;
 
 use super::accounts::lock_service::{self, LockService};
 use super::accounts::{bans, last_used, session_slots};
+use super::audit::replication::Replication;
+use super::audit::retention::Retention;
 use super::backup_schedule::{BackupJob, BackupTimes};
 use super::certificate_renewal::CertificateRenewal;
 use super::cluster::clock_skew::Clocks;
@@ -34,6 +36,7 @@ pub struct WorkerContext {
     pub clocks: Clocks,
     pub journal: Journal,
     pub journals: JournalStore,
+    pub replication: Arc<Replication>,
     pub registry: Arc<Registry>,
     pub vfs: Vfs,
     pub locks: Arc<LockService>,
@@ -93,6 +96,14 @@ pub fn start_housekeeping(supervisor: &Supervisor, context: WorkerContext, stop:
     workers.spawn("ban-expiry", |cx, stop| {
         bans::remove_expired(cx.cluster, cx.clocks.cluster, cx.node, stop)
     });
+    workers.spawn("audit-retention", |cx, stop| {
+        let retention = Retention {
+            replication: cx.replication,
+            cluster: cx.cluster,
+            node: cx.node,
+        };
+        until_stopped(stop, retention.run(cx.enforced))
+    });
     workers.spawn("backup-age", |cx, stop| {
         until_stopped(stop, cx.backup_times.refresh(cx.cluster))
     });
@@ -117,6 +128,25 @@ pub fn start_indexer(supervisor: &Supervisor, index: Arc<AuditIndex>, stop: Stop
                 biased;
                 _ = stop.wait_for(|stop| *stop) => Ok(()),
                 result = run => result.map(|never| match never {}),
+            }
+        }
+    });
+}
+
+/// Starts the worker that copies the journals of the other nodes.
+pub fn start_replication(
+    supervisor: &Supervisor,
+    replication: Arc<Replication>,
+    cluster: Cluster<Catalog>,
+    stop: StopSignal,
+) {
+    supervisor.spawn("audit-replication", Housekeeping, stop, move |mut stop| {
+        let run = replication.clone().run(cluster.clone());
+        async move {
+            tokio::select! {
+                biased;
+                _ = stop.wait_for(|stop| *stop) => Ok(()),
+                result = run => result,
             }
         }
     });

@@ -1,6 +1,7 @@
 //! Cluster lifecycle, failures, live reconfiguration, secrets and observability.
 
 mod alerts;
+mod audit_log;
 mod backup;
 mod bootstrap;
 mod certificates;

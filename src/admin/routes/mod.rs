@@ -1,6 +1,7 @@
 //! The routes of the admin API, with one module per resource. `route_authz` defines the role that each route requires.
 
 pub mod apply;
+pub mod audit;
 pub mod backup;
 pub mod cluster_keys;
 pub mod drain;
@@ -64,6 +65,7 @@ pub fn all() -> Vec<Route> {
         object::routes(),
         apply::routes(),
         export::routes(),
+        audit::routes(),
         backup::routes(),
         history::routes(),
         events::routes(),

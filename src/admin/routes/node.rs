@@ -202,6 +202,7 @@ async fn remove_node(api: &AdminApi, caller: &Caller, segment: &PathSegment) -> 
         let detail = format!("cannot remove node `{name}`: {}; nothing was changed", error.reason);
         Problem::new(ProblemKind::Unavailable, detail)
     })?;
+    super::audit::collect_journal(api, id).await;
     let Err(error) = api.cluster.remove_node(id).await else {
         return Ok((id, name));
     };

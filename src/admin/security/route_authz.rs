@@ -31,6 +31,9 @@ const FIXED: &[(&str, &str, Requirement)] = &[
     ("POST", "/api/v1/rollback", role(Operator)),
     // Exporting credentials requires the owner role.
     ("GET", "/api/v1/export", role(Viewer)),
+    ("GET", "/api/v1/audit/status", role(Viewer)),
+    ("GET", "/api/v1/audit/verify", role(Auditor)),
+    ("GET", "/api/v1/audit/export", role(Auditor)),
     ("POST", "/api/v1/backups", role(Owner)),
     ("GET", "/api/v1/history", role(Viewer)),
     ("GET", "/api/v1/history/diff", role(Viewer)),

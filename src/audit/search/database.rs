@@ -122,7 +122,9 @@ impl Writer {
     }
 
     pub fn positions(&self) -> Result<Positions, IndexError> {
-        let mut select = self.db.prepare_cached("SELECT id, number, sequence, time FROM journals")?;
+        let mut select = self
+            .db
+            .prepare_cached("SELECT id, number, sequence, time FROM journals")?;
         let rows = select.query_map([], |row| {
             let position = Position {
                 number: row.get(1)?,
@@ -162,10 +164,18 @@ impl Writer {
     }
 
     /// Returns whether the journal has more records.
-    fn add_batch(&self, store: &JournalStore, journal: &JournalInfo, position: Option<Position>) -> Result<bool, IndexError> {
+    fn add_batch(
+        &self,
+        store: &JournalStore,
+        journal: &JournalInfo,
+        position: Option<Position>,
+    ) -> Result<bool, IndexError> {
         let (indexed, head) = (position.map_or(0, |position| position.sequence), journal.head.sequence);
         if indexed > head {
-            return Err(IndexError::Unusable(format!("it is ahead of the journal {}", journal.id)));
+            return Err(IndexError::Unusable(format!(
+                "it is ahead of the journal {}",
+                journal.id
+            )));
         }
         if indexed == head {
             return Ok(false);
@@ -182,9 +192,13 @@ impl Writer {
         let values = params![journal.id.as_str(), sequence.cast_signed(), time];
         let number: i64 = advance.query_row(values, |row| row.get(0))?;
 
-        let mut last_key = self.db.prepare_cached("SELECT max(key) FROM events WHERE key BETWEEN ? AND ?")?;
+        let mut last_key = self
+            .db
+            .prepare_cached("SELECT max(key) FROM events WHERE key BETWEEN ? AND ?")?;
         let mut add_event = self.db.prepare_cached("INSERT INTO events VALUES (?, ?, ?)")?;
-        let mut add_terms = self.db.prepare_cached("INSERT INTO terms (rowid, text) VALUES (?, ?)")?;
+        let mut add_terms = self
+            .db
+            .prepare_cached("INSERT INTO terms (rowid, text) VALUES (?, ?)")?;
         for record in &records {
             // `audit verify` reports a damaged record.
             let Ok(fields) = record.fields() else { continue };
@@ -213,7 +227,10 @@ impl Writer {
             return Ok(false);
         }
         for table in ["terms", "events"] {
-            self.db.execute(&format!("DELETE FROM {table} WHERE rowid IN ({expired})"), [journal, first])?;
+            self.db.execute(
+                &format!("DELETE FROM {table} WHERE rowid IN ({expired})"),
+                [journal, first],
+            )?;
         }
         Ok(true)
     }
@@ -222,14 +239,18 @@ impl Writer {
     /// to do.
     fn compact(&self) -> Result<bool, IndexError> {
         let changes = self.db.total_changes();
-        self.db.execute("INSERT INTO terms (terms, rank) VALUES ('merge', ?)", [limits::COMPACTION_PAGES])?;
+        self.db.execute(
+            "INSERT INTO terms (terms, rank) VALUES ('merge', ?)",
+            [limits::COMPACTION_PAGES],
+        )?;
         // The command itself counts as one change.
         let mut has_progressed = self.db.total_changes() - changes > 1;
         // The pragma returns a row for each page that it releases.
-        self.db.pragma(None, "incremental_vacuum", limits::COMPACTION_PAGES, |_| {
-            has_progressed = true;
-            Ok(())
-        })?;
+        self.db
+            .pragma(None, "incremental_vacuum", limits::COMPACTION_PAGES, |_| {
+                has_progressed = true;
+                Ok(())
+            })?;
         if !has_progressed {
             self.db.execute_batch("PRAGMA wal_checkpoint(PASSIVE)")?;
         }

@@ -51,11 +51,23 @@ pub struct Filter {
 impl Filter {
     /// The name and description of each parameter that [`parse`](Self::parse) accepts.
     pub const PARAMETERS: [(&str, &str); 13] = [
-        ("since", "The earliest time: RFC 3339, a date in UTC, or a duration before now such as `7d`."),
-        ("until", "The end of the period, in the same forms. A date includes that day."),
+        (
+            "since",
+            "The earliest time: RFC 3339, a date in UTC, or a duration before now such as `7d`.",
+        ),
+        (
+            "until",
+            "The end of the period, in the same forms. A date includes that day.",
+        ),
         ("type", "Event names, separated by commas."),
-        ("outcome", "`success`, `denied`, `error` or `aborted`, separated by commas."),
-        ("severity", "The lowest severity: `info`, `warning`, `error` or `critical`."),
+        (
+            "outcome",
+            "`success`, `denied`, `error` or `aborted`, separated by commas.",
+        ),
+        (
+            "severity",
+            "The lowest severity: `info`, `warning`, `error` or `critical`.",
+        ),
         ("account", "The name of an account."),
         ("actor", "The name of an administrator."),
         ("address", "The client's IP address, or a network that contains it."),
@@ -76,7 +88,10 @@ impl Filter {
         let mut filter = Self::default();
         for (count, (name, value)) in parameters.into_iter().enumerate() {
             if count == limits::MAX_FILTER_VALUES {
-                return Err(FilterError::new(name, format!("exceeds the limit of {count} values in a search")));
+                return Err(FilterError::new(
+                    name,
+                    format!("exceeds the limit of {count} values in a search"),
+                ));
             }
             filter.add(name, value, now)?;
         }
@@ -102,7 +117,11 @@ impl Filter {
                 let time = parse_time(value, name == "until", now).ok_or_else(|| {
                     invalid("must be a time (2027-01-31T12:00:00Z), a date (2027-01-31) or a duration before now (7d)")
                 })?;
-                let bound = if name == "since" { &mut self.since } else { &mut self.until };
+                let bound = if name == "since" {
+                    &mut self.since
+                } else {
+                    &mut self.until
+                };
                 bound.replace(time).is_some()
             }
             "type" | "outcome" => {
@@ -123,12 +142,15 @@ impl Filter {
             "sha256" => accept(&[&value.to_ascii_lowercase()]),
             "account" | "actor" | "node" | "session" => accept(&[value]),
             "address" => {
-                let network = value.parse::<Network>().map_err(|error| FilterError::new(name, error))?;
+                let network = value
+                    .parse::<Network>()
+                    .map_err(|error| FilterError::new(name, error))?;
                 self.network.replace(network).is_some()
             }
             "path" => self.path.replace(PathPattern::new(value)).is_some(),
             "id" => {
-                let id = parse_id(value).ok_or_else(|| invalid("must be an event ID such as node-1-0123456789ab-42"))?;
+                let id =
+                    parse_id(value).ok_or_else(|| invalid("must be an event ID such as node-1-0123456789ab-42"))?;
                 self.id.replace(id).is_some()
             }
             _ => return Err(invalid("is not a parameter of a search")),
@@ -144,13 +166,21 @@ impl Filter {
         let Ok(fields) = record.fields() else {
             return false;
         };
-        let is_id = |(journal, sequence): &(JournalId, u64)| record.sequence() == *sequence && record.journal() == *journal;
+        let is_id =
+            |(journal, sequence): &(JournalId, u64)| record.sequence() == *sequence && record.journal() == *journal;
         self.since.is_none_or(|since| record.time() >= Some(since))
             && self.until.is_none_or(|until| record.time() < Some(until))
             && self.id.as_ref().is_none_or(is_id)
-            && keywords(&fields).into_iter().all(|(name, value)| self.accepts(name, value))
-            && self.network.is_none_or(|network| address(&fields).is_some_and(|address| network.contains(&address)))
-            && self.path.as_ref().is_none_or(|pattern| paths(&fields).any(|path| pattern.matches(path)))
+            && keywords(&fields)
+                .into_iter()
+                .all(|(name, value)| self.accepts(name, value))
+            && self
+                .network
+                .is_none_or(|network| address(&fields).is_some_and(|address| network.contains(&address)))
+            && self
+                .path
+                .as_ref()
+                .is_none_or(|pattern| paths(&fields).any(|path| pattern.matches(path)))
     }
 
     /// Returns whether the keyword `name` may have `value`.
@@ -222,7 +252,10 @@ impl PathPattern {
     fn new(pattern: &str) -> Self {
         let text = pattern.trim_matches('/');
         let compile = || {
-            let glob = GlobBuilder::new(text).literal_separator(true).backslash_escape(false).build();
+            let glob = GlobBuilder::new(text)
+                .literal_separator(true)
+                .backslash_escape(false)
+                .build();
             GlobSetBuilder::new().add(glob.ok()?).build().ok()
         };
         let is_glob = text.contains(['*', '?', '[', '{']) && text.len() <= limits::MAX_GLOB_BYTES;

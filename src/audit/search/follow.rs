@@ -26,7 +26,11 @@ impl FollowCursor {
 
 impl fmt::Display for FollowCursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ids: Vec<_> = self.0.iter().map(|(journal, sequence)| format!("{journal}-{sequence}")).collect();
+        let ids: Vec<_> = self
+            .0
+            .iter()
+            .map(|(journal, sequence)| format!("{journal}-{sequence}"))
+            .collect();
         f.write_str(&ids.join(","))
     }
 }
@@ -36,7 +40,9 @@ impl FromStr for FollowCursor {
 
     fn from_str(text: &str) -> Result<Self, FilterError> {
         let positions: Option<_> = text.split(',').map(filter::parse_id).collect();
-        positions.map(Self).ok_or_else(|| FilterError::new("Last-Event-ID", "must be an ID that the stream has sent"))
+        positions
+            .map(Self)
+            .ok_or_else(|| FilterError::new("Last-Event-ID", "must be an ID that the stream has sent"))
     }
 }
 
@@ -121,7 +127,10 @@ fn read_batch(store: &JournalStore, filter: &Filter, cursor: &mut FollowCursor) 
         if position < journal.head.sequence {
             let mut reader = store.reader(&journal.id, position);
             let records = reader.read(limits::FOLLOW_BATCH_RECORDS, limits::FOLLOW_BATCH_BYTES)?;
-            cursor.0.insert(journal.id, records.last().map_or(journal.head.sequence, Record::sequence));
+            cursor.0.insert(
+                journal.id,
+                records.last().map_or(journal.head.sequence, Record::sequence),
+            );
             events.extend(records.into_iter().filter(|record| filter.matches(record)));
         }
     }

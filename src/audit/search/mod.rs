@@ -37,7 +37,9 @@ const FILE_NAME: &str = "index.sqlite";
 #[derive(Debug, thiserror::Error)]
 pub enum SearchError {
     /// The node is already serving this many searches, or this many followers.
-    #[error("this node has reached its limit of {0} concurrent requests of this kind; retry later, or use another node")]
+    #[error(
+        "this node has reached its limit of {0} concurrent requests of this kind; retry later, or use another node"
+    )]
     Busy(usize),
     /// The search found no position to continue from in time.
     #[error("the search took longer than {:?}; choose a shorter period", limits::SEARCH_TIMEOUT)]
@@ -211,7 +213,9 @@ impl AuditIndex {
         }
         let positions = positions.borrow();
         let describe = |journal: &JournalInfo| {
-            let position = positions.as_ref().and_then(|positions| positions.get(journal.id.as_str()));
+            let position = positions
+                .as_ref()
+                .and_then(|positions| positions.get(journal.id.as_str()));
             let lag = lag(journal, positions.as_ref());
             (lag > 0).then(|| MissingEvents {
                 node: journal.id.node().to_owned(),
@@ -239,7 +243,10 @@ fn concerns(filter: &Filter, missing: &MissingEvents) -> bool {
 fn lag(journal: &JournalInfo, positions: Option<&Positions>) -> u64 {
     let position = positions.and_then(|positions| positions.get(journal.id.as_str()));
     let indexed = position.map_or(0, |position| position.sequence);
-    journal.head.sequence.saturating_sub(indexed.max(journal.first.saturating_sub(1)))
+    journal
+        .head
+        .sequence
+        .saturating_sub(indexed.max(journal.first.saturating_sub(1)))
 }
 
 /// Runs `work` on a thread that may block.

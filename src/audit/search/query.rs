@@ -59,7 +59,11 @@ impl FromStr for Cursor {
         let parse = || {
             let (time, id) = text.split_once('_')?;
             let (time, (journal, sequence)) = (time.parse().ok()?, filter::parse_id(id)?);
-            Some(Self { time, journal, sequence })
+            Some(Self {
+                time,
+                journal,
+                sequence,
+            })
         };
         parse().ok_or_else(|| FilterError::new("after", "must be `next` of the previous page"))
     }
@@ -79,7 +83,10 @@ impl Search {
         let mut tables = "events";
         let (key, condition) = if let Some((journal, sequence)) = &self.filter.id {
             parameters.extend([Value::Text(journal.to_string()), Value::Integer(sequence.cast_signed())]);
-            ("key", "AND journal = (SELECT number FROM journals WHERE id = ?) AND events.sequence = ?")
+            (
+                "key",
+                "AND journal = (SELECT number FROM journals WHERE id = ?) AND events.sequence = ?",
+            )
         } else if let Some(query) = terms::query(&self.filter) {
             parameters.push(Value::Text(query));
             tables = "terms CROSS JOIN events ON key = terms.rowid";
@@ -108,7 +115,11 @@ impl Search {
                     journal: journal.map_err(|_| IndexError::Unusable("a journal ID is invalid".to_owned()))?,
                     sequence: row.get::<_, i64>(2)?.cast_unsigned(),
                 };
-                if self.after.as_ref().is_none_or(|after| self.compare(after, &candidate).is_lt()) {
+                if self
+                    .after
+                    .as_ref()
+                    .is_none_or(|after| self.compare(after, &candidate).is_lt())
+                {
                     return Ok(Some(candidate));
                 }
             }
@@ -143,7 +154,11 @@ impl Search {
     }
 
     fn compare(&self, left: &Cursor, right: &Cursor) -> std::cmp::Ordering {
-        if self.oldest_first { left.cmp(right) } else { right.cmp(left) }
+        if self.oldest_first {
+            left.cmp(right)
+        } else {
+            right.cmp(left)
+        }
     }
 
     /// Reads `candidates` from the journals, and returns those that match in the order of the results.
@@ -151,13 +166,17 @@ impl Search {
         candidates.sort_by(|left, right| (&left.journal, left.sequence).cmp(&(&right.journal, right.sequence)));
         let mut matches = Vec::new();
         for group in candidates.chunk_by(|left, right| left.journal == right.journal) {
-            store.look_up(&group[0].journal, group.iter().map(|candidate| candidate.sequence), |record| {
-                if let Ok(index) = group.binary_search_by_key(&record.sequence(), |candidate| candidate.sequence)
-                    && self.filter.matches(&record)
-                {
-                    matches.push((group[index].clone(), record));
-                }
-            })?;
+            store.look_up(
+                &group[0].journal,
+                group.iter().map(|candidate| candidate.sequence),
+                |record| {
+                    if let Ok(index) = group.binary_search_by_key(&record.sequence(), |candidate| candidate.sequence)
+                        && self.filter.matches(&record)
+                    {
+                        matches.push((group[index].clone(), record));
+                    }
+                },
+            )?;
         }
         matches.sort_by(|left, right| self.compare(&left.0, &right.0));
         Ok(matches)

@@ -34,7 +34,10 @@ impl Terms {
             IpAddr::V4(address) => (address.octets().into(), &[1, 2, 3, 4]),
             IpAddr::V6(address) => (address.octets().into(), &[2, 4, 6, 8, 16]),
         };
-        for length in lengths.iter().filter(|length| **length * 8 <= usize::from(network.prefix_len())) {
+        for length in lengths
+            .iter()
+            .filter(|length| **length * 8 <= usize::from(network.prefix_len()))
+        {
             self.add("network", &octets[..*length]);
         }
     }
@@ -88,7 +91,11 @@ pub(super) fn query(filter: &Filter) -> Option<String> {
         let term = |value: &String| Terms::of(|terms| terms.add(name, value.as_bytes()));
         conditions.push(values.iter().map(term).collect());
     }
-    conditions.extend(filter.network.map(|network| vec![Terms::of(|terms| terms.add_networks(network.0))]));
+    conditions.extend(
+        filter
+            .network
+            .map(|network| vec![Terms::of(|terms| terms.add_networks(network.0))]),
+    );
     conditions.extend(filter.path.as_ref().map(path_alternatives));
     let conditions: Vec<_> = conditions
         .iter()
@@ -111,7 +118,11 @@ fn path_alternatives(pattern: &PathPattern) -> Vec<String> {
             _ => text.clone(),
         };
         alternatives.push(Terms::of(|terms| {
-            terms.add_components(simplified.split('/').filter(|component| !component.contains(['*', '?'])));
+            terms.add_components(
+                simplified
+                    .split('/')
+                    .filter(|component| !component.contains(['*', '?'])),
+            );
             for literal in filter::file_name(&simplified).split(['*', '?']) {
                 terms.add_ngrams(literal);
             }

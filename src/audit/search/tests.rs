@@ -25,7 +25,10 @@ fn journal_id(node: &str) -> JournalId {
 }
 
 fn filter(query: &str) -> Result<Filter, FilterError> {
-    Filter::parse(query.split('&').filter_map(|pair| pair.split_once('=')), UnixMillis(NOW))
+    Filter::parse(
+        query.split('&').filter_map(|pair| pair.split_once('=')),
+        UnixMillis(NOW),
+    )
 }
 
 fn search(query: &str) -> Search {
@@ -55,7 +58,12 @@ impl Fixture {
     }
 
     fn restart(&mut self) {
-        self.index = AuditIndex::new(self.dir.path(), self.store.clone(), Arc::new(Vec::new), &Metrics::default());
+        self.index = AuditIndex::new(
+            self.dir.path(),
+            self.store.clone(),
+            Arc::new(Vec::new),
+            &Metrics::default(),
+        );
     }
 
     /// Appends events, each given as its time and the fields that differ from a successful upload.
@@ -187,7 +195,11 @@ async fn pages_continue_on_a_node_that_indexed_in_another_order() {
             };
             let page = node.index.search(search).await.unwrap();
             assert!(page.events.len() <= 130);
-            found.extend(page.events.iter().map(|event| (event.time(), event.journal(), event.sequence())));
+            found.extend(
+                page.events
+                    .iter()
+                    .map(|event| (event.time(), event.journal(), event.sequence())),
+            );
             after = page.next.map(|next| next.to_string());
             if after.is_none() {
                 break;
@@ -202,7 +214,10 @@ async fn pages_continue_on_a_node_that_indexed_in_another_order() {
 async fn slow_search_returns_a_cursor_instead_of_running_on() {
     let node = Fixture::new();
     let path = |number| if number == 600 { "/z" } else { "/a" };
-    node.append("a", (1..=600).map(|number| (NOW + number, json!({ "path": path(number) }))));
+    node.append(
+        "a",
+        (1..=600).map(|number| (NOW + number, json!({ "path": path(number) }))),
+    );
     node.update().await;
     let db = Connection::open(&node.index.path).unwrap();
     // The glob has nothing that the index could look up.
@@ -228,7 +243,11 @@ async fn searches_use_an_index_and_do_not_sort() {
         ("id=a-0123456789ab-3", "INDEX events_by_sequence"),
     ] {
         for oldest_first in [false, true] {
-            let (sql, parameters) = Search { oldest_first, ..search(query) }.statement();
+            let (sql, parameters) = Search {
+                oldest_first,
+                ..search(query)
+            }
+            .statement();
             let mut explain = db.prepare(&format!("EXPLAIN QUERY PLAN {sql}")).unwrap();
             let steps = explain.query_map(rusqlite::params_from_iter(parameters), |row| row.get::<_, String>(3));
             let plan = steps.unwrap().map(Result::unwrap).collect::<Vec<_>>().join("; ");
@@ -248,7 +267,15 @@ async fn index_resumes_and_is_rebuilt_when_it_is_missing_or_corrupt() {
         (|path| std::fs::remove_file(path).unwrap(), 0),
         (|path| std::fs::write(path, [7; 8192]).unwrap(), 1),
         // Only a search reads this.
-        (|path| Connection::open(path).unwrap().execute_batch("UPDATE terms_data SET block = x'ffffffff' WHERE id > 10").unwrap(), 1),
+        (
+            |path| {
+                Connection::open(path)
+                    .unwrap()
+                    .execute_batch("UPDATE terms_data SET block = x'ffffffff' WHERE id > 10")
+                    .unwrap()
+            },
+            1,
+        ),
     ];
     for (count, (damage, rebuilds)) in (1..).zip(faults) {
         node.append("a", [(NOW, json!({ "account": "alice" }))]);
@@ -280,7 +307,10 @@ async fn expired_events_leave_the_index_and_free_its_space() {
     let node = Fixture::new();
     let event = |number: i64| json!({ "account": "alice", "path": format!("/{:x}", number.wrapping_mul(0x1e37_79b9_7f4a_7c15)) });
     for journal in ["a", "b"] {
-        node.append(journal, (0..3_000).map(|number| (NOW - 9 * DAY + number, event(number))));
+        node.append(
+            journal,
+            (0..3_000).map(|number| (NOW - 9 * DAY + number, event(number))),
+        );
     }
     node.append("a", [(NOW, event(1))]);
     node.update().await;
@@ -307,12 +337,19 @@ async fn result_names_the_nodes_whose_events_may_be_missing() {
     node.append("a", [(NOW, json!({}))]);
     node.update().await;
     for (query, count) in [("", 1), ("node=a", 0), ("until=2d", 0), ("node=b&until=1h", 1)] {
-        assert_eq!(node.index.search(search(query)).await.unwrap().missing.len(), count, "{query}");
+        assert_eq!(
+            node.index.search(search(query)).await.unwrap().missing.len(),
+            count,
+            "{query}"
+        );
     }
     node.append("a", [(NOW + 1, json!({}))]);
     let page = node.index.search(search("node=a")).await.unwrap();
     assert_eq!(sequences(&page.events), [1]);
-    assert_eq!((&*page.missing[0].node, page.missing[0].since), ("a", Some(UnixMillis(NOW))));
+    assert_eq!(
+        (&*page.missing[0].node, page.missing[0].since),
+        ("a", Some(UnixMillis(NOW)))
+    );
 }
 
 #[tokio::test]

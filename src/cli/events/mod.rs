@@ -110,7 +110,9 @@ impl FilterArgs {
             ("session", Vec::from_iter(self.session)),
             ("id", Vec::from_iter(id)),
         ];
-        let pairs = values.iter().flat_map(|(name, values)| values.iter().map(move |value| (*name, value.as_str())));
+        let pairs = values
+            .iter()
+            .flat_map(|(name, values)| values.iter().map(move |value| (*name, value.as_str())));
         let filter = Filter::parse(pairs.clone(), Clock::system().now()).map_err(|error| {
             CliError::usage(format!("--{} {}", error.parameter, error.reason)).rename("`until`", "--until")
         })?;
@@ -142,7 +144,14 @@ impl Run for EventsCommand {
                 let printer = Printer::new(context.format, csv)?;
                 let default_limit = (context.format == Format::Table && !csv).then_some(limits::DEFAULT_TABLE_EVENTS);
                 let remaining = limit.or(default_limit).filter(|limit| *limit > 0);
-                search(context, &query, remaining.unwrap_or(usize::MAX), limit.is_none(), printer).await
+                search(
+                    context,
+                    &query,
+                    remaining.unwrap_or(usize::MAX),
+                    limit.is_none(),
+                    printer,
+                )
+                .await
             }
             Self::Follow { filter, csv } => {
                 let path = format!("/api/v1/events/follow?{}", filter.into_query(None, None)?.join("&"));
@@ -175,7 +184,11 @@ async fn search(
         let mut query = query.to_vec();
         query.push(format!("limit={}", remaining.min(limits::PAGE_SIZE)));
         query.extend(after.take());
-        let page = context.client.get(&format!("/api/v1/events?{}", query.join("&"))).await?.body;
+        let page = context
+            .client
+            .get(&format!("/api/v1/events?{}", query.join("&")))
+            .await?
+            .body;
         let events = page["events"].as_array().map_or(&[][..], Vec::as_slice);
         let is_open = printer.print(events)?;
         warn_about_missing(&page, &mut warned);
@@ -186,7 +199,10 @@ async fn search(
         }
     }
     if is_default_limit {
-        eprintln!("note: stopped after {} events; use --limit 0 for all", limits::DEFAULT_TABLE_EVENTS);
+        eprintln!(
+            "note: stopped after {} events; use --limit 0 for all",
+            limits::DEFAULT_TABLE_EVENTS
+        );
     }
     Ok(())
 }
@@ -198,7 +214,11 @@ fn warn_about_missing(response: &Value, warned: &mut Vec<Value>) {
     for missing in response["missing"].as_array().into_iter().flatten() {
         if !previous.contains(&missing["node"]) {
             let [node, since, reason] = ["node", "since", "reason"].map(|field| output::format_scalar(&missing[field]));
-            let period = if missing["since"].is_null() { String::new() } else { format!(" after {since}") };
+            let period = if missing["since"].is_null() {
+                String::new()
+            } else {
+                format!(" after {since}")
+            };
             eprintln!("warning: events of {node}{period} may be missing: {reason}");
         }
         warned.push(missing["node"].clone());

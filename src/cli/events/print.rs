@@ -129,7 +129,8 @@ fn table_cells(event: &Value) -> [String; TABLE_COLUMNS.len()] {
         plain(&event["event"]),
         plain(&event["outcome"]),
         plain(event.get("actor").unwrap_or(&event["account"])),
-        peer.map(|peer| peer.ip().to_canonical().to_string()).unwrap_or_default(),
+        peer.map(|peer| peer.ip().to_canonical().to_string())
+            .unwrap_or_default(),
     ];
     cells.map(|cell| if cell.is_empty() { "-".to_owned() } else { cell })
 }
@@ -138,14 +139,24 @@ fn details(event: &Value) -> String {
     let mut parts = Vec::new();
     if event["path"].is_string() && event["account"].is_string() {
         parts.push(plain(&event["path"]));
-        parts.extend(event["target"].is_string().then(|| format!("-> {}", plain(&event["target"]))));
-        let size = event["size"].as_u64().or(event["bytes"].as_u64().filter(|bytes| *bytes > 0));
+        parts.extend(
+            event["target"]
+                .is_string()
+                .then(|| format!("-> {}", plain(&event["target"]))),
+        );
+        let size = event["size"]
+            .as_u64()
+            .or(event["bytes"].as_u64().filter(|bytes| *bytes > 0));
         parts.extend(size.map(|size| format!("{size} bytes")));
     } else {
         let pair = |(name, value): (&String, &Value)| format!("{}={}", output::sanitize(name), plain(value));
         parts.extend(other_fields(event, NOT_IN_DETAILS).map(pair));
     }
-    parts.extend(event["reason"].is_string().then(|| format!("({})", plain(&event["reason"]))));
+    parts.extend(
+        event["reason"]
+            .is_string()
+            .then(|| format!("({})", plain(&event["reason"]))),
+    );
     parts.join(" ")
 }
 
@@ -158,7 +169,11 @@ fn csv_row(event: &Value) -> String {
     let cells = CSV_FIELDS.split(' ').map(|field| plain(&event[field]));
     let cells = cells.chain([escape_json(&others.into())]).map(|cell| {
         // An apostrophe keeps a spreadsheet from evaluating the cell.
-        let guard = if cell.trim_start().starts_with(['=', '+', '-', '@']) { "'" } else { "" };
+        let guard = if cell.trim_start().starts_with(['=', '+', '-', '@']) {
+            "'"
+        } else {
+            ""
+        };
         format!("\"{guard}{}\"", cell.replace('"', "\"\""))
     });
     cells.collect::<Vec<_>>().join(",") + "\r\n"
@@ -171,7 +186,10 @@ mod tests {
     use super::*;
 
     fn render(format: Format, is_csv: bool, event: &Value) -> String {
-        Printer::new(format, is_csv).unwrap().render(std::slice::from_ref(event)).unwrap()
+        Printer::new(format, is_csv)
+            .unwrap()
+            .render(std::slice::from_ref(event))
+            .unwrap()
     }
 
     #[test]
@@ -195,7 +213,11 @@ mod tests {
     fn hostile_names_cannot_control_a_terminal_or_a_spreadsheet() {
         let name = " =cmd|\"a\",\r\n\u{1b}[2J\u{9b}\u{7f}\u{202e}";
         let event = json!({ "account": name, "path": name, "reason": "@x", "other": name });
-        for (format, is_csv, lines) in [(Format::Table, false, 2), (Format::Table, true, 2), (Format::Json, false, 1)] {
+        for (format, is_csv, lines) in [
+            (Format::Table, false, 2),
+            (Format::Table, true, 2),
+            (Format::Json, false, 1),
+        ] {
             let text = render(format, is_csv, &event).replace("\r\n", "\n");
             assert_eq!((output::sanitize(&text), text.lines().count()), (text.clone(), lines));
         }

@@ -1,0 +1,277 @@
+//! `/api/v1/audit`: shows how far the journals are replicated, verifies their copies on all nodes, and exports them.
+//!
+//! All files, including this node's, are read through the peer routes in [`argosy_audit::inventory`].
+
+use std::collections::BTreeMap;
+use std::io::{self, Cursor};
+use std::sync::Arc;
+use std::time::Duration;
+
+use argosy_audit::inventory::{self, INVENTORY_ROUTE, Inventory, READ_ROUTE, ReadRequest, WAIT_ROUTE};
+use argosy_audit::verify::files::{ChunkReader, Manifest};
+use argosy_audit::verify::{JournalCopy, Report};
+use argosy_cluster::NodeId;
+use argosy_events::{Event, JournalId};
+use argosy_model::catalog::checkpoints::CommittedJournals;
+use axum::Extension;
+use axum::body::Body;
+use axum::extract::State;
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use http::{StatusCode, header};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tokio::sync::Semaphore;
+
+use super::Route;
+use super::session::{MemberResponse, broadcast};
+use crate::changes::propose;
+use crate::openapi::{OperationDoc, array_schema, object_schema, type_schema};
+use crate::problem::{Problem, ProblemKind};
+use crate::request::query::QueryParams;
+use crate::security::authn::Caller;
+use crate::{AdminApi, limits, peers};
+
+const EXPORT_MEDIA_TYPE: &str = "application/octet-stream";
+/// Timeout for reading one chunk of a file.
+const READ_TIMEOUT: Duration = Duration::from_secs(15);
+/// Interval at which a line feed is sent while a verification runs.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
+/// Time that the removal of a node waits for it to report the end of its journal.
+const COLLECT_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Verifications run one at a time, because each reads the whole audit log of every node.
+static VERIFICATION: Semaphore = Semaphore::const_new(1);
+
+/// Returns the routes of the audit log.
+pub fn routes() -> Vec<Route> {
+    let (text, number) = (|| type_schema("string"), || type_schema("integer"));
+    let copy = object_schema(&[
+        ("node", text()),
+        ("first", number()),
+        ("last", number()),
+        ("bytes", number()),
+    ]);
+    let journal = object_schema(&[
+        ("id", text()),
+        ("writer", json!({ "type": ["string", "null"] })),
+        ("last", number()),
+        ("expired", number()),
+        ("checkpoint", json!({ "type": ["integer", "null"] })),
+        ("copies", array_schema(copy)),
+    ]);
+    let status_doc = object_schema(&[("journals", array_schema(journal)), ("problems", array_schema(text()))]);
+    let status_doc = OperationDoc::new("Show which part of each journal every node has", status_doc);
+    let verify_doc = OperationDoc::new(
+        "Verify the copies of the journals on all reachable nodes; line feeds are sent until the result is ready",
+        argosy_model::schema::of::<Report>(),
+    );
+    let pattern = json!({ "type": "string", "pattern": "^[A-Za-z0-9][A-Za-z0-9._-]{0,62}-[0-9a-f]{12}$" });
+    let verify_doc = verify_doc.query("journal", pattern, "Verify only this journal.");
+    let export_doc = OperationDoc::with_media_type(
+        "Download this node's copy of the audit log: a manifest on one line, then the files that it lists",
+        EXPORT_MEDIA_TYPE,
+        json!({ "type": "string", "format": "binary" }),
+    );
+    vec![
+        Route::new("GET", "/api/v1/audit/status", get(status), status_doc),
+        Route::new("GET", "/api/v1/audit/verify", get(verify), verify_doc),
+        Route::new("GET", "/api/v1/audit/export", get(export), export_doc),
+    ]
+}
+
+/// Gives this node a moment to receive the last records of `node`, which is about to be removed.
+pub(super) async fn collect_journal(api: &AdminApi, node: NodeId) {
+    if let Ok(inventory) = inventory_of(api, node, false, COLLECT_TIMEOUT).await
+        && let Ok(request) = peers::encode(&inventory.wait_request())
+    {
+        let this = api.cluster.id();
+        let _ = api.cluster.call(this, WAIT_ROUTE, request, limits::PEER_DEADLINE).await;
+    }
+}
+
+async fn inventory_of(api: &AdminApi, node: NodeId, with_files: bool, timeout: Duration) -> io::Result<Inventory> {
+    let request = peers::encode(&with_files).map_err(io::Error::other)?;
+    let response = api.cluster.call(node, INVENTORY_ROUTE, request, timeout).await;
+    peers::decode(INVENTORY_ROUTE, &response.map_err(io::Error::other)?).map_err(io::Error::other)
+}
+
+/// The inventories of the members that responded.
+struct Inventories {
+    nodes: Vec<(NodeId, String, Inventory)>,
+    /// A message for each member that did not respond.
+    unreachable: Vec<String>,
+}
+
+impl Inventories {
+    async fn collect(api: &AdminApi, with_files: bool) -> Self {
+        let (mut nodes, mut unreachable) = (Vec::new(), Vec::new());
+        for MemberResponse { id, member, result } in broadcast(api, INVENTORY_ROUTE, &with_files).await {
+            match result {
+                Ok(inventory) => nodes.push((id, member.name, inventory)),
+                Err(error) => unreachable.push(format!("{} is unreachable: {error}", member.name)),
+            }
+        }
+        Self { nodes, unreachable }
+    }
+
+    /// Returns every journal that has not expired entirely, with the highest sequence number known of it.
+    fn ends(&self, committed: &CommittedJournals) -> BTreeMap<JournalId, u64> {
+        let checkpoints = committed.0.iter();
+        let checkpoints =
+            checkpoints.filter_map(|(id, state)| Some((id.parse().ok()?, state.checkpoints.last()?.sequence)));
+        let mut ends: BTreeMap<JournalId, u64> = checkpoints.collect();
+        for (id, copy) in self.nodes.iter().flat_map(|(.., inventory)| &inventory.copies) {
+            let end = ends.entry(id.clone()).or_default();
+            *end = copy.head.sequence.max(*end);
+        }
+        ends
+    }
+}
+
+async fn status(State(api): State<Arc<AdminApi>>) -> Response {
+    let committed = api.cluster.view().operational.journals.clone();
+    let inventories = Inventories::collect(&api, false).await;
+    let describe = |(id, last): (JournalId, u64)| {
+        let copies = inventories.nodes.iter().map(|(_, node, inventory)| {
+            let copy = inventory.copies.get(&id).cloned().unwrap_or_default();
+            json!({ "node": node, "first": copy.first, "last": copy.head.sequence, "bytes": copy.bytes })
+        });
+        let writer = inventories.nodes.iter().find(|(.., inventory)| inventory.local == id);
+        let state = committed.get(&id);
+        json!({
+            "id": id,
+            "writer": writer.map(|(_, node, _)| node),
+            "last": last,
+            "expired": state.expired,
+            "checkpoint": state.checkpoints.last().map(|checkpoint| checkpoint.sequence),
+            "copies": copies.collect::<Vec<_>>(),
+        })
+    };
+    let journals: Vec<Value> = inventories.ends(&committed).into_iter().map(describe).collect();
+    let mut problems = inventories.unreachable;
+    for (_, node, inventory) in &inventories.nodes {
+        problems.extend(inventory.problems.iter().map(|problem| format!("{node}: {problem}")));
+    }
+    propose::json_response(StatusCode::OK, &json!({ "journals": journals, "problems": problems }))
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct VerifyQuery {
+    journal: Option<JournalId>,
+}
+
+async fn verify(
+    State(api): State<Arc<AdminApi>>,
+    Extension(caller): Extension<Caller>,
+    QueryParams(VerifyQuery { journal }): QueryParams<VerifyQuery>,
+) -> Response {
+    api.journal.record(Event::AuditRead {
+        request: caller.audit(&Ok::<_, Problem>(())),
+        operation: "verify",
+        query: journal.as_ref().map(|id| format!("journal={id}")).unwrap_or_default(),
+    });
+    let chunks = stream::unfold(Some(Box::pin(verify_cluster(api, journal))), |work| async {
+        let mut work = work?;
+        Some(match tokio::time::timeout(HEARTBEAT_INTERVAL, &mut work).await {
+            Ok(report) => (report.and_then(|report| Ok(serde_json::to_vec(&report)?)), None),
+            Err(_) => (Ok(b"\n".to_vec()), Some(work)),
+        })
+    });
+    ([(header::CONTENT_TYPE, "application/json")], Body::from_stream(chunks)).into_response()
+}
+
+/// Verifies the copies on all reachable members. Dropping the future ends the verification.
+async fn verify_cluster(api: Arc<AdminApi>, only: Option<JournalId>) -> io::Result<Report> {
+    let _permit = VERIFICATION.acquire().await.map_err(io::Error::other)?;
+    // What is expected of the journals is determined before their files are listed, and what has expired afterwards.
+    let committed = api.cluster.view().operational.journals.clone();
+    let mut ends = Inventories::collect(&api, false).await.ends(&committed);
+    ends.retain(|id, _| only.as_ref().is_none_or(|only| id == only));
+    let Inventories { nodes, unreachable } = Inventories::collect(&api, true).await;
+    let is_complete = unreachable.is_empty();
+    let mut report = Report {
+        unchecked: unreachable,
+        ..Report::default()
+    };
+    if let Err(error) = api.cluster.linearize(limits::READ_DEADLINE).await {
+        let reason = format!("this node may lack recent checkpoints and expiries: {}", error.reason);
+        report.unchecked.push(reason);
+    }
+    let expired = api.cluster.view().operational.journals.clone();
+
+    let alive = Arc::new(());
+    let (is_alive, runtime, reader) = (Arc::downgrade(&alive), tokio::runtime::Handle::current(), api.clone());
+    let read = move |node, request| {
+        is_alive.upgrade().ok_or(io::ErrorKind::ConnectionAborted)?;
+        runtime.block_on(read_chunk(&reader, node, request)).map(Cursor::new)
+    };
+    let work = move || {
+        for (id, end) in ends {
+            let expired = expired.get(&id).expired;
+            let longest = nodes.iter().max_by_key(|(.., inventory)| inventory.end(&id));
+            let mut copies = Vec::new();
+            for (node, name, inventory) in &nodes {
+                // Any other replica may be behind.
+                let is_longest = longest.is_some_and(|(longest, ..)| longest == node);
+                let must_be_whole = inventory.local == id || is_complete && is_longest;
+                let copy = inventory.copies.get(&id);
+                let Some(copy) = copy.cloned().or(must_be_whole.then(Default::default)) else {
+                    continue;
+                };
+                let (node, read) = (*node, read.clone());
+                let chunks = inventory::read_requests(id.clone(), copy.files).map(move |request| read(node, request));
+                copies.push(JournalCopy {
+                    location: name.clone(),
+                    contents: Box::new(ChunkReader::new(chunks)),
+                    expired,
+                    end: copy.head.sequence.max(if must_be_whole { end } else { 0 }),
+                });
+            }
+            report.verify(&id, copies, &argosy_audit::verify::heads(&committed.get(&id)));
+        }
+        report
+    };
+    let report = tokio::task::spawn_blocking(work).await?;
+    drop(alive);
+    let findings = report.finding_count();
+    if findings > 0 {
+        api.journal.record(Event::AuditVerificationFailed { findings });
+    }
+    Ok(report)
+}
+
+async fn read_chunk(api: &AdminApi, node: NodeId, request: ReadRequest) -> io::Result<Bytes> {
+    let request = peers::encode(&request).map_err(io::Error::other)?;
+    let response = api.cluster.call(node, READ_ROUTE, request, READ_TIMEOUT).await;
+    response.map_err(io::Error::other)
+}
+
+async fn export(State(api): State<Arc<AdminApi>>, Extension(caller): Extension<Caller>) -> Result<Response, Problem> {
+    let internal = |error: io::Error| Problem::new(ProblemKind::Internal, format!("cannot list the journals: {error}"));
+    let committed = api.cluster.view().operational.journals.clone();
+    let inventory = inventory_of(&api, api.cluster.id(), true, READ_TIMEOUT).await;
+    let inventory = inventory.map_err(internal);
+    api.journal.record(Event::AuditRead {
+        request: caller.audit(&inventory),
+        operation: "export",
+        query: String::new(),
+    });
+    let manifest = Manifest::new(&api.node, api.clock.now(), &committed, &inventory?);
+    let mut first_line = serde_json::to_vec(&manifest).map_err(|error| internal(error.into()))?;
+    first_line.push(b'\n');
+    let journals = stream::iter(manifest.journals);
+    let requests = journals.flat_map(|(id, entry)| stream::iter(inventory::read_requests(id, entry.files)));
+    let files = requests.then(move |request| {
+        let api = api.clone();
+        async move {
+            let chunk = read_chunk(&api, api.cluster.id(), request).await;
+            chunk.inspect_err(|error| tracing::warn!(%error, "failed to export the audit log"))
+        }
+    });
+    let body = Body::from_stream(stream::iter([Ok(Bytes::from(first_line))]).chain(files));
+    Ok(([(header::CONTENT_TYPE, EXPORT_MEDIA_TYPE)], body).into_response())
+}

@@ -1,0 +1,236 @@
+//! `argosy audit ...`: shows the replication of the audit log, verifies it and exports it.
+
+use std::io::Write;
+use std::path::{Path, PathBuf};
+
+use argosy_audit::verify::Report;
+use argosy_audit::verify::files::{self, JOURNALS_FOLDER, MANIFEST_NAME, MAX_MANIFEST_BYTES, Manifest};
+use argosy_events::JournalId;
+use bytes::Bytes;
+use clap::Subcommand;
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use serde_json::{Value, json};
+
+use super::client::Client;
+use super::client::target::GlobalArgs;
+use super::error::{CliError, Exit};
+use super::output::{self, Column, Format};
+use super::{limits, sys};
+
+const STATUS_COLUMNS: &[Column] = &[
+    ("JOURNAL", "journal"),
+    ("CHECKPOINT", "checkpoint"),
+    ("NODE", "node"),
+    ("ROLE", "role"),
+    ("FIRST", "first"),
+    ("LAST", "last"),
+    ("BEHIND", "behind"),
+    ("BYTES", "bytes"),
+];
+
+/// Subcommands of `argosy audit`.
+#[derive(Debug, Subcommand)]
+pub enum AuditCommand {
+    /// Show which part of each journal every node has
+    Status,
+    /// Check that no event was changed, removed, reordered or cut off
+    ///
+    /// Without DIR, the copies on all reachable nodes are checked against their hash chains, the checkpoints and each
+    /// other. With DIR, no node is needed.
+    ///
+    /// Exits with 1 if there are findings, and with 6 if there are none but something could not be checked.
+    Verify {
+        /// An export, a data directory or a folder of journal files; several are also compared with each other
+        #[arg(value_name = "DIR")]
+        folders: Vec<PathBuf>,
+        /// Verify only this journal
+        #[arg(long, value_name = "ID")]
+        journal: Option<JournalId>,
+    },
+    /// Copy the journals of all nodes and a manifest to a folder
+    Export {
+        /// A folder that is empty or does not exist
+        #[arg(value_name = "DIR")]
+        folder: PathBuf,
+    },
+}
+
+/// Runs the command.
+pub fn run(global: &GlobalArgs, command: &AuditCommand) -> Result<(), CliError> {
+    match command {
+        AuditCommand::Status => sys::runtime()?.block_on(status(&global.client()?, global.output)),
+        AuditCommand::Verify { folders, journal } => {
+            let report = match folders.is_empty() {
+                true => sys::runtime()?.block_on(verify_online(&global.client()?, journal.as_ref()))?,
+                false => files::verify_folders(folders, journal.as_ref()).map_err(CliError::other)?,
+            };
+            if let Some(journal) = journal.as_ref().filter(|_| report.journals == 0) {
+                let message = format!("journal {journal} was not found; run `argosy audit status` to see the IDs");
+                return Err(CliError::failed(message));
+            }
+            print_report(global.output, &report)
+        }
+        AuditCommand::Export { folder } => sys::runtime()?.block_on(export(&global.client()?, folder, global.output)),
+    }
+}
+
+fn items(list: &Value) -> &[Value] {
+    list.as_array().map_or(&[], Vec::as_slice)
+}
+
+async fn status(client: &Client, format: Format) -> Result<(), CliError> {
+    let response = client.get("/api/v1/audit/status").await?.body;
+    let mut rows = Vec::new();
+    for journal in items(&response["journals"]) {
+        for copy in items(&journal["copies"]) {
+            let last = |value: &Value| value["last"].as_u64().max(journal["expired"].as_u64()).unwrap_or(0);
+            let mut row = copy.clone();
+            row["journal"] = journal["id"].clone();
+            row["checkpoint"] = journal["checkpoint"].clone();
+            row["role"] = json!(if copy["node"] == journal["writer"] {
+                "writer"
+            } else {
+                "replica"
+            });
+            row["behind"] = last(journal).saturating_sub(last(copy)).into();
+            rows.push(row);
+        }
+    }
+    output::print_rows(format, STATUS_COLUMNS, &rows, &response)?;
+    for problem in items(&response["problems"]) {
+        eprintln!("warning: {}", output::format_scalar(problem));
+    }
+    Ok(())
+}
+
+/// The body of a response that is read piece by piece.
+struct Download {
+    body: Incoming,
+    unread: Bytes,
+}
+
+impl Download {
+    async fn start(client: &Client, path: &str) -> Result<Self, CliError> {
+        let response = tokio::time::timeout(limits::RESPONSE_TIMEOUT, client.stream(path, &[])).await;
+        Ok(Self {
+            body: response.map_err(|_| incomplete())??.into_body(),
+            unread: Bytes::new(),
+        })
+    }
+
+    /// Waits until there are unread bytes. Returns `false` at the end of the body.
+    async fn fill(&mut self) -> Result<bool, CliError> {
+        while self.unread.is_empty() {
+            let frame = tokio::time::timeout(limits::STREAM_IDLE_TIMEOUT, self.body.frame()).await;
+            let Some(frame) = frame.map_err(|_| incomplete())? else {
+                return Ok(false);
+            };
+            let frame = frame.map_err(|error| incomplete().with_source(error))?;
+            self.unread = frame.into_data().unwrap_or_default();
+        }
+        Ok(true)
+    }
+
+    /// Parses the next line that is not empty.
+    async fn read_json<T: serde::de::DeserializeOwned>(&mut self) -> Result<T, CliError> {
+        let mut line = Vec::new();
+        while (line.len() as u64) < MAX_MANIFEST_BYTES && self.fill().await? {
+            let end = self.unread.iter().position(|byte| *byte == b'\n');
+            line.extend_from_slice(&self.unread.split_to(end.map_or(self.unread.len(), |end| end + 1)));
+            if line == b"\n" {
+                line.clear();
+            } else if end.is_some() {
+                break;
+            }
+        }
+        serde_json::from_slice(&line).map_err(|error| incomplete().with_source(error))
+    }
+
+    async fn save(&mut self, path: &Path, mut length: u64) -> Result<(), CliError> {
+        let mut file = sys::AtomicFile::create(path, 0o600)?;
+        while length > 0 {
+            if !self.fill().await? {
+                return Err(incomplete());
+            }
+            let chunk = self.unread.split_to(length.min(self.unread.len() as u64) as usize);
+            length -= chunk.len() as u64;
+            let written = file.file.write_all(&chunk);
+            written.map_err(|error| sys::SysError::Write(path.to_owned(), error))?;
+        }
+        Ok(file.commit()?)
+    }
+}
+
+fn incomplete() -> CliError {
+    CliError::unavailable("the node did not send the whole response; check its log and try again")
+}
+
+async fn verify_online(client: &Client, journal: Option<&JournalId>) -> Result<Report, CliError> {
+    let query = journal.map(|id| format!("?journal={id}")).unwrap_or_default();
+    let mut download = Download::start(client, &format!("/api/v1/audit/verify{query}")).await?;
+    download.read_json().await
+}
+
+fn print_report(format: Format, report: &Report) -> Result<(), CliError> {
+    let ids = |journal: &str, first: u64, last: u64| match first == last {
+        true => format!("{journal}-{first}"),
+        false => format!("{journal}-{first} to {last}"),
+    };
+    let mut lines = Vec::new();
+    for gap in &report.gaps {
+        lines.push(format!("declared gap: {}", ids(&gap.journal, gap.first, gap.last)));
+    }
+    for finding in &report.findings {
+        let kind = output::format_scalar(&json!(finding.kind));
+        let records = ids(&finding.journal, finding.first, finding.last);
+        lines.push(format!("{kind}: {records} in {}: {}", finding.location, finding.detail));
+    }
+    lines.extend(report.unchecked.iter().map(|reason| format!("not checked: {reason}")));
+    lines.push(format!(
+        "records: {}, journals: {}, copies: {}, checkpoints: {}, findings: {}",
+        report.records,
+        report.journals,
+        report.copies,
+        report.checkpoints,
+        report.finding_count()
+    ));
+    output::print_message(format, &lines.join("\n"), &json!(report))?;
+    if report.finding_count() > 0 {
+        let message = "the audit log failed verification; see docs/concepts/audit-log.md#resolving-a-conflict";
+        Err(CliError::failed(message))
+    } else if !report.unchecked.is_empty() {
+        Err(CliError::new(Exit::Partial, "the verification is incomplete"))
+    } else {
+        Ok(())
+    }
+}
+
+async fn export(client: &Client, folder: &Path, format: Format) -> Result<(), CliError> {
+    if folder.read_dir().is_ok_and(|mut entries| entries.next().is_some()) {
+        let message = format!("{} is not empty; choose another folder", folder.display());
+        return Err(CliError::usage(message));
+    }
+    let mut download = Download::start(client, "/api/v1/audit/export").await?;
+    let manifest: Manifest = download.read_json().await?;
+    // The manifest comes first, so that an interrupted export fails verification.
+    sys::create_private_dir(folder)?;
+    let text = serde_json::to_vec_pretty(&manifest).map_err(CliError::other)?;
+    sys::write_file(&folder.join(MANIFEST_NAME), &text, 0o600)?;
+    let (mut journals, mut bytes) = (0, 0);
+    for (id, entry) in manifest.journals.iter().filter(|(_, entry)| !entry.files.is_empty()) {
+        let dir = folder.join(JOURNALS_FOLDER).join(id.as_str());
+        sys::create_private_dir(&dir)?;
+        for file in &entry.files {
+            download
+                .save(&dir.join(format!("events-{:020}.jsonl", file.first)), file.bytes)
+                .await?;
+            bytes += file.bytes;
+        }
+        journals += 1;
+    }
+    let (node, folder) = (&manifest.node, folder.display().to_string());
+    let message = format!("exported {journals} journals ({bytes} bytes) from node {node} to {folder}");
+    let document = json!({ "node": node, "folder": folder, "journals": journals, "bytes": bytes });
+    output::print_message(format, &message, &document)
+}

@@ -1,0 +1,372 @@
+//! Commits checkpoints of the journals, and deletes records according to the retention settings.
+//!
+//! An expiry is committed before a file is deleted, so verification can tell it from a deletion by hand.
+
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use argosy_audit::verify::files::{MANIFEST_NAME, Manifest};
+use argosy_audit::verify::heads;
+use argosy_cluster::Cluster;
+use argosy_events::{Event, JournalId, JournalInfo, JournalStore, Segment};
+use argosy_model::catalog::checkpoints::{Checkpoint, CommittedJournals, JournalOp};
+use argosy_model::catalog::limits::MAX_OPERATIONAL_OPS;
+use argosy_model::catalog::{Catalog, OperationalOp, Outcome, Transaction};
+use argosy_model::clock::UnixMillis;
+use tokio::sync::watch;
+
+use super::replication::{DiskSpace, Replication, blocking};
+use crate::server::accounts::bans::propose;
+use crate::server::reconcile::EnforcementStatus;
+
+/// Interval at which the limits are checked.
+const RETENTION_INTERVAL: Duration = Duration::from_secs(10);
+/// Number of these intervals between checkpoints.
+const INTERVALS_PER_CHECKPOINT: u64 = 3;
+/// Number of these intervals after which the [`RetentionClock`] is stored.
+const INTERVALS_PER_CLOCK_UPDATE: u64 = 60;
+/// Name of the file in the audit directory that stores the [`RetentionClock`].
+const CLOCK_FILE_NAME: &str = "retention-time";
+/// Timeout for committing checkpoints or expiries.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The time by which records age. It follows cluster time at no more than twice the real speed, also across restarts,
+/// so a clock that is set ahead expires only as much too early as it stays wrong.
+struct RetentionClock {
+    time: Option<UnixMillis>,
+    read_at: Instant,
+}
+
+impl RetentionClock {
+    /// Returns the time. `now` is a lower bound of cluster time, or 0 if that is unknown.
+    fn advance(&mut self, now: UnixMillis, at: Instant) -> Option<UnixMillis> {
+        if now.0 > 0 {
+            let max_step = millis(at.duration_since(self.read_at) * 2);
+            let limit = self
+                .time
+                .map_or(now, |time| UnixMillis(time.0.saturating_add(max_step)));
+            (self.time, self.read_at) = (Some(now.min(limit)), at);
+        }
+        self.time
+    }
+}
+
+/// The records of a journal that are to be deleted.
+#[derive(Debug, PartialEq, Eq)]
+struct Expiry {
+    through: u64,
+    limit: &'static str,
+}
+
+/// The worker.
+pub struct Retention {
+    pub replication: Arc<Replication>,
+    pub cluster: Cluster<Catalog>,
+    pub node: String,
+}
+
+impl Retention {
+    /// Runs until it is dropped. Starts once the node has a configuration.
+    pub async fn run(self, mut enforced: watch::Receiver<EnforcementStatus>) {
+        let _ = enforced.wait_for(|enforced| enforced.revision > 0).await;
+        let stored = blocking(&self.replication, |this| {
+            std::fs::read(this.audit_dir.join(CLOCK_FILE_NAME))
+        })
+        .await;
+        let mut clock = RetentionClock {
+            time: stored.ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()),
+            read_at: Instant::now(),
+        };
+        let (mut in_manifest, mut is_failing) = (None, false);
+        for round in 0_u64.. {
+            let now = clock.advance(self.replication.clock.now_lower_bound(), Instant::now());
+            let mut result = self.expire(now).await;
+            if round % INTERVALS_PER_CHECKPOINT == 1 {
+                result = result.and(self.checkpoint().await);
+            }
+            let committed = Some(self.committed());
+            if committed != in_manifest {
+                let written = self.write_manifest().await;
+                in_manifest = committed.filter(|_| written.is_ok());
+                result = result.and(written);
+            }
+            if let Some(now) = now.filter(|_| round.is_multiple_of(INTERVALS_PER_CLOCK_UPDATE)) {
+                let store = move |this: &Replication| write_json(&this.audit_dir.join(CLOCK_FILE_NAME), &now);
+                result = result.and(blocking(&self.replication, store).await);
+            }
+            if let (Err(error), false) = (&result, is_failing) {
+                tracing::warn!(%error, "failed to checkpoint the audit log or to apply its retention; retrying");
+            }
+            is_failing = result.is_err();
+            tokio::time::sleep(RETENTION_INTERVAL).await;
+        }
+    }
+
+    fn committed(&self) -> CommittedJournals {
+        self.cluster.view().operational.journals.clone()
+    }
+
+    /// Checks this node's journal against its last checkpoint. On the leader, also commits the heads that have changed.
+    async fn checkpoint(&self) -> io::Result<()> {
+        let (committed, node) = (self.committed(), self.node.clone());
+        let is_leader = self.cluster.status().role == "leader";
+        let operations = blocking(&self.replication, move |this| {
+            let mut operations = Vec::new();
+            for JournalInfo { id, head, .. } in this.store.journals() {
+                let (state, is_local) = (committed.get(&id), id == this.store.local());
+                let is_due = is_leader && head.sequence > state.end();
+                let mut is_wrong = false;
+                if let Some(last) = heads(&state).pop().filter(|_| is_due || is_local) {
+                    is_wrong = head.sequence < last.sequence || this.contradicts(&id, last)?;
+                }
+                if is_local {
+                    let reason =
+                        is_wrong.then(|| format!("it does not match the checkpoint of record {}", state.end()));
+                    this.set_conflict(&id, &node, reason);
+                }
+                // A leader whose data directory was rolled back must not make its own version the reference.
+                if is_due && !is_wrong && !(is_local && this.has_conflict(&id)) {
+                    let (sequence, hash, time) = (head.sequence, head.hash.0, this.clock.now());
+                    operations.push((
+                        id.to_string(),
+                        JournalOp::Checkpoint(Checkpoint { sequence, hash, time }),
+                    ));
+                }
+            }
+            Ok(operations)
+        });
+        self.commit(operations.await?).await
+    }
+
+    async fn expire(&self, now: Option<UnixMillis>) -> io::Result<()> {
+        let (settings, committed) = (self.cluster.view().audit_settings(), self.committed());
+        let cutoff = UnixMillis(now.map_or(i64::MIN, |now| now.0.saturating_sub(millis(settings.max_age.0))));
+        let mut expiries = blocking(&self.replication, move |this| {
+            let journals = this.store.journals().iter().map(|journal| journal.bytes).sum();
+            let index = size_of_files(&this.audit_dir)?;
+            let excess = excess_bytes(journals, index, settings.max_size.0, &this.disk_space()?);
+            plan(&this.store, |id| this.is_active(id), cutoff, excess)
+        })
+        .await?;
+        // The checkpoints of a journal that no longer exists expire too.
+        for (id, state) in &committed.0 {
+            if let (Ok(id), Some(last)) = (id.parse(), state.checkpoints.last())
+                && last.time < cutoff
+                && self.replication.store.info(&id).is_none()
+                && !self.replication.is_active(&id)
+            {
+                let (through, limit) = (last.sequence, "max_age");
+                expiries.insert(id, Expiry { through, limit });
+            }
+        }
+        let expiries: Vec<_> = expiries.into_iter().take(MAX_OPERATIONAL_OPS).collect();
+        if expiries.is_empty() {
+            return Ok(());
+        }
+        let new = expiries
+            .iter()
+            .filter(|(id, expiry)| expiry.through > committed.get(id).expired);
+        let operations = new.map(|(id, expiry)| (id.to_string(), JournalOp::Expire(expiry.through)));
+        self.commit(operations.collect()).await?;
+        // Deleting frees the space for the manifest, so a failure must not prevent it.
+        let written = self.write_manifest().await;
+        let deleted = blocking(&self.replication, move |this| {
+            for (id, Expiry { through, limit }) in expiries {
+                match this.store.info(&id).is_some_and(|copy| copy.head.sequence <= through) {
+                    true => this.store.remove_replica(&id)?,
+                    false => this.store.expire(&id, through)?,
+                }
+                let journal = id.to_string();
+                this.journal.record(Event::AuditExpired {
+                    journal,
+                    through,
+                    limit,
+                });
+            }
+            Ok(())
+        });
+        deleted.await.and(written)
+    }
+
+    async fn commit(&self, operations: Vec<(String, JournalOp)>) -> io::Result<()> {
+        if operations.is_empty() {
+            return Ok(());
+        }
+        let operations = operations.into_iter().take(MAX_OPERATIONAL_OPS);
+        let transaction = Transaction {
+            operational: operations
+                .map(|(journal, change)| OperationalOp::Journal { journal, change })
+                .collect(),
+            ..Transaction::default()
+        };
+        let now = self.replication.clock.now();
+        let result = propose(&self.cluster, &self.node, now, transaction, COMMIT_TIMEOUT).await;
+        match result.map_err(io::Error::other)? {
+            (revision, Outcome::Applied) => {
+                let applied = self.cluster.applied(revision, COMMIT_TIMEOUT).await;
+                applied.map_err(io::Error::other)
+            }
+            (_, Outcome::Rejected(rejection)) => Err(io::Error::other(rejection.to_string())),
+        }
+    }
+
+    /// Writes the manifest, with which the data directory can be verified while the node is stopped.
+    async fn write_manifest(&self) -> io::Result<()> {
+        let (committed, node) = (self.committed(), self.node.clone());
+        blocking(&self.replication, move |this| {
+            let manifest = Manifest::new(&node, this.clock.now(), &committed, &this.inventory());
+            write_json(&this.audit_dir.join(MANIFEST_NAME), &manifest)
+        })
+        .await
+    }
+}
+
+/// Returns how many bytes of journals must be deleted, assuming that the index shrinks in proportion.
+fn excess_bytes(journals: u64, index: u64, max_size: u64, disk: &DiskSpace) -> u64 {
+    // Other files that fill the disk must not displace the whole audit log.
+    let available = (journals + index + disk.free).saturating_sub(disk.headroom);
+    let limit = max_size.min(available.max(disk.total / 10));
+    let share = u128::from(limit) * u128::from(journals) / u128::from(journals + index).max(1);
+    // The index shrinks with a delay, during which its size must not cause more and more deletions.
+    journals.saturating_sub(u64::try_from(share).unwrap_or(limit).max(limit / 2))
+}
+
+/// The oldest file of a journal that may be deleted.
+struct Candidate {
+    /// The time of its newest record.
+    time: UnixMillis,
+    through: u64,
+}
+
+/// Chooses files to delete, oldest first: all before `cutoff`, and then more until they add up to `excess` bytes.
+fn plan(
+    store: &JournalStore,
+    is_active: impl Fn(&JournalId) -> bool,
+    cutoff: UnixMillis,
+    mut excess: u64,
+) -> io::Result<BTreeMap<JournalId, Expiry>> {
+    let candidate = |journal: &JournalInfo, segments: &[Segment]| -> io::Result<Option<Candidate>> {
+        let head = journal.head.sequence;
+        let (first, through) = match segments {
+            [oldest, next, ..] if next.first <= head => (oldest.first, next.first.saturating_sub(1)),
+            [oldest, ..] if oldest.first <= head && !is_active(&journal.id) => (oldest.first, head),
+            _ => return Ok(None),
+        };
+        // Both ends count, because the writer's clock may have been set back in between.
+        let mut time = UnixMillis(i64::MIN);
+        for sequence in [first, through] {
+            let records = store.reader(&journal.id, sequence.saturating_sub(1)).read(1, 1)?;
+            time = time.max(records.first().and_then(|record| record.time()).unwrap_or(cutoff));
+        }
+        Ok(Some(Candidate { time, through }))
+    };
+    let mut queue = BTreeMap::new();
+    for journal in store.journals() {
+        let segments = store.segments(&journal.id)?;
+        if let Some(Candidate { time, through }) = candidate(&journal, &segments)? {
+            queue.insert((time, journal.id.clone()), (through, journal, segments));
+        }
+    }
+    let mut expiries = BTreeMap::new();
+    while let Some(((time, id), (through, journal, mut segments))) = queue.pop_first()
+        && (time < cutoff || excess > 0)
+    {
+        let limit = if time < cutoff { "max_age" } else { "max_size" };
+        expiries.insert(id.clone(), Expiry { through, limit });
+        excess = excess.saturating_sub(segments.remove(0).bytes);
+        if let Some(Candidate { time, through }) = candidate(&journal, &segments)? {
+            queue.insert((time, id), (through, journal, segments));
+        }
+    }
+    Ok(expiries)
+}
+
+/// Returns the size of the files directly in `dir`.
+fn size_of_files(dir: &Path) -> io::Result<u64> {
+    let files = std::fs::read_dir(dir)?.filter_map(|entry| entry.ok()?.metadata().ok());
+    Ok(files.filter(std::fs::Metadata::is_file).map(|file| file.len()).sum())
+}
+
+/// Replaces a file atomically.
+fn write_json(path: &Path, value: &impl serde::Serialize) -> io::Result<()> {
+    let temporary = path.with_extension("new");
+    let mut file = std::fs::File::create(&temporary)?;
+    file.write_all(&serde_json::to_vec(value)?)?;
+    file.sync_all()?;
+    std::fs::rename(temporary, path)
+}
+
+fn millis(duration: Duration) -> i64 {
+    i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use argosy_events::{Head, Journal, Record};
+    use argosy_model::clock::Clock;
+
+    use super::*;
+
+    const DAY: i64 = 86_400_000;
+
+    #[test]
+    fn clock_that_jumps_ahead_is_followed_slowly() {
+        let start = Instant::now();
+        let mut clock = RetentionClock {
+            time: Some(UnixMillis(10 * DAY)),
+            read_at: start,
+        };
+        for (elapsed, now, expected) in [(0, 0, 10), (0, 400, 10), (1, 401, 12), (2, 402, 14), (3, 13, 13)] {
+            let at = start + Duration::from_secs(elapsed * 86_400);
+            assert_eq!(
+                clock.advance(UnixMillis(now * DAY), at),
+                Some(UnixMillis(expected * DAY))
+            );
+        }
+    }
+
+    #[test]
+    fn size_is_limited_by_setting_and_disk() {
+        for (journals, index, max_size, free, expected) in [
+            (300, 100, 400, 500, 0),
+            (600, 200, 400, 100, 300),
+            (200, 700, 400, 100, 0),
+            (400, 0, 9_000, 20, 30),
+            (100, 0, 9_000, 0, 0),
+        ] {
+            let (total, headroom) = (1_000, 50);
+            let disk = DiskSpace { total, free, headroom };
+            assert_eq!(excess_bytes(journals, index, max_size, &disk), expected, "{journals}");
+        }
+    }
+
+    #[test]
+    fn oldest_files_of_all_journals_expire_first() {
+        let dir = tempfile::tempdir().unwrap();
+        let journal = Journal::open(&dir.path().join("events"), "n", Clock::system()).unwrap();
+        let store = JournalStore::open(&journal, &dir.path().join("replicas")).unwrap();
+        for (node, days) in [("active", [1, 5, 9]), ("former", [3, 7, 11])] {
+            let (id, mut head) = (format!("{node}-0123456789ab").parse().unwrap(), Head::default());
+            for (sequence, day) in (1..).zip(days) {
+                let body = format!(r#"{{"time":"{}"}}"#, UnixMillis(day * DAY).to_rfc3339());
+                let record = Record::chained(&id, sequence, head, body.as_bytes());
+                head = record.head();
+                store.append_replica(&id, &[record]).unwrap();
+            }
+        }
+        let plan = |day: i64, excess| {
+            let expiries = plan(&store, |id| id.node() != "former", UnixMillis(day * DAY), excess).unwrap();
+            let describe =
+                |(id, expiry): (&JournalId, &Expiry)| format!("{} {} {}", id.node(), expiry.through, expiry.limit);
+            expiries.iter().map(describe).collect::<Vec<_>>().join(", ")
+        };
+        assert_eq!(plan(1, 0), "");
+        assert_eq!(plan(6, 0), "active 2 max_age, former 1 max_age");
+        assert_eq!(plan(0, 1), "active 1 max_size");
+        assert_eq!(plan(2, 400), "active 1 max_age, former 1 max_size");
+        assert_eq!(plan(99, 0), "active 2 max_age, former 3 max_age");
+    }
+}
