@@ -3,7 +3,8 @@
 use std::fmt::Write;
 use std::net::SocketAddr;
 
-use serde_json::{Map, Value};
+use argosy_events::csv;
+use serde_json::Value;
 
 use crate::cli::error::CliError;
 use crate::cli::output::{self, Format};
@@ -22,9 +23,6 @@ const MAX_COLUMN_WIDTH: usize = 40;
 /// The fields that the last column of the table omits.
 const NOT_IN_DETAILS: &str = "id time local_time node number event severity outcome reason_code reason account actor \
     groups peer session service prev_hash hash";
-/// The fields that have a column in CSV. A last column, `details`, has all others as JSON.
-const CSV_FIELDS: &str = "time id node event severity outcome reason_code reason account actor peer protocol service \
-    session path target storage storage_path size bytes sha256";
 
 /// Writes events to standard output in one format.
 pub struct Printer {
@@ -62,7 +60,7 @@ impl Printer {
                 events.iter().map(render).collect::<Result<String, _>>()?
             }
             Format::Table if self.is_csv => {
-                let header = needs_header.then(|| format!("{},details\r\n", CSV_FIELDS.replace(' ', ",")));
+                let header = needs_header.then(|| csv::header() + "\r\n");
                 header.into_iter().chain(events.iter().map(csv_row)).collect()
             }
             Format::Table => {
@@ -160,23 +158,8 @@ fn details(event: &Value) -> String {
     parts.join(" ")
 }
 
-/// Formats one line of RFC 4180.
 fn csv_row(event: &Value) -> String {
-    let others: Map<_, _> = other_fields(event, CSV_FIELDS)
-        .filter(|(name, _)| !["hash", "prev_hash", "number"].contains(&name.as_str()))
-        .map(|(name, value)| (name.clone(), value.clone()))
-        .collect();
-    let cells = CSV_FIELDS.split(' ').map(|field| plain(&event[field]));
-    let cells = cells.chain([escape_json(&others.into())]).map(|cell| {
-        // An apostrophe keeps a spreadsheet from evaluating the cell.
-        let guard = if cell.trim_start().starts_with(['=', '+', '-', '@']) {
-            "'"
-        } else {
-            ""
-        };
-        format!("\"{guard}{}\"", cell.replace('"', "\"\""))
-    });
-    cells.collect::<Vec<_>>().join(",") + "\r\n"
+    output::sanitize(&csv::row(event.as_object().cloned().unwrap_or_default())) + "\r\n"
 }
 
 #[cfg(test)]
