@@ -4,6 +4,7 @@ pub mod actions;
 pub mod engine;
 mod filter;
 pub mod mail;
+pub mod script;
 pub mod template;
 
 use argosy_model::catalog::{EventHandler, FieldError};

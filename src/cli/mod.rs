@@ -29,6 +29,7 @@ use std::error::Error;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
+use argosy_automation::script::sandbox;
 use clap::error::ErrorKind;
 use clap::{Parser, Subcommand};
 
@@ -187,7 +188,11 @@ trait Run {
 
 /// Parses the arguments, runs the command, prints any error and returns the exit code.
 pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
-    ExitCode::from(execute(arguments))
+    let arguments: Vec<_> = arguments.into_iter().collect();
+    match arguments.get(1) {
+        Some(command) if command == sandbox::SUBCOMMAND => sandbox::main(&arguments[2..]),
+        _ => ExitCode::from(execute(arguments)),
+    }
 }
 
 fn execute(arguments: impl IntoIterator<Item = OsString>) -> u8 {

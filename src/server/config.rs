@@ -63,6 +63,10 @@ pub struct NodeConfig {
     pub passphrase_file: Option<PathBuf>,
     /// Directory for the files and SQLite databases of event handlers, if it is not the default.
     pub output_dir: Option<PathBuf>,
+    /// Whether event handlers may run scripts on this node.
+    pub enable_scripts: bool,
+    /// Absolute paths of the folders that scripts may read and change.
+    pub script_folders: Vec<PathBuf>,
     /// How long the node keeps serving after a shutdown request while it reports not ready. If `None`, a default that
     /// suits most load balancers is used, but only if one is probing the node.
     pub shutdown_delay: Option<Duration>,
@@ -113,6 +117,9 @@ pub enum ParseError {
     /// An item of `admin_names` cannot be used in a certificate.
     #[error("`admin_names` contains {0:?}; use DNS names or IP addresses, without a port or wildcard")]
     AdminName(String),
+    /// An item of `script_folders` is a relative path.
+    #[error("`script_folders` must contain absolute paths")]
+    RelativeScriptFolder,
     /// `output_dir` is a relative path.
     #[error("`output_dir` must be an absolute path")]
     RelativeOutputDir,
@@ -136,6 +143,8 @@ struct RawConfig {
     log_filter: Option<String>,
     passphrase_file: Option<PathBuf>,
     output_dir: Option<PathBuf>,
+    enable_scripts: Option<bool>,
+    script_folders: Option<Vec<PathBuf>>,
     shutdown_delay: Option<TimeSpan>,
 }
 
@@ -176,7 +185,11 @@ impl NodeConfig {
                 table.insert(key.to_owned(), toml::Value::String(value));
             }
         }
-        for key in ["admin_proxy_networks", "admin_names"] {
+        if let Some(value) = environment("ARGOSY_ENABLE_SCRIPTS") {
+            let value = value.parse().map_or(toml::Value::String(value), toml::Value::Boolean);
+            table.insert("enable_scripts".to_owned(), value);
+        }
+        for key in ["admin_proxy_networks", "admin_names", "script_folders"] {
             if let Some(value) = environment(&format!("ARGOSY_{}", key.to_uppercase())) {
                 let items = value.split(',').map(str::trim).filter(|item| !item.is_empty());
                 table.insert(
@@ -189,6 +202,10 @@ impl NodeConfig {
         let shutdown_delay = raw.shutdown_delay.map(|delay| delay.0);
         if shutdown_delay > Some(MAX_SHUTDOWN_DELAY.0) {
             return Err(ParseError::ShutdownDelayTooLong);
+        }
+        let script_folders = raw.script_folders.unwrap_or_default();
+        if script_folders.iter().any(|folder| folder.is_relative()) {
+            return Err(ParseError::RelativeScriptFolder);
         }
         if raw.output_dir.as_deref().is_some_and(Path::is_relative) {
             return Err(ParseError::RelativeOutputDir);
@@ -214,6 +231,8 @@ impl NodeConfig {
             log_filter: raw.log_filter.unwrap_or_else(|| DEFAULT_LOG_FILTER.to_owned()),
             passphrase_file: raw.passphrase_file,
             output_dir: raw.output_dir,
+            enable_scripts: raw.enable_scripts.unwrap_or(false),
+            script_folders,
             shutdown_delay,
         })
     }
@@ -310,6 +329,10 @@ impl NodeConfig {
             # Directory for the files and SQLite databases of event handlers. The default is `output` next to this file.\n\
             {output_dir}\n\
             \n\
+            # Whether event handlers may run scripts on this node, and the folders that scripts may read and change.\n\
+            enable_scripts = {enable_scripts}\n\
+            script_folders = {script_folders:?}\n\
+            \n\
             # How long the node keeps serving after a shutdown request while /health/ready fails, so that load balancers\n\
             # reroute clients before the ports close. The default is 8s if a load balancer is probing the node (enough\n\
             # for HAProxy's defaults) and 0s otherwise. For other load balancers, use the check interval times the\n\
@@ -320,6 +343,8 @@ impl NodeConfig {
             service = self.service_address,
             admin = self.admin_address,
             admin_names = self.admin_names,
+            enable_scripts = self.enable_scripts,
+            script_folders = self.script_folders,
             proxies = self
                 .admin_proxy_networks
                 .iter()
@@ -347,6 +372,8 @@ mod tests {
             log_filter: DEFAULT_LOG_FILTER.to_owned(),
             passphrase_file: None,
             output_dir: None,
+            enable_scripts: false,
+            script_folders: Vec::new(),
             shutdown_delay: None,
         }
     }
@@ -360,6 +387,8 @@ mod tests {
             let written = NodeConfig {
                 name: name.to_owned(),
                 output_dir: passphrase_file.clone(),
+                enable_scripts: passphrase_file.is_some(),
+                script_folders: passphrase_file.iter().cloned().collect(),
                 passphrase_file,
                 shutdown_delay,
                 ..config()
@@ -419,6 +448,7 @@ mod tests {
             ("shutdown_delay = 8", "shutdown_delay"),
             ("shutdown_delay = \"601s\"", "shutdown_delay"),
             ("output_dir = \"logs\"", "output_dir"),
+            ("script_folders = [\"import\"]", "script_folders"),
             ("", "peer_address"),
             ("name = ", "name"),
         ] {

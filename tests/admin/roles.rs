@@ -19,6 +19,7 @@ const KINDS: &[(&str, &str)] = &[
     ("role", "owner"),
     ("event-handler", "owner"),
     ("smtp-server", "owner"),
+    ("script", "owner"),
     ("authority", "owner"),
     ("administrator", "owner"),
     ("api-token", "owner"),

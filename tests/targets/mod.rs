@@ -1,7 +1,8 @@
-//! Tests of the event handlers that write to syslog servers, databases and files.
+//! Tests of the event handlers that write to syslog servers, databases and files, or run scripts.
 
 mod database;
 mod file;
+mod script;
 mod syslog;
 
 use std::collections::BTreeMap;

@@ -4,6 +4,7 @@ mod database;
 mod email;
 mod file;
 mod output;
+mod script;
 mod syslog;
 #[cfg(test)]
 mod testing;
@@ -16,13 +17,14 @@ use std::time::Duration;
 
 use argosy_events::Record;
 use argosy_model::catalog::actions::ActionSpec;
-use argosy_model::catalog::{FieldError, Kind, Secret, View};
+use argosy_model::catalog::{FieldError, Kind, Secret, View, ViewSource};
 use argosy_model::clock::Clock;
 use argosy_model::ids::Name;
 use futures_util::future::BoxFuture;
 use zeroize::Zeroizing;
 
 pub use self::output::DEFAULT_OUTPUT_DIR;
+use crate::script::ScriptPolicy;
 
 /// Sends events to a target. Each node has one for each handler, which a single task uses.
 pub trait Action: Send {
@@ -51,6 +53,7 @@ pub async fn build(spec: &ActionSpec, context: &ActionContext) -> Result<Box<dyn
         ActionSpec::Syslog(spec) => syslog::build(spec, context).await,
         ActionSpec::Database(spec) => database::build(spec, context).await,
         ActionSpec::File(spec) => Ok(file::build(spec, context)),
+        ActionSpec::Script(spec) => script::build(spec, context).await,
     }
 }
 
@@ -59,7 +62,7 @@ pub(crate) fn validate(spec: &ActionSpec) -> Result<(), FieldError> {
     match spec {
         ActionSpec::Webhook(spec) => webhook::validate(spec),
         ActionSpec::Email(spec) => email::validate(spec),
-        ActionSpec::Syslog(_) | ActionSpec::Database(_) | ActionSpec::File(_) => Ok(()),
+        ActionSpec::Syslog(_) | ActionSpec::Database(_) | ActionSpec::File(_) | ActionSpec::Script(_) => Ok(()),
     }
 }
 
@@ -130,6 +133,8 @@ pub struct LocalPolicy {
     pub data_dir: PathBuf,
     /// The only directory in which actions write files.
     pub output_dir: PathBuf,
+    /// Whether scripts run, and what they may reach.
+    pub scripts: ScriptPolicy,
 }
 
 /// Decrypts a ciphertext, given its associated data and the ciphertext.
@@ -148,6 +153,8 @@ pub struct ActionContext {
     pub handler: Name,
     /// The view that contains the handler.
     pub view: Arc<View>,
+    /// The source of later views, for objects that the handler does not refer to.
+    pub views: ViewSource,
     /// The node's clock.
     pub clock: Clock,
     /// The node's own configuration.
@@ -186,6 +193,7 @@ impl ActionContext {
             node: "node-1".to_owned(),
             handler: Name::parse("test").unwrap(),
             view: Arc::new(view),
+            views: Arc::new(Arc::default),
             clock: Clock::system(),
             local: Arc::new(local),
             unsealer: Arc::new(|_, sealed| Box::pin(async { Ok(Zeroizing::new(sealed)) })),

@@ -19,7 +19,7 @@ use argosy_events::{Event, Journal, JournalId, JournalStore, Record};
 use argosy_model::catalog::actions::ActionSpec;
 use argosy_model::catalog::delivery::{Creation, DeliveryOp, Position, Progress};
 use argosy_model::catalog::limits::MAX_OPERATIONAL_OPS;
-use argosy_model::catalog::{EventHandler, Object, OperationalOp, View};
+use argosy_model::catalog::{EventHandler, Object, OperationalOp, View, ViewSource};
 use argosy_model::clock::Clock;
 use argosy_model::ids::Name;
 use futures_util::future::BoxFuture;
@@ -249,11 +249,12 @@ impl Engine {
         }
     }
 
-    fn context(&self, handler: &Name, view: Arc<View>, unsealer: Unsealer) -> ActionContext {
+    fn context(&self, handler: &Name, view: Arc<View>, views: ViewSource, unsealer: Unsealer) -> ActionContext {
         ActionContext {
             node: self.deps.node.clone(),
             handler: handler.clone(),
             view,
+            views,
             clock: self.deps.system_clock.clone(),
             local: self.deps.local.clone(),
             unsealer,
@@ -270,7 +271,7 @@ impl Engine {
     ) -> (Record, Result<(), DeliveryError>) {
         let sample = Record::sample(&self.deps.node, &sample_event(&handler.name));
         let deliver = async {
-            let context = self.context(&handler.name, view, unsealer);
+            let context = self.context(&handler.name, view.clone(), Arc::new(move || view.clone()), unsealer);
             let mut action = actions::build(&handler.spec.action, &context).await?;
             action.deliver(std::slice::from_ref(&sample)).await
         };

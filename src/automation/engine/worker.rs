@@ -236,7 +236,11 @@ impl Worker {
             return Some(latest);
         };
         if run.action.is_none() && run.next_attempt <= Instant::now() {
-            let context = self.engine.context(&self.name, run.view.clone(), self.host.unsealer());
+            let host = self.host.clone();
+            let views = Arc::new(move || host.view());
+            let context = self
+                .engine
+                .context(&self.name, run.view.clone(), views, self.host.unsealer());
             let built = self.host.build_action(&run.handler.spec.action, &context).await;
             match built {
                 Ok(action) => run.action = Some(action),

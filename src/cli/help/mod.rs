@@ -25,7 +25,7 @@ pub(super) const SUBJECTS: &[(&str, &str)] = &[
         "service storage host-key certificate authority settings",
     ),
     ("Configuration commands", "apply get export history diff rollback watch"),
-    ("Event commands", "events audit event-handler smtp-server"),
+    ("Event commands", "events audit event-handler smtp-server script"),
     ("Backup commands", "backup backup-schedule recover"),
     ("Admin access commands", "administrator api-token profile"),
     ("Other commands", ""),

@@ -16,6 +16,7 @@ mod hours;
 mod join_token;
 mod mount;
 mod role;
+mod script;
 mod service;
 
 use argosy_model::catalog::Kind;
@@ -79,6 +80,10 @@ pub fn extension(kind: Kind) -> Extension {
         }
         Kind::JoinToken => extension.verbs = CustomVerbs::of::<join_token::JoinTokenCommand>(),
         Kind::Role => extension.verbs = CustomVerbs::of::<role::RoleCommand>(),
+        Kind::Script => {
+            extension.create = CustomFlags::of::<script::ScriptArgs<true>>();
+            extension.set = CustomFlags::of::<script::ScriptArgs<false>>();
+        }
         Kind::Service => {
             extension.create = CustomFlags::of::<service::ServiceArgs>();
             extension.set = CustomFlags::of::<service::ServiceArgs>();

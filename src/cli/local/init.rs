@@ -93,6 +93,8 @@ impl NewNodeArgs {
             log_filter: config::DEFAULT_LOG_FILTER.to_owned(),
             passphrase_file: self.unlock.absolute_passphrase_file()?,
             output_dir: None,
+            enable_scripts: false,
+            script_folders: Vec::new(),
             shutdown_delay: None,
         };
         super::owner::switch_to_owner(data)?;

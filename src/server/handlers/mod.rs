@@ -12,6 +12,7 @@ use argosy_admin::peers::{self, HANDLERS};
 use argosy_automation::LocalPolicy;
 use argosy_automation::actions::Unsealer;
 use argosy_automation::engine::{Engine, EngineDeps, Host, NodeReport};
+use argosy_automation::script::ScriptPolicy;
 use argosy_cluster::{Cluster, NodeId};
 use argosy_events::{Journal, JournalId, JournalStore};
 use argosy_model::catalog::{Catalog, OperationalOp, Outcome, Transaction, View};
@@ -24,6 +25,7 @@ use tokio::task::{JoinError, JoinHandle};
 
 use super::accounts::bans;
 use super::cluster::clock_skew::Clocks;
+use super::cluster::data_dirs;
 use super::config::NodeConfig;
 use super::supervisor::{StopSignal, Supervisor, WorkerKind};
 use super::workers::WorkerContext;
@@ -50,9 +52,22 @@ pub fn engine(config: &NodeConfig, journal: &Journal, journals: &JournalStore, c
         local: Arc::new(LocalPolicy {
             data_dir: config.data_dir.clone(),
             output_dir: config.output_dir(),
+            scripts: script_policy(config),
         }),
         progress_file: config.data_dir.join("event-handlers.json"),
     })
+}
+
+fn script_policy(config: &NodeConfig) -> ScriptPolicy {
+    let mut denied = data_dirs::of_this_node(config);
+    denied.extend(config.passphrase_file.clone());
+    denied.extend(std::env::var_os("CREDENTIALS_DIRECTORY").map(Into::into));
+    ScriptPolicy {
+        enabled: config.enable_scripts,
+        folders: config.script_folders.clone(),
+        // Scripts have another working directory.
+        denied: denied.iter().flat_map(std::path::absolute).collect(),
+    }
 }
 
 /// The worker that delivers events. It has its own stop signal, because it runs until all sessions have ended.

@@ -3,6 +3,7 @@
 mod database;
 mod email;
 mod file;
+mod script;
 mod syslog;
 mod webhook;
 
@@ -12,6 +13,7 @@ use serde::{Deserialize, Serialize};
 pub use self::database::{DatabaseAction, DatabaseDriver, DatabaseTlsMode};
 pub use self::email::EmailAction;
 pub use self::file::{FileAction, FileFormat};
+pub use self::script::ScriptAction;
 pub use self::syslog::{SyslogAction, SyslogFacility, SyslogFormat, SyslogFraming, SyslogTransport};
 pub use self::webhook::{WebhookAction, WebhookFormat};
 use super::FieldError;
@@ -31,6 +33,8 @@ pub enum ActionSpec {
     Database(DatabaseAction),
     /// Write to a file or to standard output.
     File(FileAction),
+    /// Run a script.
+    Script(ScriptAction),
 }
 
 impl ActionSpec {
@@ -42,6 +46,7 @@ impl ActionSpec {
             Self::Syslog(action) => action.validate(),
             Self::Database(action) => action.validate(),
             Self::File(action) => action.validate(),
+            Self::Script(_) => Ok(()),
         }
     }
 }

@@ -22,6 +22,7 @@ registry! {
     account::Account in accounts as Accounts,
     service::Service in services,
     backup_schedule::BackupSchedule in backup_schedules,
+    script::Script in scripts,
     smtp_server::SmtpServer in smtp_servers,
     event_handler::EventHandler in event_handlers,
     ban::Ban in bans,

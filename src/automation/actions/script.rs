@@ -1,0 +1,151 @@
+//! The `script` action.
+
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use argosy_events::Record;
+use argosy_model::catalog::actions::ScriptAction;
+use argosy_model::catalog::{Kind, Script, View};
+use argosy_model::ids::Name;
+use futures_util::future::BoxFuture;
+use serde_json::{Map, Value};
+use zeroize::Zeroizing;
+
+use super::{Action, ActionContext, BatchPolicy, DeliveryError};
+use crate::script::{self, Invocation, ScriptError};
+
+/// The exit code with which a script rejects an event: `EX_DATAERR` of sysexits.h.
+const REJECT_EXIT_CODE: i32 = 65;
+/// Longest field that is passed as a variable, in bytes. Linux limits a variable to 128 KiB.
+const MAX_VARIABLE_BYTES: usize = 32 * 1024;
+
+struct ScriptRunner {
+    script: Script,
+    secret: Option<Zeroizing<String>>,
+    context: ActionContext,
+}
+
+pub(super) async fn build(spec: &ScriptAction, context: &ActionContext) -> Result<Box<dyn Action>, DeliveryError> {
+    let name = spec.script.name();
+    let missing = || DeliveryError::temporary(format_args!("script \"{name}\" does not exist"));
+    let script = context.view.scripts.get(name).ok_or_else(missing)?;
+    let mut secret = None;
+    if let Some(sealed) = &script.spec.secret {
+        let plaintext = context.unseal_from(Kind::Script, name, sealed).await?;
+        secret = Some(Zeroizing::new(String::from_utf8_lossy(&plaintext).into_owned()));
+    }
+    Ok(Box::new(ScriptRunner {
+        script: script.spec.clone(),
+        secret,
+        context: context.clone(),
+    }))
+}
+
+impl Action for ScriptRunner {
+    fn batch_policy(&self) -> BatchPolicy {
+        BatchPolicy {
+            max_events: 1,
+            max_wait: Duration::ZERO,
+        }
+    }
+
+    fn deliver<'a>(&'a mut self, events: &'a [Record]) -> BoxFuture<'a, Result<(), DeliveryError>> {
+        Box::pin(async move {
+            for event in events {
+                let result = script::run(&self.script, &self.context.local.scripts, self.invocation(event)).await;
+                result.map_err(|error| match error {
+                    ScriptError::Failed { status, .. } if status.code() == Some(REJECT_EXIT_CODE) => {
+                        DeliveryError::rejected(error)
+                    }
+                    _ => DeliveryError::temporary(error),
+                })?;
+            }
+            Ok(())
+        })
+    }
+}
+
+impl ScriptRunner {
+    fn invocation(&self, event: &Record) -> Invocation<'_> {
+        let (view, fields) = ((self.context.views)(), event.to_json());
+        let storage = fields.get("storage").and_then(Value::as_str);
+        let root = storage.and_then(|name| storage_root(&view, &Name::parse(name).ok()?));
+        let mut variables = variables(&fields);
+        variables.push(("ARGOSY_HANDLER".to_owned(), self.context.handler.as_str().into()));
+        if let (Some(root), Some(path)) = (&root, field_bytes(&fields, "storage_path")) {
+            let mut file = root.clone().into_os_string();
+            file.push(OsString::from_vec(path));
+            variables.push(("ARGOSY_FILE".to_owned(), file));
+        }
+        let writable = self.script.writable_storages.iter();
+        Invocation {
+            input: format!("{}\n", event.line()).into_bytes(),
+            variables,
+            secret: self.secret.as_ref().map(|secret| secret.as_str()),
+            readable: root.into_iter().collect(),
+            writable: writable
+                .filter_map(|storage| storage_root(&view, storage.name()))
+                .collect(),
+        }
+    }
+}
+
+fn storage_root(view: &View, name: &Name) -> Option<PathBuf> {
+    view.storages.get(name).map(|storage| PathBuf::from(&storage.spec.root))
+}
+
+/// Returns `ARGOSY_EVENT` for the type of the event, and `ARGOSY_EVENT_FIELD` for each other scalar field.
+fn variables(fields: &Map<String, Value>) -> Vec<(String, OsString)> {
+    let variable = |field: &String| {
+        let name = match field.as_str() {
+            "event" => "ARGOSY_EVENT".to_owned(),
+            _ => format!("ARGOSY_EVENT_{}", field.to_ascii_uppercase()),
+        };
+        let mut value = field_bytes(fields, field).filter(|value| value.len() <= MAX_VARIABLE_BYTES)?;
+        // A name in a failed login can contain NUL, which a variable cannot.
+        value
+            .iter_mut()
+            .filter(|byte| **byte == 0)
+            .for_each(|byte| *byte = b'?');
+        Some((name, OsString::from_vec(value)))
+    };
+    fields.keys().filter_map(variable).collect()
+}
+
+/// Returns a scalar field as text. A path that is not UTF-8 is returned exactly, from its `_hex` field.
+fn field_bytes(fields: &Map<String, Value>, field: &str) -> Option<Vec<u8>> {
+    if let Some(Value::String(exact)) = fields.get(&format!("{field}_hex")) {
+        return hex::decode(exact).ok();
+    }
+    match fields.get(field)? {
+        Value::String(text) => Some(text.clone().into_bytes()),
+        value @ (Value::Number(_) | Value::Bool(_)) => Some(value.to_string().into_bytes()),
+        Value::Null | Value::Array(_) | Value::Object(_) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn scalar_fields_become_variables() {
+        let event = serde_json::json!({
+            "event": "login-failed", "account": "a\0b", "size": 5, "groups": ["g"], "peer": null,
+            "path": "/\u{fffd}", "path_hex": "2fff", "reason": "x".repeat(MAX_VARIABLE_BYTES + 1),
+        });
+        let mut variables = variables(event.as_object().unwrap());
+        variables.sort();
+        let expected: [(&str, &[u8]); 5] = [
+            ("ARGOSY_EVENT", b"login-failed"),
+            ("ARGOSY_EVENT_ACCOUNT", b"a?b"),
+            ("ARGOSY_EVENT_PATH", b"/\xff"),
+            ("ARGOSY_EVENT_PATH_HEX", b"2fff"),
+            ("ARGOSY_EVENT_SIZE", b"5"),
+        ];
+        let expected = expected.map(|(name, value)| (name.to_owned(), OsString::from_vec(value.to_vec())));
+        assert_eq!(variables, expected);
+    }
+}

@@ -1,0 +1,242 @@
+//! The sandbox of a script.
+//!
+//! Restricting a child between `fork` and `exec` needs `unsafe`, so the node starts its own executable again with
+//! [`SUBCOMMAND`]. That process restricts itself and then executes the interpreter.
+//!
+//! Landlock limits access to files and to other processes. A seccomp filter denies what Landlock does not cover, or
+//! covers only on recent kernels. If either cannot be applied, the script does not run.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::ffi::{OsStr, OsString};
+use std::io;
+use std::os::fd::AsRawFd;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
+use std::process::{Command, ExitCode};
+
+use landlock::{
+    ABI, Access, AccessFs, BitFlags, PathBeneath, Ruleset, RulesetAttr, RulesetCreated, RulesetCreatedAttr,
+    RulesetStatus, Scope,
+};
+use nix::libc;
+use rustix::fs::{FileType, Mode, OFlags};
+use rustix::process::{Resource, Rlimit};
+use rustix::thread::{CapabilitySet, CapabilitySets};
+use seccompiler::{
+    BpfProgram, SeccompAction, SeccompCmpArgLen, SeccompCmpOp, SeccompCondition, SeccompFilter, SeccompRule,
+};
+use serde::{Deserialize, Serialize};
+
+/// The first argument of the `argosy` executable that selects [`main`].
+pub const SUBCOMMAND: &str = "__script-sandbox";
+/// Prefix under which the script's variables pass through the sandbox process. Without it, a variable such as
+/// `LD_PRELOAD` would take effect before the restrictions do.
+pub(super) const VARIABLE_PREFIX: &str = "ARGOSY_SANDBOX_";
+
+/// The newest version of Landlock whose restrictions are requested. Older kernels apply those that they know.
+const LANDLOCK_ABI: ABI = ABI::V6;
+/// Exit code if the script could not be started, as in shells.
+const CANNOT_EXECUTE: u8 = 126;
+/// Niceness of a script, so that transfers take precedence.
+const NICENESS: i32 = 10;
+
+/// What every script may read and execute. `/etc/resolv.conf` is often a link into `/run`.
+const SYSTEM_PATHS: [&str; 13] = [
+    "/bin",
+    "/dev/random",
+    "/dev/urandom",
+    "/dev/zero",
+    "/etc",
+    "/etc/resolv.conf",
+    "/lib",
+    "/lib64",
+    "/opt",
+    "/proc",
+    "/sbin",
+    "/sys/devices/system/cpu",
+    "/usr",
+];
+
+/// System calls that fail with `EPERM`.
+const DENIED_SYSCALLS: &[libc::c_long] = &[
+    // Changes to a file by path, which Landlock does not restrict. Those that take an open file remain available.
+    #[cfg(target_arch = "x86_64")]
+    libc::SYS_chmod,
+    #[cfg(target_arch = "x86_64")]
+    libc::SYS_chown,
+    #[cfg(target_arch = "x86_64")]
+    libc::SYS_lchown,
+    libc::SYS_fchmodat,
+    libc::SYS_fchownat,
+    libc::SYS_setxattr,
+    libc::SYS_lsetxattr,
+    libc::SYS_removexattr,
+    libc::SYS_lremovexattr,
+    libc::SYS_truncate,
+    // fchmodat2, setxattrat, removexattrat and file_setattr, which have the same numbers on every architecture.
+    452,
+    463,
+    466,
+    469,
+    // io_uring performs operations without their system calls.
+    libc::SYS_io_uring_setup,
+    // A process that left the process group would survive the timeout.
+    libc::SYS_setpgid,
+    libc::SYS_setsid,
+];
+
+/// The restrictions of one run.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Sandbox {
+    /// Folders that the script may read, besides the system's.
+    pub readable: Vec<PathBuf>,
+    /// Folders that the script may read and change.
+    pub writable: Vec<PathBuf>,
+    /// Files and folders that are inaccessible even if they are inside an allowed folder.
+    pub denied: Vec<PathBuf>,
+    /// Limit on the data segment of each process, in bytes.
+    pub max_memory: u64,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum SandboxError {
+    #[error("{SUBCOMMAND} is used internally by `argosy serve`")]
+    Usage,
+    #[error("scripts need Landlock, which this kernel or container does not provide; see docs/how-to/run-scripts.md")]
+    NoLandlock,
+    #[error("failed to apply the Landlock rules: {0}")]
+    Landlock(#[from] landlock::RulesetError),
+    #[error("failed to build the seccomp filter: {0}")]
+    Filter(#[from] seccompiler::BackendError),
+    #[error("failed to apply the seccomp filter: {0}")]
+    Seccomp(#[from] seccompiler::Error),
+    #[error("failed to set up the sandbox: {0}")]
+    Io(#[from] io::Error),
+    #[error("failed to execute the interpreter {}: {error}", .interpreter.display())]
+    Execute { interpreter: OsString, error: io::Error },
+}
+
+/// Restricts this process and replaces it with a script's interpreter. Returns only if that fails.
+///
+/// `arguments` follow [`SUBCOMMAND`]: the restrictions as JSON, the interpreter, and the interpreter's arguments.
+pub fn main(arguments: &[OsString]) -> ExitCode {
+    let Err(error) = execute(arguments);
+    eprintln!("{error}");
+    ExitCode::from(CANNOT_EXECUTE)
+}
+
+fn execute(arguments: &[OsString]) -> Result<Infallible, SandboxError> {
+    let [sandbox, interpreter, arguments @ ..] = arguments else {
+        return Err(SandboxError::Usage);
+    };
+    let sandbox: Sandbox = serde_json::from_slice(sandbox.as_bytes()).map_err(|_| SandboxError::Usage)?;
+    restrict_files(&sandbox)?;
+    restrict_resources(&sandbox).map_err(io::Error::from)?;
+    restrict_syscalls()?;
+    let variables = std::env::vars_os().filter_map(|(name, value)| {
+        let name = name.as_bytes().strip_prefix(VARIABLE_PREFIX.as_bytes())?;
+        Some((OsStr::from_bytes(name).to_owned(), value))
+    });
+    let error = Command::new(interpreter)
+        .args(arguments)
+        .env_clear()
+        .envs(variables)
+        .exec();
+    let interpreter = interpreter.clone();
+    Err(SandboxError::Execute { interpreter, error })
+}
+
+fn restrict_files(sandbox: &Sandbox) -> Result<(), SandboxError> {
+    let (read, all) = (AccessFs::from_read(LANDLOCK_ABI), AccessFs::from_all(LANDLOCK_ABI));
+    let resolve = |path: &PathBuf| path.canonicalize().unwrap_or_else(|_| path.clone());
+    let denied: Vec<_> = sandbox.denied.iter().map(resolve).collect();
+    let ruleset = Ruleset::default().handle_access(all)?;
+    let mut ruleset = ruleset.scope(Scope::from_all(LANDLOCK_ABI))?.create()?;
+    let readable = sandbox.readable.iter().map(PathBuf::as_path);
+    for path in readable.chain(SYSTEM_PATHS.map(Path::new)) {
+        allow(&mut ruleset, path, OFlags::empty(), read, &denied)?;
+    }
+    let writable = sandbox.writable.iter().map(PathBuf::as_path);
+    for path in writable.chain([Path::new("/dev/null")]) {
+        allow(&mut ruleset, path, OFlags::empty(), all, &denied)?;
+    }
+    // This also sets `no_new_privs`, so that no executable can grant privileges.
+    if ruleset.restrict_self()?.ruleset == RulesetStatus::NotEnforced {
+        return Err(SandboxError::NoLandlock);
+    }
+    Ok(())
+}
+
+/// Allows `access` to everything under `path` except `denied`. A path that cannot be opened stays inaccessible.
+///
+/// Landlock has no rules that deny, so a folder that contains a denied path is replaced by its entries.
+fn allow(
+    ruleset: &mut RulesetCreated,
+    path: &Path,
+    flags: OFlags,
+    mut access: BitFlags<AccessFs>,
+    denied: &[PathBuf],
+) -> Result<(), SandboxError> {
+    let Ok(file) = rustix::fs::open(path, flags | OFlags::PATH | OFlags::CLOEXEC, Mode::empty()) else {
+        return Ok(());
+    };
+    // Check the file that was opened, because another script could replace `path` with a symbolic link at any time.
+    let resolved = std::fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd()))?;
+    if denied.iter().any(|denied| resolved.starts_with(denied)) {
+        return Ok(());
+    }
+    if denied.iter().any(|denied| denied.starts_with(&resolved)) {
+        for entry in std::fs::read_dir(&resolved).into_iter().flatten().flatten() {
+            allow(ruleset, &entry.path(), OFlags::NOFOLLOW, access, denied)?;
+        }
+        return Ok(());
+    }
+    match FileType::from_raw_mode(rustix::fs::fstat(&file).map_err(io::Error::from)?.st_mode) {
+        FileType::Directory => {}
+        FileType::Symlink => return Ok(()),
+        _ => access &= AccessFs::from_file(LANDLOCK_ABI),
+    }
+    ruleset.add_rule(PathBeneath::new(file, access))?;
+    Ok(())
+}
+
+fn restrict_resources(sandbox: &Sandbox) -> rustix::io::Result<()> {
+    for (resource, limit) in [(Resource::Core, 0), (Resource::Data, sandbox.max_memory)] {
+        let limit = Some(limit.min(rustix::process::getrlimit(resource).maximum.unwrap_or(u64::MAX)));
+        let (current, maximum) = (limit, limit);
+        rustix::process::setrlimit(resource, Rlimit { current, maximum })?;
+    }
+    // Fails only if the node already has a lower priority.
+    let _ = rustix::process::setpriority_process(None, NICENESS);
+    let none = CapabilitySets {
+        effective: CapabilitySet::empty(),
+        permitted: CapabilitySet::empty(),
+        inheritable: CapabilitySet::empty(),
+    };
+    rustix::thread::set_capabilities(None, none)
+}
+
+fn restrict_syscalls() -> Result<(), SandboxError> {
+    let argument = |index, comparison, value: libc::c_int| {
+        let condition = SeccompCondition::new(index, SeccompCmpArgLen::Dword, comparison, value.unsigned_abs().into())?;
+        SeccompRule::new(vec![condition]).map(|rule| vec![rule])
+    };
+    let mut rules: BTreeMap<_, _> = DENIED_SYSCALLS.iter().map(|number| (*number, Vec::new())).collect();
+    // The admin socket trusts the node's user, and Landlock restricts connections to it only on the newest kernels.
+    rules.insert(libc::SYS_socket, argument(0, SeccompCmpOp::Eq, libc::AF_UNIX)?);
+    // The resource limits of other processes.
+    rules.insert(libc::SYS_prlimit64, argument(0, SeccompCmpOp::Ne, 0)?);
+    if cfg!(target_arch = "x86_64") {
+        // The x32 ABI offers the same calls with this bit set. The filter kills a process that uses any other ABI.
+        let x32 = rules
+            .clone()
+            .into_iter()
+            .map(|(number, rules)| (number | 0x4000_0000, rules));
+        rules.extend(x32);
+    }
+    let denial = SeccompAction::Errno(libc::EPERM.unsigned_abs());
+    let filter = SeccompFilter::new(rules, SeccompAction::Allow, denial, std::env::consts::ARCH.try_into()?)?;
+    Ok(seccompiler::apply_filter(&BpfProgram::try_from(filter)?)?)
+}
