@@ -415,3 +415,35 @@ tests:
             exp_annotations:
               summary: Jobs are paused, so no backups are made and no certificates are renewed.
               runbook: docs/operations/runbooks.md#argosyjobspaused
+
+  - name: ArgosyAuditReplicationLagging
+    interval: 1m
+    input_series:
+      - {series: 'argosy_audit_replication_lag_seconds{job="argosy", instance="n1", peer="n2"}', values: 0+60x30}
+      - {series: 'argosy_audit_replication_lag_seconds{job="argosy", instance="n1", peer="n3"}', values: 0+60x30}
+      - {series: 'argosy_audit_replication_lag_seconds{job="argosy", instance="n2", peer="n1"}', values: 1x30}
+      - {series: 'argosy_peer_reachable{job="argosy", instance="n1", peer="n2"}', values: 1x30}
+      - {series: 'argosy_peer_reachable{job="argosy", instance="n1", peer="n3"}', values: 0x30}
+      - {series: 'argosy_peer_reachable{job="argosy", instance="n2", peer="n1"}', values: 1x30}
+    alert_rule_test:
+      - alertname: ArgosyAuditReplicationLagging
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: argosy, instance: n1, peer: n2, severity: warning}
+            exp_annotations:
+              summary: n1 lacks recent events of n2.
+              runbook: docs/operations/runbooks.md#argosyauditreplicationlagging
+
+  - name: ArgosyAuditConflict
+    interval: 1m
+    input_series:
+      - {series: 'argosy_audit_conflicts{job="argosy", instance="n1"}', values: 1x10}
+      - {series: 'argosy_audit_conflicts{job="argosy", instance="n2"}', values: 0x10}
+    alert_rule_test:
+      - alertname: ArgosyAuditConflict
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {job: argosy, instance: n1, severity: critical}
+            exp_annotations:
+              summary: n1 has found copies of the audit log that contradict each other.
+              runbook: docs/operations/runbooks.md#argosyauditconflict

@@ -240,3 +240,19 @@ groups:
         annotations:
           summary: Jobs are paused, so no backups are made and no certificates are renewed.
           runbook: docs/operations/runbooks.md#argosyjobspaused
+
+      - alert: ArgosyAuditReplicationLagging
+        expr: argosy_audit_replication_lag_seconds > 60 and argosy_peer_reachable == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} lacks recent events of {{ $labels.peer }}."
+          runbook: docs/operations/runbooks.md#argosyauditreplicationlagging
+
+      - alert: ArgosyAuditConflict
+        expr: argosy_audit_conflicts > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has found copies of the audit log that contradict each other."
+          runbook: docs/operations/runbooks.md#argosyauditconflict
