@@ -388,6 +388,62 @@ tests:
               summary: Backup schedule hourly has missed two backups.
               runbook: docs/operations/runbooks.md#argosybackupoverdue
 
+  - name: ArgosyHandlerFailing
+    interval: 1m
+    input_series:
+      - {series: 'argosy_handler_failing{job="argosy", instance="n1", name="erp"}', values: 1x90}
+      - {series: 'argosy_handler_failing{job="argosy", instance="n1", name="siem"}', values: 0x90}
+    alert_rule_test:
+      - alertname: ArgosyHandlerFailing
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {job: argosy, instance: n1, name: erp, severity: warning}
+            exp_annotations:
+              summary: Event handler erp is failing on n1.
+              runbook: docs/operations/runbooks.md#argosyhandlerfailing
+
+  - name: ArgosyHandlerLagging
+    interval: 1m
+    input_series:
+      - {series: 'argosy_handler_lag_seconds{job="argosy", instance="n1", name="erp"}', values: 0+60x90}
+      - {series: 'argosy_handler_lag_seconds{job="argosy", instance="n1", name="siem"}', values: 5x90}
+    alert_rule_test:
+      - alertname: ArgosyHandlerLagging
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {job: argosy, instance: n1, name: erp, severity: warning}
+            exp_annotations:
+              summary: Event handler erp is more than 15 minutes behind on n1.
+              runbook: docs/operations/runbooks.md#argosyhandlerlagging
+
+  - name: ArgosyHandlerDeadLetters
+    interval: 1m
+    input_series:
+      - {series: 'argosy_handler_dead_letters{job="argosy", instance="n1", name="erp"}', values: 2x90}
+      - {series: 'argosy_handler_dead_letters{job="argosy", instance="n1", name="siem"}', values: 0x90}
+    alert_rule_test:
+      - alertname: ArgosyHandlerDeadLetters
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {job: argosy, name: erp, severity: warning}
+            exp_annotations:
+              summary: Event handler erp has dead letters.
+              runbook: docs/operations/runbooks.md#argosyhandlerdeadletters
+
+  - name: ArgosyHandlerEventsExpired
+    interval: 1m
+    input_series:
+      - {series: 'argosy_handler_expired_total{job="argosy", instance="n1", name="erp"}', values: 0x30 7x60}
+      - {series: 'argosy_handler_expired_total{job="argosy", instance="n1", name="siem"}', values: 0x90}
+    alert_rule_test:
+      - alertname: ArgosyHandlerEventsExpired
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {job: argosy, instance: n1, name: erp, severity: critical}
+            exp_annotations:
+              summary: Events expired before event handler erp delivered them.
+              runbook: docs/operations/runbooks.md#argosyhandlereventsexpired
+
   - name: ArgosyJobFailing
     interval: 1m
     input_series:
@@ -413,7 +469,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: argosy, severity: warning}
             exp_annotations:
-              summary: Jobs are paused, so no backups are made and no certificates are renewed.
+              summary: Jobs are paused, so no backups are made, no certificates are renewed and no events are delivered.
               runbook: docs/operations/runbooks.md#argosyjobspaused
 
   - name: ArgosyAuditReplicationLagging

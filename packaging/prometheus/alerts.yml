@@ -225,6 +225,37 @@ groups:
           summary: Backup schedule {{ $labels.schedule }} has missed two backups.
           runbook: docs/operations/runbooks.md#argosybackupoverdue
 
+      - alert: ArgosyHandlerFailing
+        expr: argosy_handler_failing == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Event handler {{ $labels.name }} is failing on {{ $labels.instance }}.
+          runbook: docs/operations/runbooks.md#argosyhandlerfailing
+
+      - alert: ArgosyHandlerLagging
+        expr: argosy_handler_lag_seconds > 900 unless argosy_handler_failing == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Event handler {{ $labels.name }} is more than 15 minutes behind on {{ $labels.instance }}.
+          runbook: docs/operations/runbooks.md#argosyhandlerlagging
+
+      - alert: ArgosyHandlerDeadLetters
+        expr: max without (instance) (argosy_handler_dead_letters) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Event handler {{ $labels.name }} has dead letters.
+          runbook: docs/operations/runbooks.md#argosyhandlerdeadletters
+
+      - alert: ArgosyHandlerEventsExpired
+        expr: increase(argosy_handler_expired_total[1h]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: Events expired before event handler {{ $labels.name }} delivered them.
+          runbook: docs/operations/runbooks.md#argosyhandlereventsexpired
+
       - alert: ArgosyJobFailing
         expr: max without (instance) (argosy_job_failing) == 1
         for: 15m
@@ -238,7 +269,7 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: Jobs are paused, so no backups are made and no certificates are renewed.
+          summary: Jobs are paused, so no backups are made, no certificates are renewed and no events are delivered.
           runbook: docs/operations/runbooks.md#argosyjobspaused
 
       - alert: ArgosyAuditReplicationLagging

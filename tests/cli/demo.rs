@@ -170,6 +170,11 @@ fn run_printed_commands(commands: &[&str], dir: &Path, offset: u16) -> Process {
             assert!(session.exit_status().is_none(), "the session ended too early");
             process::run(shell_command(dir, line), b"").assert_ok();
             assert!(session.wait(limits::LINE).success(), "the session was not closed");
+        } else if line.starts_with("cat ") {
+            eventually("the handler has written the upload", limits::LINE, || {
+                let output = process::run(shell_command(dir, line), b"").combined();
+                output.contains("/uploads/cert.pem").then_some(()).ok_or(output)
+            });
         } else if line.contains(" status ") {
             // The exit code depends on whether the cluster has noticed the killed node.
             let output = process::run(shell_command(dir, line), b"");

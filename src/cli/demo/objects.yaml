@@ -39,3 +39,8 @@
     kind: https
     port: {{https}}
     tls: { certificates: [demo] }
+- kind: event-handler
+  name: arrivals
+  spec:
+    filter: { events: [file-arrived] }
+    action: { type: file, format: csv }

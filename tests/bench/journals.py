@@ -1,0 +1,32 @@
+"""Generates the journal of a former member, whose events cover 30 days from the Unix time `start`."""
+
+import hashlib
+import random
+import time
+
+JOURNAL, SEGMENT_EVENTS = "former-0123456789ab", 90_000
+LINE = ('{"id":"%s-%d","time":"%s.%03d+00:00","node":"former","number":%d,"event":"%s","severity":"info",'
+        '"outcome":"success","reason_code":"ok","account":"%s","groups":["partners"],"peer":"10.%d.%d.7:50000",'
+        '"service":"sftp","protocol":"sftp","session":"%032x","bytes":4096,"size":4096,"duration_us":2500,"path":"%s",'
+        '"storage":"files","storage_path":"/%s%s","sha256":"%s","prev_hash":"%s"')
+
+
+def generate(folder, count, start):
+    """Writes a valid journal. Half of its events are uploads by `busy`; the rest belong to 1,000 other accounts."""
+    folder.mkdir(parents=True)
+    rng, previous = random.Random(1), "0" * 64
+    for first in range(1, count + 1, SEGMENT_EVENTS):
+        lines = []
+        for sequence in range(first, min(first + SEGMENT_EVENTS, count + 1)):
+            user = 0 if sequence % 2 else rng.randrange(1, 1001)
+            account = "user%d" % user if user else "busy"
+            number, event = (21, "file-downloaded") if sequence % 4 == 0 else (20, "file-uploaded")
+            if sequence % 100_000 == 1:
+                number, event = 24, "file-deleted"
+            at, path = start + sequence * 30 * 86_400 / count, "/inbox/INV-%08d.csv" % sequence
+            line = LINE % (JOURNAL, sequence, time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(at)), at % 1 * 1000,
+                           number, event, account, user // 256, user % 256, sequence // 20, path, account, path,
+                           previous, previous)
+            previous = hashlib.sha256(line.encode()).hexdigest()
+            lines.append('%s,"hash":"%s"}\n' % (line, previous))
+        (folder / ("events-%020d.jsonl" % first)).write_text("".join(lines))
