@@ -401,7 +401,7 @@ mod tests {
     #[test]
     fn all_runs_three_seeds_and_ten_for_leader_faults() {
         let count = |args: &str| planned_runs(&parse_live_args(args)).len();
-        assert_eq!(count("--all"), 23 * 3 + 3 * 10);
+        assert_eq!(count("--all"), 24 * 3 + 3 * 10);
         assert_eq!(count("--all --seeds 1"), Nemesis::ALL.len());
         assert_eq!(count("--scenario loss"), 1);
         assert_eq!(count(""), 0);

@@ -68,6 +68,7 @@ pub const ALL: &[(&str, &[Fault], &[Nemesis])] = &[
     ("stalled storage", &[Fault::StalledStorage], &[Nemesis::StalledStorage]),
     ("clock skew", &[Fault::ClockSkew], &[Nemesis::ClockJump]),
     ("membership change", &[Fault::NodeReplacement], &[Nemesis::Membership]),
+    ("loss of a node and its disk", &[], &[Nemesis::DestroyNode]),
     ("learners", &[Fault::RoleChange], &[Nemesis::Learners]),
     (
         "leadership transfer or rolling restart",

@@ -79,6 +79,7 @@ const LIVE_BUGS: &[(&str, &str, &str)] = &[
     ("forget-staged", "no-fault", "no-leaks"),
     ("drop-on-host-key-change", "certificate", "transfers-survive"),
     ("torn-journal", "no-fault", "journal-complete"),
+    ("cursor-before-delivery", "no-fault", "events-delivered"),
     ("late-port", "kill-leader", "recovery-time"),
     ("retry-applied-twice", "no-fault", "applied-once"),
     ("unknown-reported-as-failed", "kill-leader", "no-false-failure"),

@@ -38,11 +38,13 @@ pub enum Bug {
     LatePort,
     /// Each event allocates far more disk space than its line needs.
     LeakDisk,
+    /// An event handler moves past a batch whether or not its target has accepted it.
+    CursorBeforeDelivery,
 }
 
 impl Bug {
     /// All bugs.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 14] = [
         Self::SkipRename,
         Self::LoseFileTail,
         Self::PublishEarly,
@@ -56,6 +58,7 @@ impl Bug {
         Self::TornJournal,
         Self::LatePort,
         Self::LeakDisk,
+        Self::CursorBeforeDelivery,
     ];
 
     /// Returns the name that identifies the bug in the environment variable and in tables.
@@ -74,6 +77,7 @@ impl Bug {
             Self::TornJournal => "torn-journal",
             Self::LatePort => "late-port",
             Self::LeakDisk => "leak-disk",
+            Self::CursorBeforeDelivery => "cursor-before-delivery",
         }
     }
 }

@@ -4,6 +4,7 @@ pub mod acknowledged;
 pub mod applied_once;
 pub mod atomic_uploads;
 pub mod convergence;
+pub mod events_delivered;
 pub mod journal_complete;
 pub mod leader_stability;
 pub mod linearizable;
@@ -66,6 +67,7 @@ pub const ALL: &[(&str, &str)] = &[
     ("applied-once", applied_once::GUARANTEE),
     ("atomic-uploads", atomic_uploads::GUARANTEE),
     ("convergence", convergence::GUARANTEE),
+    ("events-delivered", events_delivered::GUARANTEE),
     ("journal-complete", journal_complete::GUARANTEE),
     ("leader-stability", leader_stability::GUARANTEE),
     ("linearizable", linearizable::GUARANTEE),

@@ -45,7 +45,7 @@ const MAX_EXTRA_MEMORY_BYTES: u64 = 160 * 1024 * 1024;
 const MAX_LOG_BYTES: u64 = 6 * 41 * 1024 * 1024;
 /// Allowed growth of the rest of the data directory: two snapshots, and applied state that has not been compacted yet.
 const MAX_EXTRA_OTHER_BYTES: u64 = 96 * 1024 * 1024;
-/// Additional disk allowance per operation, for its history entry and events.
+/// Additional disk allowance per operation, for its history entry, and its events in a journal or replica and in the index.
 const BYTES_PER_OPERATION: u64 = 8 * 1024;
 
 /// Compares each node's usage before the load with its usage after `operations` operations.

@@ -10,10 +10,10 @@ use super::limits::{BASELINE_TIMEOUT, CONVERGENCE_TIMEOUT, POLL_INTERVAL};
 use super::run::{RunOptions, RunResult};
 use super::workload::files::{FileResults, FileWorkload, TransferCounts, verify_content};
 use super::workload::load::LoadContext;
-use super::{records, resource_usage};
+use super::{events, records, resource_usage};
 use crate::invariants::{
-    Violation, atomic_uploads, journal_complete, linearizable, login_availability, no_leaks, recovery_time,
-    stale_leader, transfers_survive,
+    Violation, atomic_uploads, linearizable, login_availability, no_leaks, recovery_time, stale_leader,
+    transfers_survive,
 };
 use crate::oracle::Action;
 
@@ -89,6 +89,7 @@ impl CheckContext<'_> {
                 .violations
                 .extend(recovery_time::check(&result.recovery_times, limit));
             self.check_logins(&observed, result);
+            self.check_deliveries(&observed, result);
             self.check_resource_usage(result);
             if self.options.nemesis.spares_transfers() {
                 let TransferCounts {
@@ -107,8 +108,7 @@ impl CheckContext<'_> {
                 let message = format!("{} panicked: {line}", node.name);
                 result.violations.push(Violation::new("no-crash", message));
             }
-            let journal = resource_usage::read_journal(&node.data);
-            result.violations.extend(journal_complete::check(&node.name, &journal));
+            result.violations.extend(events::check_journals(node));
         }
     }
 
@@ -128,6 +128,22 @@ impl CheckContext<'_> {
             })
             .collect();
         result.violations.extend(atomic_uploads::check(&observed.torn, &files));
+    }
+
+    fn check_deliveries(&self, observed: &FileResults, result: &mut RunResult) {
+        let names = observed.names.iter().filter(|_| !self.options.nemesis.breaks_journal());
+        let uploads = names.map(|(name, state)| (format!("/{name}"), state.uploads)).collect();
+        let (deliveries, violations) = self.cluster.events.check(self.cluster, &uploads);
+        result.violations.extend(violations);
+        for mut violation in deliveries.lost_tails.iter().filter_map(|tail| tail.check()) {
+            if result.host_load.is_quiet() {
+                result.violations.push(violation);
+            } else {
+                violation.message.push_str(", on a busy machine");
+                result.inconclusive.push(violation);
+            }
+        }
+        result.deliveries = deliveries;
     }
 
     fn check_logins(&self, observed: &FileResults, result: &mut RunResult) {

@@ -14,6 +14,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use super::api::AdminClient;
+use super::events::EventTarget;
 use super::faults::clocks::FakeClocks;
 use super::faults::disk::Disk;
 use super::faults::net::Network;
@@ -75,6 +76,8 @@ pub struct Cluster {
     pub disks: Vec<Disk>,
     /// Fake clocks, if the fault needs them.
     pub clocks: Option<FakeClocks>,
+    /// Target of the event handler.
+    pub events: EventTarget,
     program: PathBuf,
     token: String,
 }
@@ -167,14 +170,16 @@ fn last_word(text: &str) -> Option<String> {
 }
 
 impl Cluster {
-    /// Starts all nodes, waits until they are ready, and creates the storage, account and services for the workload.
+    /// Starts all nodes, waits until they are ready, and creates the storage, account, services and event handler.
     ///
     /// # Errors
     /// Returns the error of the first step that fails.
     pub fn start(options: &ClusterOptions<'_>) -> Result<Self, HarnessError> {
         let folder = options.folder;
+        let net = Network::new(options.loopback, options.round_trip)?;
         let mut cluster = Self {
-            net: Network::new(options.loopback, options.round_trip)?,
+            events: EventTarget::listen(net.host_address())?,
+            net,
             nodes: Vec::new(),
             folder: folder.to_owned(),
             disks: Vec::new(),
@@ -209,6 +214,7 @@ impl Cluster {
         cluster.put("/api/v1/services/http", &json!({"kind": "http", "port": HTTP_PORT}))?;
         let https = json!({"kind": "https", "port": HTTPS_PORT, "tls": tls});
         cluster.put("/api/v1/services/https?wait=enforced", &https)?;
+        cluster.events.create_handler(&cluster)?;
         Ok(cluster)
     }
 

@@ -112,3 +112,13 @@ pub const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 pub const MAX_OTHER_CPU_PERCENT: u64 = 25;
 /// Window over which the CPU usage of other processes is measured, in seconds.
 pub const CPU_WINDOW_SECONDS: usize = 5;
+/// The event target refuses one request in this many, so that every run has failed deliveries.
+pub const FAILED_DELIVERY_PERIOD: u64 = 20;
+/// Maximum size of a request to the event target, in bytes.
+pub const MAX_DELIVERY_BYTES: u64 = 32 * 1024 * 1024;
+/// Time for which the event target is down before a node is destroyed. Only other nodes can deliver those events.
+pub const OUTAGE_BEFORE_DESTRUCTION: Duration = Duration::from_secs(2);
+/// Time after which the leader delivers the journal of a destroyed node: 5 s, and the interval of its checks.
+pub const TAKEOVER_TIME: Duration = Duration::from_secs(6);
+/// Time allowed for all events to be delivered after the load has ended.
+pub const DELIVERY_TIMEOUT: Duration = Duration::from_secs(20);

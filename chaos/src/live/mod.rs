@@ -3,6 +3,7 @@
 mod api;
 mod check;
 mod cluster;
+mod events;
 mod faults;
 mod http_client;
 mod index;

@@ -1,5 +1,5 @@
-//! Measures memory, file handles and disk usage of the nodes and the storage, and reads the journals. The measurements
-//! are taken while there is no load.
+//! Measures memory, file handles and disk usage of the nodes and the storage. The measurements are taken
+//! while there is no load.
 
 use std::fs::DirEntry;
 use std::os::unix::fs::MetadataExt;
@@ -75,30 +75,6 @@ fn is_log(relative_path: &Path) -> bool {
 fn is_unfinished(relative_path: &Path) -> bool {
     let extension = relative_path.extension().and_then(|extension| extension.to_str());
     extension.is_some_and(|extension| UNFINISHED_EXTENSIONS.contains(&extension))
-}
-
-/// Reads a node's journal in the form that `journal_complete::check` expects.
-pub fn read_journal(data: &Path) -> Vec<(Option<u64>, bool)> {
-    let entries = std::fs::read_dir(data.join("events")).into_iter().flatten().flatten();
-    let mut files: Vec<_> = entries.map(|entry| entry.path()).collect();
-    files.sort();
-    let mut parsed = Vec::new();
-    for file in files {
-        let text = std::fs::read(&file).unwrap_or_default();
-        let mut lines = text
-            .split(|byte| *byte == b'\n')
-            .filter(|line| !line.is_empty())
-            .peekable();
-        while let Some(line) = lines.next() {
-            parsed.push((sequence_number(line), lines.peek().is_none()));
-        }
-    }
-    parsed
-}
-
-fn sequence_number(line: &[u8]) -> Option<u64> {
-    let value: serde_json::Value = serde_json::from_slice(line).ok()?;
-    value["id"].as_str()?.rsplit('-').next()?.parse().ok()
 }
 
 /// Counts the staged uploads on the storage, after waiting for uploads that are still being released. `failed` is the
@@ -189,6 +165,7 @@ mod tests {
             ("cluster/reserve", true, false),
             ("cluster/snapshots/1-20.part", false, true),
             ("events/1.jsonl", false, false),
+            ("audit/journals/n1-0123456789ab/1.jsonl", false, false),
         ] {
             assert_eq!(
                 (is_log(Path::new(name)), is_unfinished(Path::new(name))),

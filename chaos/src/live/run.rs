@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 
 use super::check::CheckContext;
 use super::cluster::{ACCOUNT, Cluster, ClusterOptions};
+use super::events::Deliveries;
 use super::faults::fault_loop::{self, FaultLoopResult, FaultRecord};
 use super::faults::nemesis::Nemesis;
 use super::limits::{ADMIN_CLIENTS, DISTANT_ADMIN_CLIENTS, MAX_REVOCATION_DELAY};
@@ -60,6 +61,8 @@ pub struct RunResult {
     pub files: TransferCounts,
     /// Numbers of successful and failed logins.
     pub logins: (u64, u64),
+    /// Deliveries of the event handler.
+    pub deliveries: Deliveries,
     /// Sessions of disabled accounts.
     pub sessions: Vec<revoked::RevokedSession>,
     /// Recovery time of each service on each node after the last fault.
@@ -138,10 +141,17 @@ impl RunResult {
     /// Returns a one-line summary.
     pub fn summary(&self) -> String {
         let [median, max] = median_and_max(&self.write_gaps()).map(|gap| gap.as_secs_f64());
+        let tails: String = self
+            .deliveries
+            .lost_tails
+            .iter()
+            .map(|tail| format!("; {tail}"))
+            .collect();
         format!(
             "  {} operations, {} writes acknowledged, {} unknown, {} rejected; {} uploads acknowledged, {} failed, {} not \
-            read back; {} logins, {} failed; {} faults, write gap {median:.2} s median, {max:.2} s max; longest host \
-            stall {:.2} s, other processes used up to {} % CPU; {} violations, {} inconclusive",
+            read back; {} logins, {} failed; {} events, {} delivered again{tails}; {} faults, write gap {median:.2} s \
+            median, {max:.2} s max; longest host stall {:.2} s, other processes used up to {} % CPU; \
+            {} violations, {} inconclusive",
             self.operations.len(),
             self.acknowledged(),
             self.count(|outcome| matches!(outcome, Outcome::Unknown(_))),
@@ -151,6 +161,8 @@ impl RunResult {
             self.files.failed_downloads,
             self.logins.0,
             self.logins.1,
+            self.deliveries.expected,
+            self.deliveries.duplicates,
             self.faults.len(),
             self.host_load.longest_stall.as_secs_f64(),
             self.host_load.other_cpu_percent,

@@ -305,6 +305,12 @@ impl Worker {
             .collect();
         let Some(action) = &mut run.action else { return };
         let result = action.deliver(&batch).await;
+        #[cfg(feature = "injected-bugs")]
+        let result =
+            match argosy_model::injected_bugs::is_active(argosy_model::injected_bugs::Bug::CursorBeforeDelivery) {
+                true => Ok(()),
+                false => result,
+            };
         match result {
             Ok(()) => {
                 let mut state = self.state.lock();

@@ -194,6 +194,30 @@ async fn events_wait_while_writing_fails_and_overflow_leaves_gap() {
     assert_eq!(records[2].to_json()["count"], 5);
 }
 
+#[test]
+#[ignore = "needs root to mount a tmpfs"]
+fn full_disk_leaves_no_partial_line() {
+    let dir = TempDir::new().unwrap();
+    let run = |program: &str, args: &[&str]| {
+        let status = std::process::Command::new(program).args(args).arg(dir.path()).status();
+        assert!(
+            status.unwrap().success(),
+            "{program} failed; this test must run as root"
+        );
+    };
+    run("mount", &["-t", "tmpfs", "-o", "size=16k", "argosy-test"]);
+    let journal = open(dir.path());
+    for _ in 0..100 {
+        record(&journal, 1);
+        journal.flush();
+    }
+    journal.stop();
+    wait_until(|| journal.shared().unwrap().state.lock().has_writer_finished);
+    let records = std::panic::catch_unwind(|| read_chain(dir.path()));
+    run("umount", &["-l"]);
+    assert!((10..100).contains(&records.unwrap().len()));
+}
+
 #[tokio::test]
 async fn concurrent_waiters_find_their_events_in_the_file() {
     let dir = TempDir::new().unwrap();

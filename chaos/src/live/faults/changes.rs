@@ -38,9 +38,7 @@ pub fn remove(cluster: &Cluster, index: usize, via: usize) -> Result<(), Harness
 /// # Errors
 /// Fails if the new node does not become a voter.
 pub fn join_replacement(cluster: &Cluster, index: usize, via: usize) -> Result<(), HarnessError> {
-    let node = &cluster.nodes[index];
-    node.kill();
-    std::fs::remove_dir_all(&node.data).map_err(|error| harness_error!("{}: {error}", node.data.display()))?;
+    cluster.events.destroy(&cluster.nodes[index])?;
     cluster.join(index, via, &[])?;
     cluster.wait_voters(via, cluster.nodes.len())
 }

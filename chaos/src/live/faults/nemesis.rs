@@ -15,7 +15,7 @@ use super::disk::Disk;
 use super::{clocks, links, syscall_faults};
 use crate::invariants::Violation;
 use crate::live::cluster::{Cluster, Node};
-use crate::live::limits::{DISTANT_ROUND_TRIP, EXIT_TIMEOUT, PROBE_INTERVAL};
+use crate::live::limits::{DISTANT_ROUND_TRIP, EXIT_TIMEOUT, OUTAGE_BEFORE_DESTRUCTION, PROBE_INTERVAL};
 
 /// Fault that can be injected into a real cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
@@ -66,6 +66,8 @@ pub enum Nemesis {
     ClockJump,
     /// Remove a member permanently and join a replacement.
     Membership,
+    /// Send SIGKILL to a random node and delete its data while the event target is down, then replace the node.
+    DestroyNode,
     /// Promote a learner, demote a random voter, then send SIGKILL to that node and to another one.
     Learners,
     /// Rotate host keys and certificates, offering the old and new keys together for a while.
@@ -76,7 +78,7 @@ pub enum Nemesis {
 
 impl Nemesis {
     /// All faults.
-    pub const ALL: [Self; 26] = [
+    pub const ALL: [Self; 27] = [
         Self::KillLeader,
         Self::KillNode,
         Self::KillMinority,
@@ -100,6 +102,7 @@ impl Nemesis {
         Self::FullDisk,
         Self::ClockJump,
         Self::Membership,
+        Self::DestroyNode,
         Self::Learners,
         Self::Certificate,
         Self::NoFault,
@@ -180,6 +183,11 @@ impl Nemesis {
     /// Returns `true` if at most one voter on a LAN is lost and all others stay healthy.
     pub fn loses_one_node(self) -> bool {
         matches!(self, Self::KillLeader | Self::KillNode | Self::Learners)
+    }
+
+    /// Returns `true` if the fault may keep a node from writing its journal, so that events are lost.
+    pub fn breaks_journal(self) -> bool {
+        matches!(self, Self::FailedFsync | Self::Eio | Self::FullDisk)
     }
 
     /// Returns `true` if the fault pauses processes.
@@ -270,6 +278,7 @@ pub fn inject(
         Nemesis::FullDisk => full_disk(cluster, random_node, rng, fault)?,
         Nemesis::ClockJump => clock_jump(cluster, random_node, rng, fault)?,
         Nemesis::Membership => *fault = remove_member(cluster, random_node, rng).unwrap_or_else(failed_injection),
+        Nemesis::DestroyNode => *fault = destroy_node(cluster, random_node, rng)?,
         Nemesis::Certificate => *fault = rotate_keys(cluster, random_node, rng).unwrap_or_else(failed_injection),
         Nemesis::Learners => *fault = swap_roles_and_kill(cluster, rng).unwrap_or_else(failed_injection),
         Nemesis::Distant | Nemesis::NoFault => {}
@@ -400,6 +409,16 @@ fn remove_member(cluster: &Cluster, random_node: usize, rng: &mut SimRng) -> Res
         undo: vec![UndoStep::Join(random_node)],
         ..ActiveFault::default()
     })
+}
+
+/// Destroys a node that has undelivered events, and removes it from the cluster.
+fn destroy_node(cluster: &Cluster, index: usize, rng: &mut SimRng) -> Result<ActiveFault, HarnessError> {
+    cluster.events.set_down(true);
+    std::thread::sleep(OUTAGE_BEFORE_DESTRUCTION);
+    let destroyed = cluster.events.destroy(&cluster.nodes[index]);
+    cluster.events.set_down(false);
+    destroyed?;
+    Ok(remove_member(cluster, index, rng).unwrap_or_else(failed_injection))
 }
 
 /// Kills a new learner and a voter. The other voters have a quorum only if the learner does not count.

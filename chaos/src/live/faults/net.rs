@@ -97,6 +97,14 @@ impl Network {
         }
     }
 
+    /// Returns the address at which every node reaches the harness.
+    pub fn host_address(&self) -> Ipv4Addr {
+        match self {
+            Self::Namespaces(namespaces) => namespaces.host_address(),
+            Self::Loopback(_) => Ipv4Addr::LOCALHOST,
+        }
+    }
+
     /// Returns the address at which other nodes reach node `index`.
     pub fn peer_address(&self, index: usize) -> SocketAddr {
         match self {

@@ -35,7 +35,7 @@ impl Namespaces {
             third_octet: u8::try_from(number % 250).unwrap_or(1),
         };
         run_command(&["ip", "link", "add", "name", &net.bridge, "type", "bridge"])?;
-        let address = format!("10.87.{}.254/24", net.third_octet);
+        let address = format!("{}/24", net.host_address());
         run_command(&["ip", "address", "add", &address, "dev", &net.bridge])?;
         run_command(&["ip", "link", "set", &net.bridge, "up"])?;
         Ok(net)
@@ -44,6 +44,11 @@ impl Namespaces {
     /// Returns the address of node `index` (zero-based).
     pub fn address(&self, index: usize) -> Ipv4Addr {
         Ipv4Addr::new(10, 87, self.third_octet, u8::try_from(index + 1).unwrap_or(1))
+    }
+
+    /// Returns the address of the host on the bridge.
+    pub fn host_address(&self) -> Ipv4Addr {
+        Ipv4Addr::new(10, 87, self.third_octet, 254)
     }
 
     /// Returns the name of the bridge.

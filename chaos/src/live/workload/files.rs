@@ -85,6 +85,8 @@ pub struct TransferCounts {
 pub struct UploadState {
     /// Number of the last acknowledged content, or 0 if there is none.
     pub acknowledged: u64,
+    /// Number of acknowledged uploads.
+    pub uploads: u64,
     /// The transfer that uploaded that content, if recorded.
     pub transfer: Option<TransferRecord>,
     /// Number of the last content whose upload was attempted.
@@ -130,6 +132,7 @@ impl FileResults {
                 self.transfers.acknowledged += 1;
                 let name = self.names.entry(name.to_owned()).or_default();
                 (name.acknowledged, name.transfer) = (number, Some(record));
+                name.uploads += 1;
             }
             Err(error) => {
                 self.transfers.failed += 1;
