@@ -347,7 +347,7 @@ pub fn label(kind: Kind, name: &str) -> String {
 
 /// Converts a kind's name for display: `api-token` becomes `API token`.
 fn display_name(name: &str) -> String {
-    name.replace("api-", "API-").replace('-', " ")
+    name.replace("api-", "API-").replace("smtp-", "mail-").replace('-', " ")
 }
 
 /// Sets the field at the dotted `path` if there is a value, creating the objects above it.
