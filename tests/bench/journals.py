@@ -11,7 +11,7 @@ LINE = ('{"id":"%s-%d","time":"%s.%03d+00:00","node":"former","number":%d,"event
         '"storage":"files","storage_path":"/%s%s","sha256":"%s","prev_hash":"%s"')
 
 
-def generate(folder, count, start):
+def generate(folder, count, start, seconds):
     """Writes a valid journal. Half of its events are uploads by `busy`; the rest belong to 1,000 other accounts."""
     folder.mkdir(parents=True)
     rng, previous = random.Random(1), "0" * 64
