@@ -18,7 +18,7 @@ pub const MAX_SKIPPED_RECORDS: u64 = 64;
 pub const MAX_BATCH_EVENTS: usize = 1024;
 /// Number of records that may be written but not synced. This many sequence numbers are skipped after an unclean stop.
 pub const MAX_UNSYNCED: u64 = 100_000;
-/// Time after a write during which further events are collected, unless somebody waits for them.
+/// Time after a write during which further events are collected, unless a caller waits for them.
 pub const WRITE_LINGER: Duration = Duration::from_millis(2);
 /// Time between syncs while events are being written. The first write after a pause is synced at once.
 pub const SYNC_INTERVAL: Duration = Duration::from_millis(50);

@@ -236,7 +236,8 @@ impl JournalStore {
         if head.sequence == 0 && self.extents.journals.lock().len() >= limits::MAX_JOURNALS {
             return Err(AppendError::TooManyJournals);
         }
-        let is_known = |record: &&Record| record.sequence() < head.sequence || record.head() == head;
+        let is_known =
+            |record: &&Record| record.head() == head || (record.sequence() < head.sequence && record.journal() == *id);
         let mut rest = &records[records.iter().take_while(is_known).count()..];
         check_chain(id, head, rest, allow_gap || head.sequence == 0)?;
         // A replica is divided by the time of its records, so that history that arrives at once expires by day.

@@ -91,7 +91,7 @@ struct State {
     segment: Option<(Arc<File>, u64)>,
     /// Set while the writer sleeps without a timeout.
     is_writer_idle: bool,
-    /// Set if somebody waits for the next sync.
+    /// Set if a caller waits for the next sync.
     is_sync_urgent: bool,
     /// Set after a failed sync, until the writer has discarded the records that it covered.
     must_rewind: bool,
@@ -385,7 +385,7 @@ impl Shared {
         None
     }
 
-    /// Marks the thread that has kept `target` entries from reaching `stage`, so that nobody else waits for it.
+    /// Marks the thread that has kept `target` entries from reaching `stage`, so that later callers do not wait.
     fn report_stall(&self, stage: Stage, target: u64) -> Result<(), JournalFailure> {
         let mut state = self.state.lock();
         let stalled = if state.written.entries < target {
@@ -426,7 +426,7 @@ impl Shared {
         }
     }
 
-    /// Wakes everybody who waits for an attempt to write or sync.
+    /// Wakes all callers that wait for an attempt to write or sync.
     fn notify_progress(&self, state: &mut MutexGuard<'_, State>) {
         self.progress.notify_all();
         // The tasks need the lock as soon as they run.

@@ -238,7 +238,7 @@ fn inject_bugs(file: &std::fs::File, sequence: u64, body: &[u8], lines: &mut Vec
     Ok(())
 }
 
-/// Syncs what has been written, at most once per [`limits::SYNC_INTERVAL`] unless somebody is waiting.
+/// Syncs what has been written, at most once per [`limits::SYNC_INTERVAL`] unless a caller is waiting.
 pub(super) fn sync_until_stopped(shared: &Shared) {
     let mut state = shared.state.lock();
     let mut not_before = Instant::now();
