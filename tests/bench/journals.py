@@ -1,4 +1,4 @@
-"""Generates the journal of a former member, whose events cover 30 days from the Unix time `start`."""
+"""Generates the journal of a former member, whose events cover `seconds` from the Unix time `start`."""
 
 import hashlib
 import random
@@ -23,7 +23,7 @@ def generate(folder, count, start, seconds):
             number, event = (21, "file-downloaded") if sequence % 4 == 0 else (20, "file-uploaded")
             if sequence % 100_000 == 1:
                 number, event = 24, "file-deleted"
-            at, path = start + sequence * 30 * 86_400 / count, "/inbox/INV-%08d.csv" % sequence
+            at, path = start + sequence * seconds / count, "/inbox/INV-%08d.csv" % sequence
             line = LINE % (JOURNAL, sequence, time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(at)), at % 1 * 1000,
                            number, event, account, user // 256, user % 256, sequence // 20, path, account, path,
                            previous, previous)

@@ -30,13 +30,13 @@ pub enum EventsCommand {
         #[arg(long, value_name = "ID", help_heading = "Filters")]
         id: Option<String>,
         /// Maximum number of events, or 0 for all [default: 100 in a table, otherwise all]
-        #[arg(long, value_name = "COUNT")]
+        #[arg(long, value_name = "COUNT", help_heading = "Options")]
         limit: Option<usize>,
         /// Start with the oldest event
-        #[arg(long)]
+        #[arg(long, help_heading = "Options")]
         oldest_first: bool,
         /// Print CSV
-        #[arg(long)]
+        #[arg(long, help_heading = "Options")]
         csv: bool,
     },
     /// Print the events of all nodes as they happen, until interrupted
@@ -47,7 +47,7 @@ pub enum EventsCommand {
         #[command(flatten)]
         filter: FilterArgs,
         /// Print CSV
-        #[arg(long)]
+        #[arg(long, help_heading = "Options")]
         csv: bool,
     },
 }
