@@ -23,7 +23,7 @@ pub const MAX_MANIFEST_BYTES: u64 = 64 * 1024 * 1024;
 /// Number of lines that are searched for the ID of a journal whose folder is not named after it.
 const MAX_PROBED_LINES: usize = 100;
 
-/// The state of the journals on a node at one time.
+/// A snapshot of the heads and checkpoints of the journals on a node.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Manifest {
     /// The node.
