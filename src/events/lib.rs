@@ -26,7 +26,7 @@ pub use reason::{EventOutcome, ReasonCode};
 pub use record::{ChainHash, Fields, Head, JournalId, Record, RecordError};
 pub use request::{AdminRequest, Requester};
 pub use segments::{Segment, list_segments};
-pub use store::{AppendError, JournalInfo, JournalStore, Reader};
+pub use store::{AppendError, JournalExtent, JournalStore, Reader};
 
 #[cfg(test)]
 mod tests;

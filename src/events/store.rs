@@ -14,7 +14,7 @@ use crate::{Head, Journal, JournalError, JournalId, Record, limits};
 
 /// The extent of a journal on this node.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct JournalInfo {
+pub struct JournalExtent {
     /// The journal's ID.
     pub id: JournalId,
     /// Records with a lower sequence number have expired or were never received.
@@ -25,7 +25,7 @@ pub struct JournalInfo {
     pub bytes: u64,
 }
 
-impl JournalInfo {
+impl JournalExtent {
     pub(super) fn new(id: JournalId, segments: &[Segment], head: Head) -> Self {
         Self {
             id,
@@ -39,7 +39,7 @@ impl JournalInfo {
 /// The extents of all journals, which the local journal shares with the store.
 #[derive(Debug, Default)]
 pub(super) struct Extents {
-    pub journals: Mutex<BTreeMap<JournalId, JournalInfo>>,
+    pub journals: Mutex<BTreeMap<JournalId, JournalExtent>>,
     changed: watch::Sender<()>,
 }
 
@@ -47,14 +47,14 @@ impl Extents {
     /// Makes `bytes` of synced records visible, which end with `head` and are in the segment `segment_first`.
     pub(super) fn advance(&self, id: &JournalId, segment_first: u64, head: Head, bytes: u64) {
         let mut journals = self.journals.lock();
-        let info = journals.entry(id.clone()).or_insert_with(|| JournalInfo {
+        let extent = journals.entry(id.clone()).or_insert_with(|| JournalExtent {
             id: id.clone(),
             first: segment_first,
             head,
             bytes: 0,
         });
-        info.head = head;
-        info.bytes += bytes;
+        extent.head = head;
+        extent.bytes += bytes;
         drop(journals);
         self.changed.send_replace(());
     }
@@ -115,8 +115,8 @@ impl JournalStore {
                 std::fs::remove_file(empty.path)?;
             }
             if let Some(last) = last {
-                let info = JournalInfo::new(id.clone(), &segments, last.head());
-                self.extents.journals.lock().insert(id, info);
+                let extent = JournalExtent::new(id.clone(), &segments, last.head());
+                self.extents.journals.lock().insert(id, extent);
             }
         }
         Ok(())
@@ -128,12 +128,12 @@ impl JournalStore {
     }
 
     /// Returns all journals, including this node's, in the order of their IDs.
-    pub fn journals(&self) -> Vec<JournalInfo> {
+    pub fn journals(&self) -> Vec<JournalExtent> {
         self.extents.journals.lock().values().cloned().collect()
     }
 
     /// Returns one journal, or `None` if this node does not have it.
-    pub fn info(&self, id: &JournalId) -> Option<JournalInfo> {
+    pub fn extent(&self, id: &JournalId) -> Option<JournalExtent> {
         self.extents.journals.lock().get(id).cloned()
     }
 
@@ -284,9 +284,9 @@ impl JournalStore {
             .take_while(|pair| pair[1].first <= keep_from)
         {
             ignore_missing(std::fs::remove_file(&pair[0].path))?;
-            if let Some(info) = self.extents.journals.lock().get_mut(id) {
-                info.first = pair[1].first;
-                info.bytes = info.bytes.saturating_sub(pair[0].bytes);
+            if let Some(extent) = self.extents.journals.lock().get_mut(id) {
+                extent.first = pair[1].first;
+                extent.bytes = extent.bytes.saturating_sub(pair[0].bytes);
             }
         }
         Ok(())
@@ -305,7 +305,7 @@ impl JournalStore {
     }
 
     fn head(&self, id: &JournalId) -> Head {
-        self.info(id).map(|info| info.head).unwrap_or_default()
+        self.extent(id).map(|extent| extent.head).unwrap_or_default()
     }
 
     fn dir(&self, id: &JournalId) -> PathBuf {

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use argosy_events::{JournalInfo, JournalStore, Record};
+use argosy_events::{JournalExtent, JournalStore, Record};
 use argosy_model::clock::UnixMillis;
 use rusqlite::{Connection, ErrorCode, params};
 
@@ -167,7 +167,7 @@ impl Writer {
     fn add_batch(
         &self,
         store: &JournalStore,
-        journal: &JournalInfo,
+        journal: &JournalExtent,
         position: Option<Position>,
     ) -> Result<bool, IndexError> {
         let (indexed, head) = (position.map_or(0, |position| position.sequence), journal.head.sequence);

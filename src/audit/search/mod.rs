@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use argosy_events::metrics::{Counter, Metrics};
-use argosy_events::{JournalInfo, JournalStore};
+use argosy_events::{JournalExtent, JournalStore};
 use parking_lot::Mutex;
 use rusqlite::{Connection, OpenFlags};
 use tokio::sync::{Notify, Semaphore, oneshot, watch};
@@ -212,7 +212,7 @@ impl AuditIndex {
             let _ = timeout(limits::CATCH_UP_TIMEOUT, positions.wait_for(is_indexed)).await;
         }
         let positions = positions.borrow();
-        let describe = |journal: &JournalInfo| {
+        let describe = |journal: &JournalExtent| {
             let position = positions
                 .as_ref()
                 .and_then(|positions| positions.get(journal.id.as_str()));
@@ -240,7 +240,7 @@ fn concerns(filter: &Filter, missing: &MissingEvents) -> bool {
 }
 
 /// Returns the number of events of `journal` that have not been indexed.
-fn lag(journal: &JournalInfo, positions: Option<&Positions>) -> u64 {
+fn lag(journal: &JournalExtent, positions: Option<&Positions>) -> u64 {
     let position = positions.and_then(|positions| positions.get(journal.id.as_str()));
     let indexed = position.map_or(0, |position| position.sequence);
     journal

@@ -69,7 +69,7 @@ impl Fixture {
     /// Appends events, each given as its time and the fields that differ from a successful upload.
     fn append(&self, node: &str, events: impl IntoIterator<Item = (i64, Value)>) {
         let id = journal_id(node);
-        let mut head = self.store.info(&id).map(|info| info.head).unwrap_or_default();
+        let mut head = self.store.extent(&id).map(|extent| extent.head).unwrap_or_default();
         let mut records = Vec::new();
         for (time, mut fields) in events {
             let mut event = json!({ "time": UnixMillis(time), "node": node, "event": "file-uploaded",

@@ -144,7 +144,7 @@ impl Queue {
                     .map(Record::sequence)
                     .zip(records.last().map(Record::sequence));
                 // Lost events also leave gaps, which have their own event.
-                let oldest = store.info(&id).map_or(0, |journal| journal.first);
+                let oldest = store.extent(&id).map_or(0, |journal| journal.first);
                 let range = range.map(|(first, last)| (first.min(oldest), last));
                 records.retain(|record| filter.matches(record));
                 Ok((reader, records, range))

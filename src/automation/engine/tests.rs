@@ -198,7 +198,11 @@ impl Fixture {
     /// Adds a replica of another node's journal, from the record `first` on.
     fn replicate(&self, first: u64, texts: &str) -> JournalId {
         let id: JournalId = "node-2-000000000002".parse().unwrap();
-        let mut head = self.journals.info(&id).map(|journal| journal.head).unwrap_or_default();
+        let mut head = self
+            .journals
+            .extent(&id)
+            .map(|journal| journal.head)
+            .unwrap_or_default();
         for (sequence, text) in (first..).zip(texts.split(' ')) {
             let body = json!({ "time": self.clock.now(), "event": "node-stopped", "reason": text });
             let record = Record::chained(&id, sequence, head, body.to_string().as_bytes());

@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-use argosy_events::{Event, JournalId, JournalInfo, Record};
+use argosy_events::{Event, JournalExtent, JournalId, Record};
 use argosy_model::catalog::delivery::DeadLetter;
 use argosy_model::catalog::limits::MAX_DEAD_LETTERS;
 use argosy_model::catalog::{EventHandler, Kind, Object, ObjectKey, View};
@@ -182,7 +182,7 @@ impl Worker {
     /// Returns the last event of `journal` before the handler's creation, or `None` if that is not known yet.
     ///
     /// The time decides, and not the moment at which this node learns of the handler, which may be much later.
-    async fn first_cursor(&mut self, run: &mut Run, journal: &JournalInfo) -> Option<u64> {
+    async fn first_cursor(&mut self, run: &mut Run, journal: &JournalExtent) -> Option<u64> {
         if self.finished.get(&journal.id) == Some(&journal.head.sequence) {
             return None;
         }

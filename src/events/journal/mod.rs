@@ -21,7 +21,7 @@ use crate::counters::Counters;
 use crate::metrics::Metrics;
 use crate::store::Extents;
 use crate::timestamp::TimestampFormatter;
-use crate::{Event, Head, JournalId, JournalInfo, json, limits, segments};
+use crate::{Event, Head, JournalExtent, JournalId, json, limits, segments};
 
 /// A failure to open the journal.
 #[derive(Debug, thiserror::Error)]
@@ -310,7 +310,7 @@ impl OpenJournal {
             None => (JournalId::generate(node)?, Head::default()),
         };
         let extents = Arc::<Extents>::default();
-        let info = JournalInfo::new(id.clone(), &segments, head);
+        let info = JournalExtent::new(id.clone(), &segments, head);
         extents.journals.lock().insert(id.clone(), info);
         let progress = Progress {
             head,

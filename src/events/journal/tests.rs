@@ -291,8 +291,8 @@ fn reader_seeks_follows_and_survives_expiry() {
     }
     for (through, first) in [(499, 1), (500, 501), (u64::MAX, 1001)] {
         store.expire(&id, through).unwrap();
-        let expected = JournalInfo::new(id.clone(), &store.segments(&id).unwrap(), store.journals()[0].head);
-        assert_eq!((expected.first, store.info(&id)), (first, Some(expected)));
+        let expected = JournalExtent::new(id.clone(), &store.segments(&id).unwrap(), store.journals()[0].head);
+        assert_eq!((expected.first, store.extent(&id)), (first, Some(expected)));
         assert_eq!(sequences(&store.reader(&id, 0).read(1, 1).unwrap()), [first]);
     }
 }
@@ -352,8 +352,8 @@ fn replica_accepts_only_its_chain_and_recovers_from_torn_line() {
     newest.write_all(&records[1200].line().as_bytes()[..50]).unwrap();
     let store = open_store();
     store.append_replica(&id, &records[1200..]).unwrap();
-    assert_eq!(store.info(&id), source.info(&id));
+    assert_eq!(store.extent(&id), source.extent(&id));
     assert_eq!(read_chain(&dir.path().join(id.as_str())), records);
     store.remove_replica(&id).unwrap();
-    assert_eq!((store.info(&id), open_store().info(&id)), (None, None));
+    assert_eq!((store.extent(&id), open_store().extent(&id)), (None, None));
 }

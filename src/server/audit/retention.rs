@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use argosy_audit::verify::files::{MANIFEST_NAME, Manifest};
 use argosy_audit::verify::heads;
 use argosy_cluster::Cluster;
-use argosy_events::{Event, JournalId, JournalInfo, JournalStore, Segment};
+use argosy_events::{Event, JournalExtent, JournalId, JournalStore, Segment};
 use argosy_model::catalog::checkpoints::{Checkpoint, CommittedJournals, JournalOp};
 use argosy_model::catalog::limits::MAX_OPERATIONAL_OPS;
 use argosy_model::catalog::{Catalog, OperationalOp, Outcome, Transaction};
@@ -115,7 +115,7 @@ impl Retention {
         let is_leader = self.cluster.status().role == "leader";
         let operations = blocking(&self.replication, move |this| {
             let mut operations = Vec::new();
-            for JournalInfo { id, head, .. } in this.store.journals() {
+            for JournalExtent { id, head, .. } in this.store.journals() {
                 let (state, is_local) = (committed.get(&id), id == this.store.local());
                 let is_due = is_leader && head.sequence > state.end();
                 let mut is_wrong = false;
@@ -155,7 +155,7 @@ impl Retention {
         for (id, state) in &committed.0 {
             if let (Ok(id), Some(last)) = (id.parse(), state.checkpoints.last())
                 && last.time < cutoff
-                && self.replication.store.info(&id).is_none()
+                && self.replication.store.extent(&id).is_none()
                 && !self.replication.is_active(&id)
             {
                 let (through, limit) = (last.sequence, "max_age");
@@ -175,7 +175,7 @@ impl Retention {
         let written = self.write_manifest().await;
         let deleted = blocking(&self.replication, move |this| {
             for (id, Expiry { through, limit }) in expiries {
-                match this.store.info(&id).is_some_and(|copy| copy.head.sequence <= through) {
+                match this.store.extent(&id).is_some_and(|copy| copy.head.sequence <= through) {
                     true => this.store.remove_replica(&id)?,
                     false => this.store.expire(&id, through)?,
                 }
@@ -248,7 +248,7 @@ fn plan(
     cutoff: UnixMillis,
     mut excess: u64,
 ) -> io::Result<BTreeMap<JournalId, Expiry>> {
-    let candidate = |journal: &JournalInfo, segments: &[Segment]| -> io::Result<Option<Candidate>> {
+    let candidate = |journal: &JournalExtent, segments: &[Segment]| -> io::Result<Option<Candidate>> {
         let head = journal.head.sequence;
         let (first, through) = match segments {
             [oldest, next, ..] if next.first <= head => (oldest.first, next.first.saturating_sub(1)),

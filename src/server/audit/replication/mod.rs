@@ -156,7 +156,7 @@ impl Replication {
     /// outside the copy is not contradicted. Blocks.
     pub(super) fn contradicts(&self, journal: &JournalId, head: Head) -> io::Result<bool> {
         let covers = || {
-            let copy = self.store.info(journal);
+            let copy = self.store.extent(journal);
             copy.filter(|copy| (copy.first..=copy.head.sequence).contains(&head.sequence))
         };
         if covers().is_none_or(|copy| copy.head == head) {

@@ -167,7 +167,7 @@ impl Replication {
                 return Err(AppendError::Damaged { id });
             }
         }
-        let end = self.store.info(journal).map_or(0, |copy| copy.head.sequence);
+        let end = self.store.extent(journal).map_or(0, |copy| copy.head.sequence);
         let start = records.first().map_or(0, |record| record.sequence().saturating_sub(1));
         match end < start && start <= committed.expired {
             true => self.store.append_replica_after_gap(journal, records),

@@ -98,7 +98,9 @@ impl Replication {
     }
 
     fn has_record_after(&self, journal: &JournalId, after: u64) -> bool {
-        self.store.info(journal).is_some_and(|copy| copy.head.sequence > after)
+        self.store
+            .extent(journal)
+            .is_some_and(|copy| copy.head.sequence > after)
     }
 
     async fn wait_for_records(&self, after: &BTreeMap<JournalId, u64>, timeout: Duration) {
