@@ -10,6 +10,12 @@ pub const MAX_FILE_AGE: Duration = Duration::from_secs(24 * 3600);
 pub const MAX_JOURNALS: usize = 10_000;
 /// Memory for events that wait to be written, enough for 15,000 to 30,000. Further events are dropped.
 pub const MAX_QUEUE_BYTES: usize = 16 * 1024 * 1024;
+/// The part of the queue that failed file operations may fill. Any account can cause them at will.
+pub const MAX_QUEUE_BYTES_FOR_FAILURES: usize = MAX_QUEUE_BYTES / 2;
+/// The part of the queue that other file operations may fill if their events exceed [`LARGE_EVENT_BYTES`].
+pub const MAX_QUEUE_BYTES_FOR_LARGE_EVENTS: usize = MAX_QUEUE_BYTES / 4 * 3;
+/// Size of a file event that only unusually long paths reach.
+pub const LARGE_EVENT_BYTES: usize = 8 * 1024;
 /// Length in bytes that no line reaches, because its event would not fit in the queue.
 pub const MAX_LINE_BYTES: usize = MAX_QUEUE_BYTES + 1024;
 /// Distance between two records up to which reading those in between is cheaper than a binary search.

@@ -21,7 +21,7 @@ use crate::counters::Counters;
 use crate::metrics::Metrics;
 use crate::store::Extents;
 use crate::timestamp::TimestampFormatter;
-use crate::{Event, Head, JournalExtent, JournalId, json, limits, segments};
+use crate::{Event, EventOutcome, Head, JournalExtent, JournalId, json, limits, segments};
 
 /// A failure to open the journal.
 #[derive(Debug, thiserror::Error)]
@@ -192,12 +192,21 @@ impl Journal {
         self.counters.count(event);
         let Some(shared) = self.shared() else { return };
         let body = shared.render(event).ok();
+        // A client that floods the queue must not displace the records of transfers and changes.
+        let is_large = body.as_ref().is_some_and(|body| body.len() > limits::LARGE_EVENT_BYTES);
+        let (limit, is_essential) = match event {
+            Event::FileOperation(operation) if operation.outcome != EventOutcome::Success && operation.bytes == 0 => {
+                (limits::MAX_QUEUE_BYTES_FOR_FAILURES, false)
+            }
+            Event::FileOperation(_) if is_large => (limits::MAX_QUEUE_BYTES_FOR_LARGE_EVENTS, true),
+            _ => (limits::MAX_QUEUE_BYTES, true),
+        };
         let mut state = shared.state.lock();
         if state.is_stopped {
             return;
         }
         state.is_stopped = is_last;
-        match body.filter(|body| state.queued_bytes + body.capacity() <= limits::MAX_QUEUE_BYTES) {
+        match body.filter(|body| state.queued_bytes + body.capacity() <= limit) {
             Some(body) => {
                 state.queued_bytes += body.capacity();
                 state.queue.push_back(Entry::Event(body));
@@ -205,7 +214,10 @@ impl Journal {
             }
             None => {
                 self.counters.event_dropped();
-                state.last_loss = Some(Instant::now());
+                // With `audit.on_failure: refuse`, a loss stops the file operations of all accounts.
+                if is_essential {
+                    state.last_loss = Some(Instant::now());
+                }
                 if let Some(Entry::Dropped(count)) = state.queue.back_mut() {
                     *count += 1;
                 } else {

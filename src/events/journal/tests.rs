@@ -4,10 +4,12 @@ use std::io::Write;
 use std::time::Duration;
 
 use argosy_model::clock::UnixMillis;
+use argosy_model::ids::{Name, SessionId};
+use argosy_model::path::VirtualPath;
 use tempfile::TempDir;
 
 use super::*;
-use crate::{AppendError, JournalStore, Record, list_segments};
+use crate::{AppendError, FileOperation, FileVerb, JournalStore, ReasonCode, Record, list_segments};
 
 const DAY_MILLIS: i64 = 24 * 3600 * 1000;
 
@@ -192,6 +194,41 @@ async fn events_wait_while_writing_fails_and_overflow_leaves_gap() {
     let records = read_chain(dir.path());
     assert_eq!(sequences(&records), [1, 2, 8, 9]);
     assert_eq!(records[2].to_json()["count"], 5);
+}
+
+#[test]
+fn flood_of_failed_or_large_file_events_leaves_room_for_others() {
+    let dir = TempDir::new().unwrap();
+    let journal = open(dir.path());
+    let delete = |path: &[u8], outcome| {
+        let name = Name::parse("x").unwrap();
+        journal.record(Event::FileOperation(FileOperation {
+            verb: FileVerb::Deleted,
+            account: name.clone(),
+            peer: ([192, 0, 2, 1], 1).into(),
+            service: name,
+            protocol: "sftp",
+            session: SessionId(1),
+            bytes: 0,
+            duration_us: 0,
+            outcome,
+            path: VirtualPath::resolve(&VirtualPath::root(), path).unwrap(),
+            target: None,
+            details: Box::default(),
+        }));
+    };
+    let (state, long) = (&journal.shared().unwrap().state, b"\x01\x01\x01/".repeat(1000));
+    state.lock().queued_bytes = limits::MAX_QUEUE_BYTES_FOR_FAILURES;
+    delete(b"denied", EventOutcome::Failed(ReasonCode::Permission, String::new()));
+    assert!(journal.failure().is_none(), "one account would stop all others");
+    state.lock().queued_bytes = limits::MAX_QUEUE_BYTES_FOR_LARGE_EVENTS;
+    delete(&long, EventOutcome::Success);
+    assert!(state.lock().last_loss.is_some());
+    delete(b"ordinary", EventOutcome::Success);
+    journal.flush();
+    let last = read_chain(dir.path()).pop().unwrap();
+    assert!(last.line().contains("/ordinary"), "{last:?}");
+    assert_eq!(read_chain(dir.path()).iter().filter(|record| record.line().contains("file-deleted")).count(), 1);
 }
 
 #[test]
