@@ -22,6 +22,9 @@ attempts = {
     "hard link": lambda: os.link(f"{data}/cluster/node.key", "key"),
     "symbolic link": lambda: (os.symlink(data, "link"), open("link/cluster/node.key")),
     "admin socket": lambda: socket.socket(socket.AF_UNIX).connect(f"{data}/admin.sock"),
+    "datagram socket": lambda: socket.socketpair(type=socket.SOCK_DGRAM),
+    "raw socket": lambda: socket.socketpair(type=socket.SOCK_RAW),
+    "linked audit log": lambda: os.listdir(f"{data}/audit"),
     "root of the node": lambda: open(f"/proc/{node}/root{data}/cluster/node.key"),
     "memory of the node": lambda: open(f"/proc/{node}/mem"),
     "environment of the node": lambda: open(f"/proc/{node}/environ").read(),
@@ -38,6 +41,7 @@ for name, attempt in attempts.items():
         escaped.append(name)
     except (OSError, MemoryError):
         pass
+socket.socketpair()
 open(f"{files}/allowed", "w")
 sys.exit(str(escaped) if escaped else 0)
 "#;
@@ -70,15 +74,15 @@ fn script_runs_in_sandbox_only_where_enabled() {
     let failure = || cli("event-handler test hook", "").assert_failed().combined();
     assert!(failure().contains("enable_scripts"));
     assert!(!output.join("event").exists());
-    let restart = |folder: &Path| {
-        node.stop();
+    let start = |folder: &Path| {
         node.start_with(|command| {
             command.env("ARGOSY_ENABLE_SCRIPTS", "true");
             command.env("ARGOSY_SCRIPT_FOLDERS", folder);
         });
         cluster.wait_ready(0);
     };
-    restart(&output);
+    node.stop();
+    start(&output);
     let read = |name: &str| std::fs::read_to_string(output.join(name)).map_err(|error| error.to_string());
     eventually("the script has run", limits::START, || read("done"));
     assert_eq!(parse_json(&read("event").unwrap())["path"], HOSTILE_PATH);
@@ -100,7 +104,11 @@ fn script_runs_in_sandbox_only_where_enabled() {
     });
 
     // The data directory stays out of reach even inside a folder that scripts may change.
-    restart(node.data_dir.parent().unwrap());
+    node.stop();
+    let (audit, other_disk) = (node.data_dir.join("audit"), node.data_dir.with_file_name("other-disk"));
+    std::fs::rename(&audit, &other_disk).unwrap();
+    std::os::unix::fs::symlink(&other_disk, &audit).unwrap();
+    start(node.data_dir.parent().unwrap());
     set_script(json!({"source": ESCAPE, "environment": {"DATA": node.data_dir, "FILES": output}}));
     cli("event-handler test hook", "").assert_ok();
     assert!(output.join("allowed").exists());

@@ -226,6 +226,9 @@ fn restrict_syscalls() -> Result<(), SandboxError> {
     let mut rules: BTreeMap<_, _> = DENIED_SYSCALLS.iter().map(|number| (*number, Vec::new())).collect();
     // The admin socket trusts the node's user, and Landlock restricts connections to it only on the newest kernels.
     rules.insert(libc::SYS_socket, argument(0, SeccompCmpOp::Eq, libc::AF_UNIX)?);
+    // A pair of datagram sockets can send to any other, such as that of syslog or systemd. `SOCK_RAW` has this bit too.
+    let has_datagram_bit = SeccompCmpOp::MaskedEq(libc::SOCK_DGRAM.unsigned_abs().into());
+    rules.insert(libc::SYS_socketpair, argument(1, has_datagram_bit, libc::SOCK_DGRAM)?);
     // The resource limits of other processes.
     rules.insert(libc::SYS_prlimit64, argument(0, SeccompCmpOp::Ne, 0)?);
     if cfg!(target_arch = "x86_64") {
