@@ -490,6 +490,20 @@ tests:
               summary: n1 lacks recent events of n2.
               runbook: docs/operations/runbooks.md#argosyauditreplicationlagging
 
+  - name: ArgosyAuditExpiringEarly
+    interval: 1m
+    input_series:
+      - {series: 'argosy_audit_early_expiries_total{job="argosy", instance="n1"}', values: 0 0 1x10}
+      - {series: 'argosy_audit_early_expiries_total{job="argosy", instance="n2"}', values: 3x12}
+    alert_rule_test:
+      - alertname: ArgosyAuditExpiringEarly
+        eval_time: 5m
+        exp_alerts:
+          - exp_labels: {job: argosy, instance: n1, severity: warning}
+            exp_annotations:
+              summary: n1 is deleting audit events for lack of space.
+              runbook: docs/operations/runbooks.md#argosyauditexpiringearly
+
   - name: ArgosyAuditConflict
     interval: 1m
     input_series:

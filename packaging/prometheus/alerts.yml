@@ -280,6 +280,13 @@ groups:
           summary: "{{ $labels.instance }} lacks recent events of {{ $labels.peer }}."
           runbook: docs/operations/runbooks.md#argosyauditreplicationlagging
 
+      - alert: ArgosyAuditExpiringEarly
+        expr: increase(argosy_audit_early_expiries_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is deleting audit events for lack of space."
+          runbook: docs/operations/runbooks.md#argosyauditexpiringearly
+
       - alert: ArgosyAuditConflict
         expr: argosy_audit_conflicts > 0
         for: 1m

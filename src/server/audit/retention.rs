@@ -179,6 +179,7 @@ impl Retention {
                     true => this.store.remove_replica(&id)?,
                     false => this.store.expire(&id, through)?,
                 }
+                this.early_expiries.add((limit == "max_size").into());
                 let journal = id.to_string();
                 this.journal.record(Event::AuditExpired {
                     journal,

@@ -17,7 +17,7 @@ use argosy_admin::peers::{self, EnforcementSource};
 use argosy_audit::inventory::{Extent, Inventory, WAIT_ROUTE};
 use argosy_audit::{CompletenessSource, MissingEvents};
 use argosy_cluster::{Cluster, NodeId};
-use argosy_events::metrics::{Metrics, Samples};
+use argosy_events::metrics::{Counter, Metrics, Samples};
 use argosy_events::{Event, Head, Journal, JournalId, JournalStore};
 use argosy_model::catalog::Catalog;
 use argosy_model::catalog::checkpoints::CommittedJournals;
@@ -40,6 +40,7 @@ pub struct Replication {
     pub(super) journal: Journal,
     pub(super) clock: Clock,
     pub(super) audit_dir: PathBuf,
+    pub(super) early_expiries: Counter,
     state: Mutex<State>,
 }
 
@@ -94,6 +95,10 @@ impl Replication {
             journal,
             clock,
             audit_dir,
+            early_expiries: metrics.counter(
+                "argosy_audit_early_expiries_total",
+                "Times that events were deleted for lack of space before they reached `audit.max_age`.",
+            ),
             state: Mutex::default(),
         });
         let scraped = replication.clone();
