@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use argosy_events::{EVENT_NAMES, Fields, Record, Severity};
+use argosy_events::{EVENT_NAMES, Fields, Record, Severity, event_name_hint};
 use argosy_model::catalog::fields::pattern::{Scope, Syntax};
 use argosy_model::catalog::{EventFilter, FieldError, Pattern};
 use serde::Deserialize;
@@ -21,7 +21,10 @@ pub(crate) struct Filter {
 impl Filter {
     /// Compiles `spec`.
     pub(crate) fn new(spec: &EventFilter) -> Result<Self, FieldError> {
-        let glob = spec.path.as_deref().map(|glob| ("path", Syntax::Glob, glob));
+        let glob = spec.path.as_deref().map(|glob| match glob.trim_end_matches('/') {
+            "" => ("path", Syntax::Glob, glob),
+            trimmed => ("path", Syntax::Glob, trimmed),
+        });
         let regex = spec
             .path_regex
             .as_deref()
@@ -70,8 +73,21 @@ impl Filter {
                 address().is_some_and(|address| network.contains(&address))
             })
             && any(self.path.as_slice(), |pattern| {
-                paths().any(|path| pattern.matches(path.as_bytes()))
+                paths().any(|path| self.matches_path(pattern, path))
             })
+    }
+
+    /// As in a search, a glob without a slash applies to the file name, and a folder includes everything below it.
+    fn matches_path(&self, pattern: &Pattern, path: &str) -> bool {
+        match self.spec.path.as_deref() {
+            Some(glob) if !glob.contains('/') => {
+                pattern.matches(path.rsplit('/').next().unwrap_or_default().as_bytes())
+            }
+            glob => {
+                let rest = glob.and_then(|folder| path.strip_prefix(folder.trim_end_matches('/')));
+                rest.is_some_and(|rest| rest.starts_with('/')) || pattern.matches(path.as_bytes())
+            }
+        }
     }
 }
 
@@ -79,10 +95,7 @@ impl Filter {
 pub(crate) fn validate(spec: &EventFilter) -> Result<(), FieldError> {
     for (field, names) in [("events", &spec.events), ("exclude_events", &spec.exclude_events)] {
         if let Some(index) = names.iter().position(|name| !EVENT_NAMES.contains(&name.as_str())) {
-            let hint = match closest(&names[index]) {
-                Some(name) => format!("did you mean {name}?"),
-                None => "docs/reference/events.md lists them".to_owned(),
-            };
+            let hint = event_name_hint(&names[index]);
             let reason = format!("is not the name of an event; {hint}");
             return Err(FieldError::new(format_args!("{field}[{index}]"), reason));
         }
@@ -98,19 +111,6 @@ pub(crate) fn validate(spec: &EventFilter) -> Result<(), FieldError> {
         }
         None => Ok(()),
     }
-}
-
-/// Returns the event name that has the most three-letter sequences in common with `name`, if it has half of them.
-fn closest(name: &str) -> Option<&'static str> {
-    let name: Vec<u8> = name.to_lowercase().replace('_', "-").bytes().take(64).collect();
-    let shared = |known: &str| {
-        let is_shared = |part: &&[u8]| known.as_bytes().windows(3).any(|other| other == *part);
-        name.windows(3).filter(is_shared).count()
-    };
-    let best = EVENT_NAMES
-        .iter()
-        .max_by_key(|known| (shared(known), std::cmp::Reverse(known.len())))?;
-    (2 * shared(best) > name.len().saturating_sub(2)).then_some(*best)
 }
 
 #[cfg(test)]
@@ -160,6 +160,29 @@ mod tests {
                 !Filter::new(&spec(&filter)).unwrap().matches(&without_fields),
                 "{filter}"
             );
+        }
+    }
+
+    #[test]
+    fn path_is_a_name_a_folder_or_a_glob() {
+        let matches = |glob: &str| {
+            let filter = Filter::new(&spec(&json!({ "path": glob }))).unwrap();
+            filter.matches_path(filter.path.as_ref().unwrap(), "/in/2027/a.csv")
+        };
+        for glob in [
+            "/",
+            "/in",
+            "/in/",
+            "/in/2027/a.csv",
+            "a.csv",
+            "*.csv",
+            "**",
+            "/in/*/*.csv",
+        ] {
+            assert!(matches(glob), "{glob}");
+        }
+        for glob in ["/i", "/2027", "/in/*", "in", "*.CSV", "/*.csv"] {
+            assert!(!matches(glob), "{glob}");
         }
     }
 

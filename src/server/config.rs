@@ -279,6 +279,14 @@ impl NodeConfig {
             Some(dir) => format!("output_dir = {}", toml::Value::from(dir.display().to_string())),
             None => "# output_dir = \"/var/log/argosy\"".to_owned(),
         };
+        let enable_scripts = match self.enable_scripts {
+            true => "enable_scripts = true",
+            false => "# enable_scripts = true",
+        };
+        let script_folders = match self.script_folders.is_empty() {
+            true => "# script_folders = [\"/srv/erp/import\"]".to_owned(),
+            false => format!("script_folders = {:?}", self.script_folders),
+        };
         let shutdown_delay = match self.shutdown_delay {
             Some(delay) => format!("shutdown_delay = \"{}\"", TimeSpan(delay)),
             None => "# shutdown_delay = \"30s\"".to_owned(),
@@ -330,8 +338,8 @@ impl NodeConfig {
             {output_dir}\n\
             \n\
             # Whether event handlers may run scripts on this node, and the folders that scripts may read and change.\n\
-            enable_scripts = {enable_scripts}\n\
-            script_folders = {script_folders:?}\n\
+            {enable_scripts}\n\
+            {script_folders}\n\
             \n\
             # How long the node keeps serving after a shutdown request while /health/ready fails, so that load balancers\n\
             # reroute clients before the ports close. The default is 8s if a load balancer is probing the node (enough\n\
@@ -343,8 +351,6 @@ impl NodeConfig {
             service = self.service_address,
             admin = self.admin_address,
             admin_names = self.admin_names,
-            enable_scripts = self.enable_scripts,
-            script_folders = self.script_folders,
             proxies = self
                 .admin_proxy_networks
                 .iter()
@@ -396,6 +402,16 @@ mod tests {
             let read = NodeConfig::parse(Path::new("/d"), &written.render(), &|_| None).unwrap();
             assert_eq!(read, written);
         }
+    }
+
+    #[test]
+    fn script_settings_can_be_appended_to_a_rendered_config() {
+        let text = config().render() + "enable_scripts = true\nscript_folders = [\"/srv\"]\n";
+        assert!(
+            NodeConfig::parse(Path::new("/d"), &text, &|_| None)
+                .unwrap()
+                .enable_scripts
+        );
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
-use argosy_events::{EVENT_NAMES, Fields, JournalId, Record};
+use argosy_events::{EVENT_NAMES, Fields, JournalId, Record, event_name_hint};
 use argosy_model::catalog::Network;
 use argosy_model::clock::UnixMillis;
 use argosy_model::units::TimeSpan;
@@ -127,10 +127,14 @@ impl Filter {
             "type" | "outcome" => {
                 let known = if name == "type" { EVENT_NAMES } else { OUTCOMES };
                 let values: Vec<_> = value.split(',').collect();
-                if !values.iter().all(|value| known.contains(value)) {
-                    return Err(one_of(known));
+                match values.iter().find(|value| !known.contains(value)) {
+                    Some(unknown) if name == "type" => {
+                        let hint = event_name_hint(unknown);
+                        return Err(invalid(&format!("is not the name of an event; {hint}")));
+                    }
+                    Some(_) => return Err(one_of(known)),
+                    None => accept(&values),
                 }
-                accept(&values)
             }
             "severity" => {
                 let lowest = SEVERITIES.iter().position(|severity| *severity == value);
@@ -231,6 +235,10 @@ pub(super) fn parse_id(text: &str) -> Option<(JournalId, u64)> {
 fn parse_time(text: &str, is_end: bool, now: UnixMillis) -> Option<UnixMillis> {
     if let Ok(age) = text.parse::<TimeSpan>() {
         return Some(UnixMillis(now.0.saturating_sub(age.signed_millis()).max(0)));
+    }
+    // The format of the CLI's tables.
+    if let Some((date, time)) = text.strip_suffix(" UTC").and_then(|text| text.split_once(' ')) {
+        return UnixMillis::from_rfc3339(&format!("{date}T{time}Z")).ok();
     }
     UnixMillis::from_rfc3339(text).ok().or_else(|| {
         let start = UnixMillis::from_rfc3339(&format!("{text}T00:00:00Z")).ok()?;

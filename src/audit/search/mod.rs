@@ -175,6 +175,17 @@ impl AuditIndex {
     pub async fn search(self: &Arc<Self>, search: Search) -> Result<Page, SearchError> {
         let mut missing = (self.completeness)();
         missing.extend(self.wait_until_indexed().await);
+        let journals = self.store.journals();
+        for node in search.filter.keywords.get("node").into_iter().flatten() {
+            let has_journal = journals.iter().any(|journal| journal.id.node() == node.as_str());
+            if !has_journal && missing.iter().all(|missing| missing.node != *node) {
+                missing.push(MissingEvents {
+                    node: node.clone(),
+                    since: None,
+                    reason: "the audit log has no node with that name; check the spelling".to_owned(),
+                });
+            }
+        }
         missing.retain(|missing| concerns(&search.filter, missing));
         let Ok(Ok(permit)) = timeout(limits::QUEUE_TIMEOUT, self.searches.clone().acquire_owned()).await else {
             return Err(SearchError::Busy(limits::MAX_SEARCHES as usize));

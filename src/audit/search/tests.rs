@@ -114,6 +114,7 @@ async fn filters_select_the_same_events_with_and_without_the_index() {
         ("", &[1, 2, 3, 4, 5]),
         ("since=2d", &[3, 4, 5]),
         ("until=2d", &[1, 2]),
+        ("since=2027-01-14 08:00:00 UTC", &[4, 5]),
         ("since=2027-01-12&until=2027-01-13", &[2, 3]),
         ("since=2027-01-14T09:00:00+01:00&account=alice", &[]),
         ("since=2027-01-14T09:00:00+01:00&node=a", &[4, 5]),
@@ -124,7 +125,7 @@ async fn filters_select_the_same_events_with_and_without_the_index() {
         ("actor=anna", &[4]),
         ("outcome=denied,error", &[2, 5]),
         ("severity=warning", &[2, 4]),
-        ("node=b", &[]),
+        ("node=local", &[]),
         ("session=s1", &[1]),
         (&format!("sha256={}", hash.to_uppercase()), &[1]),
         ("id=a-0123456789ab-3", &[3]),
@@ -160,6 +161,17 @@ async fn filters_select_the_same_events_with_and_without_the_index() {
         matching.retain(|record| filter.matches(record));
         assert_eq!(sequences(&matching), *expected, "{query}");
     }
+}
+
+#[tokio::test]
+async fn misspelled_type_or_node_is_pointed_out() {
+    let error = filter("type=renamed,file_uploded").unwrap_err();
+    assert!(error.reason.ends_with("did you mean file-uploaded?"), "{error}");
+    let node = Fixture::new();
+    node.update().await;
+    let page = node.index.search(search("node=local&node=node-9")).await.unwrap();
+    let nodes: Vec<_> = page.missing.iter().map(|missing| missing.node.as_str()).collect();
+    assert_eq!(nodes, ["node-9"]);
 }
 
 #[test]

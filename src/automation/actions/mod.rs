@@ -26,6 +26,22 @@ use zeroize::Zeroizing;
 pub use self::output::DEFAULT_OUTPUT_DIR;
 use crate::script::ScriptPolicy;
 
+/// Advice for TLS errors, by a part of their message. The clients of the actions wrap them in different types.
+const TLS_HINTS: [(&str, &str); 3] = [
+    (
+        "UnknownIssuer",
+        "to trust the server's CA, set `tls.ca_certificates` (--ca-file)",
+    ),
+    (
+        "InvalidContentType",
+        "the server does not start with TLS on this port, so check the port, and for SMTP `security`",
+    ),
+    (
+        "server does not support TLS",
+        "enable TLS on the server, or set `tls_mode` to `disabled`",
+    ),
+];
+
 /// Sends events to a target. Each node has one for each handler, which a single task uses.
 pub trait Action: Send {
     /// Returns how events are collected for [`deliver`](Self::deliver).
@@ -112,8 +128,12 @@ pub enum DeliveryError {
 impl DeliveryError {
     /// Creates an error after which the delivery is retried.
     pub fn temporary(message: impl Display) -> Self {
+        let mut message = message.to_string();
+        if let Some((_, hint)) = TLS_HINTS.iter().find(|(symptom, _)| message.contains(symptom)) {
+            message = format!("{message}; {hint}");
+        }
         Self::Temporary {
-            message: message.to_string(),
+            message,
             retry_after: None,
         }
     }
@@ -198,5 +218,18 @@ impl ActionContext {
             local: Arc::new(local),
             unsealer: Arc::new(|_, sealed| Box::pin(async { Ok(Zeroizing::new(sealed)) })),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tls_errors_name_the_setting_to_change() {
+        use rustls::{CertificateError, Error, InvalidMessage};
+        let message = |error: Error| DeliveryError::temporary(error).to_string();
+        assert!(message(CertificateError::UnknownIssuer.into()).contains("--ca-file"));
+        assert!(message(InvalidMessage::InvalidContentType.into()).contains("`security`"));
     }
 }

@@ -60,7 +60,7 @@ pub struct FilterArgs {
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
     /// Event name, such as file-downloaded; can be repeated
-    #[arg(long = "type", value_name = "EVENT")]
+    #[arg(long = "type", visible_alias = "event", value_name = "EVENT")]
     types: Vec<String>,
     /// Outcome: success, denied, error or aborted; can be repeated
     #[arg(long, value_name = "OUTCOME")]
@@ -69,7 +69,7 @@ pub struct FilterArgs {
     #[arg(long, value_name = "SEVERITY")]
     severity: Option<String>,
     /// Account name; can be repeated
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, visible_alias = "user", value_name = "NAME")]
     account: Vec<String>,
     /// Administrator name; can be repeated
     #[arg(long, value_name = "NAME")]

@@ -20,6 +20,8 @@ const TABLE_COLUMNS: [(&str, usize); 6] = [
 ];
 /// Width beyond which a value does not widen its column, in characters.
 const MAX_COLUMN_WIDTH: usize = 40;
+/// Length at which the last column of the table is cut off, in characters.
+const MAX_DETAILS_WIDTH: usize = 300;
 /// The fields that the last column of the table omits.
 const NOT_IN_DETAILS: &str = "id time local_time node number event severity outcome reason_code reason account actor \
     groups peer session service prev_hash hash";
@@ -146,6 +148,12 @@ fn details(event: &Value) -> String {
             .as_u64()
             .or(event["bytes"].as_u64().filter(|bytes| *bytes > 0));
         parts.extend(size.map(|size| format!("{size} bytes")));
+    } else if event["event"] == "catalog-changed" {
+        parts.push(format!(
+            "revision {}: {}",
+            plain(&event["revision"]),
+            changed_objects(event)
+        ));
     } else {
         let pair = |(name, value): (&String, &Value)| format!("{}={}", output::sanitize(name), plain(value));
         parts.extend(other_fields(event, NOT_IN_DETAILS).map(pair));
@@ -155,7 +163,35 @@ fn details(event: &Value) -> String {
             .is_string()
             .then(|| format!("({})", plain(&event["reason"]))),
     );
-    parts.join(" ")
+    let text = parts.join(" ");
+    match text.char_indices().nth(MAX_DETAILS_WIDTH) {
+        Some((end, _)) => format!("{}...", &text[..end]),
+        None => text,
+    }
+}
+
+/// Lists the objects of a `catalog-changed` event, each with the names of its changed fields.
+fn changed_objects(event: &Value) -> String {
+    fn items(list: &Value) -> impl Iterator<Item = &Value> {
+        list.as_array().into_iter().flatten()
+    }
+    let describe = |object: &Value| {
+        let object = plain(object);
+        let changes = items(&event["changes"])
+            .filter(|change| object.ends_with(&format!(" {} `{}`", plain(&change["kind"]), plain(&change["name"]))));
+        let fields = changes.flat_map(|change| {
+            let fields = items(&change["fields"]).map(|field| &field["field"]);
+            fields.chain(items(&change["secrets_changed"]))
+        });
+        let names: Vec<_> = fields
+            .map(|name| plain(name).trim_start_matches("spec.").to_owned())
+            .collect();
+        match names.is_empty() {
+            true => object,
+            false => format!("{object} ({})", names.join(", ")),
+        }
+    };
+    items(&event["objects"]).map(describe).collect::<Vec<_>>().join("; ")
 }
 
 fn csv_row(event: &Value) -> String {
@@ -190,6 +226,20 @@ mod tests {
              2027-01-31 12:00:00 UTC  n1      renamed          denied   alice     2001:db8::1   /a -> /b (no)\n\
              2027-01-31 12:00:00 UTC  n1      node-started     success  -         -             version=1\n"
         );
+    }
+
+    #[test]
+    fn details_name_the_changed_fields_and_are_bounded() {
+        let change = json!({ "kind": "account", "name": "a", "secrets_changed": ["password"],
+            "fields": [{ "field": "spec.enabled", "after": false }] });
+        let event = json!({ "event": "catalog-changed", "revision": 7, "changes": [change],
+            "objects": ["put account `a`", "retry dead letters of event-handler `a`: 2"] });
+        assert_eq!(
+            details(&event),
+            "revision 7: put account `a` (enabled, password); retry dead letters of event-handler `a`: 2"
+        );
+        let long = details(&json!({ "query": "é".repeat(1000) }));
+        assert_eq!(long.chars().count(), MAX_DETAILS_WIDTH + "...".len());
     }
 
     #[test]

@@ -67,7 +67,7 @@ struct Selection {
     #[command(flatten)]
     target: NameArg,
     /// IDs of the events, from `dead-letter list`
-    #[arg(value_name = "ID", required_unless_present = "all")]
+    #[arg(value_name = "ID")]
     ids: Vec<String>,
     /// Select all dead letters of the handler
     #[arg(long, conflicts_with = "ids")]
@@ -79,21 +79,27 @@ pub fn customize(extension: &mut Extension) {
     extension.verbs = CustomVerbs::of::<EventHandlerCommand>();
     extension.add_status = |context, handlers| Box::pin(add_status(context, handlers));
     extension.rows = |mut row| {
-        row["last_error"] = describe_error(&row["status"]["last_error"]);
+        row["last_error"] = describe_error(&row["status"]);
         vec![row]
     };
     extension.describe = |fields| {
         let mut status = fields["status"].take();
-        status["last_error"] = describe_error(&status["last_error"]);
+        status["last_error"] = describe_error(&status);
         for field in ["state", "backlog", "lag", "dead_letters", "last_error", "nodes"] {
             fields[field] = status[field].take();
         }
     };
 }
 
-fn describe_error(error: &Value) -> Value {
+fn describe_error(status: &Value) -> Value {
+    let error = &status["last_error"];
+    let prefix = if status["state"] == "running" {
+        "recovered: "
+    } else {
+        ""
+    };
     let [message, node, at] = ["message", "node", "at"].map(|field| format_scalar(&error[field]));
-    json!(error.is_object().then(|| format!("{message} ({node}, {at})")))
+    json!(error.is_object().then(|| format!("{prefix}{message} ({node}, {at})")))
 }
 
 async fn add_status(context: &Context, handlers: &mut [Value]) -> Result<(), CliError> {
@@ -118,6 +124,11 @@ impl Run for EventHandlerCommand {
                 let letters = &context.client.get(&path).await?.body["dead_letters"];
                 let rows = letters.as_array().map_or(&[][..], Vec::as_slice);
                 output::print_rows(context.format, DEAD_LETTER_COLUMNS, rows, letters)
+            }
+            Self::DeadLetter(DeadLetterCommand::Retry(selection) | DeadLetterCommand::Discard { selection, .. })
+                if selection.ids.is_empty() && !selection.all =>
+            {
+                Err(CliError::usage("give the IDs from `dead-letter list`, or --all"))
             }
             Self::DeadLetter(DeadLetterCommand::Retry(selection)) => {
                 selection
@@ -173,4 +184,17 @@ async fn test(context: &Context, target: &NameArg) -> Result<(), CliError> {
     Err(CliError::failed(format!(
         "{node} failed to deliver the sample event: {error}"
     )))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn error_of_a_running_handler_is_marked_as_recovered() {
+        let error = json!({ "message": "refused", "node": "n1", "at": "then" });
+        let describe = |state: &str| describe_error(&json!({ "state": state, "last_error": error }));
+        assert_eq!(describe("failing"), "refused (n1, then)");
+        assert_eq!(describe("running"), "recovered: refused (n1, then)");
+    }
 }

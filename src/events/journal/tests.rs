@@ -228,7 +228,13 @@ fn flood_of_failed_or_large_file_events_leaves_room_for_others() {
     journal.flush();
     let last = read_chain(dir.path()).pop().unwrap();
     assert!(last.line().contains("/ordinary"), "{last:?}");
-    assert_eq!(read_chain(dir.path()).iter().filter(|record| record.line().contains("file-deleted")).count(), 1);
+    assert_eq!(
+        read_chain(dir.path())
+            .iter()
+            .filter(|record| record.line().contains("file-deleted"))
+            .count(),
+        1
+    );
 }
 
 #[test]

@@ -23,14 +23,14 @@ pub enum ResolveError {
     )]
     MetadataName(IpAddr),
     /// The address is not public, and the configuration allows only public ones.
-    #[error("{0} is not a public address; if it is intended, set `allow_private_network`")]
+    #[error("{0} is not a public address; if it is intended, set `allow_private_network` to true")]
     Private(IpAddr),
     /// A cloud metadata service may have the address.
     #[error("{0} is a link-local or cloud metadata address, which is never allowed")]
     Metadata(IpAddr),
     /// A proxy would choose the address, and the configuration allows only public ones.
     #[error(
-        "the proxy might connect to a private address; use an https:// URL whose host this node can resolve, or set `allow_private_network`"
+        "the proxy might connect to a private address; use an https:// URL whose host this node can resolve, or set `allow_private_network` to true"
     )]
     UncheckedProxy,
 }

@@ -43,6 +43,12 @@ fn omitted_secret_depends_on_current_object() {
 }
 
 #[test]
+fn script_with_windows_line_endings_is_accepted() {
+    let spec = json!({ "source": "#!/bin/sh\r\ntrue\r\n" });
+    build_one(&TestNode::new(), Kind::Script, "a", spec).unwrap();
+}
+
+#[test]
 fn specs_round_trip() {
     let node = TestNode::new();
     let key_line = public_key();

@@ -31,7 +31,7 @@ pub enum ActionSpec {
     Syslog(SyslogAction),
     /// Insert into an SQL database.
     Database(DatabaseAction),
-    /// Write to a file or to standard output.
+    /// Write to a file in the node's `output_dir`, or to standard output.
     File(FileAction),
     /// Run a script.
     Script(ScriptAction),

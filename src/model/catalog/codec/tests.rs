@@ -537,6 +537,11 @@ fn stored_pattern_over_compile_limit_stays_readable() {
 #[test]
 fn pinned_default_values_are_unchanged() {
     fn collect(node: &serde_json::Value, path: &str, found: &mut serde_json::Map<String, serde_json::Value>) {
+        for variant in node["anyOf"].as_array().into_iter().flatten() {
+            if let Some((_, tag)) = schema::tag(variant) {
+                collect(variant, &format!("{path}.{tag}"), found);
+            }
+        }
         for (name, field) in schema::properties(node) {
             let path = format!("{path}.{name}");
             if let Some(default) = field.get("default").filter(|default| !default.is_object()) {

@@ -58,10 +58,11 @@ pub struct EventFilter {
     /// Only events of the members of these groups.
     #[schemars(length(max = MAX_FILTER_VALUES), extend("uniqueItems" = true))]
     pub groups: Vec<Ref<Group>>,
-    /// Only events whose virtual path matches this glob, such as `**/*.csv` or `/in/*`.
+    /// Only events about these files of clients: a virtual path and everything below it (`/in`), a name in any folder
+    /// (`*.csv`), or a glob for the entire path (`/in/*.csv`). It does not set where an action writes.
     #[schemars(extend("format" = "glob"))]
     pub path: Option<String>,
-    /// Only events whose entire virtual path matches this regular expression.
+    /// Only events whose entire virtual path matches this regular expression, such as `.*\.csv`.
     #[schemars(extend("format" = "byte-regex"))]
     pub path_regex: Option<String>,
     /// Only events of these protocols, such as `sftp`.
@@ -107,7 +108,7 @@ Example:
     };
 
     fn validate(&mut self) -> Result<(), FieldError> {
-        let glob = self.filter.path.as_deref();
+        let glob = self.filter.path.as_deref().filter(|glob| glob.contains('/'));
         if let Some(glob) = glob.filter(|glob| !glob.starts_with(['/', '{']) && !glob.starts_with("**")) {
             let reason = format!("never matches, because paths begin with a slash; for any folder, use **/{glob}");
             return Err(FieldError::new("filter.path", reason));

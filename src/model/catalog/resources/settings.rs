@@ -61,7 +61,7 @@ pub struct Settings {
 pub struct AuditSettings {
     /// What a node does with file operations while it cannot write its journal.
     pub on_failure: AuditFailurePolicy,
-    /// Events are deleted after this time. The default is 13 months.
+    /// Events are deleted after this time, such as 90d. The default of 397 days covers 13 months.
     #[default(TimeSpan::days(397))]
     #[schemars(extend("x-min" = "1d", "x-max" = "36500d"))]
     pub max_age: TimeSpan,
