@@ -4,7 +4,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use argosy_audit::verify::Report;
-use argosy_audit::verify::files::{self, JOURNALS_FOLDER, MANIFEST_NAME, MAX_MANIFEST_BYTES, Manifest};
+use argosy_audit::verify::files::{self, FolderError, JOURNALS_FOLDER, MANIFEST_NAME, MAX_MANIFEST_BYTES, Manifest};
 use argosy_events::JournalId;
 use bytes::Bytes;
 use clap::Subcommand;
@@ -63,13 +63,17 @@ pub fn run(global: &GlobalArgs, command: &AuditCommand) -> Result<(), CliError> 
         AuditCommand::Verify { folders, journal } => {
             let report = match folders.is_empty() {
                 true => sys::runtime()?.block_on(verify_online(&global.client()?, journal.as_ref()))?,
-                false => files::verify_folders(folders, journal.as_ref()).map_err(CliError::other)?,
+                false => files::verify_folders(folders, journal.as_ref()).map_err(|error| match error {
+                    FolderError::File(_) | FolderError::Empty(_) => CliError::usage(error.to_string()),
+                    FolderError::Read(..) => CliError::new(Exit::Partial, error.to_string()),
+                    FolderError::Manifest(..) => CliError::other(error),
+                })?,
             };
             if let Some(journal) = journal.as_ref().filter(|_| report.journals == 0) {
                 let message = format!("journal {journal} was not found; run `argosy audit status` to see the IDs");
                 return Err(CliError::failed(message));
             }
-            print_report(global.output, &report)
+            print_report(global.output, &report, folders.is_empty())
         }
         AuditCommand::Export { folder } => sys::runtime()?.block_on(export(&global.client()?, folder, global.output)),
     }
@@ -172,14 +176,21 @@ async fn verify_online(client: &Client, journal: Option<&JournalId>) -> Result<R
     download.read_json().await
 }
 
-fn print_report(format: Format, report: &Report) -> Result<(), CliError> {
+fn print_report(format: Format, report: &Report, is_online: bool) -> Result<(), CliError> {
     let ids = |journal: &str, first: u64, last: u64| match first == last {
         true => format!("{journal}-{first}"),
         false => format!("{journal}-{first} to {last}"),
     };
     let mut lines = Vec::new();
     for gap in &report.gaps {
-        lines.push(format!("declared gap: {}", ids(&gap.journal, gap.first, gap.last)));
+        let meaning = match gap.reason_code.as_str() {
+            "unclean-stop" => "numbers skipped after an unclean stop, not a count of lost events",
+            _ => "events that the node could not store",
+        };
+        lines.push(format!(
+            "declared gap: {}: {meaning}",
+            ids(&gap.journal, gap.first, gap.last)
+        ));
     }
     for finding in &report.findings {
         let kind = output::format_scalar(&json!(finding.kind));
@@ -197,7 +208,10 @@ fn print_report(format: Format, report: &Report) -> Result<(), CliError> {
     ));
     output::print_message(format, &lines.join("\n"), &json!(report))?;
     if report.finding_count() > 0 {
-        let message = "the audit log failed verification; see docs/concepts/audit-log.md#resolving-a-conflict";
+        let message = match is_online {
+            true => "the audit log failed verification; see docs/concepts/audit-log.md#resolving-a-conflict",
+            false => "the files failed verification; check them against another export or a copy on a node",
+        };
         Err(CliError::failed(message))
     } else if !report.unchecked.is_empty() {
         Err(CliError::new(Exit::Partial, "the verification is incomplete"))

@@ -605,6 +605,14 @@ events! {
     AuditVerificationFailed {
         findings: u64,
     },
+    /// Another program replaced, renamed, deleted or resized a journal file that this node was writing. `restored` tells
+    /// whether the file has all its records again.
+    #[event(153, "audit-file-altered", Critical, JournalFailed)]
+    AuditFileAltered {
+        #[serde(serialize_with = "json::truncated")]
+        file: String,
+        restored: bool,
+    },
     /// The node `target` has not responded to this node for several seconds. Recorded once per outage.
     #[event(135, "peer-down", Error, Unreachable)]
     PeerDown {

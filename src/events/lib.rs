@@ -23,7 +23,7 @@ pub use counters::Counters;
 pub use event::{EVENT_NAMES, Event};
 pub use file::{ArrivalRoute, FileDetails, FileOperation, FileVerb};
 pub use hint::event_name_hint;
-pub use journal::{Journal, JournalError, JournalFailure, Stage};
+pub use journal::{AuditWarning, Journal, JournalError, JournalFailure, Stage};
 pub use reason::{EventOutcome, ReasonCode};
 pub use record::{ChainHash, Fields, Head, JournalId, Record, RecordError};
 pub use request::{AdminRequest, Requester};

@@ -2,7 +2,7 @@
 
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write};
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -89,10 +89,19 @@ pub(super) fn recover(dir: &Path) -> io::Result<(Vec<Segment>, Option<Record>)> 
     Ok((segments, None))
 }
 
+/// A change that another program has made to an open segment.
+#[derive(Debug)]
+pub(super) struct Alteration {
+    pub path: PathBuf,
+    /// Whether the file has all its records again.
+    pub is_restored: bool,
+}
+
 /// The segment that records are appended to.
 #[derive(Debug)]
 pub(super) struct OpenSegment {
     pub file: Arc<File>,
+    path: PathBuf,
     pub first: u64,
     pub bytes: u64,
     created_at: UnixMillis,
@@ -104,11 +113,12 @@ impl OpenSegment {
     /// Creates a segment and makes its name durable. An empty file that an earlier attempt has left is reused.
     pub(super) fn create(dir: &Path, first: u64, now: UnixMillis) -> io::Result<Self> {
         let path = dir.join(format!("events-{first:020}.jsonl"));
-        let file = OpenOptions::new().create(true).append(true).open(&path)?;
+        let file = OpenOptions::new().create(true).read(true).append(true).open(&path)?;
         sync_dir(dir)?;
         Ok(Self {
             bytes: file.metadata()?.len(),
             file: Arc::new(file),
+            path,
             first,
             created_at: now,
             needs_truncation: false,
@@ -121,6 +131,37 @@ impl OpenSegment {
         let age = u128::from(now.0.abs_diff(self.created_at.0));
         let bytes = self.bytes + pending as u64;
         bytes >= limits::MAX_FILE_BYTES || (bytes > 0 && age >= limits::MAX_FILE_AGE.as_millis())
+    }
+
+    /// Checks whether another program has replaced, renamed, deleted or resized the file, and restores it if the open
+    /// descriptor still has the records. Nothing may be appended to an altered segment.
+    pub(super) fn check(&mut self) -> io::Result<Option<Alteration>> {
+        self.finish_truncation()?;
+        let (open, named) = (self.file.metadata()?, ignore_missing(self.path.metadata())?);
+        let is_in_place = named.is_some_and(|named| (named.dev(), named.ino()) == (open.dev(), open.ino()));
+        if is_in_place && open.len() == self.bytes {
+            return Ok(None);
+        }
+        if !is_in_place {
+            let temporary = self.path.with_extension("new");
+            self.restore(&temporary)
+                .inspect_err(|_| drop(std::fs::remove_file(&temporary)))?;
+        }
+        let (path, is_restored) = (self.path.clone(), open.len() == self.bytes);
+        Ok(Some(Alteration { path, is_restored }))
+    }
+
+    fn restore(&self, temporary: &Path) -> io::Result<()> {
+        let dir = self.path.parent().ok_or(io::ErrorKind::NotFound)?;
+        create_dir(dir)?;
+        let (mut original, mut copy) = (&*self.file, File::create(temporary)?);
+        original.rewind()?;
+        io::copy(&mut original.take(self.bytes), &mut copy)?;
+        copy.sync_data()?;
+        // A file that has taken its place is evidence.
+        let _ = std::fs::hard_link(&self.path, self.path.with_extension("replaced"));
+        std::fs::rename(temporary, &self.path)?;
+        sync_dir(dir)
     }
 
     /// Appends all of `lines` or nothing.

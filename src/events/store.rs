@@ -9,6 +9,7 @@ use argosy_model::clock::UnixMillis;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use crate::journal::Shared;
 use crate::segments::{self, Cursor, OpenSegment, Segment, ignore_missing, list_segments};
 use crate::{Head, Journal, JournalError, JournalId, Record, limits};
 
@@ -83,6 +84,7 @@ pub struct JournalStore {
     local_dir: Arc<Path>,
     replicas_dir: Arc<Path>,
     extents: Arc<Extents>,
+    reporter: Option<Arc<Shared>>,
     /// The segments of the replicas that have been appended to. Held during every change to a journal's files.
     open_segments: Arc<Mutex<BTreeMap<JournalId, OpenSegment>>>,
 }
@@ -95,6 +97,7 @@ impl JournalStore {
             local_dir: journal.dir().into(),
             replicas_dir: replicas_dir.into(),
             extents: journal.extents(),
+            reporter: journal.reporter(),
             open_segments: Arc::default(),
         };
         let path = replicas_dir.to_owned();
@@ -243,9 +246,7 @@ impl JournalStore {
         // A replica is divided by the time of its records, so that history that arrives at once expires by day.
         let time = |record: &Record| record.time().unwrap_or(UnixMillis(0));
         while let Some(next) = rest.first() {
-            if let Some(segment) = open_segments.get_mut(id) {
-                segment.finish_truncation()?;
-            }
+            self.check_replica(&mut open_segments, id)?;
             let current = open_segments.remove(id);
             let segment = match current.filter(|segment| !segment.is_complete(0, time(next))) {
                 Some(segment) => segment,
@@ -272,6 +273,25 @@ impl JournalStore {
             self.extents.advance(id, segment.first, head, lines.len() as u64);
         }
         Ok(())
+    }
+
+    /// Reports and closes the open segment of a replica if another program has altered it.
+    fn check_replica(&self, open_segments: &mut BTreeMap<JournalId, OpenSegment>, id: &JournalId) -> io::Result<()> {
+        if let Some(segment) = open_segments.get_mut(id)
+            && let Some(alteration) = segment.check()?
+        {
+            open_segments.remove(id);
+            if let Some(reporter) = &self.reporter {
+                reporter.report_alteration(&alteration);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the lowest sequence number that has not expired. Waits for an expiry that is in progress.
+    pub fn first_retained(&self, id: &JournalId) -> u64 {
+        let _changing = self.open_segments.lock();
+        self.extent(id).map_or(u64::MAX, |extent| extent.first)
     }
 
     /// Deletes the segments whose records all have sequence numbers up to `through`. The segment with the head stays.
@@ -349,15 +369,21 @@ impl Reader {
         if self.after >= head {
             return Ok(Vec::new());
         }
+        let records = self.read_to(head, max_records, max_bytes)?;
+        if !records.is_empty() {
+            return Ok(records);
+        }
+        self.store
+            .check_replica(&mut self.store.open_segments.lock(), &self.id)?;
+        self.read_to(head, max_records, max_bytes)
+    }
+
+    fn read_to(&mut self, head: u64, max_records: usize, max_bytes: usize) -> io::Result<Vec<Record>> {
         let (mut records, mut bytes, mut after) = (Vec::new(), 0, self.after);
+        let mut may_be_stale = self.cursor.is_some();
         let mut cursor = match self.cursor.take() {
             Some(cursor) => Some(cursor),
-            None => self.open(|segments| {
-                segments
-                    .iter()
-                    .rposition(|segment| segment.first <= after + 1)
-                    .or(Some(0))
-            })?,
+            None => self.open_after(after)?,
         };
         cursor.as_mut().map(Cursor::refresh).transpose()?;
         while let Some(current) = &mut cursor
@@ -367,7 +393,11 @@ impl Reader {
         {
             let Some(record) = current.next_record()? else {
                 let finished = current.first;
-                cursor = self.open(|segments| segments.iter().position(|segment| segment.first > finished))?;
+                // The file may have been replaced or truncated since an earlier call opened it.
+                cursor = match std::mem::take(&mut may_be_stale) {
+                    true => self.open_after(after)?,
+                    false => self.open(|segments| segments.iter().position(|segment| segment.first > finished))?,
+                };
                 continue;
             };
             // Believing a damaged sequence number would hide all records up to that number.
@@ -383,6 +413,15 @@ impl Reader {
         }
         (self.after, self.cursor) = (after, cursor);
         Ok(records)
+    }
+
+    fn open_after(&self, after: u64) -> io::Result<Option<Cursor>> {
+        self.open(|segments| {
+            segments
+                .iter()
+                .rposition(|segment| segment.first <= after + 1)
+                .or(Some(0))
+        })
     }
 
     /// Opens the segment that `choose` selects, or the next that still exists, after the records that were read.

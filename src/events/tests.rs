@@ -455,6 +455,14 @@ fn node_events() -> Vec<(u32, &'static str, Event)> {
             Event::AuditVerificationFailed { findings: 1 },
         ),
         (
+            153,
+            "audit-file-altered",
+            Event::AuditFileAltered {
+                file: text(),
+                restored: true,
+            },
+        ),
+        (
             77,
             "node-demoted",
             Event::NodeDemoted {

@@ -12,8 +12,14 @@ fn search(cluster: &Cluster, node: usize, filter: &str, count: usize) -> Vec<Val
     let line = format!("events search -o json {filter}");
     eventually(&line, limits::START, || {
         let output = cluster.cli(node, &line.split(' ').collect::<Vec<_>>(), b"");
-        let events: Vec<Value> = output.stdout.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
-        (output.status.success() && events.len() == count).then_some(events).ok_or(output.combined())
+        let events: Vec<Value> = output
+            .stdout
+            .lines()
+            .map(|line| serde_json::from_str(line).unwrap())
+            .collect();
+        (output.status.success() && events.len() == count)
+            .then_some(events)
+            .ok_or(output.combined())
     })
 }
 
@@ -30,7 +36,10 @@ fn any_node_says_who_downloaded_a_file() {
     let question = format!("--type file-downloaded --path {name} --since 7d");
     for node in 0..3 {
         let event = &search(&cluster, node, &question, 1)[0];
-        assert_eq!((&event["account"], &event["node"]), (&json!(account.name), &json!("n2")));
+        assert_eq!(
+            (&event["account"], &event["node"]),
+            (&json!(account.name), &json!("n2"))
+        );
     }
     let transfers = format!("--type file-uploaded --type file-downloaded --path /{}", account.name);
     let both = search(&cluster, 2, &format!("{transfers} --oldest-first"), 2);
@@ -43,13 +52,19 @@ fn any_node_says_who_downloaded_a_file() {
 
     for (option, expected) in [("", format!("/{name} 5 bytes")), (" --csv", format!("\"/{name}\""))] {
         let line = format!("events search {question}{option}");
-        let text = cluster.cli(2, &line.split(' ').collect::<Vec<_>>(), b"").assert_ok().stdout;
+        let text = cluster
+            .cli(2, &line.split(' ').collect::<Vec<_>>(), b"")
+            .assert_ok()
+            .stdout;
         assert!(text.lines().count() == 2 && text.contains(&expected), "{text}");
     }
     let invalid = cluster.cli(0, &["events", "search", "--since", "yesterday"], b"");
     assert_eq!(invalid.status.code(), Some(2), "{}", invalid.combined());
     for query in ["after=x", "order=x", "type=x", "x=1"] {
-        cluster.api(0).get(&format!("/api/v1/events?{query}")).assert_problem(&[400]);
+        cluster
+            .api(0)
+            .get(&format!("/api/v1/events?{query}"))
+            .assert_problem(&[400]);
     }
 
     eventually("the search is recorded", limits::START, || {
@@ -63,7 +78,8 @@ fn auditor_follows_another_node_until_the_token_is_revoked() {
     let cluster = shared_cluster();
     let account = Account::create(&cluster);
     let (api, name) = (cluster.api(2), format!("auditor-{}", account.name));
-    api.put(&format!("/api/v1/administrators/{name}"), &json!({"role": "auditor"})).assert_ok();
+    api.put(&format!("/api/v1/administrators/{name}"), &json!({"role": "auditor"}))
+        .assert_ok();
     let token_path = format!("/api/v1/api-tokens/{name}");
     let created = api.put(&token_path, &json!({"administrator": name})).assert_ok().json();
 
@@ -106,7 +122,11 @@ fn search_works_without_a_quorum_and_names_the_lost_node() {
 
     assert_eq!(search(&cluster, 0, "--type node-started --node n2", 1), started);
     let output = cluster.cli(0, &["events", "search", "--node", "n2"], b"").assert_ok();
-    assert!(output.stderr.starts_with("warning: events of n2"), "{}", output.combined());
+    assert!(
+        output.stderr.starts_with("warning: events of n2"),
+        "{}",
+        output.combined()
+    );
     let page = cluster.api(0).get("/api/v1/events?node=n2").assert_ok().json();
     assert_eq!(page["missing"][0]["node"], "n2", "{page}");
 }

@@ -161,6 +161,11 @@ fn history_outlives_its_node_and_tampering_is_named() {
     assert_eq!(verify(&cluster, Some(&export)), (0, vec![]));
     let exported = export.join("journals").join(journal.as_str());
     assert_eq!(text(&exported), expected);
+    let file = list_segments(&exported).unwrap().remove(0).path;
+    let mut command = argosy();
+    command.args(["audit", "verify"]).arg(file);
+    let output = process::run(command, b"");
+    assert!(output.status.code() == Some(2) && output.combined().contains("is a file"));
     forge(&exported, "invoice-1", "invoice-2");
     let (code, findings) = verify(&cluster, Some(&export));
     assert!(code == 1 && findings[0].starts_with("rewritten export"), "{findings:?}");
@@ -171,6 +176,8 @@ fn history_outlives_its_node_and_tampering_is_named() {
         (1, vec![format!("changed n2 {changed}-{changed}")])
     );
     wait_for_text(&own_dir(&cluster, 0), "\"audit-verification-failed\"");
+    let status = cluster.cli(0, &["audit", "status"], b"").combined();
+    assert!(status.contains("the last verification failed"), "{status}");
     cluster.assert_no_panics();
 }
 
@@ -273,6 +280,16 @@ fn expiry_passes_verification_and_deletion_by_hand_does_not() {
     run_retention(&cluster, &|| cluster.nodes[0].start());
     wait_for_text(&own_dir(&cluster, 0), "\"through\":2,\"limit\":\"max_age\"");
     assert_eq!(sequences(&dir), [3, 4]);
+    for (since, warns) in [
+        (&["--since", "450d"][..], true),
+        (&["--since", "390d"], false),
+        (&[], false),
+    ] {
+        let output = cluster
+            .cli(0, &[&["events", "search"][..], since].concat(), b"")
+            .assert_ok();
+        assert_eq!(output.combined().contains("they have expired"), warns, "{since:?}");
+    }
 
     cluster.nodes[0].stop();
     assert_eq!(verify(&cluster, Some(&cluster.nodes[0].data_dir)), (0, vec![]));

@@ -11,7 +11,7 @@ use argosy_audit::inventory::{self, INVENTORY_ROUTE, Inventory, READ_ROUTE, Read
 use argosy_audit::verify::files::{ChunkReader, Manifest};
 use argosy_audit::verify::{JournalCopy, Report};
 use argosy_cluster::NodeId;
-use argosy_events::{Event, JournalId};
+use argosy_events::{AuditWarning, Event, JournalId};
 use argosy_model::catalog::checkpoints::CommittedJournals;
 use axum::Extension;
 use axum::body::Body;
@@ -203,7 +203,7 @@ async fn verify_cluster(api: Arc<AdminApi>, only: Option<JournalId>) -> io::Resu
     }
     let expired = api.cluster.view().operational.journals.clone();
 
-    let alive = Arc::new(());
+    let (alive, is_whole_log) = (Arc::new(()), only.is_none());
     let (is_alive, runtime, reader) = (Arc::downgrade(&alive), tokio::runtime::Handle::current(), api.clone());
     let read = move |node, request| {
         is_alive.upgrade().ok_or(io::ErrorKind::ConnectionAborted)?;
@@ -240,6 +240,11 @@ async fn verify_cluster(api: Arc<AdminApi>, only: Option<JournalId>) -> io::Resu
     let findings = report.finding_count();
     if findings > 0 {
         api.journal.record(Event::AuditVerificationFailed { findings });
+        let text = "the last verification failed; run `argosy audit verify`".to_owned();
+        api.journal.set_warning(AuditWarning::VerificationFailed, Some(text));
+    } else if is_whole_log && report.unchecked.is_empty() {
+        api.journal.set_warning(AuditWarning::VerificationFailed, None);
+        api.journal.set_warning(AuditWarning::FileAltered, None);
     }
     Ok(report)
 }

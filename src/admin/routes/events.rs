@@ -7,6 +7,7 @@ use std::sync::Arc;
 use argosy_audit::{Filter, FilterError, FollowCursor, Follower, Page, Search, SearchError};
 use argosy_events::{Event, Record};
 use argosy_model::catalog::AdminRole;
+use argosy_model::clock::UnixMillis;
 use axum::Extension;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
@@ -38,10 +39,12 @@ pub fn routes() -> Vec<Route> {
         Filter::PARAMETERS.into_iter().fold(doc, add)
     };
     let since = json!({ "type": ["string", "null"], "format": "date-time" });
-    let missing = object_schema(&[("node", text()), ("since", since), ("reason", text())]);
+    let missing = object_schema(&[("node", text()), ("since", since.clone()), ("reason", text())]);
     let page = object_schema(&[
         ("events", array_schema(type_schema("object"))),
         ("missing", array_schema(missing)),
+        ("damaged", array_schema(text())),
+        ("expired_until", since),
         ("next", json!({ "type": ["string", "null"] })),
     ]);
     let order = json!({ "type": "string", "enum": ["newest", "oldest"], "default": "newest" });
@@ -85,8 +88,9 @@ async fn get_events(
     // The records are passed on byte for byte, so that their hashes can be checked.
     let events: Vec<_> = page.events.iter().map(Record::line).collect();
     let (missing, next) = (json!(page.missing), json!(page.next.map(|next| next.to_string())));
+    let (damaged, expired) = (json!(page.damaged), json!(page.expired_until));
     let body = format!(
-        "{{\"events\":[{}],\"missing\":{missing},\"next\":{next}}}\n",
+        "{{\"events\":[{}],\"missing\":{missing},\"damaged\":{damaged},\"expired_until\":{expired},\"next\":{next}}}\n",
         events.join(",")
     );
     Ok(([(header::CONTENT_TYPE, "application/json")], body).into_response())
@@ -97,7 +101,16 @@ pub async fn search(api: Arc<AdminApi>, caller: Caller, parameters: Parameters) 
     caller.require_role(AdminRole::Auditor)?;
     let search = parse_search(&api, &parameters)?;
     propose::run_to_completion(async move {
+        let (filter, max_age) = (search.filter.clone(), api.cluster.view().audit_settings().max_age.0);
+        let max_age = i64::try_from(max_age.as_millis()).unwrap_or(i64::MAX);
+        let retained_from = UnixMillis(api.clock.now().0.saturating_sub(max_age));
         let page = api.audit()?.index.search(search).await.map_err(Problem::from);
+        let page = page.map(|page| Page {
+            expired_until: page
+                .expired_until
+                .filter(|time| filter.reaches_expired(*time, retained_from)),
+            ..page
+        });
         record(&api, &caller, "search", &parameters, &page);
         page
     })

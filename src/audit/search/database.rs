@@ -182,6 +182,10 @@ impl Writer {
         }
         let mut reader = store.reader(&journal.id, indexed);
         let records = reader.read(limits::INDEX_BATCH_RECORDS, limits::MAX_READ_BYTES)?;
+        // The writer restores a file that another program has removed, and adds more records in any case.
+        if records.is_empty() && journal.id == store.local() {
+            return Ok(false);
+        }
         // Without records, everything up to the head is damaged or has expired.
         let sequence = records.last().map_or(head, Record::sequence);
         let time = records.last().and_then(Record::time).map(|time| time.0);

@@ -78,6 +78,12 @@ impl Filter {
         ("id", "The ID of an event."),
     ];
 
+    /// Returns whether the period includes events that have expired, the newest of them at `expired_until`. A period
+    /// without a start begins at `retained_from`, unless it ends before that.
+    pub fn reaches_expired(&self, expired_until: UnixMillis, retained_from: UnixMillis) -> bool {
+        self.since.unwrap_or(retained_from) <= expired_until || self.until.is_some_and(|until| until <= expired_until)
+    }
+
     /// Parses pairs of a name and a value. Durations count back from `now`.
     ///
     /// Repeated values of a parameter are alternatives, except that times, `address`, `path` and `id` take only one.

@@ -43,3 +43,5 @@ pub const FOLLOW_BATCH_RECORDS: usize = 500;
 pub const FOLLOW_BATCH_BYTES: usize = 256 * 1024;
 /// Time for which new records accumulate before a follower reads them.
 pub const FOLLOW_INTERVAL: Duration = Duration::from_millis(50);
+/// Number of changed or absent records that one page names.
+pub const MAX_DAMAGED: usize = 100;

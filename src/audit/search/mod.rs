@@ -199,7 +199,9 @@ impl AuditIndex {
             database::check_exists(&index.path)?;
             let db = Connection::open_with_flags(&index.path, OpenFlags::SQLITE_OPEN_READ_ONLY)?;
             let _ = send_interrupt.send(db.get_interrupt_handle());
-            search.run(&db, &index.store, Instant::now() + limits::PAGE_TIME)
+            let page = search.run(&db, &index.store, Instant::now() + limits::PAGE_TIME)?;
+            let expired_until = index.path.parent().and_then(crate::expired_until);
+            Ok(Page { expired_until, ..page })
         });
         let Ok(result) = timeout(limits::SEARCH_TIMEOUT, task).await else {
             if let Ok(handle) = interrupt.try_recv() {

@@ -6,6 +6,7 @@ use std::str::FromStr;
 use std::time::Instant;
 
 use argosy_events::{JournalId, JournalStore, Record};
+use argosy_model::clock::UnixMillis;
 use rusqlite::types::Value;
 use rusqlite::{Connection, params_from_iter};
 
@@ -36,6 +37,10 @@ pub struct Page {
     pub next: Option<Cursor>,
     /// The nodes whose events may be missing.
     pub missing: Vec<MissingEvents>,
+    /// The IDs of the first records that might match, but were changed or removed. They are not in `events`.
+    pub damaged: Vec<String>,
+    /// The time of the newest event that has expired on this node.
+    pub expired_until: Option<UnixMillis>,
 }
 
 /// The position of an event in the order of results, which is the same on every node. Written as `MILLISECONDS_ID`.
@@ -136,7 +141,7 @@ impl Search {
                 batch.push(candidate);
                 pending = next_candidate()?;
             }
-            for (position, record) in self.read_matches(store, &mut batch)? {
+            for (position, record) in self.read_matches(store, &mut batch, &mut page.damaged)? {
                 if page.events.len() >= self.limit || bytes >= limits::MAX_PAGE_BYTES {
                     return Ok(page);
                 }
@@ -162,21 +167,39 @@ impl Search {
     }
 
     /// Reads `candidates` from the journals, and returns those that match in the order of the results.
-    fn read_matches(&self, store: &JournalStore, candidates: &mut [Cursor]) -> io::Result<Vec<(Cursor, Record)>> {
+    fn read_matches(
+        &self,
+        store: &JournalStore,
+        candidates: &mut [Cursor],
+        damaged: &mut Vec<String>,
+    ) -> io::Result<Vec<(Cursor, Record)>> {
         candidates.sort_by(|left, right| (&left.journal, left.sequence).cmp(&(&right.journal, right.sequence)));
         let mut matches = Vec::new();
         for group in candidates.chunk_by(|left, right| left.journal == right.journal) {
+            let mut is_intact = vec![false; group.len()];
             store.look_up(
                 &group[0].journal,
                 group.iter().map(|candidate| candidate.sequence),
                 |record| {
                     if let Ok(index) = group.binary_search_by_key(&record.sequence(), |candidate| candidate.sequence)
-                        && self.filter.matches(&record)
+                        && record.has_valid_hash()
                     {
-                        matches.push((group[index].clone(), record));
+                        is_intact[index] = true;
+                        if self.filter.matches(&record) {
+                            matches.push((group[index].clone(), record));
+                        }
                     }
                 },
             )?;
+            if is_intact.contains(&false) {
+                let first = store.first_retained(&group[0].journal);
+                let lost = group
+                    .iter()
+                    .zip(is_intact)
+                    .filter(|(at, is_intact)| !is_intact && at.sequence >= first);
+                damaged.extend(lost.map(|(at, _)| format!("{}-{}", at.journal, at.sequence)));
+                damaged.truncate(limits::MAX_DAMAGED);
+            }
         }
         matches.sort_by(|left, right| self.compare(&left.0, &right.0));
         Ok(matches)

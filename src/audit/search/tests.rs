@@ -89,6 +89,7 @@ impl Fixture {
     async fn find(&self, query: &str) -> Vec<u64> {
         let page = self.index.search(search(query)).await.unwrap();
         assert_eq!((page.next, page.missing), (None, Vec::new()), "{query}");
+        assert!(page.damaged.is_empty(), "{query}");
         sequences(&page.events)
     }
 }
@@ -389,4 +390,35 @@ async fn follower_starts_now_or_earlier_and_resumes() {
         followers.push(follow("", None).await.unwrap());
     }
     assert!(matches!(follow("", None).await, Err(SearchError::Busy(_))));
+}
+
+#[tokio::test]
+async fn changed_and_removed_records_are_named_instead_of_returned() {
+    let node = Fixture::new();
+    node.append("a", (0..3).map(|_| (NOW, json!({ "account": "demo" }))));
+    node.update().await;
+    let path = node.store.segments(&journal_id("a")).unwrap().remove(0).path;
+    let text = std::fs::read_to_string(&path).unwrap();
+    std::fs::write(path, text.split_once('\n').unwrap().1.replacen("demo", "evil", 1)).unwrap();
+    let page = node.index.search(search("account=demo")).await.unwrap();
+    assert_eq!(sequences(&page.events), [3]);
+    assert_eq!(page.damaged, ["a-0123456789ab-1", "a-0123456789ab-2"]);
+    let page = node.index.search(search("id=a-0123456789ab-2")).await.unwrap();
+    assert_eq!((page.events.len(), page.damaged.len()), (0, 1));
+}
+
+#[test]
+fn only_early_expiry_concerns_a_period_without_a_start() {
+    let ago = |days| UnixMillis(NOW - days * DAY);
+    for (query, expired, expected) in [
+        ("since=7d", 1, true),
+        ("since=7d", 8, false),
+        ("", 1, true),
+        ("", 31, false),
+        ("since=40d", 31, true),
+        ("until=40d", 31, true),
+    ] {
+        let reaches = filter(query).unwrap().reaches_expired(ago(expired), ago(30));
+        assert_eq!(reaches, expected, "{query} {expired}");
+    }
 }

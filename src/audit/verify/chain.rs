@@ -75,10 +75,11 @@ impl ChainCheck {
         self.current.as_ref().map(|entry| entry.record.sequence())
     }
 
-    /// Returns the first sequence number that the current record declares as lost.
-    pub(super) fn first_lost(&self) -> Option<u64> {
+    /// Returns the first sequence number that the current record declares as lost, and its reason code.
+    pub(super) fn first_lost(&self) -> Option<(u64, String)> {
         let entry = self.current.as_ref()?;
-        (entry.start < entry.record.sequence()).then_some(entry.start)
+        let code = || entry.record.fields().map(|fields| fields.reason_code.into_owned());
+        (entry.start < entry.record.sequence()).then(|| (entry.start, code().unwrap_or_default()))
     }
 
     /// Returns what this copy claims about record `sequence`: its text without the hashes, or an empty text if it is
@@ -116,7 +117,7 @@ impl ChainCheck {
         }
         let Some((sequence, record)) = self.window.pop_first() else {
             if self.position < self.end {
-                let detail = "the journal is known to have reached the last of these";
+                let detail = "the copy ends earlier than the journal is known to";
                 self.report(report, FindingKind::CutOff, self.position + 1, self.end, detail);
             }
             self.current = None;
@@ -132,8 +133,8 @@ impl ChainCheck {
         }
         if start.saturating_sub(1) > self.position {
             let detail = match previous {
-                Some(_) => "the sequence skips these, and no event declares them as lost",
-                None => "the copy starts after these, and they have not expired",
+                Some(_) => "absent, and not declared as lost",
+                None => "absent at the start of the copy, and not expired",
             };
             self.report(report, FindingKind::Removed, self.position + 1, start - 1, detail);
         } else if let (Some(previous), Some(hash)) = (previous, self.previous_hash)
@@ -166,7 +167,7 @@ impl ChainCheck {
             } else if checkpoint.sequence >= start && !self.is_explained {
                 self.is_explained = true;
                 let first = self.confirmed.saturating_add(1).min(checkpoint.sequence);
-                let detail = "the hash of the last of these does not match its checkpoint";
+                let detail = "the hash chain does not match the checkpoint";
                 self.report(report, FindingKind::Rewritten, first, checkpoint.sequence, detail);
             }
         }

@@ -111,6 +111,8 @@ pub enum FolderError {
     Manifest(PathBuf, #[source] serde_json::Error),
     #[error("{} has no journals; pass an export, a data directory or a folder of journal files", .0.display())]
     Empty(PathBuf),
+    #[error("{} is a file; pass the export, data directory or folder that contains it", .0.display())]
+    File(PathBuf),
 }
 
 /// Verifies exports, data directories or folders of journal files, and compares them with each other. With `only`,
@@ -119,6 +121,9 @@ pub fn verify_folders(folders: &[PathBuf], only: Option<&JournalId>) -> Result<R
     let mut report = Report::default();
     let mut journals = BTreeMap::<JournalId, (Vec<JournalCopy>, Vec<Head>)>::new();
     for folder in folders {
+        if folder.is_file() {
+            return Err(FolderError::File(folder.clone()));
+        }
         let location = folder.display().to_string();
         let audit_dir = Some(folder.join("audit")).filter(|dir| dir.is_dir());
         let audit_dir = audit_dir.as_deref().unwrap_or(folder);

@@ -77,6 +77,8 @@ pub struct Gap {
     pub first: u64,
     /// The last sequence number.
     pub last: u64,
+    /// The event's reason code. With `unclean-stop`, the size of the gap is not the number of lost events.
+    pub reason_code: String,
 }
 
 /// The result of a verification.
@@ -124,11 +126,16 @@ impl Report {
             self.records += 1;
             self.compare(&mut checks, sequence);
             let mut lost = checks.iter().filter(|check| check.sequence() == Some(sequence));
-            if let Some(first) = lost.find_map(ChainCheck::first_lost)
+            if let Some((first, reason_code)) = lost.find_map(ChainCheck::first_lost)
                 && self.gaps.len() < MAX_LISTED
             {
                 let (journal, last) = (journal.to_string(), sequence - 1);
-                self.gaps.push(Gap { journal, first, last });
+                self.gaps.push(Gap {
+                    journal,
+                    first,
+                    last,
+                    reason_code,
+                });
             }
             for check in checks.iter_mut().filter(|check| check.sequence() == Some(sequence)) {
                 check.advance(self);

@@ -180,6 +180,7 @@ async fn search(
     mut printer: Printer,
 ) -> Result<(), CliError> {
     let (mut after, mut warned) = (None, Vec::new());
+    let (mut has_expired, mut has_damaged) = (false, false);
     while remaining > 0 {
         let mut query = query.to_vec();
         query.push(format!("limit={}", remaining.min(limits::PAGE_SIZE)));
@@ -192,6 +193,17 @@ async fn search(
         let events = page["events"].as_array().map_or(&[][..], Vec::as_slice);
         let is_open = printer.print(events)?;
         warn_about_missing(&page, &mut warned);
+        if page["expired_until"].is_string() && !std::mem::replace(&mut has_expired, true) {
+            let time = output::format_scalar(&page["expired_until"]);
+            eprintln!("warning: events up to {time} may be missing: they have expired on this node");
+        }
+        if page["damaged"][0].is_string() && !std::mem::replace(&mut has_damaged, true) {
+            let id = output::format_scalar(&page["damaged"][0]);
+            eprintln!(
+                "warning: events that were changed or removed on this node are not shown, such as {id}; \
+                 run `argosy audit verify`"
+            );
+        }
         remaining = remaining.saturating_sub(events.len());
         match page["next"].as_str() {
             Some(next) if is_open => after = Some(format!("after={}", percent_encode(next))),

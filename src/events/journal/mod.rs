@@ -5,7 +5,7 @@
 
 mod writer;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::fs::{File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -19,6 +19,7 @@ use tokio::sync::Notify;
 use self::writer::Writer;
 use crate::counters::Counters;
 use crate::metrics::Metrics;
+use crate::segments::Alteration;
 use crate::store::Extents;
 use crate::timestamp::TimestampFormatter;
 use crate::{Event, EventOutcome, Head, JournalExtent, JournalId, json, limits, segments};
@@ -45,6 +46,17 @@ pub enum JournalFailure {
     Dropped,
 }
 
+/// The subject of a warning about the audit log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum AuditWarning {
+    /// Another program has changed a file that was being written.
+    FileAltered,
+    /// A verification had findings.
+    VerificationFailed,
+    /// Events were deleted before they reached `audit.max_age`.
+    EarlyExpiry,
+}
+
 /// A cheaply cloneable handle to the event journal. Dropping the last handle [stops](Self::stop) it.
 ///
 /// The default journal counts events without writing them, which is useful in tests.
@@ -63,7 +75,7 @@ struct OpenJournal {
 
 /// What the handles and the two threads share.
 #[derive(Debug)]
-struct Shared {
+pub(crate) struct Shared {
     id: JournalId,
     dir: PathBuf,
     node: String,
@@ -71,6 +83,7 @@ struct Shared {
     timestamps: TimestampFormatter,
     counters: Arc<Counters>,
     extents: Arc<Extents>,
+    warnings: Mutex<BTreeMap<AuditWarning, (Instant, String)>>,
     state: Mutex<State>,
     wake_writer: Condvar,
     wake_syncer: Condvar,
@@ -247,6 +260,23 @@ impl Journal {
         self.shared()?.state.lock().failure()
     }
 
+    /// Sets a warning for [`limits::WARNING_LIFETIME`], or with `None` removes it.
+    pub fn set_warning(&self, subject: AuditWarning, text: Option<String>) {
+        let Some(shared) = self.shared() else { return };
+        match text {
+            Some(text) => shared.warnings.lock().insert(subject, (Instant::now(), text)),
+            None => shared.warnings.lock().remove(&subject),
+        };
+    }
+
+    /// Returns the current warnings.
+    pub fn warnings(&self) -> Vec<String> {
+        let warnings = self.shared().map(|shared| shared.warnings.lock().clone());
+        let warnings = warnings.unwrap_or_default().into_values();
+        let current = warnings.filter(|(at, _)| at.elapsed() < limits::WARNING_LIFETIME);
+        current.map(|(_, text)| text).collect()
+    }
+
     /// Waits until all events recorded so far have reached `stage`.
     ///
     /// # Errors
@@ -294,6 +324,11 @@ impl Journal {
         self.shared().map(|shared| shared.extents.clone()).unwrap_or_default()
     }
 
+    /// Returns a handle that does not keep the journal running.
+    pub(crate) fn reporter(&self) -> Option<Arc<Shared>> {
+        self.open.as_ref().map(|open| open.shared.clone())
+    }
+
     fn shared(&self) -> Option<&Shared> {
         self.open.as_ref().map(|open| &*open.shared)
     }
@@ -336,6 +371,7 @@ impl OpenJournal {
             timestamps: TimestampFormatter::default(),
             counters,
             extents,
+            warnings: Mutex::default(),
             state: Mutex::new(State {
                 written: progress.clone(),
                 synced: progress,
@@ -377,6 +413,39 @@ impl Drop for OpenJournal {
 impl Shared {
     fn render(&self, event: &Event) -> serde_json::Result<Vec<u8>> {
         json::render(&self.node, &self.timestamps.format(self.clock.now()), event)
+    }
+
+    /// Logs and counts an alteration, sets its warning, and returns its event for writing.
+    fn note_alteration(&self, alteration: &Alteration) -> serde_json::Result<Vec<u8>> {
+        let (file, restored) = (alteration.path.display().to_string(), alteration.is_restored);
+        let result = if restored {
+            "was restored"
+        } else {
+            "may have lost records"
+        };
+        let text = format!("{file} was altered by another program and {result}; run `argosy audit verify`");
+        tracing::error!(%file, restored, "another program has altered a file of the audit log");
+        self.warnings
+            .lock()
+            .insert(AuditWarning::FileAltered, (Instant::now(), text));
+        let event = Event::AuditFileAltered { file, restored };
+        self.counters.journal_failed();
+        self.counters.count(&event);
+        self.render(&event)
+    }
+
+    /// Reports the alteration of a replica.
+    pub(crate) fn report_alteration(&self, alteration: &Alteration) {
+        let Ok(body) = self.note_alteration(alteration) else {
+            return;
+        };
+        let mut state = self.state.lock();
+        if !state.is_stopped && state.queued_bytes < limits::MAX_QUEUE_BYTES {
+            state.queued_bytes += body.capacity();
+            state.queue.push_back(Entry::Event(body));
+            state.queued += 1;
+            self.wake_writer.notify_one();
+        }
     }
 
     /// Returns the result of waiting for `target` entries to reach `stage`, or `None` if it is not known yet.

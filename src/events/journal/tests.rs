@@ -400,3 +400,51 @@ fn replica_accepts_only_its_chain_and_recovers_from_torn_line() {
     store.remove_replica(&id).unwrap();
     assert_eq!((store.extent(&id), open_store().extent(&id)), (None, None));
 }
+
+#[test]
+fn journal_and_replica_continue_after_another_program_alters_their_file() {
+    type Alter = fn(&Path) -> io::Result<()>;
+    let replace: Alter = |path| {
+        let text = std::fs::read_to_string(path)?;
+        std::fs::remove_file(path)?;
+        std::fs::write(path, text.split_once('\n').unwrap().1)
+    };
+    let cases: [(Alter, bool); 4] = [
+        (replace, true),
+        (|path| std::fs::rename(path, path.with_extension("1")), true),
+        (|path| std::fs::remove_dir_all(path.parent().unwrap()), true),
+        (|path| File::options().write(true).open(path)?.set_len(20), false),
+    ];
+    for (alter, restored) in cases {
+        let dir = TempDir::new().unwrap();
+        let nodes = ["a", "b"].map(|name| {
+            let journal = open(&dir.path().join(name).join("events"));
+            let store = JournalStore::open(&journal, &dir.path().join(name).join("replicas")).unwrap();
+            (journal, store)
+        });
+        let [(journal, source), (_, replica)] = &nodes;
+        let id = source.local();
+        let (mut sender, mut handler) = (source.reader(&id, 0), replica.reader(&id, 0));
+        let mut replicate = || {
+            record(journal, 3);
+            journal.flush();
+            let records = sender.read(10, usize::MAX).unwrap();
+            replica.append_replica(&id, &records).unwrap();
+            sequences(&handler.read(10, usize::MAX).unwrap())
+        };
+        assert_eq!(replicate(), [1, 2, 3]);
+        for (_, store) in &nodes {
+            alter(&store.segments(&id).unwrap()[0].path).unwrap();
+        }
+        assert_eq!(replicate(), [4, 5, 6, 7]);
+        for (journal, store) in &nodes {
+            let kept = sequences(&store.reader(&id, 0).read(10, usize::MAX).unwrap());
+            assert_eq!(kept, Vec::from_iter(if restored { 1..=7 } else { 4..=7 }));
+            journal.flush();
+            let own = store.reader(&store.local(), 0).read(10, usize::MAX).unwrap();
+            let event = own.iter().find(|record| record.line().contains("audit-file-altered"));
+            assert_eq!(event.unwrap().to_json()["restored"], restored);
+            assert_eq!(journal.warnings().len(), 1);
+        }
+    }
+}

@@ -143,6 +143,12 @@ impl Writer {
     /// Writes the gap and the batch, or nothing. Does its I/O without the lock.
     fn write(&mut self, state: &mut MutexGuard<'_, State>) -> io::Result<()> {
         let (shared, now) = (self.shared.clone(), self.shared.clock.now());
+        let checked = MutexGuard::unlocked(state, || self.segment.as_mut().map(OpenSegment::check).transpose())?;
+        if let Some(alteration) = checked.flatten() {
+            self.segment = None;
+            // It goes first, because the batch may end with the event of a clean stop.
+            self.batch.insert(0, shared.note_alteration(&alteration)?);
+        }
         let last = self.next_sequence + self.batch.len() as u64;
         let is_usable = |segment: &OpenSegment| {
             let durable = segment.first.max(state.synced.head.sequence);

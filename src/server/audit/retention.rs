@@ -10,8 +10,9 @@ use std::time::{Duration, Instant};
 
 use argosy_audit::verify::files::{MANIFEST_NAME, Manifest};
 use argosy_audit::verify::heads;
+use argosy_audit::{EXPIRY_FILE_NAME, expired_until};
 use argosy_cluster::Cluster;
-use argosy_events::{Event, JournalExtent, JournalId, JournalStore, Segment};
+use argosy_events::{AuditWarning, Event, JournalExtent, JournalId, JournalStore, Segment};
 use argosy_model::catalog::checkpoints::{Checkpoint, CommittedJournals, JournalOp};
 use argosy_model::catalog::limits::MAX_OPERATIONAL_OPS;
 use argosy_model::catalog::{Catalog, OperationalOp, Outcome, Transaction};
@@ -59,6 +60,8 @@ impl RetentionClock {
 struct Expiry {
     through: u64,
     limit: &'static str,
+    /// The time of the newest record.
+    time: UnixMillis,
 }
 
 /// The worker.
@@ -144,7 +147,10 @@ impl Retention {
     async fn expire(&self, now: Option<UnixMillis>) -> io::Result<()> {
         let (settings, committed) = (self.cluster.view().audit_settings(), self.committed());
         let cutoff = UnixMillis(now.map_or(i64::MIN, |now| now.0.saturating_sub(millis(settings.max_age.0))));
+        let known = committed.clone();
         let mut expiries = blocking(&self.replication, move |this| {
+            // It is repeated in the next round, and a full disk must not prevent the expiry.
+            let _ = note_expiry_before_joining(this, &known);
             let journals = this.store.journals().iter().map(|journal| journal.bytes).sum();
             let index = size_of_files(&this.audit_dir)?;
             let excess = excess_bytes(journals, index, settings.max_size.0, &this.disk_space()?);
@@ -158,8 +164,8 @@ impl Retention {
                 && self.replication.store.extent(&id).is_none()
                 && !self.replication.is_active(&id)
             {
-                let (through, limit) = (last.sequence, "max_age");
-                expiries.insert(id, Expiry { through, limit });
+                let (through, limit, time) = (last.sequence, "max_age", last.time);
+                expiries.insert(id, Expiry { through, limit, time });
             }
         }
         let expiries: Vec<_> = expiries.into_iter().take(MAX_OPERATIONAL_OPS).collect();
@@ -174,12 +180,21 @@ impl Retention {
         // Deleting frees the space for the manifest, so a failure must not prevent it.
         let written = self.write_manifest().await;
         let deleted = blocking(&self.replication, move |this| {
-            for (id, Expiry { through, limit }) in expiries {
+            let newest = expiries.iter().map(|(_, expiry)| expiry.time).max();
+            let noted = note_expiry(this, newest);
+            for (id, Expiry { through, limit, time }) in expiries {
                 match this.store.extent(&id).is_some_and(|copy| copy.head.sequence <= through) {
                     true => this.store.remove_replica(&id)?,
                     false => this.store.expire(&id, through)?,
                 }
-                this.early_expiries.add((limit == "max_size").into());
+                if limit == "max_size" {
+                    this.early_expiries.add(1);
+                    let text = format!(
+                        "events up to {} were deleted before `audit.max_age`; raise `audit.max_size` or free disk space",
+                        time.to_rfc3339()
+                    );
+                    this.journal.set_warning(AuditWarning::EarlyExpiry, Some(text));
+                }
                 let journal = id.to_string();
                 this.journal.record(Event::AuditExpired {
                     journal,
@@ -187,7 +202,7 @@ impl Retention {
                     limit,
                 });
             }
-            Ok(())
+            noted.or_else(|_| note_expiry(this, newest))
         });
         deleted.await.and(written)
     }
@@ -223,6 +238,29 @@ impl Retention {
         })
         .await
     }
+}
+
+/// Stores the time of the newest expired event, so that searches can report it.
+fn note_expiry(this: &Replication, time: Option<UnixMillis>) -> io::Result<()> {
+    match time > expired_until(&this.audit_dir) {
+        true => write_json(&this.audit_dir.join(EXPIRY_FILE_NAME), &time),
+        false => Ok(()),
+    }
+}
+
+/// Estimates that time on a node that has never received the expired events, from the first ones that it has.
+fn note_expiry_before_joining(this: &Replication, committed: &CommittedJournals) -> io::Result<()> {
+    if expired_until(&this.audit_dir).is_some() {
+        return Ok(());
+    }
+    let mut newest = None;
+    for JournalExtent { id, first, .. } in this.store.journals() {
+        if first > 1 && committed.get(&id).expired > 0 {
+            let records = this.store.reader(&id, 0).read(1, 1)?;
+            newest = newest.max(records.first().and_then(|record| record.time()));
+        }
+    }
+    note_expiry(this, newest)
 }
 
 /// Returns how many bytes of journals must be deleted, assuming that the index shrinks in proportion.
@@ -276,7 +314,7 @@ fn plan(
         && (time < cutoff || excess > 0)
     {
         let limit = if time < cutoff { "max_age" } else { "max_size" };
-        expiries.insert(id.clone(), Expiry { through, limit });
+        expiries.insert(id.clone(), Expiry { through, limit, time });
         excess = excess.saturating_sub(segments.remove(0).bytes);
         if let Some(Candidate { time, through }) = candidate(&journal, &segments)? {
             queue.insert((time, id), (through, journal, segments));

@@ -13,7 +13,12 @@ use crate::server::limits;
 
 /// Returns this node's directories with symbolic links resolved. A subdirectory may be a link to another disk.
 pub fn of_this_node(config: &NodeConfig) -> Vec<PathBuf> {
-    let dirs = [config.data_dir.clone(), config.cluster_dir(), config.events_dir(), config.audit_dir()];
+    let dirs = [
+        config.data_dir.clone(),
+        config.cluster_dir(),
+        config.events_dir(),
+        config.audit_dir(),
+    ];
     dirs.into_iter().map(|dir| dir.canonicalize().unwrap_or(dir)).collect()
 }
 

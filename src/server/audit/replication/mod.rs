@@ -220,7 +220,12 @@ impl Replication {
             });
         let failure = state.write_failure.iter();
         let failure = failure.map(|failure| format!("audit log: replication is paused: {failure}"));
-        conflicts.chain(failure).collect()
+        let warnings = self
+            .journal
+            .warnings()
+            .into_iter()
+            .map(|text| format!("audit log: {text}"));
+        conflicts.chain(failure).chain(warnings).collect()
     }
 
     fn missing_events(&self) -> Vec<MissingEvents> {
