@@ -490,6 +490,26 @@ tests:
               summary: n1 lacks recent events of n2.
               runbook: docs/operations/runbooks.md#argosyauditreplicationlagging
 
+  - name: ArgosyAuditIndexBehind
+    interval: 1m
+    input_series:
+      - {series: 'argosy_audit_index_lag_events{job="argosy", instance="n1"}', values: 50000x30}
+      - {series: 'argosy_audit_index_failures_total{job="argosy", instance="n2"}', values: 0+1x30}
+      - {series: 'argosy_audit_index_lag_events{job="argosy", instance="n3"}', values: 200x30}
+      - {series: 'argosy_audit_index_failures_total{job="argosy", instance="n3"}', values: 0 0 1x28}
+    alert_rule_test:
+      - alertname: ArgosyAuditIndexBehind
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: argosy, instance: n1, severity: warning}
+            exp_annotations:
+              summary: The search index of n1 stays behind or keeps failing.
+              runbook: docs/operations/runbooks.md#argosyauditindexbehind
+          - exp_labels: {job: argosy, instance: n2, severity: warning}
+            exp_annotations:
+              summary: The search index of n2 stays behind or keeps failing.
+              runbook: docs/operations/runbooks.md#argosyauditindexbehind
+
   - name: ArgosyAuditExpiringEarly
     interval: 1m
     input_series:

@@ -280,6 +280,15 @@ groups:
           summary: "{{ $labels.instance }} lacks recent events of {{ $labels.peer }}."
           runbook: docs/operations/runbooks.md#argosyauditreplicationlagging
 
+      - alert: ArgosyAuditIndexBehind
+        # A busy node always has a few events that are not indexed yet.
+        expr: argosy_audit_index_lag_events > 10000 or increase(argosy_audit_index_failures_total[5m]) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The search index of {{ $labels.instance }} stays behind or keeps failing."
+          runbook: docs/operations/runbooks.md#argosyauditindexbehind
+
       - alert: ArgosyAuditExpiringEarly
         expr: increase(argosy_audit_early_expiries_total[1h]) > 0
         labels: {severity: warning}
