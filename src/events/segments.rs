@@ -65,6 +65,23 @@ pub(super) fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
+/// Moves the segments of `from` to `to`, oldest first, so that an interrupted move can be repeated. The directories may
+/// be on different file systems.
+pub(super) fn move_all(from: &Path, to: &Path) -> io::Result<()> {
+    create_dir(to)?;
+    for Segment { path, .. } in list_segments(from)? {
+        let target = to.join(path.file_name().unwrap_or_default());
+        if std::fs::rename(&path, &target).is_err() {
+            std::fs::copy(&path, &target)?;
+            File::open(&target)?.sync_all()?;
+            sync_dir(to)?;
+            std::fs::remove_file(&path)?;
+        }
+    }
+    sync_dir(to)?;
+    sync_dir(from)
+}
+
 /// Truncates a partial last line left by a crash, syncs the rest, and returns the segments and the last record.
 pub(super) fn recover(dir: &Path) -> io::Result<(Vec<Segment>, Option<Record>)> {
     let mut segments = list_segments(dir)?;

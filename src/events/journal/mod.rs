@@ -178,7 +178,7 @@ impl Journal {
             let _locked = lock_dir(dir)?;
             if let (_, Some(last)) = segments::recover(dir)? {
                 segments::create_dir(replicas_dir)?;
-                std::fs::rename(dir, replicas_dir.join(last.journal().as_str()))?;
+                segments::move_all(dir, &replicas_dir.join(last.journal().as_str()))?;
                 segments::sync_dir(replicas_dir)?;
             }
             Ok(())

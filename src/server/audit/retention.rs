@@ -17,6 +17,7 @@ use argosy_model::catalog::checkpoints::{Checkpoint, CommittedJournals, JournalO
 use argosy_model::catalog::limits::MAX_OPERATIONAL_OPS;
 use argosy_model::catalog::{Catalog, OperationalOp, Outcome, Transaction};
 use argosy_model::clock::UnixMillis;
+use argosy_model::units::TimeSpan;
 use tokio::sync::watch;
 
 use super::replication::{DiskSpace, Replication, blocking};
@@ -146,7 +147,9 @@ impl Retention {
 
     async fn expire(&self, now: Option<UnixMillis>) -> io::Result<()> {
         let (settings, committed) = (self.cluster.view().audit_settings(), self.committed());
-        let cutoff = UnixMillis(now.map_or(i64::MIN, |now| now.0.saturating_sub(millis(settings.max_age.0))));
+        let ago = |age: TimeSpan| UnixMillis(now.map_or(i64::MIN, |now| now.0.saturating_sub(millis(age.0))));
+        let protected_from = settings.min_age.map_or(UnixMillis(i64::MAX), ago);
+        let cutoff = ago(settings.max_age).min(protected_from);
         let known = committed.clone();
         let mut expiries = blocking(&self.replication, move |this| {
             // It is repeated in the next round, and a full disk must not prevent the expiry.
@@ -154,7 +157,7 @@ impl Retention {
             let journals = this.store.journals().iter().map(|journal| journal.bytes).sum();
             let index = size_of_files(&this.audit_dir)?;
             let excess = excess_bytes(journals, index, settings.max_size.0, &this.disk_space()?);
-            plan(&this.store, |id| this.is_active(id), cutoff, excess)
+            plan(&this.store, |id| this.is_active(id), cutoff, protected_from, excess)
         })
         .await?;
         // The checkpoints of a journal that no longer exists expire too.
@@ -281,10 +284,12 @@ struct Candidate {
 }
 
 /// Chooses files to delete, oldest first: all before `cutoff`, and then more until they add up to `excess` bytes.
+/// Files with records from `protected_from` on are retained.
 fn plan(
     store: &JournalStore,
     is_active: impl Fn(&JournalId) -> bool,
     cutoff: UnixMillis,
+    protected_from: UnixMillis,
     mut excess: u64,
 ) -> io::Result<BTreeMap<JournalId, Expiry>> {
     let candidate = |journal: &JournalExtent, segments: &[Segment]| -> io::Result<Option<Candidate>> {
@@ -311,7 +316,7 @@ fn plan(
     }
     let mut expiries = BTreeMap::new();
     while let Some(((time, id), (through, journal, mut segments))) = queue.pop_first()
-        && (time < cutoff || excess > 0)
+        && (time < cutoff || (excess > 0 && time < protected_from))
     {
         let limit = if time < cutoff { "max_age" } else { "max_size" };
         expiries.insert(id.clone(), Expiry { through, limit, time });
@@ -396,16 +401,18 @@ mod tests {
                 store.append_replica(&id, &[record]).unwrap();
             }
         }
-        let plan = |day: i64, excess| {
-            let expiries = plan(&store, |id| id.node() != "former", UnixMillis(day * DAY), excess).unwrap();
+        let plan = |cutoff_day: i64, protected_day: i64, excess| {
+            let (cutoff, protected_from) = (UnixMillis(cutoff_day * DAY), UnixMillis(protected_day * DAY));
+            let expiries = plan(&store, |id| id.node() != "former", cutoff, protected_from, excess).unwrap();
             let describe =
                 |(id, expiry): (&JournalId, &Expiry)| format!("{} {} {}", id.node(), expiry.through, expiry.limit);
             expiries.iter().map(describe).collect::<Vec<_>>().join(", ")
         };
-        assert_eq!(plan(1, 0), "");
-        assert_eq!(plan(6, 0), "active 2 max_age, former 1 max_age");
-        assert_eq!(plan(0, 1), "active 1 max_size");
-        assert_eq!(plan(2, 400), "active 1 max_age, former 1 max_size");
-        assert_eq!(plan(99, 0), "active 2 max_age, former 3 max_age");
+        assert_eq!(plan(1, 99, 0), "");
+        assert_eq!(plan(6, 99, 0), "active 2 max_age, former 1 max_age");
+        assert_eq!(plan(0, 99, 1), "active 1 max_size");
+        assert_eq!(plan(2, 99, 400), "active 1 max_age, former 1 max_size");
+        assert_eq!(plan(99, 99, 0), "active 2 max_age, former 3 max_age");
+        assert_eq!(plan(0, 2, u64::MAX), "active 1 max_size");
     }
 }

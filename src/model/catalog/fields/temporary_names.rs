@@ -10,7 +10,7 @@ use super::restrictions::{deserialize_patterns, serialize_patterns, validate_pat
 use crate::catalog::FieldError;
 
 /// The documentation of file events names the client behind each pattern.
-const DEFAULT_PATTERNS: [(Syntax, &str); 14] = [
+const DEFAULT_PATTERNS: [(Syntax, &str); 13] = [
     (Syntax::Glob, "*.filepart"),
     (Syntax::Glob, "*.partial"),
     (Syntax::Glob, "*.part"),
@@ -24,8 +24,6 @@ const DEFAULT_PATTERNS: [(Syntax, &str); 14] = [
     (Syntax::Glob, "~$*"),
     (Syntax::Glob, "._*"),
     (Syntax::Glob, ".DS_Store"),
-    // Cyberduck appends eight random letters and digits. Requiring an early letter excludes dates.
-    (Syntax::Regex, r".+\.[a-z]\w{1,3}-([a-z]\w\w|\d[a-z]\w|\d\d[a-z])\w{5}"),
 ];
 
 /// Patterns for temporary file names. Clones are cheap.
@@ -80,11 +78,10 @@ mod tests {
             ".in.a.csv",
             "~$a.docx",
             "._a.csv",
-            "a.csv-4fQx81Zk",
         ] {
             assert!(names.contains(name.as_bytes()), "{name}");
         }
-        for name in ["a.csv", "a.part1.rar", "tmp", "access.log-20260101", "acme-invoices"] {
+        for name in ["a.csv", "a.part1.rar", "tmp", "data.xml-customer", "acme-invoices"] {
             assert!(!names.contains(name.as_bytes()), "{name}");
         }
     }

@@ -65,6 +65,10 @@ pub struct AuditSettings {
     #[default(TimeSpan::days(397))]
     #[schemars(extend("x-min" = "1d", "x-max" = "36500d"))]
     pub max_age: TimeSpan,
+    /// Younger events are never deleted, even if they exceed `max_size` or fill the disk. This keeps a client from
+    /// displacing the history with a flood of requests.
+    #[schemars(extend("x-min" = "1h", "x-max" = "36500d"))]
+    pub min_age: Option<TimeSpan>,
     /// The oldest events are deleted when all journals and the search index on one node exceed this size.
     #[default(ByteSize(20 << 30))]
     #[schemars(extend("x-min" = "1MiB", "x-max" = "1000TiB"))]
