@@ -141,7 +141,7 @@ fn events_wait_for_the_target_and_rejected_ones_can_be_retried() {
             "--event file-arived",
             "--event is not the name of an event; did you mean file-arrived?",
         ),
-        ("--path *.csv", "**/*.csv"),
+        ("--path /in/[", "--path is not a valid glob"),
         ("--path-regex (", "--path-regex is not a valid regular expression"),
         ("--type syslog", "--host is missing"),
     ] {
