@@ -128,7 +128,7 @@ fn watch_and_ban_a_session() {
         .api(0)
         .put("/api/v1/backup-schedules/often", &schedule)
         .assert_ok();
-    console.wait_for_text("backup schedule often has missed");
+    console.wait_for_text("Backup schedule often has missed");
     console.screenshots("overview");
 
     console.click_text("Sessions");

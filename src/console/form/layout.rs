@@ -88,13 +88,28 @@ pub fn initial_spec(kind: Kind) -> Value {
 }
 
 /// Returns the schema of the form for `spec`: the API's `input` schema with the defaults that depend on `spec`, a rank
-/// (`x-rank`) on each main field, and `x-hidden` on the fields that have no control.
+/// (`x-rank`) on each main field, `x-hidden` on the fields that have no control, and `x-unused` on those of other
+/// protocols.
 pub fn schema(kind: Kind, input: &Value, spec: &Value) -> Value {
     let mut schema = input.clone();
     let own = main_fields(kind, spec).split_whitespace();
     let main: Vec<_> = own.chain(SHARED_FIELDS.split_whitespace()).collect();
     annotate(kind, &mut schema, "", &main, &kind.dependent_defaults(spec));
+    if kind == Kind::Service {
+        for name in unused_service_fields(spec["kind"].as_str().unwrap_or("sftp")) {
+            schema["properties"][name]["x-unused"] = true.into();
+        }
+    }
     schema
+}
+
+fn unused_service_fields(protocol: &str) -> &'static [&'static str] {
+    match protocol {
+        "sftp" => &["ftp", "http", "tls"],
+        "http" => &["ftp", "host_keys", "ssh", "tls"],
+        "https" => &["ftp", "host_keys", "ssh"],
+        _ => &["host_keys", "http", "ssh"],
+    }
 }
 
 fn annotate(kind: Kind, schema: &mut Value, path: &str, main: &[&str], defaults: &Value) {

@@ -141,7 +141,9 @@ impl<'a> Builder<'a> {
             };
         }
         let mut nested = widget.children.iter().chain(&widget.advanced).chain(&widget.sections);
-        widget.is_set |= !widget.error.is_empty() || widget.switch == Some(true) || nested.any(|child| child.is_set);
+        // The entries of a list have no defaults of their own.
+        let has_set_part = !(value.is_array() && *value == schema["default"]) && nested.any(|child| child.is_set);
+        widget.is_set |= !widget.error.is_empty() || widget.switch == Some(true) || has_set_part;
         widget
     }
 
@@ -170,6 +172,8 @@ impl<'a> Builder<'a> {
                 .to_owned();
             }
             let place = match widget.control {
+                // A value that is set stays visible, so that it can be removed.
+                _ if field.flag("x-unused") && !widget.is_set => continue,
                 _ if !has_main_fields || widget.is_required || rank(field).is_some() => &mut group.children,
                 Control::Group if widget.switch.is_none() => &mut group.sections,
                 _ => &mut group.advanced,

@@ -230,7 +230,7 @@ async fn connection(ctx: Context, Path(name): Path<String>) -> Result {
 pub async fn hand_over(ctx: &Context, name: &str, mut handover: Handover) -> Result {
     let path = account_path(name);
     let endpoints = url(&format!("{path}/endpoints"), &[("host", &browser_host(ctx))]);
-    let (account, mut endpoints) = match tokio::try_join!(ctx.get(&path), ctx.get(&endpoints)) {
+    let (account, endpoints) = match tokio::try_join!(ctx.get(&path), ctx.get(&endpoints)) {
         Err(error) if !handover.result.is_empty() => {
             handover
                 .problems
@@ -239,9 +239,6 @@ pub async fn hand_over(ctx: &Context, name: &str, mut handover: Handover) -> Res
         }
         read => read?,
     };
-    if let Some(Value::Array(endpoints)) = endpoints.get_mut("endpoints") {
-        endpoints.sort_by_key(|endpoint| endpoint["protocol"] != "SFTP");
-    }
     let page = render(&ConnectionPage {
         ctx,
         name,

@@ -1,5 +1,7 @@
 //! The generated lists and forms of all kinds.
 
+use std::collections::BTreeMap;
+
 use argosy_model::schema::{properties, variant};
 
 use crate::form::draft::Submission;
@@ -106,6 +108,8 @@ struct ListPage<'a> {
     columns: Vec<(String, &'static str)>,
     objects: Vec<Value>,
     next: String,
+    /// The status of each node, if nodes report the state of this kind.
+    nodes: &'a [Value],
 }
 
 impl ListPage<'_> {
@@ -118,6 +122,17 @@ impl ListPage<'_> {
             .replace('\n', " ")
             .replace('`', "");
         description.split_inclusive(". ").next().unwrap_or_default().to_owned()
+    }
+
+    /// Returns each state that `object` has on some node, with the names of those nodes.
+    fn states(&self, object: &Value) -> BTreeMap<String, Vec<String>> {
+        let mut states = BTreeMap::<_, Vec<_>>::new();
+        for node in self.nodes {
+            let state = node[self.kind.metadata().plural][object.text("name")]["state"].as_str();
+            let state = state.unwrap_or("unknown").to_owned();
+            states.entry(state).or_default().push(node.text("name"));
+        }
+        states
     }
 
     fn link(&self, object: &Value) -> String {
@@ -136,12 +151,17 @@ async fn list(ctx: Context, Path(plural): Path<String>) -> Result {
     columns.retain(|(_, path)| path.starts_with("spec."));
     columns.extend_from_slice(match kind {
         Kind::Storage => &[("LOCATION", "spec.host spec.url spec.bucket spec.container spec.root")],
-        Kind::Service => &[("PORT", "spec.port"), ("ENABLED", "spec.enabled")],
+        Kind::Service => &[("PORT", "spec.port")],
         _ => &[],
     });
     let heading = |(heading, path): (&str, _)| (label(heading.to_lowercase().replace(' ', "_")), path);
     let columns = columns.into_iter().map(heading).collect();
+    let status = match kind {
+        Kind::Storage | Kind::Service => ctx.get("/status").await?,
+        _ => Value::Null,
+    };
     render(&ListPage {
+        nodes: status.items("nodes"),
         ctx: &ctx,
         kind,
         columns,

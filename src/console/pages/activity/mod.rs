@@ -73,6 +73,13 @@ impl<'a> EventRow<'a> {
         Self { event }
     }
 
+    fn title(&self) -> String {
+        match self.event["event"] == "drain-requested" && self.event["action"] == "undrain" {
+            true => "Undrain requested".to_owned(),
+            false => label(self.event.text("event")),
+        }
+    }
+
     fn user(&self) -> String {
         let user = summary::user(self.event);
         // The account only owns the link, which anybody may have used.
@@ -99,6 +106,7 @@ impl<'a> EventRow<'a> {
             "login-accepted" => ["protocol", "credential", "reason"],
             "login-failed" | "session-ended" => ["protocol", "method", "reason"],
             "admin-login" | "admin-login-failed" => ["method", "role", "reason"],
+            "connection-rejected" => ["protocol", "service", "reason"],
             _ => return summary::details(self.event),
         };
         let mut parts = Vec::from(fields.map(|field| self.event.text(field)));

@@ -47,11 +47,6 @@ impl Attention {
             href,
         }
     }
-
-    /// Splits the message into text and commands, which alternate.
-    fn parts(&self) -> Vec<&str> {
-        self.message.split('`').collect()
-    }
 }
 
 async fn overview(ctx: Context) -> Result {
@@ -62,7 +57,11 @@ async fn overview(ctx: Context) -> Result {
     }
     let findings = status.items("findings").iter().map(|finding| Attention {
         is_problem: finding["severity"] == "problem",
-        message: finding.text("message"),
+        // A message about a node begins with its name.
+        message: match finding.text("subject").starts_with("node/") {
+            true => finding.text("message"),
+            false => crate::html::capitalize(finding.text("message")),
+        },
         href: link(&finding.text("subject")),
     });
     let mut attention: Vec<_> = findings.chain(storage_warnings(&status)).collect();
@@ -121,7 +120,7 @@ fn storage_warnings(status: &Value) -> Vec<Attention> {
         }
     }
     let warnings = affected.into_iter().map(|((name, state), nodes)| {
-        let message = format!("storage {name} is {} on {}", state.replace('-', " "), nodes.join(", "));
+        let message = format!("Storage {name} is {} on {}", state.replace('-', " "), nodes.join(", "));
         Attention::warning(message, link(&format!("storage/{name}")))
     });
     warnings.collect()
@@ -154,6 +153,6 @@ mod tests {
         };
         let warnings = storage_warnings(&json!({ "nodes": [node("n1"), node("n2")] }));
         let messages: Vec<_> = warnings.iter().map(|warning| warning.message.as_str()).collect();
-        assert_eq!(messages, ["storage a is full on n1, n2"]);
+        assert_eq!(messages, ["Storage a is full on n1, n2"]);
     }
 }

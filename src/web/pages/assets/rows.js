@@ -86,7 +86,7 @@ export function actionsFor(row) {
 /** Adds a hint next to the item count that names the actions available for a selection. */
 function showHint() {
   const isAvailable = (action) => rows().some((row) => row.dataset.permissions.includes(PERMISSION_LETTERS[action]));
-  const editActions = ['rename', 'move', 'delete'].filter(isAvailable);
+  const editActions = document.querySelector('#read-only') ? [] : ['rename', 'move', 'delete'].filter(isAvailable);
   const available = editActions.length ? editActions : ['download'].filter(isAvailable);
   const list = new Intl.ListFormat('en-GB', { type: 'disjunction' }).format(available);
   if (list) document.querySelector('.summary')?.append(element('p', { class: 'hint' }, `Select items to ${list}`));
