@@ -1,5 +1,9 @@
 # The demo's objects, in the format of `argosy apply`. bootstrap.rs fills in the placeholders.
 # `argosy init` has already created the `sftp` service.
+- kind: settings
+  name: cluster
+  spec:
+    public_host: 127.0.0.1
 - kind: storage
   name: files
   spec:
