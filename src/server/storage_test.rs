@@ -40,7 +40,7 @@ struct Test(Arc<Mutex<TestReport>>);
 
 /// Returns the function with which the admin API tests a storage.
 pub fn tester(vfs: Vfs, unseal: Unseal) -> StorageTester {
-    Arc::new(move |storage, TestRequest { write }| {
+    Arc::new(move |storage, request: TestRequest| {
         let (vfs, unseal, test) = (vfs.clone(), unseal.clone(), Test::default());
         Box::pin(async move {
             test.step(format!("testing {}", storage.spec.location()));
@@ -48,9 +48,9 @@ pub fn tester(vfs: Vfs, unseal: Unseal) -> StorageTester {
                 match storage.spec.remote() {
                     Some(settings) => {
                         let connector = argosy_remote::factory::connector(storage.clone(), unseal);
-                        test.remote(&*connector, &storage.spec, settings, write).await
+                        test.remote(&*connector, &storage.spec, settings, &request).await
                     }
-                    None => test.own(&vfs, &storage, write).await,
+                    None => test.own(&vfs, &storage, request.write).await,
                 }
             };
             let result = tokio::time::timeout(STORAGE_TEST_TIMEOUT, run).await;
@@ -110,7 +110,7 @@ impl Test {
         connector: &dyn Connector,
         storage: &Storage,
         settings: &RemoteSettings,
-        write: bool,
+        request: &TestRequest,
     ) -> Result<(), TestError> {
         let test = self.clone();
         let observer: Observer = Arc::new(move |step| test.observe(step));
@@ -134,7 +134,7 @@ impl Test {
             };
             self.listed(list.await.map_err(failed_to("list the root folder"))?);
         }
-        if !write {
+        if !request.write {
             return Ok(());
         }
         // An unfinished listing can make a connection unusable.
@@ -143,6 +143,10 @@ impl Test {
             false => connector.connect(&observer).await.map_err(TestError::Connect)?,
         };
         let name = format!(".argosy-test-{:08x}.tmp", argosy_storage::names::random_bits()?);
+        let name = match request.folder.is_root() {
+            true => name,
+            false => format!("{}/{name}", request.folder.to_string().trim_start_matches('/')),
+        };
         let mut path = match settings.root.as_str() {
             "" => name,
             root => format!("{}/{name}", root.trim_end_matches('/')),

@@ -47,7 +47,9 @@ fn set_up_a_push_with_an_email_on_failure() {
             .sftp(&format!("put {}  /{name}\n", local.display()))
             .assert_ok();
     };
-    fs::create_dir_all(&account.home).unwrap();
+    // A file that is already waiting must cause no alert while the server is not trusted yet.
+    upload("1.pdf");
+    fs::create_dir(partner.home().join("inbox")).unwrap();
 
     let mut console = Console::sign_in(&cluster, "owner");
     console.click_text("Transfers");
@@ -83,9 +85,11 @@ fn set_up_a_push_with_an_email_on_failure() {
     console.screenshots("storage-test");
     console.click_text("Trust this host key");
     console.wait_for_text("The test succeeded");
-    console.click_text("Go to the transfer");
+    console.click_text("Also write and remove");
+    console.click_text("Test again");
+    console.wait_for_text("Wrote inbox/.argosy-test-");
+    console.click_text("Start the transfer");
 
-    upload("1.pdf");
     await_file(&partner.home().join("inbox/1.pdf"), b"1.pdf");
     console.wait_for_text("Completed\n1");
     assert_eq!(mail.drain().len(), 0);

@@ -66,6 +66,12 @@ fn storage_test_leads_from_a_new_storage_to_a_working_login() {
     cli("storage set tested --rename false").assert_ok();
     cli("storage test tested --write").assert_ok();
     assert_eq!(root.read_dir().unwrap().count(), 0);
+    cli("storage test tested --write --folder /inbox").assert_failed();
+    std::fs::create_dir(root.join("inbox")).unwrap();
+    assert_contains(
+        &cli("storage test tested --write --folder /inbox").assert_ok().stdout,
+        &["wrote in/inbox/.argosy-test-"],
+    );
 
     // The API generates a key only if there is none, and the flag always does.
     let spec =

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use argosy_events::Event;
 use argosy_model::catalog::{AdminRole, Object, Storage};
+use argosy_model::path::VirtualPath;
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::State;
@@ -26,11 +27,13 @@ use crate::security::authn::Caller;
 pub type StorageTester = Arc<dyn Fn(Arc<Object<Storage>>, TestRequest) -> BoxFuture<'static, TestReport> + Send + Sync>;
 
 /// The options of a test.
-#[derive(Debug, Clone, Copy, Default, Deserialize)]
+#[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct TestRequest {
     /// Whether to create and remove a file.
     pub write: bool,
+    /// The folder of a remote storage in which to create the file.
+    pub folder: VirtualPath,
 }
 
 /// The result of a test.
@@ -50,6 +53,7 @@ pub struct TestReport {
 pub fn routes() -> Vec<Route> {
     let optional = |description: &str| json!({ "type": ["string", "null"], "description": description });
     let write = json!({ "type": "boolean", "description": "Also create and remove a file." });
+    let folder = json!({ "type": "string", "description": "The folder of a remote storage in which to create it." });
     let result = object_schema(&[
         ("node", type_schema("string")),
         ("steps", array_schema(type_schema("string"))),
@@ -64,7 +68,7 @@ pub fn routes() -> Vec<Route> {
         ),
     ]);
     let doc = OperationDoc::new("Test a storage from this node, step by step", result);
-    let doc = doc.body(json!({ "type": "object", "properties": { "write": write } }));
+    let doc = doc.body(json!({ "type": "object", "properties": { "write": write, "folder": folder } }));
     vec![Route::new("POST", "/api/v1/storages/{name}/test", post(test), doc)]
 }
 
@@ -76,14 +80,19 @@ async fn test(
 ) -> Result<Response, Problem> {
     caller.confirm_role(&api, AdminRole::Owner).await?;
     let request = serde_json::from_value::<TestRequest>(parse_json(&read_body(body).await?)?);
-    let request = request.map_err(|_| Problem::invalid("", "may have only the boolean `write`"))?;
+    let expected = "may have only the boolean `write` and a `folder` that begins with `/`";
+    let request = request.map_err(|_| Problem::invalid("", expected))?;
     let (view, name) = (read_view(&api, &ReadQuery::default()).await?, segment.name()?);
     let missing = || Problem::new(ProblemKind::NotFound, format!("storage `{name}` does not exist"));
     let storage = view.storages.get(&name).cloned().ok_or_else(missing)?;
     if request.write && storage.spec.read_only {
         return Err(Problem::invalid("write", "cannot be used with a read-only storage"));
     }
+    if !request.folder.is_root() && storage.spec.remote().is_none() {
+        return Err(Problem::invalid("folder", "can be used only with a remote storage"));
+    }
     propose::run_to_completion(async move {
+        let write = request.write;
         let report = (api.storage_tester)(storage, request).await;
         let result = match &report.error {
             Some(error) => Err(Problem::new(ProblemKind::NodeOperationFailed, error.clone())),
@@ -92,7 +101,7 @@ async fn test(
         api.journal.record(Event::StorageTested {
             request: caller.audit(&result),
             storage: name,
-            write: request.write,
+            write,
         });
         let mut body = json!(report);
         body["node"] = json!(api.node);

@@ -47,14 +47,17 @@ pub enum StorageCommand {
         /// Also create a small hidden file, and remove it
         #[arg(long)]
         write: bool,
+        /// Create the file in this folder of a remote storage, which must exist
+        #[arg(long, value_name = "PATH", default_value = "/", requires = "write")]
+        folder: String,
     },
 }
 
 impl Run for StorageCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
-        let Self::Test { target, write } = self;
+        let Self::Test { target, write, folder } = self;
         let path = format!("{}/test", object_path(Kind::Storage, &target.name));
-        let body = json!({ "write": write });
+        let body = json!({ "write": write, "folder": folder });
         let response = context.client.send(Method::POST, &path, &[], Some(&body)).await?.body;
         let (node, error) = (format_scalar(&response["node"]), response["error"].as_str());
         let steps = response["steps"].as_array().into_iter().flatten();

@@ -85,7 +85,10 @@ pub async fn create(ctx: Context) -> Result {
                 &format!("/console/storages/{}/test", encode(server)),
                 &[("transfer", name)],
             );
-            Ok(ctx.redirect(&test, "Saved. Now test the connection to the partner's server."))
+            Ok(ctx.redirect(
+                &test,
+                "Saved as paused. Test the connection, and then start the transfer.",
+            ))
         }
         Ok(review::Step::Applied(reply)) => review::applied(&change, &reply),
         Err(error) => match locate(form, &error) {
@@ -132,7 +135,11 @@ fn transfer(form: &Fields, server: &str) -> Value {
         "manual" => json!({ "manual": true }),
         cron => json!({ "cron": cron }),
     };
-    json!({ "source": source, "destinations": [destination], "trigger": trigger, "after": form.get("after") })
+    // With a server that is not trusted yet, the transfer would report a failure at once.
+    json!({
+        "source": source, "destinations": [destination], "trigger": trigger, "after": form.get("after"),
+        "paused": is_new_server(form),
+    })
 }
 
 /// Returns the address and the login of a server from the fields that begin with `prefix`, without the empty ones.
