@@ -210,6 +210,8 @@ struct Conflict {
     /// The newest entry of the object's history, or null.
     latest: Value,
     diff: Option<ObjectDiff>,
+    /// The URL that moves a generated form to the current revision, or an empty string.
+    rebase_url: String,
 }
 
 /// Shows what has happened to an object since the `expected` revision.
@@ -225,8 +227,13 @@ async fn conflict(ctx: &Context, expected: &Value) -> Result {
             &[("kind", &kind), ("name", &name), ("from", &from)],
         ))
         .await;
+    let latest = find(history.items("entries"), expected).clone();
     render(&Conflict {
-        latest: find(history.items("entries"), expected).clone(),
+        rebase_url: match ctx.form.has("base") && latest["action"] != "delete" {
+            true => format!("{}?rebase=1", ctx.uri.path()),
+            false => String::new(),
+        },
+        latest,
         diff: diff.ok().map(|diff| ObjectDiff::new(ctx, &diff, &Value::Null)),
     })
 }

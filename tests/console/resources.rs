@@ -244,6 +244,25 @@ fn newcomer_creates_a_storage_a_transfer_and_a_mail_handler() {
         console.fill(label, value);
     }
     console.save_form();
+
+    // An edit is moved on top of a concurrent one, with the secret that was typed.
+    console.open("/console/resources/smtp-servers/mail");
+    console.fill("Username", "mine");
+    console.fill("Password", SECRET);
+    let theirs = json!({ "host": "localhost", "from": "mft@example.org" });
+    cluster.api(0).put("/api/v1/smtp-servers/mail", &theirs).assert_ok();
+    console.click_text("Review and save");
+    console.wait_for_text("Nothing was saved");
+    check(&mut console, "conflict");
+    console.click_text("Keep my edits");
+    console.wait_until("document.getElementById('spec.host').value === 'localhost'");
+    console.save_form();
+    let merged = object(&cluster, "smtp-servers/mail")["spec"].take();
+    assert_eq!(
+        json!([merged["host"], merged["username"], merged["password_set"]]),
+        json!(["localhost", "mine", true])
+    );
+
     console.open("/console/resources/event-handlers/new");
     let fields = [
         ("Name", "alert"),
@@ -261,6 +280,7 @@ fn newcomer_creates_a_storage_a_transfer_and_a_mail_handler() {
         json!(["login-failed"])
     );
     console.open("/console/resources/storages");
+    console.wait_for_text("Healthy");
     check(&mut console, "storages");
 }
 

@@ -276,6 +276,19 @@ impl Submission {
     }
 }
 
+/// Returns `theirs` with the changes that lead from `base` to `mine`. A list counts as one value.
+pub fn merge(base: &Value, mine: &Value, theirs: &Value) -> Value {
+    match (mine, theirs) {
+        _ if mine == base => theirs.clone(),
+        (Value::Object(own), Value::Object(other)) => {
+            let names = own.keys().chain(other.keys());
+            let merged = names.map(|name| (name.clone(), merge(&base[name], &mine[name], &theirs[name])));
+            Value::Object(merged.filter(|(_, value)| !value.is_null()).collect())
+        }
+        _ => mine.clone(),
+    }
+}
+
 fn into_fields(value: Value) -> Map<String, Value> {
     match value {
         Value::Object(fields) => fields,
@@ -365,6 +378,15 @@ mod tests {
             let (_, spec) = submit(kind, draft, query);
             assert_eq!(spec.pointer(pointer).unwrap_or(&Value::Null), &expected, "{query}");
         }
+    }
+
+    #[test]
+    fn merge_keeps_the_changes_of_both() {
+        let base = json!({ "a": 1, "group": { "b": 1, "c": 1 }, "removed": 1, "dropped": 1, "list": [1] });
+        let mine = json!({ "a": 2, "group": { "b": 2, "c": 1 }, "dropped": 1, "list": [1] });
+        let theirs = json!({ "a": 3, "group": { "b": 1, "c": 3 }, "removed": 1, "added": 3, "list": [] });
+        let expected = json!({ "a": 2, "group": { "b": 2, "c": 3 }, "added": 3, "list": [] });
+        assert_eq!(merge(&base, &mine, &theirs), expected);
     }
 
     #[test]

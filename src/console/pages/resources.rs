@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use argosy_model::schema::{properties, variant};
 
-use crate::form::draft::Submission;
+use crate::form::draft::{self, Submission};
 use crate::form::layout::{self, noun};
 use crate::form::widgets::{Builder, Widget};
 use crate::html::{capitalize, label};
@@ -199,12 +199,26 @@ struct FormState {
     revision: u64,
     /// The page to return to, or an empty string.
     back: String,
+    /// The draft of `revision` without any edit, as JSON.
+    base: String,
     draft: Value,
 }
 
 impl FormState {
     fn exists(&self) -> bool {
         self.revision > 0 || self.kind.metadata().singleton.is_some()
+    }
+
+    /// Moves the edit to the current revision of the object.
+    async fn rebase(&mut self, ctx: &Context) -> Result<()> {
+        let base: Value = serde_json::from_str(&self.base).map_err(Error::invalid)?;
+        let current = ctx
+            .get(&format!("/{}/{}", self.kind.metadata().plural, encode(&self.name)))
+            .await?;
+        let theirs = unedited_draft(ctx, self.kind, &current["spec"]);
+        self.draft = draft::merge(&base, &self.draft, &theirs);
+        (self.revision, self.base) = (current.number("revision"), theirs.to_string());
+        Ok(())
     }
 
     fn render(&self, ctx: &Context, error: Option<Error>) -> Result<String> {
@@ -234,6 +248,10 @@ impl FormState {
         };
         form.render().map_err(Error::internal)
     }
+}
+
+fn unedited_draft(ctx: &Context, kind: Kind, spec: &Value) -> Value {
+    Submission::default().apply(&ctx.form_schema(kind, spec), spec)
 }
 
 /// Returns the field `back` if it names a page of the console.
@@ -295,6 +313,7 @@ fn show(ctx: &Context, kind: Kind, object: &Value) -> Result {
         name,
         revision: object.number("revision"),
         back: back(&ctx.query),
+        base: unedited_draft(ctx, kind, &spec).to_string(),
         draft,
     };
     let computed =
@@ -334,15 +353,18 @@ async fn submit(ctx: Context, Path(plural): Path<String>) -> Result {
     }
     let submission: Submission = ctx.form.0.iter().chain(&ctx.query.0).cloned().collect();
     let schema = ctx.form_schema(kind, &shown);
-    let state = FormState {
+    let mut state = FormState {
         kind,
         name: ctx.form.get("name").trim().to_owned(),
         revision: ctx.form.get("revision").parse().unwrap_or_default(),
         back: back(&ctx.form),
+        base: ctx.form.get("base").to_owned(),
         draft: submission.apply(&schema, &shown),
     };
     let mut error = None;
-    if ctx.query.0.is_empty() {
+    if ctx.query.has("rebase") {
+        state.rebase(&ctx).await?;
+    } else if ctx.query.0.is_empty() {
         let title = format!(
             "{} {} {}",
             if state.exists() { "Change" } else { "Create" },
