@@ -16,6 +16,8 @@ const MAX_SHOWN_OBJECTS: usize = 50;
 
 /// Objects to write and delete in one transaction.
 pub struct Change {
+    /// A warning for the dialog, or nothing.
+    pub notice: &'static str,
     title: String,
     done: String,
     objects: Vec<Value>,
@@ -27,6 +29,7 @@ impl Change {
     /// Starts a change. `title` is the heading of the dialog, and `done` is the URL to open after saving.
     pub fn new(title: impl ToString, done: impl ToString) -> Self {
         Self {
+            notice: "",
             title: title.to_string(),
             done: done.to_string(),
             objects: Vec::new(),
@@ -140,6 +143,7 @@ pub async fn submit(ctx: &Context, change: &Change) -> Result<Step> {
         Ok(reply) => {
             let review = Review {
                 title: change.title.clone(),
+                notice: change.notice,
                 verb: if change.objects.is_empty() { "Delete" } else { "Save" },
                 confirmation,
                 ..Review::new(ctx, reply.items("plan.changes"), &change.objects)

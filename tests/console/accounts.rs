@@ -57,6 +57,29 @@ fn onboards_a_partner() {
 }
 
 #[test]
+fn wizard_warns_about_the_files_of_a_deleted_account() {
+    let cluster = shared_cluster();
+    let operator = Client::sign_in(&cluster, "operator");
+    let warns = |name: &str| {
+        let fields = [
+            ("name", name),
+            ("layout", "drop-box"),
+            ("storage", "files"),
+            ("credential", "password"),
+        ];
+        let review = operator.post("/console/partners/new", &fields).assert_ok().text();
+        assert!(review.contains("name=\"confirm\""), "{review}");
+        review.contains("its files were not")
+    };
+    let account = Account::create(&cluster);
+    let deleted = cluster
+        .api(0)
+        .request("DELETE", &format!("/api/v1/accounts/{}", account.name), &[], b"");
+    deleted.unwrap().assert_ok();
+    assert!(warns(&account.name) && !warns("never-existed"));
+}
+
+#[test]
 fn finds_why_a_login_failed() {
     let cluster = shared_cluster();
     let mut account = Account::create(&cluster);

@@ -141,6 +141,14 @@ async fn create(ctx: Context) -> Result {
     }
     let mut change = Change::new(format!("Create the partner {name}"), "/console/accounts");
     change.put(Kind::Account, name, spec, 0);
+    // The review reports a name that is invalid.
+    let history = ctx
+        .get(&url("/history", &[("kind", "account"), ("name", name), ("limit", "1")]))
+        .await;
+    if history.is_ok_and(|history| !history.items("entries").is_empty()) {
+        change.notice = "An account with this name was deleted, but its files were not. If it had the same folder, the \
+            new partner gets access to them.";
+    }
     let reply = match review::submit(&ctx, &change).await {
         Ok(Step::Dialog(response)) => return Ok(response),
         Ok(Step::Applied(reply)) => reply,
