@@ -149,3 +149,19 @@ fn hostile_names_are_inert_in_pages_and_exports() {
         assert_eq!(viewer.get(&format!("/console/activity{page}")).status, 403, "{page}");
     }
 }
+
+#[test]
+fn searches_do_not_fill_the_list() {
+    let cluster = shared_cluster();
+    let auditor = Client::sign_in(&cluster, "auditor");
+    let count = |query: &str, text: &str| {
+        let page = auditor.get(&format!("/console/activity{query}")).assert_ok().text();
+        page.matches(text).count()
+    };
+    eventually("a full page of searches", TIMEOUT, || {
+        let searches = (0..10).map(|_| count("?type=audit-read", "data-event=")).max();
+        (searches == Some(50)).then_some(()).ok_or(format!("{searches:?}"))
+    });
+    assert!(count("", "data-event=") > 0);
+    assert_eq!(count("", "</span>Audit read"), 0);
+}

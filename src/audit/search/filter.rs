@@ -43,6 +43,7 @@ pub struct Filter {
     pub until: Option<UnixMillis>,
     /// The accepted values of some of the [`keywords`].
     pub(super) keywords: BTreeMap<String, BTreeSet<String>>,
+    excluded_types: BTreeSet<String>,
     pub(super) network: Option<Network>,
     pub(super) path: Option<PathPattern>,
     pub(super) id: Option<(JournalId, u64)>,
@@ -50,7 +51,7 @@ pub struct Filter {
 
 impl Filter {
     /// The name and description of each parameter that [`parse`](Self::parse) accepts.
-    pub const PARAMETERS: [(&str, &str); 15] = [
+    pub const PARAMETERS: [(&str, &str); 16] = [
         (
             "since",
             "The earliest time: RFC 3339, a date in UTC, or a duration before now such as `7d`.",
@@ -60,6 +61,7 @@ impl Filter {
             "The end of the period, in the same forms. A date includes that day.",
         ),
         ("type", "Event names, separated by commas."),
+        ("exclude_type", "Names of events to leave out, separated by commas."),
         (
             "outcome",
             "`success`, `denied`, `error` or `aborted`, separated by commas.",
@@ -132,15 +134,19 @@ impl Filter {
                 };
                 bound.replace(time).is_some()
             }
-            "type" | "outcome" => {
-                let known = if name == "type" { EVENT_NAMES } else { OUTCOMES };
+            "type" | "exclude_type" | "outcome" => {
+                let known = if name == "outcome" { OUTCOMES } else { EVENT_NAMES };
                 let values: Vec<_> = value.split(',').collect();
                 match values.iter().find(|value| !known.contains(value)) {
-                    Some(unknown) if name == "type" => {
+                    Some(unknown) if name != "outcome" => {
                         let hint = event_name_hint(unknown);
                         return Err(invalid(&format!("is not the name of an event; {hint}")));
                     }
                     Some(_) => return Err(one_of(known)),
+                    None if name == "exclude_type" => {
+                        self.excluded_types.extend(values.into_iter().map(str::to_owned));
+                        false
+                    }
                     None => accept(&values),
                 }
             }
@@ -183,6 +189,7 @@ impl Filter {
         self.since.is_none_or(|since| record.time() >= Some(since))
             && self.until.is_none_or(|until| record.time() < Some(until))
             && self.id.as_ref().is_none_or(is_id)
+            && !self.excluded_types.contains(&*fields.event)
             && keywords(&fields)
                 .into_iter()
                 .all(|(name, value)| self.accepts(name, value))

@@ -125,6 +125,8 @@ async fn filters_select_the_same_events_with_and_without_the_index() {
         ("account=anna", &[]),
         ("actor=anna", &[4]),
         ("outcome=denied,error", &[2, 5]),
+        ("exclude_type=renamed,file-downloaded", &[1, 4, 5]),
+        ("account=alice&exclude_type=renamed", &[1]),
         ("severity=warning", &[2, 4]),
         ("node=local", &[]),
         ("session=s1", &[1]),

@@ -62,6 +62,9 @@ pub struct FilterArgs {
     /// Event name, such as file-downloaded; can be repeated
     #[arg(long = "type", visible_alias = "event", value_name = "EVENT")]
     types: Vec<String>,
+    /// Leave out events with this name; can be repeated
+    #[arg(long, value_name = "NAME")]
+    exclude_type: Vec<String>,
     /// Outcome: success, denied, error or aborted; can be repeated
     #[arg(long, value_name = "OUTCOME")]
     outcome: Vec<String>,
@@ -105,6 +108,7 @@ impl FilterArgs {
             ("since", Vec::from_iter(self.since)),
             ("until", Vec::from_iter(until)),
             ("type", self.types),
+            ("exclude_type", self.exclude_type),
             ("outcome", self.outcome),
             ("severity", Vec::from_iter(self.severity)),
             ("account", self.account),

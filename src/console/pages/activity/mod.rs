@@ -164,9 +164,11 @@ fn api_url(ctx: &Context, route: &str) -> String {
     })
 }
 
-/// Returns whether to show `event`. Every search records an `audit-read`, which would soon fill the unfiltered list.
-fn is_shown(ctx: &Context, event: &Value) -> bool {
-    event["event"] != "audit-read" || ["type", "actor", "id"].iter().any(|name| ctx.query.has(name))
+/// Returns [`api_url`] for the list of events. Every search records an `audit-read`, which would soon fill that list.
+fn list_url(ctx: &Context, route: &str) -> String {
+    let is_wanted = ["type", "actor", "id"].iter().any(|name| ctx.query.has(name));
+    let excluded = if is_wanted { "" } else { "audit-read" };
+    url(&api_url(ctx, route), &[("exclude_type", excluded)])
 }
 
 #[derive(Template)]
@@ -183,11 +185,7 @@ struct SearchPage<'a> {
 
 impl SearchPage<'_> {
     fn rows(&self) -> Vec<EventRow<'_>> {
-        let events = self.found.items("events").iter();
-        events
-            .filter(|event| is_shown(self.ctx, event))
-            .map(EventRow::new)
-            .collect()
+        self.found.items("events").iter().map(EventRow::new).collect()
     }
 
     /// Returns the URL of `page` with the current filters, apart from those that `changes` replace.
@@ -253,7 +251,7 @@ impl SearchPage<'_> {
 async fn search(ctx: Context) -> Result {
     let started = Timestamp::now();
     let page = [("limit", PAGE_SIZE), ("after", ctx.query.get("after"))];
-    let (found, error) = match ctx.get(&url(&api_url(&ctx, "/events"), &page)).await {
+    let (found, error) = match ctx.get(&url(&list_url(&ctx, "/events"), &page)).await {
         Ok(found) => (found, None),
         Err(error) if error.code() == "malformed" => (Value::Null, Some(error)),
         Err(error) => return Err(error),
@@ -271,15 +269,15 @@ async fn follow(ctx: Context) -> Result {
     let last_id = ctx.headers.get("last-event-id").and_then(|id| id.to_str().ok());
     let headers = Vec::from_iter(last_id.map(|id| ("last-event-id", id)));
     let response = ctx
-        .send(Method::GET, &api_url(&ctx, "/events/follow"), &headers, None)
+        .send(Method::GET, &list_url(&ctx, "/events/follow"), &headers, None)
         .await?;
     // Within the process, a frame always consists of whole events.
     let frames = response.into_body().into_data_stream();
-    let frames = frames.map_ok(move |frame| render_frame(&ctx, &String::from_utf8_lossy(&frame)));
+    let frames = frames.map_ok(|frame| render_frame(&String::from_utf8_lossy(&frame)));
     Ok(([(header::CONTENT_TYPE, "text/event-stream")], Body::from_stream(frames)).into_response())
 }
 
-fn render_frame(ctx: &Context, frame: &str) -> String {
+fn render_frame(frame: &str) -> String {
     let messages: Vec<_> = frame.split_inclusive("\n\n").collect();
     let render = |message: &&str| {
         let record = message
@@ -288,9 +286,7 @@ fn render_frame(ctx: &Context, frame: &str) -> String {
         let Some((head, data)) = record else {
             return (*message).to_owned();
         };
-        let event = serde_json::from_str::<Value>(data)
-            .ok()
-            .filter(|event| is_shown(ctx, event));
+        let event = serde_json::from_str::<Value>(data).ok();
         let html = event.and_then(|event| EventRow::new(&event).render().ok());
         // As a JSON string, the HTML is a single line.
         format!("{head}\ndata: {}\n\n", json!(html.unwrap_or_default()))
