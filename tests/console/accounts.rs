@@ -2,6 +2,7 @@
 
 use serde_json::json;
 
+use super::resources::review_and_confirm;
 use super::{Client, Console, HOSTILE};
 use crate::support::account::{public_key, test_key};
 use crate::support::service::ssh_keygen;
@@ -54,6 +55,35 @@ fn onboards_a_partner() {
     login
         .sftp(&format!("put {} outbox/order.csv", file.display()))
         .assert_failed();
+}
+
+#[test]
+fn templates_allow_only_what_they_describe() {
+    let cluster = shared_cluster();
+    let (operator, key) = (Client::sign_in(&cluster, "operator"), public_key(test_key(0)));
+    for (layout, expected) in [
+        ("drop-box", [true, false, false, false]),
+        ("read-only", [false, true, false, false]),
+    ] {
+        let partner = Account::new(&cluster);
+        let fields = [
+            ("name", partner.name.as_str()),
+            ("layout", layout),
+            ("storage", "files"),
+            ("credential", "key"),
+            ("key", &key),
+        ];
+        review_and_confirm(&operator, "/console/partners/new", &fields);
+        let home = cluster.path("files").join("partners").join(&partner.name);
+        std::fs::write(home.join("old"), "old").unwrap();
+        let local = partner.write_local_file(&cluster, "local", b"new");
+        let commands = ["put LOCAL new", "get old LOCAL.old", "put LOCAL old", "rm old"];
+        let succeeded = commands.map(|command| {
+            let command = command.replace("LOCAL", local.to_str().unwrap());
+            Login::new(&cluster, &partner, 0).sftp(&command).status.success()
+        });
+        assert_eq!(succeeded, expected, "{layout}");
+    }
 }
 
 #[test]

@@ -13,7 +13,7 @@ fn object(cluster: &Cluster, path: &str) -> Value {
 }
 
 /// Submits a form and confirms its review. Returns the review and the response to the confirmation.
-fn review_and_confirm(client: &Client, path: &str, fields: &[(&str, &str)]) -> (String, String) {
+pub(super) fn review_and_confirm(client: &Client, path: &str, fields: &[(&str, &str)]) -> (String, String) {
     let review = client.post(path, fields).assert_ok().text();
     let (_, rest) = review.split_once("name=\"confirm\" value=\"").expect(&review);
     let confirmed = [fields, &[("confirm", rest.split('"').next().unwrap())]].concat();
