@@ -123,7 +123,7 @@ enum Command {
     Session(session::SessionCommand),
     /// Search and follow the events of all nodes
     #[command(subcommand)]
-    Events(events::EventsCommand),
+    Events(Box<events::EventsCommand>),
     /// Manage cluster nodes
     #[command(subcommand)]
     Node(node::NodeCommand),
