@@ -26,6 +26,8 @@ pub const COMMAND_TIMEOUT: Duration = Duration::from_secs(25);
 pub const MAX_FILES: usize = 1000;
 /// Maximum length of [`TransferReport::active`].
 pub const MAX_ACTIVE_FILES: usize = 32;
+/// Maximum length of [`TransferReport::waiting_files`] and of [`TransferReport::ignored_files`].
+pub const MAX_NOTED_FILES: usize = 50;
 
 /// The transfers that run on this node. A paused transfer keeps its lease, and responds like any other.
 pub trait TransferControl: Send + Sync {
@@ -230,8 +232,14 @@ pub struct TransferReport {
     pub note: Option<String>,
     /// The number of files that are ready and not yet delivered, including the active ones.
     pub pending: u64,
-    /// The number of files that are not yet stable or old enough, or lack their marker.
+    /// The number of files that the last scan found not to be ready.
     pub waiting: u64,
+    /// Up to 50 of them.
+    pub waiting_files: Vec<NotedFile>,
+    /// The number of entries in the source that the last scan ignored.
+    pub ignored: u64,
+    /// Up to 50 of them.
+    pub ignored_files: Vec<NotedFile>,
     /// The number of files that wait for another attempt.
     pub retrying: u64,
     /// The number of files whose attempts have all failed.
@@ -250,6 +258,22 @@ pub struct TransferReport {
     pub last_run: Option<RunSummary>,
     /// The state of each deadline.
     pub deadlines: Vec<DeadlineReport>,
+}
+
+impl TransferReport {
+    /// Returns whether the source has a selected file that is not delivered.
+    pub fn has_unfinished_files(&self) -> bool {
+        self.pending + self.waiting + self.failed + self.in_doubt > 0
+    }
+}
+
+/// A file in the source that is not taken.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct NotedFile {
+    /// The path in the source storage.
+    pub path: VirtualPath,
+    /// Why, as the rest of a sentence about the file, such as `has no marker`.
+    pub reason: String,
 }
 
 /// A file that is being copied.

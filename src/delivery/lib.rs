@@ -13,7 +13,8 @@
 //! unique name, where its version is checked. These rules make a former owner harmless:
 //!
 //! - A temporary object is discarded only after a commit has removed it from the record.
-//! - A file is put back only after a commit that follows the check of its version, and never once a destination has it.
+//! - A file is put back only after a commit that follows the check of its version. Once a destination has it, that
+//!   commit marks the record, whose file is from then on looked for again after each step.
 //! - A record that shows progress is dropped only when its version is neither under its own name nor set aside.
 //!
 //! This crate has no runtime, clock or random numbers, so the deterministic simulation runs the same code as a node.
@@ -47,6 +48,8 @@ pub enum FaultKind {
     Unknown,
     /// The source is missing or is not the expected version.
     Changed,
+    /// The temporary object was written completely and is gone. The partner may have collected it.
+    Vanished,
 }
 
 /// The failure of an operation on a source or a destination.
@@ -104,13 +107,18 @@ pub trait Source {
     /// Renames `aside` to the path. Does nothing if `aside` is missing or the path exists.
     async fn put_back(&self, aside: &str) -> Result<(), Fault>;
 
-    /// Deletes or archives the file, on the condition that it is `version` if the storage can check that. A file that
+    /// Deletes or moves the file, on the condition that it is `version` if the storage can check that. A file that
     /// is missing or does not meet the condition is not an error.
     async fn dispose(&self, aside: Option<&str>, version: &str) -> Result<(), Fault>;
 
     /// Runs the actions that follow the delivery and precede the removal. May be called more than once.
     async fn after_delivery(&self) -> Result<(), Fault> {
         Ok(())
+    }
+
+    /// Waits until the file's client no longer expects to find it. Returns whether that took any time.
+    async fn linger(&self) -> bool {
+        false
     }
 }
 

@@ -17,6 +17,11 @@ pub enum Outcome {
     Removed,
     /// The file was delivered and stays at the source.
     Kept,
+    /// The file has failed and was moved to the error folder. There is no record.
+    Rejected {
+        /// Why it failed.
+        error: String,
+    },
     /// This version is no longer at the source. There is no record.
     Gone {
         /// Whether some outputs were delivered, and the others now never will be.
@@ -72,6 +77,8 @@ pub struct Delivery<'a, R, S, D> {
     pub destinations: &'a D,
     /// Whether the source stays after the delivery.
     pub keep: bool,
+    /// Whether a file that has failed is [disposed of](Source::dispose) instead of held, if no destination has it.
+    pub has_error_folder: bool,
     /// The number of failed attempts after which the file is held.
     pub max_attempts: u32,
 }
@@ -90,7 +97,7 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Delivery<'_, R, S, D> {
             (None, Stage::Kept) => Outcome::Kept,
             (None, _) => return self.attempt(record).await,
         };
-        if record.has_open_outcome() || !matches!(self.locate(&record.version).await, Ok(Location::Gone)) {
+        if record.has_open_outcome() || !matches!(self.locate(&record).await, Ok(Location::Gone)) {
             return Ok(unchanged);
         }
         self.forget(&mut record).await?;
@@ -109,7 +116,7 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Delivery<'_, R, S, D> {
     pub async fn skip(&self, mut record: Record<D::Handle>) -> Result<Outcome, Fenced> {
         record.hold = Some(Hold::Skipped);
         record.abandon(|_, _| true);
-        self.save(&mut record).await?;
+        self.hold(&mut record).await?;
         self.resume(record).await
     }
 
@@ -119,7 +126,10 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Delivery<'_, R, S, D> {
         let Ok(Some(version)) = self.source.version(Some(aside)).await else {
             return Ok(());
         };
-        if !record.is_some_and(|record| record.version == version && record.has_progress()) {
+        let is_needed = |record: &Record<_>| {
+            record.version == version && record.has_progress() && !(record.is_put_back && record.hold.is_some())
+        };
+        if !record.is_some_and(is_needed) {
             self.records.save(record).await?;
             let _ = self.source.put_back(aside).await;
         }
@@ -127,38 +137,63 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Delivery<'_, R, S, D> {
     }
 
     async fn attempt(&self, mut record: Record<D::Handle>) -> Result<Outcome, Fenced> {
-        let saved = record.clone();
-        match self.advance(&mut record).await {
-            Ok(outcome) => return Ok(outcome),
-            Err(Stop::Fenced(fenced)) => return Err(fenced),
-            Err(Stop::InDoubt) => {
-                record.hold = Some(Hold::InDoubt);
-                record.error = Some("it is not known whether the destination received the file".to_owned());
-                self.save(&mut record).await?;
-            }
-            Err(Stop::Fault(fault)) => {
-                record.error = Some(fault.message.chars().take(MAX_ERROR_CHARS).collect());
-                if fault.kind != FaultKind::Outage {
-                    record.attempts = record.attempts.saturating_add(1);
-                    if fault.kind == FaultKind::Permanent || record.attempts >= self.max_attempts {
-                        record.hold = Some(Hold::Failed);
-                        record.abandon(|_, step| matches!(step, Step::Claimed(_)));
-                    }
+        loop {
+            let saved = record.clone();
+            let fault = match self.advance(&mut record).await {
+                Ok(outcome) => return Ok(outcome),
+                Err(Stop::Fenced(fenced)) => return Err(fenced),
+                Err(Stop::InDoubt) => {
+                    record.hold = Some(Hold::InDoubt);
+                    record.error = Some("it is not known whether the destination received the file".to_owned());
+                    self.hold(&mut record).await?;
+                    return Ok(Outcome::Held(Hold::InDoubt));
                 }
+                Err(Stop::Fault(fault)) => fault,
+            };
+            record.error = Some(fault.message.chars().take(MAX_ERROR_CHARS).collect());
+            record.attempts = record.attempts.saturating_add((fault.kind != FaultKind::Outage).into());
+            let attempts = record.attempts;
+            if fault.kind == FaultKind::Outage || fault.kind != FaultKind::Permanent && attempts < self.max_attempts {
                 // A long outage must not fill the log with identical records.
                 if record != saved {
                     self.save(&mut record).await?;
                 }
-                if record.hold.is_none() {
-                    let attempts = record.attempts;
-                    return Ok(Outcome::Retry { fault, attempts });
-                }
+                return Ok(Outcome::Retry { fault, attempts });
             }
+            // After a request with an unknown outcome, a prepared object may still be published.
+            if !self.has_error_folder || !record.is_undelivered() || fault.kind == FaultKind::Unknown {
+                record.hold = Some(Hold::Failed);
+                record.abandon(|_, step| matches!(step, Step::Claimed(_)));
+                self.hold(&mut record).await?;
+                return Ok(Outcome::Held(Hold::Failed));
+            }
+            (record.stage, record.attempts) = (Stage::Rejected, 0);
+            record.abandon(|_, _| true);
+            self.save(&mut record).await?;
         }
-        Ok(Outcome::Held(record.hold.unwrap_or(Hold::Failed)))
+    }
+
+    /// Commits a record that is held. A file that could not be removed gets its name back, so that it is not hidden.
+    async fn hold(&self, record: &mut Record<D::Handle>) -> Result<(), Fenced> {
+        record.is_put_back |= record.stage != Stage::Sending;
+        self.save(record).await?;
+        if record.is_put_back
+            && let Ok(Location::Aside(name)) = self.locate(record).await
+        {
+            // After a failure, a sweep tries again.
+            let _ = self.source.put_back(&name).await;
+        }
+        Ok(())
     }
 
     async fn advance(&self, record: &mut Record<D::Handle>) -> Result<Outcome, Stop> {
+        if record.stage == Stage::Rejected {
+            self.source.linger().await;
+            self.remove_source(record, false).await?;
+            self.forget(record).await?;
+            let error = record.error.take().unwrap_or_default();
+            return Ok(Outcome::Rejected { error });
+        }
         let was_sending = record.stage == Stage::Sending;
         if was_sending {
             if !self.send(record).await? {
@@ -171,12 +206,13 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Delivery<'_, R, S, D> {
             self.save(record).await?;
         }
         self.source.after_delivery().await?;
+        let has_lingered = self.source.linger().await;
         if self.keep {
             (record.stage, record.error) = (Stage::Kept, None);
             self.save(record).await?;
             return Ok(Outcome::Kept);
         }
-        self.remove_source(record, was_sending).await?;
+        self.remove_source(record, was_sending && !has_lingered).await?;
         self.forget(record).await?;
         Ok(Outcome::Removed)
     }
@@ -197,7 +233,7 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Delivery<'_, R, S, D> {
                 false => Ok(false),
             };
         }
-        match self.locate(&record.version).await? {
+        match self.locate(record).await? {
             Location::Path => Err(changed.into()),
             Location::Aside(name) => self.send_from(record, &keys, Some(&name)).await.map(|()| true),
             Location::Gone => Ok(false),
@@ -297,7 +333,14 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Delivery<'_, R, S, D> {
         }
         record.set_step(key, Some(Step::Claimed(handle.clone())));
         self.save(record).await?;
-        let handle = self.destinations.write(key, index, content, &handle).await?;
+        let handle = match self.destinations.write(key, index, content, &handle).await {
+            Err(fault) if fault.kind == FaultKind::Vanished => {
+                record.set_step(key, Some(Step::Prepared(handle.clone())));
+                let probe = self.destinations.probe(key, &handle).await?;
+                return self.settle(record, key, &handle, probe).await;
+            }
+            written => written?,
+        };
         record.set_step(key, Some(Step::Prepared(handle.clone())));
         #[cfg(feature = "injected-bugs")]
         if self.records.publishes_before_commit() {
@@ -380,48 +423,57 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Delivery<'_, R, S, D> {
     async fn remove_source(&self, record: &mut Record<D::Handle>, was_just_read: bool) -> Result<(), Stop> {
         let version = record.version.clone();
         for round in 0..MAX_REMOVAL_ROUNDS {
-            if round > 0 || !was_just_read {
-                match self.locate(&version).await? {
-                    Location::Path => {}
-                    Location::Aside(name) => return Ok(self.source.dispose(Some(&name), &version).await?),
-                    Location::Gone => return Ok(()),
-                }
-            }
-            match self.source.set_aside().await? {
-                SetAside::Missing => {}
-                SetAside::Unsupported => {
-                    if self.source.version(None).await?.as_ref() == Some(&version) {
-                        self.source.dispose(None, &version).await?;
+            let location = if round == 0 && was_just_read {
+                Location::Path
+            } else {
+                self.locate(record).await?
+            };
+            let name = match location {
+                Location::Gone => return Ok(()),
+                Location::Aside(name) => name,
+                Location::Path => match self.source.set_aside().await? {
+                    SetAside::Missing => continue,
+                    SetAside::Unsupported => {
+                        if self.source.version(None).await?.as_ref() == Some(&version) {
+                            self.source.dispose(None, &version).await?;
+                        }
+                        return Ok(());
                     }
-                    return Ok(());
-                }
-                SetAside::Moved(name) => match self.source.version(Some(&name)).await? {
-                    Some(found) if found == version => return Ok(self.source.dispose(Some(&name), &version).await?),
-                    Some(_) => {
-                        // A successor may have delivered that file already, so only the current owner may put it back.
-                        self.save(record).await?;
-                        self.source.put_back(&name).await?;
-                    }
-                    None => {}
+                    SetAside::Moved(name) => match self.source.version(Some(&name)).await? {
+                        Some(found) if found == version => name,
+                        Some(_) => {
+                            // A successor may have delivered that file already, so only the current owner may put it back.
+                            self.save(record).await?;
+                            self.source.put_back(&name).await?;
+                            continue;
+                        }
+                        None => continue,
+                    },
                 },
+            };
+            self.source.dispose(Some(&name), &version).await?;
+            if !record.is_put_back {
+                return Ok(());
             }
         }
-        Err(Fault::new(
-            FaultKind::Failed,
-            "failed to remove the source, because it keeps changing",
-        )
-        .into())
+        let message = "failed to remove the source, because it keeps changing";
+        Err(Fault::new(FaultKind::Failed, message).into())
     }
 
-    /// Looks at the path first, because a version with progress only ever moves from there to another name.
-    async fn locate(&self, version: &str) -> Result<Location, Fault> {
-        if self.source.version(None).await?.as_deref() == Some(version) {
+    /// Looks at the path first, because a version with progress moves from there to another name. It comes back only if
+    /// the record says so.
+    async fn locate(&self, record: &Record<D::Handle>) -> Result<Location, Fault> {
+        let version = Some(record.version.clone());
+        if self.source.version(None).await? == version {
             return Ok(Location::Path);
         }
         for name in self.source.list_aside().await? {
-            if self.source.version(Some(&name)).await?.as_deref() == Some(version) {
+            if self.source.version(Some(&name)).await? == version {
                 return Ok(Location::Aside(name));
             }
+        }
+        if record.is_put_back && self.source.version(None).await? == version {
+            return Ok(Location::Path);
         }
         Ok(Location::Gone)
     }

@@ -17,6 +17,8 @@ pub enum Stage {
     Delivered,
     /// It stays at the source, and is remembered so that it is not sent again.
     Kept,
+    /// It has failed before any destination got it, and is to be moved to the error folder.
+    Rejected,
 }
 
 /// Why a file is not tried again until an operator asks for it.
@@ -94,10 +96,14 @@ pub struct Record<H> {
     pub destinations: BTreeMap<String, Progress<H>>,
     /// Temporary objects that are no longer needed.
     pub garbage: Vec<H>,
+    /// Whether the file may be on its way back to its own name, because it could not be removed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_put_back: bool,
 }
 
 impl<H: Clone> Record<H> {
-    pub(crate) fn new(version: &str) -> Self {
+    /// Returns the record of a version to which nothing has happened yet.
+    pub fn new(version: &str) -> Self {
         Self {
             version: version.to_owned(),
             stage: Stage::Sending,
@@ -106,6 +112,7 @@ impl<H: Clone> Record<H> {
             error: None,
             destinations: BTreeMap::new(),
             garbage: Vec::new(),
+            is_put_back: false,
         }
     }
 
@@ -118,6 +125,12 @@ impl<H: Clone> Record<H> {
     pub(crate) fn has_open_outcome(&self) -> bool {
         let mut steps = self.destinations.values().filter_map(|at| at.step.as_ref());
         steps.any(Step::may_be_published)
+    }
+
+    /// Returns whether no destination is known to have the file, and no attempt has left that in doubt.
+    pub(crate) fn is_undelivered(&self) -> bool {
+        let lacks_it = |at: &Progress<H>| at.done == 0 && !matches!(at.step, Some(Step::InDoubt(_) | Step::Direct(_)));
+        self.stage == Stage::Sending && self.destinations.values().all(lacks_it)
     }
 
     pub(crate) fn step(&self, key: &str) -> Option<Step<H>> {
@@ -141,6 +154,9 @@ impl<H: Clone> Record<H> {
     pub fn release(&mut self) {
         let resends = self.hold.take() == Some(Hold::InDoubt);
         self.attempts = 0;
+        if self.stage == Stage::Rejected {
+            self.stage = Stage::Sending;
+        }
         self.abandon(|_, step| resends && matches!(step, Step::InDoubt(_)));
     }
 

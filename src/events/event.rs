@@ -800,7 +800,7 @@ events! {
         file: TransferredFile,
     },
     /// A transfer is done with a source file: every destination has it, or its retention has ended. `action` is
-    /// `deleted`, `archived` (as `target`) or `kept`.
+    /// `deleted`, `archived` or `renamed` (as `target`), or `kept`.
     #[event(271, "transfer-completed", Info, Success)]
     TransferCompleted {
         #[serde(flatten)]
@@ -826,7 +826,8 @@ events! {
         #[serde(serialize_with = "json::truncated")]
         reason: String,
     },
-    /// A transfer gave up on a file, which stays in the source until it changes or an operator retries it.
+    /// A transfer gave up on a file, which stays in the source until it changes or an operator retries it, or was
+    /// moved to the error folder as `target`.
     #[event(274, "transfer-failed", Error, TransferFailed)]
     TransferFailed {
         #[serde(flatten)]

@@ -114,6 +114,7 @@ impl LazyConnector {
                     (password, _) => password.unwrap_or_default(),
                 },
                 account: self.unseal(&ftp.acct).await?,
+                ascii: ftp.ascii,
             }),
             StorageBackend::Webdav(http) | StorageBackend::Http(http) => {
                 let is_webdav = matches!(spec.backend, StorageBackend::Webdav(_));

@@ -11,7 +11,7 @@ pub mod ftp;
 pub mod http;
 mod metered;
 pub mod pool;
-mod probe;
+pub mod probe;
 pub mod sftp;
 #[cfg(any(test, feature = "testing"))]
 #[allow(clippy::unwrap_used, reason = "test support")]

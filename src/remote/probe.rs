@@ -38,6 +38,7 @@ struct Check {
 }
 
 impl Probe {
+    /// Creates the probe of the server behind `pool`.
     pub fn new(pool: Arc<Pool>, root: Option<String>, is_required: bool) -> Self {
         Self {
             pool,

@@ -203,6 +203,12 @@ impl Node {
             unsealer: argosy_admin::routes::event_handler::unsealer(Arc::new(cluster.clone())),
         }));
         let arrivals = transfers::ArrivalForwarder::new(&vfs, cluster.clone());
+        let index = AuditIndex::new(
+            &config.audit_dir(),
+            journals.clone(),
+            replication.completeness(),
+            &metrics,
+        );
         let transfer_deps = transfers::TransferDeps {
             config: &config,
             cluster: cluster.clone(),
@@ -210,6 +216,7 @@ impl Node {
             clock: clock.clone(),
             journal: journal.clone(),
             scanners: scanners.clone(),
+            index: index.clone(),
         };
         let transfer_job = transfers::TransferJob::new(transfers, transfer_deps).map_err(StartError::TransferSpool)?;
         let failure_reporter = Arc::new(accounts::bans::ClusterFailureReporter(coordinator));
@@ -343,12 +350,6 @@ impl Node {
             times.report_metrics(samples, &views(), cluster_clock.now());
         });
         workers::start_replication(&supervisor, replication.clone(), cluster.clone(), until_dropped.clone());
-        let index = AuditIndex::new(
-            &config.audit_dir(),
-            journals.clone(),
-            replication.completeness(),
-            &metrics,
-        );
         workers::start_indexer(&supervisor, index.clone(), until_dropped.clone());
         let (scraped, views) = (engine.clone(), view.clone());
         metrics.on_scrape("handlers", move |samples| scraped.report_metrics(samples, &views()));

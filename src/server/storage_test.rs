@@ -30,6 +30,8 @@ enum TestError {
     Storage(#[from] VfsError),
     #[error("the test file is missing or has changed after it was written")]
     Mismatch,
+    #[error("{0}")]
+    Quirk(&'static str),
     #[error("the next step did not finish within the test's limit of {} seconds", STORAGE_TEST_TIMEOUT.as_secs())]
     TimedOut,
 }
@@ -147,19 +149,41 @@ impl Test {
             true => name,
             false => format!("{}/{name}", request.folder.to_string().trim_start_matches('/')),
         };
+        let mut has_dot_names = true;
         let mut path = match settings.root.as_str() {
             "" => name,
             root => format!("{}/{name}", root.trim_end_matches('/')),
         };
         let writer = client.write(path.as_bytes(), WriteMode::Replace).await;
+        let writer = match writer {
+            Err(error @ (RemoteError::Failed(_) | RemoteError::Denied(_))) => {
+                path = path.replace(".argosy-test", "argosy-test");
+                let writer = client
+                    .write(path.as_bytes(), WriteMode::Replace)
+                    .await
+                    .map_err(|_| error);
+                has_dot_names = false;
+                writer
+            }
+            writer => writer,
+        };
         let mut writer = writer.map_err(failed_to("create a file"))?;
         let used = async {
             let written = writer.write(Bytes::from_static(CONTENT)).await;
             written.and(writer.finish().await).map_err(failed_to("write a file"))?;
             self.step(format!("wrote {path}"));
-            self.use_file(&*client, settings, &mut path).await
+            if !has_dot_names && settings.rename {
+                return Err(TestError::Quirk(
+                    "the server refuses names that start with a dot; use `--rename false`, or give each transfer another `--temporary-name`",
+                ));
+            }
+            self.use_file(&*client, storage, settings, &mut path).await?;
+            self.read_file(&*client, settings, &path).await
         };
         let used = used.await;
+        if matches!(used, Ok(false)) {
+            return Ok(());
+        }
         let removed = client.remove(path.as_bytes()).await;
         self.step(match removed {
             Ok(()) => "removed it".to_owned(),
@@ -172,16 +196,12 @@ impl Test {
     async fn use_file(
         &self,
         client: &dyn Client,
+        storage: &Storage,
         settings: &RemoteSettings,
         path: &mut String,
     ) -> Result<(), TestError> {
         if settings.stat {
-            let found = client.stat(path.as_bytes()).await;
-            let found = found.map_err(failed_to("query the file (see `--stat false`)"))?;
-            if found.file_type != FileType::File || found.size.is_some_and(|size| size != CONTENT.len() as u64) {
-                return Err(TestError::Mismatch);
-            }
-            self.step("queried its size");
+            self.query_file(client, storage, settings, path).await?;
         }
         if settings.setstat {
             let now = Clock::system().now();
@@ -197,11 +217,83 @@ impl Test {
                     *path = renamed;
                     self.step("renamed it");
                 }
-                Err(error @ RemoteError::Unsupported(_)) => self.step(error.to_string()),
+                Err(error @ RemoteError::Unsupported(_)) if matches!(storage.backend, StorageBackend::Http(_)) => {
+                    self.step(error.to_string());
+                }
                 Err(error) => return Err(TestError::Remote("rename the file (see `--rename false`)", error)),
             }
         }
         Ok(())
+    }
+
+    /// Checks that lookups can be relied on.
+    async fn query_file(
+        &self,
+        client: &dyn Client,
+        storage: &Storage,
+        settings: &RemoteSettings,
+        path: &str,
+    ) -> Result<(), TestError> {
+        let query = async |path: &str| match client.stat(path.as_bytes()).await {
+            Err(RemoteError::NotFound) => Ok(None),
+            found => found.map(Some).map_err(failed_to("query a file (see `--stat false`)")),
+        };
+        let gone = || {
+            TestError::Quirk(
+                "the file was gone after its upload; if the server collects each upload, give transfers `--temporary-name none`",
+            )
+        };
+        let (found, again) = (
+            query(path).await?.ok_or_else(gone)?,
+            query(path).await?.ok_or_else(gone)?,
+        );
+        let is_http = matches!(storage.backend, StorageBackend::Http(_));
+        let folder = path
+            .rsplit_once('/')
+            .map_or(".", |(folder, _)| if folder.is_empty() { "/" } else { folder });
+        let problem = if found.file_type != FileType::File {
+            return Err(TestError::Mismatch);
+        } else if found.size != Some(CONTENT.len() as u64) && !storage.ignores_sizes() {
+            "the server reports no size or a wrong one; use `--ignore-sizes true`"
+        } else if found.modified != again.modified && !settings.ignore_times {
+            "the time of the file changes by itself; use `--ignore-times true`"
+        } else if !is_http
+            && client
+                .stat(folder.as_bytes())
+                .await
+                .is_ok_and(|found| found.file_type == FileType::File)
+        {
+            "the server reports a folder as a file; use `--stat false`"
+        } else if query(&format!("{path}.missing")).await?.is_some() {
+            "the server reports a file that does not exist; use `--stat false`"
+        } else {
+            self.step("queried its size");
+            return Ok(());
+        };
+        Err(TestError::Quirk(problem))
+    }
+
+    /// Downloads the file, if the login may. Returns whether it is still there.
+    async fn read_file(&self, client: &dyn Client, settings: &RemoteSettings, path: &str) -> Result<bool, TestError> {
+        let read = async {
+            let (mut reader, mut content) = (client.read(path.as_bytes(), 0).await?, Vec::new());
+            while content.len() <= CONTENT.len()
+                && let Some(data) = reader.next().await?
+            {
+                content.extend(data);
+            }
+            Ok::<_, RemoteError>(content)
+        };
+        match read.await {
+            Ok(content) if content == CONTENT => self.step("read it back"),
+            Ok(_) => return Err(TestError::Mismatch),
+            Err(error) => self.step(format!("could not read it back, which only pulls need: {error}")),
+        }
+        let is_gone = settings.stat && client.stat(path.as_bytes()).await == Err(RemoteError::NotFound);
+        if is_gone {
+            self.step("the server deleted it after the download (see `--read-once true`)");
+        }
+        Ok(!is_gone)
     }
 
     fn observe(&self, step: Step) {

@@ -19,11 +19,11 @@ const RATIO_EXEMPT_BYTES: u64 = 1 << 20;
 /// Size from which an entry is written as ZIP64. Deflate can make data slightly larger.
 const ZIP64_BYTES: u64 = 0xf000_0000;
 
-/// The file in a new archive.
+/// A file in a new archive.
 #[derive(Debug, Clone, Copy)]
 pub struct NewEntry<'a> {
-    /// Its name in the archive.
-    pub name: &'a str,
+    /// Its path in the archive. What is not UTF-8, or would lead to another folder on Windows, is percent-encoded.
+    pub name: &'a [u8],
     /// Its size in bytes.
     pub size: u64,
     /// Its modification time, which is written as UTC.
@@ -32,22 +32,43 @@ pub struct NewEntry<'a> {
     pub level: u32,
 }
 
-/// Writes an archive that contains `input`.
-pub fn write_archive(mut input: impl Read, output: impl Write + Seek, entry: NewEntry<'_>) -> io::Result<()> {
-    let time = TimeZone::UTC.to_datetime(entry.modified);
-    let [month, day, hour, minute, second] =
-        [time.month(), time.day(), time.hour(), time.minute(), time.second()].map(i8::unsigned_abs);
-    let time = DateTime::from_date_and_time(time.year().unsigned_abs(), month, day, hour, minute, second);
-    let options = SimpleFileOptions::default().last_modified_time(time.unwrap_or_default());
-    let options = match entry.level {
-        0 => options.compression_method(CompressionMethod::Stored),
-        level => (options.compression_method(CompressionMethod::Deflated)).compression_level(Some(level.into())),
-    };
+/// Writes an archive that contains each input under its entry. They are opened one after the other.
+pub fn write_archive<'a>(
+    inputs: impl IntoIterator<Item = io::Result<(NewEntry<'a>, impl Read)>>,
+    output: impl Write + Seek,
+) -> io::Result<()> {
     let mut archive = ZipWriter::new(output);
-    archive.start_file(entry.name, options.large_file(entry.size >= ZIP64_BYTES))?;
-    io::copy(&mut input, &mut archive)?;
+    for input in inputs {
+        let (entry, mut input) = input?;
+        archive.start_file(entry.portable_name(), entry.options())?;
+        io::copy(&mut input, &mut archive)?;
+    }
     archive.finish()?;
     Ok(())
+}
+
+impl NewEntry<'_> {
+    fn portable_name(&self) -> String {
+        let mut name = String::new();
+        for chunk in self.name.utf8_chunks() {
+            name += &chunk.valid().replace('\\', "%5C").replace(':', "%3A");
+            name.extend(chunk.invalid().iter().map(|byte| format!("%{byte:02X}")));
+        }
+        name
+    }
+
+    fn options(&self) -> SimpleFileOptions {
+        let time = TimeZone::UTC.to_datetime(self.modified);
+        let [month, day, hour, minute, second] =
+            [time.month(), time.day(), time.hour(), time.minute(), time.second()].map(i8::unsigned_abs);
+        let time = DateTime::from_date_and_time(time.year().unsigned_abs(), month, day, hour, minute, second);
+        let options = SimpleFileOptions::default().last_modified_time(time.unwrap_or_default());
+        let options = match self.level {
+            0 => options.compression_method(CompressionMethod::Stored),
+            level => (options.compression_method(CompressionMethod::Deflated)).compression_level(Some(level.into())),
+        };
+        options.large_file(self.size >= ZIP64_BYTES)
+    }
 }
 
 /// The limits of an extraction. Sizes count the bytes that are extracted, not those that the archive declares.
@@ -282,13 +303,13 @@ mod tests {
         // The last size selects ZIP64.
         for (level, size) in [(0, 3 << 20), (6, 3 << 20), (1, ZIP64_BYTES)] {
             let entry = NewEntry {
-                name: "ü.bin",
+                name: "ü.bin".as_bytes(),
                 size,
                 modified: Timestamp::now(),
                 level,
             };
             let output = std::fs::File::create(folder.path().join("ours.zip")).unwrap();
-            write_archive(&content[..], output, entry).unwrap();
+            write_archive([Ok((entry, &content[..]))], output).unwrap();
             python("-e ours.zip folder");
             python("-c theirs.zip folder");
             let files = unzip(&std::fs::read(folder.path().join("theirs.zip")).unwrap()).unwrap();

@@ -1,10 +1,11 @@
-//! File transformations for transfers: OpenPGP and ZIP.
+//! File transformations for transfers: OpenPGP, ZIP and text conversion.
 //!
 //! Every function blocks, and uses a bounded amount of memory whatever its input. Output is written before the input
 //! has been verified, so after an error the caller must discard it.
 
 pub mod archive;
 pub mod openpgp;
+pub mod text;
 
 use std::io::{self, Read, Write};
 
@@ -64,6 +65,10 @@ pub enum Rejection {
     NotRegularFile(String),
     #[error("the archive has several entries with the same name")]
     DuplicateName,
+    #[error("line {0} is not valid in the step's `from` character set")]
+    InvalidText(u64),
+    #[error("line {line} has the character {character:?}, which the step's `to` character set lacks")]
+    MissingCharacter { line: u64, character: char },
 }
 
 /// Shortens text that can contain parts of a hostile file, and removes its control characters.

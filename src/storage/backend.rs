@@ -256,6 +256,11 @@ pub trait Backend: TransferBackend {
 pub trait Folder: Send + Sync {
     /// Returns between 1 and `max` more entries, excluding `.` and `..`, or none at the end.
     async fn next(&mut self, max: usize) -> Result<Vec<Entry>, StorageError>;
+
+    /// Returns the first of the names that were left out so far, because they cannot be used safely.
+    fn unusable_names(&self) -> &[Bytes] {
+        &[]
+    }
 }
 
 /// A folder that is not visible until it is published. Dropping it before that removes it with its contents.

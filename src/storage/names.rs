@@ -8,14 +8,25 @@ use crate::StorageError;
 /// because a path component with this name is rejected everywhere.
 pub const STAGING_FOLDER: &[u8] = b".argosy-staging";
 
-/// Returns whether a component names the staging folder, including on file systems that ignore case and trailing dots
-/// and spaces.
+/// The folder at the storage root in which transfers keep the only copies of files. Clients cannot list or access it.
+pub const UNDELIVERED_FOLDER: &str = ".argosy-undelivered";
+
+/// Returns whether a component names the staging folder.
 pub fn is_staging(component: &[u8]) -> bool {
+    is_same_name(component, STAGING_FOLDER)
+}
+
+/// Returns whether a component names a folder that clients must not reach.
+pub fn is_reserved(component: &[u8]) -> bool {
+    is_staging(component) || is_same_name(component, UNDELIVERED_FOLDER.as_bytes())
+}
+
+/// Compares like file systems that ignore case and trailing dots and spaces.
+fn is_same_name(component: &[u8], reserved: &[u8]) -> bool {
     let end = component.iter().rposition(|byte| !matches!(byte, b'.' | b' '));
     let name = &component[..end.map_or(0, |end| end + 1)];
     // No other character folds to `-`, so most names can skip the expensive fold.
-    name.eq_ignore_ascii_case(STAGING_FOLDER)
-        || !name.is_ascii() && name.contains(&b'-') && fold_case(name) == STAGING_FOLDER
+    name.eq_ignore_ascii_case(reserved) || !name.is_ascii() && name.contains(&b'-') && fold_case(name) == reserved
 }
 
 /// Splits a relative path into its folder and its last component.

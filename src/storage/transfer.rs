@@ -80,7 +80,11 @@ pub trait FileWriter: Send {
     /// Appends `data`. A later call may report its failure.
     async fn write(&mut self, data: Bytes) -> Result<(), StorageError>;
 
-    /// Makes the file durable. With `verify`, a remote server must also report the size that was written.
+    /// Sets the modification time that [`finish`](Self::finish) gives the file, if the storage can set one.
+    fn set_modified(&mut self, _time: UnixMillis) {}
+
+    /// Makes the file durable. With `verify`, a remote server must also report the size that was written, and the error
+    /// is `NotFound` if it has accepted a temporary object and no longer has it.
     async fn finish(self: Box<Self>, verify: bool) -> Result<(), StorageError>;
 
     /// Gives up a file that is written under its final name. Returns whether nothing of it remains.

@@ -1,28 +1,29 @@
 //! Reads the content of a file and copies it, with bounded memory, a hash and a bandwidth limit.
 
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, FileExt};
+use std::os::unix::fs::FileExt;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use argosy_delivery::{Fault, FaultKind};
-use argosy_model::path::VirtualPath;
 use argosy_storage::PrefixHash;
-use argosy_vfs::{ByteStream, Endpoint, FileVersion, FileWriter, VfsError};
+use argosy_vfs::{ByteStream, FileWriter, VfsError};
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
-use futures_util::{StreamExt, TryStreamExt};
+use futures_util::{FutureExt, StreamExt, TryStreamExt};
 use parking_lot::Mutex;
 use tokio::io::AsyncWriteExt;
 use tokio::time::Instant;
 
-use crate::endpoint::{EndpointContext, OrFault, Spool, fault};
+use crate::endpoint::StoredFile;
 use crate::steps::{SPACE_CHECK_BYTES, check_space};
 
 /// Size of one read from a spool file.
 const SPOOL_READ_BYTES: u64 = 256 * 1024;
+/// How far beyond its reported size a file is spooled, in case its server does not give it out again.
+const MAX_EXCESS_BYTES: u64 = 64 << 20;
 /// How much unused time of a bandwidth limit can be used later.
 const BURST: Duration = Duration::from_millis(100);
 
@@ -73,38 +74,6 @@ enum Origin {
     Local(Arc<LocalRead>),
 }
 
-/// One version of a file on a storage.
-pub(crate) struct StoredFile {
-    pub(crate) run: Arc<EndpointContext>,
-    pub(crate) endpoint: Endpoint,
-    pub(crate) path: VirtualPath,
-    pub(crate) version: FileVersion,
-    /// Receives the version and its SHA-256 once it has been read.
-    pub(crate) hashed: Arc<OnceLock<(FileVersion, String)>>,
-}
-
-impl StoredFile {
-    fn is_read_once(&self) -> bool {
-        let remote = self.endpoint.storage().spec.remote();
-        remote.is_some_and(|remote| remote.read_once)
-    }
-
-    async fn check_version(&self) -> Result<(), Fault> {
-        match self.endpoint.version(&self.path).or_fault(&self.endpoint).await? {
-            Some(version) if version == self.version => Ok(()),
-            _ => Err(Fault::new(FaultKind::Changed, "the source was changed or removed")),
-        }
-    }
-
-    /// Returns the fault for a failed read, which a change of the file may have caused.
-    async fn explain(&self, error: VfsError) -> Fault {
-        match self.check_version().await {
-            Err(changed) if changed.kind == FaultKind::Changed => changed,
-            _ => fault(&self.endpoint, error).await,
-        }
-    }
-}
-
 impl Content {
     /// Returns content of `size` bytes on this node. `read` yields it from an offset.
     pub fn local(
@@ -120,7 +89,7 @@ impl Content {
         Self { size, origin }
     }
 
-    /// Returns the size in bytes.
+    /// Returns the size in bytes. If the storage ignores sizes, it is right only once the content is repeatable.
     pub fn size(&self) -> u64 {
         self.size
     }
@@ -150,47 +119,12 @@ impl Content {
             .is_some_and(|file| file.endpoint.storage().spec.remote().is_some())
     }
 
-    pub(crate) fn is_read_once(&self) -> bool {
-        self.file().is_some_and(StoredFile::is_read_once)
-    }
-
-    /// Returns the same content in a form that can be read again. The run keeps a file that can be read only once.
+    /// Returns the same content in a form that can be read again, and whose size is known.
     pub(crate) async fn repeatable(&self) -> Result<Self, Fault> {
-        let Some(file) = self.file().filter(|file| file.is_read_once()) else {
-            return Ok(self.clone());
-        };
-        if let Some((version, spool)) = file.run.spooled(&file.path)
-            && version == file.version
-        {
-            return Ok(spool);
+        match self.file() {
+            Some(file) => Ok(file.local_copy(self).boxed().await?.unwrap_or_else(|| self.clone())),
+            None => Ok(self.clone()),
         }
-        file.run.check_spool_limit()?;
-        file.check_version().await?;
-        let (folder, path) = (file.run.undelivered_dir(), file.run.undelivered_path(&file.path)?);
-        let failed = |error| spool_fault(folder, &error);
-        let owned = folder.to_owned();
-        let create = move || {
-            std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&owned)?;
-            tempfile::NamedTempFile::with_prefix_in("partial-", owned)
-        };
-        let partial = blocking(create).await.map_err(failed)?;
-        let content = self.spool_to(partial.reopen().map_err(failed)?, folder).await?;
-        let (owned, target) = (folder.to_owned(), path.clone());
-        let persist = move || {
-            partial.persist(target)?.sync_all()?;
-            std::fs::File::open(owned)?.sync_all()
-        };
-        // The open file can still be delivered, and it is the only copy.
-        if let Err(error) = blocking(persist).await {
-            tracing::warn!(%error, path = %path.display(), "failed to save a file from a read-once server");
-        }
-        let spool = Spool {
-            version: file.version,
-            content: content.clone(),
-            path,
-        };
-        file.run.keep_spool(&file.path, spool);
-        Ok(content)
     }
 
     /// Returns a copy on this node's disk, in a file without a name.
@@ -205,23 +139,27 @@ impl Content {
     }
 
     /// Copies the content to `file`, which is in `folder`, and returns the copy.
-    async fn spool_to(&self, file: std::fs::File, folder: &Path) -> Result<Self, Fault> {
+    pub(crate) async fn spool_to(&self, file: std::fs::File, folder: &Path) -> Result<Self, Fault> {
         let failed = |error| spool_fault(folder, &error);
         let mut file = tokio::fs::File::from_std(file);
         check_space(&file, 0).map_err(failed)?;
         // A file that is too large must not hold up the others, nor use up its only read.
         check_space(&file, self.size).map_err(|error| Fault::new(FaultKind::Failed, failed(error)))?;
         let (mut reader, mut unchecked) = (self.open(PrefixHash::default()).await?, 0);
-        while let Some(data) = reader.next().await? {
+        reader.max_size = self.size.saturating_add(MAX_EXCESS_BYTES);
+        let mut next = reader.next().await;
+        while let Ok(Some(data)) = next {
             unchecked += data.len() as u64;
             if unchecked >= SPACE_CHECK_BYTES {
                 unchecked = 0;
                 check_space(&file, 0).map_err(failed)?;
             }
             file.write_all(&data).await.map_err(failed)?;
+            next = reader.next().await;
         }
         file.flush().await.map_err(failed)?;
-        let (file, size) = (Arc::new(file.into_std().await), self.size);
+        next?;
+        let (file, size) = (Arc::new(file.into_std().await), reader.hash.length());
         Ok(Self::local(size, move |start| {
             let file = file.clone();
             let read = move |offset: u64| {
@@ -247,12 +185,13 @@ impl Content {
         Ok(Reader {
             content: self.clone(),
             chunks: Some(chunks),
+            max_size: self.size,
             hash,
         })
     }
 }
 
-fn spool_fault(folder: &Path, error: &io::Error) -> Fault {
+pub(crate) fn spool_fault(folder: &Path, error: &io::Error) -> Fault {
     let message = format!("failed to spool the file in {}: {error}", folder.display());
     Fault::new(FaultKind::Outage, message)
 }
@@ -266,6 +205,8 @@ pub(crate) struct Reader {
     content: Content,
     /// `None` after the end or an error, which frees the connection for the checks that follow.
     chunks: Option<ByteStream>,
+    /// The length at which a content that is too long fails at the latest.
+    max_size: u64,
     hash: PrefixHash,
 }
 
@@ -276,9 +217,15 @@ impl Reader {
             return Ok(None);
         };
         let (size, file) = (self.content.size, self.content.file());
-        let wrong_size = || VfsError::Io(format!("the content does not have its reported size of {size} bytes"));
+        let has_any_size = file.is_some_and(|file| file.endpoint.storage().spec.ignores_sizes());
+        let wrong_size = || {
+            let advice = "if the server's sizes are missing or wrong, set `ignore_sizes`";
+            VfsError::Io(format!(
+                "the content does not have its reported size of {size} bytes; {advice}"
+            ))
+        };
         let error = match chunks.next().await {
-            Some(Ok(data)) if self.hash.length() + data.len() as u64 <= size => {
+            Some(Ok(data)) if has_any_size || self.hash.length() + data.len() as u64 <= self.max_size => {
                 self.hash.extend(&data);
                 self.chunks = Some(chunks);
                 let mut unpaid = data.len();
@@ -287,24 +234,15 @@ impl Reader {
                 }
                 return Ok(Some(data));
             }
-            None if self.hash.length() == size => None,
+            None if has_any_size || self.hash.length() == size => None,
             Some(Err(error)) => Some(error),
             _ => Some(wrong_size()),
         };
         drop(chunks);
         match (error, file) {
             (None, None) => Ok(None),
-            (None, Some(file)) => {
-                let hashed = (file.version, self.hash.finish());
-                // The content that this version is known to have is right whatever time the file has now.
-                if !file.is_read_once() && file.hashed.get() != Some(&hashed) {
-                    file.check_version().await?;
-                }
-                let _ = file.hashed.set(hashed);
-                Ok(None)
-            }
-            (Some(error), Some(file)) if file.is_read_once() => Err(fault(&file.endpoint, error).await),
-            (Some(error), Some(file)) => Err(file.explain(error).await),
+            (None, Some(file)) => file.finish_read(self.hash.finish()).boxed().await.map(|()| None),
+            (Some(error), Some(file)) => Err(file.explain(error).boxed().await),
             (Some(error), None) => Err(Fault::new(FaultKind::Failed, error)),
         }
     }
@@ -360,7 +298,7 @@ pub(crate) async fn hash_prefix(mut chunks: ByteStream, limit: u64) -> Result<Pr
     Ok(hash)
 }
 
-/// Returns whether a stream is exactly `size` bytes with this SHA-256.
+/// Returns whether a stream has this SHA-256. Reads at most one byte more than `size`.
 pub(crate) async fn has_content(chunks: ByteStream, size: u64, sha256: &str) -> Result<bool, VfsError> {
     Ok(hash_prefix(chunks, size.saturating_add(1)).await?.finish() == sha256)
 }

@@ -11,7 +11,7 @@ use argosy_model::catalog::{Mount, Operation, View};
 use argosy_model::identity::{ExternalIdentity, effective_account};
 use argosy_model::path::VirtualPath;
 use argosy_session::{CloseReason, Session};
-use argosy_storage::names::{STAGING_FOLDER, is_staging};
+use argosy_storage::names::is_reserved;
 use argosy_storage::{Backend, Caller, ClientId, Location, MountedPath, Policy, Request};
 use parking_lot::Mutex;
 
@@ -332,7 +332,7 @@ impl Policy for OpContext {
 
     fn locate(&self, path: &VirtualPath) -> Result<Option<MountedPath>, VfsError> {
         let access = self.access()?;
-        check_not_reserved(path)?;
+        check_not_reserved(path, is_reserved)?;
         access
             .mount_of(path)
             .map(|mount| locate_in_mount(access.view(), mount, path))
@@ -378,14 +378,14 @@ impl Policy for OpContext {
     }
 }
 
-/// Rejects a path that leads into the staging folder.
-pub(super) fn check_not_reserved(path: &VirtualPath) -> Result<(), VfsError> {
-    if !path.components().any(is_staging) {
+/// Rejects a path with a component for which `is_reserved` holds.
+pub(super) fn check_not_reserved(path: &VirtualPath, is_reserved: fn(&[u8]) -> bool) -> Result<(), VfsError> {
+    let Some(name) = path.components().find(|name| is_reserved(name)) else {
         return Ok(());
-    }
+    };
     Err(VfsError::InvalidName(format!(
         "the name `{}` is reserved by the server",
-        String::from_utf8_lossy(STAGING_FOLDER)
+        String::from_utf8_lossy(name)
     )))
 }
 
@@ -397,9 +397,9 @@ pub(super) fn locate_in_mount(view: &View, mount: &Mount, path: &VirtualPath) ->
             mount.storage
         )));
     };
-    if mount.folder.components().any(is_staging) {
+    if mount.folder.components().any(is_reserved) {
         return Err(VfsError::Io(format!(
-            "the mount at {} refers to the staging folder",
+            "the mount at {} refers to a reserved folder",
             mount.path
         )));
     }

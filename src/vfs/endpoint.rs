@@ -1,6 +1,6 @@
 //! A storage as the source or a destination of a transfer.
 //!
-//! As for any job, no symbolic link is followed and quotas are counted but not enforced. The transfer records the events.
+//! As for any job, no symbolic link is followed. The transfer records the events.
 
 use std::io;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use bytes::Bytes;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt, TryStreamExt};
 
-use super::{FileType, ScanRequest, ScanVerdict, SystemCaller, Vfs, VfsError};
+use super::{FileType, QuotaHold, ScanRequest, ScanVerdict, SystemCaller, Vfs, VfsError};
 
 /// A transfer's access to one storage. Paths are relative to the storage's root. Clones are cheap.
 ///
@@ -71,6 +71,7 @@ impl Endpoint {
     pub async fn is_outage(&self, error: &VfsError) -> bool {
         match error {
             VfsError::Busy(_) | VfsError::Full | VfsError::NotScanned(_) | VfsError::Unaudited(_) => true,
+            VfsError::QuotaExceeded(_) => true,
             VfsError::Io(_) => self.check_available().await.is_err(),
             _ => false,
         }
@@ -192,6 +193,14 @@ impl Endpoint {
             true => Ok(self.version(target).await?.map(|version| version.size)),
             false => Ok(None),
         }
+    }
+
+    /// Holds room for a file of `size` bytes in the quotas, until it has been published.
+    pub async fn hold_quota(&self, target: &VirtualPath, size: u64, replace: bool) -> Result<QuotaHold, VfsError> {
+        let replaced = self.replaced_by(target, replace).await?;
+        let growth = Amount::file(size) - replaced.map_or(Amount::ZERO, Amount::file);
+        let mounted = self.0.request(target)?.1.mounted;
+        self.0.inner.hold_for_job(&mounted, growth.max(Amount::ZERO)).await
     }
 
     /// Counts a published file in the quotas and announces its arrival.

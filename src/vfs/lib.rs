@@ -80,7 +80,7 @@ pub use handle::OpenFile;
 pub use hash_copy::{HashAlgorithm, HashRequest, IncrementalHash};
 pub use ls_format::{full_time_line, long_line, owner_name, push_name};
 pub use permissions::Permissions;
-pub use quota::{QuotaAccounting, QuotaStatus};
+pub use quota::{QuotaAccounting, QuotaHold, QuotaStatus};
 pub use resumable::ResumableUpload;
 pub use scan::{ScanRequest, ScanVerdict, Scanner};
 pub use staged_folder::StagedFolder;

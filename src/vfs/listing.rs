@@ -9,6 +9,7 @@ use argosy_model::catalog::Operation;
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::{VirtualPath, fold_case};
 use argosy_session::Session;
+use argosy_storage::names::is_reserved;
 use argosy_storage::{Backend, Folder, MountedPath, Policy};
 use bytes::Bytes;
 
@@ -37,10 +38,11 @@ struct StoredFolder {
 
 impl StoredFolder {
     fn is_hidden(&self, name: &[u8]) -> bool {
-        match self.ignores_case {
-            true => !self.hidden.is_empty() && self.hidden.contains(&fold_case(name)),
-            false => self.hidden.contains(name),
-        }
+        is_reserved(name)
+            || match self.ignores_case {
+                true => !self.hidden.is_empty() && self.hidden.contains(&fold_case(name)),
+                false => self.hidden.contains(name),
+            }
     }
 }
 

@@ -8,6 +8,7 @@ use argosy_model::access::{Access, Explanation, may_move_folder};
 use argosy_model::catalog::Operation;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
+use argosy_storage::names::is_reserved;
 
 use super::context::{MountRelation, authorize, check_not_reserved, mount_relation};
 use super::{FileType, Vfs};
@@ -28,7 +29,7 @@ impl Vfs {
         let mut explanation = access.explain(operation, path);
         let has_mounts = mount_relation(&access, path) != MountRelation::Ordinary;
         let is_filtered = matches!(operation, Read | Write | Overwrite | Append | Rename);
-        (explanation.allowed, explanation.rule) = if let Err(error) = check_not_reserved(path) {
+        (explanation.allowed, explanation.rule) = if let Err(error) = check_not_reserved(path, is_reserved) {
             (false, error.to_string())
         } else if operation == List && has_mounts && access.mount_of(path).is_none() {
             (true, "a folder that leads to mounts can always be listed".to_owned())

@@ -9,6 +9,7 @@ use argosy_model::catalog::quota_usage::Amount;
 use argosy_model::catalog::{Durability, Object, Operation, Storage, StorageBackend};
 use argosy_model::path::VirtualPath;
 use argosy_model::units::ByteSize;
+use argosy_storage::names::is_staging;
 use argosy_storage::{Backend, Caller, File, Folder, MountedPath, Policy, Request};
 use bytes::Bytes;
 use futures_util::{Stream, TryStreamExt};
@@ -98,7 +99,7 @@ impl Inner {
 
 impl SystemCaller {
     pub(super) fn request(&self, path: &VirtualPath) -> Result<(Arc<dyn Backend>, Request), VfsError> {
-        check_not_reserved(path)?;
+        check_not_reserved(path, is_staging)?;
         let mounted = MountedPath {
             path: path.clone(),
             storage: self.storage.clone(),

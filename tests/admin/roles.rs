@@ -22,6 +22,7 @@ const KINDS: &[(&str, &str)] = &[
     ("identity-provider", "owner"),
     ("scanner", "owner"),
     ("pgp-key", "owner"),
+    ("calendar", "owner"),
     ("smtp-server", "owner"),
     ("script", "owner"),
     ("authority", "owner"),

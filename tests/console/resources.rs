@@ -312,6 +312,7 @@ fn samples(cluster: &Cluster) -> Vec<(&'static str, &'static str, Value)> {
         ("scripts", "script", json!({ "source": "#!/bin/sh\r\n\ttrue\n\n", "environment": { "A": " 1 ", "B": "" }, "secret": SECRET })),
         ("scanners", "scanner", json!({ "type": "script", "script": "script" })),
         ("pgp-keys", "pgp", json!({ "user_id": "Example <a@example.org>" })),
+        ("calendars", "holidays", json!({ "dates": ["12-25", "2027-03-26"] })),
         ("smtp-servers", "mail", json!({ "host": "127.0.0.1", "from": "a@example.org", "username": "u", "password": SECRET })),
         ("event-handlers", "hook", json!({ "enabled": false, "filter": { "events": ["login-failed"] }, "action": { "type": "webhook", "url": "https://127.0.0.1:1", "allow_private_network": true, "secret_path": "/x", "headers": ["A: b"] } })),
         ("transfers", "push", json!({ "paused": true, "source": { "storage": "files", "path": "/out", "include": ["*.csv"] }, "steps": [{ "type": "pgp-encrypt", "recipients": ["pgp"] }], "destinations": [{ "storage": "sftp", "resume": false }], "after": "archive", "archive": { "path": "/old" } })),

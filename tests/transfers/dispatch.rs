@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::{Fixture, await_file, await_names, names, put_object};
 use crate::support::account::random_bytes;
-use crate::support::{Cluster, concurrent_guard, shared_cluster};
+use crate::support::{Cluster, Login, concurrent_guard, shared_cluster};
 
 const DISPATCHER: &str = r#"objects:
 - kind: transfer
@@ -202,4 +202,54 @@ fn drain_moves_the_transfer_without_repeating_a_file() {
     let nodes: Vec<_> = delivered.iter().map(|event| event["node"].as_str().unwrap()).collect();
     assert_eq!(nodes, [owner, successor].map(|node| cluster.nodes[node].name.as_str()));
     cluster.assert_no_panics();
+}
+
+#[test]
+fn distant_clients_can_check_their_uploads_and_cause_no_duplicate() {
+    let cluster = shared_cluster();
+    let mut fixture = Fixture::new(&cluster);
+    let destination = json!({"name": "{sender}-{name}", "overwrite": "rename"});
+    // Longer than the default, because the machine may be busy.
+    fixture.put(json!({"source": {"linger": "15s"}, "destinations": destination}));
+    let owner = fixture.await_owner(0, None);
+    let folder = tempfile::tempdir().unwrap();
+    let login = Login::new(&cluster, &fixture.account, (owner + 1) % 3);
+    login
+        .python("checked_uploads.py", json!({"folder": folder.path()}))
+        .assert_ok();
+    await_names(&fixture.path("in"), &[]);
+    let expected = ["openssh", "paramiko", "rclone"].map(|client| format!("{}-{client}", fixture.name));
+    assert_eq!(names(&fixture.path("out")), expected);
+}
+
+#[test]
+fn quota_of_the_destination_holds_files_back() {
+    let cluster = shared_cluster();
+    let mut fixture = Fixture::new(&cluster);
+    let name = fixture.name.clone();
+    let mount =
+        format!("account mount add {name} --path /q --storage files --folder /{name}-q --allow all --quota-size 10");
+    cluster.cli(0, &mount.split(' ').collect::<Vec<_>>(), b"").assert_ok();
+    let await_usage = |bytes: u64| {
+        crate::support::eventually("the usage", super::TIMEOUT, || {
+            let quota = &cluster.api(0).get(&format!("/api/v1/quotas?account={name}")).json()["quotas"][0];
+            (quota["scan_pending"] == false && quota["used_bytes"] == bytes)
+                .then_some(())
+                .ok_or_else(|| quota.to_string())
+        })
+    };
+    await_usage(0);
+    let (out, retry) = (cluster.path(&format!("files/{name}-q")), json!({"max_delay": "200ms"}));
+    fixture.put(json!({"destinations": {"path": format!("/{name}-q")}, "retry": retry}));
+    fixture.upload(0, &[("in/large", b"12345678901"), ("in/first", b"123456")]);
+    await_names(&out, &["first"]);
+    await_usage(6);
+    fixture.upload(0, &[("in/second", b"123456")]);
+    fixture.await_status(0, |status| {
+        status["failed"] == 1 && status["error"].to_string().contains("may hold")
+    });
+    Login::new(&cluster, &fixture.account, 0)
+        .sftp("rm /q/first\n")
+        .assert_ok();
+    await_names(&out, &["second"]);
 }

@@ -4,6 +4,7 @@ mod dispatch;
 mod dmz;
 mod failures;
 mod partners;
+mod quirks;
 mod schedule;
 mod steps;
 
@@ -39,7 +40,7 @@ impl<'a> Fixture<'a> {
             fs::create_dir_all(account.home.join(folder)).unwrap();
         }
         let spec = json!({
-            "source": {"storage": "files", "path": format!("/{name}/in")},
+            "source": {"storage": "files", "path": format!("/{name}/in"), "linger": "0s"},
             "destinations": [{"storage": "files", "path": format!("/{name}/out")}],
             "after": "delete",
         });
@@ -89,7 +90,9 @@ impl<'a> Fixture<'a> {
     fn await_owner(&self, observer: usize, previous: Option<usize>) -> usize {
         let owner = |status: &Value| self.cluster.nodes.iter().position(|node| status["node"] == node.name);
         let status = self.await_status(observer, |status| {
-            let is_working = status["state"] == "idle" || status["state"] == "running";
+            let is_working = ["idle", "waiting", "running"]
+                .iter()
+                .any(|state| status["state"] == *state);
             is_working && owner(status).is_some() && owner(status) != previous
         });
         owner(&status).unwrap()

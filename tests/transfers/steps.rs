@@ -157,6 +157,7 @@ fn scripts_and_scanner_read_the_file() {
     let check = r#"if ls "$(dirname "$ARGOSY_FILE")" || (echo >> "$ARGOSY_FILE"); then exit 1; fi 2> /dev/null
         grep -q order "$ARGOSY_FILE" || { echo "$ARGOSY_FILE_NAME is not an order" >&2; exit 65; }"#;
     for (path, spec) in [
+        ("scripts/shout", json!({"source": "tr a-z A-Z"})),
         ("scripts/check", json!({"source": check})),
         (
             "scripts/after",
@@ -172,6 +173,7 @@ fn scripts_and_scanner_read_the_file() {
     }
     transfer.put(json!({
         "steps": [{"type": "scan", "scanner": "scan"}, {"type": "script", "script": "check"}],
+        "destinations": {"steps": [{"type": "script", "script": "shout", "replace": true}]},
         "after_script": "after",
     }));
     transfer.upload(
@@ -205,5 +207,6 @@ fn scripts_and_scanner_read_the_file() {
     );
     await_names(&transfer.path("in"), &["infected", "other"]);
     assert_eq!(names(&transfer.path("out")), ["good"]);
+    await_file(&transfer.path("out/good"), b"ORDER 1");
     await_names(&spool, &[]);
 }

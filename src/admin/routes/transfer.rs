@@ -42,6 +42,7 @@ pub fn routes() -> Vec<Route> {
     let mut one = schema::<TransferReport>();
     let states = [
         "idle",
+        "waiting",
         "running",
         "blocked",
         "paused",
@@ -55,7 +56,10 @@ pub fn routes() -> Vec<Route> {
     one["required"] = json!(["name", "state", "node"]);
     let all = object_schema(&[("transfers", array_schema(one.clone()))]);
     let all = OperationDoc::new("Get the state of all transfers", all);
-    let one = OperationDoc::new("Get the state of a transfer; `active` is empty for a viewer", one);
+    let one = OperationDoc::new(
+        "Get the state of a transfer; the lists of files are empty for a viewer",
+        one,
+    );
     let started = object_schema(&[("requested_at", json!({ "type": "string", "format": "date-time" }))]);
     let start = OperationDoc::new(
         "Start a run of a transfer",
@@ -138,6 +142,7 @@ impl Status {
             (_, None) => "starting",
             (_, Some(report)) if report.error.is_some() => "blocked",
             (_, Some(report)) if report.busy => "running",
+            (_, Some(report)) if report.has_unfinished_files() => "waiting",
             (_, Some(_)) => "idle",
         };
         Self {
@@ -157,7 +162,9 @@ impl Status {
             .map_or_else(|| json!({ "error": self.job_error }), |report| json!(report));
         // Like the audit log, the names of files require the role `auditor`.
         if caller.role < AdminRole::Auditor {
-            fields["active"] = json!([]);
+            for list in ["active", "waiting_files", "ignored_files"] {
+                fields[list] = json!([]);
+            }
         }
         (fields["name"], fields["state"], fields["node"]) = (json!(self.name), json!(self.state), json!(self.node));
         fields

@@ -84,6 +84,7 @@ impl ScriptRunner {
             readable: root.into_iter().collect(),
             writable: script::writable_folders(&view, &self.script),
             input_file: None,
+            output: None,
         }
     }
 }

@@ -60,6 +60,8 @@ pub struct Invocation<'a> {
     pub writable: Vec<PathBuf>,
     /// A file that the script may read, even if it is among the node's own files.
     pub input_file: Option<PathBuf>,
+    /// Receives the script's standard output, which is otherwise discarded.
+    pub output: Option<io::PipeWriter>,
 }
 
 /// Why a run of a script did not succeed. `output` is the end of the script's standard error, without its secret.
@@ -111,7 +113,7 @@ fn suffix(output: &str) -> String {
 pub async fn run(
     script: &Script,
     policy: &ScriptPolicy,
-    invocation: Invocation<'_>,
+    mut invocation: Invocation<'_>,
     mut input: BoxStream<'_, io::Result<Bytes>>,
 ) -> Result<(), ScriptError> {
     if !policy.enabled {
@@ -121,7 +123,10 @@ pub async fn run(
     let source = script.source.clone();
     let folder = tokio::task::spawn_blocking(move || WorkingFolder::create(&source));
     let folder = folder.await.map_err(io::Error::other)??;
-    let mut child = command(script, policy, &invocation, &folder.0)?.spawn()?;
+    let stdout = invocation.output.take().map_or_else(Stdio::null, Stdio::from);
+    let mut child = command(script, policy, &invocation, &folder.0)?
+        .stdout(stdout)
+        .spawn()?;
     let group = ProcessGroup(child.id().and_then(|id| Pid::from_raw(id.cast_signed())));
     let (stdin, mut stderr) = (child.stdin.take(), child.stderr.take());
     let mut output = OutputTail::new(invocation.secret);
@@ -171,7 +176,6 @@ fn command(script: &Script, policy: &ScriptPolicy, invocation: &Invocation<'_>, 
         .current_dir(folder)
         .env_clear()
         .stdin(Stdio::piped())
-        .stdout(Stdio::null())
         .stderr(Stdio::piped())
         .process_group(0);
     let mut set = |name: &str, value: OsString| {

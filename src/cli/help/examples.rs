@@ -68,6 +68,7 @@ fn sample_flag(arg: &Arg) -> String {
         (_, Some("SIZE")) => "1GiB",
         (_, Some("NUMBER")) => "10",
         (_, Some("ADDRESS" | "NETWORK")) => "192.0.2.7",
+        (_, Some("DATE" | "DATES")) => "12-25",
         (_, Some("PATH")) => "/example",
         _ => "example",
     };

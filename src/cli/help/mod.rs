@@ -31,7 +31,7 @@ pub(super) const SUBJECTS: &[(&str, &str)] = &[
         "Configuration commands",
         "apply get export import history diff rollback watch",
     ),
-    ("Transfer commands", "transfer pgp-key"),
+    ("Transfer commands", "transfer calendar pgp-key"),
     ("Event commands", "events audit event-handler smtp-server script"),
     ("Backup commands", "backup backup-schedule recover"),
     (

@@ -20,7 +20,8 @@ pub fn to_flags(message: &str, command: &Command, matches: &ArgMatches) -> Strin
             let stem = id
                 .trim_end_matches("_file")
                 .trim_end_matches("_stdin")
-                .trim_end_matches("_template");
+                .trim_end_matches("_template")
+                .trim_start_matches("write_");
             let is_given = matches.value_source(id) == Some(clap::parser::ValueSource::CommandLine);
             is_given && singular(stem) == singular(segments[last])
         };

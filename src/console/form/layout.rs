@@ -70,6 +70,7 @@ fn main_fields(kind: Kind, spec: &Value) -> &'static str {
         (Kind::HostKey, _) => "algorithm",
         (Kind::PgpKey, _) => "user_id algorithm valid_for public private passphrase",
         (Kind::BackupSchedule, _) => "storage folder passphrase interval retention enabled",
+        (Kind::Calendar, _) => "dates",
         (Kind::Script, _) => "source timeout",
         (Kind::Scanner, _) => "address url script on_failure max_size",
         (Kind::Ban, _) => "network account reason until",

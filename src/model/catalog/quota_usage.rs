@@ -307,7 +307,12 @@ fn apply_report(usage: &mut FolderUsage, report: &UsageReport, revision: u64, at
         (usage.scan, usage.changed_revision) = (ScanNeed::Now, revision);
     }
     if let Some(since) = report.changed_since {
-        usage.used = (usage.used + report.change).max(Amount::ZERO);
+        let used = usage.used + report.change;
+        usage.used = used.max(Amount::ZERO);
+        // A deletion was reported before the file's creation on another node, and would otherwise be lost.
+        if usage.used != used {
+            usage.scan = ScanNeed::Now;
+        }
         usage.changed_revision = revision;
         // The last scan may have counted these changes already.
         if since < usage.scanned_revision {

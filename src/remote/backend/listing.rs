@@ -14,19 +14,28 @@ use crate::client::{Listing, RemoteEntry, RemoteError};
 const MAX_ENTRIES: usize = if cfg!(test) { 10_000 } else { 10_000_000 };
 /// Entries that are read ahead. A smaller folder holds no connection while its caller works on the entries.
 const READ_AHEAD_ENTRIES: usize = 4096;
+/// Maximum number of invalid names that are reported.
+const MAX_UNUSABLE_NAMES: usize = 100;
 
 /// The entries with valid names, including temporary ones.
 pub(super) struct Entries {
     /// `None` at the end.
     stream: Option<(Box<dyn Listing>, Connection)>,
     count: usize,
+    ignores_times: bool,
+    unusable: Vec<Bytes>,
 }
 
 impl Entries {
     pub(super) async fn open(server: &Server, path: &[u8]) -> Result<Self, RemoteError> {
         let connection = server.connect().await?;
         let stream = Some((connection.list(path).await?, connection));
-        Ok(Self { stream, count: 0 })
+        Ok(Self {
+            stream,
+            count: 0,
+            ignores_times: server.settings.ignore_times,
+            unusable: Vec::new(),
+        })
     }
 
     /// Returns the next batch, which may be empty, or `None` at the end. Must not be called after an error.
@@ -42,7 +51,16 @@ impl Entries {
             )));
         }
         self.stream = Some(stream).filter(|_| !batch.is_empty());
-        batch.retain(|entry| is_valid(&entry.name));
+        let invalid = batch.extract_if(.., |entry| !is_valid(&entry.name));
+        self.unusable.extend(
+            invalid
+                .map(|entry| entry.name)
+                .filter(|name| !matches!(&**name, b"" | b"." | b"..")),
+        );
+        self.unusable.truncate(MAX_UNUSABLE_NAMES);
+        for entry in batch.iter_mut().filter(|_| self.ignores_times) {
+            entry.attributes.modified = None;
+        }
         Ok(Some(batch))
     }
 }
@@ -54,6 +72,7 @@ pub(super) struct RemoteFolder {
     ready: VecDeque<Entry>,
     /// The names of the client's own uploads, which hide published entries.
     own: BTreeSet<Bytes>,
+    unusable: Vec<Bytes>,
 }
 
 impl RemoteFolder {
@@ -63,6 +82,7 @@ impl RemoteFolder {
             rest: Ok(None),
             own: own.iter().map(|entry| entry.name.clone()).collect(),
             ready: own.into(),
+            unusable: Vec::new(),
         }
     }
 
@@ -91,6 +111,7 @@ impl RemoteFolder {
                 }
             }
         }
+        self.unusable.clone_from(&entries.unusable);
         self.rest = Ok(entries.stream.is_some().then(|| entries.into()));
         Ok(())
     }
@@ -104,5 +125,9 @@ impl Folder for RemoteFolder {
         }
         let count = max.max(1).min(self.ready.len());
         Ok(self.ready.drain(..count).collect())
+    }
+
+    fn unusable_names(&self) -> &[Bytes] {
+        &self.unusable
     }
 }

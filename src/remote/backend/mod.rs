@@ -25,7 +25,7 @@ use tokio::time::Instant;
 
 use self::download::{Download, Source};
 use self::listing::{Entries, RemoteFolder};
-use self::server::{Server, attributes, check_file, child, is_temporary};
+use self::server::{NAME_LOCKS, Server, attributes, check_file, child, is_temporary};
 use self::task::Task;
 use self::upload::Upload;
 use crate::client::RemoteError;
@@ -61,6 +61,7 @@ impl RemoteBackend {
         let server = Server {
             settings: RemoteSettings {
                 rename: settings.rename && !is_plain_http,
+                ignore_sizes: settings.ignore_sizes || matches!(kind, StorageBackend::Ftp(ftp) if ftp.ascii),
                 ..settings.clone()
             },
             is_http: is_plain_http || matches!(kind, StorageBackend::Webdav(_)),
@@ -68,6 +69,7 @@ impl RemoteBackend {
             environment,
             pool,
             demand: Arc::default(),
+            names: (0..NAME_LOCKS).map(|_| tokio::sync::Mutex::default()).collect(),
         };
         Self {
             server: Arc::new(server),

@@ -2,6 +2,7 @@
 //!
 //! No function waits for a connection while it holds one, so operations cannot block each other.
 
+use std::hash::{DefaultHasher, Hasher};
 use std::ops::Deref;
 use std::sync::Arc;
 
@@ -19,6 +20,8 @@ use crate::pool::{Lease, Pool};
 const TEMPORARY_PREFIX: &str = ".argosy-";
 /// The end of every temporary name.
 const TEMPORARY_SUFFIX: &str = ".tmp";
+/// Number of locks among which the names are divided.
+pub(super) const NAME_LOCKS: usize = 256;
 
 /// What the backend and its open files share.
 pub(super) struct Server {
@@ -31,6 +34,8 @@ pub(super) struct Server {
     pub(super) pool: Arc<Pool>,
     /// Has one more reference for each connection that is in use or awaited.
     pub(super) demand: Arc<()>,
+    /// See [`lock_name`](Self::lock_name).
+    pub(super) names: Vec<tokio::sync::Mutex<()>>,
 }
 
 /// A connection in use.
@@ -133,6 +138,14 @@ impl Server {
         Ok(Connection { lease, _demand })
     }
 
+    /// Keeps others on this node from taking the name `path`. Many servers replace the target of a rename, so the check
+    /// that it is free and the rename must not be interleaved. Must be called before a connection is taken.
+    pub(super) async fn lock_name(&self, path: &[u8]) -> tokio::sync::MutexGuard<'_, ()> {
+        let mut hasher = DefaultHasher::new();
+        hasher.write(&fold_case(path));
+        self.names[hasher.finish() as usize % NAME_LOCKS].lock().await
+    }
+
     /// Returns whether an operation is waiting for a connection.
     pub(super) fn is_contended(&self) -> bool {
         Arc::strong_count(&self.demand) - 1 > self.settings.max_connections as usize
@@ -162,6 +175,10 @@ impl Server {
         }
         match found {
             Err(RemoteError::NotFound) => Ok(None),
+            Ok(found) if self.settings.ignore_times => Ok(Some(RemoteAttributes {
+                modified: None,
+                ..found
+            })),
             found => found.map(Some),
         }
     }
@@ -228,6 +245,10 @@ impl Server {
 
     /// Renames an entry. If the server cannot replace a file in one step, the old one is moved aside first.
     pub(super) async fn rename(&self, from: &[u8], to: &[u8], replace: bool) -> Result<(), StorageError> {
+        let _name = self.lock_name(to).await;
+        if !replace {
+            self.check_free(to).await?;
+        }
         match self.rename_once(from, to, replace).await {
             Err(RemoteError::Unsupported(_) | RemoteError::Exists) if replace => {}
             result => return Ok(result?),
@@ -249,6 +270,20 @@ impl Server {
             tracing::warn!(?path, %error, "the previous version of a file remains under a temporary name");
         }
         Ok(result?)
+    }
+
+    /// Fails if `path` exists and the client would not notice. Without `stat`, it leaves that check to the server.
+    pub(super) async fn check_free(&self, path: &[u8]) -> Result<(), StorageError> {
+        if self.settings.stat {
+            return Ok(());
+        }
+        // The server may ignore case.
+        let (mut entries, name) = (Entries::open(self, parent(path)).await?, fold_case(split(path).1));
+        let mut is_taken = false;
+        while let Some(batch) = entries.next().await? {
+            is_taken |= batch.iter().any(|entry| fold_case(&entry.name) == name);
+        }
+        if is_taken { Err(StorageError::Exists) } else { Ok(()) }
     }
 
     async fn rename_once(&self, from: &[u8], to: &[u8], replace: bool) -> Result<(), RemoteError> {

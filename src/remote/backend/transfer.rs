@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use argosy_model::clock::UnixMillis;
 use argosy_storage::{
     ByteStream, FileVersion, FileWriter, MAX_LISTED_TEMPORARIES, MountedPath, Move, Request, StorageError,
     TemporaryState, TransferBackend,
@@ -29,12 +30,17 @@ struct Upload {
     is_direct: bool,
     resumed_size: u64,
     size: u64,
+    modified: Option<UnixMillis>,
 }
 
 #[async_trait]
 impl FileWriter for Upload {
     fn resumed_size(&self) -> u64 {
         self.resumed_size
+    }
+
+    fn set_modified(&mut self, time: UnixMillis) {
+        self.modified = Some(time);
     }
 
     async fn write(&mut self, data: Bytes) -> Result<(), StorageError> {
@@ -46,16 +52,23 @@ impl FileWriter for Upload {
         let upload = *self;
         upload.writer.finish().await?;
         drop(upload.connection);
+        let times = upload.modified.map(|time| (time, time));
+        upload.server.try_set_times(&upload.path, times).await;
         if !verify {
             return Ok(());
         }
         match upload.server.lookup(&upload.path).await? {
-            Some(stored) if stored.size.is_none_or(|size| size == upload.size) => Ok(()),
+            Some(stored)
+                if upload.server.settings.ignore_sizes || stored.size.is_none_or(|size| size == upload.size) =>
+            {
+                Ok(())
+            }
             // The partner may have collected the file already, and listings may omit names that begin with a dot.
             None if upload.is_direct || !upload.server.settings.stat => Ok(()),
-            stored => Err(StorageError::Io(format!(
-                "the remote server has stored {} bytes of a file of {} bytes",
-                stored.and_then(|stored| stored.size).unwrap_or(0),
+            None => Err(StorageError::NotFound),
+            Some(stored) => Err(StorageError::Io(format!(
+                "the remote server reports {} bytes for a file of {} bytes; if its sizes are wrong, set `ignore_sizes`",
+                stored.size.unwrap_or(0),
                 upload.size
             ))),
         }
@@ -103,6 +116,7 @@ impl RemoteBackend {
             is_direct,
             resumed_size: size,
             size,
+            modified: None,
         }))
     }
 }
@@ -119,11 +133,10 @@ impl TransferBackend for RemoteBackend {
 
     async fn move_file(&self, request: &Request, to: &MountedPath, how: Move) -> Result<(), StorageError> {
         let (from, to) = (self.server.path(&request.mounted)?, self.server.path(to)?);
-        // Without `stat`, the client leaves this check to the server, and many servers replace the target.
-        if !how.is_unused && !self.server.settings.stat && self.server.lookup(&to).await?.is_some() {
-            return Err(StorageError::Exists);
+        if how.is_unused {
+            return Ok(self.server.connect().await?.rename(&from, &to, true).await?);
         }
-        Ok(self.server.connect().await?.rename(&from, &to, how.is_unused).await?)
+        self.server.rename(&from, &to, false).await
     }
 
     async fn remove_file(&self, request: &Request, expected: Option<FileVersion>) -> Result<bool, StorageError> {
@@ -153,7 +166,9 @@ impl TransferBackend for RemoteBackend {
 
     async fn begin_direct(&self, request: &Request, replace: bool) -> Result<Box<dyn FileWriter>, StorageError> {
         let mode = if replace { WriteMode::Replace } else { WriteMode::New };
-        self.upload(&self.server.path(&request.mounted)?, mode, true).await
+        let path = self.server.path(&request.mounted)?;
+        let _name = self.server.lock_name(&path).await;
+        self.upload(&path, mode, true).await
     }
 
     async fn read_temporary(&self, request: &Request, name: &str) -> Result<Option<ByteStream>, StorageError> {
@@ -180,9 +195,6 @@ impl TransferBackend for RemoteBackend {
 
     async fn publish_temporary(&self, request: &Request, name: &str, replace: bool) -> Result<(), StorageError> {
         let (path, target) = (self.temporary_path(request, name)?, self.server.path(&request.mounted)?);
-        if !replace && !self.server.settings.stat && self.server.lookup(&target).await?.is_some() {
-            return Err(StorageError::Exists);
-        }
         self.server.rename(&path, &target, replace).await
     }
 

@@ -1,4 +1,4 @@
-//! An FTP client (RFC 959, 2428 and 3659) with TLS (RFC 4217). Transfers are binary and passive.
+//! An FTP client (RFC 959, 2428 and 3659) with TLS (RFC 4217). Transfers are passive, and by default binary.
 //!
 //! FTP has no exclusive create, and `RNTO` replaces its target on most servers. [`WriteMode::New`] and a rename without
 //! `replace` therefore check first, and proceed only if a complete listing lacks the name. They never replace a file
@@ -6,6 +6,7 @@
 //! command. A rename with `replace` never deletes the target first, so it fails on a server that does not replace.
 
 mod control;
+mod listing;
 mod parse;
 mod session;
 #[cfg(test)]
@@ -25,7 +26,8 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 use zeroize::Zeroizing;
 
 use self::control::{Connection, Control, Reply};
-use self::session::{Entries, Session, is_refusal, split};
+use self::listing::Entries;
+use self::session::{Session, is_refusal, split};
 use crate::client::{
     Client, Connector, Listing, Observer, Reader, RemoteAttributes, RemoteEntry, RemoteError, Step, WriteMode, Writer,
     printable,
@@ -34,6 +36,8 @@ use crate::connect::{Dialer, within};
 
 /// Limit of the wait for what normally has already arrived on the other connection of a transfer.
 const GRACE_PERIOD: Duration = Duration::from_secs(2);
+/// The pauses before a rename is repeated. On Windows, a file can stay busy for a moment after its upload.
+const BUSY_PAUSES: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(1)];
 /// Size of the TLS session cache of one control connection.
 const MAX_TLS_SESSIONS: usize = 32;
 
@@ -67,6 +71,8 @@ pub struct FtpConnector {
     pub password: Zeroizing<String>,
     /// The argument of `ACCT`.
     pub account: Option<Zeroizing<String>>,
+    /// Whether files are transferred as text, with LF as the local line ending.
+    pub ascii: bool,
 }
 
 /// Returns settings like `config`, which was built from `tls`, that allow only TLS 1.2.
@@ -151,6 +157,8 @@ impl FtpConnector {
             cache,
             uses_tickets: false,
             has_offset: false,
+            is_ascii: false,
+            ends_in_cr: false,
             control,
             dialer: dialer.clone(),
             data_host,
@@ -274,7 +282,7 @@ impl Client for FtpClient {
 
     async fn list(&self, path: &[u8]) -> Result<Box<dyn Listing>, RemoteError> {
         let mut session = self.session()?;
-        let result = session.list(path).await;
+        let result = session.list(path, None).await;
         let entries = session.explain(result, path).await?;
         Ok(Box::new(Transfer::Running(session, entries)))
     }
@@ -317,9 +325,21 @@ impl Client for FtpClient {
         }
         // No other command may come between RNFR and RNTO.
         let target = session.argument(to).await?;
-        let result = session.request("RNFR", from, &[350]).await;
-        session.explain(result, from).await?;
-        let result = session.control.require("RNTO", &target, &[200, 250]).await.map(drop);
+        let mut pauses = BUSY_PAUSES.iter();
+        let result = loop {
+            let result = session.request("RNFR", from, &[350]).await;
+            session.explain(result, from).await?;
+            let result = session.control.require("RNTO", &target, &[200, 250]).await.map(drop);
+            match (&result, pauses.next()) {
+                (Err(RemoteError::Failed(reply)), Some(pause)) if reply.starts_with("450") => {
+                    tokio::time::sleep(*pause).await
+                }
+                _ => break result,
+            }
+            if !replace {
+                session.require_absent(to).await?;
+            }
+        };
         // Some servers look for the source only now.
         let result = session.explain(result, from).await;
         session.explain(result, parent(to)).await
@@ -415,6 +435,7 @@ impl Writer for Transfer<Connection> {
         let Some((mut session, mut data)) = self.begin_step()? else {
             return Ok(());
         };
+        let bytes = session.encode(bytes);
         let send = async {
             data.write_all(&bytes).await?;
             Ok(data.flush().await?)

@@ -1,8 +1,8 @@
-//! A logged-in session: paths, data connections, listings and attributes.
+//! A logged-in session: paths, data connections and attributes.
 
 use std::sync::Arc;
 
-use argosy_model::clock::Clock;
+use argosy_model::clock::UnixMillis;
 use argosy_storage::FileType;
 use bytes::Bytes;
 use rustls::ClientConfig;
@@ -10,7 +10,7 @@ use rustls::client::{ClientSessionMemoryCache, ClientSessionStore};
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 
-use super::control::{Connection, Control, check_argument, read_line};
+use super::control::{Connection, Control, check_argument};
 use super::parse;
 use crate::client::{RemoteAttributes, RemoteEntry, RemoteError};
 use crate::connect::{Dialer, Stream, unobserved, within};
@@ -28,8 +28,14 @@ pub(super) fn is_refusal(error: &RemoteError) -> bool {
     )
 }
 
+/// Returns whether the server does not know the command, whatever it has announced.
+pub(super) fn is_unknown_command(error: &RemoteError) -> bool {
+    matches!(error, RemoteError::Unsupported(_))
+        || matches!(error, RemoteError::Failed(reply) if reply.starts_with("500"))
+}
+
 /// Turns a refusal into `None`.
-fn unless_refused<T>(result: Result<T, RemoteError>) -> Result<Option<T>, RemoteError> {
+pub(super) fn unless_refused<T>(result: Result<T, RemoteError>) -> Result<Option<T>, RemoteError> {
     match result {
         Err(error) if is_refusal(&error) => Ok(None),
         result => result.map(Some),
@@ -43,17 +49,6 @@ pub(super) fn split(path: &[u8]) -> Option<(&[u8], &[u8])> {
         None => (b".", path),
     };
     (!matches!(name, b"" | b"." | b"..")).then_some((folder, name))
-}
-
-/// The data connection of a listing.
-pub(super) struct Entries {
-    /// `None` after the end.
-    data: Option<Connection>,
-    /// Entries that were read ahead.
-    batch: Vec<RemoteEntry>,
-    understood: bool,
-    /// Whether a line could not be parsed.
-    incomplete: bool,
 }
 
 /// A logged-in session.
@@ -70,6 +65,10 @@ pub(super) struct Session {
     pub uses_tickets: bool,
     /// Whether the last `REST` had an offset other than 0.
     pub has_offset: bool,
+    /// Whether the last `TYPE` was `A`.
+    pub is_ascii: bool,
+    /// Whether the data of an ASCII transfer so far ends in CR.
+    pub ends_in_cr: bool,
     pub has_mlst: bool,
     pub has_mfmt: bool,
     pub has_epsv: bool,
@@ -118,7 +117,7 @@ impl Session {
     }
 
     /// Changes the working directory.
-    async fn enter(&mut self, folder: &[u8]) -> Result<(), RemoteError> {
+    pub async fn enter(&mut self, folder: &[u8]) -> Result<(), RemoteError> {
         let argument = self.argument(folder).await?;
         if folder == b"." {
             return Ok(());
@@ -175,10 +174,55 @@ impl Session {
         }
     }
 
+    /// Selects the ASCII or the image type. Many servers refuse `SIZE` with the former.
+    async fn set_type(&mut self, is_ascii: bool) -> Result<(), RemoteError> {
+        if self.is_ascii != is_ascii {
+            self.control
+                .require("TYPE", if is_ascii { b"A" } else { b"I" }, &[200])
+                .await?;
+        }
+        (self.is_ascii, self.ends_in_cr) = (is_ascii, false);
+        Ok(())
+    }
+
+    /// Returns the next data of an upload as it is sent. In ASCII mode, lines end in CR LF (RFC 959, section 3.1.1.1).
+    pub fn encode(&mut self, data: Bytes) -> Bytes {
+        if !self.is_ascii {
+            return data;
+        }
+        let mut text = Vec::with_capacity(data.len());
+        for byte in data {
+            text.extend((byte == b'\n' && !self.ends_in_cr).then_some(b'\r'));
+            text.push(byte);
+            self.ends_in_cr = byte == b'\r';
+        }
+        text.into()
+    }
+
+    /// Reverses [`encode`](Self::encode). A final CR is held back until the next call, whose `data` is empty at the end.
+    fn decode(&mut self, data: Vec<u8>) -> Vec<u8> {
+        if !self.is_ascii {
+            return data;
+        }
+        let mut text = Vec::from_iter((data.is_empty() && std::mem::take(&mut self.ends_in_cr)).then_some(b'\r'));
+        for byte in data {
+            text.extend((self.ends_in_cr && byte != b'\n').then_some(b'\r'));
+            self.ends_in_cr = byte == b'\r';
+            text.extend((!self.ends_in_cr).then_some(byte));
+        }
+        text
+    }
+
     /// Opens a data connection and starts a transfer on it.
     pub async fn start(&mut self, verb: &str, argument: &[u8], offset: u64) -> Result<Connection, RemoteError> {
         if self.uses_tickets && !self.has_ticket() {
             self.log_in_again().await?;
+        }
+        if self.connector.ascii && matches!(verb, "RETR" | "STOR") {
+            if offset > 0 {
+                return Err(RemoteError::Unsupported("transfers from an offset in ASCII mode"));
+            }
+            self.set_type(true).await?;
         }
         let port = self.passive_port().await?;
         let socket = self.dialer.connect(&self.data_host, port, &unobserved()).await?;
@@ -244,7 +288,7 @@ impl Session {
     }
 
     /// Closes a data connection that was read to its end, and waits for the confirmation.
-    async fn end_download(&mut self, data: &mut Connection) -> Result<(), RemoteError> {
+    pub async fn end_download(&mut self, data: &mut Connection) -> Result<(), RemoteError> {
         // Some servers wait for `close_notify`, and others have already closed the socket.
         let _ = tokio::time::timeout(self.dialer.timeout, data.shutdown()).await;
         self.confirm().await
@@ -252,89 +296,56 @@ impl Session {
 
     /// Returns the next chunk of a download, or `None` once the server has confirmed its end.
     pub async fn next_chunk(&mut self, data: &mut Connection) -> Result<Option<Bytes>, RemoteError> {
-        let mut chunk = Vec::with_capacity(MAX_CHUNK_BYTES);
-        let read = async { Ok(data.read_buf(&mut chunk).await?) };
-        match within(self.dialer.timeout, "data from the FTP server", read).await {
-            Ok(0) => self.end_download(data).await.map(|()| None),
-            Ok(_) => {
+        loop {
+            let mut chunk = Vec::with_capacity(MAX_CHUNK_BYTES);
+            let read = async { Ok(data.read_buf(&mut chunk).await?) };
+            let length = match within(self.dialer.timeout, "data from the FTP server", read).await {
+                Ok(length) => length,
+                Err(error) => return Err(self.interrupted(error).await),
+            };
+            let mut chunk = self.decode(chunk);
+            if !chunk.is_empty() {
                 chunk.shrink_to_fit();
-                Ok(Some(chunk.into()))
+                return Ok(Some(chunk.into()));
+            } else if length == 0 {
+                return self.end_download(data).await.map(|()| None);
             }
-            Err(error) => Err(self.interrupted(error).await),
         }
     }
 
-    /// Starts a listing, and reads its first entries.
-    pub async fn list(&mut self, folder: &[u8]) -> Result<Entries, RemoteError> {
-        if self.has_mlst {
-            let argument = self.argument(folder).await?;
-            return self.start_listing("MLSD", &argument).await;
+    /// Finds out what `path` is with `SIZE` and `MDTM`, or with `CWD`. Returns `None` if the server refuses all.
+    pub async fn describe(&mut self, path: &[u8]) -> Result<Option<RemoteAttributes>, RemoteError> {
+        self.set_type(false).await?;
+        let mut found = RemoteAttributes {
+            file_type: FileType::File,
+            size: None,
+            modified: None,
+            mode: None,
+        };
+        let is_entry = split(path).is_some();
+        if is_entry && let Some(size) = unless_refused(self.request("SIZE", path, &[213]).await)? {
+            found.size = parse::number(&size);
+            found.modified = self.modified(path).await?;
+            return Ok(Some(found));
         }
-        // As an argument of LIST, the path would be a pattern, and a missing folder would appear to be empty.
-        self.enter(folder).await?;
-        // Without `-a`, Unix servers omit names that start with a dot. Others refuse it or take it for a name.
-        match unless_refused(self.start_listing("LIST", b"-a").await)? {
-            Some(entries) if entries.understood => Ok(entries),
-            _ => self.start_listing("LIST", b"").await,
-        }
+        found.file_type = FileType::Folder;
+        Ok(unless_refused(self.enter(path).await)?.map(|()| found))
     }
 
-    async fn start_listing(&mut self, verb: &str, argument: &[u8]) -> Result<Entries, RemoteError> {
-        let data = Some(self.start(verb, argument, 0).await?);
-        let mut entries = Entries {
-            data,
-            batch: Vec::new(),
-            understood: false,
-            incomplete: false,
-        };
-        entries.batch = self.next_entries(&mut entries).await?;
-        Ok(entries)
-    }
-
-    /// Returns the next entries, or none once the server has confirmed the end of the listing.
-    pub async fn next_entries(&mut self, entries: &mut Entries) -> Result<Vec<RemoteEntry>, RemoteError> {
-        let mut batch = std::mem::take(&mut entries.batch);
-        let Some(data) = entries.data.as_mut().filter(|_| batch.is_empty()) else {
-            return Ok(batch);
-        };
-        let now = Clock::system().now();
-        let read = async {
-            while batch.is_empty() || data.buffer().contains(&b'\n') {
-                let Some(line) = read_line(data).await? else { break };
-                match if self.has_mlst {
-                    parse::facts(&line)
-                } else {
-                    parse::list_line(&line, now)
-                } {
-                    Some(entry) => batch.push(entry),
-                    // One name with a line break must not make the whole folder unreadable.
-                    None => entries.incomplete |= !line.is_empty() && !line.starts_with(b"total "),
-                }
-            }
-            Ok(())
-        };
-        if let Err(error) = within(self.dialer.timeout, "a listing from the FTP server", read).await {
-            return Err(self.interrupted(error).await);
-        }
-        entries.understood |= !batch.is_empty();
-        if batch.is_empty() {
-            self.end_download(data).await?;
-            entries.data = None;
-            if entries.incomplete && !entries.understood {
-                return Err(RemoteError::Protocol(
-                    "the listing is not in the MLSD, Unix or DOS format".into(),
-                ));
-            }
-        }
-        Ok(batch)
+    /// Returns the time that `MDTM` reports.
+    pub async fn modified(&mut self, path: &[u8]) -> Result<Option<UnixMillis>, RemoteError> {
+        let time = unless_refused(self.request("MDTM", path, &[213]).await)?;
+        Ok(time.and_then(|time| parse::time_value(&time)))
     }
 
     /// Returns the attributes of a path. It is `NotFound` only if a listing confirms that.
     pub async fn stat(&mut self, path: &[u8]) -> Result<RemoteAttributes, RemoteError> {
         let mut is_absent = false;
         if self.has_mlst {
-            let reply = unless_refused(self.request("MLST", path, &[250]).await)?;
-            is_absent = reply.is_none();
+            let reply = self.request("MLST", path, &[250]).await;
+            self.has_mlst = !reply.as_ref().is_err_and(is_unknown_command);
+            let reply = unless_refused(reply)?;
+            is_absent = reply.is_none() && self.has_mlst;
             let mut lines = reply.iter().flat_map(|text| text.split(|byte| *byte == b'\n').skip(1));
             let entry = lines.find_map(|line| parse::facts(line.trim_ascii_start()));
             // ProFTPD reports a symbolic link with the type of its target, but with its own size and mode.
@@ -345,28 +356,8 @@ impl Session {
                 return Ok(attributes);
             }
         }
-        if !is_absent {
-            let folder = RemoteAttributes {
-                file_type: FileType::Folder,
-                size: None,
-                modified: None,
-                mode: None,
-            };
-            if split(path).is_some()
-                && let Some(size) = unless_refused(self.request("SIZE", path, &[213]).await)?
-            {
-                let time = unless_refused(self.request("MDTM", path, &[213]).await)?;
-                let (size, modified) = (parse::number(&size), time.and_then(|time| parse::time_value(&time)));
-                return Ok(RemoteAttributes {
-                    file_type: FileType::File,
-                    size,
-                    modified,
-                    mode: None,
-                });
-            }
-            if unless_refused(self.enter(path).await)?.is_some() {
-                return Ok(folder);
-            }
+        if !is_absent && let Some(found) = self.describe(path).await? {
+            return Ok(found);
         }
         within(
             self.dialer.timeout * SEARCH_TIMEOUTS,
@@ -393,7 +384,7 @@ impl Session {
     }
 
     async fn find(&mut self, folder: &[u8], name: &[u8]) -> Result<Option<RemoteAttributes>, RemoteError> {
-        let mut entries = self.list(folder).await?;
+        let mut entries = self.list(folder, Some(name)).await?;
         let mut found = None;
         loop {
             let batch = self.next_entries(&mut entries).await?;

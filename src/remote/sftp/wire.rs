@@ -8,8 +8,10 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::client::{RemoteAttributes, RemoteEntry, RemoteError, printable};
 
-/// Maximum length of a packet from the server. OpenSSH sends up to 256 KiB.
-pub const MAX_PACKET_BYTES: usize = 257 * 1024;
+/// Maximum length of a packet from the server. Some send a whole folder in one.
+pub const MAX_PACKET_BYTES: usize = 4 << 20;
+/// Maximum length of a reply other than a listing. OpenSSH sends up to 256 KiB.
+const MAX_REPLY_BYTES: usize = 257 * 1024;
 
 /// Packet types (section 3).
 pub mod kind {
@@ -94,7 +96,11 @@ impl Request {
             data: Bytes::new(),
             expected: Expected {
                 kind: reply,
-                max_bytes: MAX_PACKET_BYTES,
+                max_bytes: if kind == kind::READDIR {
+                    MAX_PACKET_BYTES
+                } else {
+                    MAX_REPLY_BYTES
+                },
             },
         };
         request.string(subject)

@@ -183,5 +183,6 @@ pub fn connector(port: u16, security: FtpSecurity) -> FtpConnector {
         username: "anonymous".into(),
         password: "secret".to_owned().into(),
         account: None,
+        ascii: false,
     }
 }

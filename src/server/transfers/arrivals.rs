@@ -5,12 +5,17 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use argosy_admin::peers;
+use argosy_audit::{AuditIndex, Filter, Search};
 use argosy_cluster::Cluster;
 use argosy_model::catalog::{Catalog, Transfer};
+use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
+use argosy_transfer::engine::Senders;
+use argosy_transfer::schedule::StateError;
 use argosy_vfs::Vfs;
 use parking_lot::Mutex;
+use serde_json::Value;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
@@ -26,6 +31,30 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// How long requests are repeated. It outlasts a failover.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
+/// Maximum number of events that are searched for the arrival of one file.
+const MAX_SENDER_EVENTS: usize = 100;
+
+/// Finds the senders of files in the audit log, which every node has.
+pub(super) struct AuditSenders(pub Arc<AuditIndex>);
+
+#[async_trait::async_trait]
+impl Senders for AuditSenders {
+    async fn find(&self, storage: &Name, path: &VirtualPath, since: UnixMillis) -> Result<Option<String>, StateError> {
+        let text = path.to_string();
+        let mut filter = Filter::parse([("type", "file-arrived"), ("path", text.as_str())], since)?;
+        filter.since = Some(since);
+        let search = Search {
+            filter,
+            oldest_first: false,
+            after: None,
+            limit: MAX_SENDER_EVENTS,
+        };
+        let events = self.0.search(search).await?.events.into_iter();
+        let mut events = events.filter_map(|event| serde_json::from_str::<Value>(event.line()).ok());
+        let event = events.find(|event| event["storage"] == storage.as_str() && event["storage_path"] == text);
+        Ok(event.and_then(|event| Some(event["account"].as_str()?.to_owned())))
+    }
+}
 
 /// The arrivals that have not been sent yet.
 #[derive(Default)]
@@ -42,7 +71,7 @@ impl ArrivalForwarder {
         vfs.on_arrival(Box::new(move |storage: &Name, path: &VirtualPath| {
             for transfer in cluster.view().transfers.values() {
                 let Transfer { source, trigger, .. } = &transfer.spec;
-                let is_in_source = source.storage.name() == storage && path.is_within(&source.path);
+                let is_in_source = source.storage.name() == storage && path.is_within(&source.fixed_path());
                 if is_in_source && trigger.on_arrival && trigger.is_continuous() {
                     let mut pending = this.pending.lock();
                     let paths = pending.entry(transfer.name.clone()).or_default();

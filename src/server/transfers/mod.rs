@@ -10,6 +10,7 @@ use argosy_admin::peers;
 use argosy_admin::transfers::{
     COMMAND_ROUTE, REPORTS_ROUTE, TransferCommand, TransferControl, TransferError, TransferReply, TransferReport,
 };
+use argosy_audit::AuditIndex;
 use argosy_automation::scan::Scanners;
 use argosy_cluster::{Cluster, NodeId, PeerService, PeerServiceError, RejectedJoin};
 use argosy_events::metrics::{Metrics, Samples};
@@ -61,6 +62,8 @@ impl Transfers {
 fn report_metrics(samples: &mut Samples, transfer: &str, report: &TransferReport) {
     let states = [
         ("pending", report.pending),
+        ("waiting", report.waiting),
+        ("ignored", report.ignored),
         ("retrying", report.retrying),
         ("failed", report.failed),
         ("in-doubt", report.in_doubt),
@@ -68,7 +71,7 @@ fn report_metrics(samples: &mut Samples, transfer: &str, report: &TransferReport
     for (state, count) in states {
         samples.gauge(
             "argosy_transfer_files",
-            "Files of a transfer that are pending, retrying, failed or in-doubt. Reported by the node that runs it.",
+            "Files of a transfer that are pending, waiting, ignored, retrying, failed or in-doubt. Reported by the node that runs it.",
             &[("transfer", transfer), ("state", state)],
             count as f64,
         );
@@ -173,6 +176,7 @@ pub struct TransferDeps<'a> {
     pub clock: Clock,
     pub journal: Journal,
     pub scanners: Arc<Scanners>,
+    pub index: Arc<AuditIndex>,
 }
 
 impl TransferJob {
@@ -185,6 +189,7 @@ impl TransferJob {
             clock,
             journal,
             scanners,
+            index,
         } = deps;
         let record: Arc<dyn Fn(Event) + Send + Sync> = Arc::new(move |event| journal.record(event));
         let spool_dir = config.data_dir.join("transfer-spool");
@@ -205,6 +210,7 @@ impl TransferJob {
             spool_dir,
             undelivered_dir: config.data_dir.join("transfer-undelivered"),
             record,
+            senders: Arc::new(arrivals::AuditSenders(index)),
         });
         Ok(Self { transfers, node })
     }

@@ -22,7 +22,7 @@ use super::resolve::{OpContext, ResolvedPath};
 use super::staged::safe_unlink::remove_if;
 use super::staged::{parent_rename, partial};
 use super::sys::{FaultPoint, StatHandle, link_target, map_errno, rename_no_replace};
-use crate::names::is_staging;
+use crate::names::is_reserved;
 use crate::{FileType, MountedPath, NewName, StorageError};
 
 /// Renames a file, link or folder.
@@ -313,7 +313,7 @@ fn target_path(context: &OpContext, target: &[u8], link: &ResolvedPath) -> Resul
         }
     }
     let path = VirtualPath::resolve(&parent, target).map_err(|error| StorageError::InvalidName(error.to_string()))?;
-    if path.components().any(is_staging) || components(target).any(is_staging) {
+    if path.components().any(is_reserved) || components(target).any(is_reserved) {
         return Err(StorageError::InvalidName(
             "the link target contains a reserved name".to_owned(),
         ));

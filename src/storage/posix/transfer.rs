@@ -5,6 +5,7 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 
+use argosy_model::clock::UnixMillis;
 use async_trait::async_trait;
 use bytes::Bytes;
 use rustix::fs::{AtFlags, Mode, OFlags, RenameFlags};
@@ -127,6 +128,7 @@ struct Writer {
     /// The offset of `buffer`.
     offset: u64,
     buffer: Vec<u8>,
+    modified: Option<UnixMillis>,
 }
 
 impl Writer {
@@ -146,6 +148,10 @@ impl FileWriter for Writer {
         self.resumed_size
     }
 
+    fn set_modified(&mut self, time: UnixMillis) {
+        self.modified = Some(time);
+    }
+
     async fn write(&mut self, mut data: Bytes) -> Result<(), StorageError> {
         while !data.is_empty() {
             let length = data.len().min(WRITE_BYTES - self.buffer.len());
@@ -158,6 +164,16 @@ impl FileWriter for Writer {
     }
 
     async fn finish(mut self: Box<Self>, _verify: bool) -> Result<(), StorageError> {
+        if let Some(time) = self.modified {
+            self.flush(false).await?;
+            let file = self.file.clone();
+            let set = move |_: &OpContext| {
+                let since_epoch = std::time::Duration::from_millis(time.0.max(0).unsigned_abs());
+                let set = file.file.set_modified(std::time::UNIX_EPOCH + since_epoch);
+                set.map_err(|error| io_error("setting the time", &error))
+            };
+            self.context.run(&self.file.mounted, set).await?;
+        }
         self.flush(true).await
     }
 }
@@ -221,6 +237,7 @@ impl TransferBackend for PosixBackend {
             resumed_size: offset,
             offset,
             buffer: Vec::new(),
+            modified: None,
         }))
     }
 

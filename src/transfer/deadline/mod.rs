@@ -104,6 +104,7 @@ impl Deadlines {
         for spec in &transfer.deadlines {
             let source = (spec.cron.clone(), transfer.time_zone.clone());
             let cron = CronSchedule::parse(&source.0, &source.1).map_err(|error| format!("a deadline {error}"))?;
+            let cron = cron.except(&context.holidays);
             let stored: Option<Saved> = context.load(&state_key(spec)).await?;
             let stored = stored.filter(|stored| stored.cron == source && known.contains(&spec.name));
             let mut state = stored.clone().unwrap_or_else(|| Saved {
@@ -113,8 +114,14 @@ impl Deadlines {
                 missed: None,
                 unrecorded: Vec::new(),
             });
-            // The window may have been edited.
-            state.current.start = period_after(spec, &cron, UnixMillis(state.current.due.0 - 1)).start;
+            // The window and the holidays may have been edited.
+            let period = period_after(
+                spec,
+                &cron,
+                UnixMillis(state.current.due.0 - 1).min(context.clock.now()),
+            );
+            state.is_warning_done &= period.due == state.current.due;
+            (state.current.start, state.current.due) = (period.start, period.due);
             let mut tracker = Tracker {
                 spec: spec.clone(),
                 cron,

@@ -5,15 +5,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use argosy_delivery::{Completion, Fault, FaultKind, Probe};
 use argosy_model::catalog::{OverwriteRule, StorageBackend, TransferDestination, Verification};
+use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
-use argosy_model::path::VirtualPath;
+use argosy_model::path::{VirtualPath, fold_case};
 use argosy_storage::PrefixHash;
 use argosy_vfs::{Endpoint, FileWriter, TemporaryState, VfsError};
 use futures_util::{StreamExt, TryStreamExt};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    EndpointContext, MAX_KNOWN_FOLDERS, MAX_NAME_ATTEMPTS, OrFault, fault, no_free_name, numbered, short_digest,
+    EndpointContext, MAX_KNOWN_FOLDERS, MAX_NAME_ATTEMPTS, OrFault, SourcePath, StoredFile, fault, no_free_name,
+    numbered, short_digest,
 };
 use crate::copy::{Content, CopyError, copy, has_content, hash_prefix};
 
@@ -32,9 +34,21 @@ pub struct Handle {
     pub size: u64,
     /// The SHA-256 in hexadecimal, once the output is written.
     pub sha256: Option<String>,
+    /// Whether the output is a marker, which replaces an earlier one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_marker: bool,
 }
 
 impl Handle {
+    /// Returns the handle as that of a marker.
+    #[must_use]
+    pub fn into_marker(self) -> Self {
+        Self {
+            is_marker: true,
+            ..self
+        }
+    }
+
     /// Returns whether writing the output also publishes it.
     pub fn is_direct(&self) -> bool {
         self.temporary.is_none()
@@ -73,9 +87,161 @@ pub struct Destination<'a> {
     pub endpoint: &'a Endpoint,
     /// The destination's settings.
     pub spec: &'a TransferDestination,
+    /// The file that is being delivered, whose folder must be another one.
+    pub source: Option<&'a SourcePath>,
+    /// Whether the source is deleted afterwards, so that only an existing file with the same content can stand in for it.
+    pub deletes_source: bool,
+    /// The modification time to give the file.
+    pub modified: Option<UnixMillis>,
 }
 
-impl Destination<'_> {
+fn same_folder() -> Fault {
+    let message = "the destination is the source folder, reached in another way; change one of them";
+    Fault::new(FaultKind::Permanent, message)
+}
+
+fn vanished() -> Fault {
+    Fault::new(
+        FaultKind::Vanished,
+        "the temporary file was removed as soon as it was uploaded",
+    )
+}
+
+impl<'a> Destination<'a> {
+    /// Returns a destination that knows nothing about the source.
+    pub fn new(run: &'a EndpointContext, endpoint: &'a Endpoint, spec: &'a TransferDestination) -> Self {
+        Self {
+            run,
+            endpoint,
+            spec,
+            source: None,
+            deletes_source: false,
+            modified: None,
+        }
+    }
+
+    /// Returns the source folder and the folder of `target`, unless they are known to be separate.
+    fn unchecked_folders(&self, target: &VirtualPath) -> Option<(VirtualPath, Name, VirtualPath)> {
+        let ((source, path), storage) = (self.source?.location(), &self.endpoint.storage().name);
+        let folders = (path.parent()?, storage.clone(), target.parent()?);
+        // Validation covers the paths of one storage, in which transfers follow no link.
+        let is_known = source.storage().name == *storage && !self.is_remote();
+        (!is_known && !self.run.separate_folders.lock().contains(&folders)).then_some(folders)
+    }
+
+    /// Fails if the file `name`, which has just been written next to `target`, appears in the source folder.
+    async fn check_separate(&self, target: &VirtualPath, name: &str) -> Result<(), Fault> {
+        let Some((folders, (source, path))) = self
+            .unchecked_folders(target)
+            .zip(self.source.map(SourcePath::location))
+        else {
+            return Ok(());
+        };
+        let is_visible = async {
+            match folders.0.join(name.as_bytes()) {
+                Ok(twin) if source.storage().spec.remote().is_none() => Ok(source.version(&twin).await?.is_some()),
+                _ => Ok(source.temporary_state(path, name).await? == TemporaryState::Present),
+            }
+        };
+        match is_visible.or_fault(source).await {
+            Ok(true) => return Err(same_folder()),
+            Err(fault) if fault.kind == FaultKind::Outage => return Err(fault),
+            // A server that refuses the name does not have the file.
+            Ok(false) | Err(_) => {}
+        }
+        let mut known = self.run.separate_folders.lock();
+        if known.len() >= MAX_KNOWN_FOLDERS {
+            known.clear();
+        }
+        known.insert(folders);
+        Ok(())
+    }
+
+    /// Fails if `target` is the source itself. If it might be, an empty temporary file next to it finds that out.
+    pub async fn check_not_source(&self, target: &VirtualPath, size: u64) -> Result<(), Fault> {
+        // Validation cannot compare folders that have dates.
+        if self.source.map(SourcePath::location).is_some_and(|(source, path)| {
+            source.storage().name == self.endpoint.storage().name && path.parent() == target.parent()
+        }) {
+            return Err(same_folder());
+        }
+        let (Some(source), Some((_, _, folder))) = (self.source, self.unchecked_folders(target)) else {
+            return Ok(());
+        };
+        let name_of = |path: &VirtualPath| fold_case(path.file_name().unwrap_or_default()).to_vec();
+        if self.spec.overwrite == OverwriteRule::Fail || name_of(target) != name_of(source.location().1) {
+            return Ok(());
+        }
+        let has_any_size = source.storage().ignores_sizes() || self.endpoint.storage().spec.ignores_sizes();
+        match self.endpoint.version(target).or_fault(self.endpoint).await {
+            Ok(Some(found)) if has_any_size || found.size == size => {}
+            Err(fault) if fault.kind == FaultKind::Outage => return Err(fault),
+            _ => return Ok(()),
+        }
+        let id = self.run.new_id()?;
+        let name = self
+            .spec
+            .temporary_name_for(&id)
+            .filter(|_| self.is_remote())
+            .unwrap_or(format!(".argosy-{id}.tmp"));
+        let probe = folder
+            .join(name.as_bytes())
+            .map_err(|error| Fault::new(FaultKind::Permanent, error))?;
+        // The temporary objects of other storages are not in the folder.
+        let create = async {
+            if self.is_remote() {
+                return self.endpoint.begin(target, &name, false).await?.finish(false).await;
+            }
+            self.endpoint
+                .caller()
+                .create_file::<VfsError>(&probe, futures_util::stream::empty())
+                .await
+        };
+        let result = match create.or_fault(self.endpoint).await {
+            Ok(()) => self.check_separate(target, &name).await,
+            Err(Fault { kind, message }) => {
+                let problem =
+                    format!("cannot tell whether {target} is the source itself: {message}; check `temporary_name`");
+                Err(Fault::new(kind, problem))
+            }
+        };
+        let _ = if self.is_remote() {
+            self.endpoint.discard(target, &name).await
+        } else {
+            self.endpoint.caller().remove(&probe).await
+        };
+        result
+    }
+
+    /// Fails unless the existing file `target` can stand in for a content with this size and hash.
+    pub async fn check_skippable(&self, target: &VirtualPath, size: u64, sha256: &str) -> Result<(), Fault> {
+        if !self.deletes_source || self.has_file(target, size, sha256).await? {
+            return Ok(());
+        }
+        let message = format!(
+            "{target} exists with other content, so the source is not deleted; change `overwrite`, or use `after: archive`"
+        );
+        Err(Fault::new(FaultKind::Failed, message))
+    }
+
+    /// Returns whether `path` is known to have this size and hash.
+    async fn has_file(&self, path: &VirtualPath, size: u64, sha256: &str) -> Result<bool, Fault> {
+        let (endpoint, spec) = (self.endpoint, &self.endpoint.storage().spec);
+        // The size alone could be that of an older file. A read could use up the partner's only download.
+        let matches = async {
+            let has_size =
+                (endpoint.version(path).await?).is_some_and(|found| spec.ignores_sizes() || found.size == size);
+            if !has_size || spec.remote().is_some_and(|remote| remote.read_once) {
+                return Ok(false);
+            }
+            has_content(endpoint.read(path, 0).await?, size, sha256).await
+        };
+        match matches.await {
+            Err(VfsError::NotFound | VfsError::StorageDenied) => Ok(false),
+            result => std::future::ready(result).or_fault(endpoint).await,
+        }
+    }
+
     fn is_remote(&self) -> bool {
         self.endpoint.storage().spec.remote().is_some()
     }
@@ -123,6 +289,7 @@ impl Destination<'_> {
             temporary,
             size: 0,
             sha256: None,
+            is_marker: false,
         }))
     }
 
@@ -158,6 +325,18 @@ impl Destination<'_> {
                 written.await
             }
             None => {
+                // Some servers show a file only once it is complete.
+                let is_free = self
+                    .run
+                    .reserved
+                    .lock()
+                    .insert((handle.storage.clone(), handle.path.clone()));
+                if !is_free && self.spec.overwrite != OverwriteRule::Rename {
+                    return Err(Fault::new(
+                        FaultKind::Failed,
+                        "another file is being written under that name",
+                    ));
+                }
                 let written = self.write_direct(&handle.path, &content, progress).await;
                 self.run.release_name(handle);
                 written
@@ -166,6 +345,9 @@ impl Destination<'_> {
         let sha256 = written.inspect_err(|_| {
             self.run.ftp_folders.lock().remove(&folder);
         })?;
+        if let Some(name) = handle.temporary.as_ref().filter(|_| self.is_remote()) {
+            self.check_separate(&handle.path, name).await?;
+        }
         Ok(Handle {
             size: content.size(),
             sha256: Some(sha256),
@@ -191,7 +373,7 @@ impl Destination<'_> {
     /// Spools and scans the content as far as necessary.
     async fn checked_content(&self, target: &VirtualPath, content: &Content) -> Result<Content, Fault> {
         let (endpoint, storage) = (self.endpoint, self.endpoint.storage());
-        if content.is_read_once() {
+        if content.file().is_some_and(StoredFile::is_read_once) {
             // The file is safer on its server than in a spool file.
             endpoint.check_available().or_fault(endpoint).await?;
         }
@@ -246,7 +428,8 @@ impl Destination<'_> {
                 let fault = self.copy_fault(error).await;
                 let written = progress.load(Ordering::Relaxed);
                 let has_advanced = written > start || written > 0 && fault.kind == FaultKind::Outage;
-                let can_resume = self.writes_in_place() || endpoint.storage().spec.posix().is_some();
+                let can_resume = self.writes_in_place() && !endpoint.storage().spec.ignores_sizes()
+                    || endpoint.storage().spec.posix().is_some();
                 if is_stable && can_resume && has_advanced && fault.kind != FaultKind::Changed {
                     self.run.resumable.lock().insert(name.to_owned());
                 }
@@ -254,9 +437,22 @@ impl Destination<'_> {
             }
         };
         let verify = self.spec.verify != Verification::None;
-        writer.finish(verify).or_fault(endpoint).await?;
-        if self.spec.verify == Verification::Hash
-            && let Some(chunks) = endpoint.read_temporary(path, name).or_fault(endpoint).await?
+        if let Some(time) = self.modified {
+            writer.set_modified(time);
+        }
+        let read_back = async {
+            writer.finish(verify).await?;
+            let chunks = match self.spec.verify {
+                Verification::Hash => endpoint.read_temporary(path, name).await?,
+                Verification::Size | Verification::None => None,
+            };
+            Ok::<_, VfsError>(chunks)
+        };
+        let chunks = match read_back.await {
+            Err(VfsError::NotFound) if self.is_remote() => return Err(vanished()),
+            result => std::future::ready(result).or_fault(endpoint).await?,
+        };
+        if let Some(chunks) = chunks
             && !has_content(chunks, content.size(), &sha256).or_fault(endpoint).await?
         {
             let message = "the copy that was read back from the destination has another SHA-256";
@@ -301,6 +497,9 @@ impl Destination<'_> {
                 return Err(if is_removed { fault } else { unknown(fault) });
             }
         };
+        if let Some(time) = self.modified {
+            writer.set_modified(time);
+        }
         match writer.finish(false).await {
             Ok(()) => {}
             // An HTTP server refuses a file only after it has been sent.
@@ -313,6 +512,7 @@ impl Destination<'_> {
         }
         // The partner may have collected the file already, or may not allow a lookup.
         if self.spec.verify != Verification::None
+            && !endpoint.storage().spec.ignores_sizes()
             && let Ok(Some(stored)) = endpoint.version(path).await
             && stored.size != content.size()
             && (stored.size > 0 || self.writes_in_place())
@@ -349,7 +549,12 @@ impl Destination<'_> {
                 self.run.release_name(handle);
                 Ok(Completion::Published)
             }
-            Err(VfsError::Exists) if self.spec.overwrite == OverwriteRule::Skip => Ok(Completion::Skipped),
+            Err(VfsError::Exists) if self.spec.overwrite == OverwriteRule::Skip => {
+                let sha256 = handle.sha256.as_deref().unwrap_or_default();
+                self.check_skippable(&handle.path, handle.size, sha256)
+                    .await
+                    .map(|()| Completion::Skipped)
+            }
             Err(error) => Err(fault(self.endpoint, error).await),
         }
     }
@@ -370,22 +575,11 @@ impl Destination<'_> {
         if is_safe && handle.location == self.location() {
             return Ok(Probe::Published);
         }
-        // The size alone could be that of an older file. A read could use up the partner's only download.
-        let matches = async {
-            let has_size = endpoint
-                .version(path)
-                .await?
-                .is_some_and(|found| found.size == handle.size);
-            if !has_size || remote.is_some_and(|remote| remote.read_once) {
-                return Ok(false);
-            }
-            has_content(endpoint.read(path, 0).await?, handle.size, sha256).await
-        };
-        match matches.await {
-            Ok(true) => Ok(Probe::Published),
-            Ok(false) | Err(VfsError::NotFound | VfsError::StorageDenied) => Ok(Probe::Unknown),
-            Err(error) => Err(fault(endpoint, error).await),
-        }
+        Ok(if self.has_file(path, handle.size, sha256).await? {
+            Probe::Published
+        } else {
+            Probe::Unknown
+        })
     }
 
     /// Removes the temporary objects that earlier runs of the transfer have left, except those of the `needed` handles.

@@ -2,11 +2,13 @@
 
 mod destination;
 mod source;
+mod stored;
 #[cfg(test)]
 mod tests;
 
 use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 use argosy_delivery::{Fault, FaultKind};
 use argosy_model::clock::UnixMillis;
@@ -14,58 +16,60 @@ use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_storage::names::random_bits;
 use argosy_vfs::{Endpoint, FileVersion, VfsError};
-use aws_lc_rs::digest;
+use aws_lc_rs::{digest, hmac};
 use parking_lot::Mutex;
 
 pub use self::destination::{Destination, Handle};
 pub use self::source::{Disposal, SourcePath};
-use crate::copy::{Content, Throttle, blocking};
+use self::stored::Spool;
+pub(crate) use self::stored::StoredFile;
+pub use self::stored::{Backup, copy_name, file_attributes, is_time_set};
+use crate::copy::Throttle;
 
-/// Maximum number of files from a read-once server that a run holds on the node's disk.
-const MAX_SPOOLED_FILES: usize = 512;
-/// Maximum length of the part of such a copy's name that comes from the source.
-const MAX_UNDELIVERED_NAME_BYTES: usize = 200;
-/// Maximum number of folders on FTP servers that a run remembers having created.
+/// Maximum number of folders that a run remembers having created or checked.
 const MAX_KNOWN_FOLDERS: usize = 1024;
 /// Maximum number of names that are tried for one file.
-const MAX_NAME_ATTEMPTS: u32 = 8;
+pub const MAX_NAME_ATTEMPTS: u32 = 8;
 /// Length of the part of an ID that follows the tag: the fencing token and a random number, in hexadecimal.
 const ID_DIGITS: usize = 12 + 16;
-
-/// The copy of a file from a read-once server on this node's disk.
-pub(crate) struct Spool {
-    pub(crate) version: FileVersion,
-    pub(crate) content: Content,
-    pub(crate) path: PathBuf,
-}
 
 /// What the sources and destinations of one run of a transfer share.
 pub struct EndpointContext {
     /// Starts every ID of this transfer.
     tag: String,
     token: u64,
+    /// Authenticates the names of files that are set aside.
+    claim_key: OnceLock<hmac::Key>,
     spool_dir: PathBuf,
     undelivered_dir: PathBuf,
     pub(crate) throttle: Throttle,
     /// The temporary objects that this run has written a part of.
     resumable: Mutex<HashSet<String>>,
-    /// The final names that `overwrite: rename` has chosen and that are not published yet.
+    /// The final names that `overwrite: rename` has chosen or that are being written directly, and that are not published yet.
     reserved: Mutex<HashSet<(Name, VirtualPath)>>,
     /// The folders on FTP servers that this run has tried to create, and to which no upload has failed since.
     ftp_folders: Mutex<HashSet<(Name, VirtualPath)>>,
-    /// The files that were taken from a read-once server and are not delivered yet.
+    /// The source folders and the destination folders that are known not to be the same.
+    separate_folders: Mutex<HashSet<(VirtualPath, Name, VirtualPath)>>,
+    /// Whether every file that was read from a remote source was still there afterwards.
+    source_keeps_files: Mutex<Option<bool>>,
+    /// The files that their server has given out for the only time, and that are not delivered yet.
     spools: Mutex<HashMap<VirtualPath, Spool>>,
+    salvaged: Mutex<Vec<(VirtualPath, u64, PathBuf)>>,
     aside_listing: tokio::sync::Mutex<Option<source::AsideListing>>,
 }
 
 impl EndpointContext {
     /// Creates the context of the run with the fencing token `token`. `scope` distinguishes the transfer from all others
-    /// that use the same folders, including those of other clusters. Files from a read-once server stay in
-    /// `undelivered_dir` until they are delivered, even if the run ends first.
+    /// that use the same folders, including those of other clusters. The only copy of a file stays in
+    /// `undelivered_dir` until it has a [`Backup`] or is delivered, even if the run ends first.
     pub fn new(scope: &str, token: u64, spool_dir: PathBuf, undelivered_dir: PathBuf) -> Self {
         Self {
             tag: short_digest(scope),
             token,
+            claim_key: OnceLock::new(),
+            separate_folders: Mutex::default(),
+            source_keeps_files: Mutex::default(),
             spool_dir,
             undelivered_dir,
             throttle: Throttle::default(),
@@ -73,6 +77,7 @@ impl EndpointContext {
             reserved: Mutex::default(),
             ftp_folders: Mutex::default(),
             spools: Mutex::default(),
+            salvaged: Mutex::default(),
             aside_listing: tokio::sync::Mutex::default(),
         }
     }
@@ -80,6 +85,18 @@ impl EndpointContext {
     /// Limits all copies together to `rate` bytes per second, including those in progress.
     pub fn set_bandwidth(&self, rate: Option<u64>) {
         self.throttle.set_rate(rate);
+    }
+
+    /// Sets the transfer's secret, without which a file that is set aside would not be recognized. Only the first call
+    /// has an effect.
+    pub fn set_secret(&self, secret: &[u8]) {
+        let _ = self.claim_key.set(hmac::Key::new(hmac::HMAC_SHA256, secret));
+    }
+
+    /// Forgets what was found out about the storages, which may have been edited.
+    pub fn forget_storages(&self) {
+        self.separate_folders.lock().clear();
+        *self.source_keeps_files.lock() = None;
     }
 
     /// Returns an ID that has never been used.
@@ -97,50 +114,6 @@ impl EndpointContext {
 
     pub(crate) fn spool_dir(&self) -> &Path {
         &self.spool_dir
-    }
-
-    pub(crate) fn undelivered_dir(&self) -> &Path {
-        &self.undelivered_dir
-    }
-
-    /// Returns an unused path for the copy of `source`, from which an operator can recognize the file.
-    pub(crate) fn undelivered_path(&self, source: &VirtualPath) -> Result<PathBuf, Fault> {
-        let name = source
-            .file_name()
-            .unwrap_or_default()
-            .iter()
-            .take(MAX_UNDELIVERED_NAME_BYTES);
-        let name: String = name
-            .map(|&byte| if byte.is_ascii_graphic() { char::from(byte) } else { '_' })
-            .collect();
-        Ok(self.undelivered_dir.join(format!("{}-{name}", self.new_id()?)))
-    }
-
-    pub(crate) fn spooled(&self, path: &VirtualPath) -> Option<(FileVersion, Content)> {
-        let spools = self.spools.lock();
-        spools.get(path).map(|spool| (spool.version, spool.content.clone()))
-    }
-
-    pub(crate) fn keep_spool(&self, path: &VirtualPath, spool: Spool) {
-        self.spools.lock().insert(path.clone(), spool);
-    }
-
-    /// Removes the copy of a file that has been delivered.
-    async fn remove_spool(&self, path: &VirtualPath) {
-        let Some(spool) = self.spools.lock().remove(path) else {
-            return;
-        };
-        if let Err(error) = blocking(move || std::fs::remove_file(spool.path)).await {
-            tracing::warn!(%error, %path, "failed to remove the copy of a delivered file");
-        }
-    }
-
-    pub(crate) fn check_spool_limit(&self) -> Result<(), Fault> {
-        if self.spools.lock().len() < MAX_SPOOLED_FILES {
-            return Ok(());
-        }
-        let message = format!("{MAX_SPOOLED_FILES} files from the read-once server are not delivered yet; retry them");
-        Err(Fault::new(FaultKind::Outage, message))
     }
 }
 
@@ -196,7 +169,7 @@ impl<T: Send, F: Future<Output = Result<T, VfsError>> + Send> OrFault<T> for F {
 
 /// Returns another name for a file whose name is taken: `report.pdf` becomes `report-1.pdf`. After a few attempts the
 /// number is random, so that a name that is used daily does not take ever more lookups.
-fn numbered(path: &VirtualPath, attempt: u32) -> Result<VirtualPath, Fault> {
+pub fn numbered(path: &VirtualPath, attempt: u32) -> Result<VirtualPath, Fault> {
     let number = match attempt {
         0 => return Ok(path.clone()),
         1..=3 => attempt,

@@ -1,7 +1,7 @@
 //! Reads, sets aside, deletes and archives a source file.
 
-use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use argosy_delivery::{Fault, FaultKind, SetAside, Source};
@@ -9,19 +9,23 @@ use argosy_model::catalog::{OverwriteRule, Storage, TransferDestination};
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_vfs::{CLAIM_PREFIX, Endpoint, FileVersion, Move, VfsError};
+use aws_lc_rs::hmac;
 
+use super::stored::{DELETION_DELAY, Knowledge, StoredFile};
 use super::{
-    Destination, EndpointContext, ID_DIGITS, MAX_NAME_ATTEMPTS, OrFault, decode_version, encode_version, fault,
+    Backup, Destination, EndpointContext, ID_DIGITS, MAX_NAME_ATTEMPTS, OrFault, decode_version, encode_version, fault,
     no_free_name, numbered,
 };
-use crate::copy::{Content, StoredFile, has_content};
+use crate::copy::Content;
 
 /// Number of entries that are read from a folder at once.
 const LISTING_BATCH: usize = 1000;
 /// Maximum number of files that can be set aside in one folder.
 const MAX_ASIDE_FILES: usize = 10_000;
+/// Number of hexadecimal digits at the end of the ID of such a file that authenticate its name.
+const SIGNATURE_DIGITS: usize = 12;
 
-/// What happens to a source file after its delivery.
+/// What happens to a source file after its delivery, or after its failure.
 #[derive(Clone)]
 pub enum Disposal {
     /// It stays.
@@ -30,6 +34,8 @@ pub enum Disposal {
     Delete,
     /// It is moved to this path, or to a numbered one if that is taken.
     Archive(Endpoint, VirtualPath),
+    /// It gets the first of these paths in its folder that is free.
+    Rename(Vec<VirtualPath>),
 }
 
 /// The files that are set aside in one folder.
@@ -41,6 +47,14 @@ pub(super) struct AsideListing {
 }
 
 impl EndpointContext {
+    /// Completes the ID under which `path` is set aside. A client cannot do that, so it cannot have a file put back under
+    /// a name that it may not use.
+    fn sign_claim(&self, start: &str, path: &VirtualPath) -> Option<String> {
+        let message = [start.as_bytes(), path.as_bytes()].concat();
+        let signature = hex::encode(hmac::sign(self.claim_key.get()?, &message));
+        Some(start.to_owned() + &signature[..SIGNATURE_DIGITS])
+    }
+
     /// Returns the original path and the ID of a file that this transfer has set aside at `path`.
     pub fn parse_aside(&self, path: &VirtualPath) -> Option<(VirtualPath, String)> {
         let rest = path.file_name()?.strip_prefix(CLAIM_PREFIX.as_bytes())?;
@@ -48,7 +62,9 @@ impl EndpointContext {
         let id = str::from_utf8(id).ok().filter(|id| id.starts_with(&self.tag))?;
         let (folder, name) = (path.parent()?, name.strip_prefix(b"-")?);
         let original = folder.join(name).ok()?;
-        (original.file_name() == Some(name) && original.parent() == Some(folder)).then(|| (original, id.to_owned()))
+        let signed = self.sign_claim(id.get(..id.len() - SIGNATURE_DIGITS)?, &original)?;
+        aws_lc_rs::constant_time::verify_slices_are_equal(signed.as_bytes(), id.as_bytes()).ok()?;
+        Some((original, signed))
     }
 }
 
@@ -58,10 +74,9 @@ pub struct SourcePath {
     endpoint: Endpoint,
     path: VirtualPath,
     disposal: Disposal,
-    /// The version that has been read through this value, and its SHA-256.
-    hashed: Arc<OnceLock<(FileVersion, String)>>,
-    /// Whether `hashed` is from an earlier attempt.
-    is_remembered: bool,
+    /// What happens to the file if it fails.
+    rejection: Disposal,
+    known: Arc<Knowledge>,
 }
 
 fn parse_version(text: &str) -> Result<FileVersion, Fault> {
@@ -76,14 +91,53 @@ impl SourcePath {
             endpoint,
             path,
             disposal,
-            hashed: Arc::default(),
-            is_remembered: false,
+            rejection: Disposal::Keep,
+            known: Arc::default(),
         }
     }
 
-    /// Notes the SHA-256 that an earlier attempt has found for `version`.
-    pub fn remember(&mut self, version: FileVersion, sha256: String) {
-        self.is_remembered = self.hashed.set((version, sha256)).is_ok();
+    /// Notes the SHA-256 that an earlier attempt has found for `version`. Unless `may_be_renamed`, the same content with
+    /// a later time is a new version.
+    pub fn remember(&self, version: FileVersion, sha256: String, may_be_renamed: bool) {
+        let is_new = self.known.hashed.set((version, sha256)).is_ok();
+        self.known
+            .is_remembered
+            .store(is_new && !may_be_renamed, Ordering::Relaxed);
+    }
+
+    /// Notes that the file has arrived through Argosy.
+    pub fn set_announced(&self) {
+        self.known.is_announced.store(true, Ordering::Relaxed);
+    }
+
+    /// Sets where the only copy of the file is or would be stored.
+    pub fn set_backup(&self, backup: Backup) {
+        let _ = self.known.backup.set(backup);
+    }
+
+    /// Sets what [`reject`](Self::reject) does.
+    pub fn set_rejection(&mut self, rejection: Disposal) {
+        self.rejection = rejection;
+    }
+
+    /// Returns whether a file that has failed can be [rejected](Self::reject).
+    pub fn can_reject(&self) -> bool {
+        !matches!(self.rejection, Disposal::Keep)
+    }
+
+    /// Like [`Source::dispose`], for a file that has failed.
+    pub async fn reject(&self, aside: Option<&str>, version: &str) -> Result<(), Fault> {
+        self.dispose_as(&self.rejection, aside, version).await
+    }
+
+    /// Returns the version that the file was last found to have, if only its time differs from the one that was read.
+    pub fn retimed_version(&self) -> Option<FileVersion> {
+        self.known.alias.lock().map(|(version, _)| version)
+    }
+
+    /// Returns the storage and the path.
+    pub fn location(&self) -> (&Endpoint, &VirtualPath) {
+        (&self.endpoint, &self.path)
     }
 
     /// Returns the storage that holds the file.
@@ -98,13 +152,13 @@ impl SourcePath {
             endpoint: self.endpoint.clone(),
             path: self.locate(content.aside)?,
             version: parse_version(content.version)?,
-            hashed: self.hashed.clone(),
+            known: self.known.clone(),
         }))
     }
 
     /// Returns the SHA-256 of the source in hexadecimal, if it has been read.
     pub fn sha256(&self) -> Option<&str> {
-        self.hashed.get().map(|(_, sha256)| sha256.as_str())
+        self.known.hashed.get().map(|(_, sha256)| sha256.as_str())
     }
 
     fn locate(&self, aside: Option<&str>) -> Result<VirtualPath, Fault> {
@@ -122,18 +176,90 @@ impl SourcePath {
         self.endpoint.can_rename() && !remote.is_some_and(|remote| remote.read_once)
     }
 
-    /// Returns the version that was read if `found` is the same content with another time. Many clients set the time of
-    /// a file after its arrival, and on some servers a rename changes it.
-    async fn ignore_new_time(&self, path: &VirtualPath, found: FileVersion) -> Result<FileVersion, VfsError> {
-        match self.hashed.get() {
-            // A client sets an earlier time. A later one means that the file has been written again.
-            Some((read, _)) if self.is_remembered && found.modified > read.modified => Ok(found),
-            Some((read, sha256)) if *read != found && (read.size, read.identity) == (found.size, found.identity) => {
-                let is_same = has_content(self.endpoint.read(path, 0).await?, read.size, sha256).await?;
-                Ok(if is_same { *read } else { found })
-            }
-            _ => Ok(found),
+    /// Returns the version of the file if its server has given it out for the only time, and there is a copy.
+    pub async fn copied_version(&self) -> Result<Option<FileVersion>, Fault> {
+        match (self.run.spooled(&self.path), self.known.backup.get()) {
+            (Some((version, _)), _) => Ok(Some(version)),
+            (None, Some(backup)) => Ok(backup.content(&self.run).await?.map(|_| backup.version)),
+            (None, None) => Ok(None),
         }
+    }
+
+    /// Keeps the download of an attempt that has not delivered the file, if its server deletes that soon.
+    pub async fn secure_download(&self) {
+        let ended_at = self.known.download.lock().as_ref().map(|download| download.ended_at);
+        if let Some(ended_at) = ended_at {
+            tokio::time::sleep_until(ended_at + DELETION_DELAY).await;
+            let _ = self.version(None).await;
+        }
+    }
+
+    async fn remove_copies(&self) -> Result<(), Fault> {
+        if let Some(Backup { endpoint, path, .. }) = self.known.backup.get() {
+            endpoint.caller().remove(path).or_fault(endpoint).await?;
+        }
+        self.run.remove_spool(&self.path).await;
+        Ok(())
+    }
+
+    async fn dispose_as(&self, disposal: &Disposal, aside: Option<&str>, version: &str) -> Result<(), Fault> {
+        let (endpoint, path, parsed) = (&self.endpoint, self.locate(aside)?, parse_version(version)?);
+        // The server may have another file of that name by now.
+        let is_copy = aside.is_none() && self.copied_version().await?.is_some();
+        match disposal {
+            Disposal::Keep => {
+                let message = "the transfer no longer says where the file goes; retry or skip it";
+                return Err(Fault::new(FaultKind::Permanent, message));
+            }
+            Disposal::Delete => {}
+            Disposal::Rename(targets) => return self.rename_in_place(&path, parsed, targets).await,
+            Disposal::Archive(archive, target) => {
+                let is_object_store = self.storage().posix().is_none() && self.storage().remote().is_none();
+                let can_move =
+                    archive.storage().name == endpoint.storage().name && (self.can_set_aside() || is_object_store);
+                if can_move && !is_copy && self.move_to(&path, parsed, target).await? {
+                    return Ok(());
+                }
+                let content = self.content(argosy_delivery::Content { version, aside })?;
+                match self.copy_to(&content, archive, target).await {
+                    Err(changed) if changed.kind == FaultKind::Changed && self.version(aside).await?.is_none() => {
+                        return Ok(());
+                    }
+                    copied => copied?,
+                }
+            }
+        }
+        let current = self.retimed_version().unwrap_or(parsed);
+        if let Err(error) = endpoint.remove(&path, current, aside.is_none()).await {
+            // Each further attempt would only keep the file hidden for longer.
+            let is_denied = error == VfsError::StorageDenied;
+            let Fault { kind, message } = fault(endpoint, error).await;
+            let message = format!(
+                "failed to delete the source: {message}; if that is not allowed, use `after: rename` or `keep`"
+            );
+            return Err(Fault::new(if is_denied { FaultKind::Permanent } else { kind }, message));
+        }
+        self.remove_copies().await
+    }
+
+    async fn rename_in_place(
+        &self,
+        path: &VirtualPath,
+        version: FileVersion,
+        targets: &[VirtualPath],
+    ) -> Result<(), Fault> {
+        let how = Move {
+            is_unused: false,
+            version: Some(version),
+        };
+        for target in targets {
+            match self.endpoint.rename(path, target, how).await {
+                Ok(()) | Err(VfsError::NotFound) => return Ok(()),
+                Err(VfsError::Exists) => {}
+                Err(error) => return Err(fault(&self.endpoint, error).await),
+            }
+        }
+        Err(no_free_name())
     }
 
     async fn list_folder(&self, folder: &VirtualPath) -> Result<Vec<(VirtualPath, String)>, VfsError> {
@@ -200,7 +326,10 @@ impl SourcePath {
             )
         };
         let (run, spec) = (&*self.run, &spec);
-        let archive = Destination { run, endpoint, spec };
+        let archive = Destination {
+            source: Some(self),
+            ..Destination::new(run, endpoint, spec)
+        };
         let handle = archive.reserve(target, None).await?.ok_or_else(no_free_name)?;
         let copy = async {
             let written = archive.write(&handle, content, &AtomicU64::new(0)).await?;
@@ -219,25 +348,41 @@ impl SourcePath {
 
 impl Source for SourcePath {
     async fn version(&self, aside: Option<&str>) -> Result<Option<String>, Fault> {
-        if let Some((version, _)) = self.run.spooled(&self.path).filter(|_| aside.is_none()) {
+        if aside.is_none()
+            && let Some(version) = self.copied_version().await?
+        {
             return Ok(Some(encode_version(version)));
         }
         let path = self.locate(aside)?;
-        let version = async {
-            match self.endpoint.version(&path).await? {
-                Some(found) if self.can_set_aside() => self.ignore_new_time(&path, found).await.map(Some),
-                found => Ok(found),
-            }
-        };
-        Ok(version.or_fault(&self.endpoint).await?.map(encode_version))
+        let version = self
+            .known
+            .version(&self.endpoint, &path)
+            .or_fault(&self.endpoint)
+            .await?;
+        let download = self
+            .known
+            .download
+            .lock()
+            .take_if(|_| aside.is_none() && version.is_none());
+        if let Some(download) = download {
+            self.known.keep(&self.run, &self.path, download).await;
+            return Ok(self.copied_version().await?.map(encode_version));
+        }
+        Ok(version.map(encode_version))
     }
 
     async fn set_aside(&self) -> Result<SetAside, Fault> {
+        *self.known.download.lock() = None;
         let id = self.run.new_id()?;
-        // The name may leave no room for the prefix.
-        let Some(aside) = self.locate(Some(&id)).ok().filter(|_| self.can_set_aside()) else {
+        // The tag is followed by random digits and the signature. The name may leave no room for the prefix.
+        let start = [&self.run.tag, &id[id.len() - (ID_DIGITS - SIGNATURE_DIGITS)..]].concat();
+        let id = self.run.sign_claim(&start, &self.path).filter(|_| self.can_set_aside());
+        let Some((aside, id)) = id.and_then(|id| Some((self.locate(Some(&id)).ok()?, id))) else {
             return Ok(SetAside::Unsupported);
         };
+        if self.copied_version().await?.is_some() {
+            return Ok(SetAside::Unsupported);
+        }
         let how = Move {
             is_unused: true,
             version: None,
@@ -253,7 +398,7 @@ impl Source for SourcePath {
     }
 
     async fn list_aside(&self) -> Result<Vec<String>, Fault> {
-        if !self.can_set_aside() || matches!(self.disposal, Disposal::Keep) {
+        if !self.can_set_aside() || matches!(self.disposal, Disposal::Keep) && !self.can_reject() {
             return Ok(Vec::new());
         }
         let (called_at, storage) = (Instant::now(), self.endpoint.storage().name.clone());
@@ -284,33 +429,14 @@ impl Source for SourcePath {
     }
 
     async fn dispose(&self, aside: Option<&str>, version: &str) -> Result<(), Fault> {
-        let (endpoint, path, parsed) = (&self.endpoint, self.locate(aside)?, parse_version(version)?);
-        if let Disposal::Archive(archive, target) = &self.disposal {
-            let is_object_store =
-                endpoint.storage().spec.posix().is_none() && endpoint.storage().spec.remote().is_none();
-            let can_move =
-                archive.storage().name == endpoint.storage().name && (self.can_set_aside() || is_object_store);
-            if can_move && self.move_to(&path, parsed, target).await? {
-                return Ok(());
-            }
-            let content = self.content(argosy_delivery::Content { version, aside })?;
-            match self.copy_to(&content, archive, target).await {
-                Err(changed) if changed.kind == FaultKind::Changed && self.version(aside).await?.is_none() => {
-                    return Ok(());
-                }
-                copied => copied?,
-            }
-        }
-        let removed = endpoint.remove(&path, parsed, aside.is_none());
-        removed.or_fault(endpoint).await?;
-        self.run.remove_spool(&self.path).await;
-        Ok(())
+        self.dispose_as(&self.disposal, aside, version).await
     }
 
     async fn after_delivery(&self) -> Result<(), Fault> {
-        if !matches!(self.disposal, Disposal::Archive(..)) {
-            self.run.remove_spool(&self.path).await;
+        *self.known.download.lock() = None;
+        match self.disposal {
+            Disposal::Archive(..) => Ok(()),
+            _ => self.remove_copies().await,
         }
-        Ok(())
     }
 }

@@ -24,6 +24,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::*;
+use crate::copy::Content;
 
 const MIB: usize = 1024 * 1024;
 
@@ -148,11 +149,11 @@ impl Fixture {
     }
 
     fn destination(&self) -> Destination<'_> {
-        let (run, endpoint, spec) = (&*self.run, &self.endpoint, &self.spec);
-        Destination { run, endpoint, spec }
+        Destination::new(&self.run, &self.endpoint, &self.spec)
     }
 
     fn source(&self, name: &str, disposal: Disposal) -> SourcePath {
+        self.run.set_secret(b"secret");
         SourcePath::new(self.run.clone(), self.endpoint.clone(), path(name), disposal)
     }
 
@@ -540,7 +541,7 @@ async fn server_that_cannot_rename_or_read_twice() {
     assert_eq!(fixture.get("/a").await.unwrap(), b"abc");
     fs::remove_file(server.home().join("a")).unwrap();
     let copies = || -> Vec<_> {
-        let entries = fs::read_dir(fixture.run.undelivered_dir()).unwrap();
+        let entries = fs::read_dir(&fixture.run.undelivered_dir).unwrap();
         entries.map(|entry| fs::read(entry.unwrap().path()).unwrap()).collect()
     };
     assert_eq!(copies(), [b"abc"]);

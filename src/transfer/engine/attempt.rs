@@ -1,37 +1,40 @@
-//! One attempt at one source path: the record, the source and the destinations as the delivery protocol sees them.
+//! One attempt at one source path: its record and its source as the delivery protocol sees them.
 
+use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
-use argosy_delivery::{
-    Completion, Content, Delivery, Destinations, Fault, FaultKind, Fenced, InDoubt, Outputs, Probe, Record, Records,
-    SetAside, Source, Step,
-};
-use argosy_events::{Event, TransferredFile};
-use argosy_model::catalog::{AfterDelivery, InDoubtRule, View};
+use argosy_delivery::{Content, Delivery, Fault, FaultKind, Fenced, Hold, Record, Records, SetAside, Source, Stage};
+use argosy_events::TransferredFile;
+use argosy_model::catalog::{AfterDelivery, View};
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
-use argosy_vfs::Endpoint;
-use futures_util::FutureExt;
-use futures_util::{StreamExt, TryStreamExt};
+use argosy_storage::names::UNDELIVERED_FOLDER;
+use argosy_vfs::{Endpoint, QuotaHold};
+use futures_util::{FutureExt, StreamExt, TryStreamExt};
 use parking_lot::Mutex;
 use tokio::sync::{OnceCell, OwnedSemaphorePermit};
 use tokio::time::Instant;
 
 use super::TransferRun;
+use super::batch::{Batch, Member};
 use super::config::Config;
 use super::ledger::{FileDetails, FileKey, FileRow};
 use super::queue::{Dependency, Progress};
 use crate::copy;
-use crate::endpoint::{Destination, Disposal, Handle, SourcePath};
-use crate::select::{SourceFile, short_hash};
+use crate::endpoint::{Backup, Disposal, Handle, SourcePath, copy_name, encode_version};
+use crate::select::SourceFile;
 use crate::steps::{self, StepError, StepOutputs};
 
-/// The bytes of a record that the paths of its handles may take. A record that is too large would stop the transfer.
-const MAX_HANDLE_PATH_BYTES: usize = 20 * 1024;
-/// The bytes of a record that the list for the script after the delivery may take.
-const MAX_DELIVERED_BYTES: usize = 8 * 1024;
+/// A file to deliver.
+#[derive(Clone)]
+pub(super) struct OutputFile {
+    /// Its path relative to the folder of the source file.
+    pub name: Vec<u8>,
+    pub content: copy::Content,
+}
 
 pub(super) struct Attempt<'a> {
     pub run: &'a TransferRun,
@@ -41,23 +44,36 @@ pub(super) struct Attempt<'a> {
     pub info: Mutex<FileDetails>,
     /// The record as it was last committed.
     pub saved: Mutex<Option<Record<Handle>>>,
+    /// Whether the file had a record before this attempt, and whether that showed an error.
+    pub was_recorded: bool,
+    pub has_failed_before: bool,
+    pub earlier_attempts: u32,
     pub source: SourcePath,
-    /// Where the file is archived.
-    pub archive: Option<(Name, Result<VirtualPath, Fault>)>,
+    /// The batch that the record stands for, while that is open.
+    pub batch: Option<Arc<Batch>>,
+    /// What happens to the file after its delivery, and after its failure.
+    pub disposal: Result<Disposal, Fault>,
+    pub rejection: Disposal,
     pub progress: Arc<Progress>,
     /// Whether an outage has been attributed to the steps or to a destination.
     pub has_noted_outage: AtomicBool,
     /// Whether an edit came before the file's turn.
     pub is_interrupted: AtomicBool,
-    slot: Mutex<Option<OwnedSemaphorePermit>>,
-    outputs: OnceCell<Result<StepOutputs, Fault>>,
+    pub slot: Mutex<Option<OwnedSemaphorePermit>>,
+    /// The room for the output that is being delivered.
+    pub quota: Mutex<Option<QuotaHold>>,
+    /// The result of the transfer's steps.
+    pub common_outputs: OnceCell<Result<StepOutputs, Fault>>,
+    /// The files to deliver, by the key of the destination.
+    pub outputs: Mutex<HashMap<String, Vec<OutputFile>>>,
+    pub sender: OnceCell<String>,
 }
 
 pub(super) fn json_length(value: &impl serde::Serialize) -> usize {
     serde_json::to_vec(value).map_or(usize::MAX, |json| json.len())
 }
 
-fn step_fault(error: StepError) -> Fault {
+pub(super) fn step_fault(error: StepError) -> Fault {
     let kind = match &error {
         StepError::Source(error) => match error.get_ref().and_then(|error| error.downcast_ref::<Fault>()) {
             Some(fault) => return fault.clone(),
@@ -79,38 +95,82 @@ impl<'a> Attempt<'a> {
         info: FileDetails,
         saved: Option<Record<Handle>>,
     ) -> Self {
-        let archive = config.spec.archive_destination().map(|archive| {
-            let target = config.target(&archive, &file, file.name(), run.node.clock.now());
-            (archive.storage.name().clone(), target)
-        });
-        let disposal = match (config.spec.after, &archive) {
-            (AfterDelivery::Delete, _) => Some(Disposal::Delete),
-            (_, Some((storage, Ok(target)))) => {
-                let endpoint = config.endpoints.get(storage);
-                endpoint.map(|endpoint| Disposal::Archive(endpoint.clone(), target.clone()))
-            }
-            _ => None,
+        let (spec, now) = (&config.spec, run.node.clock.now());
+        let disposal = match (spec.archive_destination(), &spec.rename) {
+            _ if info.is_batch || spec.after == AfterDelivery::Keep => Ok(Disposal::Keep),
+            (Some(archive), _) => config.move_to(&archive, &file, now),
+            (None, Some(template)) => config.rename(template, &file, now),
+            (None, None) => Ok(Disposal::Delete),
         };
-        let disposal = disposal.unwrap_or(Disposal::Keep);
-        let mut source = SourcePath::new(run.endpoints.clone(), endpoint, info.path.clone(), disposal);
+        let error_folder = spec.error_destination().filter(|_| !info.is_batch);
+        let rejection = error_folder.and_then(|folder| config.move_to(&folder, &file, now).ok());
+        let rejection = rejection.unwrap_or(Disposal::Keep);
+        let action = disposal.clone().unwrap_or(Disposal::Keep);
+        let mut source = SourcePath::new(run.endpoints.clone(), endpoint, info.path.clone(), action);
+        source.set_rejection(rejection.clone());
         if let Some(sha256) = &info.sha256 {
-            source.remember(file.version, sha256.clone());
+            let may_be_renamed = saved
+                .as_ref()
+                .is_some_and(|record| matches!(record.stage, Stage::Delivered | Stage::Rejected));
+            source.remember(file.version, sha256.clone(), may_be_renamed);
+        }
+        if info.is_announced {
+            source.set_announced();
+        }
+        if let Some(endpoint) = info
+            .backup
+            .as_ref()
+            .and_then(|storage| run.endpoint(&(run.node.views)(), storage))
+            && let name = copy_name(&format!("{:016x}", file.fingerprint()), &file.path)
+            && let Ok(path) = VirtualPath::parse(format!("/{UNDELIVERED_FOLDER}/{}/{name}", run.name).as_bytes())
+        {
+            let version = file.version;
+            source.set_backup(Backup {
+                endpoint,
+                path,
+                version,
+            });
         }
         Self {
             run,
             config,
             key: FileKey::new(&info.storage, &info.path),
             source,
+            batch: run
+                .open_batch()
+                .filter(|batch| info.is_batch && batch.path == info.path),
             file,
             info: Mutex::new(info),
+            was_recorded: saved.is_some(),
+            has_failed_before: saved.as_ref().is_some_and(|record| record.error.is_some()),
+            earlier_attempts: saved.as_ref().map_or(0, |record| record.attempts),
             saved: Mutex::new(saved),
-            archive,
+            disposal,
+            rejection,
             progress: Arc::default(),
             has_noted_outage: AtomicBool::new(false),
             is_interrupted: AtomicBool::new(false),
             slot: Mutex::default(),
-            outputs: OnceCell::new(),
+            quota: Mutex::default(),
+            common_outputs: OnceCell::new(),
+            outputs: Mutex::default(),
+            sender: OnceCell::new(),
         }
+    }
+
+    /// Returns an attempt at a file in an archive. It has no record until the archive has been delivered.
+    pub(super) fn for_member(run: &'a TransferRun, config: &'a Config, endpoint: &Endpoint, member: &Member) -> Self {
+        let mut info = FileDetails::new(&endpoint.storage().name, &member.file, member.listed);
+        info.backup = endpoint.storage().spec.remote().and(config.backup_storage.clone());
+        Self::new(run, config, endpoint.clone(), member.file.clone(), info, None)
+    }
+
+    pub(super) fn is_batch(&self) -> bool {
+        self.info.lock().is_batch
+    }
+
+    fn stage(&self) -> Option<Stage> {
+        self.saved.lock().as_ref().map(|record| record.stage)
     }
 
     pub(super) fn delivery(&self) -> Delivery<'_, Self, Self, Self> {
@@ -118,7 +178,8 @@ impl<'a> Attempt<'a> {
             records: self,
             source: self,
             destinations: self,
-            keep: self.config.spec.after == AfterDelivery::Keep,
+            keep: self.config.spec.after == AfterDelivery::Keep || self.is_batch(),
+            has_error_folder: self.source.can_reject(),
             max_attempts: self.config.spec.retry.max_attempts,
         }
     }
@@ -136,33 +197,8 @@ impl<'a> Attempt<'a> {
         }
     }
 
-    fn describe_output(&self, handle: &Handle) -> TransferredFile {
-        let file = self.describe(Some((&handle.storage, &handle.path)));
-        match handle.sha256.clone() {
-            Some(sha256) => TransferredFile {
-                size: handle.size,
-                sha256: Some(sha256),
-                ..file
-            },
-            None => file,
-        }
-    }
-
-    fn record_skipped(&self, file: TransferredFile) {
-        let reason = "a file of that name exists at the destination".to_owned();
-        (self.run.node.record)(Event::TransferSkipped { file, reason });
-    }
-
-    fn destination(&self, key: &str) -> Result<Destination<'_>, Fault> {
-        let found = self.config.destinations.iter().find(|(known, _)| known == key);
-        let found = found.and_then(|(_, spec)| Some((spec, self.config.endpoints.get(spec.storage.name())?)));
-        let (spec, endpoint) = found.ok_or_else(|| Fault::new(FaultKind::Failed, "the destination does not exist"))?;
-        let run = &*self.run.endpoints;
-        Ok(Destination { run, endpoint, spec })
-    }
-
     /// Fails without a request while `dependency` is in its back-off.
-    fn check_available(&self, dependency: &Dependency) -> Result<(), Fault> {
+    pub(super) fn check_available(&self, dependency: &Dependency) -> Result<(), Fault> {
         let state = self.run.state.lock();
         let Some(outage) = state
             .queue
@@ -177,7 +213,12 @@ impl<'a> Attempt<'a> {
     }
 
     /// Starts the back-off of `dependency` if `result` is an outage.
-    fn watch<T>(&self, dependency: Dependency, storage: &Name, result: Result<T, Fault>) -> Result<T, Fault> {
+    pub(super) fn watch<T>(
+        &self,
+        dependency: Dependency,
+        storage: &Name,
+        result: Result<T, Fault>,
+    ) -> Result<T, Fault> {
         if let Err(Fault {
             kind: FaultKind::Outage,
             message,
@@ -190,7 +231,7 @@ impl<'a> Attempt<'a> {
     }
 
     /// Waits until fewer than `parallel` files are moving, unless this one already is.
-    async fn take_slot(&self) -> Result<(), Fault> {
+    pub(super) async fn take_slot(&self) -> Result<(), Fault> {
         if self.slot.lock().is_some() {
             return Ok(());
         }
@@ -204,66 +245,79 @@ impl<'a> Attempt<'a> {
         Ok(())
     }
 
-    fn step_source<'b>(&'b self, view: &'b View, storage: &'b Name) -> steps::SourceFile<'b> {
+    /// Describes the file for the steps. `size` is that of its content.
+    pub(super) fn step_source<'b>(&'b self, view: &'b View, size: u64) -> steps::SourceFile<'b> {
         steps::SourceFile {
             view,
             transfer: &self.run.name,
-            storage,
+            storage: &self.source.location().0.storage().name,
             path: &self.file.path,
-            size: self.file.version.size,
+            size,
         }
     }
 
-    async fn run_steps(&self, content: Content<'_>) -> Result<StepOutputs, Fault> {
-        // The slot is kept for as long as the outputs take space on the node's disk.
-        self.take_slot().await?;
-        self.check_available(&Dependency::Steps)?;
-        let (view, storage) = ((self.run.node.views)(), self.info.lock().storage.clone());
-        let chunks = self.source.content(content)?.stream().map_err(io::Error::other).boxed();
-        let source = self.step_source(&view, &storage);
-        let result = self
-            .run
-            .node
-            .pipeline
-            .run(&source, &self.config.spec.steps, chunks)
-            .await;
-        if !matches!(result, Err(StepError::Unavailable(_) | StepError::Source(_))) {
-            self.run.note_available(&Dependency::Steps);
-        }
-        self.watch(Dependency::Steps, &storage, result.map_err(step_fault))
+    /// Returns the content of the file under its own name, in a form whose size is known.
+    pub(super) async fn own_content(&self) -> Result<copy::Content, Fault> {
+        let (version, aside) = (&encode_version(self.file.version), None);
+        self.source.content(Content { version, aside })?.repeatable().await
     }
 
-    /// Returns output number `index` of the steps, or `None` if the transfer has no steps.
-    fn step_output(&self, index: u32) -> Option<&steps::StepOutput> {
-        self.outputs.get()?.as_ref().ok()?.files.get(index as usize)
+    /// Returns whether the file is still in the source, or has a copy.
+    pub(super) async fn is_unchanged(&self) -> Result<bool, Fault> {
+        Ok(self.source.version(None).await? == Some(encode_version(self.file.version)))
     }
 
     async fn run_script(&self, script: &Name) -> Result<(), Fault> {
         self.take_slot().await?;
-        let (view, info) = ((self.run.node.views)(), self.info.lock().clone());
-        let version = crate::endpoint::encode_version(self.file.version);
-        let content = self.source.content(Content {
-            version: &version,
-            aside: None,
-        })?;
-        let chunks = content.stream().map_err(io::Error::other).boxed();
-        let source = self.step_source(&view, &info.storage);
+        let (view, delivered) = ((self.run.node.views)(), self.info.lock().delivered.clone());
+        let content = self.own_content().await?;
+        let (source, chunks) = (
+            self.step_source(&view, content.size()),
+            content.stream().map_err(io::Error::other).boxed(),
+        );
         let result = self
             .run
             .node
             .pipeline
-            .run_script(&source, script, &info.delivered, chunks)
+            .run_script(&source, script, &delivered, chunks)
             .await;
         result.map_err(step_fault)
+    }
+
+    /// Returns the version of the batch. It lasts while the batch is open and can still be delivered.
+    async fn batch_version(&self) -> Result<Option<String>, Fault> {
+        let Some(batch) = &self.batch else { return Ok(None) };
+        let is_skipped = self
+            .saved
+            .lock()
+            .as_ref()
+            .is_some_and(|record| record.hold == Some(Hold::Skipped));
+        let needs_members = batch.is_archive && !is_skipped && self.stage().is_none_or(|stage| stage == Stage::Sending);
+        for member in batch.members.iter().filter(|_| needs_members) {
+            let attempt = Attempt::for_member(self.run, self.config, self.source.location().0, member);
+            if !attempt.is_unchanged().await? {
+                return Ok(None);
+            }
+        }
+        Ok(Some(encode_version(self.file.version)))
     }
 }
 
 impl Records<Handle> for Attempt<'_> {
     async fn save(&self, record: Option<&Record<Handle>>) -> Result<(), Fenced> {
         let mut file = self.info.lock().clone();
-        // Elsewhere, a new time cannot be distinguished from a new file with the same content.
-        let is_file_system = self.source.storage().posix().is_some();
-        file.sha256 = self.source.sha256().filter(|_| is_file_system).map(str::to_owned);
+        let stage = record.map(|record| record.stage);
+        // Otherwise a new time cannot be distinguished from a new file with the same content.
+        let may_be_retimed = self.source.storage().posix().is_some()
+            || matches!(stage, Some(Stage::Delivered | Stage::Rejected))
+            || file.is_announced && stage == Some(Stage::Sending);
+        file.sha256 = self.source.sha256().filter(|_| may_be_retimed).map(str::to_owned);
+        if stage == Some(Stage::Kept) {
+            (file.backup, file.sequences) = Default::default();
+        }
+        if stage == Some(Stage::Delivered) && self.stage() != stage {
+            self.run.note_member_delivered(&file.path).await;
+        }
         let row = record.cloned().map(|record| FileRow { file, record });
         let saved = self.run.ledger.save_file(self.key, row.as_ref()).await;
         saved.map_err(|error| Fenced(error.to_string()))?;
@@ -275,29 +329,48 @@ impl Records<Handle> for Attempt<'_> {
 
 impl Source for Attempt<'_> {
     async fn version(&self, aside: Option<&str>) -> Result<Option<String>, Fault> {
-        self.source.version(aside).await
+        if self.is_batch() {
+            return self.batch_version().boxed().await;
+        }
+        self.source.version(aside).boxed().await
     }
 
     async fn set_aside(&self) -> Result<SetAside, Fault> {
-        self.source.set_aside().await
+        self.source.set_aside().boxed().await
     }
 
     async fn list_aside(&self) -> Result<Vec<String>, Fault> {
-        self.source.list_aside().await
+        self.source.list_aside().boxed().await
     }
 
     async fn put_back(&self, aside: &str) -> Result<(), Fault> {
-        self.source.put_back(aside).await
+        self.source.put_back(aside).boxed().await
     }
 
     async fn dispose(&self, aside: Option<&str>, version: &str) -> Result<(), Fault> {
-        self.source.dispose(aside, version).await
+        let is_rejected = self.stage() == Some(Stage::Rejected);
+        // A move to another storage is a copy.
+        if let Disposal::Archive(endpoint, _) = if is_rejected {
+            &self.rejection
+        } else {
+            self.disposal.as_ref().map_err(Fault::clone)?
+        } && endpoint.storage().name != *self.config.source_storage()
+        {
+            self.take_slot().await?;
+        }
+        if is_rejected {
+            return self.source.reject(aside, version).boxed().await;
+        }
+        self.source.dispose(aside, version).boxed().await
     }
 
     async fn after_delivery(&self) -> Result<(), Fault> {
+        if self.is_batch() {
+            return Ok(());
+        }
         let has_run_script = self.info.lock().has_run_script;
         if let Some(script) = self.config.spec.after_script.as_ref().filter(|_| !has_run_script) {
-            match self.run_script(script.name()).await {
+            match self.run_script(script.name()).boxed().await {
                 Err(fault) if fault.kind == FaultKind::Changed => {
                     self.record_failure("the source changed or was removed before `after_script` could run", 0);
                 }
@@ -306,169 +379,39 @@ impl Source for Attempt<'_> {
             let mut info = self.info.lock();
             (info.has_run_script, info.delivered) = (true, Vec::new());
         }
-        match &self.archive {
-            Some((_, Err(fault))) => return Err(fault.clone()),
-            // An archive on another storage is a copy.
-            Some((storage, _)) if storage != self.config.source_storage() => self.take_slot().await?,
-            _ => {}
-        }
-        self.source.after_delivery().await
-    }
-}
-
-impl Destinations for Attempt<'_> {
-    type Handle = Handle;
-
-    fn keys(&self) -> Vec<String> {
-        self.config.destinations.iter().map(|(key, _)| key.clone()).collect()
+        self.disposal.as_ref().map_err(Fault::clone)?;
+        self.source.after_delivery().boxed().await
     }
 
-    fn in_doubt(&self, key: &str) -> InDoubt {
-        match self.destination(key).map(|destination| destination.spec.in_doubt) {
-            Ok(InDoubtRule::Resend) => InDoubt::Resend,
-            Ok(InDoubtRule::AssumeDelivered) => InDoubt::AssumeDelivered,
-            Ok(InDoubtRule::Hold) | Err(_) => InDoubt::Hold,
-        }
-    }
-
-    async fn outputs(&self, key: &str, content: Content<'_>) -> Result<Outputs, Fault> {
-        self.check_available(&Dependency::Destination(key.to_owned()))?;
-        if self.config.spec.steps.is_empty() {
-            return Ok(Outputs { count: 1, digest: 0 });
-        }
-        // The steps run once for all destinations, but a file that has moved can be read under its other name.
-        let run_steps = || async move {
-            match self.run_steps(content).await {
-                Err(fault) if fault.kind == FaultKind::Changed => Err(fault),
-                result => Ok(result),
-            }
+    async fn linger(&self) -> bool {
+        let (linger, arrived) = (self.config.spec.source.linger, self.info.lock().arrived);
+        let remaining = (arrived.0 + linger.signed_millis() - self.run.node.clock.now().0).min(linger.signed_millis());
+        let Some(remaining) = u64::try_from(remaining)
+            .ok()
+            .filter(|remaining| *remaining > 0 && !self.is_batch())
+        else {
+            return false;
         };
-        let files = &self
-            .outputs
-            .get_or_try_init(run_steps)
-            .await?
-            .as_ref()
-            .map_err(Fault::clone)?
-            .files;
-        let names: Vec<_> = files.iter().map(|file| file.name.as_bytes()).collect();
-        let (count, digest) = (files.len() as u32, short_hash(&names.join(&0)));
-        Ok(Outputs { count, digest })
-    }
-
-    async fn reserve(&self, key: &str, index: u32, previous: Option<&Handle>) -> Result<Option<Handle>, Fault> {
-        let destination = self.destination(key)?;
-        let (spec, storage) = (destination.spec, destination.spec.storage.name());
-        let name = self
-            .step_output(index)
-            .map_or(self.file.name(), |output| output.name.as_bytes());
-        let target = self.config.target(spec, &self.file, name, self.run.node.clock.now())?;
-        // A record has two handles for each destination and eight more at most.
-        if json_length(&target) > MAX_HANDLE_PATH_BYTES / (2 * self.config.destinations.len() + 8) {
-            return Err(Fault::new(
-                FaultKind::Permanent,
-                "the path at the destination is too long; rename the file",
-            ));
-        }
-        let reserved = destination.reserve(&target, previous).await;
-        match self.watch(Dependency::Destination(key.to_owned()), storage, reserved) {
-            Ok(None) => {
-                self.record_skipped(self.describe(Some((storage, &target))));
-                Ok(None)
+        let until = Instant::now() + Duration::from_millis(remaining);
+        self.progress.is_moving.store(false, Ordering::Relaxed);
+        *self.slot.lock() = None;
+        self.outputs.lock().clear();
+        let has_deferred = self.run.state.lock().queue.linger(self.key).unwrap_or_default();
+        self.run.wake_dispatcher.notify_one();
+        // A new version must not wait, or the next could replace it.
+        while tokio::time::timeout_at(until, has_deferred.notified()).await.is_ok()
+            && self.is_unchanged().boxed().await != Ok(false)
+        {}
+        if self.config.spec.after == AfterDelivery::Keep
+            && self.is_unchanged().boxed().await == Ok(true)
+            && let Some(version) = self.source.retimed_version()
+        {
+            self.info.lock().listed = SourceFile {
+                version,
+                ..self.file.clone()
             }
-            // Every file that is recorded as being written under its final name is in doubt after a crash.
-            Ok(Some(handle)) if handle.is_direct() => self.take_slot().await.map(|()| Some(handle)),
-            // A file that has been withdrawn is not worth retrying.
-            Err(fault) if fault.kind == FaultKind::Failed && self.source.version(None).await == Ok(None) => {
-                Err(Fault::new(FaultKind::Changed, fault))
-            }
-            other => other,
+            .fingerprint();
         }
-    }
-
-    fn is_direct(&self, handle: &Handle) -> bool {
-        handle.is_direct()
-    }
-
-    async fn write(&self, key: &str, index: u32, content: Content<'_>, handle: &Handle) -> Result<Handle, Fault> {
-        let (destination, dependency) = (self.destination(key)?, Dependency::Destination(key.to_owned()));
-        let content = match self.step_output(index).cloned() {
-            Some(output) => copy::Content::local(output.size(), move |offset| output.read(offset)),
-            None => self.source.content(content)?,
-        };
-        self.take_slot().await?;
-        self.progress.size.store(content.size(), Ordering::Relaxed);
-        self.progress.copied.store(0, Ordering::Relaxed);
-        let written = match self.check_available(&dependency) {
-            Ok(()) => destination.write(handle, &content, &self.progress.copied).boxed().await,
-            Err(outage) => Err(outage),
-        };
-        if self.config.spec.steps.is_empty() {
-            self.progress.is_moving.store(false, Ordering::Relaxed);
-            *self.slot.lock() = None;
-        }
-        self.watch(dependency, &handle.storage, written)
-    }
-
-    async fn publish(&self, key: &str, handle: &Handle) -> Result<Completion, Fault> {
-        let published = self.destination(key)?.publish(handle).await;
-        self.watch(Dependency::Destination(key.to_owned()), &handle.storage, published)
-    }
-
-    async fn probe(&self, key: &str, handle: &Handle) -> Result<Probe, Fault> {
-        let dependency = Dependency::Destination(key.to_owned());
-        self.check_available(&dependency)?;
-        let probed = self.destination(key)?.probe(handle).await;
-        let probe = self.watch(dependency, &handle.storage, probed)?;
-        let step = self
-            .saved
-            .lock()
-            .as_ref()
-            .and_then(|record| record.destinations.get(key)?.step.clone());
-        if probe == Probe::Unknown && !matches!(step, Some(Step::InDoubt(_))) {
-            let action = match self.in_doubt(key) {
-                InDoubt::Hold => "hold",
-                InDoubt::Resend => "resend",
-                InDoubt::AssumeDelivered => "assume-delivered",
-            };
-            let reason = match handle.is_direct() {
-                true => "the upload under the final name was interrupted",
-                false => "the temporary file is gone, and there is no matching file under the final name",
-            };
-            let (file, reason) = (self.describe_output(handle), reason.to_owned());
-            (self.run.node.record)(Event::TransferInDoubt { file, action, reason });
-        }
-        Ok(probe)
-    }
-
-    async fn discard(&self, handle: &Handle) -> Result<(), Fault> {
-        let same_storage = self
-            .config
-            .destinations
-            .iter()
-            .find(|(_, spec)| *spec.storage.name() == handle.storage);
-        if let Some((key, _)) = same_storage {
-            self.check_available(&Dependency::Destination(key.clone()))?;
-        }
-        let Some(endpoint) = self.run.endpoint(&(self.run.node.views)(), &handle.storage) else {
-            return Ok(());
-        };
-        self.run.endpoints.discard(&endpoint, handle).await
-    }
-
-    async fn completed(&self, key: &str, handle: &Handle, completion: Completion) {
-        self.run.note_available(&Dependency::Destination(key.to_owned()));
-        let file = self.describe_output(handle);
-        match completion {
-            Completion::Published => (self.run.node.record)(Event::TransferDelivered { file }),
-            Completion::Skipped => return self.record_skipped(file),
-            Completion::Assumed => {}
-        }
-        if self.config.spec.after_script.is_some() {
-            let delivered = &mut self.info.lock().delivered;
-            delivered.push((handle.storage.clone(), handle.path.clone()));
-            if json_length(delivered) > MAX_DELIVERED_BYTES {
-                delivered.pop();
-            }
-        }
+        true
     }
 }

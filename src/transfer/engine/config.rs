@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use argosy_delivery::{Fault, FaultKind};
-use argosy_model::catalog::{Pattern, SETTINGS_NAME, Transfer, TransferDestination, View};
+use argosy_model::catalog::{NameTemplate, OverwriteRule, Pattern, SETTINGS_NAME, Transfer, TransferDestination, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
@@ -13,27 +13,62 @@ use tokio::sync::Semaphore;
 
 use super::TransferRun;
 use crate::deadline::Deadlines;
-use crate::schedule::StateError;
-use crate::select::{Selector, SourceFile, destination_path, short_hash};
+use crate::endpoint::{Disposal, MAX_NAME_ATTEMPTS, numbered};
+use crate::schedule::{ScheduleContext, StateError};
+use crate::select::{NameContext, NameError, Namer, Selector, SelectorContext, SourceFile, resolve_name, short_hash};
+
+/// A destination with its templates compiled.
+pub(super) struct Route {
+    /// Identifies the destination by where its files end up, so that its other settings and its position can be edited.
+    pub key: String,
+    /// Identifies its folder, which has one sequence whatever the template.
+    pub sequence_key: String,
+    pub spec: TransferDestination,
+    /// The settings with which its markers are written.
+    pub marker_spec: TransferDestination,
+    pub name: Option<NameTemplate>,
+    pub marker: Option<NameTemplate>,
+}
+
+impl Route {
+    pub(super) fn has_file_markers(&self) -> bool {
+        self.marker.as_ref().is_some_and(NameTemplate::uses_name)
+    }
+
+    pub(super) fn has_batch_marker(&self) -> bool {
+        self.marker.is_some() && !self.has_file_markers()
+    }
+}
 
 pub(super) struct Config {
+    /// The transfer with the dates of the time at which this was loaded.
     pub spec: Transfer,
+    /// The transfer as it is configured, if that differs.
+    pub dated: Option<Transfer>,
     /// The result of [`revisions`].
     pub revisions: Vec<u64>,
-    /// The destinations by their keys, in the order of delivery.
-    pub destinations: Vec<(String, TransferDestination)>,
+    /// The destinations, in the order of delivery.
+    pub routes: Vec<Route>,
     pub endpoints: BTreeMap<Name, Endpoint>,
+    /// The storage for the only copy of a file that a remote source gives out once.
+    pub backup_storage: Option<Name>,
     pub selector: Arc<Selector>,
+    pub schedule: ScheduleContext,
     pub deadlines: Deadlines,
-    /// Limits the files whose content is moving. It is closed when the configuration is replaced.
+    /// Limits the files whose content is moving. It is closed when the transfer is edited.
     pub slots: Arc<Semaphore>,
     regex: Option<Pattern>,
 }
 
+/// Returns the storages of the destinations, the archive, the error folder and the source.
 fn storages(spec: &Transfer) -> impl Iterator<Item = &Name> {
     let destinations = spec.destinations.iter().map(|destination| &destination.storage);
-    let archive = spec.archive.iter().flat_map(|archive| &archive.storage);
-    let all = std::iter::once(&spec.source.storage).chain(destinations).chain(archive);
+    let folders = spec
+        .archive
+        .iter()
+        .chain(&spec.error_folder)
+        .flat_map(|folder| &folder.storage);
+    let all = destinations.chain(folders).chain([&spec.source.storage]);
     all.map(|storage| storage.name())
 }
 
@@ -46,27 +81,34 @@ pub(super) fn revisions(view: &View, name: &Name) -> Vec<u64> {
     revisions.extend(view.settings.get(SETTINGS_NAME).map(|settings| settings.revision));
     revisions.extend(storages(&transfer.spec).filter_map(|name| Some(view.storages.get(name)?.revision)));
     revisions
+        .extend((transfer.spec.holidays.iter()).filter_map(|name| Some(view.calendars.get(name.name())?.revision)));
+    revisions
+}
+
+fn name_fault(error: NameError) -> Fault {
+    Fault::new(FaultKind::Permanent, error)
 }
 
 impl Config {
     /// Builds the current configuration. Returns `None` if the transfer has been deleted.
     pub(super) async fn load(run: &TransferRun) -> Result<Option<Self>, StateError> {
-        let view = (run.node.views)();
+        let (view, clock) = ((run.node.views)(), run.node.clock.clone());
         let Some(transfer) = view.transfers.get(&run.name) else {
             return Ok(None);
         };
-        let spec = transfer.spec.clone();
+        let spec = transfer.spec.at(clock.now())?;
         let endpoints = storages(&spec).filter_map(|name| Some((name.clone(), run.endpoint(&view, name)?)));
         let endpoints: BTreeMap<_, _> = endpoints.collect();
         let source = endpoints
             .get(spec.source.storage.name())
             .ok_or("the source storage does not exist")?;
-        let selector = Arc::new(Selector::new(
-            &spec,
-            &view,
-            source.caller().clone(),
-            run.node.clock.clone(),
-        )?);
+        let context = SelectorContext {
+            clock: clock.clone(),
+            views: run.node.views.clone(),
+            used_markers: run.used_markers.clone(),
+            has_dated_folder: spec.source.path != transfer.spec.source.path,
+        };
+        let selector = Arc::new(Selector::new(&spec, &view, source.caller().clone(), context)?);
         // A copy holds a connection throughout, and one must remain for listing, renaming and deleting.
         let remotes = endpoints
             .values()
@@ -74,22 +116,49 @@ impl Config {
         let slots = remotes.fold(spec.parallel, |slots, remote| {
             slots.min(remote.max_connections.saturating_sub(1))
         });
-        let keyed = |destination: &TransferDestination| (destination_key(destination), destination.clone());
-        let destinations = spec.destinations.iter().map(keyed).collect();
+        let is_own = |name: &&Name| {
+            (view.storages.get(*name)).is_some_and(|storage| storage.spec.remote().is_none() && !storage.spec.read_only)
+        };
+        let holidays = spec.holidays.as_ref().and_then(|name| view.calendars.get(name.name()));
+        let schedule = ScheduleContext {
+            transfer: run.name.clone(),
+            state: run.ledger.clone(),
+            record: run.node.record.clone(),
+            clock,
+            holidays: holidays.map(|calendar| calendar.spec.clone()).unwrap_or_default(),
+        };
+        let regex = spec.source.pattern()?;
         Ok(Some(Self {
+            dated: (spec != transfer.spec).then(|| transfer.spec.clone()),
             revisions: revisions(&view, &run.name),
-            destinations,
+            routes: routes(&transfer.spec, &spec, regex.as_ref())?,
             endpoints,
-            deadlines: Deadlines::load(&spec, selector.clone(), run.schedule_context()).await?,
+            backup_storage: { storages(&spec).chain(view.storages.keys()).find(is_own).cloned() },
+            deadlines: Deadlines::load(&spec, selector.clone(), schedule.clone()).await?,
+            schedule,
             selector,
             slots: Arc::new(Semaphore::new(slots.max(1) as usize)),
-            regex: spec.source.pattern()?,
+            regex,
             spec,
         }))
     }
 
+    /// Returns whether the dates that select files have changed since this was loaded.
+    pub(super) fn is_outdated(&self, now: UnixMillis) -> bool {
+        (self.dated.as_ref()).is_some_and(|dated| dated.at(now).is_ok_and(|spec| spec != self.spec))
+    }
+
     pub(super) fn source_storage(&self) -> &Name {
         self.spec.source.storage.name()
+    }
+
+    pub(super) fn source_endpoint(&self) -> Result<&Endpoint, StateError> {
+        Ok((self.endpoints.get(self.source_storage())).ok_or("the source storage does not exist")?)
+    }
+
+    pub(super) fn namer(&self) -> Namer<'_> {
+        let (transfer, regex) = (&self.spec, self.regex.as_ref());
+        Namer { transfer, regex }
     }
 
     /// Returns the path at `destination` of the output of `file` with the name `output`.
@@ -98,23 +167,94 @@ impl Config {
         destination: &TransferDestination,
         file: &SourceFile,
         output: &[u8],
+        context: NameContext<'_>,
+    ) -> Result<VirtualPath, Fault> {
+        self.namer()
+            .target(destination, file, output, context)
+            .map_err(name_fault)
+    }
+
+    /// Returns the path in `folder` that `template` gives to the file `name`.
+    pub(super) fn name_in(
+        &self,
+        folder: &VirtualPath,
+        template: &str,
+        file: &SourceFile,
+        name: &[u8],
         now: UnixMillis,
     ) -> Result<VirtualPath, Fault> {
-        let path = destination_path((&self.spec, self.regex.as_ref()), destination, file, output, now);
-        path.map_err(|error| Fault::new(FaultKind::Permanent, error))
+        let name = self.namer().render(template, file, name, NameContext::at(now));
+        name.and_then(|name| resolve_name(folder, &name)).map_err(name_fault)
+    }
+
+    /// Returns how `file` is moved to `folder`, which is the archive or the error folder.
+    pub(super) fn move_to(
+        &self,
+        folder: &TransferDestination,
+        file: &SourceFile,
+        now: UnixMillis,
+    ) -> Result<Disposal, Fault> {
+        let endpoint = self.endpoints.get(folder.storage.name());
+        let endpoint = endpoint.ok_or_else(|| Fault::new(FaultKind::Failed, "the storage does not exist"))?;
+        let target = self.target(folder, file, file.name(), NameContext::at(now))?;
+        Ok(Disposal::Archive(endpoint.clone(), target))
+    }
+
+    /// Returns how `file` is renamed. The name is numbered before `template` applies, so that it stays recognizable.
+    pub(super) fn rename(&self, template: &str, file: &SourceFile, now: UnixMillis) -> Result<Disposal, Fault> {
+        let folder = file.path.parent().unwrap_or_default();
+        let target = |attempt| {
+            let path = numbered(&file.path, attempt)?;
+            self.name_in(&folder, template, file, path.file_name().unwrap_or_default(), now)
+        };
+        let mut targets = vec![target(0)?];
+        targets.extend((1..MAX_NAME_ATTEMPTS).filter_map(|attempt| target(attempt).ok()));
+        Ok(Disposal::Rename(targets))
     }
 }
 
-/// Identifies a destination by where its files end up, so that its other settings and its position can be edited.
-fn destination_key(destination: &TransferDestination) -> String {
-    let (storage, name) = (
-        destination.storage.name(),
-        destination.name.as_deref().unwrap_or_default(),
-    );
-    let parts = [
-        storage.as_str().as_bytes(),
-        destination.path.as_bytes(),
-        name.as_bytes(),
-    ];
-    format!("{:x}", short_hash(&parts.join(&0)))
+/// Compiles the destinations of `spec`. Their keys come from `configured`, which has the same dates every day.
+fn routes(configured: &Transfer, spec: &Transfer, regex: Option<&Pattern>) -> Result<Vec<Route>, StateError> {
+    let key_of = |parts: &[&[u8]]| format!("{:x}", short_hash(&parts.join(&0)));
+    let mut routes = Vec::new();
+    for (destination, spec) in configured.destinations.iter().zip(&spec.destinations) {
+        let name = destination.name.as_deref().unwrap_or_default();
+        let mut parts = vec![
+            destination.storage.name().as_str().as_bytes(),
+            destination.path.as_bytes(),
+            name.as_bytes(),
+        ];
+        if configured
+            .destinations
+            .iter()
+            .filter(|other| other.has_same_names(destination))
+            .count()
+            > 1
+        {
+            for patterns in [&destination.include, &destination.exclude] {
+                parts.extend(
+                    patterns
+                        .iter()
+                        .map(|pattern| pattern.source().as_bytes())
+                        .chain([&b"/"[..]]),
+                );
+            }
+        }
+        routes.push(Route {
+            key: key_of(&parts),
+            sequence_key: key_of(&parts[..2]),
+            spec: spec.clone(),
+            marker_spec: TransferDestination {
+                overwrite: OverwriteRule::Replace,
+                ..spec.clone()
+            },
+            name: spec
+                .name
+                .as_deref()
+                .map(|name| NameTemplate::parse(name, regex))
+                .transpose()?,
+            marker: spec.marker_template(),
+        });
+    }
+    Ok(routes)
 }

@@ -13,11 +13,12 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::TransferRun;
+use super::batch::{archive_name, unmet_condition};
 use super::config::Config;
 use super::ledger::FileKey;
 use super::queue::Work;
 use crate::endpoint::decode_version;
-use crate::select::SourceFile;
+use crate::select::{NameContext, SourceFile};
 
 fn failed(error: impl ToString) -> TransferError {
     TransferError::Failed(error.to_string())
@@ -72,7 +73,10 @@ impl TransferRun {
                 .or(held_up),
             note: state.is_source_missing.then(|| missing_source(config)),
             pending: queue.overflow + queue.queued() + (shown().count() + queue.retries.len()) as u64,
-            waiting: state.waiting,
+            waiting: state.waiting.count,
+            waiting_files: state.waiting.files.clone(),
+            ignored: state.ignored.count,
+            ignored_files: state.ignored.files.clone(),
             retrying: queue.retries.len() as u64,
             failed: queue.failed,
             in_doubt: queue.in_doubt,
@@ -116,17 +120,28 @@ impl TransferRun {
             let key = FileKey::new(config.source_storage(), &file.path);
             self.state.lock().queue.is_recorded(key, || file.fingerprint())
         };
-        let scan = config.selector.scan(&is_known).await.map_err(failed)?;
+        let mut scan = config.selector.scan(&is_known).await.map_err(failed)?;
+        let delivered = self.state.lock().delivered_members.clone();
+        let unmet = unmet_condition(config, scan.files.iter().map(|file| &file.path).chain(&delivered));
+        if unmet.is_some() {
+            scan.waiting.count += std::mem::take(&mut scan.pending);
+            scan.files.clear();
+        }
         let (archive, now) = (config.spec.archive_destination(), self.node.clock.now());
         let archive = archive.filter(|_| config.spec.destinations.is_empty());
+        let zip = archive_name(config, now).map_err(failed)?;
         let files = scan.files.iter().take(MAX_FILES).map(|file| {
-            let targets = config.spec.destinations.iter().chain(&archive).map(|destination| {
-                let target = config.target(destination, file, file.name(), now);
-                target.map_or_else(
-                    |fault| fault.message,
-                    |path| format!("{}:{path}", destination.storage.name()),
-                )
-            });
+            let name = zip.as_ref().map_or(file.name(), String::as_bytes);
+            let destinations = config.spec.destinations.iter().chain(&archive);
+            let targets = destinations
+                .filter(|destination| destination.takes(file.name()))
+                .map(|destination| {
+                    let target = config.target(destination, file, name, NameContext::at(now));
+                    target.map_or_else(
+                        |fault| fault.message,
+                        |path| format!("{}:{path}", destination.storage.name()),
+                    )
+                });
             PlannedFile {
                 path: file.path.clone(),
                 size: file.version.size,
@@ -141,9 +156,10 @@ impl TransferRun {
             held: state.queue.failed + state.queue.in_doubt,
             note: scan
                 .problem
-                .or_else(|| scan.is_source_missing.then(|| missing_source(config))),
+                .or_else(|| scan.is_source_missing.then(|| missing_source(config)))
+                .or(unmet.map(|unmet| format!("the batch {unmet}"))),
             total: scan.pending,
-            waiting: scan.waiting,
+            waiting: scan.waiting.count,
         })
     }
 

@@ -1,9 +1,11 @@
 //! The replicated records of a transfer, which are committed in groups.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use argosy_admin::transfers::FileState;
 use argosy_delivery::{Hold, Record, Stage};
+use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use async_trait::async_trait;
@@ -15,6 +17,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::endpoint::Handle;
 use crate::schedule::{JobState, StateError};
+use crate::select::SourceFile;
 
 /// Starts the key of each file's record.
 const FILE_PREFIX: &str = "file/";
@@ -70,7 +73,7 @@ pub(super) struct FileDetails {
     pub path: VirtualPath,
     /// The fingerprint under which a scan lists the recorded version.
     pub listed: u64,
-    /// The SHA-256 of the recorded version, once it has been read from a file system.
+    /// The SHA-256 of the recorded version, once it has been read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sha256: Option<String>,
     /// The published files, if the script after the delivery needs them.
@@ -78,6 +81,53 @@ pub(super) struct FileDetails {
     pub delivered: Vec<(Name, VirtualPath)>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_run_script: bool,
+    /// When the file or its marker arrived, whichever was later.
+    pub arrived: UnixMillis,
+    /// Whether the file has arrived through Argosy.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_announced: bool,
+    /// Whether the record is that of a batch as a whole.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_batch: bool,
+    /// The storage that holds the only copy of the file, should its server delete it when it is read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup: Option<Name>,
+    /// The sequence number of the first output, by the key of the destination.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub sequences: BTreeMap<String, u64>,
+    /// The published output that waits for its marker, by the key of the destination.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub unmarked: BTreeMap<String, Published>,
+}
+
+impl FileDetails {
+    /// Describes a file to which nothing has happened yet, and that scans list under the fingerprint `listed`.
+    pub(super) fn new(storage: &Name, file: &SourceFile, listed: u64) -> Self {
+        Self {
+            storage: storage.clone(),
+            path: file.path.clone(),
+            listed,
+            sha256: None,
+            delivered: Vec::new(),
+            has_run_script: false,
+            arrived: file
+                .marker
+                .map_or(file.arrived, |marker| marker.arrived.max(file.arrived)),
+            is_announced: file.is_announced,
+            is_batch: false,
+            backup: None,
+            sequences: BTreeMap::new(),
+            unmarked: BTreeMap::new(),
+        }
+    }
+}
+
+/// A file at a destination that a marker refers to.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Published {
+    pub path: VirtualPath,
+    /// `None` if the file is only assumed to be delivered.
+    pub sha256: Option<String>,
 }
 
 /// The stored form of a file.
@@ -157,6 +207,34 @@ impl Ledger {
         receiver
             .await
             .map_err(|_| "the transfer has stopped on this node".into())
+    }
+
+    /// Queues a change, which is committed no later than those that follow. A failure ends the run.
+    pub(super) async fn enqueue(&self, key: String, value: Option<Value>) {
+        let change = Some((key, value.map(|value| value.to_string())));
+        let _ = self
+            .writes
+            .send(Write {
+                change,
+                committed: oneshot::channel().0,
+            })
+            .await;
+    }
+
+    /// Reads all values whose keys start with `prefix`, after the changes that are queued. Returns the rest of each key.
+    pub(super) async fn read_all<T: DeserializeOwned>(&self, prefix: &str) -> Result<Vec<(String, T)>, StateError> {
+        self.write(None).await?;
+        let (mut values, mut from) = (Vec::new(), prefix.to_owned());
+        loop {
+            let rows = self.store.list(prefix, &from, PAGE_SIZE).await?;
+            let Some((last, _)) = rows.last() else {
+                return Ok(values);
+            };
+            from = format!("{last}!");
+            for (key, value) in rows {
+                values.push((key[prefix.len()..].to_owned(), serde_json::from_slice(&value)?));
+            }
+        }
     }
 
     async fn read<T: DeserializeOwned>(&self, key: &str) -> Result<Option<T>, StateError> {

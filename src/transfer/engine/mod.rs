@@ -5,42 +5,48 @@
 //! finishes those and finds the others by a scan.
 
 mod attempt;
+mod batch;
 mod config;
 mod control;
 mod ledger;
+mod output;
 mod queue;
 mod task;
 #[cfg(test)]
 mod tests;
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::convert::Infallible;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use argosy_admin::transfers::RunSummary;
-use argosy_events::Event;
+use argosy_admin::transfers::{FileState, RunSummary};
+use argosy_events::{Event, TransferredFile};
 use argosy_model::catalog::{Transfer, TransferRetry, View, ViewSource};
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_storage::names::random_bits;
 use argosy_vfs::{Endpoint, Vfs};
+use async_trait::async_trait;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
+use serde_json::json;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::Instrument;
 
+use self::batch::OpenBatch;
 use self::config::Config;
 pub use self::ledger::StateStore;
 use self::ledger::{FileKey, Ledger};
 use self::queue::{Dependency, MAX_QUEUED, Outage, Queue, Work};
 use crate::endpoint::{Destination, EndpointContext, Handle};
-use crate::schedule::{RunCause, ScheduleContext, StateError, Timetable};
-use crate::select::{Arrival, SourceFile};
+use crate::schedule::{JobState, RunCause, StateError, Timetable};
+use crate::select::{Arrival, Notes, SourceFile, UsedMarkers};
 use crate::steps::Pipeline;
 
 /// The range of the delay between requests to something that is unavailable. `retry` can shorten both.
@@ -50,6 +56,22 @@ const MAX_OUTAGE_DELAY: Duration = Duration::from_secs(60);
 const MAX_ARRIVAL_AGE: Duration = Duration::from_secs(30);
 /// Number of arrivals that are looked up at once.
 const ARRIVAL_BATCH: usize = 16;
+/// Interval at which a transfer that selects files by date looks at the clock.
+const DATE_INTERVAL: Duration = Duration::from_secs(1);
+/// How long it goes on with the files of the previous date.
+const MAX_DATE_OVERLAP: Duration = Duration::from_secs(600);
+/// The key of the secret that authenticates the names of files that are set aside.
+const SECRET_KEY: &str = "secret";
+/// Starts the key of each used marker, and of the last sequence number of each destination folder.
+const MARKER_PREFIX: &str = "marker/";
+const SEQUENCE_PREFIX: &str = "sequence/";
+
+/// Tells who has uploaded a file.
+#[async_trait]
+pub trait Senders: Send + Sync {
+    /// Returns the account through which a file last arrived at `path`, unless that was before `since` or is not known yet.
+    async fn find(&self, storage: &Name, path: &VirtualPath, since: UnixMillis) -> Result<Option<String>, StateError>;
+}
 
 /// What the transfers of a node share.
 pub struct TransferNode {
@@ -67,10 +89,12 @@ pub struct TransferNode {
     pub pipeline: Pipeline,
     /// A folder on the node's disk for copies of files in flight.
     pub spool_dir: PathBuf,
-    /// Holds a folder per transfer for the files that were taken from a read-once server and are not delivered yet.
+    /// Holds a folder per transfer for the only copies of files that could not be stored elsewhere.
     pub undelivered_dir: PathBuf,
     /// Records an event.
     pub record: Arc<dyn Fn(Event) + Send + Sync>,
+    /// Yields the value of `{sender}`.
+    pub senders: Arc<dyn Senders>,
 }
 
 /// What a run has done so far.
@@ -89,11 +113,17 @@ struct State {
     arrivals: VecDeque<(Instant, VirtualPath)>,
     wants_run: bool,
     wants_scan: bool,
+    /// Whether a file has left since the last look, so that a scan may find its marker spent.
+    has_freed_marker: bool,
     is_scanning: bool,
     /// Whether the last scan found no source folder, and no file has arrived since.
     is_source_missing: bool,
-    /// The number of files that the last scan found not to be ready.
-    waiting: u64,
+    /// The files that the last scan found not to be ready, and those that it ignored.
+    waiting: Notes,
+    ignored: Notes,
+    batch: Option<OpenBatch>,
+    /// The delivered files of that batch, and of earlier ones that have ended incomplete.
+    delivered_members: HashSet<VirtualPath>,
     totals: Totals,
     next_run: Option<UnixMillis>,
     /// When the manual or scheduled run in progress started, and the totals before it.
@@ -107,6 +137,11 @@ pub struct TransferRun {
     name: Name,
     ledger: Arc<Ledger>,
     endpoints: Arc<EndpointContext>,
+    used_markers: UsedMarkers,
+    /// The last number by [`Route::sequence_key`](config::Route::sequence_key). Locked until a change is queued.
+    sequences: tokio::sync::Mutex<HashMap<String, u64>>,
+    /// Whether a lookup was found to give a file another time than the listing does.
+    lookups_differ: AtomicBool,
     state: Mutex<State>,
     wake_dispatcher: Notify,
     wake_scanner: Notify,
@@ -136,6 +171,9 @@ impl TransferRun {
             node,
             name,
             ledger: Arc::new(ledger),
+            used_markers: UsedMarkers::default(),
+            sequences: tokio::sync::Mutex::default(),
+            lookups_differ: AtomicBool::new(false),
             state: Mutex::default(),
             wake_dispatcher: Notify::new(),
             wake_scanner: Notify::new(),
@@ -161,14 +199,17 @@ impl TransferRun {
     }
 
     async fn follow_configuration(self: &Arc<Self>) -> Result<(), StateError> {
+        self.load_state().await?;
         let mut needed = Some(self.load_records().await?);
         // Files in flight outlive an edit.
         let mut tasks = JoinSet::new();
         while let Some(config) = Config::load(self).await?.map(Arc::new) {
+            self.load_batch().await?;
             self.adopt(&config);
             tokio::select! {
                 biased;
                 () = self.wait_for_edit(&config) => config.slots.close(),
+                () = self.wait_for_new_date(&config) => {}
                 result = self.dispatch(&config, &mut tasks) => match result? {},
                 result = self.follow_timetable(&config) => match result? {},
                 result = config.deadlines.run() => match result? {},
@@ -177,6 +218,41 @@ impl TransferRun {
             }
         }
         Ok(())
+    }
+
+    /// Reads what earlier runs have stored besides the records of files.
+    async fn load_state(&self) -> Result<(), StateError> {
+        let secret = match self.ledger.load(SECRET_KEY).await? {
+            Some(secret) => secret,
+            None => {
+                let secret = json!([random_bits()?, random_bits()?, random_bits()?, random_bits()?]);
+                self.ledger.store(SECRET_KEY, secret.clone()).await.map(|()| secret)?
+            }
+        };
+        self.endpoints.set_secret(secret.to_string().as_bytes());
+        for (id, used_at) in self.ledger.read_all(MARKER_PREFIX).await? {
+            self.used_markers.lock().insert(id.parse()?, used_at);
+        }
+        let sequences = self.ledger.read_all(SEQUENCE_PREFIX).await?;
+        self.sequences.lock().await.extend(sequences);
+        Ok(())
+    }
+
+    /// Queues the commit of what is known about the marker `id`.
+    async fn save_marker(&self, id: u64) {
+        let state = self.used_markers.lock().get(&id).map(|state| json!(state));
+        self.ledger.enqueue(format!("{MARKER_PREFIX}{id}"), state).await;
+    }
+
+    /// Takes `count` numbers from the sequence `key`, and returns the first. A record that has it is committed later.
+    async fn take_sequence(&self, key: &str, count: u32) -> u64 {
+        let mut sequences = self.sequences.lock().await;
+        let last = sequences.entry(key.to_owned()).or_default();
+        *last += u64::from(count);
+        self.ledger
+            .enqueue(format!("{SEQUENCE_PREFIX}{key}"), Some(json!(*last)))
+            .await;
+        *last + 1 - u64::from(count)
     }
 
     /// Reads the records of earlier runs, and returns the temporary objects that they refer to.
@@ -204,11 +280,12 @@ impl TransferRun {
 
     fn adopt(&self, config: &Arc<Config>) {
         self.endpoints.set_bandwidth(config.spec.bandwidth.map(|rate| rate.0));
+        self.endpoints.forget_storages();
         let mut state = self.state.lock();
         let previous = state.config.replace(config.clone());
         (state.is_scanning, state.is_source_missing) = (false, false);
         state.queue.outages.retain(|dependency, _| match dependency {
-            Dependency::Destination(key) => config.destinations.iter().any(|(known, _)| known == key),
+            Dependency::Destination(key) => config.routes.iter().any(|route| route.key == *key),
             Dependency::Steps => !config.spec.steps.is_empty(),
             Dependency::Scan | Dependency::Source => true,
         });
@@ -229,6 +306,35 @@ impl TransferRun {
         }
     }
 
+    /// Waits until the dates that select files have changed, and the files of the previous ones have been started.
+    async fn wait_for_new_date(&self, config: &Config) {
+        if config.dated.is_none() {
+            return std::future::pending().await;
+        }
+        while !config.is_outdated(self.node.clock.now()) {
+            tokio::time::sleep(DATE_INTERVAL).await;
+        }
+        let is_busy = || {
+            let state = self.state.lock();
+            !config.spec.paused && (state.wants_scan || state.is_scanning || state.queue.queued() > 0)
+        };
+        let finish = async {
+            // The second scan takes what the first has found unstable.
+            let is_continuous = config.spec.trigger.is_continuous() && !config.spec.paused;
+            for pause in [Duration::ZERO, config.spec.source.stable_for.0] {
+                if is_continuous {
+                    tokio::time::sleep(pause).await;
+                    self.request_scan();
+                    tokio::time::sleep(DATE_INTERVAL).await;
+                }
+                while is_busy() {
+                    tokio::time::sleep(DATE_INTERVAL).await;
+                }
+            }
+        };
+        let _ = tokio::time::timeout(MAX_DATE_OVERLAP, finish).await;
+    }
+
     /// Starts a task for each file whose turn has come.
     async fn dispatch(
         self: &Arc<Self>,
@@ -242,7 +348,7 @@ impl TransferRun {
                 while let Some((key, work)) = queue.start_next(config) {
                     tasks.spawn(task::run(self.clone(), config.clone(), key, work).in_current_span());
                 }
-                (queue.next_timer(now), queue.active.is_empty())
+                (queue.next_timer(now), queue.working() == 0)
             };
             if is_idle {
                 self.wake_scanner.notify_one();
@@ -286,7 +392,7 @@ impl TransferRun {
     }
 
     async fn follow_timetable(&self, config: &Config) -> Result<Infallible, StateError> {
-        let mut timetable = Timetable::load(&config.spec, self.schedule_context()).await?;
+        let mut timetable = Timetable::load(&config.spec, config.schedule.clone()).await?;
         self.state.lock().next_run = timetable.next_run();
         if config.spec.paused {
             return std::future::pending().await;
@@ -296,11 +402,16 @@ impl TransferRun {
                 self.begin_run();
                 timetable.request_run().await?;
             }
-            if std::mem::take(&mut self.state.lock().wants_scan) {
+            let may_scan = config.spec.trigger.is_continuous() || timetable.current_run().is_some();
+            if self.advance_batch(config).await? && may_scan || std::mem::take(&mut self.state.lock().wants_scan) {
                 timetable.request_scan();
             }
             let is_idle = {
-                let queue = &self.state.lock().queue;
+                let state = &mut *self.state.lock();
+                if std::mem::take(&mut state.has_freed_marker) {
+                    timetable.request_follow_up();
+                }
+                let queue = &state.queue;
                 // A run lasts until its files have no attempts left, but they do not delay the scan for further files.
                 let awaits_retries =
                     timetable.current_run().is_some() && queue.overflow == 0 && !queue.retries.is_empty();
@@ -317,22 +428,35 @@ impl TransferRun {
             if timetable.current_run().is_some() && self.state.lock().current_run.is_none() {
                 self.begin_run();
             }
-            self.scan(config, &mut timetable).await;
+            // The next configuration continues the run.
+            if !config.spec.trigger.is_continuous() && config.is_outdated(self.node.clock.now()) {
+                return std::future::pending().await;
+            }
+            self.scan(config, &mut timetable).await?;
         }
     }
 
-    async fn scan(&self, config: &Config, timetable: &mut Timetable) {
+    async fn scan(&self, config: &Config, timetable: &mut Timetable) -> Result<(), StateError> {
         let storage = config.source_storage();
         {
             let mut state = self.state.lock();
             (state.is_scanning, state.next_run) = (true, timetable.next_run());
             state.queue.begin_scan();
         }
+        let skipped = Mutex::new(Notes::default());
         let is_known = |file: &SourceFile| {
-            let key = FileKey::new(storage, &file.path);
-            self.state.lock().queue.see(key, file)
+            let (key, queue) = (FileKey::new(storage, &file.path), &mut self.state.lock().queue);
+            let is_known = queue.see(key, file);
+            if is_known && queue.state(key) == Some(FileState::Skipped) {
+                skipped.lock().add(&file.path, "was skipped by an administrator");
+            }
+            is_known
         };
         let mut result = config.selector.scan(&is_known).await;
+        if let Ok(scan) = &mut result {
+            scan.ignored.extend(skipped.into_inner());
+            self.collect_batch(config, scan).await?;
+        }
         timetable.scanned(result.as_ref());
         match result
             .as_ref()
@@ -342,22 +466,35 @@ impl TransferRun {
             None => self.note_available(&Dependency::Scan),
         }
         if let Ok(scan) = &mut result {
-            {
-                let mut state = self.state.lock();
-                (state.waiting, state.is_source_missing) = (scan.waiting, scan.is_source_missing);
-                state.queue.end_scan(scan);
-            }
-            for (path, id) in scan.claims.iter().filter_map(|path| self.endpoints.parse_aside(path)) {
+            for claim in &scan.claims {
+                let Some((path, id)) = self.endpoints.parse_aside(claim) else {
+                    scan.ignored.add(claim, "was not set aside by this transfer");
+                    continue;
+                };
                 let key = FileKey::new(storage, &path);
+                let queue = &mut self.state.lock().queue;
+                if !queue.has_record(key) && !queue.active.contains_key(&key) {
+                    scan.waiting.add(claim, "gets its name back once that is free");
+                }
                 // Each sweep would postpone the file's next attempt.
-                if !self.state.lock().queue.retries.contains_key(&key) {
-                    self.push(key, Work::Sweep(path, id));
+                if !queue.retries.contains_key(&key) {
+                    queue.push(key, Work::Sweep(path, id));
                 }
             }
+            {
+                let mut state = self.state.lock();
+                state.queue.end_scan(scan);
+                state.is_source_missing = scan.is_source_missing;
+                (state.waiting, state.ignored) = (std::mem::take(&mut scan.waiting), std::mem::take(&mut scan.ignored));
+            }
             self.wake_dispatcher.notify_one();
-            config.selector.remove_spent_markers(scan).await;
+            let gone = config.selector.remove_spent_markers(scan).await;
+            for id in scan.changed_markers.iter().chain(&gone) {
+                self.save_marker(*id).await;
+            }
         }
         self.state.lock().is_scanning = false;
+        Ok(())
     }
 
     /// Starts the summary of a run. A request that joins a run in progress only moves its start.
@@ -402,12 +539,15 @@ impl TransferRun {
                 .destinations
                 .iter()
                 .chain(&config.spec.archive_destination())
+                .chain(&config.spec.error_destination())
             {
                 let Some(endpoint) = config.endpoints.get(spec.storage.name()) else {
                     continue;
                 };
-                let run = &*self.endpoints;
-                if let Err(error) = (Destination { run, endpoint, spec }).remove_orphans(handles).await {
+                if let Err(error) = Destination::new(&self.endpoints, endpoint, spec)
+                    .remove_orphans(handles)
+                    .await
+                {
                     tracing::debug!(%error, "failed to remove the temporary files of earlier runs");
                 }
             }
@@ -455,6 +595,26 @@ impl TransferRun {
         }
     }
 
+    /// Records the failure of a file that has no record.
+    fn record_loss(&self, storage: &Name, path: VirtualPath, size: u64, reason: String) {
+        tracing::warn!(%path, reason, "failed to transfer a file");
+        self.state.lock().totals.failed += 1;
+        let file = TransferredFile {
+            transfer: self.name.clone(),
+            storage: storage.clone(),
+            path,
+            target_storage: None,
+            target: None,
+            size,
+            sha256: None,
+        };
+        (self.node.record)(Event::TransferFailed {
+            file,
+            attempts: 0,
+            reason,
+        });
+    }
+
     fn push(&self, key: FileKey, work: Work) {
         self.state.lock().queue.push(key, work);
         self.wake_dispatcher.notify_one();
@@ -468,15 +628,6 @@ impl TransferRun {
     fn endpoint(&self, view: &View, storage: &Name) -> Option<Endpoint> {
         let storage = view.storages.get(storage)?;
         Some(self.node.vfs.endpoint(Transfer::job_id(&self.name).as_str(), storage))
-    }
-
-    fn schedule_context(&self) -> ScheduleContext {
-        ScheduleContext {
-            transfer: self.name.clone(),
-            state: self.ledger.clone(),
-            record: self.node.record.clone(),
-            clock: self.node.clock.clone(),
-        }
     }
 }
 

@@ -7,18 +7,23 @@ use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use argosy_admin::transfers::{FileAction, FileState};
+use argosy_delivery::Record;
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 use super::attempt::json_length;
+use super::batch::{Batch, Member};
 use super::config::Config;
 use super::ledger::{FileKey, FileRow};
+use crate::endpoint::Handle;
 use crate::select::{Scan, SourceFile};
 
 /// Number of files in flight in addition to `parallel`. They wait for commits, which they share.
 const EXTRA_ACTIVE_FILES: usize = 128;
+/// Number of delivered files that can wait for their removal without counting as in flight.
+const MAX_LINGERING_FILES: usize = 5_000;
 /// The number of files that wait for another attempt from which no new file is started.
 const MAX_RETRYING_FILES: usize = 10_000;
 /// Maximum length of each queue that is not filled by a scan. What does not fit waits for a later scan.
@@ -34,6 +39,10 @@ const UNLISTED: u32 = u32::MAX;
 pub(super) enum Work {
     /// Finish the record if there is one, and deliver this version.
     Deliver(SourceFile),
+    /// Deliver the archive or the markers of a batch.
+    Batch(Arc<Batch>),
+    /// Continue with a file from this record, because its batch has been delivered as an archive, or skipped.
+    Settle(Box<(Member, Record<Handle>)>),
     /// Make another attempt, or drop a record that is not needed any more.
     Resume,
     /// Deal with a file of this path that was set aside under this ID.
@@ -66,7 +75,21 @@ pub(super) struct Active {
     pub shown: Option<(VirtualPath, UnixMillis, Arc<Progress>)>,
     /// The number of consecutive attempts that have met an outage.
     pub outages: u32,
+    /// Signals that another version may have arrived.
+    pub has_deferred: Arc<Notify>,
+    is_lingering: bool,
     deferred: Vec<Work>,
+}
+
+/// A listed file that was not the listed version whenever it was started.
+pub(super) struct Unstable {
+    path: VirtualPath,
+    /// The fingerprint of the last version that was started.
+    pub listed: u64,
+    pub attempts: u32,
+    /// It is not started again before this.
+    pub until: Instant,
+    seen: u32,
 }
 
 /// What a file needs and can find unavailable.
@@ -94,6 +117,9 @@ pub(super) struct Queue {
     pub failed: u64,
     pub in_doubt: u64,
     pub active: HashMap<FileKey, Active>,
+    /// The number of active files that only wait for their removal.
+    lingering: usize,
+    pub unstable: HashMap<FileKey, Unstable>,
     /// The time of each file's next attempt, and [`Active::outages`].
     pub retries: HashMap<FileKey, (Instant, u32)>,
     timers: BTreeSet<(Instant, FileKey)>,
@@ -178,17 +204,47 @@ impl Queue {
         self.removed = HashSet::new();
     }
 
-    /// Notes that the scan has listed `file`, and returns whether it is recorded.
+    /// Notes that the scan has listed `file`, and returns whether it is recorded or must wait for its next attempt.
     pub(super) fn see(&mut self, key: FileKey, file: &SourceFile) -> bool {
+        let is_backing_off = self.unstable.get_mut(&key).is_some_and(|unstable| {
+            unstable.seen = self.scan_number;
+            unstable.until > Instant::now()
+        });
         let entry = self
             .records
             .get_mut(&key)
             .filter(|entry| entry.listed == file.fingerprint());
-        entry.map(|entry| entry.seen = self.scan_number).is_some()
+        entry.map(|entry| entry.seen = self.scan_number).is_some() || is_backing_off
+    }
+
+    /// Counts an attempt at a file that was not the version `listed`. Returns `None` if there are too many such files.
+    pub(super) fn count_unstable(&mut self, key: FileKey, path: &VirtualPath, listed: u64) -> Option<&mut Unstable> {
+        if self.unstable.len() >= MAX_REMOVED_FILES && !self.unstable.contains_key(&key) {
+            return None;
+        }
+        let unstable = self.unstable.entry(key).or_insert_with(|| Unstable {
+            path: path.clone(),
+            listed,
+            attempts: 0,
+            until: Instant::now(),
+            seen: self.scan_number,
+        });
+        (unstable.attempts, unstable.listed) = (unstable.attempts + 1, listed);
+        Some(unstable)
     }
 
     /// Replaces the files of the previous scan.
     pub(super) fn end_scan(&mut self, scan: &mut Scan) {
+        self.unstable.retain(|key, unstable| {
+            let is_listed = unstable.seen == self.scan_number;
+            if is_listed && unstable.until > Instant::now() && !self.records.contains_key(key) {
+                scan.waiting.add(
+                    &unstable.path,
+                    "has changed during each attempt, and will be tried again",
+                );
+            }
+            is_listed || !scan.is_complete()
+        });
         self.overflow = scan.pending.saturating_sub(scan.files.len() as u64);
         self.scanned = std::mem::take(&mut scan.files).into();
         let unseen = self
@@ -210,7 +266,7 @@ impl Queue {
         (self.scanned, self.overflow) = (VecDeque::new(), 0);
         self.retry_now();
         let arrivals = self.urgent.drain(..).filter_map(|(_, work)| match work {
-            Work::Deliver(file) => Some(file.path),
+            Work::Deliver(file) if file.is_announced => Some(file.path),
             _ => None,
         });
         arrivals.collect()
@@ -220,6 +276,7 @@ impl Queue {
     pub(super) fn retry_now(&mut self) {
         let now = Instant::now();
         self.outages.values_mut().for_each(|outage| outage.until = now);
+        self.unstable.values_mut().for_each(|unstable| unstable.until = now);
         self.retries.values_mut().for_each(|retry| retry.0 = now);
         self.timers = self.retries.keys().map(|key| (now, *key)).collect();
     }
@@ -233,6 +290,25 @@ impl Queue {
         if queue.len() < MAX_QUEUED {
             queue.push_back((key, work));
         }
+    }
+
+    /// Queues the files of a batch, whose number has its own limit.
+    pub(super) fn push_batch(&mut self, work: impl Iterator<Item = (FileKey, Work)>) {
+        self.urgent.extend(work);
+    }
+
+    /// Returns the number of active files that do not merely wait for their removal.
+    pub(super) fn working(&self) -> usize {
+        self.active.len() - self.lingering
+    }
+
+    /// Notes that a file has been delivered and waits for its removal. Returns what signals more work for its path.
+    pub(super) fn linger(&mut self, key: FileKey) -> Option<Arc<Notify>> {
+        self.trial.take_if(|trial| *trial == key);
+        let active = self.active.get_mut(&key)?;
+        self.lingering += usize::from(!active.is_lingering);
+        (active.is_lingering, active.shown) = (true, None);
+        Some(active.has_deferred.clone())
     }
 
     /// Returns the number of files that are ready and have not been started.
@@ -261,6 +337,7 @@ impl Queue {
                     .deferred
                     .retain(|earlier| discriminant(earlier) != discriminant(&work));
                 active.deferred.push(work);
+                active.has_deferred.notify_one();
                 continue;
             }
             if matches!(&work, Work::Deliver(file) if self.is_recorded(key, || file.fingerprint())) {
@@ -276,6 +353,8 @@ impl Queue {
                 Active {
                     shown: None,
                     outages,
+                    has_deferred: Arc::default(),
+                    is_lingering: false,
                     deferred,
                 },
             );
@@ -286,14 +365,14 @@ impl Queue {
 
     fn pop(&mut self, config: &Config, outage: Option<Instant>) -> Option<(FileKey, Work)> {
         let (spec, now) = (&config.spec, Instant::now());
-        if self.active.len() >= spec.parallel as usize + EXTRA_ACTIVE_FILES {
+        if self.active.len() - self.lingering.min(MAX_LINGERING_FILES) >= spec.parallel as usize + EXTRA_ACTIVE_FILES {
             return None;
         }
         if let Some(change) = self.changes.pop_front() {
             return Some(change);
         }
         let is_waiting = outage.is_some_and(|until| until > now || self.trial.is_some());
-        if spec.paused || is_waiting || spec.source.strict_order && !self.active.is_empty() {
+        if spec.paused || is_waiting || spec.source.strict_order && self.working() > 0 {
             return None;
         }
         let due = self
@@ -335,9 +414,9 @@ impl Queue {
         }
         let until = |dependency| self.outages.get(&dependency).map(|outage| outage.until);
         let destinations = config
-            .destinations
+            .routes
             .iter()
-            .map(|(key, _)| until(Dependency::Destination(key.clone())));
+            .map(|route| until(Dependency::Destination(route.key.clone())));
         destinations
             .min()
             .flatten()
@@ -355,6 +434,7 @@ impl Queue {
     /// Marks a path as no longer active. If its record is unfinished, the next attempt is after `delay`.
     pub(super) fn finish(&mut self, key: FileKey, delay: Duration) {
         let active = self.active.remove(&key);
+        self.lingering -= usize::from(active.as_ref().is_some_and(|active| active.is_lingering));
         self.trial.take_if(|trial| *trial == key);
         if self.state(key) == Some(FileState::Retrying) {
             let at = Instant::now() + delay;

@@ -5,21 +5,23 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use argosy_admin::transfers::{FileAction, FileState};
-use argosy_delivery::{FaultKind, Fenced, Hold, Outcome, Records, Source};
-use argosy_events::Event;
+use argosy_delivery::{FaultKind, Fenced, Hold, Outcome, Record, Records, Source};
+use argosy_events::{Event, EventOutcome, TransferredFile};
 use argosy_model::catalog::AfterDelivery;
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
 use argosy_vfs::FileVersion;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use tokio::time::Instant;
 
 use super::attempt::Attempt;
+use super::batch::{Batch, Member};
 use super::config::Config;
 use super::ledger::{FileDetails, FileKey, FileRow};
 use super::queue::{Dependency, Work};
 use super::{TransferRun, back_off, outage_delay};
-use crate::endpoint::{decode_version, encode_version};
+use crate::endpoint::{Disposal, Handle, decode_version, encode_version, file_attributes, is_time_set};
 use crate::schedule::StateError;
 use crate::select::SourceFile;
 
@@ -44,7 +46,9 @@ pub(super) fn run(
             key,
         };
         let delay = match work {
-            Work::Deliver(file) => task.deliver(file).await?,
+            Work::Deliver(file) => task.deliver(file).boxed().await?,
+            Work::Batch(batch) => task.deliver_batch(&batch).boxed().await?,
+            Work::Settle(work) => task.settle(&work.0, work.1).boxed().await?,
             Work::Resume => task.resume().await?,
             Work::Sweep(path, id) => task.sweep(path, &id).await?,
             Work::Change(action, reply) => {
@@ -56,6 +60,7 @@ pub(super) fn run(
                 return Ok(());
             }
         };
+        report_salvaged(&run, &config);
         let is_idle = {
             let queue = &mut run.state.lock().queue;
             queue.finish(key, delay);
@@ -69,6 +74,36 @@ pub(super) fn run(
         }
         Ok(())
     })
+}
+
+/// Tells an operator about the downloads that were not delivered, and that their server may not give out again.
+fn report_salvaged(run: &TransferRun, config: &Config) {
+    for (path, size, copy) in run.endpoints.take_salvaged() {
+        let reason = format!(
+            "the file was replaced or removed during its download, or did not have its reported size; the download is in {} \
+             on this node; if the server gives each file out once, set `read_once`, and if its sizes are wrong, `ignore_sizes`",
+            copy.display()
+        );
+        run.record_loss(config.source_storage(), path, size, reason);
+    }
+}
+
+/// Returns the files of an abandoned batch that must stay together, because a server has given one out for the only time.
+pub(super) async fn rescue_batch(
+    run: &TransferRun,
+    config: &Config,
+    batch: &Batch,
+) -> Result<Option<Batch>, StateError> {
+    let (mut members, mut has_copies) = (Vec::new(), false);
+    for member in &batch.members {
+        let attempt = Attempt::for_member(run, config, config.source_endpoint()?, member);
+        has_copies |= attempt.source.copied_version().await?.is_some();
+        members.extend(attempt.is_unchanged().await?.then(|| member.clone()));
+    }
+    Ok(has_copies.then(|| Batch {
+        members,
+        ..batch.clone()
+    }))
 }
 
 /// The work for one path. Methods that return a duration return the delay before the next attempt, should one be needed.
@@ -94,11 +129,8 @@ impl<'a> Task<'a> {
             self.run.state.lock().queue.set_record(self.key, None);
             return Ok(None);
         };
-        let file = SourceFile {
-            path: info.path.clone(),
-            version: decode_version(&record.version).unwrap_or(NO_VERSION),
-            arrived: UnixMillis(0),
-        };
+        let version = decode_version(&record.version).unwrap_or(NO_VERSION);
+        let file = SourceFile::with_version(info.path.clone(), version, info.arrived);
         Ok(Some(Attempt::new(
             self.run,
             self.config,
@@ -111,66 +143,182 @@ impl<'a> Task<'a> {
 
     /// Returns an attempt at a file that has no record, and that scans list under the fingerprint `listed`.
     fn begin(&self, file: SourceFile, listed: u64) -> Result<Attempt<'a>, StateError> {
-        let storage = self.config.source_storage();
-        let endpoint = self
-            .config
-            .endpoints
-            .get(storage)
-            .ok_or("the source storage does not exist")?;
-        let info = FileDetails {
-            storage: storage.clone(),
-            path: file.path.clone(),
-            listed,
-            sha256: None,
-            delivered: Vec::new(),
-            has_run_script: false,
-        };
+        let endpoint = self.config.source_endpoint()?;
+        let mut info = FileDetails::new(self.config.source_storage(), &file, listed);
+        let may_be_consumed = self.run.endpoints.may_consume(endpoint, file.version.size);
+        info.backup = self.config.backup_storage.clone().filter(|_| may_be_consumed);
         Ok(Attempt::new(self.run, self.config, endpoint.clone(), file, info, None))
     }
 
-    async fn deliver(&self, mut file: SourceFile) -> Result<Duration, StateError> {
-        let listed = file.fingerprint();
-        let endpoint = self.config.endpoints.get(self.config.source_storage());
+    /// Gives `file` the version that a lookup reports, if that is still the listed file. Otherwise returns `false`.
+    async fn look_up(&self, file: &mut SourceFile, listed: &mut u64) -> Result<bool, StateError> {
+        let endpoint = self.config.source_endpoint()?;
+        let spec = &endpoint.storage().spec;
+        // The listing is the same as when the file was last found to be different.
+        let is_repeated =
+            (self.run.state.lock().queue.unstable.get(&self.key)).is_some_and(|last| last.listed == *listed);
+        let has_other_time = spec.remote().is_some()
+            && (is_repeated || endpoint.has_coarse_listings() || self.run.lookups_differ.load(Ordering::Relaxed));
         // A listing can be outdated. Reading the file shows that too, so an SFTP server is not asked twice.
-        if let Some(endpoint) = endpoint.filter(|endpoint| endpoint.storage().spec.sftp().is_none()) {
-            match endpoint.version(&file.path).await {
-                Ok(Some(found)) if endpoint.has_coarse_listings() && found.size == file.version.size => {
-                    file.version = found
-                }
-                // Clients set the time of a file right after its arrival.
-                Ok(Some(found)) if (found.size, found.identity) == (file.version.size, file.version.identity) => {
-                    file.version = found
-                }
-                Ok(_) => return Ok(Duration::ZERO),
-                // The attempt will fail and report it.
-                Err(_) => {}
+        if spec.sftp().is_some() && !has_other_time && !self.config.spec.has_batches() {
+            return Ok(true);
+        }
+        let attributes = match file_attributes(endpoint, &file.path).await {
+            Ok(Some(attributes)) => attributes,
+            Ok(None) => return Ok(false),
+            // The attempt will fail and report it.
+            Err(_) => return Ok(true),
+        };
+        let (found, version) = (
+            FileVersion::of(&attributes),
+            std::mem::replace(&mut file.version, FileVersion::of(&attributes)),
+        );
+        if has_other_time && (found.size == version.size || spec.ignores_sizes()) {
+            self.run.lookups_differ.fetch_or(found != version, Ordering::Relaxed);
+            return Ok(true);
+        }
+        // Clients set the time of a file right after its arrival.
+        let is_retimed = (found.size, found.identity) == (version.size, version.identity)
+            && (file.is_announced || is_time_set(&attributes));
+        if is_retimed {
+            *listed = file.fingerprint();
+        }
+        Ok(is_retimed || found == version)
+    }
+
+    /// Finishes the record of the path, if it has one. Returns the delay if `file` is not to be started.
+    async fn finish_earlier(&self, file: &SourceFile, listed: u64) -> Result<Option<Duration>, StateError> {
+        // A second round drops the record if the first left it kept or failed.
+        for _ in 0..2 {
+            let Some(earlier) = self.load().await? else { break };
+            if earlier.file.version == file.version || earlier.accept_new_time(listed).boxed().await? {
+                self.run.state.lock().queue.set_listed(self.key, listed);
+                return Ok(Some(earlier.resume().boxed().await?));
             }
+            let delay = earlier.resume().boxed().await?;
+            if self.run.state.lock().queue.state(self.key) == Some(FileState::Active) {
+                return Ok(Some(delay));
+            }
+        }
+        if self.run.state.lock().queue.has_record(self.key) {
+            return Ok(Some(Duration::ZERO));
+        }
+        self.config.deadlines.observe(file).await?;
+        if let Some(marker) = file.marker.filter(|marker| self.config.selector.use_marker(*marker)) {
+            self.run.save_marker(marker.id).await;
+        }
+        Ok(None)
+    }
+
+    async fn deliver(&self, mut file: SourceFile) -> Result<Duration, StateError> {
+        let (as_listed, mut listed) = (file.clone(), file.fingerprint());
+        if !self.look_up(&mut file, &mut listed).await? {
+            return self.count_change(as_listed).await;
         }
         // The file may have been written again since it was listed.
         if !self.config.selector.is_old_enough(&file) {
             return Ok(Duration::ZERO);
         }
-        let version = encode_version(file.version);
-        // An earlier version goes first. A second round drops its record if the first left it kept or failed.
-        for _ in 0..2 {
-            let Some(earlier) = self.load().await? else { break };
-            if earlier.file.version == file.version || earlier.accept_new_time(listed).boxed().await? {
-                self.run.state.lock().queue.set_listed(self.key, listed);
-                return earlier.resume().boxed().await.map_err(Into::into);
-            }
-            let delay = earlier.resume().boxed().await?;
-            if self.run.state.lock().queue.state(self.key) == Some(FileState::Active) {
-                return Ok(delay);
-            }
+        if let Some(delay) = self.finish_earlier(&file, listed).await? {
+            return Ok(delay);
         }
-        if self.run.state.lock().queue.has_record(self.key) {
-            return Ok(Duration::ZERO);
+        let (version, attempt) = (encode_version(file.version), self.begin(file, listed)?);
+        attempt.show();
+        // Only a record tells a successor where the only copy is.
+        if attempt.info.lock().backup.is_some() {
+            attempt.save(Some(&Record::new(&version))).await?;
         }
-        self.config.deadlines.observe(&file).await?;
+        let outcome = attempt.delivery().start(&version).boxed().await?;
+        let has_changed = outcome == Outcome::Gone { incomplete: false };
+        let delay = attempt.conclude(outcome).await?;
+        if has_changed {
+            return self.count_change(as_listed).await;
+        }
+        self.run.state.lock().queue.unstable.remove(&self.key);
+        Ok(delay)
+    }
+
+    /// Counts an attempt at a file that was not as it was listed. It has no record, and the next scan may list it again.
+    async fn count_change(&self, file: SourceFile) -> Result<Duration, StateError> {
+        let (retry, listed) = (&self.config.spec.retry, file.fingerprint());
+        let counted = {
+            let queue = &mut self.run.state.lock().queue;
+            // The next version is announced as well.
+            let is_counted = !file.is_announced && !queue.has_record(self.key);
+            is_counted
+                .then(|| queue.count_unstable(self.key, &file.path, listed))
+                .flatten()
+                .map(|unstable| {
+                    let delay = back_off(retry.delay.0, retry.max_delay.0, unstable.attempts - 1);
+                    if unstable.attempts > 1 {
+                        unstable.until = Instant::now() + delay;
+                    }
+                    (unstable.attempts, delay)
+                })
+        };
+        let reason = "the file was not as it was listed, or changed while it was read; raise `stable_for`, or see whether \
+                      `argosy storage test --write` suggests an option";
         let attempt = self.begin(file, listed)?;
+        match counted {
+            None => {}
+            // Files do change, and one change is no failure.
+            Some((1, _)) => self.run.request_scan(),
+            Some((attempts, delay)) if attempts < retry.max_attempts => {
+                attempt.record_retry(reason.to_owned(), attempts, delay)
+            }
+            Some((attempts, _)) => {
+                let (hold, error) = (Some(Hold::Failed), Some(reason.to_owned()));
+                let record = Record {
+                    hold,
+                    attempts,
+                    error,
+                    ..Record::new(&encode_version(attempt.file.version))
+                };
+                attempt.save(Some(&record)).await?;
+                attempt.conclude(Outcome::Held(Hold::Failed)).await?;
+            }
+        }
+        Ok(Duration::ZERO)
+    }
+
+    async fn deliver_batch(&self, batch: &Batch) -> Result<Duration, StateError> {
+        let (file, endpoint) = (batch.as_file(), self.config.source_endpoint()?.clone());
+        let info = FileDetails {
+            is_batch: true,
+            ..FileDetails::new(&batch.storage, &file, 0)
+        };
+        let (version, attempt) = (
+            encode_version(file.version),
+            Attempt::new(self.run, self.config, endpoint, file, info, None),
+        );
         attempt.show();
         let outcome = attempt.delivery().start(&version).boxed().await?;
         Ok(attempt.conclude(outcome).await?)
+    }
+
+    /// Continues from `record` with a file of an archive, unless an earlier run has done that.
+    async fn settle(&self, member: &Member, record: Record<Handle>) -> Result<Duration, StateError> {
+        let attempt = Attempt::for_member(self.run, self.config, self.config.source_endpoint()?, member);
+        if attempt.is_unchanged().await == Ok(false) {
+            return Ok(Duration::ZERO);
+        }
+        if let Some(delay) = self.finish_earlier(&member.file, member.listed).await? {
+            return Ok(delay);
+        }
+        attempt.save(Some(&record)).await?;
+        if let Some(batch) = self.run.open_batch().filter(|_| record.hold.is_none()) {
+            (self.run.node.record)(Event::TransferStep {
+                transfer: self.run.name.clone(),
+                storage: batch.storage.clone(),
+                storage_path: Some(member.file.path.clone()),
+                size: member.file.version.size,
+                sha256: String::new(),
+                step: "zip",
+                detail: format!("delivered in {}", batch.path),
+                outcome: EventOutcome::Success,
+            });
+        }
+        Ok(attempt.resume().boxed().await?)
     }
 
     async fn resume(&self) -> Result<Duration, StateError> {
@@ -183,14 +331,7 @@ impl<'a> Task<'a> {
     async fn sweep(&self, path: VirtualPath, id: &str) -> Result<Duration, StateError> {
         let attempt = match self.load().await? {
             Some(attempt) => attempt,
-            None => self.begin(
-                SourceFile {
-                    path,
-                    version: NO_VERSION,
-                    arrived: UnixMillis(0),
-                },
-                0,
-            )?,
+            None => self.begin(SourceFile::with_version(path, NO_VERSION, UnixMillis(0)), 0)?,
         };
         let record = attempt.saved.lock().clone();
         attempt.delivery().sweep(id, record.as_ref()).await?;
@@ -256,7 +397,10 @@ impl Attempt<'_> {
             return Ok(Duration::ZERO);
         }
         let is_source = self.info.lock().storage == *self.config.source_storage();
-        let is_selected = is_source && self.config.selector.watches(&self.file.path);
+        // The file may be from an earlier date, and its only copy is in no listing.
+        let is_selected = is_source && (self.config.dated.is_some() || self.config.selector.watches(&self.file.path))
+            || self.is_batch()
+            || self.source.copied_version().await != Ok(None);
         if !record.has_progress() && !is_selected {
             // An edit has deselected the file.
             self.delivery().skip(record).boxed().await?;
@@ -274,18 +418,50 @@ impl Attempt<'_> {
         (self.run.node.record)(Event::TransferFailed { file, attempts, reason });
     }
 
+    fn record_retry(&self, reason: String, attempts: u32, delay: Duration) {
+        let (file, retry_at) = (
+            self.describe(None),
+            UnixMillis(self.run.node.clock.now().0 + delay.as_millis() as i64),
+        );
+        (self.run.node.record)(Event::TransferRetrying {
+            file,
+            attempts,
+            retry_at,
+            reason,
+        });
+    }
+
     /// Reports the outcome, and returns the delay before the next attempt.
     async fn conclude(&self, outcome: Outcome) -> Result<Duration, Fenced> {
         let (run, retry) = (self.run, &self.config.spec.retry);
         let record = self.saved.lock().clone();
+        if matches!(outcome, Outcome::Retry { .. } | Outcome::Held(_)) {
+            self.source.secure_download().boxed().await;
+        }
         match outcome {
             Outcome::Removed | Outcome::Kept => self.record_completion(),
+            Outcome::Rejected { error } => {
+                run.state.lock().totals.failed += 1;
+                tracing::warn!(path = %self.file.path, reason = error, "moved a file to the error folder");
+                let (file, attempts) = (self.describe_moved(&self.rejection), self.earlier_attempts + 1);
+                (run.node.record)(Event::TransferFailed {
+                    file,
+                    attempts,
+                    reason: error,
+                });
+            }
+            Outcome::Gone { incomplete: false } if self.is_batch() => {}
             Outcome::Gone { incomplete: false } => {
-                if self.source.storage().remote().is_some_and(|remote| remote.read_once) {
+                // An outdated listing is no news, but a file that leaves after it was tried is.
+                let was_tried = self.has_failed_before || self.progress.copied.load(Ordering::Relaxed) > 0;
+                let may_be_lost = self.was_recorded && self.info.lock().backup.is_some();
+                if (was_tried || may_be_lost) && self.source.version(None).await == Ok(None) {
                     run.state.lock().totals.failed += 1;
-                    let reason = "the read-once server no longer has the file; look for it in transfer-undelivered in the \
-                                  data directory of each node";
-                    self.record_failure(reason, 0);
+                    let mut reason = "the file left the source before it was delivered".to_owned();
+                    if may_be_lost {
+                        reason += "; if its server deletes downloaded files, look in transfer-undelivered in the data directory of each node";
+                    }
+                    self.record_failure(&reason, 0);
                 }
             }
             Outcome::Gone { incomplete: true } => {
@@ -301,7 +477,8 @@ impl Attempt<'_> {
             Outcome::Retry { attempts, .. } if self.is_interrupted.load(Ordering::Relaxed) => {
                 // A file that had not begun is selected again, by the new configuration.
                 let has_begun = self.progress.size.load(Ordering::Relaxed) > 0 || attempts > 0;
-                if !has_begun && !record.is_some_and(|record| record.has_progress()) {
+                let may_have_copy = self.info.lock().backup.is_some() && self.was_recorded;
+                if !has_begun && !may_have_copy && !record.is_some_and(|record| record.has_progress()) {
                     self.save(None).await?;
                     run.announce(vec![self.file.path.clone()]);
                     run.request_scan();
@@ -325,32 +502,32 @@ impl Attempt<'_> {
             }
             Outcome::Retry { fault, attempts } => {
                 let delay = back_off(retry.delay.0, retry.max_delay.0, attempts);
-                let retry_at = UnixMillis(run.node.clock.now().0 + delay.as_millis() as i64);
-                let (file, reason) = (self.describe(None), fault.message);
-                (run.node.record)(Event::TransferRetrying {
-                    file,
-                    attempts,
-                    retry_at,
-                    reason,
-                });
+                self.record_retry(fault.message, attempts, delay);
                 return Ok(delay);
             }
         }
         Ok(Duration::ZERO)
     }
 
+    /// Describes the file together with the place that `disposal` moves it to, unless that name is taken.
+    fn describe_moved(&self, disposal: &Disposal) -> TransferredFile {
+        self.describe(match disposal {
+            Disposal::Archive(endpoint, target) => Some((&endpoint.storage().name, target)),
+            Disposal::Rename(targets) => targets.first().map(|target| (self.config.source_storage(), target)),
+            Disposal::Keep | Disposal::Delete => None,
+        })
+    }
+
     fn record_completion(&self) {
         self.run.note_available(&Dependency::Source);
         let action = match self.config.spec.after {
+            _ if self.is_batch() => return,
             AfterDelivery::Keep => "kept",
             AfterDelivery::Delete => "deleted",
             AfterDelivery::Archive => "archived",
+            AfterDelivery::Rename => "renamed",
         };
-        let archive = self
-            .archive
-            .as_ref()
-            .and_then(|(storage, target)| Some((storage, target.as_ref().ok()?)));
-        let file = self.describe(archive);
+        let file = self.describe_moved(self.disposal.as_ref().unwrap_or(&Disposal::Keep));
         (self.run.node.record)(Event::TransferCompleted { file, action });
         let listed = self.info.lock().listed;
         let mut state = self.run.state.lock();
@@ -358,6 +535,7 @@ impl Attempt<'_> {
         state.totals.bytes += self.file.version.size;
         if self.config.spec.after != AfterDelivery::Keep {
             state.queue.note_removed(listed);
+            state.has_freed_marker |= self.config.spec.source.marker.is_some();
         }
     }
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_events::Event;
-use argosy_model::catalog::{CronSchedule, MissedRuns, Transfer, TransferTrigger};
+use argosy_model::catalog::{Calendar, CronSchedule, MissedRuns, Transfer, TransferTrigger};
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::ids::Name;
 use async_trait::async_trait;
@@ -56,6 +56,8 @@ pub struct ScheduleContext {
     pub record: Arc<dyn Fn(Event) + Send + Sync>,
     /// The cluster clock.
     pub clock: Clock,
+    /// The days without runs and deadlines.
+    pub holidays: Calendar,
 }
 
 impl ScheduleContext {
@@ -134,6 +136,7 @@ impl Timetable {
         let source = trigger.cron.clone().map(|cron| (cron, transfer.time_zone.clone()));
         let cron = source.as_ref().map(|(cron, zone)| CronSchedule::parse(cron, zone));
         let cron = cron.transpose().map_err(|error| format!("trigger.cron {error}"))?;
+        let cron = cron.map(|cron| cron.except(&context.holidays));
         let saved: Saved = context.load(STATE_KEY).await?.unwrap_or_default();
         let mut timetable = Self {
             requested: saved.run.map(|_| now),
@@ -150,9 +153,12 @@ impl Timetable {
             retry_delay: 0,
             may_wait: true,
         };
-        if timetable.saved.cron != source {
-            timetable.saved.cron = source;
-            timetable.saved.next = timetable.cron.as_ref().and_then(|cron| cron.after(now));
+        // The holidays may have been edited.
+        let recorded = timetable.saved.next.filter(|_| timetable.saved.cron == source);
+        let start = recorded.map_or(now, |next| UnixMillis(next.0 - 1).min(now));
+        let next = timetable.cron.as_ref().and_then(|cron| cron.after(start));
+        if (&timetable.saved.cron, timetable.saved.next) != (&source, next) {
+            (timetable.saved.cron, timetable.saved.next) = (source, next);
             timetable.save().await?;
         }
         Ok(timetable)
@@ -220,6 +226,11 @@ impl Timetable {
     /// Requests a scan as soon as possible, without starting a run.
     pub fn request_scan(&mut self) {
         self.request_at(Some(self.context.clock.now()));
+    }
+
+    /// Requests a scan once no file is queued or in flight.
+    pub fn request_follow_up(&mut self) {
+        self.needs_follow_up = true;
     }
 
     fn request_at(&mut self, time: Option<UnixMillis>) {

@@ -42,6 +42,7 @@ pub(crate) fn context(job: &Arc<MemoryJob>, fixture: &Fixture) -> ScheduleContex
         state: job.clone(),
         record: Arc::new(move |event| recorder.events.lock().push(event)),
         clock: fixture.clock.clone(),
+        holidays: Calendar::default(),
     }
 }
 
@@ -132,11 +133,12 @@ async fn missed_runs_happen_once_or_are_skipped() {
 async fn markers_are_looked_for_after_their_files_despite_a_scan_in_between() {
     let (fixture, job) = (Fixture::new(json!({"source": {"marker": "READY"}})), Arc::default());
     let mut timetable = load(&job, &fixture).await;
-    fixture.write("a", 1, 0);
+    fixture.write("a", 1, -1);
     fixture.write("READY", 0, 0);
     assert_eq!(scan_at(&mut timetable, &fixture, 0).await, Some(1));
     timetable.scanned(Ok(&fixture.selector.scan(&|_| true).await.unwrap()));
     fixture.remove("a");
+    timetable.request_follow_up();
     timetable.idle().await.unwrap();
     assert_eq!(scan_at(&mut timetable, &fixture, 1).await, Some(0));
 }

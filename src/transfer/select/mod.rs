@@ -15,8 +15,8 @@ use std::sync::Arc;
 
 use argosy_model::catalog::pattern::PatternError;
 use argosy_model::catalog::{
-    AfterDelivery, NameTemplateError, Pattern, SETTINGS_NAME, Storage, StorageBackend, TemporaryNames, Transfer,
-    TransferMode, TransferSource, View,
+    AfterDelivery, NameTemplate, NameTemplateError, Pattern, SETTINGS_NAME, Storage, StorageBackend, StoragePath,
+    TemporaryNames, Transfer, TransferDestination, TransferMode, TransferSource, View, ViewSource,
 };
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::path::VirtualPath;
@@ -24,20 +24,23 @@ use argosy_storage::{Attributes, FileType, StorageError};
 use argosy_vfs::{FileVersion, SystemCaller};
 use aws_lc_rs::digest;
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 
-use self::marker::MarkerRule;
-pub use self::name::{NameError, destination_path};
-pub use self::scan::Scan;
+pub use self::marker::{Marker, MarkerUse, UsedMarkers};
+pub use self::name::{NameContext, NameError, Namer, resolve_name};
 use self::scan::Sightings;
+pub use self::scan::{Notes, Scan};
 use self::walk::SourceTree;
 
 /// The start of the names of Argosy's own temporary files, which are never selected.
 const RESERVED_PREFIX: &[u8] = b".argosy-";
 /// Maximum number of announced files that are remembered until the next scan. Others wait for `stable_for`.
 const MAX_ANNOUNCED: usize = 10_000;
+/// How long a file whose time matters waits for its client to set that, in milliseconds.
+const SET_TIME_MILLIS: i64 = 1_000;
 
 /// One version of a file in the source of a transfer.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceFile {
     /// The path on the storage.
     pub path: VirtualPath,
@@ -45,15 +48,26 @@ pub struct SourceFile {
     pub version: FileVersion,
     /// When the file appeared. On a remote server, this is estimated from its modification time and from earlier scans.
     pub arrived: UnixMillis,
+    /// Whether the file is known to be complete, because it has arrived through Argosy.
+    pub is_announced: bool,
+    /// The marker that has released it.
+    pub marker: Option<Marker>,
 }
 
 impl SourceFile {
     /// Describes the file at `path`.
     pub fn new(path: VirtualPath, attributes: &Attributes) -> Self {
+        Self::with_version(path, FileVersion::of(attributes), attributes.changed)
+    }
+
+    /// Describes a file of which nothing else is known.
+    pub fn with_version(path: VirtualPath, version: FileVersion, arrived: UnixMillis) -> Self {
         Self {
             path,
-            version: FileVersion::of(attributes),
-            arrived: attributes.changed,
+            version,
+            arrived,
+            is_announced: false,
+            marker: None,
         }
     }
 
@@ -106,8 +120,8 @@ pub struct ScanError {
 pub enum SelectorError {
     #[error("source.regex {0}")]
     Regex(#[from] PatternError),
-    #[error("source.marker {0}")]
-    Marker(#[from] NameTemplateError),
+    #[error("source.marker or rename {0}")]
+    Template(#[from] NameTemplateError),
 }
 
 /// How much a storage tells about its files.
@@ -134,11 +148,33 @@ impl SourceKind {
     }
 }
 
+/// What a [`Selector`] needs besides its transfer.
+pub struct SelectorContext {
+    /// The cluster clock.
+    pub clock: Clock,
+    /// Returns the current configuration, which has the locks.
+    pub views: ViewSource,
+    /// The markers that have been used.
+    pub used_markers: UsedMarkers,
+    /// Whether `source.path` had a date.
+    pub has_dated_folder: bool,
+}
+
 /// Selects the files of one configuration of a transfer.
 pub struct Selector {
     source: TransferSource,
     regex: Option<Pattern>,
-    marker: Option<MarkerRule>,
+    marker: Option<NameTemplate>,
+    used_markers: UsedMarkers,
+    /// The names that files get with `after: rename`.
+    renamed: Option<NameTemplate>,
+    destinations: Vec<TransferDestination>,
+    /// Whether the folder has a date, and so may not have been created yet.
+    has_dated_folder: bool,
+    /// Whether only a scan can tell that it is a file's turn.
+    needs_scans: bool,
+    /// The milliseconds after its arrival before a file is taken, because its client may yet change its version.
+    delay: i64,
     temporary_names: TemporaryNames,
     is_retention: bool,
     removes_files: bool,
@@ -147,17 +183,25 @@ pub struct Selector {
     root: String,
     tree: Arc<dyn SourceTree>,
     clock: Clock,
+    views: Option<ViewSource>,
     sightings: Mutex<Arc<Sightings>>,
-    /// The fingerprints of files that are known to be complete, and wait for a scan.
+    /// The [IDs](Self::arrival_id) of files that are known to be complete, and wait for a scan.
     announced: Mutex<HashSet<u64>>,
 }
 
 impl Selector {
-    /// Creates the selector of `transfer`, whose source storage `caller` accesses.
-    pub fn new(transfer: &Transfer, view: &View, caller: SystemCaller, clock: Clock) -> Result<Self, SelectorError> {
+    /// Creates the selector of `transfer`, whose dates have been replaced. `caller` accesses its source storage.
+    pub fn new(
+        transfer: &Transfer,
+        view: &View,
+        caller: SystemCaller,
+        context: SelectorContext,
+    ) -> Result<Self, SelectorError> {
         let storage = view.storages.get(transfer.source.storage.name());
         let kind = storage.map_or(SourceKind::Remote, |storage| SourceKind::of(&storage.spec));
-        let mut selector = Self::with_tree(transfer, kind, Arc::new(caller), clock)?;
+        let mut selector = Self::with_tree(transfer, kind, Arc::new(caller), context.clock)?;
+        (selector.used_markers, selector.has_dated_folder) = (context.used_markers, context.has_dated_folder);
+        selector.views = Some(context.views);
         if let Some(remote) = storage.and_then(|storage| storage.spec.remote()) {
             selector.root.clone_from(&remote.root);
         }
@@ -174,17 +218,43 @@ impl Selector {
         clock: Clock,
     ) -> Result<Self, SelectorError> {
         let source = &transfer.source;
+        let parse = |template: &Option<String>| {
+            template
+                .as_deref()
+                .map(|text| NameTemplate::parse(text, None))
+                .transpose()
+        };
+        let regex = source.pattern()?;
+        let uses_time = |destination: &TransferDestination| {
+            let name = destination
+                .name
+                .as_deref()
+                .map(|name| NameTemplate::parse(name, regex.as_ref()));
+            destination.preserve_time || name.is_some_and(|name| name.is_ok_and(|name| name.uses_modified()))
+        };
+        let delay = match source.linger.signed_millis() {
+            linger if transfer.batch.zip.is_some() => linger,
+            linger if transfer.destinations.iter().any(uses_time) => linger.min(SET_TIME_MILLIS),
+            _ => 0,
+        };
         Ok(Self {
             source: source.clone(),
             root: String::new(),
-            regex: source.pattern()?,
-            marker: source.marker.as_deref().map(MarkerRule::parse).transpose()?,
+            regex,
+            marker: parse(&source.marker)?,
+            used_markers: UsedMarkers::default(),
+            renamed: parse(&transfer.rename)?,
+            destinations: transfer.destinations.clone(),
+            has_dated_folder: false,
+            needs_scans: source.strict_order || source.marker.is_some() || transfer.has_batches() || delay > 0,
+            delay,
             temporary_names: TemporaryNames::default(),
             is_retention: transfer.mode == TransferMode::Retention,
             removes_files: transfer.after != AfterDelivery::Keep,
             kind,
             tree,
             clock,
+            views: None,
             sightings: Mutex::default(),
             announced: Mutex::default(),
         })
@@ -192,7 +262,7 @@ impl Selector {
 
     /// Returns whether a file at `path`, on the source storage, can affect what is selected. Makes no request.
     pub fn watches(&self, path: &VirtualPath) -> bool {
-        self.is_in_source(path) && (self.is_marker(path) || self.matches_path(path))
+        self.is_in_source(path) && (self.is_marker(path) || self.path_mismatch(path).is_none())
     }
 
     /// Examines the complete file that has arrived at `path` on the source storage.
@@ -200,7 +270,7 @@ impl Selector {
         if self.is_retention || !self.watches(path) {
             return Arrival::Ignored;
         }
-        if self.marker.is_some() {
+        if self.is_marker(path) {
             return Arrival::NeedsScan;
         }
         let mut file = match self.tree.attributes(path).await {
@@ -209,18 +279,32 @@ impl Selector {
             Err(_) => return Arrival::NeedsScan,
         };
         let now = self.clock.now();
-        file.arrived = now;
-        if !self.matches_attributes(&file, now) {
+        (file.arrived, file.is_announced) = (now, true);
+        if self.attribute_mismatch(&file, now).is_some() {
             return Arrival::Ignored;
         }
-        if !self.source.strict_order && self.is_old_enough(&file) {
+        if !self.needs_scans && self.is_old_enough(&file) {
             return Arrival::Ready(file);
         }
+        self.announce(&file);
+        Arrival::NeedsScan
+    }
+
+    /// Tells the next scan that `file` is complete.
+    fn announce(&self, file: &SourceFile) {
         let mut announced = self.announced.lock();
         if announced.len() < MAX_ANNOUNCED {
-            announced.insert(file.fingerprint());
+            announced.insert(self.arrival_id(file));
         }
-        Arrival::NeedsScan
+    }
+
+    /// Returns a fingerprint that stays the same when a client sets the time, where the storage allows that.
+    fn arrival_id(&self, file: &SourceFile) -> u64 {
+        let mut file = file.clone();
+        if self.kind == SourceKind::Own {
+            file.version.modified = UnixMillis(0);
+        }
+        file.fingerprint()
     }
 
     fn is_in_source(&self, path: &VirtualPath) -> bool {
@@ -230,29 +314,78 @@ impl Selector {
             && (self.source.recursive || path.parent().as_ref() == Some(&self.source.path))
     }
 
+    /// Returns whether a WebDAV client has reserved the name, and may be sending the content.
+    fn is_placeholder(&self, file: &SourceFile) -> bool {
+        let Some(views) = self.views.as_ref().filter(|_| file.version.size == 0) else {
+            return false;
+        };
+        let (storage, path) = (self.source.storage.name().clone(), file.path.clone());
+        let locks = views()
+            .ephemeral
+            .locks_on(&StoragePath { storage, path }, false, self.clock.now());
+        locks.iter().any(|lock| lock.location.path == file.path)
+    }
+
     fn is_marker(&self, path: &VirtualPath) -> bool {
         let name = path.file_name().unwrap_or_default();
-        self.marker.as_ref().is_some_and(|marker| marker.matches(name))
+        self.marker.as_ref().is_some_and(|marker| marker.may_yield(name))
     }
 
-    fn matches_path(&self, path: &VirtualPath) -> bool {
-        let name = path.file_name().unwrap_or_default();
+    fn is_renamed(&self, name: &[u8]) -> bool {
+        self.renamed.as_ref().is_some_and(|renamed| renamed.may_yield(name))
+    }
+
+    /// Returns why the file at `path` is not taken, if its path is the reason.
+    fn path_mismatch(&self, path: &VirtualPath) -> Option<&'static str> {
+        let (source, name) = (&self.source, path.file_name().unwrap_or_default());
         let any = |patterns: &[Pattern]| patterns.iter().any(|pattern| pattern.matches(name));
-        let relative = path.relative_to(&self.source.path).unwrap_or_default();
-        (self.source.include.is_empty() || any(&self.source.include))
-            && !any(&self.source.exclude)
-            && self.regex.as_ref().is_none_or(|regex| regex.matches(relative))
-            // Retention also removes what clients have abandoned.
-            && (self.is_retention || !self.temporary_names.contains(name))
+        let relative = path.relative_to(&source.path).unwrap_or_default();
+        // A pattern such as `*.tmp` asks for temporary names. Retention also removes what clients have abandoned.
+        let asks_for = |pattern: &Pattern, text: &[u8]| {
+            pattern.matches(text)
+                && self
+                    .temporary_names
+                    .contains(pattern.source().trim_end_matches('$').as_bytes())
+        };
+        let is_temporary = !self.is_retention
+            && self.temporary_names.contains(name)
+            && !source.include.iter().any(|pattern| asks_for(pattern, name))
+            && !self.regex.as_ref().is_some_and(|regex| asks_for(regex, relative));
+        Some(if self.is_renamed(name) {
+            "has a name that `rename` gives to delivered files"
+        } else if !source.include.is_empty() && !any(&source.include) {
+            "does not match `include`"
+        } else if any(&source.exclude) {
+            "matches `exclude`"
+        } else if self.regex.as_ref().is_some_and(|regex| !regex.matches(relative)) {
+            "does not match `regex`"
+        } else if is_temporary {
+            "has a temporary name; to take it, add a glob such as `*.tmp` to `include`"
+        } else if !self.destinations.is_empty() && !self.destinations.iter().any(|destination| destination.takes(name))
+        {
+            "matches the filter of no destination"
+        } else {
+            return None;
+        })
     }
 
-    fn matches_attributes(&self, file: &SourceFile, now: UnixMillis) -> bool {
+    /// Returns why `file` is not taken, if its size or its age is the reason.
+    fn attribute_mismatch(&self, file: &SourceFile, now: UnixMillis) -> Option<&'static str> {
         let (source, FileVersion { size, modified, .. }) = (&self.source, file.version);
-        source.min_size.is_none_or(|min| size >= min.0)
-            && source.max_size.is_none_or(|max| size <= max.0)
-            && source.max_age.is_none_or(|max| now.0.saturating_sub(modified.0) <= max.signed_millis())
-            // A server that reports no time must not make every file look old.
-            && !(self.is_retention && modified.0 == 0)
+        Some(if source.min_size.is_some_and(|min| size < min.0) {
+            "is smaller than `min_size`"
+        } else if source.max_size.is_some_and(|max| size > max.0) {
+            "is larger than `max_size`"
+        } else if self.is_retention && modified.0 == 0 {
+            "has no modification time"
+        } else if source
+            .max_age
+            .is_some_and(|max| now.0.saturating_sub(modified.0) > max.signed_millis())
+        {
+            "is older than `max_age`"
+        } else {
+            return None;
+        })
     }
 
     /// Returns whether the file has reached `min_age`.

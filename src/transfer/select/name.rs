@@ -1,10 +1,11 @@
 //! The paths that files get at a destination.
 
-use argosy_model::catalog::{NameTemplate, NameTemplateError, Pattern, Transfer, TransferDestination};
+use argosy_model::catalog::{
+    FieldError, NameTemplate, NameTemplateError, NameValues, Pattern, Transfer, TransferDestination, expand_folder,
+};
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::{PathError, VirtualPath};
-use argosy_storage::names::{is_staging, join, split};
-use jiff::tz::TimeZone;
+use argosy_storage::names::{is_reserved, join, split};
 
 use super::{RESERVED_PREFIX, SourceFile};
 
@@ -20,38 +21,125 @@ pub enum NameError {
         "the name at the destination is reserved or refers to a folder; rename the file or change the name template"
     )]
     Reserved,
-    #[error("the time zone `{0}` is unknown on this node")]
-    TimeZone(String),
+    #[error(transparent)]
+    Field(#[from] FieldError),
+    #[error("failed to generate an ID for the name")]
+    Random,
 }
 
-/// Returns the path at `destination` of one output of `file`. It is always below the folder of the destination.
-///
-/// `output` is relative to the folder of `file`; without steps, it is the name of `file`. `regex` is the compiled
-/// `source.regex`. Subfolders are kept unless the destination flattens them, and the template replaces the last name.
-pub fn destination_path(
-    (transfer, regex): (&Transfer, Option<&Pattern>),
-    destination: &TransferDestination,
-    file: &SourceFile,
-    output: &[u8],
-    now: UnixMillis,
-) -> Result<VirtualPath, NameError> {
-    let source = file.path.relative_to(&transfer.source.path).unwrap_or(file.name());
-    let output = join(split(source).0, output.strip_prefix(b"/").unwrap_or(output));
-    let (folder, name) = split(&output);
-    let name = match &destination.name {
-        None => name.to_vec(),
-        Some(template) => {
-            let zone =
-                TimeZone::get(&transfer.time_zone).map_err(|_| NameError::TimeZone(transfer.time_zone.clone()))?;
-            let groups = regex.map(|regex| regex.groups(source)).unwrap_or_default();
-            NameTemplate::parse(template, regex)?.render(name, &groups, &now.to_timestamp().to_zoned_datetime(zone))
+/// What a name can use besides the file.
+#[derive(Debug, Clone, Copy)]
+pub struct NameContext<'a> {
+    /// The current time.
+    pub now: UnixMillis,
+    /// The value of `{seq}`.
+    pub sequence: u64,
+    /// The value of `{sender}`.
+    pub sender: &'a str,
+}
+
+impl NameContext<'_> {
+    /// Returns the context of a name that is not that of a delivery.
+    pub fn at(now: UnixMillis) -> Self {
+        Self {
+            now,
+            sequence: 0,
+            sender: "SENDER",
         }
-    };
-    let relative = if destination.flatten { name } else { join(folder, &name) };
+    }
+}
+
+/// Names the files of a transfer.
+#[derive(Clone, Copy)]
+pub struct Namer<'a> {
+    /// The transfer.
+    pub transfer: &'a Transfer,
+    /// Its compiled `source.regex`.
+    pub regex: Option<&'a Pattern>,
+}
+
+impl Namer<'_> {
+    /// Returns the path of `file` below the source folder, whose date may have changed since.
+    pub fn relative_path<'a>(&self, file: &'a SourceFile) -> &'a [u8] {
+        let depth = self.transfer.source.path.components().count();
+        let mut parts = file.path.as_bytes().splitn(depth + 2, |byte| *byte == b'/');
+        parts
+            .nth(depth + 1)
+            .filter(|_| self.transfer.source.recursive)
+            .unwrap_or(file.name())
+    }
+
+    /// Renders `template` for the output `name` of `file`.
+    pub fn render(
+        &self,
+        template: &str,
+        file: &SourceFile,
+        name: &[u8],
+        context: NameContext<'_>,
+    ) -> Result<Vec<u8>, NameError> {
+        let groups = self.regex.map(|regex| regex.groups(self.relative_path(file)));
+        let values = NameValues {
+            name,
+            groups: &groups.unwrap_or_default(),
+            time: self.transfer.local_time(context.now)?,
+            modified: file.version.modified,
+            sequence: context.sequence,
+            uuid: &random_uuid()?,
+            sender: context.sender,
+        };
+        Ok(NameTemplate::parse(template, self.regex)?.render(&values))
+    }
+
+    /// Returns the folder of `destination` at the time `now`.
+    pub fn folder(&self, destination: &TransferDestination, now: UnixMillis) -> Result<VirtualPath, NameError> {
+        Ok(expand_folder(
+            "path",
+            &destination.path,
+            &self.transfer.local_time(now)?,
+        )?)
+    }
+
+    /// Returns the path at `destination` of one output of `file`. It is always below the folder of the destination.
+    ///
+    /// `output` is relative to the folder of `file`; without steps, it is the name of `file`. Subfolders are kept unless
+    /// the destination flattens them, and the template replaces the last name.
+    pub fn target(
+        &self,
+        destination: &TransferDestination,
+        file: &SourceFile,
+        output: &[u8],
+        context: NameContext<'_>,
+    ) -> Result<VirtualPath, NameError> {
+        let output = join(
+            split(self.relative_path(file)).0,
+            output.strip_prefix(b"/").unwrap_or(output),
+        );
+        let (folder, name) = split(&output);
+        let name = match &destination.name {
+            None => name.to_vec(),
+            Some(template) => self.render(template, file, name, context)?,
+        };
+        let relative = if destination.flatten { name } else { join(folder, &name) };
+        resolve_name(&self.folder(destination, context.now)?, &relative)
+    }
+}
+
+/// Returns the path of the rendered name `relative` below `folder`.
+pub fn resolve_name(folder: &VirtualPath, relative: &[u8]) -> Result<VirtualPath, NameError> {
     let is_reserved =
-        |name: &[u8]| matches!(name, b"" | b"." | b"..") || name.starts_with(RESERVED_PREFIX) || is_staging(name);
+        |name: &[u8]| matches!(name, b"" | b"." | b"..") || name.starts_with(RESERVED_PREFIX) || is_reserved(name);
     if relative.split(|byte| *byte == b'/').any(is_reserved) {
         return Err(NameError::Reserved);
     }
-    Ok(VirtualPath::resolve(&destination.path, &relative)?)
+    Ok(VirtualPath::resolve(folder, relative)?)
+}
+
+/// Returns a UUID of version 4 (RFC 9562, section 5.4).
+fn random_uuid() -> Result<String, NameError> {
+    let mut bytes = [0_u8; 16];
+    aws_lc_rs::rand::fill(&mut bytes).map_err(|_| NameError::Random)?;
+    (bytes[6], bytes[8]) = (bytes[6] & 0x0f | 0x40, bytes[8] & 0x3f | 0x80);
+    Ok([0..4, 4..6, 6..8, 8..10, 10..16]
+        .map(|part| hex::encode(&bytes[part]))
+        .join("-"))
 }

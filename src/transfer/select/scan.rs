@@ -3,12 +3,14 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
+use argosy_admin::transfers::{MAX_NOTED_FILES, NotedFile};
 use argosy_model::catalog::FileOrder;
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
 
-use super::walk::ListedFile;
-use super::{ScanError, Selector, SourceFile, SourceKind};
+use super::marker::QUIET_MILLIS;
+use super::walk::Listed;
+use super::{Marker, ScanError, Selector, SourceFile, SourceKind};
 
 /// Maximum number of files that a scan returns.
 pub(super) const MAX_FILES: usize = if cfg!(test) { 100 } else { 100_000 };
@@ -17,6 +19,37 @@ const MAX_PATH_BYTES: usize = 16 << 20;
 /// Maximum number of files that are compared between scans. Files that the caller knows take at most half.
 const MAX_SIGHTINGS: usize = if cfg!(test) { 1_000 } else { 1 << 20 };
 
+/// Maximum number of files that are named for one reason, so that a common reason does not hide the others.
+const MAX_NOTES_PER_REASON: usize = 20;
+
+/// Files that are not taken: their number, and the first of them with the reason.
+#[derive(Debug, Clone, Default)]
+pub struct Notes {
+    /// The number of all such files.
+    pub count: u64,
+    /// At most [`MAX_NOTED_FILES`] of them.
+    pub files: Vec<NotedFile>,
+}
+
+impl Notes {
+    /// Counts the file at `path`. `reason` continues a sentence about it.
+    pub fn add(&mut self, path: &VirtualPath, reason: &str) {
+        self.count += 1;
+        let same = self.files.iter().filter(|file| file.reason == reason);
+        if self.files.len() < MAX_NOTED_FILES && same.count() < MAX_NOTES_PER_REASON {
+            let (path, reason) = (path.clone(), reason.to_owned());
+            self.files.push(NotedFile { path, reason });
+        }
+    }
+
+    /// Adds the files of `other`, which are named first.
+    pub fn extend(&mut self, other: Self) {
+        self.count += other.count;
+        self.files.splice(..0, other.files);
+        self.files.truncate(MAX_NOTED_FILES);
+    }
+}
+
 /// The result of a scan.
 #[derive(Debug, Clone, Default)]
 pub struct Scan {
@@ -24,8 +57,10 @@ pub struct Scan {
     pub files: Vec<SourceFile>,
     /// The number of files that are ready, including those that did not fit into `files`.
     pub pending: u64,
-    /// The number of files that wait for their marker, their stability or their minimum age.
-    pub waiting: u64,
+    /// The files that wait for their marker, their stability or their minimum age.
+    pub waiting: Notes,
+    /// The entries that are not taken as they are, apart from markers that have a file.
+    pub ignored: Notes,
     /// Whether more files are ready than `files` holds.
     pub is_truncated: bool,
     /// When another scan can take files that are waiting.
@@ -39,6 +74,10 @@ pub struct Scan {
     /// Whether another scan is needed once `files` are done.
     pub(crate) needs_follow_up: bool,
     pub(super) spent_markers: Vec<SourceFile>,
+    /// The markers about which something has been found out, which must be replicated.
+    pub changed_markers: Vec<u64>,
+    /// The used markers that were not listed.
+    pub(super) unseen_markers: Vec<u64>,
     pub(crate) is_source_missing: bool,
 }
 
@@ -53,7 +92,10 @@ impl Scan {
 struct Sighting {
     fingerprint: u64,
     first_seen: UnixMillis,
+    /// The number of the scan that saw it first.
+    scan: u32,
     arrived: UnixMillis,
+    is_announced: bool,
 }
 
 /// The versions that the previous scan saw, as far as their times do not prove that they are stable.
@@ -63,17 +105,21 @@ pub(super) struct Sightings {
     files: Vec<Sighting>,
     /// When that scan started, if `files` lacks none of them. Any other version has arrived since.
     complete_at: Option<UnixMillis>,
+    /// The number of that scan.
+    scan: u32,
 }
 
 impl Sightings {
-    fn look_up(&self, file: &SourceFile, now: UnixMillis) -> Sighting {
-        let fingerprint = file.fingerprint();
+    /// Returns the sighting of a version whose storage says that it has `arrived` then.
+    fn look_up(&self, fingerprint: u64, arrived: UnixMillis, now: UnixMillis) -> Sighting {
         match self.files.binary_search_by_key(&fingerprint, |seen| seen.fingerprint) {
             Ok(index) => self.files[index],
             Err(_) => Sighting {
                 fingerprint,
                 first_seen: now,
-                arrived: file.arrived.max(self.complete_at.unwrap_or(file.arrived)).min(now),
+                scan: self.scan + 1,
+                arrived: arrived.max(self.complete_at.unwrap_or(arrived)).min(now),
+                is_announced: false,
             },
         }
     }
@@ -88,6 +134,7 @@ struct Collector<'a> {
     previous: Arc<Sightings>,
     sightings: Sightings,
     announced: HashSet<u64>,
+    unseen_markers: HashSet<u64>,
     ready: BTreeMap<Rank, SourceFile>,
     path_bytes: usize,
     /// No file from this rank on is returned.
@@ -108,8 +155,10 @@ impl Selector {
         let announced = std::mem::take(&mut *self.announced.lock());
         let mut collector = Collector {
             selector: self,
-            previous,
+            unseen_markers: self.used_markers.lock().keys().copied().collect(),
+            previous: previous.clone(),
             sightings: Sightings {
+                scan: previous.scan + 1,
                 files: Vec::new(),
                 complete_at: (self.kind != SourceKind::Own).then(|| self.clock.now()),
             },
@@ -119,15 +168,23 @@ impl Selector {
             cutoff: None,
             scan: Scan::default(),
         };
-        let mut visit = |listed: ListedFile| {
-            let is_known = is_known(&listed.file);
-            collector.add(listed, is_known);
+        let mut visit = |listed| match listed {
+            Listed::File { file, mismatch, marker } => {
+                let is_known = is_known(&file);
+                match mismatch.or_else(|| self.attribute_mismatch(&file, self.clock.now())) {
+                    None => collector.add(file, marker, is_known),
+                    Some(reason) => collector.scan.ignored.add(&file.path, reason),
+                }
+            }
+            Listed::Marker(file) => collector.add_marker(&file),
+            Listed::Other(path, reason) => collector.scan.ignored.add(&path, reason),
         };
         let findings = self.walk(&mut visit).await?;
         let Collector {
             mut sightings,
             ready,
             mut scan,
+            unseen_markers,
             ..
         } = collector;
         (scan.problem, scan.claims) = (findings.problem, findings.claims);
@@ -136,11 +193,28 @@ impl Selector {
         if scan.is_complete() || !self.source.strict_order {
             scan.files = ready.into_values().collect();
         }
-        if self.removes_files {
-            scan.spent_markers = findings.spent_markers;
+        if scan.is_complete() {
+            scan.unseen_markers = unseen_markers.into_iter().collect();
         }
-        let uses_up_markers = self.removes_files && self.marker.is_some();
-        scan.needs_follow_up = !scan.files.is_empty() && (scan.is_truncated || uses_up_markers);
+        for marker in findings.lone_markers {
+            let first_seen = match self.kind {
+                SourceKind::Own => marker.arrived,
+                _ => {
+                    previous
+                        .look_up(marker.fingerprint(), marker.arrived, self.clock.now())
+                        .first_seen
+                }
+            };
+            if self.removes_files && self.is_spent(&marker, first_seen) {
+                scan.spent_markers.push(marker);
+            } else {
+                if first_seen.0 + QUIET_MILLIS <= self.clock.now().0 {
+                    scan.changed_markers.extend(self.expire(self.arrival_id(&marker)));
+                }
+                scan.ignored.add(&marker.path, "is a marker that has no file");
+            }
+        }
+        scan.needs_follow_up = !scan.files.is_empty() && scan.is_truncated;
         scan.recheck_at = scan.recheck_at.into_iter().chain(scan.stable_at).min();
         sightings.complete_at = sightings.complete_at.filter(|_| scan.is_complete());
         sightings.files.sort_unstable_by_key(|seen| seen.fingerprint);
@@ -151,14 +225,17 @@ impl Selector {
     /// Calls `visit` for every file that passes the filters and has its marker, even if it is too young to be taken.
     pub(crate) async fn survey(&self, visit: &mut (dyn FnMut(&SourceFile) + Send)) -> Result<(), ScanError> {
         let sightings = self.sightings.lock().clone();
-        let mut visit = |ListedFile {
-                             mut file,
-                             is_match,
-                             lacks_marker,
-                         }: ListedFile| {
+        let mut visit = |listed| {
             let now = self.clock.now();
-            if is_match && !lacks_marker && self.matches_attributes(&file, now) {
-                file.arrived = sightings.look_up(&file, now).arrived;
+            if let Listed::File {
+                mut file,
+                mismatch: None,
+                marker,
+            } = listed
+                && marker.is_some() == self.marker.is_some()
+                && self.attribute_mismatch(&file, now).is_none()
+            {
+                file.arrived = sightings.look_up(file.fingerprint(), file.arrived, now).arrived;
                 visit(&file);
             }
         };
@@ -167,63 +244,109 @@ impl Selector {
 }
 
 impl Collector<'_> {
-    fn add(&mut self, listed: ListedFile, is_known: bool) {
-        let (selector, mut file) = (self.selector, listed.file);
-        let now = selector.clock.now();
-        if !listed.is_match || !selector.matches_attributes(&file, now) {
-            return;
-        }
+    fn add(&mut self, mut file: SourceFile, marker: Option<Marker>, is_known: bool) {
+        let (selector, now) = (self.selector, self.selector.clock.now());
         let old_enough_at = selector.old_enough_at(&file).filter(|time| *time > now);
         if selector.is_retention && old_enough_at.is_some() {
-            return;
+            return self.scan.ignored.add(&file.path, "is younger than `min_age`");
         }
-        let stable_at = self.observe(&mut file, is_known, now);
+        let changed = file.arrived;
+        let sighting = self.observe(&mut file, is_known, now);
+        let mut quiet_time = Some(selector.source.stable_for.signed_millis()).filter(|_| selector.marker.is_none());
+        if let Some(marker) = marker {
+            let seen = self.previous.look_up(marker.fingerprint, marker.arrived, now);
+            // The times of a remote server are coarse, and clients set them.
+            let order = match selector.kind {
+                SourceKind::Own => changed.cmp(&marker.arrived),
+                _ => (sighting.scan, changed).cmp(&(seen.scan, marker.arrived)),
+            };
+            // A file with the time of its marker may still grow, unless it has been stable.
+            let is_stable = sighting
+                .first_seen
+                .0
+                .saturating_add(selector.source.stable_for.signed_millis())
+                <= now.0;
+            if order.is_lt() || order.is_eq() && is_stable {
+                self.scan.changed_markers.extend(selector.expire(marker.id));
+            }
+            quiet_time = selector.quiet_time(marker, order, sighting.first_seen, file.is_announced);
+            if quiet_time.is_none() && !is_known {
+                self.scan.changed_markers.extend(selector.note_stale(marker.id));
+            }
+            file.marker = Some(Marker {
+                arrived: seen.arrived,
+                ..marker
+            });
+        }
         if is_known {
             return;
         }
-        // A marker declares the file complete.
-        let stable_at = stable_at.filter(|_| selector.marker.is_none());
+        let stable_at = quiet_time.map(|quiet| {
+            let quiet = if file.is_announced { 0 } else { quiet };
+            UnixMillis(
+                sighting
+                    .first_seen
+                    .0
+                    .saturating_add(quiet)
+                    .max(file.arrived.0 + selector.delay),
+            )
+        });
+        let reason = match stable_at {
+            None if marker.is_none() => Some("has no marker"),
+            None => Some("has changed after its marker, and needs a new one"),
+            Some(_) if selector.is_placeholder(&file) => Some("is empty, and a WebDAV client has locked it"),
+            Some(time) if time > now => Some("has changed recently, and may be incomplete"),
+            Some(_) => old_enough_at.map(|_| "is younger than `min_age`"),
+        };
         let rank = match selector.source.order {
             FileOrder::Oldest => file.version.modified.0,
             FileOrder::Newest => file.version.modified.0.saturating_neg(),
             FileOrder::Name => 0,
         };
         let rank = (rank, file.path.clone());
-        if listed.lacks_marker || old_enough_at.is_some() || stable_at.is_some() {
-            self.scan.waiting += 1;
-            self.scan.stable_at = self.scan.stable_at.max(stable_at);
-            self.scan.recheck_at = self.scan.recheck_at.into_iter().chain(old_enough_at).min();
-            if selector.source.strict_order {
-                self.cut_off(rank);
-            }
-        } else {
+        let Some(reason) = reason else {
             self.scan.pending += 1;
-            self.keep(rank, file);
+            return self.keep(rank, file);
+        };
+        self.scan.waiting.add(&file.path, reason);
+        if file.is_announced && file.arrived.0 + selector.source.linger.signed_millis() > now.0 {
+            // Its client may yet set its time, and the next scan would not recognize it.
+            selector.announce(&file);
+        }
+        self.scan.stable_at = self.scan.stable_at.max(stable_at.filter(|time| *time > now));
+        // A file that is known to be complete does not wait for those that keep changing.
+        let due_at = old_enough_at.or(stable_at.filter(|_| file.is_announced));
+        self.scan.recheck_at = self.scan.recheck_at.into_iter().chain(due_at).min();
+        if selector.source.strict_order {
+            self.cut_off(rank);
         }
     }
 
-    /// Notes the version for the next scan, and returns when it will be stable unless it already is.
-    fn observe(&mut self, file: &mut SourceFile, is_known: bool, now: UnixMillis) -> Option<UnixMillis> {
-        let stable_for = self.selector.source.stable_for.signed_millis();
-        let stable_after =
-            |time: UnixMillis| Some(UnixMillis(time.0.saturating_add(stable_for))).filter(|time| *time > now);
-        let is_own = self.selector.kind == SourceKind::Own;
-        if is_own && (is_known || stable_after(file.arrived).is_none()) {
-            return None;
+    fn add_marker(&mut self, marker: &SourceFile) {
+        self.unseen_markers.remove(&self.selector.arrival_id(marker));
+        if self.selector.kind != SourceKind::Own {
+            self.observe(&mut marker.clone(), false, self.selector.clock.now());
         }
-        let mut sighting = self.previous.look_up(file, now);
-        if self.announced.contains(&sighting.fingerprint) {
-            sighting.first_seen = UnixMillis(0);
-        } else if is_own {
+    }
+
+    /// Notes the version for the next scan, and adds to `file` what earlier scans know about it.
+    fn observe(&mut self, file: &mut SourceFile, is_known: bool, now: UnixMillis) -> Sighting {
+        let selector = self.selector;
+        let mut sighting = self.previous.look_up(file.fingerprint(), file.arrived, now);
+        sighting.is_announced |= !self.announced.is_empty() && self.announced.contains(&selector.arrival_id(file));
+        let mut is_needed = true;
+        if selector.kind == SourceKind::Own {
             sighting.first_seen = sighting.first_seen.min(file.arrived);
+            // The change time says the rest, unless it is in the future.
+            is_needed = !is_known && (sighting.is_announced || sighting.first_seen < file.arrived);
         }
-        file.arrived = sighting.arrived;
-        if self.sightings.files.len() < MAX_SIGHTINGS >> u8::from(is_known) {
+        (file.arrived, file.is_announced) = (sighting.arrived, sighting.is_announced);
+        if is_needed && self.sightings.files.len() < MAX_SIGHTINGS >> u8::from(is_known) {
             self.sightings.files.push(sighting);
-        } else {
+        } else if is_needed {
             self.sightings.complete_at = None;
         }
-        stable_after(sighting.first_seen)
+        sighting
     }
 
     fn keep(&mut self, rank: Rank, file: SourceFile) {

@@ -146,6 +146,15 @@ impl Fixture {
         self.selector.scan(&|_| false).await.unwrap()
     }
 
+    /// Returns the files that are ready, and uses their markers.
+    async fn start(&self) -> Vec<String> {
+        let files = self.scan().await.files;
+        for marker in files.iter().filter_map(|file| file.marker) {
+            self.selector.use_marker(marker);
+        }
+        names(&files)
+    }
+
     async fn ready(&self) -> Vec<String> {
         names(&self.scan().await.files)
     }
@@ -196,7 +205,7 @@ async fn sorts_before_limiting_and_known_files_take_no_room() {
         fixture.write(&format!("{index:04}"), u64::from(index < 1700), -index - 1);
     }
     let is_known = |file: &SourceFile| file.version.size == 1;
-    assert_eq!(fixture.selector.scan(&is_known).await.unwrap().waiting, 300);
+    assert_eq!(fixture.selector.scan(&is_known).await.unwrap().waiting.count, 300);
     fixture.at(5);
     let scan = fixture.selector.scan(&is_known).await.unwrap();
     assert_eq!((scan.pending, scan.is_truncated), (300, true));
@@ -214,7 +223,10 @@ async fn a_remote_file_is_stable_only_after_it_was_seen_unchanged() {
     fixture.write("done", 1, -100);
     fixture.write("growing", 1, -100);
     let scan = fixture.scan().await;
-    assert_eq!((scan.waiting, scan.recheck_at), (2, Some(UnixMillis(START + 5000))));
+    assert_eq!(
+        (scan.waiting.count, scan.recheck_at),
+        (2, Some(UnixMillis(START + 5000)))
+    );
     fixture.at(5);
     fixture.write("growing", 2, -100);
     assert_eq!(fixture.ready().await, ["done"]);
@@ -237,7 +249,11 @@ async fn a_remote_file_is_stable_only_after_it_was_seen_unchanged() {
 async fn an_announced_file_does_not_wait_except_for_its_turn() {
     let fixture = Fixture::new(json!({}));
     let file = fixture.write("a", 1, 0);
-    assert_eq!(fixture.scan().await.waiting, 1);
+    assert_eq!(fixture.scan().await.waiting.count, 1);
+    let file = SourceFile {
+        is_announced: true,
+        ..file
+    };
     assert_eq!(fixture.selector.arrived(&file.path).await, Arrival::Ready(file));
     for name in ["sub/a", "../inbox/a", "a.part", ".argosy-a"] {
         let file = fixture.write(name, 1, 0);
@@ -266,20 +282,92 @@ async fn markers_release_files_and_are_removed_after_them() {
         for name in ["a.csv", "a.xml", "b.csv"] {
             fixture.write(name, 1, 0);
         }
-        assert_eq!(fixture.scan().await.waiting, 2);
-        let path = fixture.write(name, 0, 0).path;
+        assert_eq!(fixture.scan().await.waiting.count, 2);
+        fixture.at(1);
+        let path = fixture.write(name, 0, 1).path;
         let is_left = async |scan| {
             fixture.selector.remove_spent_markers(&scan).await;
             fixture.tree.attributes(&path).await.is_ok()
         };
         assert_eq!(fixture.selector.arrived(&path).await, Arrival::NeedsScan);
-        assert_eq!(fixture.ready().await, released);
+        assert_eq!(fixture.start().await, released);
         assert!(is_left(fixture.scan().await).await);
         released.iter().for_each(|name| fixture.remove(name));
         let scan = fixture.scan().await;
-        fixture.write(name, 0, 1);
-        assert!(is_left(scan).await, "a new marker stays");
+        fixture.write(name, 0, 2);
+        assert!(is_left(scan).await, "a marker that has just changed stays");
         assert_eq!(is_left(fixture.scan().await).await, outlasts_files, "{marker}");
+    }
+}
+
+#[tokio::test]
+async fn a_marker_releases_a_later_file_only_if_it_is_unused() {
+    for (kind, marker, name) in [
+        (SourceKind::Own, "{name}.done", "a.done"),
+        (SourceKind::Own, "READY", "READY"),
+        (SourceKind::Remote, "{name}.done", "a.done"),
+        (SourceKind::Ftp, "READY", "READY"),
+    ] {
+        let fixture = Fixture::of_kind(kind, json!({"source": {"marker": marker}}));
+        fixture.write(name, 0, 0);
+        fixture.selector.remove_spent_markers(&fixture.scan().await).await;
+        fixture.at(10);
+        fixture.write("a", 1, 10);
+        for (seconds, expected) in [(10, 0), (39, 0), (40, 1)] {
+            fixture.at(seconds);
+            assert_eq!(
+                fixture.start().await.len(),
+                expected,
+                "early {marker} on {kind:?} at {seconds}"
+            );
+        }
+        fixture.at(50);
+        fixture.write("a", 2, 50);
+        fixture.scan().await;
+        fixture.at(5_000);
+        let scan = fixture.scan().await;
+        assert!(
+            scan.waiting.files[0].reason.contains("needs a new one"),
+            "stale {marker} on {kind:?}"
+        );
+        fixture.write(name, 0, 5_000);
+        assert_eq!(fixture.ready().await, ["a"]);
+    }
+}
+
+#[tokio::test]
+async fn every_entry_is_ready_or_has_a_reason() {
+    let destinations = json!([{"storage": "files", "exclude": ["*.bin"]}]);
+    let source = json!({"include": ["a*", "*.tmp"], "exclude": ["*.old"], "max_size": "5"});
+    let fixture = Fixture::new(json!({"source": source, "destinations": destinations, "rename": "{name}.sent"}));
+    let cases = [
+        (".argosy-x", "reserves"),
+        ("a.bin", "no destination"),
+        ("a.big", "max_size"),
+        ("a.old", "`exclude`"),
+        ("a.part", "temporary"),
+        ("a.sent", "`rename`"),
+        ("b", "`include`"),
+        ("folder", "`recursive`"),
+        ("link", "link"),
+    ];
+    for (name, _) in cases.into_iter().chain([("a", ""), ("b.tmp", "")]) {
+        fixture.write(name, if name == "a.big" { 6 } else { 1 }, -10);
+    }
+    fixture.folder("folder");
+    fixture.insert("link", attributes(FileType::Link, 1, 1, 1));
+    let scan = fixture.scan().await;
+    assert_eq!(
+        (names(&scan.files), scan.ignored.count),
+        (vec!["a".to_owned(), "b.tmp".to_owned()], 9)
+    );
+    for (name, reason) in cases {
+        let noted = scan
+            .ignored
+            .files
+            .iter()
+            .find(|file| file.path.file_name() == Some(name.as_bytes()));
+        assert!(noted.unwrap().reason.contains(reason), "{noted:?}");
     }
 }
 
@@ -366,18 +454,11 @@ fn names_stay_inside_the_destination() {
         (json!({}), "x_a.zip", "../b", None),
     ] {
         (destination["storage"], destination["path"]) = (json!("files"), json!("/out"));
-        let fields =
-            json!({"source": {"regex": "(.*)_.*"}, "destinations": [destination], "time_zone": "America/Lima"});
+        let fields = json!({"source": {"regex": "(.*)_.*", "recursive": true}, "destinations": [destination], "time_zone": "America/Lima"});
         let fixture = Fixture::new(fields);
         let (transfer, file) = (&fixture.transfer, fixture.write(source, 1, 0));
-        let rules = (transfer, fixture.selector.regex.as_ref());
-        let result = destination_path(
-            rules,
-            &transfer.destinations[0],
-            &file,
-            output.as_bytes(),
-            UnixMillis(START),
-        );
+        let (regex, context) = (fixture.selector.regex.as_ref(), NameContext::at(UnixMillis(START)));
+        let result = Namer { transfer, regex }.target(&transfer.destinations[0], &file, output.as_bytes(), context);
         assert_eq!(result.ok(), expected.map(path), "{source}");
     }
 }

@@ -3,13 +3,15 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use argosy_model::catalog::NameValues;
 use argosy_model::path::VirtualPath;
 use argosy_storage::names::is_staging;
 use argosy_storage::{Attributes, Entry, FileType, Folder, StorageError};
 use argosy_vfs::{CLAIM_PREFIX, SystemCaller};
 use async_trait::async_trait;
+use bytes::Bytes;
 
-use super::marker::{FolderMarkers, MAX_SPENT_MARKERS};
+use super::marker::{FolderMarkers, MAX_LONE_MARKERS, Marker};
 use super::{RESERVED_PREFIX, ScanError, Selector, SourceFile, SourceKind, is_file};
 
 /// Maximum number of levels of subfolders.
@@ -49,13 +51,18 @@ impl SourceTree for SystemCaller {
     }
 }
 
-/// A regular file that is not a marker.
-pub(super) struct ListedFile {
-    pub(super) file: SourceFile,
-    /// Whether its path passes the filters.
-    pub(super) is_match: bool,
-    /// Whether the source uses markers and the file has none.
-    pub(super) lacks_marker: bool,
+/// An entry that a walk has found.
+pub(super) enum Listed {
+    /// A regular file that is not a marker.
+    File {
+        file: SourceFile,
+        /// Why its path does not pass the filters.
+        mismatch: Option<&'static str>,
+        marker: Option<Marker>,
+    },
+    Marker(SourceFile),
+    /// Something that is never taken, and why.
+    Other(VirtualPath, &'static str),
 }
 
 /// What a walk finds besides files.
@@ -65,13 +72,13 @@ pub(super) struct Findings {
     pub(super) problem: Option<String>,
     pub(super) is_source_missing: bool,
     pub(super) claims: Vec<VirtualPath>,
-    pub(super) spent_markers: Vec<SourceFile>,
+    pub(super) lone_markers: Vec<SourceFile>,
 }
 
 /// A breadth-first walk, so that an endless subtree does not hide the folders next to it.
 struct Walk<'a> {
     selector: &'a Selector,
-    visit: &'a mut (dyn FnMut(ListedFile) + Send),
+    visit: &'a mut (dyn FnMut(Listed) + Send),
     /// Folders with their depth.
     queue: VecDeque<(VirtualPath, usize)>,
     queue_bytes: usize,
@@ -81,7 +88,7 @@ struct Walk<'a> {
 
 impl Selector {
     /// Calls `visit` for each file of the source. Fails only if the source folder itself cannot be listed.
-    pub(super) async fn walk(&self, visit: &mut (dyn FnMut(ListedFile) + Send)) -> Result<Findings, ScanError> {
+    pub(super) async fn walk(&self, visit: &mut (dyn FnMut(Listed) + Send)) -> Result<Findings, ScanError> {
         let mut walk = Walk {
             selector: self,
             visit,
@@ -112,7 +119,7 @@ impl Selector {
             return Err(StorageError::Unsupported(reason.to_owned()));
         }
         if let Some(rule) = &self.marker {
-            let markers = names.iter().map(|name| rule.marker_of(name));
+            let markers = names.iter().map(|name| rule.render(&NameValues::of(name)));
             names = markers.chain(names.iter().cloned()).collect();
         }
         let mut entries = Vec::new();
@@ -141,7 +148,9 @@ impl Walk<'_> {
                 Ok(()) => {}
                 Err(StorageError::NotFound) if depth > 0 => {}
                 // Folders are created on first use, and those of an object store end with their last file.
-                Err(StorageError::NotFound) if self.selector.kind == SourceKind::Own => {
+                Err(StorageError::NotFound)
+                    if self.selector.kind == SourceKind::Own || self.selector.has_dated_folder =>
+                {
                     self.findings.is_source_missing = true
                 }
                 Err(StorageError::NotFound) => {
@@ -170,59 +179,69 @@ impl Walk<'_> {
         let selector = self.selector;
         let mut markers = FolderMarkers::default();
         if selector.marker.is_some() {
-            self.list(folder, |_, path, attributes| {
+            self.list(folder, |walk, path, attributes| {
                 if is_file(attributes) && selector.is_marker(&path) {
-                    markers.insert(SourceFile::new(path, attributes));
+                    let file = SourceFile::new(path, attributes);
+                    markers.insert(file.clone(), selector.marker_at(&file));
+                    (walk.visit)(Listed::Marker(file));
                 }
             })
             .await?;
         }
-        self.list(folder, |walk, path, attributes| {
+        let unusable = self.list(folder, |walk, path, attributes| {
             let name = path.file_name().unwrap_or_default();
-            if name.starts_with(CLAIM_PREFIX.as_bytes()) {
+            let reason = if name.starts_with(CLAIM_PREFIX.as_bytes()) {
                 // The file may be put back, and then needs its marker.
-                markers.unused.clear();
+                markers.lone.clear();
                 if walk.findings.claims.len() < MAX_CLAIMS {
                     walk.findings.claims.push(path);
                 }
-            } else if !name.starts_with(RESERVED_PREFIX) {
-                if attributes.file_type == FileType::Folder && selector.source.recursive {
-                    walk.enqueue(path, depth + 1);
-                } else if is_file(attributes) && !selector.is_marker(&path) {
-                    walk.visit_file(SourceFile::new(path, attributes), &mut markers);
-                }
-            }
-        })
-        .await?;
-        let room = MAX_SPENT_MARKERS - self.findings.spent_markers.len();
-        self.findings
-            .spent_markers
-            .extend(markers.unused.into_values().take(room));
+                return;
+            } else if name.starts_with(RESERVED_PREFIX) {
+                "has a name that Argosy reserves"
+            } else if attributes.file_type == FileType::Folder && selector.source.recursive {
+                return walk.enqueue(path, depth + 1);
+            } else if attributes.file_type == FileType::Folder {
+                "is a folder, and `recursive` is off"
+            } else if !is_file(attributes) {
+                "is a link or a special file"
+            } else {
+                return walk.visit_file(SourceFile::new(path, attributes), &mut markers);
+            };
+            (walk.visit)(Listed::Other(path, reason));
+        });
+        for name in unusable.await? {
+            let path = child(folder, &name).unwrap_or_else(|| folder.clone());
+            (self.visit)(Listed::Other(
+                path,
+                "has or contains a name that cannot be used safely on this server",
+            ));
+        }
+        let room = MAX_LONE_MARKERS - self.findings.lone_markers.len();
+        self.findings.lone_markers.extend(markers.lone.into_values().take(room));
         Ok(())
     }
 
     fn visit_file(&mut self, file: SourceFile, markers: &mut FolderMarkers) {
-        let is_match = self.selector.matches_path(&file.path);
+        let selector = self.selector;
+        if selector.is_marker(&file.path) {
+            return;
+        }
+        let mismatch = selector.path_mismatch(&file.path);
         // The marker of a single file stays as long as that file does, because another transfer may be waiting for it.
-        let rule = self
-            .selector
-            .marker
-            .as_ref()
-            .filter(|rule| is_match || !rule.is_fixed());
-        let lacks_marker = rule.is_some_and(|rule| !markers.use_for(rule, file.name()));
-        (self.visit)(ListedFile {
-            file,
-            is_match,
-            lacks_marker,
-        });
+        let rule = selector.marker.as_ref();
+        let rule = rule.filter(|rule| mismatch.is_none() || rule.uses_name() && !selector.is_renamed(file.name()));
+        let marker = rule.and_then(|rule| markers.find(rule, file.name()));
+        (self.visit)(Listed::File { file, mismatch, marker });
     }
 
-    /// Calls `each` for the entries of `folder` that have a valid name and are not reservations.
+    /// Calls `each` for the entries of `folder` that have a valid name and are not reservations. Returns some of the
+    /// invalid names.
     async fn list(
         &mut self,
         folder: &VirtualPath,
         mut each: impl FnMut(&mut Self, VirtualPath, &Attributes) + Send,
-    ) -> Result<(), StorageError> {
+    ) -> Result<Vec<Bytes>, StorageError> {
         let selector = self.selector;
         let (mut batch, mut listing) = match selector.kind {
             SourceKind::Unlisted => (selector.look_up(folder).await?, None),
@@ -240,10 +259,12 @@ impl Walk<'_> {
                     each(self, path, &entry.attributes);
                 }
             }
-            let Some(listing) = &mut listing else { return Ok(()) };
+            let Some(listing) = &mut listing else {
+                return Ok(Vec::new());
+            };
             batch = listing.next(BATCH_ENTRIES).await?;
             if batch.is_empty() {
-                return Ok(());
+                return Ok(listing.unusable_names().to_vec());
             }
             // A listing that is always ready would otherwise keep the deliveries in the same task waiting.
             tokio::task::yield_now().await;

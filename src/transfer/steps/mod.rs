@@ -16,10 +16,12 @@ use argosy_automation::actions::Unsealer;
 use argosy_automation::scan::{ScanContext, ScanError, ScanFile, Scanners, Verdict};
 use argosy_automation::script::{self, Invocation, ScriptError, ScriptPolicy};
 use argosy_events::{Event, EventOutcome, ReasonCode};
-use argosy_model::catalog::{Kind, PgpKey, Ref, ScanFailurePolicy, Secret, Step, View};
+use argosy_model::catalog::{Kind, PgpKey, Ref, ScanFailurePolicy, Secret, Step, View, ZipStep};
+use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_steps::TransformError;
+use argosy_steps::archive::{self, NewEntry};
 use aws_lc_rs::digest;
 use bytes::Bytes;
 use futures_util::TryStreamExt;
@@ -166,7 +168,59 @@ impl Pipeline {
         content: BoxStream<'_, io::Result<Bytes>>,
     ) -> Result<StepOutputs, StepError> {
         let (run, input) = Run::start(self, source, content).await?;
-        let mut files = vec![input];
+        let input = StepOutputs {
+            source_sha256: run.sha256,
+            files: vec![input],
+        };
+        self.apply(source, steps, input).await
+    }
+
+    /// Puts `files` into one archive with the name of `source`. Each has its path in the archive and its time.
+    pub async fn bundle(
+        &self,
+        source: &SourceFile<'_>,
+        files: Vec<(Vec<u8>, UnixMillis, StepOutput)>,
+    ) -> Result<StepOutputs, StepError> {
+        let run = Run::new(self, source, [0; 32]);
+        let (spool, permit) = (run.spool.clone(), self.transformations.clone().acquire_owned().await);
+        let write = move || {
+            let (_permit, mut output) = (permit, spool.create()?);
+            let inputs = files.iter().map(|(name, modified, input)| {
+                let (modified, level) = (modified.to_timestamp(), ZipStep::default().level);
+                Ok((
+                    NewEntry {
+                        name,
+                        size: input.size(),
+                        modified,
+                        level,
+                    },
+                    spool.open(&input.file)?,
+                ))
+            });
+            archive::write_archive(inputs, &mut output)?;
+            output.finish()
+        };
+        let file = blocking(write).await??;
+        // Passing it through again yields its name and its hash.
+        self.run(
+            &SourceFile {
+                size: file.size,
+                ..*source
+            },
+            &[],
+            file.read(0),
+        )
+        .await
+    }
+
+    /// Like [`run`](Self::run), for the result of earlier steps.
+    pub async fn apply(
+        &self,
+        source: &SourceFile<'_>,
+        steps: &[Step],
+        input: StepOutputs,
+    ) -> Result<StepOutputs, StepError> {
+        let (run, mut files) = (Run::new(self, source, input.source_sha256), input.files);
         for step in steps {
             match step {
                 Step::Scan(step) => {
@@ -175,8 +229,13 @@ impl Pipeline {
                     }
                 }
                 Step::Script(step) => {
-                    for file in &files {
-                        run.script(step.script.name(), file, None).await?;
+                    for file in &mut files {
+                        let role = if step.replace {
+                            ScriptRole::Replace
+                        } else {
+                            ScriptRole::Check
+                        };
+                        *file = run.script(step.script.name(), file, role).await?;
                     }
                 }
                 _ => {
@@ -204,8 +263,19 @@ impl Pipeline {
         let line = |(storage, path): &(Name, VirtualPath)| format!("{storage}:{path}").replace(char::is_control, "?");
         let lines = delivered.iter().map(line).collect::<Vec<_>>().join("\n");
         let (run, input) = Run::start(self, source, content).await?;
-        run.script(script, &input, Some(&lines)).await
+        run.script(script, &input, ScriptRole::AfterDelivery(&lines))
+            .await
+            .map(drop)
     }
+}
+
+/// What a script is run for.
+#[derive(Clone, Copy, PartialEq)]
+enum ScriptRole<'a> {
+    Check,
+    Replace,
+    /// With the list of the delivered files.
+    AfterDelivery(&'a str),
 }
 
 /// The steps of one source file.
@@ -219,17 +289,29 @@ struct Run<'a> {
 }
 
 impl<'a> Run<'a> {
+    fn new(pipeline: &'a Pipeline, source: &SourceFile<'a>, sha256: [u8; 32]) -> Self {
+        let running = Arc::new(());
+        let spool = Spool {
+            folder: pipeline.spool_dir.clone(),
+            run: Arc::downgrade(&running),
+        };
+        Self {
+            pipeline,
+            source: *source,
+            sha256,
+            spool,
+            _running: running,
+        }
+    }
+
     /// Copies the source file to the spool.
     async fn start(
         pipeline: &'a Pipeline,
         source: &SourceFile<'a>,
         mut content: BoxStream<'_, io::Result<Bytes>>,
     ) -> Result<(Self, StepOutput), StepError> {
-        let running = Arc::new(());
-        let spool = Spool {
-            folder: pipeline.spool_dir.clone(),
-            run: Arc::downgrade(&running),
-        };
+        let mut run = Self::new(pipeline, source, [0; 32]);
+        let spool = run.spool.clone();
         let describe = |error| format!("failed to copy the file to {}: {error}", spool.folder.display());
         let creator = spool.clone();
         let output = blocking(move || creator.create()).await?;
@@ -262,13 +344,7 @@ impl<'a> Run<'a> {
             name: name.map_err(io::Error::other)?,
             file: blocking(move || output.finish()).await??,
         };
-        let run = Self {
-            pipeline,
-            source: *source,
-            sha256: hash.finish().as_ref().try_into().map_err(io::Error::other)?,
-            spool,
-            _running: running,
-        };
+        run.sha256 = hash.finish().as_ref().try_into().map_err(io::Error::other)?;
         Ok((run, input))
     }
 
@@ -382,8 +458,14 @@ impl<'a> Run<'a> {
         result
     }
 
-    /// Runs a script as a step, or after the delivery of the files in `delivered`.
-    async fn script(&self, name: &Name, file: &StepOutput, delivered: Option<&str>) -> Result<(), StepError> {
+    /// Runs a script, and returns the file as it is afterwards.
+    async fn script(&self, name: &Name, file: &StepOutput, role: ScriptRole<'_>) -> Result<StepOutput, StepError> {
+        let delivered = if let ScriptRole::AfterDelivery(lines) = role {
+            Some(lines)
+        } else {
+            None
+        };
+        let (reader, output) = (role == ScriptRole::Replace).then(io::pipe).transpose()?.unzip();
         let source = &self.source;
         let script = source.view.scripts.get(name);
         let script = &script.ok_or_else(|| missing(Kind::Script, name))?.spec;
@@ -405,15 +487,34 @@ impl<'a> Run<'a> {
             readable: Vec::new(),
             writable: script::writable_folders(source.view, script),
             input_file: Some(file.path().to_owned()),
+            output,
         };
-        let result = script::run(script, &self.pipeline.parts.scripts, invocation, file.read(0)).await;
+        let (spool, mut file) = (self.spool.clone(), file.clone());
+        let copy = move || {
+            let Some(mut reader) = reader else { return Ok(None) };
+            let mut output = spool.create()?;
+            io::copy(&mut reader, &mut output)?;
+            output.finish().map(Some)
+        };
+        let run = script::run(script, &self.pipeline.parts.scripts, invocation, file.read(0));
+        let (result, replacement) = tokio::join!(run, blocking(copy));
+        let replacement = replacement??;
+        let is_emptied = file.size() > 0 && replacement.as_ref().is_some_and(|output| output.size == 0);
+        file.file = replacement.unwrap_or(file.file);
         let result = result.map_err(|error| match error {
             ScriptError::Disabled => StepError::Unavailable(error.to_string()),
             _ if error.is_rejection() => StepError::Rejected(error.to_string()),
             _ => StepError::Failed(error.to_string()),
         });
+        let result = result.and_then(|()| match is_emptied {
+            true => Err(StepError::Rejected(
+                "the script has `replace`, but wrote nothing".to_owned(),
+            )),
+            false => Ok(()),
+        });
         let step = if delivered.is_some() { "after-script" } else { "script" };
         self.report(step, format!("script {name} for {}", file.name), result)
+            .map(|()| file)
     }
 }
 

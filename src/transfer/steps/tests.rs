@@ -96,17 +96,13 @@ impl Fixture {
 fn archive(name: &str) -> Vec<u8> {
     let (mut archive, modified) = (io::Cursor::new(Vec::new()), jiff::Timestamp::UNIX_EPOCH);
     let (size, level) = (1, 0);
-    write_archive(
-        &b"x"[..],
-        &mut archive,
-        NewEntry {
-            name,
-            size,
-            modified,
-            level,
-        },
-    )
-    .unwrap();
+    let entry = NewEntry {
+        name: name.as_bytes(),
+        size,
+        modified,
+        level,
+    };
+    write_archive([Ok((entry, &b"x"[..]))], &mut archive).unwrap();
     archive.into_inner()
 }
 
@@ -151,13 +147,18 @@ async fn outputs_are_named_after_their_input() {
     let decrypt = json!([{"type": "pgp-decrypt", "keys": ["ours"]}]);
     let detach = json!([{"type": "pgp-sign", "key": "ours", "detached": true}]);
     let unzip = json!([{"type": "unzip"}]);
+    let mut from_windows = archive("sub/b.csv");
+    while let Some(index) = from_windows.windows(4).position(|bytes| bytes == b"sub/") {
+        from_windows[index + 3] = b'\\';
+    }
     for (name, content, steps, expected) in [
+        ("a.zip", &archive("C:\\b.csv"), &unzip, "/C%3A%5Cb.csv"),
         ("a.csv", &message, &json!([{"type": "zip"}, encrypt]), "/a.csv.zip.pgp"),
         ("a.csv", &message, &detach, "/a.csv /a.csv.sig"),
         ("a.csv.GPG", &message, &decrypt, "/a.csv"),
         ("a.csv", &message, &decrypt, "/a.csv"),
         ("...pgp", &message, &decrypt, "/...pgp"),
-        ("a.zip", &archive("sub\\b.csv"), &unzip, "/sub/b.csv"),
+        ("a.zip", &from_windows, &unzip, "/sub/b.csv"),
         ("a.zip", &archive("empty/"), &unzip, ""),
     ] {
         let outputs = fixture.run(name, content, steps.clone()).await.unwrap();

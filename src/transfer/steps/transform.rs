@@ -1,4 +1,4 @@
-//! The steps that replace files by other files: OpenPGP and ZIP. Everything here blocks.
+//! The steps that replace files by other files: OpenPGP, ZIP and text conversion. Everything here blocks.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -119,12 +119,12 @@ impl Transformation {
             Step::PgpVerify(step) => return self.read_message(input, output, step.max_size.0),
             Step::Zip(step) => {
                 let entry = NewEntry {
-                    name: &String::from_utf8_lossy(input.name.file_name().unwrap_or_default()),
+                    name: input.name.file_name().unwrap_or_default(),
                     size: input.size(),
                     modified: self.now,
                     level: step.level,
                 };
-                archive::write_archive(reader, &mut output, entry)?;
+                archive::write_archive([Ok((entry, reader))], &mut output)?;
                 ".zip"
             }
             Step::Unzip(step) => {
@@ -140,6 +140,10 @@ impl Transformation {
                 return entries.into_iter().try_for_each(|(name, file): (String, _)| {
                     self.add(&[folder.as_bytes(), b"/", name.as_bytes()].concat(), file)
                 });
+            }
+            Step::Convert(step) => {
+                argosy_steps::text::convert(&mut { reader }, &mut output, step)?;
+                ""
             }
             Step::Scan(_) | Step::Script(_) => return self.add(name, input.file.clone()),
         };

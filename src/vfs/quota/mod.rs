@@ -1,7 +1,7 @@
 //! Quotas: limits on the size and number of the files in a folder of a storage.
 //!
 //! Every change below a folder that has a quota is counted, regardless of the account and the mount. A writer is
-//! limited by the quotas of its own mounts.
+//! limited by the quotas of its own mounts, and a transfer by all.
 
 mod accounting;
 mod file;
@@ -37,6 +37,11 @@ pub struct QuotaStatus {
     pub used_bytes: u64,
     /// The number of files.
     pub used_files: u64,
+}
+
+/// Room in the quotas of a folder, which is returned on drop.
+pub struct QuotaHold {
+    _charge: Charge,
 }
 
 impl Vfs {
@@ -123,6 +128,37 @@ impl Inner {
     /// Returns whether a change at `mounted` affects a folder whose usage is counted.
     pub(crate) fn is_counted(&self, mounted: &MountedPath) -> bool {
         !self.counted_folders(&storage_path(&mounted.clone().into())).is_empty()
+    }
+
+    /// Holds `amount` in the quotas of the folders that contain `mounted`, for a job.
+    ///
+    /// # Errors
+    /// Fails with `QuotaExceeded` if there is no room at present, and with `Limit` if the amount exceeds a whole quota.
+    pub(crate) async fn hold_for_job(&self, mounted: &MountedPath, amount: Amount) -> Result<QuotaHold, VfsError> {
+        let (view, mut targets) = (
+            (self.view)(),
+            self.counted_folders(&storage_path(&mounted.clone().into())),
+        );
+        for (folder, label) in &mut targets {
+            *label = (view.operational.quotas.folders.get(folder))
+                .map_or_else(QuotaLabel::default, |usage| usage.label.clone());
+        }
+        let charge = self.quotas.charge(targets);
+        let Err(refusal) = charge.hold(amount).await else {
+            return Ok(QuotaHold { _charge: charge });
+        };
+        let limit = match refusal.limit {
+            Amount { files, .. } if refusal.is_files => format!("{files} files"),
+            Amount { bytes, .. } => ByteSize(bytes.unsigned_abs()).to_string(),
+        };
+        let folder = refusal.folder.path;
+        Err(if amount.fits(refusal.limit) {
+            VfsError::QuotaExceeded(format!("{folder} may hold {limit}; delete files to make room"))
+        } else {
+            VfsError::Limit(format!(
+                "the file is larger than the quota of {folder}, which is {limit}"
+            ))
+        })
     }
 
     /// Records that a job, or the removal of a staged folder, has changed what is at `mounted`.

@@ -165,3 +165,13 @@ async fn listing_stops_when_link_target_is_denied_or_home_moves() {
     fixture.set_account("alice", account("/elsewhere"));
     assert_eq!(listing.next(10).await.err(), Some(VfsError::NotFound));
 }
+
+#[tokio::test]
+async fn clients_cannot_reach_the_copies_of_transfers() {
+    let fixture = Fixture::new();
+    fixture.write_file(".argosy-undelivered/t/a", b"secret");
+    let alice = User::alice(&fixture);
+    assert_eq!(alice.names("/").await, []);
+    let download = alice.download("/.argosy-undelivered/t/a").await;
+    assert!(matches!(download, Err(VfsError::InvalidName(_))), "{download:?}");
+}

@@ -191,6 +191,7 @@ impl PathWorker {
             source: self,
             destinations: self,
             keep: simulation.plan.removal == Removal::Keep,
+            has_error_folder: false,
             max_attempts: 2,
         };
         simulation.sleep_between(20, 200).await;

@@ -12,10 +12,13 @@ pub const HEADINGS: &[(&str, &str)] = &[
     ("Source", "from recursive include exclude regex"),
     (
         "Destinations",
-        "to name-template flatten overwrite temporary-name verify in-doubt",
+        "to name-template flatten overwrite preserve-time write-marker marker-content temporary-name verify in-doubt",
     ),
-    ("Afterwards", "after archive after-script"),
-    ("Trigger", "on-arrival interval cron time-zone missed-runs manual"),
+    ("Afterwards", "after archive rename error-folder after-script"),
+    (
+        "Trigger",
+        "on-arrival interval cron time-zone holidays missed-runs manual",
+    ),
 ];
 
 const NO_DESTINATION: &str = "the transfer has no destination to which these options could apply; pass --to";
@@ -27,11 +30,11 @@ pub struct TransferArgs<const REQUIRED: bool> {
     #[arg(long = "from", value_name = "STORAGE:PATH", value_parser = parse_folder, required = REQUIRED)]
     source: Option<Value>,
     /// A folder to deliver to; can be repeated. The options below apply to every destination, and one that stays keeps
-    /// its other options; use `argosy apply` for different options, for steps and for deadlines
+    /// its other options; use `argosy apply` for different options or filters, for steps and for deadlines
     #[arg(long = "to", value_name = "STORAGE:PATH", value_parser = parse_optional_folder, required_unless_present_any = REQUIRED.then_some("spec.mode"))]
     destinations: Vec<Value>,
-    /// The name of a delivered file, such as `{stem}-{date:%Y%m%d}{ext}`; `{name}` and the groups of --regex also work,
-    /// and `none` keeps the name
+    /// The name of a delivered file, such as `{stem}-{date:%Y%m%d}{ext}`; `{name}`, `{date-1d}`, `{mtime}`,
+    /// `{seq:6}`, `{uuid}`, `{sender}` and the groups of --regex also work, and `none` keeps the name
     #[arg(long, value_name = "TEMPLATE")]
     name_template: Option<String>,
     /// Do not recreate the subfolders of the source
@@ -40,6 +43,15 @@ pub struct TransferArgs<const REQUIRED: bool> {
     /// What to do if a file of that name exists; `fail` for a new destination
     #[arg(long, value_name = "RULE", value_parser = ["fail", "replace", "skip", "rename"])]
     overwrite: Option<String>,
+    /// Give a delivered file the modification time of its source
+    #[arg(long, value_name = "true|false", hide_possible_values = true)]
+    preserve_time: Option<bool>,
+    /// A file to write after each delivered one, such as `{name}.done`; after each batch, such as `READY`; or `none`
+    #[arg(long, value_name = "TEMPLATE")]
+    write_marker: Option<String>,
+    /// What that file contains; `empty` for a new destination
+    #[arg(long, value_name = "CONTENT", value_parser = ["empty", "sha256"])]
+    marker_content: Option<String>,
     /// The name of an incomplete file on a remote server, such as `{id}.part`, or `none`
     #[arg(long, value_name = "NAME")]
     temporary_name: Option<String>,
@@ -50,11 +62,17 @@ pub struct TransferArgs<const REQUIRED: bool> {
     #[arg(long, value_name = "RULE", value_parser = ["hold", "resend", "assume-delivered"])]
     in_doubt: Option<String>,
     /// What happens to a source file once every destination has it; a new transfer keeps and remembers it
-    #[arg(long, value_name = "ACTION", value_parser = ["keep", "delete", "archive"])]
+    #[arg(long, value_name = "ACTION", value_parser = ["keep", "delete", "archive", "rename"])]
     after: Option<String>,
     /// Move source files to this folder afterwards; implies `--after archive`
     #[arg(long, value_name = "STORAGE:PATH", value_parser = parse_folder)]
     archive: Option<Value>,
+    /// Rename source files in their folder afterwards, such as `{name}.sent`; implies `--after rename`
+    #[arg(long, value_name = "TEMPLATE", conflicts_with = "archive")]
+    rename: Option<String>,
+    /// Move files that have failed to this folder, or `none` to leave them in the source
+    #[arg(long, value_name = "STORAGE:PATH", value_parser = parse_optional_folder)]
+    error_folder: Option<Value>,
 }
 
 impl<const REQUIRED: bool> ToPatch for TransferArgs<REQUIRED> {
@@ -65,6 +83,15 @@ impl<const REQUIRED: bool> ToPatch for TransferArgs<REQUIRED> {
         let name = self.name_template.map(|name| (name != NONE).then_some(name));
         put(&mut options, "name", name);
         put(&mut options, "flatten", self.flatten);
+        let marker = self.write_marker.map(|name| (name != NONE).then_some(name));
+        let content = marker.as_ref().filter(|marker| marker.is_none()).map(|_| "empty");
+        put(
+            &mut options,
+            "marker_content",
+            self.marker_content.as_deref().or(content),
+        );
+        put(&mut options, "marker", marker);
+        put(&mut options, "preserve_time", self.preserve_time);
         put(&mut options, "overwrite", self.overwrite);
         put(&mut options, "temporary_name", self.temporary_name);
         put(&mut options, "verify", self.verify);
@@ -81,14 +108,14 @@ impl<const REQUIRED: bool> ToPatch for TransferArgs<REQUIRED> {
         let mut fields = Fields::new();
         put(&mut fields, "source", self.source);
         put(&mut fields, "destinations", destinations);
-        let implied = self.archive.as_ref().map(|_| "archive");
-        let removed = self
-            .after
-            .as_ref()
-            .filter(|after| *after != "archive")
-            .map(|_| Value::Null);
-        put(&mut fields, "after", self.after.as_deref().or(implied));
-        put(&mut fields, "archive", self.archive.or(removed));
+        let implied = (self.archive.as_ref().map(|_| "archive")).or(self.rename.as_ref().map(|_| "rename"));
+        let after = self.after.as_deref().or(implied);
+        put(&mut fields, "after", after);
+        for (field, value) in [("archive", self.archive), ("rename", self.rename.map(Value::from))] {
+            let removed = after.filter(|after| *after != field).map(|_| Value::Null);
+            put(&mut fields, field, value.or(removed));
+        }
+        put(&mut fields, "error_folder", self.error_folder);
         Ok(fields)
     }
 }

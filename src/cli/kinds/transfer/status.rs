@@ -2,7 +2,7 @@
 
 use std::io::IsTerminal;
 
-use argosy_admin::transfers::{ActiveFile, RunSummary, TransferReport};
+use argosy_admin::transfers::{ActiveFile, NotedFile, RunSummary, TransferReport};
 use argosy_model::clock::UnixMillis;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -105,7 +105,8 @@ fn render(status: &Value) -> String {
     let completed = format_files(report.completed, report.completed_bytes);
     lines.extend([
         ("Pending", text("pending")),
-        ("Not ready", text("waiting")),
+        ("Waiting", text("waiting")),
+        ("Ignored", text("ignored")),
         ("Retrying", text("retrying")),
         ("Failed", text("failed")),
         ("In doubt", text("in_doubt")),
@@ -114,6 +115,8 @@ fn render(status: &Value) -> String {
             format!("{completed} since the transfer started on this node"),
         ),
     ]);
+    let has_errors = report.retrying + report.failed + report.in_doubt > 0;
+    lines.extend(has_errors.then(|| ("Details", format!("argosy transfer file list {}", text("name")))));
     let last_run = |run: &RunSummary| format!("{}: {}", time(run.finished_at), format_run(run));
     lines.extend(report.last_run.as_ref().map(|run| ("Last run", last_run(run))));
     lines.extend(report.next_run.map(|next| ("Next run", time(next))));
@@ -131,7 +134,19 @@ fn render(status: &Value) -> String {
         let files = format!("{} of {}", deadline.arrived, deadline.expected);
         json!({ "name": deadline.name, "due": deadline.due, "files": files, "missed": deadline.missed })
     });
-    let tables = json!({ "copying": Value::from_iter(report.active.iter().map(active)), "deadlines": Value::from_iter(deadlines) });
+    let noted = |files: &[NotedFile]| {
+        Value::from_iter(
+            files
+                .iter()
+                .map(|file| json!({ "path": file.path.to_string(), "reason": file.reason })),
+        )
+    };
+    let tables = json!({
+        "copying": Value::from_iter(report.active.iter().map(active)),
+        "waiting": noted(&report.waiting_files),
+        "ignored": noted(&report.ignored_files),
+        "deadlines": Value::from_iter(deadlines),
+    });
     describe::align(&lines, "") + &describe::render(&tables)
 }
 

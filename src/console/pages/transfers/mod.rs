@@ -36,6 +36,7 @@ pub fn href(name: impl ToString) -> String {
 pub fn tone(state: impl ToString) -> &'static str {
     match state.to_string().as_str() {
         "idle" | "running" | "active" => "ok",
+        "waiting" => "info",
         "retrying" | "unassigned" | "unreachable" | "in-doubt" => "warning",
         "blocked" | "failed" | "failing" => "danger",
         _ => "",

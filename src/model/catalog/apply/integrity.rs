@@ -89,7 +89,7 @@ pub(super) fn check(next: &View, touched: &Touched) -> Result<(), Rejection> {
 /// Checks that every step that signs or decrypts has a private key.
 fn check_private_pgp_keys(view: &View) -> Result<(), Violation> {
     for transfer in view.transfers.values() {
-        for key in transfer.spec.steps.iter().flat_map(|step| step.private_keys()) {
+        for key in transfer.spec.all_steps().flat_map(|step| step.private_keys()) {
             if view
                 .pgp_keys
                 .get(key.name())

@@ -4,7 +4,11 @@ use croner::Cron;
 use croner::parser::{CronParser, FixedTimeRule, Year};
 use jiff::tz::TimeZone;
 
+use crate::catalog::Calendar;
 use crate::clock::UnixMillis;
+
+/// Maximum number of consecutive matches that holidays can remove. A calendar may cover them all.
+const MAX_SKIPPED_DAYS: usize = 1100;
 
 /// An invalid schedule. The message follows a field name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -26,6 +30,7 @@ pub enum CronError {
 pub struct CronSchedule {
     cron: Cron,
     zone: TimeZone,
+    holidays: Calendar,
 }
 
 impl CronSchedule {
@@ -39,24 +44,48 @@ impl CronSchedule {
         let schedule = Self {
             cron: cron.map_err(|error| CronError::Syntax(error.to_string()))?,
             zone: TimeZone::get(time_zone).map_err(|_| CronError::TimeZone(time_zone.to_owned()))?,
+            holidays: Calendar::default(),
         };
         schedule.after(UnixMillis(0)).ok_or(CronError::NeverMatches)?;
         Ok(schedule)
     }
 
+    /// Returns the schedule without the times on `holidays`.
+    #[must_use]
+    pub fn except(self, holidays: &Calendar) -> Self {
+        let holidays = holidays.clone();
+        Self { holidays, ..self }
+    }
+
     /// Returns the first match after `time`.
     pub fn after(&self, time: UnixMillis) -> Option<UnixMillis> {
         let start = UnixMillis(time.0 - time.0.rem_euclid(1000)).to_timestamp();
-        let start = start.to_zoned_datetime(self.zone.clone());
-        let next = self.cron.find_next_occurrence(&start, false).ok()?;
-        Some(UnixMillis(next.timestamp().as_millisecond()))
+        let mut start = start.to_zoned_datetime(self.zone.clone());
+        for _ in 0..MAX_SKIPPED_DAYS {
+            let next = self.cron.find_next_occurrence(&start, false).ok()?;
+            if !self.holidays.contains(next.date()) {
+                return Some(UnixMillis(next.timestamp().as_millisecond()));
+            }
+            start = next
+                .date()
+                .at(23, 59, 59, 0)
+                .to_zoned_datetime(self.zone.clone())
+                .ok()?;
+        }
+        None
     }
 
     /// Returns the last match before `time`, which is a whole second.
     pub fn before(&self, time: UnixMillis) -> Option<UnixMillis> {
-        let start = time.to_timestamp().to_zoned_datetime(self.zone.clone());
-        let previous = self.cron.find_previous_occurrence(&start, false).ok()?;
-        Some(UnixMillis(previous.timestamp().as_millisecond()))
+        let mut start = time.to_timestamp().to_zoned_datetime(self.zone.clone());
+        for _ in 0..MAX_SKIPPED_DAYS {
+            let previous = self.cron.find_previous_occurrence(&start, false).ok()?;
+            if !self.holidays.contains(previous.date()) {
+                return Some(UnixMillis(previous.timestamp().as_millisecond()));
+            }
+            start = previous.start_of_day().ok()?;
+        }
+        None
     }
 }
 
@@ -80,6 +109,16 @@ mod tests {
             assert_eq!([first, second], expected.map(time), "{expression}");
             assert_eq!(schedule.before(second), Some(first), "{expression}");
         }
+    }
+
+    #[test]
+    fn skips_holidays_in_its_time_zone() {
+        let time = |text: &str| UnixMillis::from_rfc3339(&format!("2026-12-{text}:00Z")).unwrap();
+        let dates = vec!["12-25".to_owned(), "2026-12-26".to_owned(), "2025-12-27".to_owned()];
+        let schedule = CronSchedule::parse("*/30 * * * *", "Europe/Berlin").unwrap();
+        let schedule = schedule.except(&Calendar { dates });
+        assert_eq!(schedule.after(time("24T22:30")), Some(time("26T23:00")));
+        assert_eq!(schedule.before(time("26T23:00")), Some(time("24T22:30")));
     }
 
     #[test]

@@ -23,7 +23,7 @@ pub use client_tls::ClientTls;
 pub use cron::{CronError, CronSchedule};
 pub use mount::{Grant, GrantScope, Mount, USERNAME_PLACEHOLDER};
 pub(super) use mount::{Home, validate_mounts};
-pub use name_template::{NameTemplate, NameTemplateError};
+pub use name_template::{NameTemplate, NameTemplateError, NameValues};
 pub use network::{Network, NetworkError};
 pub use operation::{Operation, Operations};
 pub use pattern::Pattern;

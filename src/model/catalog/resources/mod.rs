@@ -28,6 +28,7 @@ registry! {
     pgp_key::PgpKey in pgp_keys,
     smtp_server::SmtpServer in smtp_servers,
     event_handler::EventHandler in event_handlers,
+    calendar::Calendar in calendars,
     transfer::Transfer in transfers,
     totp::Totp in totps,
     ban::Ban in bans,

@@ -286,6 +286,12 @@ impl Storage {
         self.posix().is_some_and(|posix| posix.case_insensitive)
     }
 
+    /// Returns whether the content of a file can have another length than its reported size.
+    pub fn ignores_sizes(&self) -> bool {
+        matches!(&self.backend, StorageBackend::Ftp(ftp) if ftp.ascii)
+            || self.remote().is_some_and(|remote| remote.ignore_sizes)
+    }
+
     /// Returns where the files are. Two storages with the same location hold the same files.
     pub fn location(&self) -> StorageLocation<'_> {
         let user = self

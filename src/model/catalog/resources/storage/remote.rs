@@ -53,6 +53,11 @@ pub struct RemoteSettings {
     pub rename: bool,
     /// The server allows each file to be read only once, from start to end.
     pub read_once: bool,
+    /// Transfers do not rely on the sizes that the server reports, because they are missing or wrong. Each file is then
+    /// downloaded to the node's disk first.
+    pub ignore_sizes: bool,
+    /// Ignore the modification times that the server reports, because they change by themselves.
+    pub ignore_times: bool,
 }
 
 /// A folder on an SFTP server.
@@ -95,6 +100,9 @@ pub struct FtpStorage {
     pub security: FtpSecurity,
     /// The argument of the `ACCT` command, for a server that requires one after the password.
     pub acct: Option<Secret>,
+    /// Transfer files in ASCII mode, in which the server converts text to and from its own form, such as EBCDIC records.
+    /// It damages files that are not text. Implies `ignore_sizes`.
+    pub ascii: bool,
     /// The CAs that verify the server, and a client certificate.
     pub tls: ClientTls,
     /// The settings that all remote storages have.

@@ -3,6 +3,10 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::Step;
+use super::source::is_recognizable;
+use crate::catalog::fields::{FilePattern, deserialize_patterns, serialize_patterns, validate_patterns};
+use crate::catalog::limits::MAX_FILE_PATTERNS;
 use crate::catalog::{FieldError, NameTemplate, Pattern, Ref, Storage};
 use crate::path::VirtualPath;
 
@@ -17,18 +21,49 @@ const ID_PLACEHOLDER: &str = "{id}";
 pub struct TransferDestination {
     /// The storage.
     pub storage: Ref<Storage>,
-    /// The folder within the storage, created on first use.
+    /// The folder within the storage, created on first use. It can contain dates, such as `/in/{date:%Y%m}`.
     #[serde(default)]
     pub path: VirtualPath,
+    /// Only source files whose name matches one of these globs. A file that no destination takes stays in the source.
+    #[serde(
+        default,
+        serialize_with = "serialize_patterns",
+        deserialize_with = "deserialize_patterns"
+    )]
+    #[schemars(with = "Vec<FilePattern>", length(max = MAX_FILE_PATTERNS))]
+    pub include: Vec<Pattern>,
+    /// No source files whose name matches one of these globs.
+    #[serde(
+        default,
+        serialize_with = "serialize_patterns",
+        deserialize_with = "deserialize_patterns"
+    )]
+    #[schemars(with = "Vec<FilePattern>", length(max = MAX_FILE_PATTERNS))]
+    pub exclude: Vec<Pattern>,
+    /// What is done to each file for this destination, after the steps of the transfer.
+    #[serde(default)]
+    #[schemars(length(max = 16))]
+    pub steps: Vec<Step>,
     /// A template for the file's name, such as `{stem}-{date:%Y%m%d}{ext}`. It can use `{name}`, `{stem}`, `{ext}` (with
-    /// the dot), `{date:FORMAT}` and the groups of `source.regex` by number or name. A slash creates
-    /// a subfolder.
+    /// the dot), `{date:FORMAT}`, `{date-1d:FORMAT}`, `{mtime:FORMAT}`, `{seq:DIGITS}`, `{uuid}`, `{sender}` and the
+    /// groups of `source.regex` by number or name. A slash creates a subfolder.
     #[serde(default)]
     #[schemars(length(min = 1, max = 1024))]
     pub name: Option<String>,
     /// Do not recreate the subfolders of the source.
     #[serde(default)]
     pub flatten: bool,
+    /// Give the file the modification time of its source. An object store cannot.
+    #[serde(default)]
+    pub preserve_time: bool,
+    /// Write this file after each delivered one, such as `{name}.done`. Without `{name}` or `{stem}`, such as `READY`,
+    /// it is written after each batch.
+    #[serde(default)]
+    #[schemars(length(min = 1, max = 255))]
+    pub marker: Option<String>,
+    /// What the marker contains.
+    #[serde(default)]
+    pub marker_content: MarkerContent,
     /// What to do if a file of that name exists.
     #[serde(default)]
     pub overwrite: OverwriteRule,
@@ -56,6 +91,17 @@ fn default_temporary_name() -> String {
     format!(".argosy-{ID_PLACEHOLDER}.tmp")
 }
 
+/// The content of a marker at a destination.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum MarkerContent {
+    /// Nothing.
+    #[default]
+    Empty,
+    /// The SHA-256 and the name of each file that it follows, as `sha256sum --check` reads them.
+    Sha256,
+}
+
 /// What happens if the final name is taken.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
@@ -65,7 +111,7 @@ pub enum OverwriteRule {
     Fail,
     /// Replace the existing file once the new one is complete.
     Replace,
-    /// Keep the existing file, and treat the new one as delivered.
+    /// Keep the existing file, and treat the new one as delivered. With `after: delete`, both must have the same content.
     Skip,
     /// Keep the existing file, and give the new one another name.
     Rename,
@@ -103,8 +149,14 @@ impl TransferDestination {
         Self {
             storage,
             path,
+            include: Vec::new(),
+            exclude: Vec::new(),
+            steps: Vec::new(),
             name: None,
             flatten: false,
+            preserve_time: false,
+            marker: None,
+            marker_content: MarkerContent::default(),
             overwrite: OverwriteRule::default(),
             temporary_name: default_temporary_name(),
             safe_temporary_files: false,
@@ -119,12 +171,42 @@ impl TransferDestination {
         (self.temporary_name != NO_TEMPORARY_NAME).then(|| self.temporary_name.replace(ID_PLACEHOLDER, id))
     }
 
-    /// Returns whether both destinations give a file the same path. No two destinations of a transfer do.
+    /// Returns whether both destinations give a file the same path. Those of one transfer then differ in their filters.
     pub fn has_same_names(&self, other: &Self) -> bool {
         (&self.storage, &self.path, &self.name) == (&other.storage, &other.path, &other.name)
     }
 
+    /// Returns whether the destination takes the source file `name`.
+    pub fn takes(&self, name: &[u8]) -> bool {
+        let any = |patterns: &[Pattern]| patterns.iter().any(|pattern| pattern.matches(name));
+        (self.include.is_empty() || any(&self.include)) && !any(&self.exclude)
+    }
+
+    /// Returns the template of `marker`. It follows each file if it [uses the name](NameTemplate::uses_name).
+    pub fn marker_template(&self) -> Option<NameTemplate> {
+        NameTemplate::parse(self.marker.as_deref()?, None).ok()
+    }
+
+    /// Returns whether a marker follows each batch.
+    pub fn has_batch_marker(&self) -> bool {
+        self.marker_template().is_some_and(|marker| !marker.uses_name())
+    }
+
     pub(super) fn validate(&self, regex: Option<&Pattern>) -> Result<(), FieldError> {
+        validate_patterns("include", &self.include)?;
+        validate_patterns("exclude", &self.exclude)?;
+        if let Some(marker) = &self.marker {
+            let template = NameTemplate::parse(marker, None).map_err(|error| FieldError::new("marker", error))?;
+            if !is_recognizable(marker) || !template.needs_no_delivery() {
+                let reason = "must name another file in the same folder, such as `{name}.done` or `READY-{date}`";
+                return Err(FieldError::new("marker", reason));
+            }
+        } else if self.marker_content != MarkerContent::Empty {
+            return Err(FieldError::new(
+                "marker_content",
+                "requires `marker`, such as `{name}.sha256`",
+            ));
+        }
         if let Some(name) = &self.name {
             NameTemplate::parse(name, regex).map_err(|error| FieldError::new("name", error))?;
         }

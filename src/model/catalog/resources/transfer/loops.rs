@@ -52,11 +52,15 @@ impl<'a> Folder<'a> {
     }
 }
 
-/// Returns the destinations and the archive of a transfer, each with whether files can land in its subfolders.
+/// Returns the destinations, the archive and the error folder of a transfer, each with whether files can land in its subfolders.
 fn outputs(transfer: &Transfer) -> Vec<(TransferDestination, bool)> {
-    let unzips = transfer.steps.iter().any(|step| matches!(step, Step::Unzip { .. }));
+    let unzips = transfer.all_steps().any(|step| matches!(step, Step::Unzip { .. }));
     let destinations = transfer.destinations.iter().map(|output| (output.clone(), unzips));
-    let all = destinations.chain(transfer.archive_destination().map(|output| (output, false)));
+    let moved = transfer
+        .archive_destination()
+        .into_iter()
+        .chain(transfer.error_destination());
+    let all = destinations.chain(moved.map(|output| (output, false)));
     all.map(|(output, unzips)| {
         let name = output.name.as_deref();
         let keeps_folders = (transfer.source.recursive || unzips) && (!output.flatten || name.is_some());
@@ -77,7 +81,8 @@ pub(crate) fn check_transfers(view: &View, is_affected: impl Fn(&Name) -> bool) 
     let sources: Vec<_> = sources.collect();
     for start in view.transfers.values().filter(|transfer| is_affected(&transfer.name)) {
         let written = outputs(&start.spec).into_iter().map(|(output, _)| output.storage);
-        let emptied = (start.spec.after != AfterDelivery::Keep).then(|| start.spec.source.storage.clone());
+        let removes_files = start.spec.after != AfterDelivery::Keep || start.spec.error_folder.is_some();
+        let emptied = removes_files.then(|| start.spec.source.storage.clone());
         if let Some(name) = written
             .chain(emptied)
             .find(|name| storage(name).is_some_and(|spec| spec.read_only))

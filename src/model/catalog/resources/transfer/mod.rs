@@ -1,5 +1,7 @@
 //! The `transfer` resource.
 
+mod batch;
+mod dates;
 mod destination;
 mod loops;
 mod schedule;
@@ -12,12 +14,14 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
+pub use self::batch::*;
+pub use self::dates::expand_folder;
 pub use self::destination::*;
 pub(crate) use self::loops::check_transfers;
 pub use self::schedule::*;
 pub use self::source::*;
 pub use self::steps::*;
-use crate::catalog::{FieldError, JobId, KindMetadata, Ref, Resource, Script, Storage};
+use crate::catalog::{Calendar, FieldError, JobId, KindMetadata, NameTemplate, Ref, Resource, Script, Storage};
 use crate::ids::Name;
 use crate::path::VirtualPath;
 use crate::units::{ByteSize, TimeSpan};
@@ -44,6 +48,13 @@ pub struct Transfer {
     #[serde(default = "default_time_zone")]
     #[schemars(length(max = 64), extend("format" = "time-zone"))]
     pub time_zone: String,
+    /// A calendar of the days on which `trigger.cron` starts no run and no deadline is due.
+    #[serde(default)]
+    pub holidays: Option<Ref<Calendar>>,
+    /// Which files are taken together. By default, each file is taken as soon as it is ready.
+    #[serde(default)]
+    #[schemars(title = "Batches", extend("x-flag-prefix" = "batch"))]
+    pub batch: TransferBatch,
     /// What is done to each file before it is delivered, in this order.
     #[serde(default)]
     #[schemars(length(max = 16))]
@@ -59,6 +70,14 @@ pub struct Transfer {
     #[serde(default)]
     #[schemars(extend("x-flag" = false))]
     pub archive: Option<TransferArchive>,
+    /// The template of the new name for `after: rename`, such as `{name}.sent`. Files with such names are not taken.
+    #[serde(default)]
+    #[schemars(length(min = 1, max = 255), extend("x-flag" = false))]
+    pub rename: Option<String>,
+    /// The folder to which a failed file is moved, unless a destination has or may have it. By default, it stays.
+    #[serde(default)]
+    #[schemars(extend("x-flag" = false))]
+    pub error_folder: Option<TransferArchive>,
     /// A script to run once every destination has a file. It can run more than once for a file if a node fails.
     #[serde(default)]
     pub after_script: Option<Ref<Script>>,
@@ -110,6 +129,8 @@ pub enum AfterDelivery {
     Delete,
     /// Move the file to the archive folder.
     Archive,
+    /// Give the file another name in its folder.
+    Rename,
 }
 
 /// A folder to which source files are moved. A file whose name is taken there gets another name.
@@ -157,12 +178,31 @@ impl Transfer {
     /// Returns the archive as a destination that never replaces a file, if source files are archived.
     pub fn archive_destination(&self) -> Option<TransferDestination> {
         let archive = self.archive.as_ref().filter(|_| self.after == AfterDelivery::Archive)?;
-        let storage = archive.storage.as_ref().unwrap_or(&self.source.storage);
-        Some(TransferDestination {
-            name: archive.name.clone(),
+        Some(self.as_destination(archive))
+    }
+
+    /// Returns the error folder as a destination that never replaces a file.
+    pub fn error_destination(&self) -> Option<TransferDestination> {
+        Some(self.as_destination(self.error_folder.as_ref()?))
+    }
+
+    fn as_destination(&self, folder: &TransferArchive) -> TransferDestination {
+        let storage = folder.storage.as_ref().unwrap_or(&self.source.storage);
+        TransferDestination {
+            name: folder.name.clone(),
             overwrite: OverwriteRule::Rename,
-            ..TransferDestination::new(storage.clone(), archive.path.clone())
-        })
+            ..TransferDestination::new(storage.clone(), folder.path.clone())
+        }
+    }
+
+    /// Returns the steps of the transfer and of its destinations.
+    pub fn all_steps(&self) -> impl Iterator<Item = &Step> {
+        (self.steps.iter()).chain(self.destinations.iter().flat_map(|destination| &destination.steps))
+    }
+
+    /// Returns whether files are taken in batches.
+    pub fn has_batches(&self) -> bool {
+        self.batch != TransferBatch::default() || self.destinations.iter().any(TransferDestination::has_batch_marker)
     }
 
     /// Returns whether `other` is the same transfer, apart from being paused or not.
@@ -181,6 +221,28 @@ impl Transfer {
             ("destinations", "must be empty with `mode: retention`")
         } else if is_retention && !self.steps.is_empty() {
             ("steps", "must be empty with `mode: retention`")
+        } else if is_retention && self.has_batches() {
+            ("batch", "must be empty with `mode: retention`")
+        } else if self.source.strict_order && self.has_batches() {
+            (
+                "source.strict_order",
+                "cannot be combined with batches, which are delivered one after the other",
+            )
+        } else if self.batch.zip.is_some() && self.error_folder.is_some() {
+            (
+                "error_folder",
+                "cannot be combined with `batch.zip`; a failed batch stays in the source",
+            )
+        } else if self.batch.zip.is_some()
+            && self
+                .destinations
+                .iter()
+                .any(|to| to.include.len() + to.exclude.len() > 0)
+        {
+            (
+                "batch.zip",
+                "gives every destination the same files; remove their filters, or use one transfer for each",
+            )
         } else if is_retention && !has_min_age {
             ("source.min_age", "is required with `mode: retention`, such as 30d")
         } else if is_retention && self.after == AfterDelivery::Keep {
@@ -189,6 +251,10 @@ impl Transfer {
             ("archive", "is required with `after: archive`")
         } else if self.after != AfterDelivery::Archive && self.archive.is_some() {
             ("archive", "requires `after: archive`")
+        } else if self.after == AfterDelivery::Rename && self.rename.is_none() {
+            ("rename", "is required with `after: rename`, such as `{name}.sent`")
+        } else if self.after != AfterDelivery::Rename && self.rename.is_some() {
+            ("rename", "requires `after: rename`")
         } else {
             return Ok(());
         };
@@ -219,23 +285,45 @@ Examples:
     fn validate(&mut self) -> Result<(), FieldError> {
         self.validate_mode()?;
         let pattern = self.source.validate().map_err(|error| error.within("source"))?;
+        self.validate_dates()?;
+        self.batch.validate().map_err(|error| error.within("batch"))?;
+        if let Some(rename) = &self.rename {
+            let template = NameTemplate::parse(rename, None).map_err(|error| FieldError::new("rename", error))?;
+            if !template.uses_name() || !template.needs_no_delivery() || !is_recognizable(rename) {
+                let reason = "must have the file's name and fixed text at its start or end, such as `{name}.sent`; \
+                              use `archive` for another folder";
+                return Err(FieldError::new("rename", reason));
+            }
+        }
         self.trigger.validate().map_err(|error| error.within("trigger"))?;
         for (index, destination) in self.destinations.iter().enumerate() {
             let field = format!("destinations[{index}]");
             destination
                 .validate(pattern.as_ref())
                 .map_err(|error| error.within(&field))?;
-            if self.destinations[..index]
-                .iter()
-                .any(|other| other.has_same_names(destination))
-            {
+            if self.destinations[..index].iter().any(|other| {
+                other.has_same_names(destination)
+                    && (&other.include, &other.exclude) == (&destination.include, &destination.exclude)
+            }) {
                 return Err(FieldError::new(field, "repeats an earlier destination"));
             }
         }
-        if let Some(archive) = self.archive_destination() {
-            archive
-                .validate(pattern.as_ref())
-                .map_err(|error| error.within("archive"))?;
+        for (field, folder) in [
+            ("archive", self.archive_destination()),
+            ("error_folder", self.error_destination()),
+        ] {
+            let Some(name) = folder.and_then(|folder| folder.name) else {
+                continue;
+            };
+            let invalid = |reason: &dyn ToString| FieldError::new("name", reason.to_string()).within(field);
+            if !NameTemplate::parse(&name, pattern.as_ref())
+                .map_err(|error| invalid(&error))?
+                .needs_no_delivery()
+            {
+                return Err(invalid(
+                    &"cannot use `{seq}`, `{uuid}` or `{sender}`; a name that is taken is numbered",
+                ));
+            }
         }
         for (index, deadline) in self.deadlines.iter().enumerate() {
             let field = format!("deadlines[{index}]");

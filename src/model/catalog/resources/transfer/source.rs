@@ -16,13 +16,13 @@ use crate::units::{ByteSize, TimeSpan};
 pub struct TransferSource {
     /// The storage.
     pub storage: Ref<Storage>,
-    /// The folder within the storage.
+    /// The folder within the storage. It can contain dates, such as `/out/{date:%Y%m%d}`.
     #[serde(default)]
     pub path: VirtualPath,
     /// Also take the files in subfolders.
     #[serde(default)]
     pub recursive: bool,
-    /// Only files whose name matches one of these globs, such as `*.pdf`. Case is ignored.
+    /// Only files whose name matches one of these globs, such as `*.pdf` or `sales-{date-1d:%Y%m%d}.csv`. Case is ignored.
     #[serde(
         default,
         serialize_with = "serialize_patterns",
@@ -62,8 +62,13 @@ pub struct TransferSource {
     #[serde(default = "default_stable_for")]
     #[schemars(extend("x-max" = "1d"))]
     pub stable_for: TimeSpan,
+    /// The time after its arrival for which a file stays in the source, so that its client can check it or set its
+    /// attributes. It does not delay the delivery.
+    #[serde(default = "default_stable_for")]
+    #[schemars(extend("x-max" = "1m"))]
+    pub linger: TimeSpan,
     /// Take a file only when this file exists next to it: `{name}.done`, `{stem}.ok`, or a fixed name such as `READY`
-    /// for the whole folder. Markers are not delivered.
+    /// for the whole folder. A marker covers the files that were there before it, and is not delivered.
     #[serde(default)]
     #[schemars(length(min = 1, max = 255))]
     pub marker: Option<String>,
@@ -92,7 +97,19 @@ pub enum FileOrder {
     Name,
 }
 
+/// Returns whether a template yields names in the same folder that have fixed text at their start or end.
+pub(super) fn is_recognizable(template: &str) -> bool {
+    !(template.contains(['/', '*']) || template.starts_with('{') && template.ends_with('}'))
+}
+
 impl TransferSource {
+    /// Returns the part of `path` before its first date.
+    pub fn fixed_path(&self) -> VirtualPath {
+        let mut folders = std::iter::successors(Some(self.path.clone()), VirtualPath::parent);
+        let is_fixed = |folder: &VirtualPath| !folder.as_bytes().windows(5).any(|part| part == b"{date");
+        folders.find(is_fixed).unwrap_or_default()
+    }
+
     /// Compiles `regex`, which is matched against the path below the folder, without a leading slash.
     ///
     /// # Errors
@@ -106,6 +123,10 @@ impl TransferSource {
     pub(super) fn validate(&self) -> Result<Option<Pattern>, FieldError> {
         validate_patterns("include", &self.include)?;
         validate_patterns("exclude", &self.exclude)?;
+        if let Some(index) = (self.include.iter()).position(|pattern| pattern.source().starts_with(".argosy-")) {
+            let reason = "can never match, because Argosy reserves the names that start with `.argosy-`";
+            return Err(FieldError::new(format!("include[{index}]"), reason));
+        }
         if self.max_age.is_some() && self.min_age >= self.max_age {
             return Err(FieldError::new("max_age", "must be greater than `min_age`"));
         }
@@ -113,9 +134,8 @@ impl TransferSource {
             return Err(FieldError::new("max_size", "must not be less than `min_size`"));
         }
         if let Some(marker) = &self.marker {
-            NameTemplate::parse(marker, None).map_err(|error| FieldError::new("marker", error))?;
-            // Markers are recognized by the text at their start or end.
-            if marker.contains('/') || marker.contains("{date") || marker.starts_with('{') && marker.ends_with('}') {
+            let template = NameTemplate::parse(marker, None).map_err(|error| FieldError::new("marker", error))?;
+            if !template.uses_only_name() || !is_recognizable(marker) {
                 let reason = "must be the name of another file in the same folder, such as `{name}.done` or `READY`";
                 return Err(FieldError::new("marker", reason));
             }

@@ -25,7 +25,9 @@ pub enum Step {
     Zip(ZipStep),
     /// Replace a ZIP archive by the files in it.
     Unzip(UnzipStep),
-    /// Run a script that can read the file, and can reject it.
+    /// Convert the character set or the line endings of a text file.
+    Convert(ConvertStep),
+    /// Run a script that can read the file, and can reject it or replace its content.
     Script(ScriptStep),
 }
 
@@ -40,6 +42,7 @@ impl Step {
             Self::PgpVerify(_) => "pgp-verify",
             Self::Zip(_) => "zip",
             Self::Unzip(_) => "unzip",
+            Self::Convert(_) => "convert",
             Self::Script(_) => "script",
         }
     }
@@ -150,10 +153,90 @@ pub struct UnzipStep {
     pub max_ratio: u32,
 }
 
+/// Converts a text file. A file with a character that is invalid in `from` or missing in `to` is rejected.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct ConvertStep {
+    /// The character set of the file. If only `to` is set, UTF-8. Without both, only line endings are converted.
+    pub from: Option<Charset>,
+    /// The character set to convert to. If only `from` is set, UTF-8.
+    pub to: Option<Charset>,
+    /// What each line ends with afterwards. By default, line endings are converted like other characters.
+    pub line_ending: Option<LineEnding>,
+}
+
+/// A character set.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum Charset {
+    /// UTF-8.
+    #[serde(rename = "utf-8")]
+    Utf8,
+    /// UTF-16, little-endian, as on Windows.
+    #[serde(rename = "utf-16le")]
+    Utf16Le,
+    /// UTF-16, big-endian.
+    #[serde(rename = "utf-16be")]
+    Utf16Be,
+    /// ASCII.
+    #[serde(rename = "us-ascii")]
+    Ascii,
+    /// Latin-1.
+    #[serde(rename = "iso-8859-1")]
+    Latin1,
+    /// Latin-9.
+    #[serde(rename = "iso-8859-15")]
+    Latin9,
+    /// Western European Windows.
+    #[serde(rename = "windows-1252")]
+    Windows1252,
+    /// EBCDIC for the US and Canada.
+    #[serde(rename = "ibm037")]
+    Ibm037,
+    /// EBCDIC for Germany and Austria.
+    #[serde(rename = "ibm273")]
+    Ibm273,
+    /// EBCDIC for the UK.
+    #[serde(rename = "ibm285")]
+    Ibm285,
+    /// EBCDIC for France.
+    #[serde(rename = "ibm297")]
+    Ibm297,
+    /// International EBCDIC.
+    #[serde(rename = "ibm500")]
+    Ibm500,
+    /// The EBCDIC of z/OS UNIX.
+    #[serde(rename = "ibm1047")]
+    Ibm1047,
+    /// `ibm037` with the euro sign.
+    #[serde(rename = "ibm1140")]
+    Ibm1140,
+    /// `ibm273` with the euro sign.
+    #[serde(rename = "ibm1141")]
+    Ibm1141,
+    /// `ibm500` with the euro sign.
+    #[serde(rename = "ibm1148")]
+    Ibm1148,
+}
+
+/// The end of a line.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum LineEnding {
+    /// LF, as on Unix.
+    Lf,
+    /// CR and LF, as on Windows.
+    Crlf,
+    /// NEL, which is 0x15 in EBCDIC, as on z/OS.
+    Nel,
+}
+
 /// Runs a script for a file.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ScriptStep {
     /// The script, which can read the file at ARGOSY_FILE. Exit code 65 rejects the file; other failures are retried.
     pub script: Ref<Script>,
+    /// Replace the content by the script's standard output.
+    #[serde(default)]
+    pub replace: bool,
 }

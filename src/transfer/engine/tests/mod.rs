@@ -1,5 +1,9 @@
 //! Tests of the engine against POSIX folders. The replicated state is a map whose commits a test can intercept.
 
+mod jobs;
+mod partner;
+mod server;
+
 use std::collections::BTreeMap;
 use std::fs;
 
@@ -16,6 +20,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::task::JoinHandle;
 
+use self::server::Server;
 use super::*;
 use crate::steps::PipelineParts;
 
@@ -59,6 +64,15 @@ impl StateStore for MapStore {
         } else {
             Err("injected".into())
         }
+    }
+}
+
+struct Alice;
+
+#[async_trait]
+impl Senders for Alice {
+    async fn find(&self, _: &Name, _: &VirtualPath, _: UnixMillis) -> Result<Option<String>, StateError> {
+        Ok(Some("alice".to_owned()))
     }
 }
 
@@ -131,6 +145,11 @@ async fn run_once(run: &TransferRun) -> RunSummary {
 
 impl Fixture {
     fn new(fields: Value) -> Self {
+        Self::with_servers(fields, &[], Clock::system())
+    }
+
+    /// Adds a remote storage for each of `servers`, with its name and its settings.
+    fn with_servers(fields: Value, servers: &[(&str, &Server, Value)], clock: Clock) -> Self {
         Faults::skip_fsync();
         let folder = tempfile::tempdir().unwrap();
         fs::create_dir_all(folder.path().join("files/in")).unwrap();
@@ -140,6 +159,16 @@ impl Fixture {
                 name(storage),
                 object(storage, Storage::in_folder(folder.path().join(storage))),
             );
+        }
+        let mut by_name = BTreeMap::new();
+        for (storage, server, settings) in servers {
+            let mut spec = json!({"type": "sftp", "host": storage, "username": "partner"});
+            spec.as_object_mut()
+                .unwrap()
+                .extend(settings.as_object().unwrap().clone());
+            view.storages
+                .insert(name(storage), object(storage, serde_json::from_value(spec).unwrap()));
+            by_name.insert(name(storage), Server::clone(server));
         }
         let (view, events) = (Arc::new(Mutex::new(Arc::new(view))), Arc::new(Mutex::new(Vec::new())));
         let (current, recorded) = (view.clone(), events.clone());
@@ -153,12 +182,17 @@ impl Fixture {
             unsealer: Arc::new(|_, sealed| Box::pin(async { Ok(sealed.into()) })),
             record: record.clone(),
         });
+        let vfs = Vfs::new(views.clone(), clock.clone(), Journal::default(), 1);
+        vfs.set_remote_factory(Box::new(move |storage, environment| {
+            by_name[&storage.name].backend(&storage.spec, environment)
+        }));
         let node = Arc::new(TransferNode {
             cluster: "test".to_owned(),
-            vfs: Vfs::new(views.clone(), Clock::system(), Journal::default(), 1),
+            vfs,
+            senders: Arc::new(Alice),
             views,
             revisions,
-            clock: Clock::system(),
+            clock,
             pipeline: pipeline.unwrap(),
             spool_dir,
             undelivered_dir: folder.path().join("undelivered"),
@@ -190,6 +224,9 @@ impl Fixture {
             .as_object_mut()
             .unwrap()
             .extend(fields.as_object().unwrap().clone());
+        if self.spec["source"]["linger"].is_null() {
+            self.spec["source"]["linger"] = "0".into();
+        }
         let mut view = View::clone(&self.view.lock());
         view.revision += 1;
         let spec: Transfer = serde_json::from_value(self.spec.clone()).unwrap();
@@ -208,6 +245,8 @@ impl Fixture {
 
     fn start_with(&mut self, intercept: Intercept) -> Running {
         self.token += 1;
+        // The commit of the secret is not one of those that tests count.
+        self.rows.lock().insert(SECRET_KEY.to_owned(), "1".to_owned());
         let store = Box::new(MapStore(self.rows.clone(), intercept.into()));
         let (run, work) = TransferRun::new(self.node.clone(), name("t"), self.token, store);
         (run, tokio::spawn(work))
@@ -479,6 +518,7 @@ async fn file_that_a_former_owner_has_set_aside_is_delivered() {
     let mut fixture = Fixture::new(json!({"trigger": {"manual": true}}));
     fixture.write("files/in/a", "1");
     let (run, _work) = fixture.start();
+    eventually("the start", || !run.report().busy).await;
     let endpoint = run.endpoint(&(fixture.node.views)(), &name("files")).unwrap();
     SourcePath::new(run.endpoints.clone(), endpoint, path("/in/a"), Disposal::Delete)
         .set_aside()
@@ -506,8 +546,8 @@ async fn kept_file_is_not_sent_again_when_its_client_sets_the_time() {
     let mut fixture = Fixture::new(json!({"after": "keep", "trigger": {"manual": true}}));
     fixture.write("files/in/a", "1");
     let (run, _work) = fixture.start();
-    // A later time or other content is a new version.
-    for (content, hours, expected) in [(None, 0, 1), (None, -1, 0), (None, 2, 1), (Some("2"), -1, 1)] {
+    // A client's clock may be ahead.
+    for (content, hours, expected) in [(None, 0, 1), (None, -1, 0), (None, 2, 0), (Some("2"), -1, 1)] {
         if let Some(content) = content {
             fs::write(fixture.path("files/in/a"), content).unwrap();
         }
@@ -565,7 +605,7 @@ async fn retention_spares_a_file_that_was_written_after_the_scan() {
     version.modified = arrived;
     run.push(
         FileKey::new(&name("files"), &path),
-        Work::Deliver(SourceFile { path, version, arrived }),
+        Work::Deliver(SourceFile::with_version(path, version, arrived)),
     );
     run_once(&run).await;
     assert_eq!(fixture.read("files/in"), ["a=1"]);

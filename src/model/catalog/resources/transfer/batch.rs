@@ -1,0 +1,46 @@
+//! The files that a transfer takes together.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::catalog::fields::{FilePattern, deserialize_patterns, serialize_patterns, validate_patterns};
+use crate::catalog::limits::MAX_FILE_PATTERNS;
+use crate::catalog::{FieldError, NameTemplate, Pattern};
+
+/// Maximum number of files in a batch. Further files form the next one.
+pub const MAX_BATCH_FILES: usize = 10_000;
+
+/// What a transfer waits for before it takes all files that are ready as one batch.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct TransferBatch {
+    /// Wait until a file is ready for each of these globs, which can contain dates.
+    #[serde(serialize_with = "serialize_patterns", deserialize_with = "deserialize_patterns")]
+    #[schemars(with = "Vec<FilePattern>", length(max = MAX_FILE_PATTERNS))]
+    pub names: Vec<Pattern>,
+    /// Wait until this many files are ready.
+    #[schemars(range(min = 1, max = MAX_BATCH_FILES))]
+    pub min_files: Option<u32>,
+    /// Deliver each batch as one ZIP archive with this name, such as `orders-{date:%Y%m%d-%H%M%S}.zip`. Steps and
+    /// destinations then see the archive.
+    #[schemars(length(min = 1, max = 255))]
+    pub zip: Option<String>,
+}
+
+impl TransferBatch {
+    pub(super) fn validate(&self) -> Result<(), FieldError> {
+        validate_patterns("names", &self.names)?;
+        let Some(zip) = &self.zip else { return Ok(()) };
+        let name = NameTemplate::expand_dates(zip, &jiff::ZonedDateTime::UNIX_EPOCH);
+        if name
+            .map_err(|error| FieldError::new("zip", error))?
+            .contains(['/', '{', '}'])
+            || zip.starts_with('.')
+        {
+            let reason =
+                "must be a file name whose only placeholders are dates; the `name` of a destination allows others";
+            return Err(FieldError::new("zip", reason));
+        }
+        Ok(())
+    }
+}

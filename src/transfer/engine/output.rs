@@ -1,0 +1,552 @@
+//! The destinations of an attempt as the delivery protocol sees them: which files each gets, and under which names.
+
+use std::io;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use argosy_delivery::{Completion, Content, Destinations, Fault, FaultKind, InDoubt, Outputs, Probe, Source, Step};
+use argosy_events::{Event, TransferredFile};
+use argosy_model::catalog::{AfterDelivery, InDoubtRule, MarkerContent, NameTemplate, OverwriteRule};
+use argosy_model::clock::UnixMillis;
+use argosy_model::path::VirtualPath;
+use argosy_storage::PrefixHash;
+use bytes::Bytes;
+use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
+
+use super::attempt::{Attempt, OutputFile, json_length, step_fault};
+use super::config::Route;
+use super::ledger::Published;
+use super::queue::Dependency;
+use crate::copy;
+use crate::endpoint::{Destination, Handle, OrFault};
+use crate::select::{NameContext, SourceFile, short_hash};
+use crate::steps::{StepError, StepOutputs};
+
+/// The bytes of a record that the paths of its handles may take. A record that is too large would stop the transfer.
+const MAX_HANDLE_PATH_BYTES: usize = 20 * 1024;
+/// The bytes of a record that the list for the script after the delivery may take.
+const MAX_DELIVERED_BYTES: usize = 8 * 1024;
+/// How often and at which interval the sender of an announced file is looked for. Its event may come from another node.
+const SENDER_ATTEMPTS: u32 = 50;
+const SENDER_INTERVAL: Duration = Duration::from_millis(100);
+/// How much earlier than a file's last change its arrival may have been recorded, in milliseconds.
+const SENDER_MARGIN_MILLIS: i64 = 2_000;
+
+/// One of the files that a destination gets.
+enum Output {
+    /// The file with this number among those that the steps yield.
+    File(usize),
+    /// The marker of the previous output.
+    FileMarker,
+    BatchMarker,
+}
+
+fn failed(error: impl ToString) -> Fault {
+    Fault::new(FaultKind::Failed, error)
+}
+
+/// Returns the line of `sha256sum` for `file`, whose path is given without its first `depth` components.
+fn checksum_line(file: &Published, depth: usize) -> Result<Vec<u8>, Fault> {
+    let unknown = || {
+        Fault::new(
+            FaultKind::Permanent,
+            format!("the checksum of {} is unknown; skip the file", file.path),
+        )
+    };
+    let name = file.path.components().skip(depth).collect::<Vec<_>>().join(&b'/');
+    let escape = |byte: &u8| match byte {
+        b'\\' | b'\n' | b'\r' => byte.escape_ascii().collect(),
+        _ => vec![*byte],
+    };
+    let escaped: Vec<u8> = name.iter().flat_map(escape).collect();
+    let flag = if escaped == name { "" } else { "\\" };
+    Ok([
+        flag.as_bytes(),
+        file.sha256.as_ref().ok_or_else(unknown)?.as_bytes(),
+        b"  ",
+        &escaped,
+        b"\n",
+    ]
+    .concat())
+}
+
+impl Attempt<'_> {
+    fn describe_output(&self, handle: &Handle) -> TransferredFile {
+        let file = self.describe(Some((&handle.storage, &handle.path)));
+        match handle.sha256.clone() {
+            Some(sha256) => TransferredFile {
+                size: handle.size,
+                sha256: Some(sha256),
+                ..file
+            },
+            None => file,
+        }
+    }
+
+    fn record_skipped(&self, file: TransferredFile) {
+        let reason = "a file of that name exists at the destination".to_owned();
+        (self.run.node.record)(Event::TransferSkipped { file, reason });
+    }
+
+    fn route(&self, key: &str) -> Result<&Route, Fault> {
+        let route = self.config.routes.iter().find(|route| route.key == key);
+        route.ok_or_else(|| failed("the destination does not exist"))
+    }
+
+    fn destination(&self, key: &str, is_marker: bool) -> Result<Destination<'_>, Fault> {
+        let route = self.route(key)?;
+        let endpoint = self.config.endpoints.get(route.spec.storage.name());
+        let endpoint = endpoint.ok_or_else(|| failed("the storage of the destination does not exist"))?;
+        if is_marker {
+            return Ok(Destination::new(&self.run.endpoints, endpoint, &route.marker_spec));
+        }
+        let modified = self.file.version.modified;
+        Ok(Destination {
+            source: Some(&self.source).filter(|_| !self.is_batch()),
+            deletes_source: self.config.spec.after == AfterDelivery::Delete,
+            modified: (route.spec.preserve_time && modified.0 != 0).then_some(modified),
+            ..Destination::new(&self.run.endpoints, endpoint, &route.spec)
+        })
+    }
+
+    /// Returns whether the record is that of a batch whose files have their own.
+    fn has_only_markers(&self) -> bool {
+        self.batch.as_ref().is_some_and(|batch| !batch.is_archive)
+    }
+
+    /// Returns the outputs for `route` in order, of which the steps yield `files`.
+    fn layout(&self, route: &Route, files: usize) -> impl Iterator<Item = Output> {
+        let file_marker = || route.has_file_markers().then_some(Output::FileMarker);
+        let batch_marker = (self.is_batch() && route.has_batch_marker()).then_some(Output::BatchMarker);
+        (0..files)
+            .flat_map(move |number| std::iter::once(Output::File(number)).chain(file_marker()))
+            .chain(batch_marker)
+    }
+
+    fn output(&self, route: &Route, index: u32) -> Result<Output, Fault> {
+        let files = self.outputs.lock().get(&route.key).map_or(0, Vec::len);
+        self.layout(route, files)
+            .nth(index as usize)
+            .ok_or_else(|| failed("the output does not exist"))
+    }
+
+    /// Returns the name and the content of a file that [`outputs`](Destinations::outputs) has found for `route`.
+    fn output_file(&self, route: &Route, number: usize) -> Result<OutputFile, Fault> {
+        let file = self
+            .outputs
+            .lock()
+            .get(&route.key)
+            .and_then(|files| files.get(number).cloned());
+        file.ok_or_else(|| failed("the output does not exist"))
+    }
+
+    /// Copies the file to the node's disk as the input of steps.
+    async fn spool(&self, content: copy::Content) -> Result<StepOutputs, StepError> {
+        let (view, chunks) = (
+            (self.run.node.views)(),
+            content.stream().map_err(io::Error::other).boxed(),
+        );
+        self.run
+            .node
+            .pipeline
+            .run(&self.step_source(&view, content.size()), &[], chunks)
+            .await
+    }
+
+    /// Runs the steps of the transfer, after putting the files of a batch into their archive.
+    async fn run_common_steps(&self, content: Content<'_>) -> Result<StepOutputs, Fault> {
+        // The slot is kept for as long as the outputs take space on the node's disk.
+        self.take_slot().await?;
+        self.check_available(&Dependency::Steps)?;
+        let (view, pipeline) = ((self.run.node.views)(), &self.run.node.pipeline);
+        let source = self.step_source(&view, self.file.version.size);
+        let result = async {
+            let unreadable = |fault| StepError::Source(io::Error::other::<Fault>(fault));
+            let input = if let Some(batch) = &self.batch {
+                let mut files = Vec::new();
+                for member in &batch.members {
+                    let attempt = Attempt::for_member(self.run, self.config, self.source.location().0, member);
+                    let spooled = attempt.spool(attempt.own_content().await.map_err(unreadable)?).await?;
+                    let name = self.config.namer().relative_path(&member.file).to_vec();
+                    files.extend(
+                        spooled
+                            .files
+                            .into_iter()
+                            .map(|file| (name.clone(), member.file.version.modified, file)),
+                    );
+                }
+                pipeline.bundle(&source, files).await?
+            } else {
+                let content = self.source.content(content).map_err(unreadable)?;
+                self.spool(content.repeatable().await.map_err(unreadable)?).await?
+            };
+            pipeline.apply(&source, &self.config.spec.steps, input).await
+        };
+        let result = result.await;
+        if !matches!(result, Err(StepError::Unavailable(_) | StepError::Source(_))) {
+            self.run.note_available(&Dependency::Steps);
+        }
+        self.watch(Dependency::Steps, source.storage, result.map_err(step_fault))
+    }
+
+    /// Returns the names and the contents of the files for `route`.
+    async fn files(&self, route: &Route, content: Content<'_>) -> Result<Vec<OutputFile>, Fault> {
+        if self.is_batch() && self.batch.is_none() {
+            return Err(Fault::new(FaultKind::Changed, "the batch has been closed"));
+        } else if self.has_only_markers() {
+            return Ok(Vec::new());
+        } else if !self.is_batch() && self.config.spec.steps.is_empty() && route.spec.steps.is_empty() {
+            let (name, content) = (self.file.name().to_vec(), self.source.content(content)?);
+            return Ok(vec![OutputFile { name, content }]);
+        }
+        // These run once for all destinations, but a file that has moved can be read under its other name.
+        let run_steps = || async move {
+            match self.run_common_steps(content).boxed().await {
+                Err(fault) if fault.kind == FaultKind::Changed => Err(fault),
+                result => Ok(result),
+            }
+        };
+        let common = self.common_outputs.get_or_try_init(run_steps).await?.clone()?;
+        let view = (self.run.node.views)();
+        let source = self.step_source(&view, self.file.version.size);
+        let own = self
+            .run
+            .node
+            .pipeline
+            .apply(&source, &route.spec.steps, common)
+            .boxed()
+            .await;
+        let own = self.watch(
+            Dependency::Destination(route.key.clone()),
+            route.spec.storage.name(),
+            own.map_err(step_fault),
+        )?;
+        let files = own.files.into_iter().map(|file| OutputFile {
+            name: file.name.as_bytes().to_vec(),
+            content: copy::Content::local(file.size(), move |offset| file.read(offset)),
+        });
+        Ok(files.collect())
+    }
+
+    /// Returns the account that has uploaded the file, or else the name of the source storage.
+    async fn find_sender(&self) -> Result<String, Fault> {
+        let (endpoint, path) = self.source.location();
+        let (storage, is_announced) = (&endpoint.storage().name, self.info.lock().is_announced);
+        // A client can set an earlier modification time, and a later change time by doing so.
+        let changed = crate::endpoint::file_attributes(endpoint, path)
+            .or_fault(endpoint)
+            .await?;
+        let changed = changed.map_or(UnixMillis(0), |found| found.changed.min(self.file.arrived));
+        let since = UnixMillis(changed.0 - SENDER_MARGIN_MILLIS - self.config.spec.source.linger.signed_millis());
+        for _ in 0..SENDER_ATTEMPTS {
+            match self.run.node.senders.find(storage, path, since).await {
+                Ok(Some(sender)) => return Ok(sender),
+                Ok(None) if !is_announced => break,
+                Ok(None) | Err(_) => tokio::time::sleep(SENDER_INTERVAL).await,
+            }
+        }
+        Ok(storage.to_string())
+    }
+
+    /// Returns the path of the file with this number and name at `route`.
+    async fn file_target(&self, route: &Route, number: usize, name: &[u8]) -> Result<VirtualPath, Fault> {
+        let mut context = NameContext::at(self.run.node.clock.now());
+        context.sequence = self
+            .info
+            .lock()
+            .sequences
+            .get(&route.key)
+            .map_or(0, |first| first + number as u64);
+        if route.name.as_ref().is_some_and(NameTemplate::uses_sender) {
+            context.sender = self.sender.get_or_try_init(|| self.find_sender().boxed()).await?;
+        }
+        // An archive is named as if it were in the source folder.
+        let path = self
+            .config
+            .spec
+            .source
+            .path
+            .join(self.file.name())
+            .ok()
+            .filter(|_| self.is_batch());
+        let file = SourceFile {
+            path: path.unwrap_or_else(|| self.file.path.clone()),
+            ..self.file.clone()
+        };
+        let target = self.config.target(&route.spec, &file, name, context)?;
+        if (route.marker.as_ref()).is_some_and(|marker| marker.may_yield(target.file_name().unwrap_or_default())) {
+            let message =
+                format!("{target} has the name of a marker, which could replace it; exclude or rename the file");
+            return Err(Fault::new(FaultKind::Permanent, message));
+        }
+        Ok(target)
+    }
+
+    /// Returns the files that a marker follows, and the folder of the marker.
+    async fn marked_files(&self, route: &Route, marker: &Output) -> Result<(Vec<Published>, VirtualPath), Fault> {
+        if let Output::BatchMarker = marker {
+            let folder = self
+                .config
+                .namer()
+                .folder(&route.spec, self.run.node.clock.now())
+                .map_err(failed)?;
+            return Ok((self.run.batch_outputs(&route.key).await.map_err(failed)?, folder));
+        }
+        let file = self.info.lock().unmarked.get(&route.key).cloned();
+        let folder = file.as_ref().and_then(|file| file.path.parent()).unwrap_or_default();
+        Ok((file.into_iter().collect(), folder))
+    }
+
+    /// Returns the handle of a marker, or `None` if it would follow no file.
+    async fn reserve_marker(&self, route: &Route, marker: &Output) -> Result<Option<Handle>, Fault> {
+        let (files, folder) = self.marked_files(route, marker).await?;
+        let Some((template, file)) = route.spec.marker.as_ref().zip(files.first()) else {
+            return Ok(None);
+        };
+        let (name, now) = (file.path.file_name().unwrap_or_default(), self.run.node.clock.now());
+        let target = self.config.name_in(&folder, template, &self.file, name, now)?;
+        let handle = self.destination(&route.key, true)?.reserve(&target, None).await?;
+        Ok(handle.map(Handle::into_marker))
+    }
+
+    async fn marker_content(&self, route: &Route, marker: &Output) -> Result<copy::Content, Fault> {
+        let mut text = Vec::new();
+        if route.spec.marker_content == MarkerContent::Sha256 {
+            let (files, folder) = self.marked_files(route, marker).await?;
+            for file in &files {
+                text.extend(checksum_line(file, folder.components().count())?);
+            }
+        }
+        let text = Bytes::from(text);
+        Ok(copy::Content::local(text.len() as u64, move |offset| {
+            stream::iter([Ok(text.slice(offset as usize..))]).boxed()
+        }))
+    }
+
+    async fn reserve_file(
+        &self,
+        route: &Route,
+        number: usize,
+        previous: Option<&Handle>,
+    ) -> Result<Option<Handle>, Fault> {
+        let (destination, OutputFile { name, content }) =
+            (self.destination(&route.key, false)?, self.output_file(route, number)?);
+        let target = self.file_target(route, number, &name).await?;
+        // A record has two handles for each destination and eight more at most.
+        if json_length(&target) > MAX_HANDLE_PATH_BYTES / (2 * self.config.routes.len() + 8) {
+            let message = "the path at the destination is too long; rename the file";
+            return Err(Fault::new(FaultKind::Permanent, message));
+        }
+        destination.check_not_source(&target, self.file.version.size).await?;
+        let handle = destination.reserve(&target, previous).await?;
+        if handle.is_none() {
+            if destination.deletes_source {
+                self.take_slot().await?;
+                let extend = async |mut hash: PrefixHash, data: Bytes| {
+                    hash.extend(&data);
+                    Ok(hash)
+                };
+                let hash = content.stream().try_fold(PrefixHash::default(), extend).await?;
+                destination
+                    .check_skippable(&target, hash.length(), &hash.finish())
+                    .await?;
+            }
+            self.record_skipped(self.describe(Some((route.spec.storage.name(), &target))));
+        }
+        Ok(handle)
+    }
+
+    async fn write_output(&self, route: &Route, index: u32, handle: &Handle) -> Result<Handle, Fault> {
+        let destination = self.destination(&route.key, handle.is_marker)?;
+        let mut content = match self.output(route, index)? {
+            Output::File(number) => self.output_file(route, number)?.content,
+            marker => self.marker_content(route, &marker).await?,
+        };
+        if self.source.storage().ignores_sizes() {
+            content = content.repeatable().await?;
+        }
+        self.progress.size.store(content.size(), Ordering::Relaxed);
+        self.progress.copied.store(0, Ordering::Relaxed);
+        *self.quota.lock() = None;
+        let (endpoint, replace) = (
+            destination.endpoint,
+            destination.spec.overwrite == OverwriteRule::Replace,
+        );
+        let quota = endpoint
+            .hold_quota(&handle.path, content.size(), replace)
+            .or_fault(endpoint)
+            .await?;
+        let written = destination.write(handle, &content, &self.progress.copied).await?;
+        *self.quota.lock() = Some(quota).filter(|_| !handle.is_direct());
+        Ok(written)
+    }
+}
+
+impl Destinations for Attempt<'_> {
+    type Handle = Handle;
+
+    fn keys(&self) -> Vec<String> {
+        let routes = self.config.routes.iter();
+        let takes = |route: &&Route| {
+            if self.has_only_markers() {
+                route.has_batch_marker()
+            } else {
+                route.spec.takes(self.file.name())
+            }
+        };
+        let keys: Vec<_> = routes.filter(takes).map(|route| route.key.clone()).collect();
+        // An edit has left the file without a destination. It must fail instead of counting as delivered.
+        if keys.is_empty() && !self.config.routes.is_empty() && !self.has_only_markers() {
+            return vec![String::new()];
+        }
+        keys
+    }
+
+    fn in_doubt(&self, key: &str) -> InDoubt {
+        match self.route(key).map(|route| route.spec.in_doubt) {
+            Ok(InDoubtRule::Resend) => InDoubt::Resend,
+            Ok(InDoubtRule::AssumeDelivered) => InDoubt::AssumeDelivered,
+            Ok(InDoubtRule::Hold) | Err(_) => InDoubt::Hold,
+        }
+    }
+
+    async fn outputs(&self, key: &str, content: Content<'_>) -> Result<Outputs, Fault> {
+        let unmatched = |_| Fault::new(FaultKind::Permanent, "the file matches the filter of no destination");
+        let route = self.route(key).map_err(unmatched)?;
+        self.check_available(&Dependency::Destination(key.to_owned()))?;
+        // The outputs of the previous destination take space on the node's disk.
+        self.outputs.lock().clear();
+        let files = self.files(route, content).boxed().await?;
+        let names: Vec<_> = files
+            .iter()
+            .map(|file| file.name.strip_prefix(b"/").unwrap_or(&file.name))
+            .collect();
+        let (count, digest) = (
+            self.layout(route, files.len()).count() as u32,
+            short_hash(&names.join(&0)),
+        );
+        if route.name.as_ref().is_some_and(NameTemplate::uses_sequence) && !self.info.lock().sequences.contains_key(key)
+        {
+            let first = self.run.take_sequence(&route.sequence_key, files.len() as u32).await;
+            self.info.lock().sequences.insert(key.to_owned(), first);
+        }
+        self.outputs.lock().insert(key.to_owned(), files);
+        Ok(Outputs { count, digest })
+    }
+
+    async fn reserve(&self, key: &str, index: u32, previous: Option<&Handle>) -> Result<Option<Handle>, Fault> {
+        let route = self.route(key)?;
+        let reserved = match self.output(route, index)? {
+            Output::File(number) => self.reserve_file(route, number, previous).boxed().await,
+            marker => self.reserve_marker(route, &marker).boxed().await,
+        };
+        match self.watch(
+            Dependency::Destination(key.to_owned()),
+            route.spec.storage.name(),
+            reserved,
+        ) {
+            // Every file that is recorded as being written under its final name is in doubt after a crash.
+            Ok(Some(handle)) if handle.is_direct() => self.take_slot().await.map(|()| Some(handle)),
+            // A file that has been withdrawn is not worth retrying.
+            Err(fault) if fault.kind == FaultKind::Failed && self.version(None).await == Ok(None) => {
+                Err(Fault::new(FaultKind::Changed, fault))
+            }
+            other => other,
+        }
+    }
+
+    fn is_direct(&self, handle: &Handle) -> bool {
+        handle.is_direct()
+    }
+
+    async fn write(&self, key: &str, index: u32, _content: Content<'_>, handle: &Handle) -> Result<Handle, Fault> {
+        let (route, dependency) = (self.route(key)?, Dependency::Destination(key.to_owned()));
+        self.take_slot().await?;
+        let written = match self.check_available(&dependency) {
+            Ok(()) => self.write_output(route, index, handle).boxed().await,
+            Err(outage) => Err(outage),
+        };
+        if !self.common_outputs.initialized() {
+            self.progress.is_moving.store(false, Ordering::Relaxed);
+            *self.slot.lock() = None;
+        }
+        self.watch(dependency, &handle.storage, written)
+    }
+
+    async fn publish(&self, key: &str, handle: &Handle) -> Result<Completion, Fault> {
+        let published = self.destination(key, handle.is_marker)?.publish(handle).boxed().await;
+        *self.quota.lock() = None;
+        self.watch(Dependency::Destination(key.to_owned()), &handle.storage, published)
+    }
+
+    async fn probe(&self, key: &str, handle: &Handle) -> Result<Probe, Fault> {
+        let dependency = Dependency::Destination(key.to_owned());
+        self.check_available(&dependency)?;
+        let probed = self.destination(key, handle.is_marker)?.probe(handle).boxed().await;
+        let probe = self.watch(dependency, &handle.storage, probed)?;
+        let step = self
+            .saved
+            .lock()
+            .as_ref()
+            .and_then(|record| record.destinations.get(key)?.step.clone());
+        if probe == Probe::Unknown && !matches!(step, Some(Step::InDoubt(_))) {
+            let action = match self.in_doubt(key) {
+                InDoubt::Hold => "hold",
+                InDoubt::Resend => "resend",
+                InDoubt::AssumeDelivered => "assume-delivered",
+            };
+            let reason = match (&handle.temporary, &handle.sha256) {
+                (None, _) => "the upload under the final name was interrupted",
+                (_, None) => {
+                    "the temporary file was gone right after its upload; if the server collects each upload, set `temporary_name: none`"
+                }
+                _ => "the temporary file is gone, and there is no matching file under the final name",
+            };
+            let (file, reason) = (self.describe_output(handle), reason.to_owned());
+            (self.run.node.record)(Event::TransferInDoubt { file, action, reason });
+        }
+        Ok(probe)
+    }
+
+    async fn discard(&self, handle: &Handle) -> Result<(), Fault> {
+        let same_storage = self
+            .config
+            .routes
+            .iter()
+            .find(|route| *route.spec.storage.name() == handle.storage);
+        if let Some(route) = same_storage {
+            self.check_available(&Dependency::Destination(route.key.clone()))?;
+        }
+        let Some(endpoint) = self.run.endpoint(&(self.run.node.views)(), &handle.storage) else {
+            return Ok(());
+        };
+        self.run.endpoints.discard(&endpoint, handle).await
+    }
+
+    async fn completed(&self, key: &str, handle: &Handle, completion: Completion) {
+        self.run.note_available(&Dependency::Destination(key.to_owned()));
+        let file = self.describe_output(handle);
+        match completion {
+            Completion::Published => (self.run.node.record)(Event::TransferDelivered { file }),
+            Completion::Skipped => return self.record_skipped(file),
+            Completion::Assumed => {}
+        }
+        let published = Published {
+            path: handle.path.clone(),
+            sha256: handle.sha256.clone(),
+        };
+        match self.route(key) {
+            _ if handle.is_marker => drop(self.info.lock().unmarked.remove(key)),
+            Ok(route) if route.has_file_markers() => drop(self.info.lock().unmarked.insert(key.to_owned(), published)),
+            Ok(route) if route.has_batch_marker() => self.run.note_batch_output(key, &published).await,
+            _ => {}
+        }
+        if self.config.spec.after_script.is_some() {
+            let delivered = &mut self.info.lock().delivered;
+            delivered.push((handle.storage.clone(), handle.path.clone()));
+            if json_length(delivered) > MAX_DELIVERED_BYTES {
+                delivered.pop();
+            }
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! Pulls from and pushes to servers with the quirks in the table of `tests/clients/quirks/serve.py`.
+
+use std::fs;
+use std::io::{BufRead, BufReader};
+use std::path::Path;
+
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+
+use super::{TIMEOUT, await_file, await_names, merge};
+use crate::support::client::python_path;
+use crate::support::process::{self, Process};
+use crate::support::{Cluster, concurrent_guard, eventually};
+
+/// The options that a server's responses do not reveal.
+const UNDETECTABLE: [&str; 2] = ["ascii", "max_connections"];
+
+#[derive(Deserialize)]
+struct Quirk {
+    name: String,
+    r#type: String,
+    port: u16,
+    host_key: Option<String>,
+    options: Map<String, Value>,
+}
+
+/// Creates the storage of `quirk`, and checks that its test names the options that it needs and passes with them.
+fn create_storage(cluster: &Cluster, quirk: &Quirk) {
+    let mut spec = json!({"type": quirk.r#type, "host": "127.0.0.1", "port": quirk.port, "username": "partner", "password": "secret"});
+    merge(
+        &mut spec,
+        quirk
+            .host_key
+            .as_ref()
+            .map_or(json!({"security": "plain"}), |key| json!({"host_keys": [key]})),
+    );
+    let test = |spec: &Value| {
+        cluster
+            .api(0)
+            .put(&format!("/api/v1/storages/{}", quirk.name), spec)
+            .assert_ok();
+        cluster.cli(0, &["storage", "test", &quirk.name, "--write"], b"")
+    };
+    for (option, value) in quirk
+        .options
+        .iter()
+        .filter(|(option, _)| !UNDETECTABLE.contains(&option.as_str()))
+    {
+        let output = test(&spec).combined();
+        assert!(
+            output.contains(&format!("--{} {value}", option.replace('_', "-"))),
+            "{}: {output}",
+            quirk.name
+        );
+    }
+    merge(&mut spec, quirk.options.clone().into());
+    test(&spec).assert_ok();
+}
+
+#[test]
+fn odd_servers_work_as_source_and_as_destination() {
+    let _guard = concurrent_guard();
+    let cluster = Cluster::start(1);
+    let mut command = process::command(python_path());
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients/quirks/serve.py");
+    command.arg("-B").arg(script).arg(cluster.path("servers"));
+    let (_servers, output) = Process::start_with_pipe("quirks", command, &cluster.path("servers.log"));
+    let quirks: Vec<Quirk> = serde_json::from_str(&BufReader::new(output).lines().next().unwrap().unwrap()).unwrap();
+    assert!(quirks.len() >= 30);
+    let large = "0123456789\n".repeat(10_000);
+    let files = [
+        ("a.csv", "a,b\n1,2\n"),
+        ("empty", ""),
+        ("large", &large),
+        ("with space.txt", "text\n"),
+    ];
+
+    for quirk in &quirks {
+        let (name, server) = (&quirk.name, cluster.path(&format!("servers/{}", quirk.name)));
+        fs::create_dir(server.join("in")).unwrap();
+        for folder in [server.join("out"), cluster.path(&format!("files/{name}/push"))] {
+            fs::create_dir_all(&folder).unwrap();
+            files
+                .iter()
+                .for_each(|(file, content)| fs::write(folder.join(file), content).unwrap());
+        }
+        create_storage(&cluster, quirk);
+        let own = |folder: &str| json!({"storage": "files", "path": format!("/{name}/{folder}")});
+        let remote = |path: &str| json!({"storage": name, "path": path});
+        for (direction, mut source, destination) in [
+            ("pull", remote("/out"), own("pull")),
+            ("push", own("push"), remote("/in/new")),
+        ] {
+            merge(&mut source, json!({"stable_for": "0s", "linger": "0s"}));
+            let spec = json!({"source": source, "destinations": [destination], "after": "delete"});
+            cluster
+                .api(0)
+                .put(&format!("/api/v1/transfers/{name}-{direction}"), &spec)
+                .assert_ok();
+        }
+    }
+    for Quirk { name, .. } in &quirks {
+        let (own, server) = (
+            cluster.path(&format!("files/{name}")),
+            cluster.path(&format!("servers/{name}")),
+        );
+        for (direction, source, destination) in [
+            ("pull", server.join("out"), own.join("pull")),
+            ("push", own.join("push"), server.join("in/new")),
+        ] {
+            let transfer = format!("/api/v1/transfers/{name}-{direction}");
+            eventually(&format!("the end of {transfer}"), TIMEOUT, || {
+                let status = cluster.api(0).get(&format!("{transfer}/status")).json();
+                let is_done = status["state"] == "idle" && status["completed"] == files.len();
+                is_done
+                    .then_some(())
+                    .ok_or_else(|| format!("{status} {}", cluster.api(0).get(&format!("{transfer}/files")).json()))
+            });
+            await_names(&source, &[]);
+            await_names(&destination, &files.map(|(file, _)| file));
+            files
+                .iter()
+                .for_each(|(file, content)| await_file(&destination.join(file), content.as_bytes()));
+            // Some servers refuse to list a folder once it is empty.
+            let plan = cluster
+                .api(0)
+                .request("POST", &format!("{transfer}/run?dry_run=true"), &[], b"");
+            assert_eq!(plan.unwrap().assert_ok().json()["note"], Value::Null, "{transfer}");
+        }
+    }
+    assert_eq!(
+        super::search(&cluster, "--type transfer-retrying --type transfer-blocked"),
+        [] as [Value; 0]
+    );
+    cluster.assert_no_panics();
+}
