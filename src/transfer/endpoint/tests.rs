@@ -564,7 +564,12 @@ async fn new_time_alone_is_not_a_new_version_of_a_file_that_was_read() {
     let (version, content) = current_content(&source).await.unwrap();
     read(&content).await.unwrap();
     for (data, is_same) in [("abc", true), ("abd", false)] {
-        fs::write(&file, data).unwrap();
+        // The clock of a file system ticks only every few milliseconds.
+        let changed = || std::os::unix::fs::MetadataExt::ctime_nsec(&fs::metadata(&file).unwrap()) / 1_000_000;
+        let before = changed();
+        while changed() == before {
+            fs::write(&file, data).unwrap();
+        }
         let opened = fs::File::open(&file).unwrap();
         opened.set_modified(std::time::UNIX_EPOCH).unwrap();
         assert_eq!(source.version(None).await.unwrap() == Some(version.clone()), is_same);

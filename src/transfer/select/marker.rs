@@ -36,6 +36,8 @@ pub struct MarkerUse {
     is_expired: bool,
     /// Whether a file has changed after its use. A successor cannot tell that from the times of a remote server.
     is_stale: bool,
+    /// When it was first seen on a remote server, if it has had no file there. A failover must not make it look new.
+    first_seen: Option<UnixMillis>,
 }
 
 /// The uses by [`Marker::id`]. They are replicated, so that a stale marker never looks early.
@@ -106,6 +108,15 @@ impl Selector {
     pub(super) fn expire(&self, id: u64) -> Option<u64> {
         let was_expired = std::mem::replace(&mut self.used_markers.lock().entry(id).or_default().is_expired, true);
         (!was_expired).then_some(id)
+    }
+
+    /// Returns when any run first saw the marker `id`, which has no file. Adds `id` to `changed` if this one is the first.
+    pub(super) fn first_seen(&self, id: u64, by_this_run: UnixMillis, changed: &mut Vec<u64>) -> UnixMillis {
+        let mut markers = self.used_markers.lock();
+        *markers.entry(id).or_default().first_seen.get_or_insert_with(|| {
+            changed.push(id);
+            by_this_run
+        })
     }
 
     /// Notes that a file has changed after the marker `id`. Returns `id` if that is a change, which must be replicated.

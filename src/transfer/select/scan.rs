@@ -200,9 +200,8 @@ impl Selector {
             let first_seen = match self.kind {
                 SourceKind::Own => marker.arrived,
                 _ => {
-                    previous
-                        .look_up(marker.fingerprint(), marker.arrived, self.clock.now())
-                        .first_seen
+                    let seen = previous.look_up(marker.fingerprint(), marker.arrived, self.clock.now());
+                    self.first_seen(self.arrival_id(&marker), seen.first_seen, &mut scan.changed_markers)
                 }
             };
             if self.removes_files && self.is_spent(&marker, first_seen) {
