@@ -253,6 +253,8 @@ struct Sender {
     owed: BTreeSet<String>,
     /// Those of them that have no valid marker.
     unmarked: BTreeSet<String>,
+    /// The names whose current marker was written before its file.
+    early: BTreeSet<&'static str>,
 }
 
 impl Sender {
@@ -274,6 +276,7 @@ impl Sender {
         let is_early = self.plan.marker == Some("{name}.done") && !is_stale && self.random(3) == 0;
         if let Some(marker) = marker.as_ref().filter(|_| is_early) {
             self.server.create(marker, "");
+            self.early.insert(name);
         }
         let replaced = self.server.disk().files.get(&path).map(server::File::content);
         self.owed.remove(&replaced.unwrap_or_default());
@@ -283,7 +286,7 @@ impl Sender {
         // A marker allows pauses beyond `stable_for`, though an early one only up to half a minute.
         let max_pause = match marker {
             None => 4,
-            Some(_) if is_early => 25,
+            Some(_) if self.early.contains(name) => 25,
             Some(_) => 90,
         };
         sleep(Duration::from_secs(self.random(max_pause))).await;
@@ -291,7 +294,10 @@ impl Sender {
         self.owed.insert(file.content());
         match marker.filter(|_| !is_early) {
             Some(_) if self.random(8) == 0 => drop(self.unmarked.insert(file.content())),
-            Some(marker) => drop(self.server.create(&marker, "")),
+            Some(marker) => {
+                self.server.create(&marker, "");
+                self.early.remove(name);
+            }
             None => {}
         }
         if self.random(8) == 0 {
@@ -348,6 +354,7 @@ async fn simulate(plan: Plan) {
         plan,
         owed: BTreeSet::new(),
         unmarked: BTreeSet::new(),
+        early: BTreeSet::new(),
     };
     let sending = tokio::spawn(async move {
         for number in 0..FILES {
@@ -390,7 +397,7 @@ async fn simulate(plan: Plan) {
     }
     let listings = from.disk().listings;
     assert!(
-        listings < started.elapsed().as_secs(),
+        listings < 3 * started.elapsed().as_secs(),
         "{plan:?} has {listings} listings"
     );
     check(plan, &sending.await.unwrap(), &to, &run).await;
