@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use argosy_delivery::{Stage, Step};
 use tokio::time::sleep;
 
 use super::*;
@@ -323,6 +324,40 @@ fn collect(server: &Server) {
     disk.collected.extend(published.map(|(_, file)| file.content()));
 }
 
+/// The requests that were sent before the commit that allows them. They do harm only if a former owner sends them, which
+/// is too rare to wait for.
+#[derive(Default)]
+struct Order {
+    /// The files that have been set aside since the last commit.
+    unconfirmed: BTreeSet<String>,
+    violations: Vec<String>,
+}
+
+impl Order {
+    fn observe(&mut self, rows: &Rows, from: &str, to: Option<&str>) {
+        let parse = |(_, row): (_, &String)| serde_json::from_str::<ledger::FileRow>(row).ok();
+        let rows: Vec<_> = rows.lock().iter().filter_map(parse).collect();
+        let is_allowed = match to {
+            Some(claim) if claim.contains(".argosy-claim-") => {
+                self.unconfirmed.insert(claim.to_owned());
+                let row = rows.iter().find(|row| row.file.path == path(&format!("/{from}")));
+                row.is_some_and(|row| row.record.stage != Stage::Sending)
+            }
+            Some(name) => name.ends_with(".sent") || !self.unconfirmed.contains(from),
+            None => {
+                let steps = rows.iter().flat_map(|row| row.record.destinations.values());
+                let mut prepared = steps.filter_map(|progress| match &progress.step {
+                    Some(Step::Prepared(handle)) => handle.temporary.as_ref(),
+                    _ => None,
+                });
+                !prepared.any(|name| from.ends_with(name))
+            }
+        };
+        self.violations
+            .extend((!is_allowed).then(|| format!("{from} to {to:?}")));
+    }
+}
+
 async fn simulate(plan: Plan) {
     let (clock, started) = (Clock::fixed(UnixMillis(0)), Instant::now());
     let (from, to) = (Server::new(clock.clone()), Server::new(clock.clone()));
@@ -349,6 +384,11 @@ async fn simulate(plan: Plan) {
     for storage in ["files", "other"] {
         Arc::make_mut(&mut fixture.view.lock()).storages.remove(&name(storage));
     }
+    let order = Arc::new(Mutex::new(Order::default()));
+    for server in [&from, &to] {
+        let (order, rows) = (order.clone(), fixture.rows.clone());
+        server.disk().on_change = Some(Arc::new(move |from, to| order.lock().observe(&rows, from, to)));
+    }
     let mut sender = Sender {
         server: from.clone(),
         plan,
@@ -366,11 +406,14 @@ async fn simulate(plan: Plan) {
     // Without a storage of our own, these two cannot survive every failover.
     let may_crash = !matches!(plan.quirk, Quirk::Mailbox | Quirk::Collector);
     let start = |fixture: &mut Fixture, is_calm: bool| {
-        let dice = to.clone();
-        fixture.start_with(Box::new(move |_| match dice.disk().random(24) {
-            0 if may_crash && !is_calm => Commit::Fails,
-            1 if may_crash && !is_calm => Commit::LosesReply,
-            _ => Commit::Succeeds,
+        let (dice, order) = (to.clone(), order.clone());
+        fixture.start_with(Box::new(move |_| {
+            order.lock().unconfirmed.clear();
+            match dice.disk().random(24) {
+                0 if may_crash && !is_calm => Commit::Fails,
+                1 if may_crash && !is_calm => Commit::LosesReply,
+                _ => Commit::Succeeds,
+            }
         }))
     };
     let (mut run, mut work) = start(&mut fixture, false);
@@ -401,6 +444,12 @@ async fn simulate(plan: Plan) {
         "{plan:?} has {listings} listings"
     );
     check(plan, &sending.await.unwrap(), &to, &run).await;
+    // An operator gives up the files whose names are refused, which discards their prepared copies.
+    for file in files(&run, Some(FileState::Failed), None).await.0 {
+        let (action, paths) = (FileAction::Skip, vec![file.path]);
+        run.execute(TransferCommand::Change { action, paths }).await.unwrap();
+    }
+    assert_eq!(order.lock().violations, [""; 0], "{plan:?}");
     work.abort();
     ticker.abort();
 }

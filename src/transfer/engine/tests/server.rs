@@ -28,6 +28,9 @@ impl File {
     }
 }
 
+/// Receives the path of a file that is removed or renamed, and its new path.
+pub type ChangeHook = Arc<dyn Fn(&str, Option<&str>) + Send + Sync>;
+
 /// The files by path, and how the server misbehaves. Every folder exists.
 #[derive(Default)]
 pub struct Disk {
@@ -39,6 +42,7 @@ pub struct Disk {
     pub deletes_downloads: bool,
     /// Is called at the end of each download.
     pub on_download: Option<Arc<dyn Fn() + Send + Sync>>,
+    pub on_change: Option<ChangeHook>,
     /// How much too small the reported sizes are.
     pub missing_bytes: u64,
     pub collects_uploads: bool,
@@ -114,6 +118,11 @@ impl Server {
             ))
         };
         self.disk().files.iter().filter_map(describe).collect()
+    }
+
+    fn report_change(&self, from: &[u8], to: Option<&[u8]>) {
+        let hook = self.disk().on_change.clone();
+        hook.inspect(|hook| hook(&text(from), to.map(text).as_deref()));
     }
 
     async fn wait(&self) {
@@ -213,6 +222,7 @@ impl Client for Server {
         if text(to).contains("refused") && !text(to).contains("claim") {
             return Err(RemoteError::Failed("this name is not allowed".to_owned()));
         }
+        self.report_change(from, Some(to));
         let files = &mut self.disk().files;
         let file = files.remove(&text(from)).ok_or(RemoteError::NotFound)?;
         files.insert(text(to), file);
@@ -224,6 +234,7 @@ impl Client for Server {
         if self.disk().denies_deletion {
             return Err(RemoteError::Denied("no deletions".to_owned()));
         }
+        self.report_change(path, None);
         self.disk()
             .files
             .remove(&text(path))
