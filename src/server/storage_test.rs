@@ -256,7 +256,7 @@ impl Test {
         } else if found.size != Some(CONTENT.len() as u64) && !storage.ignores_sizes() {
             "the server reports no size or a wrong one; use `--ignore-sizes true`"
         } else if found.modified != again.modified && !settings.ignore_times {
-            "the time of the file changes by itself; use `--ignore-times true`"
+            "each lookup reports a different time; use `--ignore-times true`"
         } else if !is_http
             && client
                 .stat(folder.as_bytes())

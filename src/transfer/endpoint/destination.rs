@@ -89,7 +89,7 @@ pub struct Destination<'a> {
     pub spec: &'a TransferDestination,
     /// The file that is being delivered, whose folder must be another one.
     pub source: Option<&'a SourcePath>,
-    /// Whether the source is deleted afterwards, so that only an existing file with the same content can stand in for it.
+    /// Whether the source is deleted afterwards, so that it is skipped only if the existing file has the same content.
     pub deletes_source: bool,
     /// The modification time to give the file.
     pub modified: Option<UnixMillis>,
@@ -213,7 +213,7 @@ impl<'a> Destination<'a> {
         result
     }
 
-    /// Fails unless the existing file `target` can stand in for a content with this size and hash.
+    /// Fails unless a file with this size and hash may be skipped because `target` exists.
     pub async fn check_skippable(&self, target: &VirtualPath, size: u64, sha256: &str) -> Result<(), Fault> {
         if !self.deletes_source || self.has_file(target, size, sha256).await? {
             return Ok(());

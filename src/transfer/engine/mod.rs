@@ -58,7 +58,7 @@ const MAX_ARRIVAL_AGE: Duration = Duration::from_secs(30);
 const ARRIVAL_BATCH: usize = 16;
 /// Interval at which a transfer that selects files by date looks at the clock.
 const DATE_INTERVAL: Duration = Duration::from_secs(1);
-/// How long it goes on with the files of the previous date.
+/// How long it continues with the files of the previous date.
 const MAX_DATE_OVERLAP: Duration = Duration::from_secs(600);
 /// The key of the secret that authenticates the names of files that are set aside.
 const SECRET_KEY: &str = "secret";

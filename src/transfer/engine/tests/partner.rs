@@ -406,10 +406,10 @@ async fn simulate(plan: Plan) {
     // Without a storage of our own, these two cannot survive every failover.
     let may_crash = !matches!(plan.quirk, Quirk::Mailbox | Quirk::Collector);
     let start = |fixture: &mut Fixture, is_calm: bool| {
-        let (dice, order) = (to.clone(), order.clone());
+        let (server, order) = (to.clone(), order.clone());
         fixture.start_with(Box::new(move |_| {
             order.lock().unconfirmed.clear();
-            match dice.disk().random(24) {
+            match server.disk().random(24) {
                 0 if may_crash && !is_calm => Commit::Fails,
                 1 if may_crash && !is_calm => Commit::LosesReply,
                 _ => Commit::Succeeds,

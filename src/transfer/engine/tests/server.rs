@@ -35,7 +35,7 @@ pub type ChangeHook = Arc<dyn Fn(&str, Option<&str>) + Send + Sync>;
 #[derive(Default)]
 pub struct Disk {
     pub files: BTreeMap<String, File>,
-    /// The contents that the server has taken away as soon as they were uploaded.
+    /// The contents that the server has removed as soon as they were uploaded.
     pub collected: Vec<String>,
     pub downloads: usize,
     pub listings: u64,
