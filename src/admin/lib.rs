@@ -3,10 +3,8 @@
 //! [`AdminApi`] authenticates a caller, validates the request and proposes the change to the cluster. Any node accepts
 //! any request.
 
-pub mod certificates;
 pub mod cluster_handle;
 pub mod connection;
-pub mod crypto;
 pub mod dto;
 pub mod limits;
 pub mod mail;

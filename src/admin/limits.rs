@@ -164,8 +164,6 @@ pub const ENROLLMENT_WINDOW: TimeSpan = TimeSpan::mins(15);
 pub const MIN_PASSWORD_BYTES: usize = 8;
 /// Maximum length of a password, in bytes.
 pub const MAX_PASSWORD_BYTES: usize = 1024;
-/// Maximum size of a private key in PEM format, in bytes.
-pub const MAX_PRIVATE_KEY_BYTES: usize = 32 * 1024;
 /// Maximum lifetime of a join token, in seconds.
 pub const MAX_JOIN_TOKEN_SECONDS: u64 = 7 * 24 * 3_600;
 /// Default lifetime of a join token, in seconds.

@@ -12,7 +12,6 @@ use futures_util::future::BoxFuture;
 use zeroize::Zeroizing;
 
 use crate::cluster_handle::ClusterHandle;
-use crate::crypto;
 
 /// Upper limit of the SMTP server's `timeout`, because an administrator's request waits for the result.
 const MAX_SEND_TIME: TimeSpan = TimeSpan::secs(20);
@@ -43,7 +42,7 @@ pub(crate) async fn send(cluster: &dyn ClusterHandle, mail: AccountMail) -> Resu
     let mailer =
         Mailer::new(&spec, password, key.as_ref().map(|key| key.as_slice())).map_err(|error| failed(&error))?;
     let mail = Mail {
-        id: hex::encode(crypto::random::<16>().map_err(|error| failed(&error))?),
+        id: hex::encode(argosy_crypto::random::<16>().map_err(|error| failed(&error))?),
         to: vec![mail.to],
         subject: mail.subject,
         body: mail.body,

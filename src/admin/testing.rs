@@ -290,7 +290,7 @@ impl ClusterHandle for FakeCluster {
 
     fn create_join_token(&self, ttl: Duration) -> BoxFuture<'_, Result<IssuedJoinToken, NodeError>> {
         let (id, text) = (
-            crate::crypto::random().unwrap(),
+            argosy_crypto::random().unwrap(),
             format!("argosy-join-{}", ttl.as_secs()),
         );
         Box::pin(async move { Ok(IssuedJoinToken { id, text }) })

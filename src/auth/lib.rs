@@ -10,7 +10,6 @@ mod client_certificates;
 mod external;
 pub mod host_identity;
 mod hours;
-pub mod keys;
 pub mod limits;
 pub mod links;
 pub mod lockout;
@@ -37,6 +36,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use argosy_crypto::keys;
 use argosy_model::catalog::{AgeSource, RequiredAuth, View, ViewSource};
 use argosy_model::clock::Clock;
 use argosy_model::ids::Name;
@@ -49,7 +49,6 @@ pub use certificates::SshSignatureError;
 pub use external::{LoginClient, ProviderChain, ProviderTest, WaitHook};
 pub use host_identity::{HostIdentity, host_certificate_expiry, parse_host_certificate};
 pub use hours::HoursError;
-pub use keys::{generate_host_key, parse_public_key, parse_user_key, split_public_keys};
 pub use lockout::bans::{BanIndex, BanIndexCache};
 pub use login_check::LoginCheck;
 pub use methods::{AuthProgress, MissingMethod};
@@ -76,7 +75,7 @@ pub enum AuthError {
     #[error("{0}")]
     Stale(String),
     #[error(transparent)]
-    Random(password::RandomError),
+    Random(argosy_crypto::RandomError),
     #[error("{0}")]
     SessionClosed(argosy_session::CloseReason),
     #[error(transparent)]
@@ -255,7 +254,7 @@ impl AuthError {
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum AuthenticatorError {
     #[error("failed to start the authenticator: {0}")]
-    Random(#[from] password::RandomError),
+    Random(#[from] argosy_crypto::RandomError),
     #[error("failed to start the authenticator: {0}")]
     Hash(#[from] password::PasswordHashError),
     #[error("failed to start the authenticator: cannot spawn a hashing thread: {0}")]
@@ -305,7 +304,7 @@ impl Authenticator {
         clock: Clock,
         leader: Arc<dyn FailureReporter>,
     ) -> Result<Self, AuthenticatorError> {
-        let random: [u8; 16] = password::random()?;
+        let random: [u8; 16] = argosy_crypto::random()?;
         let dummy_hash = hash_password(&format!("{:032x}", u128::from_le_bytes(random)))?;
         Ok(Self {
             inner: Arc::new(Inner {

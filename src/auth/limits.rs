@@ -68,10 +68,6 @@ pub const MAX_USERNAME_CHARS: usize = 128;
 /// Number of base64 characters after a token prefix at which text is redacted. Every secret has at least 43, so this
 /// also covers a token that was copied incompletely, but not a name such as `argosy_backup`.
 pub const MIN_REDACTED_CHARS: usize = 32;
-/// Minimum size of a user's RSA key, in bits.
-pub const MIN_RSA_BITS: u32 = 2048;
-/// Maximum size of an RSA key, in bits. Keeps signature verification cheap.
-pub const MAX_RSA_BITS: u32 = 16_384;
 /// Maximum number of principals in an SSH user certificate.
 pub const MAX_CERTIFICATE_PRINCIPALS: usize = 256;
 /// Maximum number of principals listed in the journal when a certificate does not match the account.

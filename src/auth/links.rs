@@ -12,6 +12,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use argosy_crypto::{RandomError, random};
 use argosy_events::{Event, EventOutcome, Journal, ReasonCode};
 use argosy_model::catalog::{Account, CredentialKind, Object, RequiredAuth, View, inherit};
 use argosy_model::clock::UnixMillis;
@@ -28,7 +29,6 @@ use zeroize::Zeroizing;
 use super::limits::{
     MAX_PENDING_RESET_LINKS, MAX_RESET_LINKS_PER_ACCOUNT, MAX_RESET_REQUESTS_PER_ADDRESS, RESET_LINK_MINUTES,
 };
-use super::password::{RandomError, random};
 use super::password_change::current_credential;
 use super::reason::Reason;
 use super::self_service::{HourlyCounts, append_key, key_fingerprint};

@@ -5,6 +5,7 @@
 
 use std::net::IpAddr;
 
+use argosy_crypto::keys;
 use argosy_model::catalog::{RequiredAuth, View};
 use argosy_model::ids::Name;
 use argosy_session::{CertifiedKey, CloseReason, Credential, Principal, Session};
@@ -12,7 +13,7 @@ use russh::keys::{Certificate, PublicKey};
 
 use super::lockout::throttle::{AuthMethod, Lockout};
 use super::revalidate::{self, AuthContext};
-use super::{AuthError, Authenticator, certificates, keys};
+use super::{AuthError, Authenticator, certificates};
 
 /// The state of a login after a credential was accepted.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -4,6 +4,7 @@
 
 use argon2::password_hash::PasswordHasher;
 use argon2::{Algorithm, Argon2, Params, Version};
+use argosy_crypto::{RandomError, random};
 use argosy_model::catalog::Account;
 use argosy_model::catalog::PasswordHash;
 use base64::Engine;
@@ -31,18 +32,6 @@ pub enum PasswordHashError {
     Parameters(#[from] argon2::Error),
     #[error(transparent)]
     Random(#[from] RandomError),
-}
-
-/// A failure of the system's random number generator.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the random number generator failed")]
-pub struct RandomError;
-
-/// Returns `N` cryptographically secure random bytes.
-pub fn random<const N: usize>() -> Result<[u8; N], RandomError> {
-    let mut bytes = [0; N];
-    aws_lc_rs::rand::fill(&mut bytes).map_err(|_| RandomError)?;
-    Ok(bytes)
 }
 
 /// Hashes a new password with Argon2id.

@@ -6,13 +6,12 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
+use argosy_crypto::{RandomError, random};
 use aws_lc_rs::hmac;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::limits::{MAX_PASSWORD_CACHE_ENTRIES, PASSWORD_CACHE_TTL_SECONDS};
-use super::password::RandomError;
-use super::password::random;
 
 type Tag = [u8; 32];
 

@@ -29,7 +29,7 @@ use crate::limits::MAX_NEW_SHARES;
 use crate::limits::{DEFAULT_SHARE_LIFETIME, MAX_PASSWORD_BYTES};
 use crate::lockout::throttle::{AuthMethod, Lockout};
 use crate::pool::VerifyResult;
-use crate::{AuthError, Authenticator, SelfServiceError, password};
+use crate::{AuthError, Authenticator, SelfServiceError};
 
 /// Starts the name under which the wrong passwords for a link are counted. No account's name contains a slash.
 pub(crate) const LOCKOUT_PREFIX: &str = "Share/";
@@ -159,7 +159,7 @@ impl Authenticator {
             let message = format!("You have reached the limit of {MAX_NEW_SHARES} new links per hour. Try again later");
             return Err(SelfServiceError::RateLimited(message));
         }
-        let random = password::random::<24>().map_err(|error| SelfServiceError::Unavailable(error.to_string()))?;
+        let random = argosy_crypto::random::<24>().map_err(|error| SelfServiceError::Unavailable(error.to_string()))?;
         let token = Zeroizing::new(URL_SAFE_NO_PAD.encode(random));
         let token_hash = sha256(token.as_bytes());
         let share = Share {

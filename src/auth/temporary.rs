@@ -4,6 +4,7 @@
 
 use std::net::IpAddr;
 
+use argosy_crypto::RandomError;
 use argosy_model::catalog::{Account, RequiredAuth};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
@@ -13,7 +14,6 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use zeroize::Zeroizing;
 
 use super::lockout::throttle::{AuthMethod, Lockout};
-use super::password::{self, RandomError};
 use super::{AuthError, Authenticator, PasswordOutcome};
 
 /// The prefix of every temporary password. It lets secret scanners and the log's redaction recognize one.
@@ -21,7 +21,7 @@ const PASSWORD_PREFIX: &str = "argosy_temp_";
 
 /// Generates a temporary password with 192 random bits.
 pub fn new_password() -> Result<Zeroizing<String>, RandomError> {
-    let secret = Zeroizing::new(password::random::<24>()?);
+    let secret = Zeroizing::new(argosy_crypto::random::<24>()?);
     let mut text = Zeroizing::new(PASSWORD_PREFIX.to_owned());
     URL_SAFE_NO_PAD.encode_string(secret.as_slice(), &mut text);
     Ok(text)

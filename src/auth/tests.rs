@@ -1,3 +1,4 @@
+use argosy_crypto::host_key::{HostKeyAlgorithm, generate_host_key};
 use argosy_model::catalog::{Account, AuthorizedKey, Object, PasswordHash, Service, Settings};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
@@ -363,7 +364,7 @@ async fn delay_grows_with_each_failure() {
 
 #[test]
 fn accepts_only_authorized_unexpired_keys() {
-    let (key, _) = generate_host_key("ssh-ed25519").unwrap();
+    let key = generate_host_key(HostKeyAlgorithm::Ed25519).unwrap().public;
     let parsed = PublicKey::from_openssh(&key).unwrap();
     let entry = |expires_at| AuthorizedKey {
         key: key.clone(),

@@ -187,12 +187,12 @@ fn read_bytes_limited(path: &Path, max_bytes: u64) -> Result<Vec<u8>, CliError> 
 pub fn read_pem(path: &Path, label: &str) -> Result<String, CliError> {
     let bytes = Zeroizing::new(read_bytes(path)?);
     let text = decode_text(&bytes).filter(|text| text.contains("-----BEGIN"));
-    Ok(text.unwrap_or_else(|| argosy_admin::certificates::pem::encode(label, &bytes)))
+    Ok(text.unwrap_or_else(|| argosy_crypto::certificates::pem::encode(label, &bytes)))
 }
 
 /// Reads a file of SSH public keys, and returns the text of each key. A private key is never sent to the server.
 pub fn read_public_keys(path: &Path) -> Result<Vec<String>, CliError> {
-    let keys = argosy_auth::split_public_keys(&Zeroizing::new(read_text(path)?));
+    let keys = argosy_crypto::keys::split_public_keys(&Zeroizing::new(read_text(path)?));
     let keys = keys.map_err(|error| CliError::failed(format!("cannot use {}: {error}", path.display())))?;
     if keys.is_empty() {
         return Err(CliError::failed(format!("{} contains no public key", path.display())));

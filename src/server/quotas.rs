@@ -64,7 +64,7 @@ pub async fn report_usage(cx: WorkerContext, mut stop: StopSignal) {
             false => Vec::new(),
         };
         for batch in reports.chunks(MAX_BATCH) {
-            let Ok(request) = argosy_admin::crypto::random().map(RequestId) else {
+            let Ok(request) = argosy_crypto::random().map(RequestId) else {
                 break;
             };
             let changes = batch.iter().cloned();

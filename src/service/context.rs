@@ -5,8 +5,8 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use argosy_auth::password::RandomError;
 use argosy_auth::{AuthError, Authenticator};
+use argosy_crypto::RandomError;
 use argosy_events::{Event, Journal};
 use argosy_model::catalog::shares::Share;
 use argosy_model::catalog::{Network, Object, Service, ViewSource, inherit};

@@ -21,7 +21,7 @@ mod web_session;
 
 use std::sync::{Arc, Weak};
 
-use argosy_auth::password::RandomError;
+use argosy_crypto::RandomError;
 use argosy_model::catalog::{Object, Service, ServiceKind};
 use argosy_model::ids::Name;
 use argosy_net::{

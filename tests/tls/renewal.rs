@@ -143,7 +143,7 @@ fn wait_error(cluster: &Cluster, node: usize, part: &str) -> Value {
 }
 
 fn public_key(spec: &Value) -> Vec<u8> {
-    let chain = argosy_admin::certificates::pem::parse_certificates(spec["chain"].as_str().unwrap()).unwrap();
+    let chain = argosy_crypto::certificates::pem::parse_certificates(spec["chain"].as_str().unwrap()).unwrap();
     chain[0].metadata().unwrap().spki.clone()
 }
 

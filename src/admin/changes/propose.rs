@@ -21,7 +21,7 @@ use crate::dto;
 use crate::problem::{Problem, ProblemKind};
 use crate::request::etag;
 use crate::security::authn::Caller;
-use crate::{AdminApi, crypto, limits};
+use crate::{AdminApi, limits};
 
 /// Identifies a request and its content, so that a retry can be recognized.
 #[derive(Debug, Clone, Copy)]
@@ -50,7 +50,7 @@ impl RequestFingerprint {
         // A field name can be disguised with JSON `\u` escapes.
         let has_secret_field = dto::secret_field_names().iter().any(|name| contains(name.as_bytes()));
         if !contains(b"password") && !has_secret_field && !contains(b"\\u") {
-            let body_hash = crypto::sha256(&text);
+            let body_hash = argosy_crypto::sha256(&text);
             return Ok(Self {
                 id,
                 original_id: id,
@@ -61,7 +61,7 @@ impl RequestFingerprint {
         let permit = permit.map_err(|_| Problem::new(ProblemKind::Internal, "the node is shutting down"))?;
         let hashed = tokio::task::spawn_blocking(move || {
             let _permit = permit;
-            crypto::slow_hash(&text, &id.0).map_err(|error| format!("failed to hash the request: {error}"))
+            argosy_crypto::slow_hash(&text, &id.0).map_err(|error| format!("failed to hash the request: {error}"))
         });
         match hashed.await {
             Ok(Ok(body_hash)) => Ok(Self {
@@ -86,7 +86,7 @@ impl RequestFingerprint {
         let mut text = self.original_id.0.to_vec();
         text.extend(attempt.to_be_bytes());
         let mut id = [0; 16];
-        id.copy_from_slice(&crypto::sha256(&text)[..16]);
+        id.copy_from_slice(&argosy_crypto::sha256(&text)[..16]);
         Self {
             id: RequestId(id),
             ..self
@@ -122,7 +122,7 @@ pub struct NewSecret {
 /// # Errors
 /// A rejection or an unknown outcome is returned as a problem that includes the request ID.
 pub async fn commit(api: &Arc<AdminApi>, caller: &Caller, transaction: Transaction) -> Result<u64, Problem> {
-    let id = crypto::random().map(RequestId);
+    let id = argosy_crypto::random().map(RequestId);
     let id = id.map_err(|error| Problem::new(ProblemKind::Internal, error.to_string()))?;
     let request = RequestFingerprint::new(api, id, caller, &[]).await?;
     propose(api, caller, transaction, request, false).await
@@ -395,7 +395,7 @@ fn warnings(view: &View, transaction: &Transaction) -> Vec<String> {
 /// returned in its place.
 fn secret_to_json(new: &NewSecret, view: &View) -> Value {
     let row = view.api_tokens.get(&new.key.name);
-    let is_stored = row.is_some_and(|row| row.spec.secret_hash == crypto::sha256(new.secret.as_bytes()));
+    let is_stored = row.is_some_and(|row| row.spec.secret_hash == argosy_crypto::sha256(new.secret.as_bytes()));
     json!({
         "kind": new.key.kind.as_str(),
         "name": new.key.name,

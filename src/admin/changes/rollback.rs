@@ -6,9 +6,10 @@ use std::collections::BTreeSet;
 
 use argosy_model::catalog::{ObjectKey, Spec};
 use argosy_model::x509::RevocationList;
+use argosy_net::tls::crl::check_crl;
 use serde_json::Value;
 
-use crate::dto::{check_crl, field_name};
+use crate::dto::field_name;
 
 /// The state that a rollback gives one object.
 #[derive(Debug, Clone, PartialEq)]

@@ -20,7 +20,6 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
 
-pub use self::kinds::authority::{CrlError, check_crl};
 pub use self::secrets::{MovedSecret, moved_secret};
 use argosy_model::catalog::{FieldError, Kind, Object, ObjectKey, Registered, Secret, Spec, View};
 use argosy_model::clock::UnixMillis;

@@ -19,7 +19,7 @@ use serde_json::Value;
 use crate::changes::propose::RequestFingerprint;
 use crate::problem::{Problem, ProblemKind};
 use crate::security::authn::Caller;
-use crate::{AdminApi, crypto, limits};
+use crate::{AdminApi, limits};
 
 /// The consistency level of a read.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
@@ -188,7 +188,7 @@ pub fn request_id(headers: &HeaderMap) -> Result<RequestId, Problem> {
     }
     match found {
         Some(id) => Ok(id),
-        None => crypto::random()
+        None => argosy_crypto::random()
             .map(RequestId)
             .map_err(|reason| Problem::new(ProblemKind::Internal, reason.to_string())),
     }

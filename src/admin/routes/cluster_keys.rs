@@ -26,7 +26,7 @@ use crate::openapi::{OperationDoc, array_schema, object_schema, type_schema};
 use crate::problem::{Problem, ProblemKind};
 use crate::request::query::{self, PathSegment};
 use crate::security::authn::Caller;
-use crate::{AdminApi, crypto, limits};
+use crate::{AdminApi, limits};
 
 /// Returns the routes for the cluster CA and the node keys.
 pub fn routes() -> Vec<Route> {
@@ -60,7 +60,7 @@ fn to_hex(bytes: [u8; 32]) -> String {
 }
 
 fn describe_ca(api: &AdminApi) -> Value {
-    let fingerprint = |der: &[u8]| format!("sha256:{}", to_hex(crypto::sha256(der)));
+    let fingerprint = |der: &[u8]| format!("sha256:{}", to_hex(argosy_crypto::sha256(der)));
     let certificates = api.cluster.certificates();
     let previous = certificates.previous.as_ref().map(|previous| {
         let until = UnixMillis(i64::try_from(previous.until_ms).unwrap_or(i64::MAX));

@@ -4,7 +4,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use argosy_auth::provider::{ExternalIdentity, LoginCredential, ProviderError};
-use argosy_auth::{AuthError, LoginClient, keys};
+use argosy_auth::{AuthError, LoginClient};
+use argosy_crypto::keys;
 use argosy_events::Event;
 use argosy_model::access::{Access, Decision};
 use argosy_model::catalog::{AdminRole, IdentityProvider, Object, Operation, View, inherit};
@@ -70,7 +71,7 @@ impl TestRequest {
         if let Some(text) = &self.key {
             let parsed = keys::parse_user_key(text, true);
             let (key, _) = parsed.map_err(|error| Problem::invalid("key", format_args!("is invalid: {error}")))?;
-            let fingerprint = crate::crypto::fingerprint(&key);
+            let fingerprint = argosy_crypto::keys::line_fingerprint(&key);
             credentials.push(LoginCredential::SshKey { key, fingerprint });
         }
         if self.user.is_none() && !credentials.is_empty() {

@@ -26,7 +26,7 @@ use crate::openapi::{OperationDoc, array_schema, object_schema, schema_ref, type
 use crate::problem::{Problem, ProblemKind};
 use crate::request::query::{self, PathSegment, QueryParams, WriteQuery};
 use crate::security::authn::Caller;
-use crate::{AdminApi, crypto, mail};
+use crate::{AdminApi, mail};
 
 const PATH: &str = "/api/v1/accounts/{name}/invitation";
 const DEFAULT_LIFETIME: TimeSpan = TimeSpan::days(7);
@@ -146,7 +146,7 @@ async fn create(
             let detail = "the account's e-mail address has just changed; try again";
             return Err(Problem::new(ProblemKind::Invalid, detail));
         }
-        let token_hash = crypto::sha256(token.as_bytes());
+        let token_hash = argosy_crypto::sha256(token.as_bytes());
         current.invitation = Some(Invitation { token_hash, expires_at });
         Ok(())
     };

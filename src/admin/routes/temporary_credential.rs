@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use argosy_cluster::RequestId;
+use argosy_crypto::host_key::HostKeyAlgorithm;
 use argosy_model::catalog::limits::{MAX_TEMPORARY_CREDENTIALS, MAX_TEMPORARY_LIFETIME};
 use argosy_model::catalog::{
     Account, Kind, Object, ObjectKey, Precondition, Spec, TemporaryCredential, TokenAccess, TokenScope, Transaction,
@@ -24,7 +25,6 @@ use serde_json::{Map, Value, json};
 use super::Route;
 use crate::changes::propose::{self, RequestFingerprint};
 use crate::changes::retry::Retries;
-use crate::crypto::{self, HostKeyAlgorithm};
 use crate::dto::fields::FieldReader;
 use crate::dto::schema;
 use crate::openapi::{OperationDoc, array_schema, object_schema, schema_ref, type_schema};
@@ -171,7 +171,7 @@ impl From<&TemporaryCredential> for Summary {
                 (Some(_), None) => CredentialType::Password,
                 (None, _) => CredentialType::Key,
             },
-            fingerprint: credential.key.as_deref().map(crypto::fingerprint),
+            fingerprint: credential.key.as_deref().map(argosy_crypto::keys::line_fingerprint),
             scope: credential.scope.access,
             folder: credential.scope.folder.clone(),
             created_at: credential.created_at,
@@ -256,17 +256,14 @@ fn generate(body: Value, now: UnixMillis) -> Result<(TemporaryCredential, Map<St
             ));
         }
         (_, Some(text)) => {
-            let parsed = argosy_auth::parse_user_key(&text, false);
+            let parsed = argosy_crypto::keys::parse_user_key(&text, false);
             let (key, _) =
                 parsed.map_err(|error| Problem::invalid("public_key", format!("is not acceptable: {error}")))?;
             (Some(key), None)
         }
         (_, None) => {
-            let pair = crypto::generate_host_key(HostKeyAlgorithm::Ed25519).map_err(internal)?;
-            (
-                Some(pair.public),
-                Some(String::from_utf8_lossy(&pair.private).into_owned()),
-            )
+            let pair = argosy_crypto::host_key::generate_host_key(HostKeyAlgorithm::Ed25519).map_err(internal)?;
+            (Some(pair.public), Some(pair.private.to_string()))
         }
     };
     let password = (credential_type != CredentialType::Key).then(argosy_auth::temporary::new_password);
@@ -275,7 +272,7 @@ fn generate(body: Value, now: UnixMillis) -> Result<(TemporaryCredential, Map<St
         Some(name) => name,
         None => Name::parse(&format!(
             "temp-{}",
-            hex::encode(crypto::random::<4>().map_err(internal)?)
+            hex::encode(argosy_crypto::random::<4>().map_err(internal)?)
         ))
         .map_err(internal)?,
     };
@@ -283,7 +280,7 @@ fn generate(body: Value, now: UnixMillis) -> Result<(TemporaryCredential, Map<St
         name,
         password_digest: password
             .as_ref()
-            .map(|password| hex::encode(crypto::sha256(password.as_bytes()))),
+            .map(|password| hex::encode(argosy_crypto::sha256(password.as_bytes()))),
         key,
         scope,
         created_at: now,
@@ -334,7 +331,7 @@ pub(super) async fn update(
     edit: impl Fn(&mut Account) -> Result<(), Problem>,
 ) -> Result<Response, Problem> {
     // The client's request ID is not used, because a repeated request would reveal secrets that were never stored.
-    let id = RequestId(crypto::random().map_err(internal)?);
+    let id = RequestId(argosy_crypto::random().map_err(internal)?);
     let request = RequestFingerprint::new(api, id, caller, &[]).await?;
     let mut retries = Retries::new(request, options.wait()?, None, limits::MAX_PATCH_ATTEMPTS);
     loop {

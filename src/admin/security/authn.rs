@@ -6,6 +6,7 @@ use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use argosy_crypto::{TOKEN_PREFIX, sha256};
 use argosy_events::{AdminRequest, Event, EventOutcome, ReasonCode, Requester};
 use argosy_model::catalog::apply::actor_role;
 use argosy_model::catalog::{Actor, AdminRole, ApiToken, Denial, Memo, ObjectMap, View};
@@ -20,7 +21,6 @@ use http::{HeaderMap, HeaderValue, header};
 use super::local_user;
 use super::route_authz::{self, Requirement};
 use super::session::{self, SESSION_PREFIX};
-use crate::crypto::{TOKEN_PREFIX, sha256};
 use crate::problem::{Problem, ProblemKind};
 use crate::{AdminApi, limits};
 

@@ -1,12 +1,12 @@
 //! Certificates and authorities in the API: validation, and the handling of private keys in exports and rollbacks.
 
+use argosy_crypto::certificates::issue::{self, CertificateSubject};
+use argosy_crypto::certificates::pem;
 use argosy_model::x509::{Certificate, RevocationList, testing};
 use rcgen::{BasicConstraints, IsCa, date_time_ymd};
 use serde_json::json;
 
 use super::*;
-use crate::certificates::issue::{self, CertificateSubject};
-use crate::certificates::pem;
 
 /// Returns a spec that imports a new certificate and its private key.
 fn import_spec(node: &TestNode) -> Value {

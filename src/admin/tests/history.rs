@@ -1,5 +1,6 @@
 //! History, diffs, rollbacks, dry runs and exports.
 
+use argosy_crypto::certificates::pem;
 use argosy_model::clock::UnixMillis;
 use argosy_model::x509::testing;
 use russh::keys::key::safe_rng;
@@ -8,7 +9,6 @@ use russh::keys::{Algorithm, PrivateKey, PublicKey};
 use serde_json::json;
 
 use super::*;
-use crate::certificates::pem;
 
 async fn get(node: &TestNode, path: &str) -> Value {
     let response = node.request("GET", &format!("/api/v1/{path}"), &[], "").await;

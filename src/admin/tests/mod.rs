@@ -76,7 +76,7 @@ async fn commit_as_node(node: &TestNode, transaction: Transaction) -> u64 {
         at: node.clock.now(),
         transaction,
     };
-    let id = RequestId(super::crypto::random().unwrap());
+    let id = RequestId(argosy_crypto::random().unwrap());
     let proposed = node
         .cluster
         .propose_request(id, [0; 32], command, Duration::from_secs(1));

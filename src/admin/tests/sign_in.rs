@@ -48,7 +48,7 @@ impl TotpStore for Store {
 }
 
 async fn apply(cluster: &FakeCluster, actor: Actor, at: UnixMillis, transaction: Transaction) -> Outcome {
-    let (id, from) = (RequestId(crate::crypto::random().unwrap()), None);
+    let (id, from) = (RequestId(argosy_crypto::random().unwrap()), None);
     let command = Command {
         actor,
         from,
@@ -369,7 +369,7 @@ async fn required_second_factor_is_enrolled_and_limits_guesses() {
     // Neither a client of a service nor the correct password alone affects the count.
     let (service, peer) = (Name::parse("sftp").unwrap(), "192.0.2.1".parse().unwrap());
     for name in ["anna", "Administrator/anna", "anna", "Administrator/anna"] {
-        let guess = Zeroizing::new(hex::encode(crate::crypto::random::<8>().unwrap()));
+        let guess = Zeroizing::new(hex::encode(argosy_crypto::random::<8>().unwrap()));
         let authenticator = &fixture.node.api.authenticator;
         authenticator
             .verify_password(name, guess, &service, peer)
@@ -483,7 +483,7 @@ async fn external_administrator_follows_mappings_and_directory() {
 async fn sign_on_grant_needs_its_verifier() {
     let fixture = Fixture::new(json!({})).await;
     fixture.put_provider("corp", Some("viewer")).await;
-    let challenge = hex::encode(crate::crypto::sha256(b"verifier"));
+    let challenge = hex::encode(argosy_crypto::sha256(b"verifier"));
     let get = async |path: &str, cookie: &str| {
         let request = http::Request::get(format!("/api/v1/login/{path}")).header("host", "admin:8443");
         fixture.send(request.header("cookie", cookie), &Value::Null).await

@@ -10,6 +10,7 @@
 
 use std::net::IpAddr;
 
+use argosy_crypto::keys::{self, SshKeyError};
 use argosy_model::catalog::{Account, Authority, AuthorityKind, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
@@ -19,7 +20,6 @@ use russh::keys::ssh_key::certificate::CertType;
 use russh::keys::{Algorithm, Certificate, HashAlg, PublicKey};
 
 use super::AuthError;
-use super::keys::{self, SshKeyError};
 use super::limits::{MAX_CERTIFICATE_PRINCIPALS, MAX_CERTIFICATE_TEXT_BYTES, MAX_LOGGED_PRINCIPALS};
 
 /// An unacceptable signature on an OpenSSH certificate. The message follows a field name.

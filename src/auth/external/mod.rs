@@ -11,6 +11,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use argosy_crypto::keys;
 use argosy_model::catalog::{IdentityProvider, Object, ProviderSource, RequiredAuth, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::identity::NoAccount;
@@ -32,7 +33,7 @@ use crate::provider::{
     Providers, ReasonCode, Trace,
 };
 use crate::totp::TotpUser;
-use crate::{AuthError, Authenticator, PasswordOutcome, keys};
+use crate::{AuthError, Authenticator, PasswordOutcome};
 
 /// Is called with `true` when a login starts to wait for an identity provider, and with `false` afterwards.
 pub type WaitHook = Arc<dyn Fn(bool) + Send + Sync>;

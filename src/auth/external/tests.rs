@@ -1,6 +1,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use argosy_crypto::host_key::{HostKeyAlgorithm, generate_host_key};
 use argosy_events::Event;
 use argosy_events::metrics::Metrics;
 use argosy_model::catalog::testing::object;
@@ -190,7 +191,7 @@ fn client(address: u16) -> LoginClient {
 }
 
 fn new_key() -> PublicKey {
-    PublicKey::from_openssh(&keys::generate_host_key("ssh-ed25519").unwrap().0).unwrap()
+    PublicKey::from_openssh(&generate_host_key(HostKeyAlgorithm::Ed25519).unwrap().public).unwrap()
 }
 
 fn is_denied(login: &Login, expected: ReasonCode) -> bool {

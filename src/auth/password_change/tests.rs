@@ -1,6 +1,7 @@
 use std::sync::Weak;
 use std::time::Duration;
 
+use argosy_crypto::host_key::{HostKeyAlgorithm, generate_host_key};
 use argosy_model::catalog::{AuthorizedKey, PasswordRules, PasswordState, RequiredAuth, Settings, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::units::TimeSpan;
@@ -206,8 +207,8 @@ async fn new_password_must_satisfy_policy_and_history() {
 
 #[tokio::test]
 async fn change_requires_key_if_account_requires_both() {
-    let (public, _) = crate::generate_host_key("ssh-ed25519").unwrap();
-    let (other_key, _) = crate::generate_host_key("ssh-ed25519").unwrap();
+    let public = generate_host_key(HostKeyAlgorithm::Ed25519).unwrap().public;
+    let other_key = generate_host_key(HostKeyAlgorithm::Ed25519).unwrap().public;
     let key = |line: &str| AuthorizedKey {
         key: line.to_owned(),
         comment: String::new(),

@@ -13,6 +13,7 @@ use std::hash::Hash;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use argosy_crypto::{RandomError, keys, random};
 use argosy_model::catalog::codec::encoded_len;
 use argosy_model::catalog::limits::{MAX_KEYS, MAX_SELF_SERVICE_BYTES, MAX_TOKENS};
 use argosy_model::catalog::{Account, AccountToken, AuthorizedKey, CredentialKind, Object, TokenScope};
@@ -23,7 +24,6 @@ use aws_lc_rs::digest;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use parking_lot::Mutex;
-use russh::keys::PublicKey;
 use zeroize::Zeroizing;
 
 use super::bounded_map::BoundedMap;
@@ -32,9 +32,8 @@ use super::limits::{
     MAX_SELF_SERVICE_ATTEMPTS, MAX_SELF_SERVICE_CHANGES, MAX_SELF_SERVICE_COUNTERS, MAX_TOKEN_BYTES,
     SELF_SERVICE_WINDOW_MILLIS,
 };
-use super::password::{RandomError, random};
 use super::password_change::{AccountWriteError, CredentialChange};
-use super::{AuthError, Authenticator, keys};
+use super::{AuthError, Authenticator};
 
 /// The prefix of every account token, which lets secret scanners detect leaked tokens.
 pub const TOKEN_PREFIX: &str = "argosy_account_";
@@ -90,7 +89,7 @@ struct ChangeDescription {
 
 /// Returns the `SHA256:...` fingerprint of a stored key, or an empty string if the key cannot be parsed.
 pub fn key_fingerprint(key: &AuthorizedKey) -> String {
-    PublicKey::from_openssh(&key.key).map_or_else(|_| String::new(), |key| keys::fingerprint(&key))
+    keys::line_fingerprint(&key.key)
 }
 
 /// Fails if an administrator has locked this type of credential against self-service changes.

@@ -1,16 +1,14 @@
 //! Secrets, one-time codes and recovery codes. Nothing here has state.
 
+use argosy_crypto::{RandomError, random};
 use argosy_model::catalog::totp_usage::RecoveryCodeHash;
 use argosy_model::catalog::{TotpAlgorithm, TotpId, TotpOwner};
 use argosy_model::clock::UnixMillis;
 use aws_lc_rs::digest;
-use qrcode::QrCode;
-use qrcode::render::unicode;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
 use crate::limits::{RECOVERY_CODES, TOTP_SECRET_BYTES};
-use crate::password::{RandomError, random};
 
 /// The number of digits of a one-time code.
 const CODE_DIGITS: usize = 6;
@@ -108,29 +106,6 @@ fn sha256(text: &str) -> [u8; 32] {
 
 fn seconds(time: UnixMillis) -> u64 {
     u64::try_from(time.0 / 1000).unwrap_or(0)
-}
-
-/// Renders a QR code for SVG. Returns the width, including the margin, and the path data of the dark squares. The
-/// result is empty if `uri` is too long.
-pub fn qr_path(uri: &str) -> (usize, String) {
-    const MARGIN: usize = 4;
-    let Ok(code) = QrCode::new(uri) else {
-        return Default::default();
-    };
-    let (width, squares) = (code.width(), code.to_colors().into_iter().enumerate());
-    let dark = squares.filter(|(_, color)| *color == qrcode::Color::Dark);
-    let path = dark.map(|(index, _)| format!("M{} {}h1v1h-1z", index % width + MARGIN, index / width + MARGIN));
-    (width + 2 * MARGIN, path.collect())
-}
-
-/// Renders a QR code for a terminal with a dark background. The result is empty if `uri` is too long.
-pub fn qr_text(uri: &str) -> String {
-    let (dark, light) = (unicode::Dense1x2::Light, unicode::Dense1x2::Dark);
-    let rendered = QrCode::new(uri).map(|code| {
-        let mut renderer = code.render::<unicode::Dense1x2>();
-        renderer.dark_color(dark).light_color(light).build()
-    });
-    rendered.unwrap_or_default()
 }
 
 /// A new set of recovery codes, which can be shown only once.

@@ -10,6 +10,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use argosy_crypto::RandomError;
 use argosy_events::metrics::{CounterVec, Metrics};
 use argosy_events::{Event, Journal};
 use argosy_model::catalog::totp_usage::TotpOp;
@@ -24,12 +25,11 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-pub use codes::{InvalidSecret, RecoveryCodes, TotpSecret, qr_path, qr_text, split_suffix};
+pub use codes::{InvalidSecret, RecoveryCodes, TotpSecret, split_suffix};
 
 use crate::Authenticator;
 use crate::bounded_map::BoundedMap;
 use crate::limits::{MAX_REMEMBERED_CODES, TOTP_CHANGE_TIMEOUT, TOTP_USE_TIMEOUT};
-use crate::password::RandomError;
 
 /// A user who can have a second factor.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -25,7 +25,7 @@ pub struct Fingerprint([u8; 32]);
 impl Fingerprint {
     /// Computes the fingerprint of `certificate`.
     pub fn of(certificate: &CertificateDer<'_>) -> Self {
-        Self(argosy_admin::crypto::sha256(certificate))
+        Self(argosy_crypto::sha256(certificate))
     }
 
     /// Parses `sha256:` followed by 64 hexadecimal digits, optionally separated by colons as in OpenSSL's output.

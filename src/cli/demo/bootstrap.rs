@@ -2,7 +2,7 @@
 //!
 //! A kill or power loss can interrupt this at any point. The next start detects the existing state and continues.
 
-use argosy_auth::generate_host_key;
+use argosy_crypto::host_key::{HostKeyAlgorithm, KeyPair, generate_host_key};
 use serde_json::{Value, json};
 
 use super::nodes::LOG_FILE;
@@ -116,7 +116,8 @@ impl Demo {
             sys::create_private_dir(path.parent().unwrap_or(&home))?;
             sys::write_file(&path, content, 0o644)?;
         }
-        let (public, private) = generate_host_key("ssh-ed25519").map_err(|error| DemoError::Key(error.into()))?;
+        let KeyPair { public, private, .. } =
+            generate_host_key(HostKeyAlgorithm::Ed25519).map_err(|error| DemoError::Key(error.into()))?;
         self.write_private_file("demo-key", &private)?;
         self.write_private_file("demo-key.pub", &format!("{public} demo-key\n"))?;
         let password = sys::generate_password()?;

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::path::Path;
 
-use argosy_admin::crypto::{self, KeyPair};
 use argosy_auth::totp::TotpSecret;
+use argosy_crypto::host_key::KeyPair;
 use argosy_model::catalog::limits::{MAX_KEYS, MAX_TEXT_BYTES};
 use argosy_model::catalog::{AuthorizedKey, CredentialKind, Network, Quota, RequiredAuth, TotpAlgorithm};
 use argosy_model::clock::UnixMillis;
@@ -69,7 +69,7 @@ impl Import {
 
     /// Adds the private key `pem`. `origin` names it in the report.
     pub fn add_host_key(&mut self, origin: &str, pem: &str) {
-        match crypto::import_host_key(pem) {
+        match argosy_crypto::host_key::import_host_key(pem) {
             Ok(key) if self.host_keys.iter().any(|known| known.public == key.public) => {}
             Ok(key) => self.host_keys.push(key),
             Err(error) => self.report(Effect::Skipped, origin, "host key", format!("the key {error}")),
@@ -212,12 +212,12 @@ impl Account {
 
     /// Adds the public keys in `text`.
     pub fn add_keys(&mut self, setting: &str, text: &str, expires_at: Option<UnixMillis>) {
-        let entries = match argosy_auth::split_public_keys(text) {
+        let entries = match argosy_crypto::keys::split_public_keys(text) {
             Ok(entries) => entries,
             Err(error) => return self.report(Effect::Narrowed, setting, format!("keys are left out: {error}")),
         };
         for entry in entries {
-            match argosy_auth::parse_user_key(&entry, false) {
+            match argosy_crypto::keys::parse_user_key(&entry, false) {
                 Ok((key, _)) if self.keys.iter().any(|known| known.key == key) => {}
                 Ok(_) if self.keys.len() == MAX_KEYS => {
                     self.report(

@@ -357,11 +357,11 @@ fn sftpplus_inherits_from_groups_and_uses_first_matching_rule() {
 
 #[test]
 fn sftpplus_host_keys_come_from_referenced_vault_items() {
-    use argosy_admin::crypto::{HostKeyAlgorithm, generate_host_key};
+    use argosy_crypto::host_key::{HostKeyAlgorithm, generate_host_key};
     let folder = tempfile::tempdir().unwrap();
     let root = folder.path();
     let keys = [(); 4].map(|()| generate_host_key(HostKeyAlgorithm::Ed25519).unwrap());
-    let pem = |index: usize| String::from_utf8_lossy(&keys[index].private).into_owned();
+    let pem = |index: usize| keys[index].private.to_string();
     let item = |id: &str, content: &str| {
         let content = content.replace('\n', "\n  ");
         format!("[vault-items/{id}]\ntype = ssh-private\ncontent = {content}\n")

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use argosy_admin::certificates::pem;
+use argosy_crypto::certificates::pem;
 use argosy_model::catalog::Kind;
 use argosy_model::units::TimeSpan;
 use clap::{Args, Subcommand};

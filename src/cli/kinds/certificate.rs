@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use argosy_admin::certificates::issue::ALGORITHMS;
+use argosy_crypto::certificates::issue::ALGORITHMS;
 use argosy_model::catalog::Kind;
 use argosy_model::catalog::limits::MAX_SELF_SIGNED_DAYS;
 use argosy_model::clock::{Clock, UnixMillis};

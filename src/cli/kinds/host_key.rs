@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use argosy_admin::crypto::HostKeyAlgorithm;
+use argosy_crypto::host_key::HostKeyAlgorithm;
 use clap::Args;
 use serde_json::Value;
 

@@ -1,6 +1,6 @@
 //! Additional flags and subcommands of `argosy storage`.
 
-use argosy_admin::crypto::HostKeyAlgorithm;
+use argosy_crypto::host_key::HostKeyAlgorithm;
 use argosy_model::catalog::Kind;
 use clap::{Args, Subcommand};
 use http::Method;

@@ -32,7 +32,7 @@ impl Run for TotpCommand {
             return output::print_value(context.format, &response);
         }
         let uri = response["uri"].as_str().unwrap_or_default();
-        let qr_code = argosy_auth::totp::qr_text(uri);
+        let qr_code = argosy_crypto::qr::qr_text(uri);
         output::emit(&format!("{qr_code}\n{uri}\n\nRecovery codes, each valid once:\n"))?;
         for code in response["recovery_codes"].as_array().into_iter().flatten() {
             output::emit(&format!("  {}\n", code.as_str().unwrap_or_default()))?;

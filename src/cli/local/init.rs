@@ -11,6 +11,7 @@ use std::time::Duration;
 use argosy_admin::limits::LINK_LIFETIME;
 use argosy_admin::routes::login::link::Link;
 use argosy_cluster::{Cluster, InitOptions, Passphrase, PeerAddress, StartOptions};
+use argosy_crypto::host_key::{HostKeyAlgorithm, KeyPair, generate_host_key};
 use argosy_model::catalog::{
     Actor, AdminRole, Administrator, ApiToken, Catalog, Command, HostKey, Kind, Outcome, SETTINGS_NAME, Secret,
     Service, Settings, Spec, Transaction,
@@ -34,10 +35,10 @@ const INITIAL_COMMIT_TIMEOUT: Duration = Duration::from_secs(20);
 const PACKAGED_UNIT: &str = "/lib/systemd/system/argosy.service";
 
 /// The names and algorithms of the first service's host keys. Some clients support only one of these.
-const HOST_KEYS: [(&str, &str); 3] = [
-    ("ed25519", "ssh-ed25519"),
-    ("ecdsa", "ecdsa-sha2-nistp256"),
-    ("rsa", "rsa-sha2-512"),
+const HOST_KEYS: [(&str, HostKeyAlgorithm); 3] = [
+    ("ed25519", HostKeyAlgorithm::Ed25519),
+    ("ecdsa", HostKeyAlgorithm::EcdsaNistP256),
+    ("rsa", HostKeyAlgorithm::Rsa3072),
 ];
 
 /// Error message for when the API token cannot be printed, for example because stdout is a file on a full disk. The
@@ -267,14 +268,18 @@ async fn propose_initial_objects(
     let (mut puts, mut key_names) = (Vec::new(), Vec::new());
     for (key_name, algorithm) in HOST_KEYS {
         let key_name = name(key_name)?;
-        let generated = tokio::task::spawn_blocking(move || argosy_auth::generate_host_key(algorithm)).await;
-        let (public, private) = generated.map_err(CliError::other)?.map_err(CliError::other)?;
+        let generated = tokio::task::spawn_blocking(move || generate_host_key(algorithm)).await;
+        let KeyPair {
+            public,
+            private,
+            algorithm,
+        } = generated.map_err(CliError::other)?.map_err(CliError::other)?;
         let sealed = cluster
             .seal(&Secret::context(Kind::HostKey, &key_name), private.as_bytes())
             .map_err(CliError::other)?;
         let host_key = HostKey {
             certificate: None,
-            algorithm: algorithm.to_owned(),
+            algorithm,
             public,
             private: Secret::new(sealed),
             created_at: now,
@@ -282,7 +287,7 @@ async fn propose_initial_objects(
         puts.push((key_name.clone(), Spec::HostKey(host_key)));
         key_names.push(key_name);
     }
-    let secret = argosy_admin::crypto::new_token().map_err(CliError::other)?;
+    let secret = argosy_crypto::new_token().map_err(CliError::other)?;
     let administrator = Administrator {
         enabled: true,
         role: AdminRole::Owner,
@@ -290,7 +295,7 @@ async fn propose_initial_objects(
     };
     let token = ApiToken {
         administrator: admin.clone().into(),
-        secret_hash: argosy_admin::crypto::sha256(secret.as_bytes()),
+        secret_hash: argosy_crypto::sha256(secret.as_bytes()),
         expires_at: None,
     };
     let issuer = Actor::Administrator {
@@ -300,7 +305,7 @@ async fn propose_initial_objects(
     };
     let keys = cluster.clone();
     let cluster_secret: SharedSecret = Arc::new(move |context| keys.derive(context));
-    let link = Link::new(argosy_admin::crypto::random().map_err(CliError::other)?, issuer, now);
+    let link = Link::new(argosy_crypto::random().map_err(CliError::other)?, issuer, now);
     let credentials = Credentials {
         token: secret.to_string(),
         link: link.seal(&cluster_secret).map_err(CliError::other)?,

@@ -19,10 +19,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use argosy_admin::cluster_handle::ClusterHandle;
-use argosy_admin::crypto::{HostKeyAlgorithm, generate_host_key};
 use argosy_admin::serve;
 use argosy_admin::testing::TestNode;
 use argosy_cluster::NodeId;
+use argosy_crypto::host_key::{HostKeyAlgorithm, generate_host_key};
 use argosy_events::Journal;
 use argosy_model::ids::Name;
 use argosy_model::units::ByteSize;
@@ -301,7 +301,7 @@ async fn basic_commands_update_catalog() {
     assert_eq!(alice.max_sessions, None);
     assert_eq!(alice.home.as_ref().unwrap().grants.len(), 1);
     assert_eq!(alice.grants.len(), 1);
-    let fingerprint = argosy_admin::crypto::fingerprint(&key);
+    let fingerprint = argosy_crypto::keys::line_fingerprint(&key);
     server.run(&format!("account key remove alice {fingerprint}"), 0);
     server.run(&format!("account key remove alice {fingerprint}"), 1);
     server.run("host-key create main", 0);

@@ -6,6 +6,7 @@
 pub mod algorithms;
 mod client_verifier;
 mod config;
+pub mod crl;
 mod identity;
 pub mod limits;
 mod tickets;

@@ -9,8 +9,9 @@ use std::borrow::Cow;
 use argosy_auth::reason::{Reason, ReasonCode};
 use argosy_auth::totp::{TotpError, split_suffix};
 use argosy_auth::{
-    AuthError, AuthProgress, MissingMethod, PasswordChangeContext, PasswordChangeError, PasswordOutcome, keys,
+    AuthError, AuthProgress, MissingMethod, PasswordChangeContext, PasswordChangeError, PasswordOutcome,
 };
+use argosy_crypto::keys;
 use argosy_service::context::{FailedLogin, LoginRequest, SessionStartError};
 use argosy_session::Principal;
 use russh::keys::{Algorithm, Certificate, HashAlg, PublicKey};

@@ -35,7 +35,7 @@ use crate::storage_probe::{self, StorageProbes};
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum NodeChangeError {
     #[error(transparent)]
-    RequestId(#[from] argosy_auth::password::RandomError),
+    RequestId(#[from] argosy_crypto::RandomError),
     #[error(transparent)]
     Propose(#[from] argosy_cluster::ProposeError),
     #[error("{0}")]
@@ -292,7 +292,7 @@ pub(crate) async fn propose(
         at: timestamp,
         transaction,
     };
-    let request = RequestId(argosy_admin::crypto::random::<16>()?);
+    let request = RequestId(argosy_crypto::random::<16>()?);
     let committed = cluster.propose(request, command.encode(), deadline).await?;
     Ok((committed.revision, committed.outcome))
 }

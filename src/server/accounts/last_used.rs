@@ -80,7 +80,7 @@ pub(super) async fn propose(
     command: Command,
     timeout: Duration,
 ) -> Result<(), NodeChangeError> {
-    let request = RequestId(argosy_admin::crypto::random::<16>()?);
+    let request = RequestId(argosy_crypto::random::<16>()?);
     let proposed = cluster.propose(request, command.encode(), timeout).await;
     match proposed?.outcome {
         Outcome::Applied => Ok(()),

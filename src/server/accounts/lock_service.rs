@@ -115,7 +115,7 @@ impl LockService {
                 ..Transaction::default()
             },
         };
-        let random = argosy_admin::crypto::random::<16>().map_err(|error| LockError::Unavailable(error.to_string()))?;
+        let random = argosy_crypto::random::<16>().map_err(|error| LockError::Unavailable(error.to_string()))?;
         let proposed = self
             .cluster
             .propose(RequestId(random), command.encode(), limits::EPHEMERAL_OP_TIMEOUT);

@@ -43,9 +43,8 @@ impl SelfServiceWriter {
                 ..Transaction::default()
             },
         };
-        let request = RequestId(
-            argosy_admin::crypto::random::<16>().map_err(|error| AccountWriteError::Rejected(error.to_string()))?,
-        );
+        let request =
+            RequestId(argosy_crypto::random::<16>().map_err(|error| AccountWriteError::Rejected(error.to_string()))?);
         let outcome_unknown = |error: argosy_cluster::ProposeError| AccountWriteError::Unknown(error.to_string());
         let proposed = self
             .cluster

@@ -48,7 +48,7 @@ impl TotpStore for ClusterTotpStore {
                 at: self.clock.now(),
                 transaction: change.transaction,
             };
-            let request = RequestId(argosy_admin::crypto::random()?);
+            let request = RequestId(argosy_crypto::random()?);
             let proposed = self.cluster.propose(request, command.encode(), change.timeout).await;
             let committed = proposed.map_err(|error| {
                 tracing::debug!(%error, "failed to commit a change to a second factor");

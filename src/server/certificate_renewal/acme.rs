@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use argosy_admin::certificates::issue::GeneratedKey;
-use argosy_admin::certificates::pem;
 use argosy_admin::peers::{self, ENFORCED, EnforcedRequest, EnforcementReport};
 use argosy_cluster::Cluster;
+use argosy_crypto::certificates::issue::GeneratedKey;
+use argosy_crypto::certificates::pem;
 use argosy_model::catalog::{Acme, AcmeChallenge, Catalog, CertificateSubject, JobId, ServiceKind, View};
 use argosy_model::clock::Clock;
 use argosy_model::x509;
@@ -195,7 +195,7 @@ async fn open_account(
     }
     let mut binding = None;
     if let (Some(id), Some(key)) = (&settings.eab_key_id, &settings.eab_key) {
-        let key = argosy_admin::certificates::decode_eab_key(&attempt.unseal(key).await?);
+        let key = argosy_crypto::certificates::decode_eab_key(&attempt.unseal(key).await?);
         binding = Some(ExternalAccountKey::new(id.clone(), &key.ok_or(RenewalError::EabKey)?));
     }
     let request = NewAccount {

@@ -7,10 +7,10 @@ mod acme;
 
 use std::time::Duration;
 
-use argosy_admin::certificates::chain::{self, ChainError};
-use argosy_admin::certificates::issue::{GeneratedKey, IssueError};
-use argosy_admin::certificates::pem::PemError;
 use argosy_cluster::{Cluster, NodeError};
+use argosy_crypto::certificates::chain::{self, ChainError};
+use argosy_crypto::certificates::issue::{GeneratedKey, IssueError};
+use argosy_crypto::certificates::pem::PemError;
 use argosy_events::{Event, Journal};
 use argosy_model::catalog::{
     Catalog, Certificate, IssuedCertificate, Kind, Object, ObjectKey, Precondition, Secret, ServiceKind, Transaction,

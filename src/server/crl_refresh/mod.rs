@@ -8,10 +8,9 @@
 
 mod schedule;
 
-use argosy_admin::certificates::limits::MAX_TOTAL_CRL_BYTES;
-use argosy_admin::certificates::pem;
-use argosy_admin::dto::check_crl;
 use argosy_cluster::Cluster;
+use argosy_crypto::certificates::limits::MAX_TOTAL_CRL_BYTES;
+use argosy_crypto::certificates::pem;
 use argosy_events::{Event, Journal};
 use argosy_model::catalog::{
     Authority, Catalog, Kind, ObjectKey, Outcome, Precondition, RevocationSource, Spec, Transaction,
@@ -20,6 +19,7 @@ use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::ids::Name;
 use argosy_model::x509::RevocationList;
 use argosy_net::outbound::{HttpClient, RequestError, RequestLimits, ServerTrust};
+use argosy_net::tls::crl::check_crl;
 use futures_util::StreamExt;
 use parking_lot::Mutex;
 use tokio::sync::watch;

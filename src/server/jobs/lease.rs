@@ -29,7 +29,7 @@ pub enum LeaseError {
     #[error(transparent)]
     Read(#[from] ReadError),
     #[error(transparent)]
-    RequestId(#[from] argosy_auth::password::RandomError),
+    RequestId(#[from] argosy_crypto::RandomError),
     #[error("failed to encode or decode the state of the job: {0}")]
     Codec(#[from] serde_json::Error),
 }
@@ -171,7 +171,7 @@ impl JobContext {
             at: self.clock.now(),
             transaction,
         };
-        let request = RequestId(argosy_admin::crypto::random()?);
+        let request = RequestId(argosy_crypto::random()?);
         let committed = self.cluster.propose(request, command.encode(), COMMIT_TIMEOUT).await?;
         self.cluster.applied(committed.revision, COMMIT_TIMEOUT).await?;
         match committed.outcome {

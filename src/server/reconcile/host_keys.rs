@@ -125,6 +125,7 @@ impl HostKeyCache {
 
 #[cfg(test)]
 mod tests {
+    use argosy_crypto::host_key::{HostKeyAlgorithm, KeyPair, generate_host_key};
     use argosy_model::catalog::testing::object;
     use argosy_model::clock::UnixMillis;
 
@@ -139,7 +140,8 @@ mod tests {
             ("other", "ecdsa-sha2-nistp256"),
             ("next", "ssh-ed25519"),
         ] {
-            let (public, private) = argosy_auth::generate_host_key(algorithm).unwrap();
+            let KeyPair { public, private, .. } =
+                generate_host_key(HostKeyAlgorithm::from_name(algorithm).unwrap()).unwrap();
             let key = HostKey {
                 algorithm: algorithm.to_owned(),
                 public,

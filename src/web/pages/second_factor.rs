@@ -4,8 +4,9 @@
 //! valid on every node and only for this step.
 
 use argosy_auth::reason::{Reason, ReasonCode};
-use argosy_auth::totp::{RecoveryCodes, TotpError, TotpSecret, TotpUser, qr_path};
+use argosy_auth::totp::{RecoveryCodes, TotpError, TotpSecret, TotpUser};
 use argosy_auth::{AuthError, SelfServiceError};
+use argosy_crypto::qr::qr_path;
 use argosy_model::catalog::TotpId;
 use argosy_model::clock::UnixMillis;
 use argosy_net::sealed;

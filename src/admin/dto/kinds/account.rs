@@ -1,8 +1,9 @@
 //! Parses the credentials of an account: its password, SSH keys and tokens.
 
-use argosy_auth::keys::SshKeyError;
 use argosy_auth::password_formats::imported_algorithm;
-use argosy_auth::{parse_user_key, password_policy};
+use argosy_auth::password_policy;
+use argosy_crypto::keys::line_fingerprint;
+use argosy_crypto::keys::{SshKeyError, parse_user_key};
 use argosy_model::catalog::limits::{MAX_KEYS, MAX_PASSWORD_HISTORY, MAX_TEXT_BYTES, MAX_TOKENS};
 use argosy_model::catalog::{Account, AccountToken, AuthorizedKey, PasswordState, TokenAccess, TokenScope};
 use argosy_model::clock::UnixMillis;
@@ -12,7 +13,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::crypto::fingerprint;
 use crate::dto::credentials::{Password, Plaintext, TokenHash, Update};
 use crate::dto::{Credential, CustomFilter, Export, Extension, Request};
 use crate::problem::Problem;
@@ -188,7 +188,7 @@ impl Extension for Account {
 
     fn output(&self) -> Output {
         let key = |key: &AuthorizedKey| KeyOutput {
-            fingerprint: fingerprint(&key.key),
+            fingerprint: line_fingerprint(&key.key),
             key: key.clone(),
         };
         let token = |token: &AccountToken| TokenFields {

@@ -1,10 +1,10 @@
 //! Generates the secret of an API token. It is returned once, and only its hash is stored.
 
+use argosy_crypto::{new_token, sha256};
 use argosy_model::catalog::ApiToken;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use crate::crypto::{new_token, sha256};
 use crate::dto::credentials::{TokenHash, internal};
 use crate::dto::{Credential, Export, Extension, NoFields, Request};
 use crate::problem::Problem;

@@ -16,6 +16,9 @@
 //! `self_signed` and `acme` are stored, because a job renews these certificates. Repeating them changes nothing, unless
 //! the request also has `renew` or `new_key`.
 
+use argosy_crypto::certificates::issue::{self, CertificateSubject, GeneratedKey};
+use argosy_crypto::certificates::limits::{MAX_PKCS12_BASE64_BYTES, PLACEHOLDER_DAYS};
+use argosy_crypto::certificates::{self, TlsKeyPair, chain, pem, pkcs12};
 use argosy_model::catalog::{Acme, Certificate, CertificateKey, IssuedCertificate, SelfSigned, SigningRequest};
 use argosy_model::clock::UnixMillis;
 use argosy_model::x509::{self, KeyKind};
@@ -25,9 +28,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-use crate::certificates::issue::{self, CertificateSubject, GeneratedKey};
-use crate::certificates::limits::{MAX_PKCS12_BASE64_BYTES, PLACEHOLDER_DAYS};
-use crate::certificates::{self, TlsKeyPair, chain, pem, pkcs12};
 use crate::dto::credentials::{Plaintext, internal};
 use crate::dto::{Credential, CustomFilter, Export, Extension, Request};
 use crate::problem::Problem;

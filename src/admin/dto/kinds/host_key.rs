@@ -2,11 +2,12 @@
 //!
 //! A request that names neither another algorithm nor a private key keeps the current key pair.
 
+use argosy_crypto::host_key::HostKeyAlgorithm;
+use argosy_crypto::keys::line_fingerprint;
 use argosy_model::catalog::HostKey;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::crypto::{self, HostKeyAlgorithm, fingerprint};
 use crate::dto::credentials::{Plaintext, Update, internal};
 use crate::dto::{Credential, Export, Extension, Request};
 use crate::problem::Problem;
@@ -51,8 +52,9 @@ impl Extension for HostKey {
         } else {
             context.count_expensive()?;
             let pair = match (&input.private, algorithm) {
-                (Some(pem), _) => crypto::import_host_key(&pem.0).map_err(|error| request.invalid("private", error))?,
-                (None, Some(algorithm)) => crypto::generate_host_key(algorithm).map_err(internal)?,
+                (Some(pem), _) => argosy_crypto::host_key::import_host_key(&pem.0)
+                    .map_err(|error| request.invalid("private", error))?,
+                (None, Some(algorithm)) => argosy_crypto::host_key::generate_host_key(algorithm).map_err(internal)?,
                 (None, None) => {
                     let known = HostKeyAlgorithm::NAMES.join("`, `");
                     return Err(request.invalid("algorithm", format!("must be one of `{known}`")));
@@ -60,7 +62,7 @@ impl Extension for HostKey {
             };
             let same_pair = current.filter(|current| current.public == pair.public);
             Self {
-                private: context.seal(request.key, &pair.private)?,
+                private: context.seal(request.key, pair.private.as_bytes())?,
                 certificate: same_pair.and_then(|current| current.certificate.clone()),
                 algorithm: pair.algorithm,
                 public: pair.public,
@@ -82,7 +84,7 @@ impl Extension for HostKey {
     }
 
     fn output(&self) -> Output {
-        let fingerprint = fingerprint(&self.public);
+        let fingerprint = line_fingerprint(&self.public);
         Output { fingerprint }
     }
 

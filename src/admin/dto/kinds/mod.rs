@@ -3,7 +3,7 @@
 mod account;
 mod administrator;
 mod api_token;
-pub(super) mod authority;
+mod authority;
 mod ban;
 mod certificate;
 mod event_handler;

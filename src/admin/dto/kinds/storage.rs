@@ -1,12 +1,12 @@
 //! Generates or imports the client key of an SFTP storage.
 
+use argosy_crypto::host_key::{HostKeyAlgorithm, KeyPair};
 use argosy_model::catalog::{Storage, StorageBackend};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::Value;
 use zeroize::Zeroizing;
 
-use crate::crypto::{self, HostKeyAlgorithm, KeyPair};
 use crate::dto::credentials::internal;
 use crate::dto::{Extension, NoFields, Request};
 use crate::problem::Problem;
@@ -37,7 +37,7 @@ impl Extension for Storage {
         let kept = current.filter(|_| request.fields.get("private_key").is_none());
         let pair = new_key_pair(&input, request, kept.is_some())?;
         if let Some(pair) = &pair {
-            request.fields["private_key"] = String::from_utf8_lossy(&pair.private).into();
+            request.fields["private_key"] = pair.private.as_str().into();
         }
         let mut storage: Self = request.parse()?;
         if let StorageBackend::Sftp(sftp) = &mut storage.backend {
@@ -65,12 +65,14 @@ fn new_key_pair(input: &Input, request: &mut Request<'_>, has_key: bool) -> Resu
         }
         (Some(pem), None) => {
             request.context.count_expensive()?;
-            let pair = crypto::import_host_key(&pem);
+            let pair = argosy_crypto::host_key::import_host_key(&pem);
             pair.map(Some).map_err(|error| request.invalid("private_key", error))
         }
         (None, Some(Some(algorithm))) if !has_key => {
             request.context.count_expensive()?;
-            crypto::generate_host_key(algorithm).map(Some).map_err(internal)
+            argosy_crypto::host_key::generate_host_key(algorithm)
+                .map(Some)
+                .map_err(internal)
         }
         (None, _) => Ok(None),
     }

@@ -4,11 +4,11 @@ mod passwords;
 mod services;
 mod storages;
 
+use argosy_crypto::host_key::{HostKeyAlgorithm, generate_host_key};
 use argosy_model::ids::Name;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::crypto::{HostKeyAlgorithm, generate_host_key};
 use crate::testing::TestNode;
 
 fn key(kind: Kind, name: &str) -> ObjectKey {

@@ -1,9 +1,9 @@
 //! The specs of remote storages.
 
+use argosy_crypto::keys::line_fingerprint;
 use argosy_model::catalog::Storage;
 
 use super::*;
-use crate::crypto::fingerprint;
 
 fn sftp(fields: &Value) -> Value {
     let mut spec = json!({ "type": "sftp", "host": "example.org", "username": "acme" });
@@ -88,16 +88,16 @@ fn remote_storage_is_optional_and_normalized() {
 #[test]
 fn host_key_is_pinned_by_fingerprint_or_public_key() {
     let keys = [public_key(), public_key(), public_key()];
-    let pins = [fingerprint(&keys[0]), format!("{} root@partner", keys[1])];
+    let pins = [line_fingerprint(&keys[0]), format!("{} root@partner", keys[1])];
     let storage = storage(sftp(&json!({ "host_keys": pins })));
-    let pinned = keys.map(|key| storage.sftp().unwrap().is_pinned(&fingerprint(&key)));
+    let pinned = keys.map(|key| storage.sftp().unwrap().is_pinned(&line_fingerprint(&key)));
     assert_eq!(pinned, [true, true, false]);
 }
 
 #[test]
 fn imported_client_key_shows_only_its_public_half() {
     let pair = generate_host_key(HostKeyAlgorithm::Ed25519).unwrap();
-    let pem = std::str::from_utf8(&pair.private).unwrap();
+    let pem = pair.private.as_str();
     let shown = spec_to_json(&storage(sftp(&json!({ "private_key": pem }))).into());
     assert_eq!(shown["public_key"], pair.public);
     assert_eq!(shown["private_key_set"], true);

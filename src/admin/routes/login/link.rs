@@ -21,6 +21,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::{admit, commit, internal, start, text_fields};
+use crate::AdminApi;
 use crate::changes::propose;
 use crate::limits::{LINK_LIFETIME, USED_LINK_RETENTION};
 use crate::openapi::OperationDoc;
@@ -28,7 +29,6 @@ use crate::problem::{Problem, ProblemKind};
 use crate::routes::Route;
 use crate::security::authn::{self, Caller, LoginFailure, Origin};
 use crate::security::local_user;
-use crate::{AdminApi, crypto};
 
 const PURPOSE: &str = "administrator link";
 const METHOD: &str = "link";
@@ -76,7 +76,7 @@ impl Link {
             _ => None,
         };
         Ok(AdminSession {
-            id: crypto::random().map_err(internal)?,
+            id: argosy_crypto::random().map_err(internal)?,
             user: AdminUser::Link {
                 name: Name::parse(&self.issuer.to_string()).map_err(internal)?,
                 issuer: Box::new(self.issuer.clone()),
@@ -90,7 +90,7 @@ impl Link {
 
 async fn create(State(api): State<Arc<AdminApi>>, Extension(caller): Extension<Caller>) -> Result<Response, Problem> {
     let link = Link::new(
-        crypto::random().map_err(internal)?,
+        argosy_crypto::random().map_err(internal)?,
         caller.actor.clone(),
         api.clock.now(),
     );

@@ -35,7 +35,7 @@ use crate::problem::{Problem, ProblemKind};
 use crate::request::query;
 use crate::security::authn::{self, Caller, Credential, LoginFailure, Origin};
 use crate::security::session;
-use crate::{AdminApi, crypto, limits};
+use crate::{AdminApi, limits};
 
 /// Returns the routes for signing in and out, and for the caller's own credentials.
 pub fn routes() -> Vec<Route> {
@@ -119,7 +119,7 @@ async fn login(
         None => {
             let username: String = fields.require("username")?;
             let password = Zeroizing::new(fields.require("password")?);
-            let id = crypto::random().map_err(internal)?;
+            let id = argosy_crypto::random().map_err(internal)?;
             (id, username.clone(), AdminCredential::Password { username, password })
         }
     };
@@ -207,7 +207,7 @@ async fn revoke(api: &AdminApi, session: &AdminSession, origin: Origin) -> Resul
 
 /// Proposes a command that changes no object, and waits until this node has applied it.
 async fn commit(api: &AdminApi, command: Command) -> Result<Outcome, Problem> {
-    let id = RequestId(crypto::random().map_err(internal)?);
+    let id = RequestId(argosy_crypto::random().map_err(internal)?);
     let proposed = api
         .cluster
         .propose_request(id, [0; 32], command, limits::PROPOSE_DEADLINE);

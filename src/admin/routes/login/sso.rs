@@ -33,7 +33,7 @@ use crate::request::query::QueryParams;
 use crate::routes::Route;
 use crate::security::authn::{LoginFailure, Origin};
 use crate::security::session;
-use crate::{AdminApi, crypto, limits};
+use crate::{AdminApi, limits};
 
 const CALLBACK_PATH: &str = "/api/v1/login/callback";
 const GRANT_PURPOSE: &str = "administrator sign-on grant";
@@ -96,7 +96,8 @@ pub(super) struct Grant {
 /// Opens a grant, unless it is forged, has expired or belongs to another verifier.
 pub(super) fn redeem(api: &AdminApi, grant: &str, verifier: &str) -> Option<Grant> {
     let grant: Grant = sealed::open(&api.secret, GRANT_PURPOSE, grant)?;
-    (api.clock.now() < grant.expires_at && crypto::sha256(verifier.as_bytes()) == grant.challenge).then_some(grant)
+    (api.clock.now() < grant.expires_at && argosy_crypto::sha256(verifier.as_bytes()) == grant.challenge)
+        .then_some(grant)
 }
 
 fn cookie(api: &AdminApi) -> SignOnCookie<'_> {
@@ -187,7 +188,7 @@ async fn callback(
         Ok(identity) => {
             let grant = Grant {
                 identity,
-                session: crypto::random().map_err(internal)?,
+                session: argosy_crypto::random().map_err(internal)?,
                 challenge: request.challenge,
                 expires_at: UnixMillis(api.clock.now().0.saturating_add(limits::GRANT_LIFETIME.signed_millis())),
             };

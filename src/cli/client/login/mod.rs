@@ -136,7 +136,7 @@ async fn enroll(target: &SessionProfile, session: &Value, password: &Value) -> R
     let offer = post(&target.client(token)?, "whoami/totp", &json!({})).await?;
     eprintln!("Add this key to your authenticator app.");
     if std::io::stderr().is_terminal() {
-        eprintln!("{}", argosy_auth::totp::qr_text(text(&offer, "uri")));
+        eprintln!("{}", argosy_crypto::qr::qr_text(text(&offer, "uri")));
     }
     eprintln!("Key: {}", output::sanitize(text(&offer, "secret")));
     let code = read_code("Code from the app")?;

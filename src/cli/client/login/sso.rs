@@ -6,7 +6,7 @@
 use std::net::Ipv4Addr;
 use std::process::{Command, Stdio};
 
-use argosy_admin::crypto::{random, sha256};
+use argosy_crypto::{random, sha256};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::{Value, json};

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use argosy_auth::keys::split_options;
+use argosy_crypto::keys::split_options;
 use argosy_model::catalog::{CredentialKind, Operation, Operations, RequiredAuth};
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;

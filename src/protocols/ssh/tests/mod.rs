@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use argosy_auth::{Authenticator, HostIdentity};
+use argosy_crypto::host_key::{HostKeyAlgorithm, KeyPair, generate_host_key};
 use argosy_events::Journal;
 use argosy_model::catalog::testing::object;
 use argosy_model::catalog::{Account, AuthorizedKey, Mount, Storage, View, ViewSource};
@@ -80,7 +81,7 @@ impl Fixture {
     /// Like `new`, but lets `configure` modify the service before it starts.
     fn with(configure: impl FnOnce(&mut SshService)) -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let (public, private) = argosy_auth::generate_host_key("ssh-ed25519").unwrap();
+        let KeyPair { public, private, .. } = generate_host_key(HostKeyAlgorithm::Ed25519).unwrap();
         let key = folder.path().join("key");
         std::fs::write(&key, private.as_bytes()).unwrap();
         std::fs::set_permissions(&key, std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
@@ -101,7 +102,7 @@ impl Fixture {
             let disk_full = disk_full.clone();
             move || disk_full.load(Ordering::SeqCst)
         };
-        let (_, host_key) = argosy_auth::generate_host_key("ssh-ed25519").unwrap();
+        let host_key = generate_host_key(HostKeyAlgorithm::Ed25519).unwrap().private;
         let host_keys = Arc::new(vec![Arc::new(HostIdentity::parse(&host_key, None).unwrap())]);
         let (registry, journal, clock) = (Arc::new(Registry::default()), Journal::default(), Clock::system());
         let locks = argosy_service::locks::testing::InMemory::new(clock.clone());
@@ -226,7 +227,7 @@ async fn sftp_upload_list_and_download() {
 async fn unknown_user_and_wrong_key_fail_identically() {
     let fixture = Fixture::new();
     let unknown = output_text(&fixture.batch("bob", "ls\n").await);
-    let (_, wrong_key) = argosy_auth::generate_host_key("ssh-ed25519").unwrap();
+    let wrong_key = generate_host_key(HostKeyAlgorithm::Ed25519).unwrap().private;
     std::fs::write(fixture.path().join("key"), wrong_key.as_bytes()).unwrap();
     let wrong_key = output_text(&fixture.batch("alice", "ls\n").await);
     assert!(unknown.contains("Permission denied"), "{unknown}");

@@ -1,23 +1,39 @@
-//! Cryptographic helpers for host keys and API tokens.
-//!
-//! Password hashing, key generation and public key validation are delegated to `argosy_auth`, so that everything
-//! accepted here also works at login.
+//! Generation and import of SSH key pairs.
 
-use argosy_auth::keys::GenerateKeyError;
-use argosy_auth::password::RandomError;
-use base64::Engine as _;
-use russh::keys::ssh_key::{self, LineEnding};
-use russh::keys::{HashAlg, PrivateKey, PublicKey};
+use aws_lc_rs::encoding::AsDer;
+use russh::keys::ssh_key::LineEnding;
+use russh::keys::ssh_key::private::{Ed25519Keypair, KeypairData};
+use russh::keys::{Algorithm, EcdsaCurve, PrivateKey};
 use zeroize::Zeroizing;
 
-use super::limits;
-pub use argosy_auth::password::random;
+use crate::{RandomError, keys, random};
+
+/// Maximum size of a private key in PEM format, in bytes.
+pub const MAX_PRIVATE_KEY_BYTES: usize = 32 * 1024;
+
+/// A failure to generate an SSH host key.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the variants")]
+pub enum GenerateKeyError {
+    #[error("failed to generate the host key: {0}")]
+    Generate(#[source] russh::keys::ssh_key::Error),
+    #[error("failed to generate the RSA key")]
+    GenerateRsa,
+    #[error("failed to encode the RSA key")]
+    EncodeRsa,
+    #[error("failed to decode the generated RSA key: {0}")]
+    DecodeRsa(#[source] russh::keys::Error),
+    #[error("the generated host key {0}")]
+    Key(#[from] HostKeyImportError),
+    #[error(transparent)]
+    Random(#[from] RandomError),
+}
 
 /// A private key that cannot be a host key. The message follows a field name.
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum HostKeyImportError {
-    #[error("has {0} bytes, over the limit of {max}", max = limits::MAX_PRIVATE_KEY_BYTES)]
+    #[error("has {0} bytes, over the limit of {max}", max = MAX_PRIVATE_KEY_BYTES)]
     TooLarge(usize),
     #[error("is protected by a passphrase; remove it first with `ssh-keygen -p`")]
     Encrypted,
@@ -28,15 +44,7 @@ pub enum HostKeyImportError {
     #[error("cannot be encoded as an OpenSSH key")]
     Encode,
     #[error(transparent)]
-    Key(#[from] argosy_auth::keys::SshKeyError),
-}
-
-/// Returns the `SHA256:...` fingerprint of a key in the form `algorithm base64`, or an empty string if the key is
-/// invalid.
-pub fn fingerprint(key: &str) -> String {
-    PublicKey::from_openssh(key)
-        .map(|key| key.fingerprint(HashAlg::Sha256).to_string())
-        .unwrap_or_default()
+    Key(#[from] keys::SshKeyError),
 }
 
 /// Algorithm of a host key to generate.
@@ -84,29 +92,40 @@ pub struct KeyPair {
     /// Public key in the form `algorithm base64`.
     pub public: String,
     /// Private key in OpenSSH PEM format.
-    pub private: Zeroizing<Vec<u8>>,
+    pub private: Zeroizing<String>,
 }
 
-/// Generates a key pair. RSA takes about a second.
+/// Generates a key pair. RSA takes about a second, so do not call this on an async runtime thread.
 pub fn generate_host_key(algorithm: HostKeyAlgorithm) -> Result<KeyPair, GenerateKeyError> {
-    let algorithm = match algorithm {
-        HostKeyAlgorithm::Ed25519 => "ssh-ed25519",
-        HostKeyAlgorithm::Rsa3072 => "rsa-sha2-512",
-        HostKeyAlgorithm::EcdsaNistP256 => "ecdsa-sha2-nistp256",
-        HostKeyAlgorithm::EcdsaNistP384 => "ecdsa-sha2-nistp384",
-        HostKeyAlgorithm::EcdsaNistP521 => "ecdsa-sha2-nistp521",
+    let key = match algorithm {
+        HostKeyAlgorithm::Ed25519 => {
+            let seed = Zeroizing::new(random::<32>()?);
+            PrivateKey::new(KeypairData::Ed25519(Ed25519Keypair::from_seed(&seed)), "")
+                .map_err(GenerateKeyError::Generate)?
+        }
+        HostKeyAlgorithm::Rsa3072 => generate_rsa()?,
+        HostKeyAlgorithm::EcdsaNistP256 => generate_ecdsa(EcdsaCurve::NistP256)?,
+        HostKeyAlgorithm::EcdsaNistP384 => generate_ecdsa(EcdsaCurve::NistP384)?,
+        HostKeyAlgorithm::EcdsaNistP521 => generate_ecdsa(EcdsaCurve::NistP521)?,
     };
-    let (public, private) = argosy_auth::generate_host_key(algorithm)?;
-    Ok(KeyPair {
-        algorithm: algorithm.to_owned(),
-        public,
-        private: Zeroizing::new(private.as_bytes().to_vec()),
-    })
+    Ok(key_pair(&key)?)
+}
+
+fn generate_ecdsa(curve: EcdsaCurve) -> Result<PrivateKey, GenerateKeyError> {
+    PrivateKey::random(&mut russh::keys::key::safe_rng(), Algorithm::Ecdsa { curve })
+        .map_err(GenerateKeyError::Generate)
+}
+
+fn generate_rsa() -> Result<PrivateKey, GenerateKeyError> {
+    let pair = aws_lc_rs::rsa::KeyPair::generate(aws_lc_rs::rsa::KeySize::Rsa3072)
+        .map_err(|_| GenerateKeyError::GenerateRsa)?;
+    let der = AsDer::<aws_lc_rs::encoding::Pkcs8V1Der<'_>>::as_der(&pair).map_err(|_| GenerateKeyError::EncodeRsa)?;
+    russh::keys::pkcs8::decode_pkcs8(der.as_ref(), None).map_err(GenerateKeyError::DecodeRsa)
 }
 
 /// Imports an unencrypted private key in PEM format (OpenSSH, PKCS#8 or PKCS#1). The error never contains key material.
 pub fn import_host_key(pem: &str) -> Result<KeyPair, HostKeyImportError> {
-    if pem.len() > limits::MAX_PRIVATE_KEY_BYTES {
+    if pem.len() > MAX_PRIVATE_KEY_BYTES {
         return Err(HostKeyImportError::TooLarge(pem.len()));
     }
     let key = russh::keys::decode_secret_key(pem, None).map_err(|error| match error {
@@ -119,52 +138,22 @@ pub fn import_host_key(pem: &str) -> Result<KeyPair, HostKeyImportError> {
 fn key_pair(key: &PrivateKey) -> Result<KeyPair, HostKeyImportError> {
     let unsupported = |name: &str| Err(HostKeyImportError::UnsupportedAlgorithm(name.to_owned()));
     let algorithm = match key.algorithm() {
-        ssh_key::Algorithm::Ed25519 => "ssh-ed25519".to_owned(),
-        ssh_key::Algorithm::Rsa { .. } => "rsa-sha2-512".to_owned(),
-        algorithm @ ssh_key::Algorithm::Ecdsa { .. } => algorithm.as_str().to_owned(),
+        Algorithm::Ed25519 => "ssh-ed25519".to_owned(),
+        Algorithm::Rsa { .. } => "rsa-sha2-512".to_owned(),
+        algorithm @ Algorithm::Ecdsa { .. } => algorithm.as_str().to_owned(),
         other => return unsupported(other.as_str()),
     };
     let encode_error = |_| HostKeyImportError::Encode;
-    let public = PublicKey::new(key.public_key().key_data().clone(), "");
-    let public = public.to_openssh().map_err(encode_error)?;
     // Rejects weak keys by the same rule as for account keys.
-    let (public, _) = argosy_auth::parse_public_key(&public)?;
+    let public = keys::validate(key.public_key(), false)?;
     let mut uncommented = key.clone();
     uncommented.set_comment("");
     let private = uncommented.to_openssh(LineEnding::LF).map_err(encode_error)?;
     Ok(KeyPair {
         algorithm,
         public,
-        private: Zeroizing::new(private.as_bytes().to_vec()),
+        private,
     })
-}
-
-/// Prefix of every API token, which lets secret scanners find tokens in repositories.
-pub const TOKEN_PREFIX: &str = "argosy_";
-
-/// Generates an API token: [`TOKEN_PREFIX`] followed by 256 random bits.
-pub fn new_token() -> Result<Zeroizing<String>, RandomError> {
-    let secret = Zeroizing::new(random::<32>()?);
-    let text = Zeroizing::new(base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(*secret));
-    Ok(Zeroizing::new(format!("{TOKEN_PREFIX}{}", &*text)))
-}
-
-/// Returns the SHA-256 of `bytes`. Tokens are looked up by this hash.
-pub fn sha256(bytes: &[u8]) -> [u8; 32] {
-    let mut hash = [0; 32];
-    hash.copy_from_slice(aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, bytes).as_ref());
-    hash
-}
-
-/// Hashes `bytes` at the cost of a password hash (argon2id with 19 MiB and 2 passes), to resist brute force.
-///
-/// Takes tens of milliseconds, so it must not be called on a runtime thread.
-pub fn slow_hash(bytes: &[u8], salt: &[u8; 16]) -> Result<[u8; 32], argon2::Error> {
-    let params = argon2::Params::new(19 * 1024, 2, 1, Some(32))?;
-    let mut hash = [0; 32];
-    argon2::Argon2::new(argon2::Algorithm::Argon2id, argon2::Version::V0x13, params)
-        .hash_password_into(bytes, salt, &mut hash)?;
-    Ok(hash)
 }
 
 #[cfg(test)]
@@ -182,9 +171,10 @@ mod tests {
         ] {
             let pair = generate_host_key(algorithm).unwrap();
             assert!(pair.public.starts_with(name), "{}", pair.public);
-            let imported = import_host_key(std::str::from_utf8(&pair.private).unwrap()).unwrap();
+            let imported = import_host_key(&pair.private).unwrap();
             assert_eq!(imported.public, pair.public);
-            assert!(fingerprint(&pair.public).starts_with("SHA256:"));
+            assert!(keys::line_fingerprint(&pair.public).starts_with("SHA256:"));
         }
+        assert_eq!(HostKeyAlgorithm::from_name("ssh-dss"), None);
     }
 }

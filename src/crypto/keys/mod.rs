@@ -1,19 +1,18 @@
-//! Parsing, validation and generation of SSH keys.
+//! Parsing and validation of SSH public keys.
 //!
 //! russh verifies signatures, and the catalog stores each account's authorized keys.
 
 mod formats;
 
 use argosy_model::catalog::limits::{MAX_KEY_BYTES, MAX_TEXT_BYTES};
-use aws_lc_rs::encoding::AsDer;
-use russh::keys::ssh_key::private::{Ed25519Keypair, KeypairData};
-use russh::keys::ssh_key::{LineEnding, PrivateKey};
-use russh::keys::{Algorithm, EcdsaCurve, HashAlg, PublicKey};
-use zeroize::Zeroizing;
+use russh::keys::{Algorithm, HashAlg, PublicKey};
 
 pub use self::formats::{split_options, split_public_keys};
-use super::limits::{MAX_RSA_BITS, MIN_RSA_BITS};
-use super::password::{RandomError, random};
+
+/// Minimum size of a user's RSA key, in bits.
+const MIN_RSA_BITS: u32 = 2048;
+/// Maximum size of an RSA key, in bits. Keeps signature verification cheap.
+const MAX_RSA_BITS: u32 = 16_384;
 
 /// An unacceptable SSH public key.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -55,37 +54,6 @@ pub enum SshKeyError {
     Encode(#[source] russh::keys::ssh_key::Error),
 }
 
-/// A failure to generate an SSH host key.
-#[derive(Debug, thiserror::Error)]
-#[allow(missing_docs, reason = "the messages describe the variants")]
-pub enum GenerateKeyError {
-    #[error("failed to generate the host key: {0}")]
-    Generate(#[source] russh::keys::ssh_key::Error),
-    #[error("failed to encode the host key: {0}")]
-    Encode(#[source] russh::keys::ssh_key::Error),
-    #[error("cannot generate a host key with algorithm `{0}`; choose one of {known}", known = HOST_KEY_ALGORITHMS.join(", "))]
-    UnsupportedAlgorithm(String),
-    #[error("failed to generate the RSA key")]
-    GenerateRsa,
-    #[error("failed to encode the RSA key")]
-    EncodeRsa,
-    #[error("failed to decode the generated RSA key: {0}")]
-    DecodeRsa(#[source] russh::keys::Error),
-    #[error(transparent)]
-    Key(#[from] SshKeyError),
-    #[error(transparent)]
-    Random(#[from] RandomError),
-}
-
-/// The algorithms that [`generate_host_key`] supports, in order of preference.
-pub const HOST_KEY_ALGORITHMS: [&str; 5] = [
-    "ssh-ed25519",
-    "rsa-sha2-512",
-    "ecdsa-sha2-nistp256",
-    "ecdsa-sha2-nistp384",
-    "ecdsa-sha2-nistp521",
-];
-
 /// Parses the public key of a CA or a host, in the formats of [`parse_user_key`]. The option `cert-authority` is
 /// allowed.
 pub fn parse_public_key(text: &str) -> Result<(String, String), SshKeyError> {
@@ -118,7 +86,7 @@ fn parse(text: &str, legacy_dsa: bool, extra_options: &[&str]) -> Result<(String
 }
 
 /// Checks that `key` has an accepted algorithm and size, and returns it in canonical `algorithm base64` form.
-pub(super) fn validate(key: &PublicKey, legacy_dsa: bool) -> Result<String, SshKeyError> {
+pub fn validate(key: &PublicKey, legacy_dsa: bool) -> Result<String, SshKeyError> {
     match key.algorithm() {
         Algorithm::Dsa if legacy_dsa => {}
         Algorithm::Dsa => return Err(SshKeyError::Dsa),
@@ -142,46 +110,17 @@ pub fn fingerprint(key: &PublicKey) -> String {
     key.fingerprint(HashAlg::Sha256).to_string()
 }
 
-/// Generates a host key for one of [`HOST_KEY_ALGORITHMS`]. Returns the public key as `algorithm base64` and the
-/// private key in OpenSSH PEM format.
-///
-/// RSA keys have 3072 bits and take about a second to generate, so do not call this on an async runtime thread.
-pub fn generate_host_key(algorithm: &str) -> Result<(String, Zeroizing<String>), GenerateKeyError> {
-    let key = match algorithm {
-        "ssh-ed25519" => {
-            let seed = Zeroizing::new(random::<32>()?);
-            PrivateKey::new(KeypairData::Ed25519(Ed25519Keypair::from_seed(&seed)), "")
-                .map_err(GenerateKeyError::Generate)?
-        }
-        "rsa-sha2-512" | "rsa-sha2-256" | "ssh-rsa" => generate_rsa()?,
-        "ecdsa-sha2-nistp256" => generate_ecdsa(EcdsaCurve::NistP256)?,
-        "ecdsa-sha2-nistp384" => generate_ecdsa(EcdsaCurve::NistP384)?,
-        "ecdsa-sha2-nistp521" => generate_ecdsa(EcdsaCurve::NistP521)?,
-        other => {
-            return Err(GenerateKeyError::UnsupportedAlgorithm(super::sanitize_for_log(other)));
-        }
-    };
-    let public = validate(key.public_key(), false)?;
-    let private = key.to_openssh(LineEnding::LF).map_err(GenerateKeyError::Encode)?;
-    Ok((public, private))
-}
-
-fn generate_ecdsa(curve: EcdsaCurve) -> Result<PrivateKey, GenerateKeyError> {
-    PrivateKey::random(&mut russh::keys::key::safe_rng(), Algorithm::Ecdsa { curve })
-        .map_err(GenerateKeyError::Generate)
-}
-
-fn generate_rsa() -> Result<PrivateKey, GenerateKeyError> {
-    let pair = aws_lc_rs::rsa::KeyPair::generate(aws_lc_rs::rsa::KeySize::Rsa3072)
-        .map_err(|_| GenerateKeyError::GenerateRsa)?;
-    let der = AsDer::<aws_lc_rs::encoding::Pkcs8V1Der<'_>>::as_der(&pair).map_err(|_| GenerateKeyError::EncodeRsa)?;
-    russh::keys::pkcs8::decode_pkcs8(der.as_ref(), None).map_err(GenerateKeyError::DecodeRsa)
+/// Returns the `SHA256:...` fingerprint of a key in the form `algorithm base64`, or an empty string if the key is
+/// invalid.
+pub fn line_fingerprint(key: &str) -> String {
+    PublicKey::from_openssh(key)
+        .map(|key| fingerprint(&key))
+        .unwrap_or_default()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::HostIdentity;
 
     const ED25519: &str = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIB9dG4kjRhQTtWTVzd2t27+t0DEHBPW7iOD23TUiYLio";
 
@@ -224,22 +163,5 @@ mod tests {
         let key = PublicKey::from(pair.unwrap().public().clone());
         let error = parse_public_key(&key.to_openssh().unwrap()).unwrap_err();
         assert!(error.to_string().contains("1024 bits"), "{error}");
-    }
-
-    #[test]
-    fn generated_host_keys_round_trip() {
-        for algorithm in HOST_KEY_ALGORITHMS {
-            let (public, private) = generate_host_key(algorithm).unwrap();
-            let prefix = algorithm.replace("rsa-sha2-512", "ssh-rsa") + " ";
-            assert!(public.starts_with(&prefix), "{public}");
-            let identity = HostIdentity::parse(&private, None).unwrap();
-            assert_eq!(validate(identity.key.public_key(), false).unwrap(), public);
-        }
-        assert!(
-            generate_host_key("ssh-dss")
-                .unwrap_err()
-                .to_string()
-                .contains("ssh-ed25519")
-        );
     }
 }

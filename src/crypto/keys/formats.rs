@@ -176,7 +176,9 @@ fn unsupported_option(name: &str) -> SshKeyError {
         }
         _ => "remove it if the key may be used without it",
     };
-    let option = crate::sanitize_for_log(name);
+    // Longer than any option, but too short for a token that was pasted before the key.
+    const MAX_OPTION_CHARS: usize = 24;
+    let option = name.escape_debug().take(MAX_OPTION_CHARS).collect();
     SshKeyError::UnsupportedOption { option, advice }
 }
 

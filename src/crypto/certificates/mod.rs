@@ -1,7 +1,7 @@
 //! X.509 input handling: imports PEM and PKCS#12, validates chains, and generates keys, self-signed certificates and
 //! signing requests.
 //!
-//! Certificate parsing is in `argosy_model::x509`. Private keys are sealed in `dto`.
+//! Certificate parsing is in `argosy_model::x509`.
 
 pub mod chain;
 pub mod issue;

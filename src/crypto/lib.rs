@@ -1,0 +1,44 @@
+//! SSH keys, TLS certificates, tokens and random numbers. Nothing here has state or does I/O, so both the server and
+//! its clients use it.
+
+pub mod certificates;
+pub mod host_key;
+pub mod keys;
+pub mod qr;
+
+pub use argosy_model::x509::sha256;
+use base64::Engine as _;
+use zeroize::Zeroizing;
+
+/// A failure of the system's random number generator.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("the random number generator failed")]
+pub struct RandomError;
+
+/// Returns `N` cryptographically secure random bytes.
+pub fn random<const N: usize>() -> Result<[u8; N], RandomError> {
+    let mut bytes = [0; N];
+    aws_lc_rs::rand::fill(&mut bytes).map_err(|_| RandomError)?;
+    Ok(bytes)
+}
+
+/// Prefix of every API token, which lets secret scanners find tokens in repositories.
+pub const TOKEN_PREFIX: &str = "argosy_";
+
+/// Generates an API token: [`TOKEN_PREFIX`] followed by 256 random bits.
+pub fn new_token() -> Result<Zeroizing<String>, RandomError> {
+    let secret = Zeroizing::new(random::<32>()?);
+    let text = Zeroizing::new(base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(*secret));
+    Ok(Zeroizing::new(format!("{TOKEN_PREFIX}{}", &*text)))
+}
+
+/// Hashes `bytes` at the cost of a password hash (argon2id with 19 MiB and 2 passes), to resist brute force.
+///
+/// Takes tens of milliseconds, so it must not be called on a runtime thread.
+pub fn slow_hash(bytes: &[u8], salt: &[u8; 16]) -> Result<[u8; 32], argon2::Error> {
+    let params = argon2::Params::new(19 * 1024, 2, 1, Some(32))?;
+    let mut hash = [0; 32];
+    argon2::Argon2::new(argon2::Algorithm::Argon2id, argon2::Version::V0x13, params)
+        .hash_password_into(bytes, salt, &mut hash)?;
+    Ok(hash)
+}
