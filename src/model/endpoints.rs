@@ -5,19 +5,19 @@ use std::net::Ipv6Addr;
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use schemars::JsonSchema;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::catalog::{Object, SETTINGS_NAME, Service, ServiceKind, View};
 use crate::ids::Name;
 use crate::x509;
 
 /// One way to connect to the cluster.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Endpoint {
     /// The service that listens.
     pub service: Name,
     /// The protocol, for display.
-    pub protocol: &'static str,
+    pub protocol: String,
     /// The DNS name or IP address.
     pub host: String,
     /// The TCP port.
@@ -29,7 +29,7 @@ pub struct Endpoint {
 }
 
 /// The fingerprint of a host key or certificate.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Fingerprint {
     /// The key's algorithm, or `Certificate (SHA-256)`.
     pub label: String,
@@ -57,10 +57,10 @@ pub fn for_account(view: &View, account: &Name, groups: &[Name], fallback_host: 
     let mut services: Vec<_> = services(view, account, groups).collect();
     services.sort_by_key(|service| (service.spec.kind != ServiceKind::Sftp, !service.spec.kind.is_tls()));
     for Object { name, spec, .. } in services {
-        let mut add = |protocol, path: &str| {
+        let mut add = |protocol: &str, path: &str| {
             endpoints.push(Endpoint {
                 service: name.clone(),
-                protocol,
+                protocol: protocol.to_owned(),
                 host: host.to_owned(),
                 port: spec.public_port.unwrap_or(spec.port),
                 url: origin(spec, host) + path,

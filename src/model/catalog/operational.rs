@@ -74,7 +74,7 @@ pub struct LeaseRecord {
 }
 
 /// Why and since when no job runs.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct Pause {
     /// A description for the operator.
     pub reason: String,

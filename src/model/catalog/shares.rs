@@ -134,14 +134,15 @@ impl Share {
         ShareSummary {
             id: self.id.to_string(),
             account: self.account.to_string(),
-            kind: self.target.kind(),
+            kind: self.target.kind().to_owned(),
             path: String::from_utf8_lossy(self.path.as_bytes()).into_owned(),
             state: match until {
                 _ if expires_at <= now => "expired",
                 _ if self.is_used_up() => "used-up",
                 None => "suspended",
                 Some(_) => "active",
-            },
+            }
+            .to_owned(),
             has_password: self.password.is_some(),
             created_at: self.created_at.to_rfc3339(),
             expires_at: expires_at.to_rfc3339(),
@@ -153,18 +154,18 @@ impl Share {
 }
 
 /// A share link without its secrets.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct ShareSummary {
     /// Identifies the link in lists and events.
     pub id: String,
     /// The account that created the link.
     pub account: String,
     /// `download` or `upload`.
-    pub kind: &'static str,
+    pub kind: String,
     /// The file or folder as the account sees it.
     pub path: String,
     /// `active`, `expired`, `used-up`, or `suspended` while the account is disabled, has expired or may not share.
-    pub state: &'static str,
+    pub state: String,
     /// Whether the link requires a password.
     pub has_password: bool,
     /// Creation time (RFC 3339).

@@ -8,7 +8,9 @@ use crate::clock::UnixMillis;
 use crate::ids::Name;
 
 /// The identifier of an object.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
+#[derive(
+    Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize, schemars::JsonSchema,
+)]
 pub struct ObjectKey {
     /// The object's kind.
     pub kind: Kind,

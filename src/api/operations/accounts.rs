@@ -1,0 +1,224 @@
+//! Operations on accounts beyond those of every kind: access, invitations and credentials.
+
+use argosy_model::access::Explanation;
+use argosy_model::catalog::{Operation, TokenAccess};
+use argosy_model::clock::UnixMillis;
+use argosy_model::endpoints::Endpoint;
+use argosy_model::ids::Name;
+use argosy_model::path::VirtualPath;
+use argosy_model::units::TimeSpan;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::changes::Changed;
+use crate::limits::MAX_CREATED_FOLDERS;
+use crate::options::WriteOptions;
+
+operations! {
+    /// Check whether an account may log in and perform an operation, as this node would decide.
+    CheckAccess: GET "/api/v1/accounts/{name}/access", Viewer {
+        Path name: Name, Query query: AccessQuery,
+    } -> AccessReport;
+    /// Create folders at paths as an account sees them.
+    CreateFolders: POST "/api/v1/accounts/{name}/folders", Operator {
+        Path name: Name, Body folders: Folders,
+    } -> Folders;
+    /// List the addresses and fingerprints of an account's services.
+    ListEndpoints: GET "/api/v1/accounts/{name}/endpoints", Viewer {
+        Path name: Name, Query query: EndpointQuery,
+    } -> Endpoints;
+    /// Create a link at which an account sets a password or adds a key.
+    CreateInvitation: POST "/api/v1/accounts/{name}/invitation", Operator {
+        Path name: Name, Query write: WriteOptions, OptionalBody options: InvitationOptions,
+    } -> Changed<NewInvitation>;
+    /// Revoke an account's invitation.
+    RevokeInvitation: DELETE "/api/v1/accounts/{name}/invitation", Operator {
+        Path name: Name, Query write: WriteOptions,
+    } -> Changed;
+    /// List an account's temporary credentials.
+    ListTemporaryCredentials: GET "/api/v1/accounts/{name}/temporary-credentials", Viewer {
+        Path name: Name,
+    } -> Credentials;
+    /// Create a temporary credential; its secrets are returned only once.
+    CreateTemporaryCredential: POST "/api/v1/accounts/{name}/temporary-credentials", Operator {
+        Path name: Name, Query write: WriteOptions, Body options: CredentialOptions,
+    } -> Changed<NewCredential>;
+    /// Delete a temporary credential and close its sessions.
+    DeleteTemporaryCredential: DELETE "/api/v1/accounts/{name}/temporary-credentials/{id}", Operator {
+        Path name: Name, Path id: Name, Query write: WriteOptions,
+    } -> Changed;
+    /// Generate a secret and recovery codes for a user who is not enrolled.
+    ///
+    /// Enrolling an administrator requires the owner role.
+    EnrollTotp: POST "/api/v1/totp-enrollments/{name}/enroll", Operator { Path name: String } -> TotpEnrollment;
+}
+
+/// The request to check.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct AccessQuery {
+    /// The path as the account sees it. Omit it to check only the login.
+    pub path: Option<String>,
+    /// The operation on `path`. The default is `list`.
+    #[schemars(extend("examples" = Operation::ALL.map(Operation::as_str)))]
+    pub operation: Option<String>,
+    /// The client's IP address. The default is any allowed one.
+    pub address: Option<String>,
+    /// The service. The default is every enabled one.
+    pub service: Option<Name>,
+}
+
+/// The result of an access check.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct AccessReport {
+    /// The decision of the first service that allows the request, or else of the first service.
+    #[serde(flatten)]
+    pub decision: Explanation,
+    /// The decision of each service.
+    pub services: Vec<ServiceAccess>,
+    /// Other reasons why a login may fail.
+    pub notes: Vec<String>,
+}
+
+/// The decision of one service.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct ServiceAccess {
+    /// The service.
+    pub service: Name,
+    /// The decision.
+    #[serde(flatten)]
+    pub decision: Explanation,
+}
+
+/// Folders of an account.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct Folders {
+    /// The paths as the account sees them.
+    #[schemars(length(max = MAX_CREATED_FOLDERS))]
+    pub paths: Vec<VirtualPath>,
+}
+
+/// The options of a list of endpoints.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct EndpointQuery {
+    /// The host to report if the settings have no `public_host`.
+    pub host: Option<String>,
+}
+
+/// Where an account can connect.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct Endpoints {
+    /// One entry for each service and protocol.
+    pub endpoints: Vec<Endpoint>,
+    /// The `public_host` of the settings.
+    pub public_host: Option<String>,
+}
+
+/// The options of an invitation.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct InvitationOptions {
+    /// How long the link works. The default is 7d.
+    #[schemars(extend("x-min" = "1ms", "x-max" = "30d"))]
+    pub lifetime: Option<TimeSpan>,
+    /// Whether to send the link by e-mail if the account has an address and the settings name an SMTP server. The
+    /// default is true.
+    pub send: Option<bool>,
+}
+
+/// An invitation that was created.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+pub struct NewInvitation {
+    /// When the link stops working.
+    pub expires_at: UnixMillis,
+    /// The address to which the link was sent.
+    pub sent_to: Option<String>,
+    /// The link, unless it was sent.
+    pub url: Option<String>,
+    /// Why the link could not be sent.
+    pub mail_error: Option<String>,
+}
+
+/// What a temporary credential consists of.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum CredentialType {
+    /// A generated password.
+    Password,
+    /// An SSH key.
+    Key,
+    /// A password and a key.
+    #[serde(rename = "password+key")]
+    PasswordAndKey,
+}
+
+/// A temporary credential without its secrets.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct CredentialSummary {
+    /// The name, unique within the account.
+    pub name: Name,
+    /// What the credential consists of.
+    #[serde(rename = "type")]
+    pub credential_type: CredentialType,
+    /// The SHA-256 fingerprint of the key.
+    pub fingerprint: Option<String>,
+    /// The operations that the credential allows, within the account's permissions.
+    pub scope: TokenAccess,
+    /// The credential works only in this folder.
+    pub folder: VirtualPath,
+    /// When the credential was created.
+    pub created_at: UnixMillis,
+    /// When the credential expires.
+    pub expires_at: UnixMillis,
+}
+
+/// The temporary credentials of an account.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct Credentials {
+    /// The credentials, oldest first.
+    pub credentials: Vec<CredentialSummary>,
+}
+
+/// The temporary credential to create.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct CredentialOptions {
+    /// A name for lists and events. The default is a random one.
+    pub name: Option<Name>,
+    /// The expiry, at most 90d from now.
+    pub expires_at: UnixMillis,
+    /// The default is `key` if `public_key` is given, and otherwise `password`.
+    #[serde(rename = "type")]
+    pub credential_type: Option<CredentialType>,
+    /// An SSH public key. By default a key pair is generated.
+    pub public_key: Option<String>,
+    /// The operations allowed, within the account's permissions. The default is `all`.
+    pub scope: Option<TokenAccess>,
+    /// The only folder in which the credential works.
+    pub folder: Option<VirtualPath>,
+}
+
+/// A temporary credential that was created.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+pub struct NewCredential {
+    /// The credential as it is listed.
+    pub credential: CredentialSummary,
+    /// The generated password.
+    pub password: Option<String>,
+    /// The generated private key, in OpenSSH format.
+    pub private_key: Option<String>,
+}
+
+/// A second factor that was generated.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+pub struct TotpEnrollment {
+    /// The revision of the change.
+    pub revision: u64,
+    /// The secret in base32.
+    pub secret: String,
+    /// The `otpauth://` URI for an authenticator app.
+    pub uri: String,
+    /// Codes that each work once instead of the app.
+    pub recovery_codes: Vec<String>,
+}
+
+display_as_serialized!(CredentialType);

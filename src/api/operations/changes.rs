@@ -1,0 +1,389 @@
+//! Changes to several objects, their history, and the export and backup of the catalog.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use argosy_model::catalog::MIN_BACKUP_PASSPHRASE_CHARS;
+use argosy_model::catalog::limits::MAX_TRANSACTION_STEPS;
+use argosy_model::catalog::{Kind, ObjectKey};
+use argosy_model::clock::UnixMillis;
+use argosy_model::ids::Name;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::objects::{NamePattern, Object};
+use crate::options::{Binary, DryRun, Idempotency, Paging, ReadOptions, WriteOptions};
+
+operations! {
+    /// Apply several changes atomically.
+    ///
+    /// Each object also requires the write role of its kind.
+    Apply: POST "/api/v1/apply", Operator {
+        Query write: WriteOptions, Query dry_run: DryRun, Headers idempotency: Idempotency,
+        Body document: ApplyDocument,
+    } -> Changed<Planned>;
+    /// Roll objects back to a revision.
+    ///
+    /// Each object also requires the write role of its kind.
+    Rollback: POST "/api/v1/rollback", Operator {
+        Query write: WriteOptions, Query dry_run: DryRun, Headers idempotency: Idempotency, Body target: RollbackTarget,
+    } -> Changed<Planned>;
+    /// Export the catalog as a document that can be applied.
+    Export: GET "/api/v1/export", Viewer {
+        Query read: ReadOptions, Query page: Paging, Query options: ExportOptions,
+    } -> ExportPage;
+    /// Download a backup that is encrypted with a passphrase.
+    CreateBackup: POST "/api/v1/backups", Owner { Query read: ReadOptions, Body options: BackupOptions } -> Binary;
+    /// List changes, newest first.
+    ListHistory: GET "/api/v1/history", Viewer {
+        Query filter: HistoryFilter, Query pattern: NamePattern, Query page: Paging,
+    } -> HistoryPage;
+    /// Compare two revisions of an object.
+    CompareRevisions: GET "/api/v1/history/diff", Viewer { Query query: ComparisonQuery } -> Comparison;
+    /// Get the objects that a revision changed, before and after.
+    GetRevision: GET "/api/v1/history/{revision}", Viewer { Path revision: u64, Query page: Paging } -> RevisionPage;
+}
+
+/// The result of a change to the catalog.
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct Changed<T = NoDetails> {
+    /// The revision of the change, or the current one if nothing was proposed.
+    pub revision: u64,
+    /// The request ID, if a change was proposed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub request: Option<String>,
+    /// Consequences of the change that its fields do not show.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+    /// The secrets that were generated. They are returned only once.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub secrets: Vec<NewSecret>,
+    /// With `wait=enforced`, the state of each node.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub enforced: BTreeMap<String, Enforcement>,
+    /// What the operation adds.
+    #[serde(flatten)]
+    pub details: T,
+}
+
+/// The details of a change that has none.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct NoDetails {}
+
+impl Changed {
+    /// Adds the details of an operation.
+    pub fn with<T>(self, details: T) -> Changed<T> {
+        Changed {
+            revision: self.revision,
+            request: self.request,
+            warnings: self.warnings,
+            secrets: self.secrets,
+            enforced: self.enforced,
+            details,
+        }
+    }
+}
+
+/// A secret that was generated for an object.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+pub struct NewSecret {
+    /// The kind of the object.
+    pub kind: Kind,
+    /// The name of the object.
+    pub name: Name,
+    /// Null in the response to a repeated request.
+    pub secret: Option<String>,
+}
+
+/// How far a node has enforced a change, with the reason if it has not.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case", tag = "state", content = "reason")]
+pub enum Enforcement {
+    /// The node has swapped its view, closed sessions and tried to open its ports.
+    Enforced,
+    /// The node has not reached the revision yet, or is still probing a storage.
+    Pending(String),
+    /// The node tried to enforce the revision, but a step failed.
+    Failed(String),
+    /// The node did not respond.
+    Unreachable(String),
+}
+
+/// The effects of a dry run or a rollback.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct Planned {
+    /// Whether the change was only planned.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub dry_run: bool,
+    /// The effect on each object.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub plan: Option<Plan>,
+    /// The fields that a rollback has not restored.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub skipped: Option<Vec<SkippedFields>>,
+}
+
+/// The effects of a change.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Plan {
+    /// The effect on each object.
+    pub changes: Vec<ObjectDiff>,
+    /// The number of objects for each action.
+    #[schemars(with = "BTreeMap<String, usize>")]
+    pub counts: BTreeMap<Action, usize>,
+}
+
+/// What a change does to an object.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum Action {
+    /// The object is new.
+    Create,
+    /// Some of its fields change.
+    Update,
+    /// The object is deleted.
+    Delete,
+    /// The object stays as it is.
+    Unchanged,
+}
+
+/// The effect of a change on one object.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ObjectDiff {
+    /// The kind of the object.
+    pub kind: Kind,
+    /// The name of the object.
+    pub name: Name,
+    /// What happens to it.
+    pub action: Action,
+    /// The fields that an update changes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub fields: Vec<FieldDiff>,
+    /// The changed secrets, by their field names in a request.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub secrets_changed: Vec<String>,
+    /// Consequences that the fields do not show, each as a clause.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+}
+
+/// A changed field.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct FieldDiff {
+    /// The path of the field, such as `spec.home.folder`.
+    pub field: String,
+    /// The old value.
+    #[serde(default)]
+    pub before: Value,
+    /// The new value.
+    #[serde(default)]
+    pub after: Value,
+}
+
+/// The fields of an object that a rollback has not restored.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct SkippedFields {
+    /// The kind of the object.
+    pub kind: Kind,
+    /// The name of the object.
+    pub name: Name,
+    /// The names of the fields.
+    pub fields: Vec<String>,
+}
+
+/// Changes that are applied together. An export can be sent back unchanged.
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+#[schemars(extend("x-ignored" = ["revision", "omitted", "next"]))]
+pub struct ApplyDocument {
+    /// The objects to create or replace. An unchanged one keeps its revision, unless it is also in `expected`.
+    #[schemars(length(max = MAX_TRANSACTION_STEPS))]
+    pub objects: Vec<DesiredObject>,
+    /// The objects to delete.
+    #[schemars(length(max = MAX_TRANSACTION_STEPS))]
+    pub deletes: Vec<ObjectKey>,
+    /// The preconditions.
+    #[schemars(length(max = MAX_TRANSACTION_STEPS))]
+    pub expected: Vec<Expected>,
+}
+
+/// An object to create or replace.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+#[schemars(extend("x-ignored" = ["revision", "changed_by", "changed_at", "status"]))]
+pub struct DesiredObject {
+    /// The resource kind.
+    pub kind: Kind,
+    /// The name, unique within the kind.
+    pub name: Name,
+    /// The fields of the kind.
+    pub spec: Value,
+}
+
+/// A precondition, with exactly one of `revision`, `absent` and `present`.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct Expected {
+    /// The kind of the object.
+    pub kind: Kind,
+    /// The name of the object.
+    pub name: Name,
+    /// The object must have this revision, or be absent if it is 0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub revision: Option<u64>,
+    /// The object must not exist.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub absent: bool,
+    /// The object must exist.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub present: bool,
+}
+
+/// The state to restore.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct RollbackTarget {
+    /// The revision to return to.
+    pub revision: u64,
+    /// Only these objects. The default is all that have changed.
+    #[serde(default)]
+    #[schemars(length(max = MAX_TRANSACTION_STEPS))]
+    pub objects: Vec<ObjectKey>,
+    /// Also restore passwords, keys and other secrets.
+    #[serde(default)]
+    pub with_credentials: bool,
+}
+
+/// The options of an export.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ExportOptions {
+    /// Include password hashes and keys. Requires the owner role.
+    pub with_credentials: bool,
+}
+
+/// One page of an export.
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct ExportPage {
+    /// The revision of the catalog.
+    pub revision: u64,
+    /// The objects, each after those that it refers to.
+    pub objects: Vec<DesiredObject>,
+    /// What the objects lack.
+    pub omitted: Vec<Omission>,
+    /// The value of `after` for the next page, if there may be one.
+    pub next: Option<String>,
+}
+
+/// A part of an object that an export leaves out.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct Omission {
+    /// The kind of the object.
+    pub kind: Kind,
+    /// The name of the object.
+    pub name: Name,
+    /// What is missing.
+    pub description: String,
+}
+
+/// The options of a backup.
+#[derive(Clone, Serialize, Deserialize, JsonSchema)]
+pub struct BackupOptions {
+    /// The passphrase that encrypts it.
+    #[schemars(length(min = MIN_BACKUP_PASSPHRASE_CHARS), extend("writeOnly" = true))]
+    pub passphrase: String,
+}
+
+/// Selects changes.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct HistoryFilter {
+    /// Only changes to objects of this kind.
+    pub kind: Option<Kind>,
+    /// Only changes made by this administrator.
+    pub actor: Option<String>,
+}
+
+/// One page of the history.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct HistoryPage {
+    /// The changes, newest first.
+    pub entries: Vec<HistoryEntry>,
+    /// The value of `after` for the next page, if there may be one.
+    pub next: Option<String>,
+}
+
+/// A past change to one object.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct HistoryEntry {
+    /// The revision of the change.
+    pub revision: u64,
+    /// The time of the change.
+    pub at: UnixMillis,
+    /// Who made the change.
+    pub actor: String,
+    /// The actor's address.
+    pub from: Option<IpAddr>,
+    /// The kind of the object.
+    pub kind: Kind,
+    /// The name of the object.
+    pub name: Name,
+    /// What happened to it.
+    pub action: Action,
+    /// The paths of the fields and secrets that an update changed.
+    pub changed_fields: Vec<String>,
+}
+
+/// One page of the changes of a revision.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct RevisionPage {
+    /// The revision.
+    pub revision: u64,
+    /// The time of the change.
+    pub at: UnixMillis,
+    /// Who made the change.
+    pub actor: String,
+    /// The actor's address.
+    pub from: Option<IpAddr>,
+    /// The changed objects.
+    pub objects: Vec<ObjectChange>,
+    /// The value of `after` for the next page, if there may be one.
+    pub next: Option<String>,
+}
+
+/// An object before and after a change.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct ObjectChange {
+    /// The difference.
+    #[serde(flatten)]
+    pub diff: ObjectDiff,
+    /// Null if the change created the object.
+    pub before: Option<Object>,
+    /// Null if the change deleted the object.
+    pub after: Option<Object>,
+}
+
+/// Selects two revisions of an object.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct ComparisonQuery {
+    /// The kind of the object.
+    pub kind: Kind,
+    /// The name of the object.
+    pub name: Name,
+    /// The revision to compare from.
+    pub from: u64,
+    /// The revision to compare to. The default is the current revision.
+    pub to: Option<u64>,
+}
+
+/// The difference between two revisions of an object.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct Comparison {
+    /// The difference.
+    #[serde(flatten)]
+    pub diff: ObjectDiff,
+    /// The first revision.
+    pub from: u64,
+    /// The second revision.
+    pub to: u64,
+}
+
+display_as_serialized!(Action);

@@ -1,0 +1,33 @@
+//! The operations, with one module per subject.
+
+use crate::operation::Declaration;
+
+pub mod accounts;
+pub mod audit;
+pub mod changes;
+pub mod cluster;
+pub mod diagnostics;
+pub mod handlers;
+pub mod login;
+pub mod objects;
+pub mod status;
+pub mod transfers;
+pub mod usage;
+
+/// Returns the declarations of all operations.
+pub fn declarations() -> impl Iterator<Item = &'static Declaration> {
+    let subjects = [
+        accounts::DECLARATIONS,
+        audit::DECLARATIONS,
+        changes::DECLARATIONS,
+        cluster::DECLARATIONS,
+        diagnostics::DECLARATIONS,
+        handlers::DECLARATIONS,
+        login::DECLARATIONS,
+        objects::DECLARATIONS,
+        status::DECLARATIONS,
+        transfers::DECLARATIONS,
+        usage::DECLARATIONS,
+    ];
+    subjects.into_iter().flatten().map(|declaration| declaration())
+}

@@ -1,0 +1,158 @@
+//! Operations on objects of any kind.
+
+use std::collections::BTreeMap;
+
+use argosy_model::catalog::Kind;
+use argosy_model::clock::UnixMillis;
+use argosy_model::ids::Name;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::changes::Changed;
+use crate::limits::MAX_FILTER_BYTES;
+use crate::options::{EventStream, Idempotency, Paging, ReadOptions, Resume, WriteOptions};
+
+operations! {
+    /// List every {kind}.
+    ListObjects: GET "/api/v1/{kind}", Viewer {
+        Path kind: Kind, Query read: ReadOptions, Query page: Paging, Query pattern: NamePattern,
+        Query filters: BTreeMap<String, String>,
+    } -> ObjectPage;
+    /// Read a {kind}.
+    GetObject: GET "/api/v1/{kind}/{name}", Viewer {
+        Path kind: Kind, Path name: Name, Query read: ReadOptions,
+    } -> Object;
+    /// Create or replace a {kind}.
+    PutObject: PUT "/api/v1/{kind}/{name}", WriteRole {
+        Path kind: Kind, Path name: Name, Query write: WriteOptions, Headers idempotency: Idempotency,
+        Headers preconditions: Preconditions, Body body: ObjectPut,
+    } -> Changed;
+    /// Update fields of a {kind}.
+    ///
+    /// The body is a JSON merge patch (RFC 7396) of the form `{"spec": {...}}`.
+    PatchObject: PATCH "/api/v1/{kind}/{name}", WriteRole {
+        Path kind: Kind, Path name: Name, Query write: WriteOptions, Headers idempotency: Idempotency,
+        Headers preconditions: Preconditions, Body patch: Value,
+    } -> Changed;
+    /// Delete a {kind}.
+    DeleteObject: DELETE "/api/v1/{kind}/{name}", WriteRole {
+        Path kind: Kind, Path name: Name, Query write: WriteOptions, Headers idempotency: Idempotency,
+        Headers preconditions: Preconditions,
+    } -> Changed;
+    /// Watch changes as server-sent events.
+    Watch: GET "/api/v1/watch", Viewer { Query query: WatchQuery, Headers resume: Resume } -> EventStream;
+}
+
+/// Selects entries by name.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct NamePattern {
+    /// Only names that match this pattern, which may contain `*` and `?`.
+    #[schemars(length(min = 1, max = MAX_FILTER_BYTES))]
+    pub name: Option<String>,
+}
+
+/// The preconditions of a change to one object (RFC 9110, section 13).
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Preconditions {
+    /// Apply the change only if the object has this revision, in quotes, or, with `*`, if it exists.
+    #[serde(rename = "If-Match")]
+    #[schemars(pattern(r#"^([*]|"(0|[1-9][0-9]{0,18})")$"#))]
+    pub if_match: Option<String>,
+    /// Apply the change only if the object does not exist.
+    #[serde(rename = "If-None-Match")]
+    #[schemars(extend("enum" = ["*"]))]
+    pub if_none_match: Option<String>,
+}
+
+/// An object of the catalog.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct Object {
+    /// The resource kind.
+    pub kind: Kind,
+    /// The name, unique within the kind.
+    pub name: Name,
+    /// The revision of the last change; 0 for a singleton that was never written.
+    pub revision: u64,
+    /// Who made the last change.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub changed_by: Option<String>,
+    /// The time of the last change.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub changed_at: Option<UnixMillis>,
+    /// The fields of the kind, without secrets.
+    pub spec: Value,
+    /// State that is not part of the revision, and that the ETag does not cover.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub status: Option<ObjectStatus>,
+}
+
+/// The status of an object. Only some kinds have one.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(untagged, deny_unknown_fields)]
+pub enum ObjectStatus {
+    /// The status of an account.
+    Account {
+        /// The last day (UTC) with a session, which can lag by a minute.
+        last_login: Option<String>,
+    },
+    /// The status of a certificate.
+    Certificate {
+        /// Why the last attempt to renew the certificate failed.
+        renewal_error: Option<String>,
+    },
+}
+
+/// One page of objects.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct ObjectPage {
+    /// The revision of the catalog.
+    pub revision: u64,
+    /// The objects, ordered by name.
+    pub objects: Vec<Object>,
+    /// The value of `after` for the next page, if there may be one.
+    pub next: Option<String>,
+}
+
+/// The new state of an object. A response can be sent back unchanged.
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[schemars(extend("x-ignored" = ["revision", "changed_by", "changed_at", "status"]))]
+pub struct ObjectPut {
+    /// Must match the path.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub kind: Option<String>,
+    /// Must match the path.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// The fields of the kind.
+    pub spec: Value,
+}
+
+/// Selects the changes to watch.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct WatchQuery {
+    /// A comma-separated list of kinds. The default is all kinds.
+    pub kinds: Option<String>,
+    /// Start after this revision, unless `Last-Event-ID` is given. The default is the current revision.
+    pub from: Option<u64>,
+}
+
+/// The data of the events `put` and `delete` of a watch. That of `begin` and `heartbeat` is a revision.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct WatchedChange {
+    /// The revision of the change.
+    pub revision: u64,
+    /// The kind of the object.
+    pub kind: Kind,
+    /// The name of the object.
+    pub name: Name,
+    /// Whether a `put` has created the object.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub created: Option<bool>,
+    /// The object after a `put`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub object: Option<Object>,
+}

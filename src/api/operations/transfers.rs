@@ -1,0 +1,402 @@
+//! Operations on transfers beyond those of every kind. Paths are relative to the roots of their storages.
+
+use std::time::Duration;
+
+use argosy_model::clock::UnixMillis;
+use argosy_model::ids::Name;
+use argosy_model::path::VirtualPath;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::options::{Count, DryRun, Paging, Revision};
+
+operations! {
+    /// Get the state of all transfers.
+    ListTransferStatus: GET "/api/v1/transfer-status", Viewer {} -> TransferStatuses;
+    /// Get the state of a transfer; the lists of files are empty for a viewer.
+    GetTransferStatus: GET "/api/v1/transfers/{name}/status", Viewer { Path name: Name } -> TransferStatus;
+    /// Start a run of a transfer.
+    RunTransfer: POST "/api/v1/transfers/{name}/run", Operator { Path name: Name, Query dry_run: DryRun } -> Run;
+    /// Pause a transfer.
+    PauseTransfer: POST "/api/v1/transfers/{name}/pause", Operator { Path name: Name } -> Revision;
+    /// Resume a transfer.
+    ResumeTransfer: POST "/api/v1/transfers/{name}/resume", Operator { Path name: Name } -> Revision;
+    /// List the files that a transfer has a record of.
+    ListTransferFiles: GET "/api/v1/transfers/{name}/files", Auditor {
+        Path name: Name, Query filter: FileFilter, Query page: Paging,
+    } -> FilePage;
+    /// Send files again that have failed or are in doubt.
+    RetryFiles: POST "/api/v1/transfers/{name}/files/retry", Operator {
+        Path name: Name, Body selection: FileSelection,
+    } -> Count;
+    /// Give up files that have failed or are in doubt.
+    SkipFiles: POST "/api/v1/transfers/{name}/files/skip", Operator {
+        Path name: Name, Body selection: FileSelection,
+    } -> Count;
+    /// Forget kept or skipped files, so that they are delivered again.
+    ForgetFiles: POST "/api/v1/transfers/{name}/files/forget", Owner {
+        Path name: Name, Body selection: FileSelection,
+    } -> Count;
+}
+
+/// The state of all transfers.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct TransferStatuses {
+    /// The transfers, ordered by name.
+    pub transfers: Vec<TransferStatus>,
+}
+
+/// The state of a transfer in the cluster.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct TransferStatus {
+    /// The name of the transfer.
+    pub name: Name,
+    /// The summary.
+    pub state: TransferState,
+    /// The node that holds its lease.
+    pub node: Option<String>,
+    /// Why the transfer cannot work at the moment, such as the outage of a storage.
+    pub error: Option<String>,
+    /// Missing while no node reports on the transfer.
+    #[serde(flatten)]
+    pub report: Option<TransferReport>,
+}
+
+/// The summary of the state of a transfer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum TransferState {
+    /// There is nothing to deliver.
+    Idle,
+    /// The source has files that are not delivered.
+    Waiting,
+    /// It is scanning or delivering.
+    Running,
+    /// It cannot work; see `error`.
+    Blocked,
+    /// It is paused, or all jobs are.
+    Paused,
+    /// Its node is loading it.
+    Starting,
+    /// No node holds its lease.
+    Unassigned,
+    /// Its node did not respond.
+    Unreachable,
+}
+
+/// The response to a request for a run.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[serde(untagged)]
+pub enum Run {
+    /// The run will start.
+    Started {
+        /// The time of the request. The run has ended once `last_run` started at this time or later.
+        requested_at: UnixMillis,
+    },
+    /// The result of a dry run.
+    Plan(TransferPlan),
+}
+
+/// Selects recorded files.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct FileFilter {
+    /// Only files in this state. By default, all but `kept` and `skipped` ones.
+    pub state: Option<FileState>,
+}
+
+/// Selects recorded files, with either `paths` or `all`.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct FileSelection {
+    /// Paths in the source storage: strings, or lists of bytes if they are not UTF-8.
+    #[schemars(with = "Vec<Value>")]
+    pub paths: Vec<VirtualPath>,
+    /// Select all files, except those in doubt.
+    pub all: bool,
+}
+
+/// Time that the API waits for the reply to a [`TransferCommand`].
+pub const COMMAND_TIMEOUT: Duration = Duration::from_secs(25);
+/// Maximum number of files in one request or reply.
+pub const MAX_FILES: usize = 1000;
+/// Maximum length of [`TransferReport::active`].
+pub const MAX_ACTIVE_FILES: usize = 32;
+/// Maximum length of [`TransferReport::waiting_files`] and of [`TransferReport::ignored_files`].
+pub const MAX_NOTED_FILES: usize = 50;
+
+/// A request to the node that runs a transfer.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum TransferCommand {
+    /// Starts a run, whatever the trigger, and replies at once with [`TransferReply::Started`].
+    Run,
+    /// Changes nothing, and replies with [`TransferReply::Plan`].
+    DryRun,
+    /// Lists recorded files, and replies with [`TransferReply::Files`].
+    List {
+        /// Only files in this state. By default, all but those that are [`FileState::Kept`] or [`FileState::Skipped`].
+        state: Option<FileState>,
+        /// Only files after this one, which is the `next` of the previous page.
+        after: Option<String>,
+        /// The most files to list; at most [`MAX_FILES`].
+        limit: usize,
+    },
+    /// Changes recorded files, and replies with [`TransferReply::Changed`].
+    Change {
+        /// What to do.
+        action: FileAction,
+        /// The source files. If empty, all files to which [`FileAction::applies_to_all`] applies.
+        paths: Vec<VirtualPath>,
+    },
+}
+
+/// The result of a [`TransferCommand`].
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum TransferReply {
+    /// The time of the request. The run has ended once [`TransferReport::last_run`] started at this time or later.
+    Started(UnixMillis),
+    /// What a run would do.
+    Plan(TransferPlan),
+    /// One page of files.
+    Files(FilePage),
+    /// The number of files that were changed.
+    Changed(u64),
+}
+
+/// The reason why a [`TransferCommand`] failed.
+#[derive(Debug, Clone, Serialize, Deserialize, thiserror::Error)]
+#[serde(rename_all = "kebab-case")]
+pub enum TransferError {
+    /// This node does not run the transfer, or is still loading it. The API tries again.
+    #[error("no node runs the transfer at the moment; retry, or see `argosy job list`")]
+    NotRunning,
+    /// The action does not apply to this file, and no file was changed.
+    #[error("the transfer has no {files} file `{0}`, so nothing was changed; use the full path that `argosy transfer file list` shows", files = .1.describe_files())]
+    UnknownFile(VirtualPath, FileAction),
+    /// There was no result within [`COMMAND_TIMEOUT`].
+    #[error("the request did not finish within {COMMAND_TIMEOUT:?}; see `argosy transfer status` for its effect")]
+    TimedOut,
+    /// A storage or the cluster failed, for this reason.
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// What an operator can do with a recorded file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum FileAction {
+    /// Sends the file now, with new attempts, to the destinations that are not known to have it.
+    Retry,
+    /// Gives the file up. It stays in the source, and is ignored until it changes.
+    Skip,
+    /// Drops the record, so that the file is delivered again to every destination.
+    Forget,
+}
+
+impl FileAction {
+    /// Returns the name in routes and events.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Retry => "retry",
+            Self::Skip => "skip",
+            Self::Forget => "forget",
+        }
+    }
+
+    fn describe_files(self) -> &'static str {
+        match self {
+            Self::Retry | Self::Skip => "failed, retrying or in-doubt",
+            Self::Forget => "kept or skipped",
+        }
+    }
+
+    /// Returns whether the action applies to a file in `state` that a request names.
+    pub fn applies_to(self, state: FileState) -> bool {
+        match self {
+            Self::Retry | Self::Skip => matches!(state, FileState::Retrying | FileState::Failed | FileState::InDoubt),
+            Self::Forget => matches!(state, FileState::Kept | FileState::Skipped),
+        }
+    }
+
+    /// Returns whether a request for all files includes one in `state`. A file in doubt must be named, because the
+    /// partner may get it twice or never.
+    pub fn applies_to_all(self, state: FileState) -> bool {
+        self.applies_to(state) && state != FileState::InDoubt
+    }
+}
+
+/// The state of a file that a transfer has a record of.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum FileState {
+    /// The file is being delivered.
+    Active,
+    /// An attempt has failed, and another will follow.
+    Retrying,
+    /// All attempts have failed.
+    Failed,
+    /// It is unknown whether a destination has the file.
+    InDoubt,
+    /// An operator gave the file up.
+    Skipped,
+    /// The file was delivered, and is still in the source.
+    Kept,
+}
+
+/// A file that a transfer has a record of.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct RecordedFile {
+    /// The path in the source storage.
+    pub path: VirtualPath,
+    /// The size in bytes.
+    pub size: u64,
+    /// The state.
+    pub state: FileState,
+    /// The number of failed attempts.
+    pub attempts: u32,
+    /// The time of the next attempt.
+    pub retry_at: Option<UnixMillis>,
+    /// Why the last attempt failed, or why the file is in doubt.
+    pub error: Option<String>,
+}
+
+/// One page of recorded files.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct FilePage {
+    /// The files.
+    pub files: Vec<RecordedFile>,
+    /// The value of `after` for the next page, if there is one.
+    pub next: Option<String>,
+}
+
+/// What a run would do.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct TransferPlan {
+    /// The first 1,000 files that it would take, in order.
+    pub files: Vec<PlannedFile>,
+    /// The number of all files that it would take.
+    pub total: u64,
+    /// The number of further files that are not yet stable or old enough, or lack their marker.
+    pub waiting: u64,
+    /// The number of files that are held as failed or in doubt, which a run does not take.
+    pub held: u64,
+    /// Why files may be missing, such as a source folder that does not exist.
+    pub note: Option<String>,
+}
+
+/// A file that a run would take.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct PlannedFile {
+    /// The path in the source storage.
+    pub path: VirtualPath,
+    /// The size in bytes.
+    pub size: u64,
+    /// `STORAGE:PATH` for each destination, or why no name can be formed. Steps can change the names.
+    pub targets: Vec<String>,
+}
+
+/// The state of a transfer on the node that runs it.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct TransferReport {
+    /// Whether the transfer is scanning its source or delivering files.
+    pub busy: bool,
+    /// Why the transfer cannot work at the moment, as reported between nodes. The API moves it to
+    /// [`TransferStatus::error`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(skip)]
+    pub error: Option<String>,
+    /// Says so if the last scan found no source folder and counted it as empty.
+    pub note: Option<String>,
+    /// The number of files that are ready and not yet delivered, including the active ones.
+    pub pending: u64,
+    /// The number of files that the last scan found not to be ready.
+    pub waiting: u64,
+    /// Up to 50 of them.
+    pub waiting_files: Vec<NotedFile>,
+    /// The number of entries in the source that the last scan ignored.
+    pub ignored: u64,
+    /// Up to 50 of them.
+    pub ignored_files: Vec<NotedFile>,
+    /// The number of files that wait for another attempt.
+    pub retrying: u64,
+    /// The number of files whose attempts have all failed.
+    pub failed: u64,
+    /// The number of files that are held because it is unknown whether they were delivered.
+    pub in_doubt: u64,
+    /// The number of files that were completed since this node took the transfer over.
+    pub completed: u64,
+    /// The size of those files in bytes.
+    pub completed_bytes: u64,
+    /// Up to 32 of the files that are being copied.
+    pub active: Vec<ActiveFile>,
+    /// The next time of `trigger.cron`.
+    pub next_run: Option<UnixMillis>,
+    /// The latest manual or scheduled run that has ended on this node.
+    pub last_run: Option<RunSummary>,
+    /// The state of each deadline.
+    pub deadlines: Vec<DeadlineReport>,
+}
+
+impl TransferReport {
+    /// Returns whether the source has a selected file that is not delivered.
+    pub fn has_unfinished_files(&self) -> bool {
+        self.pending + self.waiting + self.failed + self.in_doubt > 0
+    }
+}
+
+/// A file in the source that is not taken.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct NotedFile {
+    /// The path in the source storage.
+    pub path: VirtualPath,
+    /// Why, as the rest of a sentence about the file, such as `has no marker`.
+    pub reason: String,
+}
+
+/// A file that is being copied.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct ActiveFile {
+    /// The path in the source storage.
+    pub path: VirtualPath,
+    /// The size in bytes.
+    pub size: u64,
+    /// The bytes copied so far.
+    pub copied: u64,
+    /// The time at which the attempt began.
+    pub started_at: UnixMillis,
+}
+
+/// A run that has ended.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct RunSummary {
+    /// The time at which it began.
+    pub started_at: UnixMillis,
+    /// The time at which it ended.
+    pub finished_at: UnixMillis,
+    /// The number of files that were completed.
+    pub files: u64,
+    /// The size of those files in bytes.
+    pub bytes: u64,
+    /// The number of files that failed or are in doubt.
+    pub failed: u64,
+}
+
+/// The state of a deadline.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct DeadlineReport {
+    /// The name of the deadline.
+    pub name: Name,
+    /// The next due time.
+    pub due: UnixMillis,
+    /// The number of files that are expected by then.
+    pub expected: u32,
+    /// The number of those that have arrived.
+    pub arrived: u32,
+    /// The previous due time, if it was missed and its files have still not arrived.
+    pub missed: Option<UnixMillis>,
+}
+
+display_as_serialized!(TransferState, FileState);

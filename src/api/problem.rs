@@ -1,0 +1,221 @@
+//! Error responses as problem details (RFC 9457).
+
+use std::fmt::{self, Display};
+
+use argosy_model::catalog::{AdminRole, Kind, ObjectKey};
+use argosy_model::ids::Name;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::changes::Plan;
+use crate::options::UnreachableNode;
+
+macro_rules! codes {
+    ($($name:ident = $status:literal $title:literal,)*) => {
+        /// The kind of a problem. A code never changes, and has a fixed status and title.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+        #[serde(rename_all = "kebab-case")]
+        pub enum ProblemCode {
+            $(#[doc = $title] $name,)*
+        }
+
+        impl ProblemCode {
+            /// Returns the HTTP status.
+            pub fn status(self) -> u16 {
+                match self { $(Self::$name => $status,)* }
+            }
+
+            /// Returns the title.
+            pub fn title(self) -> &'static str {
+                match self { $(Self::$name => $title,)* }
+            }
+        }
+    };
+}
+
+codes! {
+    Malformed = 400 "Malformed request",
+    Unauthorized = 401 "Authentication required",
+    SignInFailed = 401 "Sign-in failed",
+    CodeRequired = 401 "One-time code required",
+    SessionEnded = 401 "Session ended",
+    EnrollmentRequired = 403 "Second factor not enrolled",
+    Forbidden = 403 "Permission denied",
+    Banned = 403 "Address banned",
+    NotFound = 404 "Not found",
+    MethodNotAllowed = 405 "Method not allowed",
+    BodyTimeout = 408 "Request timeout",
+    InUse = 409 "Object in use",
+    Gone = 410 "No longer available",
+    PreconditionFailed = 412 "Precondition failed",
+    TooLarge = 413 "Request too large",
+    UnsupportedMediaType = 415 "Unsupported media type",
+    Invalid = 422 "Invalid value",
+    MissingReference = 422 "Missing reference",
+    RequestReused = 422 "Request ID reused for a different change",
+    TooManyFailures = 429 "Too many failed authentication attempts",
+    TooManyWatchers = 429 "Too many open watches",
+    TooManySearches = 429 "Too many concurrent searches",
+    Internal = 500 "Internal server error",
+    Unavailable = 503 "Cluster unavailable; nothing was changed",
+    NotConfirmed = 503 "Current state cannot be confirmed",
+    NodeOperationFailed = 503 "Cluster operation failed",
+    OutcomeUnknown = 504 "Outcome unknown",
+}
+
+display_as_serialized!(ProblemCode);
+
+/// An error response of the admin API. It displays as `DETAIL; HINT`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Problem {
+    /// The kind of the problem, for programs.
+    pub code: ProblemCode,
+    /// What failed and why. Never contains a secret.
+    pub detail: String,
+    /// What to do about it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hint: Option<String>,
+    /// The members that only some problems have.
+    #[serde(flatten)]
+    pub members: Box<Members>,
+}
+
+macro_rules! members {
+    ($(#[doc = $doc:literal] $name:ident: $type:ty, $setter:ident;)*) => {
+        /// The extension members of a problem (RFC 9457, section 3.2).
+        #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+        pub struct Members {
+            $(#[doc = $doc] #[serde(skip_serializing_if = "Option::is_none")] pub $name: Option<$type>,)*
+        }
+
+        impl Problem {$(
+            #[doc = concat!("Sets [`Members::", stringify!($name), "`].")]
+            #[must_use]
+            pub fn $setter(mut self, $name: impl Into<$type>) -> Self {
+                self.members.$name = Some($name.into());
+                self
+            }
+        )*}
+    };
+}
+
+members! {
+    /// The path of the invalid field, such as `spec.keys[0].key`.
+    field: String, with_field;
+    /// The object that the problem is about.
+    object: ObjectKey, with_object;
+    /// The current revision of that object.
+    revision: u64, with_revision;
+    /// True if the object should have been created, but exists.
+    exists: bool, with_exists;
+    /// The missing object that it refers to.
+    refers_to: ObjectKey, with_refers_to;
+    /// An object that refers to it.
+    used_by: ObjectKey, with_used_by;
+    /// The role that the request requires.
+    role_needed: AdminRole, with_role_needed;
+    /// The request ID of the change.
+    request: String, with_request;
+    /// `unknown` if the change may have been applied.
+    outcome: String, with_outcome;
+    /// A query parameter with which the request can succeed.
+    alternative: String, with_alternative;
+    /// The revision that the node has not reached.
+    min_revision: u64, with_min_revision;
+    /// The oldest revision that is available.
+    oldest: u64, with_oldest;
+    /// The newest revision that exists.
+    newest: u64, with_newest;
+    /// What a rejected dry run would have changed.
+    plan: Plan, with_plan;
+    /// The nodes that did not respond.
+    unreachable: Vec<UnreachableNode>, with_unreachable;
+}
+
+impl Problem {
+    /// Creates a problem without a hint.
+    pub fn new(code: ProblemCode, detail: impl Display) -> Self {
+        Self::from_detail(code, detail.to_string())
+    }
+
+    fn from_detail(code: ProblemCode, detail: String) -> Self {
+        let mut members = Box::<Members>::default();
+        members.outcome = (code == ProblemCode::OutcomeUnknown).then(|| "unknown".to_owned());
+        Self {
+            code,
+            detail,
+            hint: None,
+            members,
+        }
+    }
+
+    /// Converts an error of a lower layer whose message has the form `WHAT` or `WHAT; ADVICE`.
+    pub fn from_error(code: ProblemCode, error: &dyn Display) -> Self {
+        let message = error.to_string();
+        match message.split_once("; ") {
+            Some((detail, hint)) => Self::new(code, detail).with_hint(hint),
+            None => Self::from_detail(code, message),
+        }
+    }
+
+    /// Reports an invalid value. `field` is its path, and `reason` is a clause that follows the path, in the form that
+    /// [`from_error`](Self::from_error) takes.
+    pub fn invalid(field: &str, reason: impl Display) -> Self {
+        Self::from_error(ProblemCode::Invalid, &format_args!("`{field}` {reason}")).with_field(field)
+    }
+
+    /// Reports an object that does not exist.
+    pub fn not_found(kind: Kind, name: &Name) -> Self {
+        let key = ObjectKey {
+            kind,
+            name: name.clone(),
+        };
+        Self::new(ProblemCode::NotFound, format!("{key} does not exist")).with_object(key)
+    }
+
+    /// Reports a request whose syntax is wrong.
+    pub fn malformed(detail: impl Display) -> Self {
+        Self::new(ProblemCode::Malformed, detail)
+    }
+
+    /// Reports a failure that the caller cannot have caused.
+    pub fn internal(error: impl Display) -> Self {
+        Self::new(ProblemCode::Internal, error)
+    }
+
+    /// Reports the failure of a node, or of a system that it uses.
+    pub fn failed(error: impl Display) -> Self {
+        Self::new(ProblemCode::NodeOperationFailed, error)
+    }
+
+    /// Sets what to do about the problem.
+    #[must_use]
+    pub fn with_hint(mut self, hint: impl Into<String>) -> Self {
+        self.hint = Some(hint.into());
+        self
+    }
+
+    /// Returns the JSON object, with the `type`, `title` and `status` of the code.
+    pub fn to_json(&self) -> Value {
+        let mut object = json!(self);
+        object["type"] = format!("urn:argosy:problem:{}", self.code).into();
+        object["title"] = self.code.title().into();
+        object["status"] = self.code.status().into();
+        object
+    }
+
+    /// Decodes the body of an error response. Returns `None` for any other content, such as the page of a proxy.
+    pub fn decode(body: &[u8]) -> Option<Self> {
+        serde_json::from_slice(body).ok()
+    }
+}
+
+impl Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.detail)?;
+        self.hint.iter().try_for_each(|hint| write!(f, "; {hint}"))
+    }
+}
+
+impl std::error::Error for Problem {}
