@@ -306,7 +306,7 @@ pub struct EnforcedRequest {
 pub enum DrainRequest {
     /// Changes nothing.
     Query,
-    /// Drains the node and lets its transfers finish.
+    /// Drains the node and lets its uploads and downloads finish.
     Drain,
     /// Drains the node and closes all its client connections now.
     Force,

@@ -26,7 +26,7 @@ use super::{confirm, input, limits, sys};
 pub enum BackupCommand {
     /// Write an encrypted backup of the cluster to a file (owners only)
     ///
-    /// The backup contains the configuration, its history, all private keys and the cluster CA, but no transferred
+    /// The backup contains the configuration, its history, all private keys and the cluster CA, but no uploaded
     /// files. Without a quorum, run this on a node with --local.
     Create(CreateArgs),
     /// Check that a backup is intact and that the passphrase is correct

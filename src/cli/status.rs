@@ -73,7 +73,7 @@ fn check(status: &Value) -> Result<(), CliError> {
     };
     match status["state"].as_str() {
         Some("no-quorum") => Err(CliError::unavailable(format!(
-            "the cluster has no quorum{causes}; changes are rejected, but transfers continue"
+            "the cluster has no quorum{causes}; changes are rejected, but uploads and downloads continue"
         ))),
         Some("degraded") => Err(CliError::new(
             Exit::Degraded,

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::metrics::{Counter, CounterVec, HistogramVec, Metrics};
 use super::{Event, EventOutcome, ReasonCode};
 
-/// Operations whose duration is that of a file transfer.
+/// Operations whose duration is that of an upload or download.
 const TRANSFERS: [&str; 6] = [
     "file-uploaded",
     "file-edited",
@@ -70,7 +70,7 @@ impl Default for Counters {
 impl Counters {
     pub(super) fn new(metrics: &Metrics) -> Self {
         let bytes = metrics.counter_vec(
-            "argosy_transferred_bytes_total",
+            "argosy_traffic_bytes_total",
             "Bytes of file content received from clients (in) and sent to clients (out).",
             ["direction", "protocol", "service"],
         );
@@ -86,13 +86,13 @@ impl Counters {
                 ["cause", "operation", "outcome", "protocol", "service"],
             ),
             transfer_duration: metrics.histogram_vec(
-                "argosy_transfer_duration_seconds",
-                "Duration of file transfers, from open to close.",
+                "argosy_upload_download_duration_seconds",
+                "Duration of uploads and downloads, from open to close.",
                 ["operation"],
             ),
             operation_duration: metrics.histogram_vec(
                 "argosy_operation_duration_seconds",
-                "Duration of file and folder operations other than transfers.",
+                "Duration of file and folder operations other than uploads and downloads.",
                 ["operation"],
             ),
             fsync_duration: metrics.histogram_vec(
@@ -214,7 +214,7 @@ impl Counters {
         self.fsync_duration.observe([storage.as_str()], elapsed);
     }
 
-    /// Counts bytes written to a file. Called during the transfer, so that long transfers show up before they finish.
+    /// Counts bytes written to a file. Called during the upload, so that long uploads show up before they finish.
     pub fn received(&self, protocol: &'static str, service: &Name, bytes: u64) {
         self.bytes.with(["in", protocol, service.as_str()]).add(bytes);
         self.traffic.bytes_in.fetch_add(bytes, Ordering::Relaxed);
@@ -272,7 +272,7 @@ pub struct Counts {
     pub logins: std::collections::BTreeMap<(&'static str, &'static str), u64>,
     /// File operations by event name and outcome.
     pub operations: std::collections::BTreeMap<(&'static str, &'static str), u64>,
-    /// Count and total seconds of transfers, by event name.
+    /// Count and total seconds of uploads and downloads, by event name.
     pub transfers: std::collections::BTreeMap<[&'static str; 1], (u64, f64)>,
     /// Count and total seconds of other operations, by event name.
     pub durations: std::collections::BTreeMap<[&'static str; 1], (u64, f64)>,

@@ -475,7 +475,8 @@ events! {
         #[serde(flatten, serialize_with = "json::path")]
         path: VirtualPath,
     },
-    /// A download or upload through the share link `share` was refused. Transfers are file events with a `share` field.
+    /// A download or upload through the share link `share` was refused. The others are file events with a `share`
+    /// field.
     #[event(312, "share-denied", Warning, *code)]
     ShareDenied {
         share: Name,
@@ -929,7 +930,7 @@ events! {
         leader: String,
         term: u64,
     },
-    /// This node lost contact with the quorum. Changes are rejected; logins and transfers continue.
+    /// This node lost contact with the quorum. Changes are rejected; logins, uploads and downloads continue.
     #[event(74, "quorum-lost", Critical, NoQuorum)]
     QuorumLost,
     /// This node regained contact with the quorum after `duration_ms` milliseconds.

@@ -21,9 +21,9 @@ pub struct FileOperation {
     pub protocol: &'static str,
     #[serde(serialize_with = "json::display")]
     pub session: SessionId,
-    /// Bytes moved, for transfers.
+    /// Bytes moved, for uploads and downloads.
     pub bytes: u64,
-    /// The duration in microseconds; for a transfer, from open to close.
+    /// The duration in microseconds; for an upload or download, from open to close.
     pub duration_us: u64,
     #[serde(flatten)]
     pub outcome: EventOutcome,
@@ -208,7 +208,7 @@ file_verbs! {
     /// An upload or edit was interrupted, failed or was rejected.
     #[event(29, "upload-aborted")]
     UploadAborted,
-    /// A file could not be opened. A successful open is recorded as a transfer when the file is closed.
+    /// A file could not be opened. A successful open is recorded as an upload or download when the file is closed.
     #[event(30, "file-open-failed")]
     OpenFailed,
     /// A resumable upload received a chunk and is waiting for the next.

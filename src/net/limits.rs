@@ -36,7 +36,7 @@ pub const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Idle time before the kernel sends the first TCP keepalive probe.
 ///
 /// Firewalls drop connections that are idle for a few minutes, such as the FTP control connection during a long
-/// transfer.
+/// upload or download.
 pub const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
 /// Interval between keepalive probes.
 pub const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(60);

@@ -21,7 +21,8 @@ impl ConnectionCount {
     }
 }
 
-/// A connector whose logins and operations are reported. Listings and transfers are measured until they have started.
+/// A connector whose logins and operations are reported. Listings, uploads and downloads are measured until they have
+/// started.
 pub struct MeteredConnector {
     pub inner: Arc<dyn Connector>,
     pub requests: RequestObserver,

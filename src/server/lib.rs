@@ -198,7 +198,7 @@ impl Node {
 
         let vfs = Vfs::new(view.clone(), clock.clone(), journal.clone(), cluster.id().0);
         vfs.set_data_dirs(cluster.id().0, data_dirs);
-        let transfer_memory = object_stores::enable(&vfs, &cluster, &metrics, &journal);
+        let object_store_memory = object_stores::enable(&vfs, &cluster, &metrics, &journal);
         vfs.set_scanner(Arc::new(scanning::NodeScanner {
             scanners: scanners.clone(),
             unsealer: argosy_admin::routes::event_handler::unsealer(Arc::new(cluster.clone())),
@@ -408,7 +408,7 @@ impl Node {
             enforced: enforced_rx,
             replica_problems,
             probes,
-            transfer_memory,
+            object_store_memory,
             transfer_job,
             arrivals,
         };

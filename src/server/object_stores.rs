@@ -9,14 +9,14 @@ use argosy_model::catalog::{Catalog, Object, Secret, Storage};
 use argosy_storage::object::{MemoryBudget, ObjectContext, Unseal};
 use argosy_vfs::Vfs;
 
-/// Enables object and remote storages in `vfs`, and returns the memory budget of transfers with object stores.
+/// Enables object and remote storages in `vfs`, and returns the memory budget of object stores.
 pub fn enable(vfs: &Vfs, cluster: &Cluster<Catalog>, metrics: &Metrics, journal: &Journal) -> MemoryBudget {
-    let budget = MemoryBudget::new(cluster.view().settings().transfer_memory.0);
+    let budget = MemoryBudget::new(cluster.view().settings().object_store_memory.0);
     let measured = budget.clone();
-    metrics.on_scrape("transfer_memory", move |samples| {
+    metrics.on_scrape("object_store_memory", move |samples| {
         samples.gauge(
-            "argosy_transfer_memory_bytes",
-            "Memory that transfers to and from object stores have reserved, out of the setting transfer_memory.",
+            "argosy_object_store_memory_bytes",
+            "Memory that the buffers for object stores have reserved, out of the setting object_store_memory.",
             &[],
             measured.used() as f64,
         );
@@ -29,7 +29,7 @@ pub fn enable(vfs: &Vfs, cluster: &Cluster<Catalog>, metrics: &Metrics, journal:
     );
     let durations = metrics.histogram_vec(
         "argosy_storage_request_duration_seconds",
-        "Duration of requests to object stores, including their bodies, and to remote servers, until a transfer starts.",
+        "Duration of requests to object stores, including their bodies, and to remote servers, until data flows.",
         ["operation", "storage"],
     );
     let unseal = unsealer(cluster);
@@ -59,11 +59,11 @@ pub fn unsealer(cluster: &Cluster<Catalog>) -> Unseal {
     })
 }
 
-/// Applies changes of the setting `transfer_memory` for ever.
+/// Applies changes of the setting `object_store_memory` for ever.
 pub async fn follow_memory_limit(cluster: Cluster<Catalog>, budget: MemoryBudget) {
     let mut revisions = cluster.revisions();
     revisions.mark_changed();
     while revisions.changed().await.is_ok() {
-        budget.set_limit(cluster.view().settings().transfer_memory.0);
+        budget.set_limit(cluster.view().settings().object_store_memory.0);
     }
 }

@@ -49,7 +49,7 @@ pub struct WorkerContext {
     pub traffic: Arc<TrafficSampler>,
     pub enforced: watch::Receiver<EnforcementStatus>,
     pub probes: StorageProbes,
-    pub transfer_memory: MemoryBudget,
+    pub object_store_memory: MemoryBudget,
     pub transfer_job: TransferJob,
     pub arrivals: Arc<ArrivalForwarder>,
     pub replica_problems: watch::Sender<Vec<String>>,
@@ -103,10 +103,10 @@ pub fn start_housekeeping(supervisor: &Supervisor, context: WorkerContext, stop:
     workers.spawn("storage-probe", |cx, stop| {
         until_stopped(stop, cx.probes.run(cx.cluster, cx.vfs))
     });
-    workers.spawn("transfer-memory", |cx, stop| {
+    workers.spawn("object-store-memory", |cx, stop| {
         until_stopped(
             stop,
-            super::object_stores::follow_memory_limit(cx.cluster, cx.transfer_memory),
+            super::object_stores::follow_memory_limit(cx.cluster, cx.object_store_memory),
         )
     });
     workers.spawn("lock-expiry", |cx, stop| {

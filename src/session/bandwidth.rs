@@ -22,13 +22,13 @@ pub const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_EXCHANGED_FLOWS: usize = 10_000;
 /// Age at which the demands of the other nodes are no longer used.
 const MAX_DEMAND_AGE: Duration = Duration::from_secs(3);
-/// Time for which a flow stays active after a transfer, and unsatisfied after a wait. It is longer than the interval at
-/// which a waiting call checks its limit.
+/// Time for which a flow stays active after its last bytes, and unsatisfied after a wait. It is longer than the
+/// interval at which a waiting call checks its limit.
 const HOLD_TIME: Duration = Duration::from_secs(2);
 /// The demand of a flow that has had to wait, and would use any rate.
 const UNSATISFIED: u64 = u64::MAX;
 
-/// Direction of a transfer.
+/// Direction of traffic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Direction {
@@ -38,7 +38,7 @@ pub enum Direction {
     Download,
 }
 
-/// The transfers of one account in one direction.
+/// The traffic of one account in one direction.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Flow {
     /// The account whose limit applies.

@@ -25,7 +25,7 @@ pub struct OpenFile {
     owner: Arc<Owner>,
 }
 
-/// Aborts the transfer on drop, unless the file was closed.
+/// Aborts the upload or download on drop, unless the file was closed.
 struct Owner(Arc<OpenFileInner>);
 
 impl Drop for Owner {

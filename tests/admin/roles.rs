@@ -17,7 +17,7 @@ const KINDS: &[(&str, &str)] = &[
     ("group", "operator"),
     ("ban", "operator"),
     ("totp", "operator"),
-    ("role", "owner"),
+    ("grant-set", "owner"),
     ("event-handler", "owner"),
     ("identity-provider", "owner"),
     ("scanner", "owner"),

@@ -48,11 +48,11 @@ fn metrics_match_client_activity() {
         1.0,
     );
     check(
-        "argosy_transferred_bytes_total{direction=\"in\",protocol=\"sftp\",service=\"sftp\"}",
+        "argosy_traffic_bytes_total{direction=\"in\",protocol=\"sftp\",service=\"sftp\"}",
         UPLOAD_BYTES as f64,
     );
     check(
-        "argosy_transferred_bytes_total{direction=\"out\",protocol=\"sftp\",service=\"sftp\"}",
+        "argosy_traffic_bytes_total{direction=\"out\",protocol=\"sftp\",service=\"sftp\"}",
         2.0 * DOWNLOAD_BYTES as f64,
     );
     login.sftp("rm /missing").assert_failed();
@@ -69,7 +69,7 @@ fn metrics_match_client_activity() {
     std::fs::rename(cluster.path("away"), cluster.path("files")).unwrap();
     check(sessions, 0.0);
     let transfers =
-        |suffix: &str, name: &str| format!("argosy_transfer_duration_seconds_{suffix}{{operation=\"{name}\"}}");
+        |suffix: &str, name: &str| format!("argosy_upload_download_duration_seconds_{suffix}{{operation=\"{name}\"}}");
     check(&transfers("count", "file-uploaded"), 1.0);
     check(&transfers("count", "file-downloaded"), 2.0);
     for line in [

@@ -17,7 +17,7 @@ fn populate(cluster: &Cluster) {
     let objects = [
         ("storages", json!({ "root": root })),
         ("groups", json!({})),
-        ("roles", json!({})),
+        ("grant-sets", json!({})),
         ("administrators", json!({ "role": "viewer" })),
         ("api-tokens", json!({ "administrator": name })),
         (

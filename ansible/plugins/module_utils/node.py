@@ -205,10 +205,10 @@ def member(cluster_status, name):
 
 
 def drain(name, timeout, force):
-    """Drains a node and waits up to `timeout` seconds for its transfers."""
+    """Drains a node and waits up to `timeout` seconds for its uploads and downloads."""
     arguments = ["node", "drain", name, "--timeout", f"{timeout}s"] + (["--force"] if force else [])
     if argosy(*arguments, accept=(0, PARTIAL), timeout=timeout + COMMAND_TIMEOUT).returncode == PARTIAL:
         raise NodeError(
-            f"{name} still has transfers after {timeout} seconds and stays drained; run the playbook again to keep "
+            f"{name} still has clients after {timeout} seconds and stays drained; run the playbook again to keep "
             "waiting, or set argosy_drain_force=true to close them"
         )

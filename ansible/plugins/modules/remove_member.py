@@ -10,8 +10,8 @@ description: Runs on another member. A node that is unreachable is removed witho
 author: The Argosy authors
 options:
   name: {description: The node to remove., type: str, required: true}
-  drain_timeout: {description: Seconds to wait for transfers., type: int, required: true}
-  drain_force: {description: Close the transfers that remain after that time., type: bool, default: false}
+  drain_timeout: {description: Seconds to wait for uploads and downloads., type: int, required: true}
+  drain_force: {description: Close the uploads and downloads that remain after that time., type: bool, default: false}
 """
 
 OPTIONS = {

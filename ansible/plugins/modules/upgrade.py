@@ -15,8 +15,8 @@ options:
   version: {description: The version of the new package., type: str, required: true}
   allow_downgrade: {description: Accept a lower version., type: bool, default: false}
   allow_outage: {description: Drain the node even if no other node serves clients., type: bool, default: false}
-  drain_timeout: {description: Seconds to wait for transfers., type: int, default: 600}
-  drain_force: {description: Close the transfers that remain after that time., type: bool, default: false}
+  drain_timeout: {description: Seconds to wait for uploads and downloads., type: int, default: 600}
+  drain_force: {description: Close the uploads and downloads that remain after that time., type: bool, default: false}
   balancer_delay: {description: Seconds that load balancers need to notice a ready node., type: int, default: 0}
   unit_overrides: {description: The text of a drop-in file for the systemd unit., type: str, default: ""}
 """

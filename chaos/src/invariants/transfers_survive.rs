@@ -3,7 +3,7 @@
 use super::Violation;
 
 /// The guarantee that this invariant checks.
-pub const GUARANTEE: &str = "running transfers survive the rotation of host keys and certificates";
+pub const GUARANTEE: &str = "running uploads and downloads survive the rotation of host keys and certificates";
 
 /// Checks that no transfer failed in a run with only such changes. Failed downloads count only for acknowledged files.
 /// `errors` contains the clients' error messages.

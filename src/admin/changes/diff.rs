@@ -111,7 +111,7 @@ fn denials(spec: &Spec) -> std::collections::BTreeSet<String> {
         Spec::Account(account) => (&account.grants, account.home.as_ref(), &account.mounts),
         Spec::IdentityProvider(provider) => (&[], provider.home.as_ref(), &provider.mounts),
         Spec::Group(group) => (&group.grants, None, &group.mounts),
-        Spec::Role(role) => (&role.grants, None, &[]),
+        Spec::GrantSet(grant_set) => (&grant_set.grants, None, &[]),
         _ => (&[], None, &[]),
     };
     let in_mounts = home.into_iter().chain(mounts).flat_map(|mount| &mount.grants);
@@ -183,7 +183,7 @@ fn lacks_grants(spec: &Spec) -> bool {
     let (home, other_sources) = match spec {
         Spec::Account(account) => (
             &account.home,
-            account.grants.len() + account.groups.len() + account.roles.len(),
+            account.grants.len() + account.groups.len() + account.grant_sets.len(),
         ),
         Spec::IdentityProvider(provider) => (&provider.home, provider.groups.len() + provider.group_mappings.len()),
         _ => return false,

@@ -44,7 +44,7 @@ pub fn routes() -> Vec<Route> {
         ]);
         OperationDoc::new(summary, state)
     };
-    let force = "Close the ports and all client connections now, even if transfers fail.";
+    let force = "Close the ports and all client connections now, even if uploads and downloads fail.";
     let drain_doc = doc("Start draining a node").query("force", flag(), force);
     vec![
         Route::new(

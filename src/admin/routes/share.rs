@@ -34,7 +34,7 @@ pub fn routes() -> Vec<Route> {
         .query("account", type_schema("string"), "Only the links of this account.")
         .with_pagination(type_schema("string"));
     let revoked = object_schema(&[("revision", type_schema("integer"))]);
-    let revoke_doc = OperationDoc::new("Revoke a share link and end its transfers", revoked);
+    let revoke_doc = OperationDoc::new("Revoke a share link and end its uploads and downloads", revoked);
     vec![
         Route::new("GET", "/api/v1/shares", get(list), list_doc),
         Route::new("DELETE", "/api/v1/shares/{name}", delete(revoke), revoke_doc),

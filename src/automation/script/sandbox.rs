@@ -39,7 +39,7 @@ pub(super) const VARIABLE_PREFIX: &str = "ARGOSY_SANDBOX_";
 const LANDLOCK_ABI: ABI = ABI::V6;
 /// Exit code if the script could not be started, as in shells.
 const CANNOT_EXECUTE: u8 = 126;
-/// Niceness of a script, so that transfers take precedence.
+/// Niceness of a script, so that uploads and downloads take precedence.
 const NICENESS: i32 = 10;
 
 /// What every script may read and execute. `/etc/resolv.conf` is often a link into `/run`.

@@ -219,20 +219,23 @@ fn batch_error(error: CliError) -> CliError {
     }
 }
 
-/// Sorts objects so that each follows the groups and roles in the same list that it refers to.
+/// Sorts objects so that each follows the groups and grant sets in the same list that it refers to.
 ///
 /// An export is sorted by name, so an object could otherwise refer to one in a later batch. The order is otherwise
 /// preserved. Cycles are passed on for the cluster to reject.
 fn sort_by_dependency(mut remaining: Vec<Value>) -> Vec<Value> {
     let mut ordered = Vec::with_capacity(remaining.len());
     while !remaining.is_empty() {
-        let (groups, roles) = (names_of_kind("group", &remaining), names_of_kind("role", &remaining));
+        let (groups, grant_sets) = (
+            names_of_kind("group", &remaining),
+            names_of_kind("grant-set", &remaining),
+        );
         let is_blocked = |object: &Value| {
             let refers_to = |list: &str, pending: &BTreeSet<String>| {
                 let names = object["spec"][list].as_array().into_iter().flatten();
                 names.filter_map(Value::as_str).any(|name| pending.contains(name))
             };
-            refers_to("groups", &groups) || refers_to("roles", &roles)
+            refers_to("groups", &groups) || refers_to("grant_sets", &grant_sets)
         };
         let (blocked, ready): (Vec<Value>, Vec<Value>) = remaining.into_iter().partition(is_blocked);
         if ready.is_empty() {

@@ -15,10 +15,10 @@ use crate::{Context, limits, output};
 pub struct DrainArgs {
     /// Node ID or name [default: the node that receives the command]
     node: Option<String>,
-    /// How long to wait for running transfers
+    /// How long to wait for running uploads and downloads
     #[arg(long, value_name = "DURATION", default_value = "10m")]
     timeout: TimeSpan,
-    /// Close the connections that remain at the timeout, which makes their transfers fail
+    /// Close the connections that remain at the timeout, which makes their uploads and downloads fail
     #[arg(long)]
     force: bool,
 }

@@ -22,7 +22,7 @@ pub enum JobCommand {
     List,
     /// Stop all jobs until they are resumed
     ///
-    /// Event handlers stop too, and later continue where they stopped. Client transfers are not affected.
+    /// Event handlers stop too, and later continue where they stopped. Clients are not affected.
     Pause,
     /// Let paused jobs run again
     ///

@@ -34,11 +34,12 @@ pub enum NodeCommand {
         #[command(flatten)]
         confirm: ConfirmArgs,
     },
-    /// Take a node out of service and wait for its transfers
+    /// Take a node out of service and wait for its uploads and downloads
     ///
     /// The node reports not ready, gives up leadership and jobs, and closes its service ports once load balancers have
-    /// had time to notice. Idle connections are closed, and running transfers continue. The node stays drained, even
-    /// after a restart, until `node undrain`. The exit code is 6 if transfers are still running at the timeout.
+    /// had time to notice. Idle connections are closed, and running uploads and downloads continue. The node stays
+    /// drained, even after a restart, until `node undrain`. The exit code is 6 if some are still running at the
+    /// timeout.
     Drain(DrainArgs),
     /// Return a drained node to service
     ///

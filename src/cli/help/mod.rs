@@ -21,7 +21,7 @@ pub(super) const SUBJECTS: &[(&str, &str)] = &[
     ("Cluster commands", "status health node join-token cluster-ca job"),
     (
         "Account commands",
-        "account access group role totp identity-provider quota share session ban",
+        "account access group grant-set totp identity-provider quota share session ban",
     ),
     (
         "Service commands",

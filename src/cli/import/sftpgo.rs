@@ -176,7 +176,7 @@ pub fn read(text: &str) -> Result<Import, CliError> {
             "only users, groups and folders are imported; recreate what you need",
         );
     }
-    let advice = "is not part of a backup; check it for hooks, plugins and limits that restrict logins or transfers";
+    let advice = "is not part of a backup; check it for hooks, plugins and limits that restrict logins or file access";
     import.report(Effect::Note, "server", "sftpgo.json", advice);
     // Lists of type 1 are the allow list, and entries of mode 2 are denials.
     let mut entries = dump

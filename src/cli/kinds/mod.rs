@@ -10,6 +10,7 @@ mod certificate;
 mod display;
 mod event_handler;
 mod grant;
+mod grant_set;
 mod group;
 mod host_key;
 mod hours;
@@ -17,7 +18,6 @@ mod identity_provider;
 mod join_token;
 mod mount;
 mod pgp_key;
-mod role;
 mod scanner;
 mod script;
 mod service;
@@ -34,7 +34,7 @@ use super::resource::{CustomFlags, CustomVerbs, Extension};
 const ACCOUNT_HEADINGS: &[(&str, &str)] = &[
     (
         "Files and permissions",
-        "home-storage home-folder allow-nested-homes start-folder group role",
+        "home-storage home-folder allow-nested-homes start-folder group grant-set",
     ),
     (
         "Authentication",
@@ -94,7 +94,7 @@ pub fn extension(kind: Kind) -> Extension {
         Kind::IdentityProvider => extension.verbs = CustomVerbs::of::<identity_provider::IdentityProviderCommand>(),
         Kind::JoinToken => extension.verbs = CustomVerbs::of::<join_token::JoinTokenCommand>(),
         Kind::PgpKey => pgp_key::customize(&mut extension),
-        Kind::Role => extension.verbs = CustomVerbs::of::<role::RoleCommand>(),
+        Kind::GrantSet => extension.verbs = CustomVerbs::of::<grant_set::GrantSetCommand>(),
         Kind::Scanner => extension.verbs = CustomVerbs::of::<scanner::ScannerCommand>(),
         Kind::Script => {
             extension.create = CustomFlags::of::<script::ScriptArgs<true>>();

@@ -160,12 +160,12 @@ mod tests {
 
     #[test]
     fn plan_lists_changes_and_counts_unchanged_objects() {
-        let created = json!({ "kind": "group", "name": "g", "action": "create", "after": { "spec": { "mounts": [], "roles": ["r"] } } });
+        let created = json!({ "kind": "group", "name": "g", "action": "create", "after": { "spec": { "mounts": [], "grant_sets": ["r"] } } });
         let deleted = json!({ "kind": "group", "name": "x\u{1b}", "action": "delete" });
         let unchanged = json!({ "kind": "group", "name": "s", "action": "unchanged" });
         assert_eq!(
             render_plan(&json!({ "changes": [created, deleted, unchanged.clone()] })),
-            "group `g` created\n    roles  + r\ngroup `x\u{FFFD}` deleted\n1 unchanged.\n"
+            "group `g` created\n    grant_sets  + r\ngroup `x\u{FFFD}` deleted\n1 unchanged.\n"
         );
         assert_eq!(render_plan(&json!({ "changes": [unchanged] })), "No changes.\n");
     }

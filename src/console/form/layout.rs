@@ -47,7 +47,7 @@ fn main_fields(kind: Kind, spec: &Value) -> &'static str {
              action.password action.stdout enabled"
         }
         (Kind::Account, _) => "description email enabled password keys keys.key home grants groups mounts",
-        (Kind::Group | Kind::Role, _) => "description grants mounts roles",
+        (Kind::Group | Kind::GrantSet, _) => "description grants mounts grant_sets",
         (Kind::Service, "" | "sftp") => "kind port host_keys enabled",
         (Kind::Service, "ftp") => "kind port ftp ftp.passive_address ftp.passive_ports enabled",
         (Kind::Service, "ftps" | "ftps-implicit") => {

@@ -132,7 +132,7 @@ impl<'a> Card<'a> {
             add("undrain", "Undrain", false, question);
             if self.drain["connections"] != 0 {
                 let question =
-                    format!("Close all client connections of {name} now? Their running transfers will fail.");
+                    format!("Close all client connections of {name} now? Their uploads and downloads will fail.");
                 add("force", "Close connections", true, question);
             }
         } else if is_reachable {
@@ -142,7 +142,7 @@ impl<'a> Card<'a> {
                 false => "No other node is in service, so no client will be able to connect.",
             };
             let question = format!(
-                "Drain {name}? It stops accepting clients, and its running transfers finish. {consequence} \
+                "Drain {name}? It stops accepting clients, and its uploads and downloads finish. {consequence} \
                  It stays drained, even after a restart, until you undrain it."
             );
             add("drain", "Drain", false, question);

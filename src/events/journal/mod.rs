@@ -266,7 +266,7 @@ impl Journal {
         if !shared.budgets.lock().admit(event, size, Instant::now()) {
             return;
         }
-        // A client that floods the queue must not displace the records of transfers and changes.
+        // A client that floods the queue must not displace the records of file operations and changes.
         let is_large = body.as_ref().is_some_and(|body| body.len() > limits::LARGE_EVENT_BYTES);
         let (limit, is_essential) = match event {
             Event::FileOperation(operation) if operation.had_no_effect() => {

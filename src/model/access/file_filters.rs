@@ -1,7 +1,7 @@
 //! File name filters and upload size limits of accounts and services.
 //!
 //! If both the account and the service set a restriction, both apply. `auth` enforces access hours and networks, and
-//! `vfs` enforces transfer rates.
+//! `vfs` enforces rate limits.
 
 use std::cell::LazyCell;
 

@@ -9,9 +9,9 @@
 //! decides. Within a tier, one denial overrides every allowance. If no tier has such a grant, the operation is denied.
 //!
 //! 1. **Account grants**: the grants of the mount if it belongs to the account, the account's `grants`, and the grants
-//!    of its roles and of the roles that they include.
+//!    of its grant sets and of the grant sets that they include.
 //! 2. **Group grants**: for all direct and indirect groups equally, the grants of their mounts, their `grants`, and the
-//!    grants of their roles.
+//!    grants of their grant sets.
 //! 3. **The whole home**: what a grant of the home allows on `/`, so that a group can restrict an account that has full
 //!    access. What such a grant denies is in tier 1.
 //!
@@ -47,7 +47,9 @@ mod rename_gain;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::catalog::{Account, Grant, GrantScope, Group, Mount, Object, Operation, Role, TokenScope, View, inherit};
+use crate::catalog::{
+    Account, Grant, GrantScope, GrantSet, Group, Mount, Object, Operation, TokenScope, View, inherit,
+};
 use crate::clock::UnixMillis;
 use crate::credential::Credential;
 use crate::ids::Name;
@@ -82,15 +84,15 @@ pub fn decide(view: &Arc<View>, account: &Arc<Object<Account>>, operation: Opera
 /// The effective permissions of an account in one view, including everything that it inherits.
 ///
 /// Construction is cheap for an account with few groups, and its cost is bounded. An account that would inherit from
-/// more than [`MAX_INHERITED`](crate::catalog::limits::MAX_INHERITED) groups or roles is denied everything, because one
-/// of the omitted ones could contain a denial.
+/// more than [`MAX_INHERITED`](crate::catalog::limits::MAX_INHERITED) groups or grant sets is denied everything,
+/// because one of the omitted ones could contain a denial.
 #[derive(Debug, Clone)]
 pub struct Access {
     view: Arc<View>,
     account: Arc<Object<Account>>,
     groups: Vec<Arc<Object<Group>>>,
-    roles: Vec<Arc<Object<Role>>>,
-    group_roles: Vec<Arc<Object<Role>>>,
+    grant_sets: Vec<Arc<Object<GrantSet>>>,
+    group_grant_sets: Vec<Arc<Object<GrantSet>>>,
     is_valid: bool,
     /// The scope of the token in use, or `None` if the session did not authenticate with a token.
     scope: Option<TokenScope>,
@@ -132,21 +134,21 @@ impl Access {
     /// Computes the permissions of `account`, which must belong to `view`.
     pub fn new(view: Arc<View>, account: Arc<Object<Account>>) -> Self {
         let groups = inherit::groups(&view, &account.spec);
-        let roles = inherit::roles(&view, account.spec.roles.iter());
-        let group_role_refs = groups.iter().flatten().flat_map(|group| &group.spec.roles);
-        let group_roles = inherit::roles(&view, group_role_refs);
-        let is_valid = groups.is_ok() && roles.is_ok() && group_roles.is_ok();
+        let grant_sets = inherit::grant_sets(&view, account.spec.grant_sets.iter());
+        let group_grant_set_refs = groups.iter().flatten().flat_map(|group| &group.spec.grant_sets);
+        let group_grant_sets = inherit::grant_sets(&view, group_grant_set_refs);
+        let is_valid = groups.is_ok() && grant_sets.is_ok() && group_grant_sets.is_ok();
         let groups = groups.unwrap_or_default().into_iter();
         let groups = groups.map(|group| for_member(group, &account.name)).collect();
-        let roles = roles.unwrap_or_default().into_iter().cloned().collect();
-        let group_roles = group_roles.unwrap_or_default().into_iter().cloned().collect();
+        let grant_sets = grant_sets.unwrap_or_default().into_iter().cloned().collect();
+        let group_grant_sets = group_grant_sets.unwrap_or_default().into_iter().cloned().collect();
         Self {
             expires_at: account.spec.expires_at,
             view,
             account,
             groups,
-            roles,
-            group_roles,
+            grant_sets,
+            group_grant_sets,
             is_valid,
             scope: None,
             max_file_size: None,
@@ -357,8 +359,8 @@ impl Access {
     }
 
     fn global_account_grants(&self) -> impl Iterator<Item = &Grant> {
-        let role_grants = self.roles.iter().flat_map(|role| &role.spec.grants);
-        self.account.spec.grants.iter().chain(role_grants)
+        let set_grants = self.grant_sets.iter().flat_map(|grant_set| &grant_set.spec.grants);
+        self.account.spec.grants.iter().chain(set_grants)
     }
 
     /// Iterates over the grants of tier 2.
@@ -372,8 +374,11 @@ impl Access {
 
     fn global_group_grants(&self) -> impl Iterator<Item = &Grant> {
         let group_grants = self.groups.iter().flat_map(|group| &group.spec.grants);
-        let role_grants = self.group_roles.iter().flat_map(|role| &role.spec.grants);
-        group_grants.chain(role_grants)
+        let set_grants = self
+            .group_grant_sets
+            .iter()
+            .flat_map(|grant_set| &grant_set.spec.grants);
+        group_grants.chain(set_grants)
     }
 }
 

@@ -112,7 +112,7 @@ pub(crate) fn restricted_target(view: &View, name: &Name, spec: &Spec) -> Option
     })
 }
 
-/// Returns an object that reaches restricted files and whose access depends on one of the `changed` groups, roles,
+/// Returns an object that reaches restricted files and whose access depends on one of the `changed` groups, grant sets,
 /// second factors or bans, together with what it reaches.
 pub(crate) fn restricted_dependent(
     view: &View,
@@ -124,7 +124,7 @@ pub(crate) fn restricted_dependent(
     let (mut pending, mut seen): (Vec<_>, _) = (changed.collect(), BTreeSet::new());
     while let Some(key) = pending.pop() {
         let dependents: Vec<ObjectKey> = match key.kind {
-            Kind::Group | Kind::Role => view.referrers(&key).collect(),
+            Kind::Group | Kind::GrantSet => view.referrers(&key).collect(),
             Kind::Totp => TotpOwner::parse(key.name.as_str())
                 .iter()
                 .map(TotpOwner::parent)

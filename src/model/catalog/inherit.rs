@@ -1,15 +1,15 @@
-//! Resolves the groups and roles that an account inherits, in order of precedence.
+//! Resolves the groups and grant sets that an account inherits, in order of precedence.
 //!
 //! The `access` module derives permissions from them.
 
 use std::sync::Arc;
 
 use super::limits::MAX_INHERITED;
-use super::{Account, Group, Object, ObjectMap, Ref, Registered, Role, View};
+use super::{Account, GrantSet, Group, Object, ObjectMap, Ref, Registered, View};
 use crate::ids::Name;
 
-/// More than [`MAX_INHERITED`] groups or roles are inherited. The caller must deny access, because one of the omitted
-/// ones could contain a denial.
+/// More than [`MAX_INHERITED`] groups or grant sets are inherited. The caller must deny access, because one of the
+/// omitted ones could contain a denial.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct InheritanceLimitError;
 
@@ -33,12 +33,12 @@ pub fn group_names(view: &View, account: Option<Arc<Object<Account>>>) -> Vec<Na
     found.into_iter().flatten().map(|group| group.name.clone()).collect()
 }
 
-/// Returns the `direct` roles and all roles that they include, breadth first and without duplicates.
-pub fn roles<'a, 'n>(
+/// Returns the `direct` grant sets and all grant sets that they include, breadth first and without duplicates.
+pub fn grant_sets<'a, 'n>(
     view: &'a View,
-    direct: impl Iterator<Item = &'n Ref<Role>>,
-) -> Result<Vec<&'a Arc<Object<Role>>>, InheritanceLimitError> {
-    breadth_first(&view.roles, direct, |role| &role.roles)
+    direct: impl Iterator<Item = &'n Ref<GrantSet>>,
+) -> Result<Vec<&'a Arc<Object<GrantSet>>>, InheritanceLimitError> {
+    breadth_first(&view.grant_sets, direct, |grant_set| &grant_set.grant_sets)
 }
 
 /// Returns whether `account` is within the inheritance limit.
@@ -48,8 +48,8 @@ pub fn is_within_limit(view: &View, account: &Account) -> bool {
     let Ok(groups) = groups(view, account) else {
         return false;
     };
-    let group_roles = groups.iter().flat_map(|group| &group.spec.roles);
-    roles(view, account.roles.iter()).is_ok() && roles(view, group_roles).is_ok()
+    let group_grant_sets = groups.iter().flat_map(|group| &group.spec.grant_sets);
+    grant_sets(view, account.grant_sets.iter()).is_ok() && grant_sets(view, group_grant_sets).is_ok()
 }
 
 fn breadth_first<'a, 'n, T: Registered>(

@@ -163,7 +163,7 @@ async fn retrieve(task: TransferContext, endpoint: DataEndpoint, path: &VirtualP
     let sent = match sent {
         // Return without close_notify, so that a TLS client also detects the truncation.
         Ok(sent) if sent < size - offset => {
-            let text = format!("File was truncated during the transfer; only {sent} bytes sent.");
+            let text = format!("File was truncated during the download; only {sent} bytes sent.");
             return Err(Reply::new(451, text));
         }
         Ok(sent) => close(&mut stream)

@@ -326,7 +326,7 @@ impl<C: Channel> Sender<'_, '_, C> {
         let chunk = handle.read_at(offset, length).await?;
         if chunk.is_empty() {
             return Err(VfsError::Unsupported(
-                "the file was truncated during the transfer".to_owned(),
+                "the file was truncated during the download".to_owned(),
             ));
         }
         Ok(chunk)

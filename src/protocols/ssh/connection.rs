@@ -186,7 +186,8 @@ impl Supervisor {
     /// Waits until the connection must be closed.
     async fn watch(&mut self) -> Termination {
         let mut drain_deadline = None;
-        // When a drained node last found the connection silent but in a transfer. This does not reset the idle timeout.
+        // When a drained node last found the connection silent but in an upload or download. This does not reset the
+        // idle timeout.
         let mut last_busy = None;
         loop {
             let session = self.registered.as_ref().map(|registered| registered.session().clone());
@@ -219,7 +220,8 @@ impl Supervisor {
                     }
                 }
                 () = idle_expired => {
-                    // A transfer may pause for any time, for example while a slow client empties its buffers.
+                    // An upload or download may pause for any time, for example while a slow client empties its
+                    // buffers.
                     let has_open_files = self.registered.as_ref().is_some_and(|registered| self.vfs.has_open_handles(registered.session()));
                     if !self.flow.is_busy() && !has_open_files && self.control.last_active() == last_active {
                         return Termination::by_server(ReasonCode::Shutdown, "the node is drained; please reconnect");

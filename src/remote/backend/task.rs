@@ -22,7 +22,7 @@ const TIME_SLICE: Duration = Duration::from_secs(5);
 /// The state of an open file.
 #[async_trait]
 pub(super) trait Transfer: Send + 'static {
-    /// Gives up the connection if the transfer can continue on another.
+    /// Gives up the connection if the upload or download can continue on another.
     async fn pause(&mut self);
 
     /// Frees what an idle file does not need.
@@ -34,7 +34,7 @@ pub(super) trait Transfer: Send + 'static {
 
 type Job<T> = Box<dyn for<'a> FnOnce(&'a mut T) -> BoxFuture<'a, ()> + Send>;
 
-/// The handle of the task. Dropping it closes the transfer.
+/// The handle of the task. Dropping it closes the upload or download.
 pub(super) struct Task<T>(mpsc::Sender<Job<T>>);
 
 impl<T: Transfer> Task<T> {
@@ -78,7 +78,7 @@ impl<T: Transfer> Task<T> {
                 "the file already has {MAX_QUEUED_WRITES} pending requests"
             )));
         }
-        let lost = |_| StorageError::Io("a transfer ended without a result; see the log".to_owned());
+        let lost = |_| StorageError::Io("an upload or download ended without a result; see the log".to_owned());
         receiver.await.map_err(lost)?
     }
 }

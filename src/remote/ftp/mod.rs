@@ -384,7 +384,7 @@ impl<T> Transfer<T> {
         if let Self::Ended(result) = self {
             return result.clone().map(|()| None);
         }
-        let cancelled = Self::Ended(Err(RemoteError::Unreachable("the transfer was cancelled".into())));
+        let cancelled = Self::Ended(Err(RemoteError::Unreachable("the operation was cancelled".into())));
         Ok(match std::mem::replace(self, cancelled) {
             Self::Running(session, state) => Some((session, state)),
             Self::Ended(_) => None,

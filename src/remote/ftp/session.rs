@@ -221,7 +221,7 @@ impl Session {
         }
         if self.connector.ascii && matches!(verb, "RETR" | "STOR") {
             if offset > 0 {
-                return Err(RemoteError::Unsupported("transfers from an offset in ASCII mode"));
+                return Err(RemoteError::Unsupported("resuming from an offset in ASCII mode"));
             }
             self.set_type(true).await?;
         }
@@ -239,7 +239,7 @@ impl Session {
                 if self.has_offset {
                     self.control.abandon();
                 }
-                return Err(RemoteError::Unsupported("transfers from an offset"));
+                return Err(RemoteError::Unsupported("resuming from an offset"));
             }
             self.has_offset = offset > 0;
         }

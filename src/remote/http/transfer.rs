@@ -113,7 +113,9 @@ impl Reader for Download {
 }
 
 fn wrong_size(size: u64, transferred: u64) -> RemoteError {
-    RemoteError::Protocol(format!("the file has {size} bytes, but {transferred} were transferred"))
+    RemoteError::Protocol(format!(
+        "the file has {size} bytes, but {transferred} were sent or received"
+    ))
 }
 
 pub(super) struct Upload {

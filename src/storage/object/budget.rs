@@ -1,11 +1,11 @@
-//! The memory that all transfers of a node share.
+//! The memory that all uploads and downloads of a node share.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::sync::{Mutex, Notify};
 
-/// Counts the bytes that transfers hold in buffers. Clones share the count.
+/// Counts the bytes that uploads and downloads hold in buffers. Clones share the count.
 #[derive(Debug, Clone)]
 pub struct MemoryBudget(Arc<Shared>);
 
@@ -73,7 +73,7 @@ impl MemoryBudget {
         self.take(bytes, self.limit())
     }
 
-    /// Returns whether a transfer is waiting for memory.
+    /// Returns whether an upload or download is waiting for memory.
     pub(super) fn is_contended(&self) -> bool {
         self.0.queue.try_lock().is_err()
     }

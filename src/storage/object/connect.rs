@@ -29,7 +29,7 @@ pub type Unseal = Arc<dyn Fn(Vec<u8>, Secret) -> BoxFuture<'static, Option<Zeroi
 pub struct ObjectContext {
     /// Decrypts the keys of the storage.
     pub unseal: Unseal,
-    /// The memory of all transfers on the node.
+    /// The memory of all uploads and downloads on the node.
     pub budget: MemoryBudget,
     /// Records metrics.
     pub observer: RequestObserver,

@@ -1,4 +1,4 @@
-//! Closes or aborts an open file and records the transfer event.
+//! Closes or aborts an open file and records its event.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,7 +20,8 @@ struct Closing {
     is_whole_file: bool,
 }
 
-/// The events of an aborted transfer. They are recorded on drop, so also if the node stops before the file is released.
+/// The events of an aborted upload or download. They are recorded on drop, so also if the node stops before the file is
+/// released.
 struct Aborted {
     file: Arc<OpenFileInner>,
     upload: Option<FileOperation>,
@@ -41,7 +42,7 @@ impl OpenFileInner {
         self.io_state.closed.swap(true, Ordering::SeqCst)
     }
 
-    /// Closes a download without a transfer event. Its data was not sent anywhere, and the caller records its own event.
+    /// Closes a download without an event. Its data was not sent anywhere, and the caller records its own event.
     pub(crate) fn close_unrecorded(&self) {
         self.mark_closed();
     }
@@ -139,7 +140,7 @@ impl OpenFileInner {
         result
     }
 
-    /// Aborts the transfer unless the file was closed.
+    /// Aborts the upload or download unless the file was closed.
     pub(crate) fn abort(self: &Arc<Self>) {
         if self.mark_closed() {
             return;

@@ -1,4 +1,4 @@
-//! The state of an open file: its permissions, limits and byte counts. `close` ends it and records the transfer.
+//! The state of an open file: its permissions, limits and byte counts. `close` ends it and records its event.
 
 mod close;
 

@@ -284,7 +284,7 @@ fn share_operations() -> Operations {
     let mut created = ShareSummary::schema();
     created["properties"]["url"] = text("The link. It is returned only once.");
     let create = OperationDoc::without_content("Create a download link or an upload request", "201", "Created");
-    let revoke = OperationDoc::without_content("Revoke a link and end its transfers", "204", "Revoked");
+    let revoke = OperationDoc::without_content("Revoke a link and end its uploads and downloads", "204", "Revoked");
     vec![
         ("GET", SHARES, list("List the account's unexpired share links")),
         (

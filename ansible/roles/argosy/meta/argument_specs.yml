@@ -61,11 +61,11 @@ argument_specs:
     options: &removal
       <<: &drain
         argosy_drain_timeout:
-          description: Seconds to wait for the transfers of a node.
+          description: Seconds to wait for the uploads and downloads of a node.
           type: int
           default: 600
         argosy_drain_force:
-          description: Close the transfers that remain after that time, instead of failing.
+          description: Close the uploads and downloads that remain after that time, instead of failing.
           type: bool
           default: false
       argosy_node: &target

@@ -513,7 +513,7 @@ fn server_options(account: &mut Account, user: &User<'_>) -> ServerOptions {
     let program = words.next();
     let has_shell = matches_list(SHELLS.into_iter(), &[user.shell.rsplit('/').next().unwrap_or_default()]);
     if program != Some("internal-sftp") && !has_shell {
-        account.report(Effect::Disabled, "shell", "the shell may not allow file transfers");
+        account.report(Effect::Disabled, "shell", "the shell may not allow file access");
     }
     if program.is_some_and(|program| !is_sftp_server(program)) {
         account.report(

@@ -149,7 +149,8 @@ impl Accounts {
         rows.filter_map(|name| self.rows.get_key_value(name_bytes(name))?.0.decode())
     }
 
-    /// Yields the first account for each distinct combination of groups and roles. Skips accounts that have neither.
+    /// Yields the first account for each distinct combination of groups and grant sets. Skips accounts that have
+    /// neither.
     pub(super) fn distinct_by_membership(&self) -> impl Iterator<Item = Arc<Object<Account>>> {
         let mut visited = BTreeSet::new();
         let rows = self.rows.keys().filter(move |row| {
@@ -158,7 +159,7 @@ impl Accounts {
         });
         let has_memberships = |account: &Arc<Object<Account>>| {
             let spec = &account.spec;
-            !spec.groups.is_empty() || !spec.roles.is_empty()
+            !spec.groups.is_empty() || !spec.grant_sets.is_empty()
         };
         rows.filter_map(AccountRow::decode).filter(has_memberships)
     }

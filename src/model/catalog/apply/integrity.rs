@@ -50,9 +50,9 @@ pub(super) fn check(next: &View, touched: &Touched) -> Result<(), Rejection> {
     if touches(&[Kind::Service, Kind::Certificate, Kind::Authority]) {
         check_trust(next)?;
     }
-    if touches(&[Kind::Group, Kind::Role]) {
+    if touches(&[Kind::Group, Kind::GrantSet]) {
         check_inheritance(&next.groups, |group| &group.groups)?;
-        check_inheritance(&next.roles, |role| &role.roles)?;
+        check_inheritance(&next.grant_sets, |grant_set| &grant_set.grant_sets)?;
         check_members(next)?;
     }
     if touches(&[Kind::IdentityProvider, Kind::Group]) {
@@ -249,9 +249,10 @@ fn check_inheritance<T: Registered>(objects: &ObjectMap<T>, parents: fn(&T) -> &
     Ok(())
 }
 
-/// Checks that a changed group or role takes no account over the inheritance limit, which would deny it everything.
+/// Checks that a changed group or grant set takes no account over the inheritance limit, which would deny it
+/// everything.
 fn check_members(view: &View) -> Result<(), Violation> {
-    if view.groups.len() <= MAX_INHERITED && view.roles.len() <= MAX_INHERITED {
+    if view.groups.len() <= MAX_INHERITED && view.grant_sets.len() <= MAX_INHERITED {
         return Ok(());
     }
     let mut accounts = view.accounts.distinct_by_membership();

@@ -1,4 +1,4 @@
-//! Mounts and grants, as used by accounts, groups and roles.
+//! Mounts and grants, as used by accounts, groups and grant sets.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Restrictions on file names, file sizes, login hours and transfer rates.
+//! Restrictions on file names, file sizes, login hours and bandwidth.
 
 use std::sync::LazyLock;
 
@@ -20,7 +20,8 @@ const MINUTES_PER_DAY: u16 = 24 * 60;
 pub struct Restrictions {
     /// Maximum size of an uploaded file.
     pub max_upload_size: Option<ByteSize>,
-    /// If not empty, only files whose name matches one of these globs may be transferred or created by a rename.
+    /// If not empty, only files whose name matches one of these globs may be uploaded, downloaded or created by a
+    /// rename.
     #[serde(serialize_with = "serialize_patterns", deserialize_with = "deserialize_patterns")]
     #[schemars(with = "Vec<FilePattern>", length(max = MAX_FILE_PATTERNS))]
     pub files_allowed: Vec<Pattern>,

@@ -10,8 +10,8 @@ use crate::catalog::limits::{
     MAX_TEXT_BYTES,
 };
 use crate::catalog::{
-    AccountToken, AdminRole, BoxedDefault, CredentialKind, FieldError, Grant, Group, KindMetadata, Mount, Network,
-    PasswordHash, Ref, Resource, Restrictions, Role, Sharing, TemporaryCredential,
+    AccountToken, AdminRole, BoxedDefault, CredentialKind, FieldError, Grant, GrantSet, Group, KindMetadata, Mount,
+    Network, PasswordHash, Ref, Resource, Restrictions, Sharing, TemporaryCredential,
 };
 use crate::clock::UnixMillis;
 use crate::credential::Credential;
@@ -21,7 +21,7 @@ use crate::units::TimeSpan;
 use crate::x509::limits::MAX_NAME_BYTES;
 use crate::x509::{self, ClientCertificate};
 
-/// A partner or user who transfers files.
+/// A partner or user who uploads and downloads files.
 #[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Account {
@@ -58,9 +58,9 @@ pub struct Account {
     /// Groups that the account is a member of, in order of precedence.
     #[schemars(length(max = MAX_MEMBERSHIPS), extend("uniqueItems" = true))]
     pub groups: Vec<Ref<Group>>,
-    /// Roles assigned to the account.
+    /// Grant sets assigned to the account.
     #[schemars(length(max = MAX_MEMBERSHIPS), extend("uniqueItems" = true))]
-    pub roles: Vec<Ref<Role>>,
+    pub grant_sets: Vec<Ref<GrantSet>>,
     /// The folder at `/`. It denies everything that no grant allows.
     #[serde(
         serialize_with = "Home::serialize_mount",
@@ -85,7 +85,7 @@ pub struct Account {
     /// Maximum concurrent sessions across all nodes. If unset, the account can use 90% of a service's session limit.
     #[schemars(range(min = 1, max = MAX_CONNECTION_LIMIT))]
     pub max_sessions: Option<u32>,
-    /// Restrictions on file names, file sizes, login hours and transfer rates.
+    /// Restrictions on file names, file sizes, login hours and bandwidth.
     #[schemars(title = "Restrictions")]
     pub restrictions: BoxedDefault<Restrictions>,
     /// The share links that the account may create.
@@ -151,7 +151,7 @@ Examples:
   argosy account create alice --home-storage files --password
   argosy account create bob --home-storage files --home-folder /partners/bob --key-file bob.pub \\
       --allowed-network 192.0.2.0/24 --expires-at 90d --wait",
-        ..KindMetadata::new("account", "accounts", "Manage the accounts that transfer files")
+        ..KindMetadata::new("account", "accounts", "Manage the accounts that access files")
     };
 
     fn validate(&mut self) -> Result<(), FieldError> {

@@ -6,11 +6,11 @@ use serde::{Deserialize, Serialize};
 use crate::catalog::fields::validate_mounts;
 use crate::catalog::limits::{MAX_GRANTS, MAX_MEMBERSHIPS, MAX_MOUNTS, MAX_TEXT_BYTES};
 use crate::catalog::{
-    AdminRole, BoxedDefault, FieldError, Grant, KindMetadata, Mount, Quota, Ref, Resource, Role, Sharing,
+    AdminRole, BoxedDefault, FieldError, Grant, GrantSet, KindMetadata, Mount, Quota, Ref, Resource, Sharing,
 };
 use crate::units::ByteSize;
 
-/// Mounts, grants and roles that the group's members inherit. Membership is stored in the member.
+/// Mounts, grants and grant sets that the group's members inherit. Membership is stored in the member.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Group {
@@ -20,9 +20,9 @@ pub struct Group {
     /// Groups that this group is a member of.
     #[schemars(length(max = MAX_MEMBERSHIPS), extend("uniqueItems" = true))]
     pub groups: Vec<Ref<Group>>,
-    /// Roles that the members have.
+    /// Grant sets that the members have.
     #[schemars(length(max = MAX_MEMBERSHIPS), extend("uniqueItems" = true))]
-    pub roles: Vec<Ref<Role>>,
+    pub grant_sets: Vec<Ref<GrantSet>>,
     /// Mounts that the members see, unless they have their own at the same path. In `folder`, `{username}` stands
     /// for the member's name.
     #[schemars(length(max = MAX_MOUNTS))]
@@ -56,7 +56,7 @@ impl Resource for Group {
             ("NAME", "name"),
             ("MOUNTS", "spec.mounts"),
             ("GRANTS", "spec.grants"),
-            ("ROLES", "spec.roles"),
+            ("GRANT SETS", "spec.grant_sets"),
             ("MEMBER OF", "spec.groups"),
             ("DESCRIPTION", "spec.description"),
         ],

@@ -15,7 +15,7 @@ registry! {
     host_key::HostKey in host_keys,
     certificate::Certificate in certificates,
     authority::Authority in authorities,
-    role::Role in roles,
+    grant_set::GrantSet in grant_sets,
     group::Group in groups,
     administrator::Administrator in administrators,
     api_token::ApiToken in api_tokens,

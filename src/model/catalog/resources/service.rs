@@ -465,11 +465,11 @@ pub struct FtpSettings {
     pub require_tls_data: bool,
     /// Publish uploads whose TLS stream ends without close_notify, for clients that never send it.
     pub allow_missing_close_notify: bool,
-    /// Abort a transfer after this time without progress.
+    /// Abort an upload or download after this time without progress.
     #[default(TimeSpan::mins(2))]
     #[schemars(extend("x-min" = "1s", "x-max" = "7d"))]
     pub data_idle: TimeSpan,
-    /// Abort a transfer whose average rate per second is below this; 0 accepts any rate.
+    /// Abort an upload or download whose average rate per second is below this; 0 accepts any rate.
     #[schemars(extend("x-max" = "1GiB"))]
     pub minimum_rate: ByteSize,
 }

@@ -40,11 +40,11 @@ pub struct Settings {
     #[default(TimeSpan::days(7))]
     #[schemars(extend("x-min" = "1h", "x-max" = "3650d"))]
     pub max_staged_age: TimeSpan,
-    /// The memory that each node may use to buffer transfers to and from object stores. Transfers slow down when it is
-    /// used up.
+    /// The memory that each node may use to buffer uploads to and downloads from object stores. They slow down when it
+    /// is used up.
     #[default(ByteSize(1 << 30))]
     #[schemars(extend("x-min" = "32MiB", "x-max" = "1TiB"))]
-    pub transfer_memory: ByteSize,
+    pub object_store_memory: ByteSize,
     /// Names under which clients store a file until it is complete. No `file-arrived` event is recorded for them.
     #[schemars(with = "Vec<FilePattern>", length(max = MAX_FILE_PATTERNS))]
     pub temporary_names: TemporaryNames,
@@ -111,7 +111,7 @@ pub struct AuditSettings {
     #[default(ByteSize(20 << 30))]
     #[schemars(extend("x-min" = "1MiB", "x-max" = "1000TiB"))]
     pub max_size: ByteSize,
-    /// Record the SHA-256 of files that are transferred from start to end.
+    /// Record the SHA-256 of files that are uploaded or downloaded from start to end.
     pub hash_files: bool,
 }
 

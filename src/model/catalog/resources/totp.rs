@@ -63,10 +63,10 @@ Example that imports an existing secret (`argosy totp enroll` generates one):
 }
 
 /// The user to whom an enrollment belongs. A directory user who is also an administrator enrolls twice, because
-/// operators can reset only the enrollments for file transfer.
+/// operators can reset only the enrollments for file access.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TotpOwner {
-    /// Whether the enrollment is for the admin API rather than for file transfer.
+    /// Whether the enrollment is for the admin API rather than for file access.
     pub is_administrator: bool,
     /// The identity provider, or `None` for a local account or administrator.
     pub provider: Option<Name>,

@@ -469,7 +469,7 @@ impl PartStream {
                     memory
                 }
             };
-            let message = "the node has no memory left for uploads; try again later, or raise `transfer_memory`";
+            let message = "the node has no memory left for uploads; try again later, or raise `object_store_memory`";
             self.memory = Some(memory.map_err(|_| StorageError::Busy(message.to_owned()))?);
         }
         if !has_part {

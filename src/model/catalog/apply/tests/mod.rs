@@ -328,7 +328,7 @@ fn group(groups: &[&str]) -> Spec {
 }
 
 #[test]
-fn rejects_group_and_role_cycles_of_any_length() {
+fn rejects_group_and_grant_set_cycles_of_any_length() {
     let mut fixture = Fixture::new();
     for (child, parents) in [("a", vec![]), ("b", vec!["a"]), ("c", vec!["b"])] {
         assert_eq!(fixture.apply_as_root(put(child, group(&parents))), Outcome::Applied);
@@ -339,14 +339,14 @@ fn rejects_group_and_role_cycles_of_any_length() {
         };
         assert!(reason.to_string().contains("inherit from itself"), "{reason}");
     }
-    let role = |roles: &[&str]| {
-        Spec::Role(Role {
-            roles: roles.iter().map(|text| name(text).into()).collect(),
-            ..Role::default()
+    let grant_set = |grant_sets: &[&str]| {
+        Spec::GrantSet(GrantSet {
+            grant_sets: grant_sets.iter().map(|text| name(text).into()).collect(),
+            ..GrantSet::default()
         })
     };
     let both = Transaction {
-        puts: vec![(name("x"), role(&["y"])), (name("y"), role(&["x"]))],
+        puts: vec![(name("x"), grant_set(&["y"])), (name("y"), grant_set(&["x"]))],
         ..Transaction::default()
     };
     assert!(matches!(
@@ -358,16 +358,16 @@ fn rejects_group_and_role_cycles_of_any_length() {
 #[test]
 fn rejects_change_that_exceeds_member_inheritance_limit() {
     use crate::catalog::limits::MAX_INHERITED;
-    let role = |roles: &[&str]| {
-        Spec::Role(Role {
-            roles: roles.iter().map(|text| name(text).into()).collect(),
-            ..Role::default()
+    let grant_set = |grant_sets: &[&str]| {
+        Spec::GrantSet(GrantSet {
+            grant_sets: grant_sets.iter().map(|text| name(text).into()).collect(),
+            ..GrantSet::default()
         })
     };
-    let account_with = |groups: Vec<Name>, roles: Vec<Name>| {
+    let account_with = |groups: Vec<Name>, grant_sets: Vec<Name>| {
         Spec::Account(Account {
             groups: groups.into_iter().map(Into::into).collect(),
-            roles: roles.into_iter().map(Into::into).collect(),
+            grant_sets: grant_sets.into_iter().map(Into::into).collect(),
             ..Account::default()
         })
     };
@@ -379,8 +379,8 @@ fn rejects_change_that_exceeds_member_inheritance_limit() {
         ..Transaction::default()
     };
     assert_eq!(fixture.apply_as_root(put_all(&|| group(&[]))), Outcome::Applied);
-    assert_eq!(fixture.apply_as_root(put_all(&|| role(&[]))), Outcome::Applied);
-    // Both accounts are at the limit, so one more inherited group or role exceeds it.
+    assert_eq!(fixture.apply_as_root(put_all(&|| grant_set(&[]))), Outcome::Applied);
+    // Both accounts are at the limit, so one more inherited group or grant set exceeds it.
     assert_eq!(
         fixture.apply_as_root(put("bob", account_with(named.clone(), vec![]))),
         Outcome::Applied
@@ -390,10 +390,10 @@ fn rejects_change_that_exceeds_member_inheritance_limit() {
         Outcome::Applied
     );
     assert_eq!(fixture.apply_as_root(put("more", group(&[]))), Outcome::Applied);
-    assert_eq!(fixture.apply_as_root(put("more", role(&[]))), Outcome::Applied);
+    assert_eq!(fixture.apply_as_root(put("more", grant_set(&[]))), Outcome::Applied);
     for (change, member) in [
         (put("n7", group(&["more"])), "bob"),
-        (put("n7", role(&["more"])), "dora"),
+        (put("n7", grant_set(&["more"])), "dora"),
     ] {
         let Outcome::Rejected(Rejection::Invalid(reason)) = fixture.apply_as_root(change) else {
             panic!("{member} was allowed to exceed the limit");

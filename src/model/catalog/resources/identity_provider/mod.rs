@@ -66,7 +66,7 @@ pub struct IdentityProvider {
     /// Maximum concurrent sessions of each user across all nodes.
     #[schemars(range(min = 1, max = MAX_CONNECTION_LIMIT))]
     pub max_sessions: Option<u32>,
-    /// Restrictions on the file names, file sizes, login hours and transfer rates of each user.
+    /// Restrictions on the file names, file sizes, login hours and bandwidth of each user.
     #[schemars(title = "Restrictions")]
     pub restrictions: BoxedDefault<Restrictions>,
     /// Time allowed for the provider to answer.

@@ -166,7 +166,7 @@ Examples:
 
 impl PosixStorage {
     fn validate(&mut self) -> Result<(), FieldError> {
-        // Normalized, because running transfers are aborted when the root changes.
+        // Normalized, because running uploads and downloads are aborted when the root changes.
         let parts: Vec<_> = self.root.split('/').filter(|part| !part.is_empty()).collect();
         if parts.is_empty() {
             return Err(FieldError::new(
@@ -179,7 +179,7 @@ impl PosixStorage {
     }
 }
 
-/// Where the files of a storage are. Running transfers are aborted when it changes, and only then.
+/// Where the files of a storage are. Running uploads and downloads are aborted when it changes, and only then.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StorageLocation<'a> {
     /// The value of the field `type`.

@@ -100,8 +100,8 @@ pub struct FtpStorage {
     pub security: FtpSecurity,
     /// The argument of the `ACCT` command, for a server that requires one after the password.
     pub acct: Option<Secret>,
-    /// Transfer files in ASCII mode, in which the server converts text to and from its own form, such as EBCDIC records.
-    /// It damages files that are not text. Implies `ignore_sizes`.
+    /// Upload and download in ASCII mode, in which the server converts text to and from its own form, such as EBCDIC
+    /// records. It damages files that are not text. Implies `ignore_sizes`.
     pub ascii: bool,
     /// The CAs that verify the server, and a client certificate.
     pub tls: ClientTls,

@@ -1,4 +1,4 @@
-//! Additional subcommands of `argosy role`.
+//! Additional subcommands of `argosy grant-set`.
 
 use argosy_model::catalog::Kind;
 use clap::Subcommand;
@@ -7,17 +7,17 @@ use super::grant::GrantCommand;
 use crate::error::CliError;
 use crate::{Context, Run};
 
-/// Additional subcommands of `argosy role`.
+/// Additional subcommands of `argosy grant-set`.
 #[derive(Debug, Subcommand)]
-pub enum RoleCommand {
-    /// Manage the role's grants
+pub enum GrantSetCommand {
+    /// Manage the grant set's grants
     #[command(subcommand)]
     Grant(GrantCommand),
 }
 
-impl Run for RoleCommand {
+impl Run for GrantSetCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
         let Self::Grant(command) = self;
-        command.run(context, Kind::Role).await
+        command.run(context, Kind::GrantSet).await
     }
 }
