@@ -5,7 +5,8 @@
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> std::process::ExitCode {
-    match argosy_model::injected_bugs::selected_name() {
+    let cluster_bugs = argosy_cluster::injected_bugs::Bug::ALL.map(|bug| bug.name());
+    match argosy_model::injected_bugs::selected_name(&cluster_bugs) {
         Ok(_) => argosy_cli::run(std::env::args_os()),
         Err(reason) => {
             eprintln!("{reason}");

@@ -6,7 +6,7 @@
 //!
 //! # Modules, in reading order
 //!
-//! * [`machine`]: the interface that the application implements: commands, outcomes, views and row changes.
+//! * [`argosy_state_machine`], a crate that is re-exported here: the interface that the application implements.
 //! * [`outcome`]: results of proposals and reads, including the case that the outcome is *unknown*.
 //! * `envelope`: versioned storage and wire formats. Third-party types are never stored directly.
 //! * `raft`: openraft wrapped in our own types: type configuration, state machine, log stores and snapshots. It is
@@ -31,9 +31,7 @@ pub mod injected_bugs;
 #[cfg(not(feature = "injected-bugs"))]
 mod injected_bugs;
 pub mod limits;
-pub mod machine;
 pub mod node;
-mod node_id;
 pub mod outcome;
 mod peer_address;
 mod raft;
@@ -43,19 +41,19 @@ pub mod sim;
 mod store;
 mod transport;
 
+pub use argosy_state_machine::{
+    Applied, ApplyContext, Change, CodecError, NodeId, RestoreError, StateMachine, StoredRow, TokenRedemption,
+    interlaced,
+};
 pub use envelope::PreviousCa;
 pub use error::NodeError;
 pub use identity::Passphrase;
-pub use machine::{
-    Applied, ApplyContext, Change, CodecError, RestoreError, StateMachine, StoredRow, TokenRedemption, interlaced,
-};
 pub use node::backup::{Backup, BackupError, BackupSummary};
 pub use node::recovery::{RecoverError, StoppedNode};
 pub use node::{
     CaError, Cluster, ClusterCertificates, ClusterStatus, InitOptions, IssuedJoinToken, JoinOptions, Member,
     NodeHealth, PeerError, PeerService, PeerServiceError, RejectedJoin, Row, RowQuery, StartOptions,
 };
-pub use node_id::NodeId;
 pub use outcome::{Committed, ProposeError, ReadError, RequestId};
 pub use peer_address::{PeerAddress, PeerAddressError};
 pub use raft::PeerLink;

@@ -55,9 +55,6 @@ pub const RETAINED_SNAPSHOTS: usize = 2;
 pub const RETAINED_CORRUPT_SNAPSHOTS: usize = 2;
 /// Number of unusable copies of the applied state to retain.
 pub const RETAINED_BAD_APPLIED_STATES: usize = 2;
-/// Number of rows that are delayed when sorted rows are inserted into a map. It equals the capacity of two tree nodes,
-/// so that a node is split before the delayed rows fill it.
-pub const DELAYED_ROWS: usize = 32;
 /// Minimum number of rows at which a restored state is packed into full tree nodes. For smaller states, packing saves
 /// less than 1 MiB and takes longer than the rest of the restore.
 pub const MIN_ROWS_TO_PACK: usize = 10_000;

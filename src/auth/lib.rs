@@ -27,7 +27,6 @@ mod rehash;
 pub mod revalidate;
 pub mod self_service;
 pub mod shares;
-pub mod ssh_algorithms;
 pub mod temporary;
 pub mod totp;
 

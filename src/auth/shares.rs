@@ -10,7 +10,7 @@ use argosy_events::{Event, Requester};
 use argosy_model::access::Access;
 use argosy_model::catalog::codec::encoded_len;
 use argosy_model::catalog::limits::MAX_SHARE_BYTES;
-use argosy_model::catalog::shares::{Share, ShareOp, SharePolicy, ShareTarget};
+use argosy_model::catalog::tables::shares::{Share, ShareOp, SharePolicy, ShareTarget};
 use argosy_model::catalog::{
     Account, Object, OperationalOp, PasswordHash, Precondition, Rejection, StoragePath, Transaction, View, Violation,
 };

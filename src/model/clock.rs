@@ -6,8 +6,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use rustix::time::{ClockId, clock_gettime};
-
 /// A timestamp in milliseconds since 1970-01-01T00:00:00Z.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct UnixMillis(pub i64);
@@ -192,10 +190,17 @@ impl Clock {
 /// Returns the milliseconds since boot, including time spent suspended.
 ///
 /// [`std::time::Instant`] excludes that time, so a node that resumes while its peers are down would stay behind.
+#[cfg(target_os = "linux")]
 fn millis_since_boot() -> i64 {
-    let elapsed = clock_gettime(ClockId::Boottime);
+    let elapsed = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
     elapsed
         .tv_sec
         .saturating_mul(1_000)
         .saturating_add(elapsed.tv_nsec / 1_000_000)
+}
+
+/// Returns the system time instead. Only nodes have a cluster clock, and they run on Linux.
+#[cfg(not(target_os = "linux"))]
+fn millis_since_boot() -> i64 {
+    Clock::system().now().0
 }

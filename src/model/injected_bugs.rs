@@ -6,8 +6,8 @@
 use std::sync::LazyLock;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// The environment variable that selects the bug for this process.
-pub use argosy_cluster::injected_bugs::ENV_VAR;
+/// The environment variable that selects the bug for this process. The cluster crate reads it too.
+const ENV_VAR: &str = "ARGOSY_INJECTED_BUG";
 
 /// A bug that can be injected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -118,16 +118,14 @@ pub enum BugNameError {
     Unknown(String),
 }
 
-/// Returns the name of the selected bug, which may belong to this crate or the cluster crate. Call it at process start.
+/// Returns the name of the selected bug, which is a [`Bug`] or one of `other_bugs`. Call it at process start.
 ///
 /// # Errors
 /// Fails if the variable does not name a known bug, so that a misspelled name is not mistaken for an undetected bug.
-pub fn selected_name() -> Result<String, BugNameError> {
+pub fn selected_name(other_bugs: &[&str]) -> Result<String, BugNameError> {
     let _ = LazyLock::force(&STARTED_AT);
     let name = std::env::var(ENV_VAR).map_err(|_| BugNameError::Missing)?;
-    let model_bugs = Bug::ALL.iter().map(|bug| bug.name());
-    let cluster_bugs = argosy_cluster::injected_bugs::Bug::ALL.iter().map(|bug| bug.name());
-    match model_bugs.chain(cluster_bugs).any(|known| known == name) {
+    match ACTIVE_BUG.is_some() || other_bugs.contains(&name.as_str()) {
         true => Ok(name),
         false => Err(BugNameError::Unknown(name)),
     }

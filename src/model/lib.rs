@@ -17,5 +17,6 @@ pub mod injected_bugs;
 pub mod openapi;
 pub mod path;
 pub mod schema;
+pub mod ssh_algorithms;
 pub mod units;
 pub mod x509;

@@ -8,7 +8,7 @@ use argosy_cluster::{Cluster, RequestId};
 use argosy_events::metrics::Samples;
 use argosy_events::{Event, Journal};
 use argosy_model::access::{configured_quotas, has_inherited_quotas};
-use argosy_model::catalog::quota_usage::{Amount, FolderUsage, QuotaLabel, QuotaOp, ScanNeed};
+use argosy_model::catalog::tables::quota_usage::{Amount, FolderUsage, QuotaLabel, QuotaOp, ScanNeed};
 use argosy_model::catalog::{Catalog, Command, Kind, OperationalOp, StoragePath, Transaction, View};
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::ids::Name;

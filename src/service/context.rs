@@ -8,7 +8,7 @@ use std::sync::Arc;
 use argosy_auth::{AuthError, Authenticator};
 use argosy_crypto::RandomError;
 use argosy_events::{Event, Journal};
-use argosy_model::catalog::shares::Share;
+use argosy_model::catalog::tables::shares::Share;
 use argosy_model::catalog::{Network, Object, Service, ViewSource, inherit};
 use argosy_model::clock::Clock;
 use argosy_model::ids::{Name, SessionId};

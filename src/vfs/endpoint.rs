@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use argosy_model::catalog::quota_usage::Amount;
+use argosy_model::catalog::tables::quota_usage::Amount;
 use argosy_model::catalog::{Durability, Object, ScanFailurePolicy, Storage, StorageBackend};
 use argosy_model::path::VirtualPath;
 use argosy_storage::{ByteStream, FileVersion, FileWriter, Move, TemporaryState};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use argosy_events::{FileOperation, FileVerb};
 use argosy_model::catalog::Operation;
-use argosy_model::catalog::quota_usage::Amount;
+use argosy_model::catalog::tables::quota_usage::Amount;
 use argosy_model::path::VirtualPath;
 use argosy_session::Session;
 use argosy_storage::{MountedPath, StagedLocation};

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use argosy_events::Event;
-use argosy_model::catalog::quota_usage::Amount;
+use argosy_model::catalog::tables::quota_usage::Amount;
 use argosy_model::catalog::{Durability, Object, Operation, Storage, StorageBackend};
 use argosy_model::path::VirtualPath;
 use argosy_model::units::ByteSize;

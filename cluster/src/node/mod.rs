@@ -39,9 +39,9 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 pub use self::cluster_ca::{CaError, ClusterCertificates};
+use crate::NodeId;
 use crate::error::NodeError;
 use crate::identity::Passphrase;
-use crate::node_id::NodeId;
 use crate::{Committed, PeerAddress, ProposeError, ReadError, RequestId, StateMachine};
 
 /// A node in the cluster membership.

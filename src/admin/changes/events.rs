@@ -2,9 +2,9 @@
 
 use argosy_cluster::{Committed, ProposeError};
 use argosy_events::{Event, Requester};
-use argosy_model::catalog::delivery::DeliveryOp;
 use argosy_model::catalog::history::Record;
-use argosy_model::catalog::shares::ShareOp;
+use argosy_model::catalog::tables::handler_cursors::DeliveryOp;
+use argosy_model::catalog::tables::shares::ShareOp;
 use argosy_model::catalog::{Kind, OperationalOp, Outcome, Transaction};
 use serde_json::{Value, json};
 

@@ -1,16 +1,13 @@
 //! Proposes a change to the cluster, records its outcome in the journal and builds the response.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use argosy_auth::ssh_algorithms::{self, SshSettingsError};
 use argosy_cluster::{Committed, RequestId};
+use argosy_model::catalog::rules::{self, ProposalError};
 use argosy_model::catalog::{
-    Ban, BanTarget, Command, Kind, ObjectKey, Outcome, Precondition, Rejection, Service, ServiceKind, Spec, TotpOwner,
-    Transaction, View, codec, feature_level,
+    Command, Kind, ObjectKey, Outcome, Precondition, Rejection, Transaction, View, codec, feature_level,
 };
-use argosy_model::ids::Name;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderValue, StatusCode, header};
 use serde_json::{Map, Value, json};
@@ -145,99 +142,18 @@ pub async fn run_to_completion<T: Send + 'static>(
 /// Rejects a transaction that would harm the cluster or lock out the caller. Runs before the catalog validates it.
 pub async fn check_safety(api: &AdminApi, caller: &Caller, transaction: &Transaction) -> Result<(), Problem> {
     check_feature_level(api, transaction)?;
-    check_ssh_services(&api.cluster.view(), transaction)?;
-    check_totp_owners(&api.cluster.view(), transaction)?;
-    check_self_ban(api, caller, transaction)?;
+    let (view, now) = (api.cluster.view(), api.clock.now());
+    rules::check_proposal(&view, transaction, caller.origin.address(), now).map_err(|error| {
+        let problem = Problem::new(ProblemKind::Invalid, error.to_string());
+        match error {
+            ProposalError::UnusableSshService { service, .. } => {
+                problem.with("object", json!({ "kind": Kind::Service, "name": service }))
+            }
+            ProposalError::TotpOwnerCase { .. } => problem.with("field", "name"),
+            ProposalError::SelfBan { .. } => problem,
+        }
+    })?;
     super::storage_roots::check(api, transaction).await
-}
-
-/// Rejects a second factor that would protect no one, because the canonical names of LDAP users are in lower case.
-fn check_totp_owners(view: &View, transaction: &Transaction) -> Result<(), Problem> {
-    let is_ldap = |provider: &Name| {
-        let changed = transaction.puts.iter().find_map(|(name, spec)| match spec {
-            Spec::IdentityProvider(spec) if name == provider => Some(spec.source.type_name()),
-            _ => None,
-        });
-        let stored = view.identity_providers.get(provider);
-        changed.or(stored.map(|stored| stored.spec.source.type_name())) == Some("ldap")
-    };
-    let factors = transaction
-        .puts
-        .iter()
-        .filter(|(_, spec)| matches!(spec, Spec::Totp(_)));
-    for owner in factors.filter_map(|(name, _)| TotpOwner::parse(name.as_str())) {
-        let Ok(name) = Name::parse(&owner.name.as_str().to_lowercase()) else {
-            continue;
-        };
-        if name != owner.name && owner.provider.as_ref().is_some_and(is_ldap) {
-            let canonical = TotpOwner { name, ..owner };
-            let reason = format!("must have the name of an LDAP user in lower case; use `{canonical}`");
-            return Err(Problem::invalid("name", reason));
-        }
-    }
-    Ok(())
-}
-
-/// Rejects a transaction that would leave an SSH service without a host key that its algorithm settings allow, because
-/// no client could connect.
-///
-/// Services and keys are checked in their state after the whole transaction, which may be a rollback. A service that
-/// was already in that state can still be disabled.
-fn check_ssh_services(view: &View, transaction: &Transaction) -> Result<(), Problem> {
-    let stored_algorithm = |name: &Name| view.host_keys.get(name).map(|key| key.spec.algorithm.as_str());
-    let mut keys: BTreeMap<&Name, &str> = BTreeMap::new();
-    let mut services: BTreeMap<&Name, &Service> = BTreeMap::new();
-    for (name, spec) in &transaction.puts {
-        match spec {
-            // A key whose algorithm is unchanged, such as a resealed one, does not affect its services.
-            Spec::HostKey(key) if stored_algorithm(name) != Some(key.algorithm.as_str()) => {
-                keys.insert(name, key.algorithm.as_str());
-            }
-            Spec::Service(service) => {
-                services.insert(name, service);
-            }
-            _ => {}
-        }
-    }
-    let is_deleted = |name: &Name| {
-        let mut deletes = transaction.deletes.iter();
-        deletes.any(|key| key.kind == Kind::Service && key.name == *name)
-    };
-    for (name, current) in view.services.iter() {
-        if current.spec.host_keys.iter().any(|key| keys.contains_key(key.name())) && !is_deleted(name) {
-            services.entry(name).or_insert(&current.spec);
-        }
-    }
-    for (name, service) in services {
-        let Err(error) = check_host_keys(service, |key| keys.get(key).copied().or_else(|| stored_algorithm(key)))
-        else {
-            continue;
-        };
-        let is_enabled = service.enabled || service.nodes.values().any(|overrides| overrides.enabled == Some(true));
-        let before = view.services.get(name);
-        if !is_enabled && before.is_some_and(|before| check_host_keys(&before.spec, stored_algorithm).is_err()) {
-            continue;
-        }
-        let detail = format!(
-            "service `{name}` would reject every client: its `ssh.{}` {}",
-            error.field, error.reason
-        );
-        let object = json!({ "kind": Kind::Service.as_str(), "name": name });
-        return Err(Problem::new(ProblemKind::Invalid, detail).with("object", object));
-    }
-    Ok(())
-}
-
-/// Checks that an SSH service can present at least one of its host keys.
-fn check_host_keys<'a>(
-    service: &Service,
-    algorithm_of: impl Fn(&Name) -> Option<&'a str>,
-) -> Result<(), SshSettingsError> {
-    if service.kind != ServiceKind::Sftp {
-        return Ok(());
-    }
-    let algorithms: Vec<&str> = service.host_keys.iter().filter_map(|key| algorithm_of(key)).collect();
-    ssh_algorithms::check(&service.ssh, &algorithms)
 }
 
 /// Rejects a transaction that nodes of an older release could not decode, while the cluster may still have such nodes.
@@ -249,37 +165,6 @@ fn check_feature_level(api: &AdminApi, transaction: &Transaction) -> Result<(), 
     let detail =
         "nodes of an older release could not read this change and would stop; retry once every node runs this release";
     Err(Problem::new(ProblemKind::Unavailable, detail))
-}
-
-/// Rejects a ban that covers the caller's address. It would lock the caller, and everyone else at that address, out of
-/// every node, and the caller could not lift it.
-fn check_self_ban(api: &AdminApi, caller: &Caller, transaction: &Transaction) -> Result<(), Problem> {
-    let Some(address) = caller.origin.address() else {
-        return Ok(());
-    };
-    let now = api.clock.now();
-    let bans_caller = |spec: &Spec| match spec {
-        Spec::Ban(Ban {
-            target: BanTarget::Network(network),
-            until,
-            services_only: false,
-            ..
-        }) => network.contains(&address) && until.is_none_or(|until| now < until),
-        _ => false,
-    };
-    let Some((name, _)) = transaction.puts.iter().find(|(_, spec)| bans_caller(spec)) else {
-        return Ok(());
-    };
-    let allowed = api.cluster.view().settings().throttle.allow;
-    if allowed.iter().any(|network| network.contains(&address)) {
-        return Ok(());
-    }
-    let detail = format!(
-        "ban `{name}` would lock out your own address {address}, and you could not lift it; choose a network \
-             that excludes the address, have an owner add it to `throttle.allow` in the settings, or run the \
-             command on a node"
-    );
-    Err(Problem::new(ProblemKind::Invalid, detail))
 }
 
 async fn propose(

@@ -12,7 +12,7 @@ use argosy_audit::verify::files::{ChunkReader, Manifest};
 use argosy_audit::verify::{JournalCopy, Report};
 use argosy_cluster::NodeId;
 use argosy_events::{AuditWarning, Event, JournalId};
-use argosy_model::catalog::checkpoints::CommittedJournals;
+use argosy_model::catalog::tables::checkpoints::CommittedJournals;
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::State;

@@ -7,7 +7,7 @@ use argosy_automation::DeliveryError;
 use argosy_automation::actions::Unsealer;
 use argosy_automation::engine::{Engine, HandlerReport, NodeReport};
 use argosy_events::Event;
-use argosy_model::catalog::delivery::DeliveryOp;
+use argosy_model::catalog::tables::handler_cursors::DeliveryOp;
 use argosy_model::catalog::{AdminRole, EventHandler, Object, OperationalOp, Transaction, View};
 use argosy_model::units::TimeSpan;
 use axum::Extension;
@@ -194,7 +194,7 @@ fn summarize(view: &View, handler: &Object<EventHandler>, responses: &[MemberRes
         "state": state(reports().any(|report| report.failing_since.is_some())),
         "backlog": reports().map(|report| report.backlog).sum::<u64>(),
         "lag": lag(reports().map(|report| report.lag_seconds).max().unwrap_or(0)),
-        "dead_letters": view.operational.deliveries.dead_letters(&handler.name).len(),
+        "dead_letters": view.operational.handlers.dead_letters(&handler.name).len(),
         "last_error": last_error.map(|(node, failure)| json!({ "node": node, "at": failure.at, "message": failure.message })),
         "nodes": nodes,
     })
@@ -243,7 +243,7 @@ async fn list(
     let handler = find(&view, &segment)?;
     let mut letters: Vec<_> = view
         .operational
-        .deliveries
+        .handlers
         .dead_letters(&handler.name)
         .into_iter()
         .collect();
@@ -307,14 +307,14 @@ async fn change(
     };
     let view = read_view(&api, &ReadQuery::default()).await?;
     let handler = find(&view, &segment)?.name.clone();
-    let letters = view.operational.deliveries.dead_letters(&handler);
+    let letters = view.operational.handlers.dead_letters(&handler);
     // A full list omits dead letters, so any event that the handler has passed can be retried.
     let is_retry = matches!(operation(Vec::new()), DeliveryOp::Retry(_));
     let was_passed = |id: &str| {
         let (journal, sequence) = id.rsplit_once('-')?;
         let cursor = view
             .operational
-            .deliveries
+            .handlers
             .positions
             .get(&handler)?
             .cursors

@@ -143,7 +143,7 @@ async fn read(
 fn add_status(view: &View, kind: Kind, object: &mut Value) {
     if kind == Kind::Account {
         let day = object["name"].as_str().and_then(|name| view.last_used.get(name));
-        let since_epoch = day.map(|day| jiff::SignedDuration::from_hours(24 * i64::from(*day)));
+        let since_epoch = day.map(|day| jiff::SignedDuration::from_hours(24 * i64::from(day.0)));
         let date = since_epoch.and_then(|time| jiff::civil::date(1970, 1, 1).checked_add(time).ok());
         object["status"] = json!({ "last_login": date.map(|date| date.to_string()) });
     } else if kind == Kind::Certificate {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use argosy_model::access::Access;
 use argosy_model::catalog::limits::MAX_OPERATIONAL_OPS;
-use argosy_model::catalog::quota_usage::{FolderUsage, QuotaOp, ScanNeed};
+use argosy_model::catalog::tables::quota_usage::{FolderUsage, QuotaOp, ScanNeed};
 use argosy_model::catalog::{OperationalOp, StoragePath, Transaction, View};
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;

@@ -4,7 +4,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use argosy_events::{Event, Requester};
-use argosy_model::catalog::shares::{Share, ShareOp, ShareSummary};
+use argosy_model::catalog::tables::shares::{Share, ShareOp, ShareSummary};
 use argosy_model::catalog::{OperationalOp, Transaction};
 use argosy_model::ids::Name;
 use axum::Extension;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use argosy_auth::totp::{RecoveryCodes, TotpSecret};
-use argosy_model::catalog::totp_usage::TotpOp;
+use argosy_model::catalog::tables::totp_usage::TotpOp;
 use argosy_model::catalog::{Kind, ObjectKey, OperationalOp, Precondition, Secret, Totp, TotpOwner, Transaction};
 use axum::Extension;
 use axum::extract::State;

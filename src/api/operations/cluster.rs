@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use argosy_model::catalog::operational::Pause;
+use argosy_model::catalog::tables::operational::Pause;
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::units::TimeSpan;

@@ -1,6 +1,6 @@
 //! What accounts are using: sessions, bandwidth, quotas and share links.
 
-use argosy_model::catalog::shares::ShareSummary;
+use argosy_model::catalog::tables::shares::ShareSummary;
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use argosy_events::limits::MAX_LINE_BYTES;
 use argosy_events::{Head, JournalId, Record, Segment, list_segments};
-use argosy_model::catalog::checkpoints::CommittedJournals;
+use argosy_model::catalog::tables::checkpoints::CommittedJournals;
 use argosy_model::clock::UnixMillis;
 use serde::{Deserialize, Serialize};
 
@@ -52,7 +52,7 @@ impl Manifest {
     /// Combines the committed state with the copies on `node`.
     pub fn new(node: &str, time: UnixMillis, committed: &CommittedJournals, inventory: &Inventory) -> Self {
         let mut journals = BTreeMap::<JournalId, ManifestEntry>::new();
-        for (id, state) in &committed.0 {
+        for (id, state) in committed.0.iter() {
             let Ok(id) = id.parse() else { continue };
             let entry = journals.entry(id).or_default();
             (entry.expired, entry.checkpoints) = (state.expired, super::heads(state));

@@ -10,7 +10,7 @@ mod tests;
 use std::io::Read;
 
 use argosy_events::{ChainHash, Head, JournalId};
-use argosy_model::catalog::checkpoints::CommittedJournal;
+use argosy_model::catalog::tables::checkpoints::CommittedJournal;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -184,7 +184,7 @@ impl<'a> AuthContext<'a> {
         let last_used_day = view
             .last_used
             .get(&account.name)
-            .map_or(i64::MIN, |day| i64::from(*day));
+            .map_or(i64::MIN, |day| i64::from(day.0));
         let last_active_day = last_used_day.max(day_of(account.changed_at));
         if day_of(timestamp).saturating_sub(last_active_day) > max_days {
             return Err(AuthError::AccountInactive(max_days));
@@ -248,7 +248,7 @@ impl<'a> AuthContext<'a> {
                 {
                     return Err(AuthError::KeyExpired(fingerprint.clone()));
                 }
-                if key.starts_with(super::ssh_algorithms::DSA) && !self.accepts_dsa() {
+                if key.starts_with(argosy_model::ssh_algorithms::DSA) && !self.accepts_dsa() {
                     return Err(AuthError::DsaNotAllowed);
                 }
                 Ok(())

@@ -176,7 +176,8 @@ fn rejects_inactive_account() {
     let idle = |last_used_day: Option<u32>, max_days: Option<u32>| {
         move |view: &mut View| {
             if let Some(day) = last_used_day {
-                view.last_used.insert(name("alice"), day);
+                view.last_used
+                    .put(name("alice"), argosy_model::catalog::tables::LastUse(day));
             }
             let settings = Settings {
                 max_inactivity: max_days.map(|days| TimeSpan::days(days.into())),

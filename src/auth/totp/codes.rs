@@ -1,7 +1,7 @@
 //! Secrets, one-time codes and recovery codes. Nothing here has state.
 
 use argosy_crypto::{RandomError, random};
-use argosy_model::catalog::totp_usage::RecoveryCodeHash;
+use argosy_model::catalog::tables::totp_usage::RecoveryCodeHash;
 use argosy_model::catalog::{TotpAlgorithm, TotpId, TotpOwner};
 use argosy_model::clock::UnixMillis;
 use aws_lc_rs::digest;

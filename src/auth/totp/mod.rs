@@ -13,7 +13,7 @@ use std::time::Duration;
 use argosy_crypto::RandomError;
 use argosy_events::metrics::{CounterVec, Metrics};
 use argosy_events::{Event, Journal};
-use argosy_model::catalog::totp_usage::TotpOp;
+use argosy_model::catalog::tables::totp_usage::TotpOp;
 use argosy_model::catalog::{
     Kind, Object, ObjectKey, OperationalOp, Precondition, Rejection, Secret, Totp, TotpAlgorithm, TotpId, TotpOwner,
     Transaction, View, ViewSource, Violation,

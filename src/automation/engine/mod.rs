@@ -18,8 +18,8 @@ use std::sync::Arc;
 
 use argosy_events::{Event, Journal, JournalId, JournalStore, Record};
 use argosy_model::catalog::actions::ActionSpec;
-use argosy_model::catalog::delivery::{Creation, DeliveryOp, Position, Progress};
 use argosy_model::catalog::limits::MAX_OPERATIONAL_OPS;
+use argosy_model::catalog::tables::handler_cursors::{Creation, DeliveryOp, Position, Progress};
 use argosy_model::catalog::{EventHandler, Object, OperationalOp, View, ViewSource};
 use argosy_model::clock::Clock;
 use argosy_model::ids::Name;
@@ -139,7 +139,7 @@ impl Engine {
         let mut running: BTreeMap<Name, (Creation, AbortHandle)> = BTreeMap::new();
         while !is_set(&stop) {
             let view = host.view();
-            let positions = &view.operational.deliveries.positions;
+            let positions = &view.operational.handlers.positions;
             running.retain(|name, (created, task)| {
                 let exists = positions.get(name).is_some_and(|position| position.created == *created);
                 if !exists {
@@ -148,7 +148,7 @@ impl Engine {
                 exists
             });
             self.handlers.lock().retain(|name, _| running.contains_key(name));
-            for (name, position) in positions {
+            for (name, position) in positions.iter() {
                 if running.contains_key(name) {
                     continue;
                 }
@@ -190,7 +190,7 @@ impl Engine {
         let (view, handlers) = (host.view(), self.handlers.lock().clone());
         let mut reports = Vec::new();
         for (name, shared) in &handlers {
-            let Some(committed) = view.operational.deliveries.positions.get(name) else {
+            let Some(committed) = view.operational.handlers.positions.get(name) else {
                 continue;
             };
             let mut state = shared.lock();

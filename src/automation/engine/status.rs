@@ -111,7 +111,7 @@ impl Engine {
                 "argosy_handler_dead_letters",
                 "Events in the handler's dead-letter list. Every node reports the same value.",
                 &[("name", name.as_str())],
-                view.operational.deliveries.dead_letters(&name).len() as f64,
+                view.operational.handlers.dead_letters(&name).len() as f64,
             );
             samples.counter(
                 "argosy_handler_delivered_total",

@@ -3,8 +3,8 @@
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
-use argosy_model::catalog::delivery::DeadLetter;
 use argosy_model::catalog::limits::MAX_DEAD_LETTERS;
+use argosy_model::catalog::tables::handler_cursors::DeadLetter;
 use argosy_model::catalog::testing::LocalCatalog;
 use argosy_model::catalog::{Kind, ObjectKey, Transaction};
 use argosy_model::clock::UnixMillis;
@@ -229,7 +229,7 @@ impl Fixture {
     }
 
     fn cursor(&self, journal: &JournalId) -> Option<u64> {
-        self.world.view().operational.deliveries.positions[&name()]
+        self.world.view().operational.handlers.positions[&name()]
             .cursors
             .get(journal.as_str())
             .copied()
@@ -239,7 +239,7 @@ impl Fixture {
         self.world
             .view()
             .operational
-            .deliveries
+            .handlers
             .dead_letters(&name())
             .into_iter()
             .collect()
@@ -435,7 +435,7 @@ async fn expired_events_are_reported() {
 
 /// Commits a cursor, as another node would.
 fn advance(node: &Fixture, journal: &JournalId, cursor: u64) {
-    let mut position = node.world.view().operational.deliveries.positions[&name()].clone();
+    let mut position = node.world.view().operational.handlers.positions[&name()].clone();
     position.cursors = BTreeMap::from([(journal.to_string(), cursor)]);
     let dead_letters = BTreeMap::new();
     let (handler, change) = (name(), DeliveryOp::Advance(Progress { position, dead_letters }));

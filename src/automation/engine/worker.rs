@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_events::{Event, JournalExtent, JournalId, Record};
-use argosy_model::catalog::delivery::DeadLetter;
 use argosy_model::catalog::limits::MAX_DEAD_LETTERS;
+use argosy_model::catalog::tables::handler_cursors::DeadLetter;
 use argosy_model::catalog::{EventHandler, Kind, Object, ObjectKey, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
@@ -131,7 +131,7 @@ impl Worker {
     /// Starts afresh with the latest configuration. Returns `None` if the handler has been deleted.
     fn configure(&mut self) -> Option<Run> {
         let (view, created) = (self.host.view(), self.state.lock().progress.position.created);
-        let position = view.operational.deliveries.positions.get(&self.name)?;
+        let position = view.operational.handlers.positions.get(&self.name)?;
         let handler = view
             .event_handlers
             .get(&self.name)
@@ -175,7 +175,7 @@ impl Worker {
     /// Opens and closes adopted journals, and skips the events that another node has delivered.
     async fn refresh_journals(&mut self, run: &mut Run) {
         let (view, store) = (self.host.view(), self.engine.deps.journals.clone());
-        let committed = view.operational.deliveries.positions.get(&self.name);
+        let committed = view.operational.handlers.positions.get(&self.name);
         let (open, mut assigned) = (run.queue.cursors(), self.host.adopted_journals());
         assigned.insert(store.local());
         for journal in open.keys().filter(|journal| !assigned.contains(journal)) {
@@ -228,7 +228,7 @@ impl Worker {
     async fn refresh_retries(&mut self, run: &mut Run) {
         // Read before the view, because a commit moves dead letters from here to there.
         let uncommitted: BTreeSet<String> = self.state.lock().progress.dead_letters.keys().cloned().collect();
-        let letters = self.host.view().operational.deliveries.dead_letters(&self.name);
+        let letters = self.host.view().operational.handlers.dead_letters(&self.name);
         let is_requested = |id: &str| letters.get(id).is_some_and(|letter| letter.retry) && !uncommitted.contains(id);
         run.queue.retain_retries(is_requested);
         let queued = run.queue.entries().iter().take_while(|entry| entry.is_retry);
@@ -480,7 +480,7 @@ impl Worker {
     /// Returns whether the first `count` events fit into the list of dead letters.
     fn has_room(&self, run: &Run, count: usize) -> bool {
         let uncommitted = self.state.lock().progress.dead_letters.values().flatten().count();
-        let listed = uncommitted + self.host.view().operational.deliveries.dead_letters(&self.name).len();
+        let listed = uncommitted + self.host.view().operational.handlers.dead_letters(&self.name).len();
         let new = run
             .queue
             .entries()

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{Access, MountOrigin};
-use crate::catalog::quota_usage::QuotaLabel;
+use crate::catalog::tables::quota_usage::QuotaLabel;
 use crate::catalog::{Mount, Quota, StoragePath, View};
 
 impl Access {

@@ -241,8 +241,8 @@ macro_rules! registry {
             /// The last applied log index. No object has a higher revision.
             pub revision: u64,
             $(pub $field: registry!(@store $type $(, $store)?),)*
-            /// The day on which each account was last used on any node, in days since 1970-01-01 UTC.
-            pub last_used: imbl::OrdMap<Name, u32>,
+            /// The day on which each account was last used on any node.
+            pub last_used: $crate::catalog::tables::Table<$crate::catalog::tables::LastUse>,
             /// WebDAV locks and revoked web sessions.
             pub ephemeral: EphemeralState,
             /// The leases of jobs.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use argosy_cluster::{ApplyContext, StateMachine};
+use argosy_state_machine::{ApplyContext, StateMachine};
 
 use super::{Actor, Catalog, Command, Object, Outcome, Transaction, View, feature_level};
 use crate::clock::UnixMillis;

@@ -1,11 +1,11 @@
 //! Converts a service's SSH algorithm settings into russh's preference lists.
 //!
-//! The supported names and the policies are defined in `argosy_auth::ssh_algorithms`.
+//! The supported names and the policies are defined in `argosy_model::ssh_algorithms`.
 
 use std::borrow::Cow;
 
-use argosy_auth::ssh_algorithms::{AlgorithmList, can_sign_with, enabled_algorithms};
 use argosy_model::catalog::SshSettings;
+use argosy_model::ssh_algorithms::{AlgorithmList, can_sign_with, enabled_algorithms};
 use russh::keys::Algorithm;
 use russh::{Preferred, cipher, compression, kex, mac};
 

@@ -24,11 +24,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
-use argosy_auth::ssh_algorithms::allows_host_key;
 use argosy_auth::{HostIdentity, MissingMethod};
 use argosy_model::catalog::{Object, Service};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
+use argosy_model::ssh_algorithms::allows_host_key;
 use argosy_net::{
     AcceptedConnection, AdmissionPolicy, BUSY_MESSAGE, BusyReply, LogLimiter, Security, Serve, ServeError, ServeFuture,
 };
@@ -110,7 +110,7 @@ impl PreparedConfig {
         let config_error = if names.is_empty() {
             Some("the service has no host key".to_owned())
         } else {
-            let error = argosy_auth::ssh_algorithms::check(&settings.spec.ssh, &names).err();
+            let error = argosy_model::ssh_algorithms::check(&settings.spec.ssh, &names).err();
             error.map(|error| format!("the service's `ssh.{}` {}", error.field, error.reason))
         };
         Self {

@@ -71,7 +71,7 @@ pub async fn run(
 /// in `view`.
 fn unreported_accounts(view: &View, used: BTreeSet<Name>, now: UnixMillis) -> (u32, Vec<Name>) {
     let day = u32::try_from(now.0.div_euclid(MILLIS_PER_DAY)).unwrap_or(0);
-    let is_unreported = |account: &Name| view.last_used.get(account).is_none_or(|last_used| *last_used < day);
+    let is_unreported = |account: &Name| view.last_used.get(account).is_none_or(|last_used| last_used.0 < day);
     (day, used.into_iter().filter(is_unreported).collect())
 }
 
@@ -90,14 +90,16 @@ pub(super) async fn propose(
 
 #[cfg(test)]
 mod tests {
+    use argosy_model::catalog::tables::LastUse;
+
     use super::*;
 
     #[test]
     fn reports_only_accounts_not_yet_recorded_today() {
         let name = |text: &str| Name::parse(text).unwrap();
         let mut view = View::default();
-        view.last_used.insert(name("alice"), 20_000);
-        view.last_used.insert(name("bob"), 19_999);
+        view.last_used.put(name("alice"), LastUse(20_000));
+        view.last_used.put(name("bob"), LastUse(19_999));
         let used = ["alice", "bob", "carol"].map(name).into();
         let now = UnixMillis(20_000 * MILLIS_PER_DAY + 5);
         assert_eq!(

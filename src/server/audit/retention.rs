@@ -13,8 +13,8 @@ use argosy_audit::verify::heads;
 use argosy_audit::{EXPIRY_FILE_NAME, expired_until};
 use argosy_cluster::Cluster;
 use argosy_events::{AuditWarning, Event, JournalExtent, JournalId, JournalStore, Segment};
-use argosy_model::catalog::checkpoints::{Checkpoint, CommittedJournals, JournalOp};
 use argosy_model::catalog::limits::MAX_OPERATIONAL_OPS;
+use argosy_model::catalog::tables::checkpoints::{Checkpoint, CommittedJournals, JournalOp};
 use argosy_model::catalog::{Catalog, OperationalOp, Outcome, Transaction};
 use argosy_model::clock::UnixMillis;
 use argosy_model::units::TimeSpan;
@@ -167,7 +167,7 @@ impl Retention {
         })
         .await?;
         // The checkpoints of a journal that no longer exists expire too.
-        for (id, state) in &committed.0 {
+        for (id, state) in committed.0.iter() {
             if let (Ok(id), Some(last)) = (id.parse(), state.checkpoints.last())
                 && last.time < cutoff
                 && self.replication.store.extent(&id).is_none()

@@ -85,7 +85,7 @@ pub fn report_metrics(samples: &mut Samples, view: &View) {
         &[],
         view.operational.pause.is_some(),
     );
-    for (job, lease) in &view.operational.leases {
+    for (job, lease) in view.operational.leases.iter() {
         samples.gauge(
             "argosy_job_failing",
             "1 if the job has reported an error and has not recovered.",

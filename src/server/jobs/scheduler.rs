@@ -72,7 +72,7 @@ async fn reconcile(
     for batch in assignments.chunks(MAX_OPERATIONAL_OPS) {
         context.commit_operations(batch.to_vec()).await?;
     }
-    for (job, lease) in &state.leases {
+    for (job, lease) in state.leases.iter() {
         // A job of an unknown kind belongs to a newer release.
         if jobs.binary_search(job).is_err() && context.kinds.iter().any(|kind| kind.kind() == job.kind()) {
             context
@@ -123,7 +123,7 @@ async fn query(cluster: &Cluster<Catalog>, node: NodeId) -> Option<EnforcementRe
 fn plan(jobs: &[JobId], state: &OperationalState, nodes: &BTreeMap<NodeId, Availability>) -> Vec<OperationalOp> {
     let available = nodes.iter().filter(|(_, state)| **state == Availability::Available);
     let mut loads: BTreeMap<_, BTreeMap<&str, usize>> = available.map(|(node, _)| (*node, BTreeMap::new())).collect();
-    for (job, lease) in &state.leases {
+    for (job, lease) in state.leases.iter() {
         if let Some(load) = lease.node.and_then(|node| loads.get_mut(&node)) {
             *load.entry(job.kind()).or_default() += 1;
         }
@@ -232,7 +232,7 @@ mod tests {
                 since: UnixMillis(0),
                 error: None,
             };
-            state.leases.insert(job.clone(), lease);
+            state.leases.put(job.clone(), lease);
         }
         let nodes = (1..).map(NodeId).zip(nodes.iter().copied()).collect();
         let mut holders = holders.to_vec();
@@ -266,13 +266,13 @@ mod tests {
             };
             let mut state = OperationalState::default();
             for job in &jobs {
-                state.leases.insert(job.clone(), lease(Some(NodeId(1)), 1));
+                state.leases.put(job.clone(), lease(Some(NodeId(1)), 1));
             }
             let nodes = BTreeMap::from([(NodeId(1), UnixMillis(0)), (NodeId(2), UnixMillis(returned))]);
             let mut moved = 0;
             while let Some(OperationalOp::Assign { job, node, .. }) = rebalance(&jobs, &state, &nodes, UnixMillis(now))
             {
-                state.leases.insert(job, lease(node, now));
+                state.leases.put(job, lease(node, now));
                 moved += 1;
             }
             assert_eq!(moved, moves, "{kind} {count} {returned} {now}");

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use argosy_model::catalog::quota_usage::Amount;
+use argosy_model::catalog::tables::quota_usage::Amount;
 use argosy_storage::{Committed, FileState, Location, OpenResult};
 use tokio::sync::{Mutex, MutexGuard};
 

@@ -10,7 +10,7 @@ mod paths;
 use std::sync::Arc;
 
 use argosy_events::Event;
-use argosy_model::catalog::quota_usage::{Amount, QuotaLabel};
+use argosy_model::catalog::tables::quota_usage::{Amount, QuotaLabel};
 use argosy_model::catalog::{StoragePath, View, inherit};
 use argosy_model::path::VirtualPath;
 use argosy_model::units::ByteSize;

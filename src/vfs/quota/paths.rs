@@ -1,7 +1,7 @@
 //! Charges the operations on names: remove, rename, link and resize.
 
 use argosy_model::access::Access;
-use argosy_model::catalog::quota_usage::Amount;
+use argosy_model::catalog::tables::quota_usage::Amount;
 use argosy_model::catalog::{Mount, Operation};
 use argosy_storage::{Location, MountedPath, NewName, NewUpload, Request};
 

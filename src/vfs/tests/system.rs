@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_events::Journal;
-use argosy_model::catalog::quota_usage::{Amount, QuotaLabel, QuotaOp};
+use argosy_model::catalog::tables::quota_usage::{Amount, QuotaLabel, QuotaOp};
 use argosy_model::catalog::{Quota, StoragePath};
 use argosy_model::clock::Clock;
 use bytes::Bytes;

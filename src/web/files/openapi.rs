@@ -4,7 +4,7 @@
 
 use std::sync::OnceLock;
 
-use argosy_model::catalog::shares::ShareSummary;
+use argosy_model::catalog::tables::shares::ShareSummary;
 use argosy_model::openapi::{
     Document, OperationDoc, array_schema, object_schema, problem_schema, schema_ref, type_schema,
 };

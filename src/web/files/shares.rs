@@ -6,7 +6,7 @@ use std::sync::Arc;
 use argosy_auth::SelfServiceError;
 use argosy_auth::shares::{NewShare, link_owner};
 use argosy_model::catalog::Operation;
-use argosy_model::catalog::shares::{FileVersion, ShareSummary, ShareTarget};
+use argosy_model::catalog::tables::shares::{FileVersion, ShareSummary, ShareTarget};
 use argosy_model::endpoints::web_url;
 use argosy_model::path::VirtualPath;
 use argosy_model::units::{ByteSize, TimeSpan};

@@ -5,7 +5,7 @@
 use std::fmt::Display;
 
 use argosy_model::catalog::Operation;
-use argosy_model::catalog::shares::SharePolicy;
+use argosy_model::catalog::tables::shares::SharePolicy;
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;

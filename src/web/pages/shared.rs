@@ -14,7 +14,7 @@ use argosy_auth::AuthError;
 use argosy_auth::reason::{Reason, ReasonCode};
 use argosy_auth::shares::{self, ShareCommitError};
 use argosy_model::catalog::Operation;
-use argosy_model::catalog::shares::{FileVersion, Share, ShareTarget};
+use argosy_model::catalog::tables::shares::{FileVersion, Share, ShareTarget};
 use argosy_model::clock::UnixMillis;
 use argosy_model::x509::hex;
 use argosy_session::{Principal, Session};

@@ -1,7 +1,7 @@
 //! The page on which an account lists and revokes its share links. The script `shares.js` creates them.
 
 use argosy_auth::shares::link_owner;
-use argosy_model::catalog::shares::{SharePolicy, ShareSummary};
+use argosy_model::catalog::tables::shares::{SharePolicy, ShareSummary};
 use argosy_model::clock::UnixMillis;
 use argosy_session::Session;
 use askama::Template;

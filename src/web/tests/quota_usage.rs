@@ -1,6 +1,6 @@
 //! Tests that clients see their quota and its usage.
 
-use argosy_model::catalog::quota_usage::{Amount, QuotaLabel, QuotaOp};
+use argosy_model::catalog::tables::quota_usage::{Amount, QuotaLabel, QuotaOp};
 use argosy_model::catalog::{Quota, StoragePath};
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;

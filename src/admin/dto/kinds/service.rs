@@ -13,7 +13,7 @@ impl Extension for Service {
     fn build(_: NoFields, request: &mut Request<'_>) -> Result<Self, Problem> {
         let service: Self = request.parse()?;
         // Whether the algorithms suit the host keys is checked for the whole change, which may also replace the keys.
-        argosy_auth::ssh_algorithms::check(&service.ssh, &[])
+        argosy_model::ssh_algorithms::check(&service.ssh, &[])
             .map_err(|error| request.invalid(&format!("ssh.{}", error.field), error.reason))?;
         let stored = &request.context.view.certificates;
         let issued = service.tls.certificates.iter();

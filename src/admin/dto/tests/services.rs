@@ -1,7 +1,7 @@
 //! The SSH, FTP and HTTP sections of a service.
 
-use argosy_auth::ssh_algorithms::{self, AlgorithmList};
 use argosy_model::catalog::Service;
+use argosy_model::ssh_algorithms::{self, AlgorithmList};
 
 use super::*;
 

@@ -1,6 +1,6 @@
 use std::collections::BTreeMap;
 
-use argosy_cluster::{ApplyContext, Change, StateMachine};
+use argosy_state_machine::{ApplyContext, Change, StateMachine};
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;

@@ -1,26 +1,25 @@
 //! The catalog's state machine. Applying a command is deterministic and always has an outcome.
 //!
 //! Each spec was validated before it was proposed. Apply checks what depends on the current state: authorization,
-//! preconditions and the rules in `integrity`.
-
-mod integrity;
+//! preconditions and `rules::integrity`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use argosy_cluster::{
+use argosy_state_machine::{
     Applied, ApplyContext, Change, CodecError, RestoreError, StateMachine, StoredRow, TokenRedemption, interlaced,
 };
 
-use super::delivery::Creation;
-use super::ephemeral::EphemeralKey;
 use super::folders;
 use super::history::{self, HistoryRetention, Record};
-use super::totp_usage::TotpOp;
+use super::rules::integrity;
+use super::tables::handler_cursors::Creation;
+use super::tables::totp_usage::TotpOp;
+use super::tables::{LastUse, operational};
 use super::{
     Account, Actor, AdminRole, Ban, Command, CredentialKind, Denial, EncodedCommand, JoinToken, Kind, Object,
     ObjectKey, OperationalOp, Outcome, Precondition, Rejection, Spec, Tombstones, TotpOwner, Transaction, View,
-    Violation, codec, feature_level, limits, operational,
+    Violation, codec, feature_level, limits,
 };
 use crate::clock::UnixMillis;
 use crate::identity::AccountId;
@@ -36,13 +35,13 @@ pub struct Catalog {
 }
 
 /// An object that a command puts, with its row.
-struct Put {
-    object: Object<Spec>,
+pub(super) struct Put {
+    pub object: Object<Spec>,
     row: Arc<[u8]>,
 }
 
 /// The objects that a command puts (`Some`) or deletes (`None`).
-type Touched = BTreeMap<ObjectKey, Option<Put>>;
+pub(super) type Touched = BTreeMap<ObjectKey, Option<Put>>;
 
 impl StateMachine for Catalog {
     type Command = EncodedCommand;
@@ -76,12 +75,10 @@ impl StateMachine for Catalog {
         for (key, row) in interlaced(rows) {
             if let Some((revision, index)) = history::parse_row_key(key) {
                 catalog.history.restore(revision, index);
-            } else if let Some(account) = codec::parse_last_used_key(key) {
-                let day = codec::decode("day of last use", row)?;
-                catalog.view.last_used.insert(account, day);
-            } else if let Some(key) = codec::parse_ephemeral_key(key) {
-                codec::restore_ephemeral(&mut catalog.view.ephemeral, key, row)?;
-            } else if !catalog.view.operational.restore(key, row)? {
+            } else if !(catalog.view.last_used.restore(key, row)?
+                || catalog.view.ephemeral.restore(key, row)?
+                || catalog.view.operational.restore(key, row)?)
+            {
                 let key = codec::parse_row_key(key)?;
                 let object = codec::decode_row(key.kind, row)?;
                 if object.name != key.name {
@@ -166,20 +163,19 @@ impl Catalog {
         integrity::check(&next, &touched)?;
         integrity::check_new(&self.view, &next, &touched)?;
         let ephemeral = change_ephemeral(&mut next, command, &touched)?;
-        let mut changes = change_operational(&self.view, &mut next, revision, command, &touched)?;
+        let operational = change_operational(&self.view, &mut next, revision, command, &touched)?;
+        // A row may have changed several times, and only its final value is stored.
+        let mut rows = BTreeMap::new();
+        rows.extend(ephemeral.into_iter().chain(operational).map(|row| (row.key, row.value)));
+        let mut changes = Vec::from_iter(rows.into_iter().map(|(key, value)| Change { key, value }));
 
         let before = std::mem::replace(&mut self.view, next);
         for (key, _) in touched.iter().filter(|(_, put)| put.is_none()) {
             self.view.deleted.add(revision, key.clone());
-            if key.kind == Kind::Account && self.view.last_used.remove(&key.name).is_some() {
-                let key = codec::last_used_key(&key.name);
-                changes.push(Change { key, value: None });
+            if key.kind == Kind::Account && self.view.last_used.contains_key(&key.name) {
+                changes.push(self.view.last_used.delete(&key.name));
             }
         }
-        changes.extend(ephemeral.into_iter().map(|key| Change {
-            key: codec::ephemeral_key(key),
-            value: codec::encode_ephemeral(&self.view.ephemeral, key).map(Into::into),
-        }));
         changes.extend(self.record_history(revision, command, &before, touched));
         changes.extend(self.record_usage(&command.transaction.last_used));
         Ok(changes)
@@ -227,12 +223,9 @@ impl Catalog {
     fn record_usage(&mut self, last_used: &[(Name, u32)]) -> Vec<Change> {
         let mut changes = Vec::new();
         for (account, day) in last_used {
-            if self.view.accounts.contains_key(account) && self.view.last_used.get(account) < Some(day) {
-                self.view.last_used.insert(account.clone(), *day);
-                changes.push(Change {
-                    key: codec::last_used_key(account),
-                    value: Some(codec::encode(day).into()),
-                });
+            let is_later = self.view.last_used.get(account).is_none_or(|last| last.0 < *day);
+            if is_later && self.view.accounts.contains_key(account) {
+                changes.push(self.view.last_used.put(account.clone(), LastUse(*day)));
             }
         }
         changes
@@ -320,13 +313,9 @@ fn delete_orphaned_totps(next: &mut View, touched: &mut Touched) {
     }
 }
 
-/// Changes locks and revoked web sessions, and returns the keys of the rows to write or remove.
-fn change_ephemeral(
-    next: &mut View,
-    command: &Command,
-    touched: &Touched,
-) -> Result<BTreeSet<EphemeralKey>, Rejection> {
-    let mut changed = BTreeSet::new();
+/// Changes locks and revoked web sessions, and returns the changed rows.
+fn change_ephemeral(next: &mut View, command: &Command, touched: &Touched) -> Result<Vec<Change>, Rejection> {
+    let mut changed = Vec::new();
     for operation in &command.transaction.ephemeral_ops {
         changed.extend(next.ephemeral.apply(operation, command.at)?);
     }
@@ -341,7 +330,7 @@ fn change_ephemeral(
     Ok(changed)
 }
 
-/// Changes the operational state, and returns the final value of each changed row.
+/// Changes the operational state, and returns the changed rows.
 fn change_operational(
     before: &View,
     next: &mut View,
@@ -351,10 +340,10 @@ fn change_operational(
 ) -> Result<Vec<Change>, Rejection> {
     let mut changes = Vec::new();
     for (key, put) in touched.iter().filter(|(key, _)| key.kind == Kind::EventHandler) {
-        let (deliveries, at) = (&mut next.operational.deliveries, command.at);
+        let (handlers, at) = (&mut next.operational.handlers, command.at);
         match put {
-            Some(_) => deliveries.create(&key.name, Creation { revision, at }, &mut changes),
-            None => deliveries.remove(&key.name, &mut changes),
+            Some(_) => handlers.create(&key.name, Creation { revision, at }, &mut changes),
+            None => handlers.remove(&key.name, &mut changes),
         }
     }
     for key in touched.keys().filter(|key| key.kind == Kind::Totp) {
@@ -374,9 +363,7 @@ fn change_operational(
     for operation in &command.transaction.operational {
         next.operational.apply(operation, revision, command.at, &mut changes)?;
     }
-    let mut rows = BTreeMap::new();
-    rows.extend(changes.into_iter().map(|change| (change.key, change.value)));
-    Ok(rows.into_iter().map(|(key, value)| Change { key, value }).collect())
+    Ok(changes)
 }
 
 /// Returns the role that `actor` has in `view` at the time `at`.

@@ -10,26 +10,18 @@ use std::net::IpAddr;
 use std::ops::Deref;
 use std::sync::Arc;
 
-use argosy_cluster::CodecError;
+use argosy_state_machine::CodecError;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use super::ephemeral::EphemeralKey;
 use super::history::Record;
-use super::{Account, Command, EphemeralState, Kind, Lock, Object, ObjectKey, Spec, Transaction};
+use super::{Account, Command, Kind, Object, ObjectKey, Spec, Transaction};
 use crate::clock::UnixMillis;
 use crate::ids::Name;
 use crate::schema;
 
 /// The format version that this build writes.
 const VERSION: u8 = 1;
-
-/// Key prefix of the rows that hold the day of an account's last use. The account's name follows.
-const LAST_USED_PREFIX: &str = "last-used/";
-/// Key prefix of lock rows. The token follows in hexadecimal.
-const LOCK_PREFIX: &str = "lock/";
-/// Key prefix of the rows of revoked web sessions. The session ID follows in hexadecimal.
-const REVOKED_SESSION_PREFIX: &str = "signed-out/";
 
 fn error(subject: &'static str, reason: impl ToString) -> CodecError {
     let reason = reason.to_string();
@@ -250,53 +242,6 @@ pub(super) fn memberships(row: &[u8]) -> Option<[Option<&str>; 2]> {
     }
     let Memberships { groups, grant_sets } = serde_json::from_slice(split_row(row).ok()?.1).ok()?;
     Some([groups, grant_sets].map(|list| list.map(RawValue::get)))
-}
-
-/// Returns the key of the row that holds the day on which `account` was last used.
-pub(super) fn last_used_key(account: &Name) -> Vec<u8> {
-    format!("{LAST_USED_PREFIX}{account}").into_bytes()
-}
-
-/// Reverses [`last_used_key`]. Returns `None` for the keys of other rows.
-pub(super) fn parse_last_used_key(key: &[u8]) -> Option<Name> {
-    let name = key.strip_prefix(LAST_USED_PREFIX.as_bytes())?;
-    Name::parse(std::str::from_utf8(name).ok()?).ok()
-}
-
-/// Returns the row key of a lock or a revoked web session.
-pub(super) fn ephemeral_key(key: EphemeralKey) -> Vec<u8> {
-    match key {
-        EphemeralKey::Lock(token) => format!("{LOCK_PREFIX}{token:032x}"),
-        EphemeralKey::RevokedSession(session) => format!("{REVOKED_SESSION_PREFIX}{session:032x}"),
-    }
-    .into_bytes()
-}
-
-/// Reverses [`ephemeral_key`]. Returns `None` for the keys of other rows.
-pub(super) fn parse_ephemeral_key(key: &[u8]) -> Option<EphemeralKey> {
-    let key = std::str::from_utf8(key).ok()?;
-    let number = |digits: &str| u128::from_str_radix(digits, 16).ok();
-    match key.strip_prefix(LOCK_PREFIX) {
-        Some(token) => number(token).map(EphemeralKey::Lock),
-        None => number(key.strip_prefix(REVOKED_SESSION_PREFIX)?).map(EphemeralKey::RevokedSession),
-    }
-}
-
-/// Returns the row of a lock or a revoked web session, or `None` if it no longer exists.
-pub(super) fn encode_ephemeral(state: &EphemeralState, key: EphemeralKey) -> Option<Vec<u8>> {
-    match key {
-        EphemeralKey::Lock(token) => state.lock(token).map(|lock| encode(&**lock)),
-        EphemeralKey::RevokedSession(session) => state.revoked_session(session).map(encode),
-    }
-}
-
-/// Adds the row `key` to `state`.
-pub(super) fn restore_ephemeral(state: &mut EphemeralState, key: EphemeralKey, row: &[u8]) -> Result<(), CodecError> {
-    match key {
-        EphemeralKey::Lock(_) => state.insert(decode::<Lock>("lock", row)?.into()),
-        EphemeralKey::RevokedSession(session) => state.sign_out(session, decode("revoked web session", row)?),
-    }
-    Ok(())
 }
 
 #[derive(Serialize, Deserialize)]

@@ -1,7 +1,8 @@
-use argosy_cluster::{ApplyContext, StateMachine};
+use argosy_state_machine::{ApplyContext, StateMachine};
 
 use super::*;
 use crate::catalog::fields::pattern::{Scope, Syntax};
+use crate::catalog::tables::{LastUse, Row};
 use crate::catalog::*;
 use crate::clock::UnixMillis;
 use crate::path::VirtualPath;
@@ -496,11 +497,15 @@ fn history_and_usage_rows_round_trip_and_sort() {
     assert_eq!(history::parse_row_key(&history::row_key(42, 7)), Some((42, 7)));
     assert!(history::row_key(255, 9) < history::row_key(256, 0));
     let alice = Name::parse("alice").unwrap();
-    assert_eq!(parse_last_used_key(&last_used_key(&alice)), Some(alice));
-    assert_eq!(decode::<u32>("day", &encode(&20_000)).unwrap(), 20_000);
+    let row = LastUse::change(&alice, Some(&LastUse(20_000)));
+    assert_eq!(row.value.as_deref(), Some(&b"\x0120000"[..]));
+    assert_eq!(
+        LastUse::decode(&row.key, &row.value.unwrap()),
+        Ok(Some((alice, LastUse(20_000))))
+    );
     for other in [&b"account/alice"[..], b"history/short", b"last-used/"] {
         assert_eq!(
-            (history::parse_row_key(other), parse_last_used_key(other)),
+            (history::parse_row_key(other), LastUse::decode(other, b"").unwrap()),
             (None, None)
         );
     }

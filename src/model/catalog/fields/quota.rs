@@ -1,6 +1,6 @@
 //! Limits on what a folder of a storage may hold.
 
-use crate::catalog::quota_usage::Amount;
+use crate::catalog::tables::quota_usage::Amount;
 use crate::units::ByteSize;
 
 /// Limits on the files in a folder and all its subfolders. `None` is unlimited.

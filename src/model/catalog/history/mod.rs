@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use argosy_cluster::Change;
+use argosy_state_machine::Change;
 
 use super::{Actor, Authority, Command, Object, ObjectKey, Spec, limits};
 use crate::clock::UnixMillis;

@@ -7,7 +7,6 @@ use serde_json::Value;
 use super::resource::registry;
 use super::view::{Changed, ObjectStore};
 use super::{Accounts, EphemeralState, FieldError, KindMetadata, Registered, Resource, Tombstones};
-use crate::ids::Name;
 
 registry! {
     settings::Settings in settings,

@@ -20,7 +20,7 @@ use argosy_cluster::{Cluster, NodeId};
 use argosy_events::metrics::{Counter, Metrics, Samples};
 use argosy_events::{Event, Head, Journal, JournalId, JournalStore};
 use argosy_model::catalog::Catalog;
-use argosy_model::catalog::checkpoints::CommittedJournals;
+use argosy_model::catalog::tables::checkpoints::CommittedJournals;
 use argosy_model::clock::{Clock, UnixMillis};
 use futures_util::future::join_all;
 use parking_lot::Mutex;

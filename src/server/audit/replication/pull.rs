@@ -11,7 +11,7 @@ use argosy_audit::inventory::Inventory;
 use argosy_cluster::{Cluster, NodeId};
 use argosy_events::{AppendError, JournalId, Record};
 use argosy_model::catalog::Catalog;
-use argosy_model::catalog::checkpoints::{CommittedJournal, CommittedJournals};
+use argosy_model::catalog::tables::checkpoints::{CommittedJournal, CommittedJournals};
 use bytes::Bytes;
 use tokio::task::{AbortHandle, JoinError, JoinSet};
 
@@ -289,7 +289,11 @@ mod tests {
                 };
                 state.peers.insert(NodeId(node), peer);
             }
-            state.committed.0.entry(journal(1).to_string()).or_default().expired = expired;
+            let checkpoints = Vec::new();
+            state
+                .committed
+                .0
+                .put(journal(1).to_string(), CommittedJournal { expired, checkpoints });
             let wanted = (1..=3).filter_map(|node| {
                 let wanted = state.wanted_from(NodeId(node), &inventory(4, own), true);
                 Some((node, *wanted.get(&journal(1))?))

@@ -1,7 +1,7 @@
 //! A node's part of the quota accounting: what it has written since its last report, and what it may still write.
 //!
 //! This module does no I/O. A worker sends the reports to the cluster, which grants reservations as described in
-//! [`argosy_model::catalog::quota_usage`].
+//! [`argosy_model::catalog::tables::quota_usage`].
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
@@ -9,8 +9,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use argosy_model::catalog::quota_usage::ScanNeed;
-use argosy_model::catalog::quota_usage::{Amount, FolderUsage, QuotaLabel, RESERVATION_TTL_MILLIS, UsageReport};
+use argosy_model::catalog::tables::quota_usage::ScanNeed;
+use argosy_model::catalog::tables::quota_usage::{
+    Amount, FolderUsage, QuotaLabel, RESERVATION_TTL_MILLIS, UsageReport,
+};
 use argosy_model::catalog::{StoragePath, View, ViewSource};
 use argosy_model::clock::{Clock, UnixMillis};
 use parking_lot::Mutex;

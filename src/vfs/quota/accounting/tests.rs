@@ -1,7 +1,7 @@
 //! Three nodes that share a simulated log and clock.
 
 use argosy_model::catalog::Quota;
-use argosy_model::catalog::quota_usage::{QuotaOp, ScanNeed};
+use argosy_model::catalog::tables::quota_usage::{QuotaOp, ScanNeed};
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_model::units::ByteSize;

@@ -469,7 +469,7 @@ fn last_use_only_advances_and_is_deleted_with_account() {
     for day in [20_000, 19_999, 20_001] {
         assert_eq!(fixture.apply_as_root(usage_report(day)), Outcome::Applied);
     }
-    assert_eq!(fixture.catalog.view.last_used.get("alice"), Some(&20_001));
+    assert_eq!(fixture.catalog.view.last_used.get("alice"), Some(&LastUse(20_001)));
     assert_eq!(fixture.catalog.view.last_used.len(), 1);
     let delete = Transaction {
         deletes: vec![key(Kind::Account, "alice")],
@@ -477,5 +477,5 @@ fn last_use_only_advances_and_is_deleted_with_account() {
     };
     fixture.apply_as_root(delete);
     assert!(fixture.catalog.view.last_used.is_empty());
-    assert!(!fixture.rows.contains_key(&codec::last_used_key(&name("alice"))));
+    assert!(!fixture.rows.contains_key(&b"last-used/alice"[..]));
 }

@@ -1,4 +1,4 @@
-use argosy_cluster::NodeId;
+use argosy_state_machine::NodeId;
 
 use super::*;
 
@@ -107,13 +107,13 @@ fn an_account_cannot_change_operational_state() {
 
 #[test]
 fn handler_state_is_stored_and_removed_with_the_handler() {
-    use crate::catalog::delivery::{DeadLetter, DeliveryOp, Progress};
+    use crate::catalog::tables::handler_cursors::{DeadLetter, DeliveryOp, Progress};
 
     let (mut fixture, kind) = (Fixture::new(), Kind::EventHandler);
     let spec = serde_json::json!({ "action": { "type": "webhook", "url": "https://example.org" } });
     let create = || put("erp", kind.deserialize_spec(&spec).unwrap());
     fixture.apply_as_root(create());
-    let mut position = fixture.catalog.view.operational.deliveries.positions["erp"].clone();
+    let mut position = fixture.catalog.view.operational.handlers.positions["erp"].clone();
     position.cursors.insert("j".to_owned(), 5);
     let letter = DeadLetter {
         failed_at: UnixMillis(1),
@@ -125,8 +125,8 @@ fn handler_state_is_stored_and_removed_with_the_handler() {
     let advance = only(OperationalOp::Delivery { handler, change });
     let stored = |fixture: &Fixture| {
         let mut rows = fixture.rows.iter().map(|(key, value)| (&key[..], value));
-        let state = Catalog::restore(&mut rows).unwrap().view.operational.deliveries;
-        assert_eq!(state, fixture.catalog.view.operational.deliveries);
+        let state = Catalog::restore(&mut rows).unwrap().view.operational.handlers;
+        assert_eq!(state, fixture.catalog.view.operational.handlers);
         let cursors = state.positions.get("erp").map(|position| position.cursors.len());
         (cursors, state.dead_letters(&name("erp")).len())
     };

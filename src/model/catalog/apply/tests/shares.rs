@@ -1,5 +1,5 @@
 use super::*;
-use crate::catalog::shares::{Share, ShareOp, SharePolicy, ShareTarget};
+use crate::catalog::tables::shares::{Share, ShareOp, SharePolicy, ShareTarget};
 use crate::units::TimeSpan;
 
 fn only(operation: OperationalOp) -> Transaction {

@@ -1,36 +1,32 @@
 //! Operational state: the leases of jobs, and the state that jobs keep between runs.
 //!
 //! A job is background work that must run on one node at a time. Operational state is replicated, but has no history
-//! and is not exported. Leases are in the [`View`](super::View), because apply checks them. The state of jobs is stored
+//! and is not exported. Leases are in the [`View`](crate::catalog::View), because apply checks them. The state of jobs is stored
 //! only on disk.
 
 use std::fmt;
 
-use argosy_cluster::{Change, CodecError, NodeId};
-use imbl::OrdMap;
+use argosy_state_machine::{Change, CodecError, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::checkpoints::{CommittedJournals, JournalOp};
-use super::delivery::{Deliveries, DeliveryOp};
-use super::limits::{MAX_JOB_STATE_KEY_BYTES, MAX_JOB_STATE_VALUE_BYTES};
+use super::handler_cursors::{DeliveryOp, HandlerCursors};
 use super::quota_usage::{QuotaOp, QuotaUsage};
 use super::shares::{ShareOp, Shares};
-use super::totp_usage::{TotpOp, TotpUsages};
-use super::{Rejection, StoragePath, TotpId, Violation, codec};
+use super::totp_usage::{TotpOp, TotpUsage};
+use super::{Row, Table};
+use crate::catalog::limits::{MAX_JOB_STATE_KEY_BYTES, MAX_JOB_STATE_VALUE_BYTES};
+use crate::catalog::{Rejection, StoragePath, TotpId, Violation};
 use crate::clock::UnixMillis;
 use crate::ids::Name;
 
 /// Key prefix of the rows that hold the state of jobs. `KIND/NAME/KEY` follows.
-pub(super) const STATE_PREFIX: &str = "job-state/";
-/// Key prefix of lease rows. `KIND/NAME` follows.
-const LEASE_PREFIX: &str = "lease/";
-/// Key of the row that exists while jobs are paused.
-const PAUSE_KEY: &str = "jobs-paused";
+pub(crate) const STATE_PREFIX: &str = "job-state/";
 
 /// Identifies a job, as `KIND/NAME`.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct JobId(String);
+pub struct JobId(pub(super) String);
 
 impl JobId {
     /// Returns the ID of the job of this kind that works for the object `name`. `kind` must not contain `/`.
@@ -73,6 +69,11 @@ pub struct LeaseRecord {
     pub error: Option<String>,
 }
 
+impl Row for LeaseRecord {
+    type Key = JobId;
+    const PREFIX: &str = "lease/";
+}
+
 /// Why and since when no job runs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct Pause {
@@ -82,19 +83,24 @@ pub struct Pause {
     pub since: UnixMillis,
 }
 
+impl Row for Pause {
+    type Key = ();
+    const PREFIX: &str = "jobs-paused";
+}
+
 /// The part of the operational state that is in memory. Cloning is cheap.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct OperationalState {
     /// The lease of each job. A job that has state always has an entry.
-    pub leases: OrdMap<JobId, LeaseRecord>,
+    pub leases: Table<LeaseRecord>,
     /// The progress of event handlers.
-    pub deliveries: Deliveries,
+    pub handlers: HandlerCursors,
     /// Set while all jobs are paused.
     pub pause: Option<Pause>,
     /// The checkpoints of the audit log.
     pub journals: CommittedJournals,
     /// The codes of second factors that can still be used.
-    pub totp: TotpUsages,
+    pub totp: Table<TotpUsage>,
     /// The usage of the folders that have a quota.
     pub quotas: QuotaUsage,
     /// The share links.
@@ -149,7 +155,7 @@ pub enum OperationalOp {
 
 impl OperationalOp {
     /// Returns whether an operator may request this change.
-    pub(super) fn is_for_operators(&self) -> bool {
+    pub(crate) fn is_for_operators(&self) -> bool {
         matches!(
             self,
             Self::Quota {
@@ -160,7 +166,7 @@ impl OperationalOp {
     }
 
     /// Returns whether an administrator may request this change. Only nodes may request the others.
-    pub(super) fn is_administrative(&self) -> bool {
+    pub(crate) fn is_administrative(&self) -> bool {
         match self {
             Self::Delivery { change, .. } => !matches!(change, DeliveryOp::Advance(_)),
             other => matches!(other, Self::Pause { .. } | Self::Resume),
@@ -170,7 +176,7 @@ impl OperationalOp {
 
 impl OperationalState {
     /// Applies `operation` at log index `revision`, and appends the changed rows to `changes`.
-    pub(super) fn apply(
+    pub(crate) fn apply(
         &mut self,
         operation: &OperationalOp,
         revision: u64,
@@ -190,7 +196,7 @@ impl OperationalState {
         match operation {
             OperationalOp::Assign { job, token, node } => {
                 let lease = assigned(*node, self.check(job, *token)?);
-                changes.push(self.set_lease(job, Some(lease)));
+                changes.push(self.leases.put(job.clone(), lease));
             }
             OperationalOp::Check { job, token } => {
                 self.check(job, Some(*token))?;
@@ -211,21 +217,21 @@ impl OperationalState {
                     error: error.clone(),
                     ..lease.clone()
                 });
-                changes.push(self.set_lease(job, lease));
+                changes.extend(lease.map(|lease| self.leases.put(job.clone(), lease)));
             }
             OperationalOp::Remove { job, token } => {
                 self.check(job, Some(*token))?;
-                changes.push(self.set_lease(job, None));
+                changes.push(self.leases.delete(job));
             }
-            OperationalOp::Delivery { handler, change } => self.deliveries.apply(handler, change, at, changes),
+            OperationalOp::Delivery { handler, change } => self.handlers.apply(handler, change, at, changes),
             OperationalOp::Pause { reason } => {
                 let pause = self.pause.clone().unwrap_or_else(|| pause(reason));
                 changes.push(self.set_pause(Some(pause)));
             }
             OperationalOp::Resume => changes.push(self.set_pause(None)),
             OperationalOp::Reset { reason } => {
-                for (job, lease) in &self.leases.clone() {
-                    changes.push(self.set_lease(job, Some(assigned(None, Some(lease)))));
+                for (job, lease) in self.leases.clone().iter() {
+                    changes.push(self.leases.put(job.clone(), assigned(None, Some(lease))));
                 }
                 changes.push(self.set_pause(Some(pause(reason))));
                 self.journals.reset(changes);
@@ -240,22 +246,18 @@ impl OperationalState {
     }
 
     /// Loads a stored row. Returns `false` if the row is not part of the operational state.
-    pub(super) fn restore(&mut self, key: &[u8], row: &[u8]) -> Result<bool, CodecError> {
-        if let Some(job) = key.strip_prefix(LEASE_PREFIX.as_bytes()) {
-            let job = JobId(String::from_utf8_lossy(job).into_owned());
-            self.leases.insert(job, codec::decode("lease", row)?);
-        } else if self.journals.restore(key, row)?
-            || self.totp.restore(key, row)?
-            || self.quotas.restore(key, row)?
-            || self.shares.restore(key, row)?
-        {
+    pub(crate) fn restore(&mut self, key: &[u8], row: &[u8]) -> Result<bool, CodecError> {
+        if let Some(((), pause)) = Pause::decode(key, row)? {
+            self.pause = Some(pause);
             return Ok(true);
-        } else if key == PAUSE_KEY.as_bytes() {
-            self.pause = Some(codec::decode("job pause", row)?);
-        } else {
-            return Ok(key.starts_with(STATE_PREFIX.as_bytes()) || self.deliveries.restore(key, row)?);
         }
-        Ok(true)
+        Ok(key.starts_with(STATE_PREFIX.as_bytes())
+            || self.leases.restore(key, row)?
+            || self.handlers.restore(key, row)?
+            || self.journals.0.restore(key, row)?
+            || self.totp.restore(key, row)?
+            || self.quotas.folders.restore(key, row)?
+            || self.shares.restore(key, row)?)
     }
 
     fn check(&self, job: &JobId, token: Option<u64>) -> Result<Option<&LeaseRecord>, Rejection> {
@@ -266,20 +268,8 @@ impl OperationalState {
         Ok(lease)
     }
 
-    fn set_lease(&mut self, job: &JobId, lease: Option<LeaseRecord>) -> Change {
-        let value = lease.as_ref().map(|lease| codec::encode(lease).into());
-        match lease {
-            Some(lease) => self.leases.insert(job.clone(), lease),
-            None => self.leases.remove(job),
-        };
-        let key = format!("{LEASE_PREFIX}{job}").into_bytes();
-        Change { key, value }
-    }
-
     fn set_pause(&mut self, pause: Option<Pause>) -> Change {
-        let value = pause.as_ref().map(|pause| codec::encode(pause).into());
         self.pause = pause;
-        let key = PAUSE_KEY.into();
-        Change { key, value }
+        Pause::change(&(), self.pause.as_ref())
     }
 }

@@ -3,21 +3,18 @@
 //! This is operational state, which is created and removed with the `totp` object. It has no history, so a rollback
 //! cannot make a code valid again.
 
-use argosy_cluster::{Change, CodecError};
-use imbl::OrdMap;
+use argosy_state_machine::Change;
 use serde::{Deserialize, Serialize};
 
-use super::{TotpId, Violation, codec};
+use super::{Row, Table};
+use crate::catalog::{TotpId, Violation};
 use crate::ids::Name;
-
-/// Key prefix of the rows. The name of the `totp` object follows.
-const ROW_PREFIX: &str = "totp-usage/";
 
 /// The SHA-256 of a recovery code, which has 80 random bits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecoveryCodeHash(#[serde(with = "hex")] pub [u8; 32]);
 
-/// The state of one enrollment.
+/// The state of one enrollment. Its key is the name of the `totp` object.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TotpUsage {
     /// The secret to which this state belongs.
@@ -26,6 +23,11 @@ pub struct TotpUsage {
     pub last_step: u64,
     /// The unused recovery codes.
     pub recovery_codes: Vec<RecoveryCodeHash>,
+}
+
+impl Row for TotpUsage {
+    type Key = Name;
+    const PREFIX: &str = "totp-usage/";
 }
 
 /// A change to the state of one enrollment.
@@ -40,29 +42,25 @@ pub enum TotpOp {
     SetRecoveryCodes(Vec<RecoveryCodeHash>),
 }
 
-/// The state of all enrollments, by the name of the `totp` object. Cloning is cheap.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct TotpUsages(OrdMap<Name, TotpUsage>);
-
-impl TotpUsages {
-    /// Returns the state of an enrollment.
-    pub fn get(&self, name: &Name) -> Option<&TotpUsage> {
-        self.0.get(name)
-    }
-
+impl Table<TotpUsage> {
     /// Resets the state if the object `name` has a new secret, and removes it if the object was deleted.
-    pub(super) fn follow(&mut self, name: &Name, id: Option<TotpId>, changes: &mut Vec<Change>) {
+    pub(crate) fn follow(&mut self, name: &Name, id: Option<TotpId>, changes: &mut Vec<Change>) {
         if self.get(name).map(|usage| usage.id) != id {
-            let usage = id.map(|id| TotpUsage {
-                id,
-                ..TotpUsage::default()
+            changes.push(match id {
+                Some(id) => self.put(
+                    name.clone(),
+                    TotpUsage {
+                        id,
+                        ..TotpUsage::default()
+                    },
+                ),
+                None => self.delete(name),
             });
-            changes.push(self.set(name, usage));
         }
     }
 
     /// Applies `operation` to the enrollment `name`, which must still have the secret `id`.
-    pub(super) fn apply(&mut self, name: &Name, id: TotpId, operation: &TotpOp) -> Result<Change, Violation> {
+    pub(crate) fn apply(&mut self, name: &Name, id: TotpId, operation: &TotpOp) -> Result<Change, Violation> {
         let usage = self.get(name).filter(|usage| usage.id == id);
         let mut usage = usage.cloned().ok_or(Violation::TotpReplaced)?;
         match operation {
@@ -73,29 +71,6 @@ impl TotpUsages {
             TotpOp::UseStep(_) | TotpOp::UseRecoveryCode(_) => return Err(Violation::TotpCodeUsed),
             TotpOp::SetRecoveryCodes(hashes) => usage.recovery_codes.clone_from(hashes),
         }
-        Ok(self.set(name, Some(usage)))
-    }
-
-    /// Loads a stored row. Returns `false` if the row belongs to no enrollment.
-    pub(super) fn restore(&mut self, key: &[u8], row: &[u8]) -> Result<bool, CodecError> {
-        let Some(name) = key.strip_prefix(ROW_PREFIX.as_bytes()).map(String::from_utf8_lossy) else {
-            return Ok(false);
-        };
-        let name = Name::parse(&name).map_err(|error| CodecError {
-            item: "key of an enrollment's state",
-            reason: error.to_string(),
-        })?;
-        self.0.insert(name, codec::decode("state of an enrollment", row)?);
-        Ok(true)
-    }
-
-    fn set(&mut self, name: &Name, usage: Option<TotpUsage>) -> Change {
-        let value = usage.as_ref().map(|usage| codec::encode(usage).into());
-        match usage {
-            Some(usage) => self.0.insert(name.clone(), usage),
-            None => self.0.remove(name),
-        };
-        let key = format!("{ROW_PREFIX}{name}").into_bytes();
-        Change { key, value }
+        Ok(self.put(name.clone(), usage))
     }
 }

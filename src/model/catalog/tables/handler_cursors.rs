@@ -5,16 +5,13 @@
 
 use std::collections::BTreeMap;
 
-use argosy_cluster::{Change, CodecError};
+use argosy_state_machine::{Change, CodecError};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use super::codec;
+use super::{Row, Table};
 use crate::clock::UnixMillis;
 use crate::ids::Name;
-
-/// Key prefix of the rows. `NAME` follows for a handler's position, and `NAME/EVENT` for a dead letter.
-const ROW_PREFIX: &str = "delivery/";
 
 /// The creation of a handler, which distinguishes it from earlier handlers of the same name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,6 +31,11 @@ pub struct Position {
     pub cursors: BTreeMap<String, u64>,
 }
 
+impl Row for Position {
+    type Key = Name;
+    const PREFIX: &str = "delivery/";
+}
+
 /// An event that a handler has given up on.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeadLetter {
@@ -43,6 +45,12 @@ pub struct DeadLetter {
     pub error: String,
     /// Whether an administrator has requested another delivery, which has not ended yet.
     pub retry: bool,
+}
+
+impl Row for DeadLetter {
+    /// The handler and the event ID.
+    type Key = (Name, String);
+    const PREFIX: &str = "delivery/";
 }
 
 /// What a node has done for a handler since its last report.
@@ -68,36 +76,37 @@ pub enum DeliveryOp {
 
 /// The state of all handlers. Cloning is cheap.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Deliveries {
+pub struct HandlerCursors {
     /// The position of every handler.
-    pub positions: OrdMap<Name, Position>,
+    pub positions: Table<Position>,
+    /// Grouped by handler, so that counting them is cheap.
     dead_letters: OrdMap<Name, OrdMap<String, DeadLetter>>,
 }
 
-impl Deliveries {
+impl HandlerCursors {
     /// Returns the dead letters of a handler, by event ID.
     pub fn dead_letters(&self, handler: &Name) -> OrdMap<String, DeadLetter> {
         self.dead_letters.get(handler).cloned().unwrap_or_default()
     }
 
     /// Adds the state of a handler that has been put, unless it has some.
-    pub(super) fn create(&mut self, handler: &Name, created: Creation, changes: &mut Vec<Change>) {
+    pub(crate) fn create(&mut self, handler: &Name, created: Creation, changes: &mut Vec<Change>) {
         if !self.positions.contains_key(handler) {
             let cursors = BTreeMap::new();
-            changes.push(self.set_position(handler, Some(Position { created, cursors })));
+            changes.push(self.positions.put(handler.clone(), Position { created, cursors }));
         }
     }
 
     /// Removes the state of a deleted handler.
-    pub(super) fn remove(&mut self, handler: &Name, changes: &mut Vec<Change>) {
+    pub(crate) fn remove(&mut self, handler: &Name, changes: &mut Vec<Change>) {
         for id in self.dead_letters(handler).keys() {
             changes.push(self.set_dead_letter(handler, id, None));
         }
-        changes.push(self.set_position(handler, None));
+        changes.push(self.positions.delete(handler));
     }
 
     /// Applies `operation`, and appends the changed rows to `changes`.
-    pub(super) fn apply(&mut self, handler: &Name, operation: &DeliveryOp, at: UnixMillis, changes: &mut Vec<Change>) {
+    pub(crate) fn apply(&mut self, handler: &Name, operation: &DeliveryOp, at: UnixMillis, changes: &mut Vec<Change>) {
         let letters = self.dead_letters(handler);
         match operation {
             DeliveryOp::Advance(progress) => self.advance(handler, progress, changes),
@@ -131,41 +140,23 @@ impl Deliveries {
             let cursor = position.cursors.entry(journal.clone()).or_default();
             *cursor = (*cursor).max(*sequence);
         }
-        changes.push(self.set_position(handler, Some(position)));
+        changes.push(self.positions.put(handler.clone(), position));
         for (id, letter) in &progress.dead_letters {
             changes.push(self.set_dead_letter(handler, id, letter.clone()));
         }
     }
 
     /// Loads a stored row. Returns `false` if the row belongs to no handler.
-    pub(super) fn restore(&mut self, key: &[u8], row: &[u8]) -> Result<bool, CodecError> {
-        let Some(key) = key.strip_prefix(ROW_PREFIX.as_bytes()).map(String::from_utf8_lossy) else {
-            return Ok(false);
+    pub(crate) fn restore(&mut self, key: &[u8], row: &[u8]) -> Result<bool, CodecError> {
+        let Some(((handler, id), letter)) = DeadLetter::decode(key, row)? else {
+            return self.positions.restore(key, row);
         };
-        let (handler, id) = key.split_once('/').unwrap_or((&key, ""));
-        let handler = Name::parse(handler).map_err(|error| CodecError {
-            item: "key of a handler's state",
-            reason: error.to_string(),
-        })?;
-        match id {
-            "" => self.set_position(&handler, Some(codec::decode("position of a handler", row)?)),
-            id => self.set_dead_letter(&handler, id, Some(codec::decode("dead letter", row)?)),
-        };
+        self.set_dead_letter(&handler, &id, Some(letter));
         Ok(true)
     }
 
-    fn set_position(&mut self, handler: &Name, position: Option<Position>) -> Change {
-        let value = position.as_ref().map(|position| codec::encode(position).into());
-        match position {
-            Some(position) => self.positions.insert(handler.clone(), position),
-            None => self.positions.remove(handler),
-        };
-        let key = format!("{ROW_PREFIX}{handler}").into_bytes();
-        Change { key, value }
-    }
-
     fn set_dead_letter(&mut self, handler: &Name, id: &str, letter: Option<DeadLetter>) -> Change {
-        let value = letter.as_ref().map(|letter| codec::encode(letter).into());
+        let change = DeadLetter::change(&(handler.clone(), id.to_owned()), letter.as_ref());
         let letters = self.dead_letters.entry(handler.clone()).or_default();
         match letter {
             Some(letter) => letters.insert(id.to_owned(), letter),
@@ -174,7 +165,6 @@ impl Deliveries {
         if letters.is_empty() {
             self.dead_letters.remove(handler);
         }
-        let key = format!("{ROW_PREFIX}{handler}/{id}").into_bytes();
-        Change { key, value }
+        change
     }
 }

@@ -1,8 +1,8 @@
-//! Rules that involve several objects. They are checked against the state after a change.
+//! The rules that are checked when a command is applied, against the state after its changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Touched;
+use crate::catalog::apply::Touched;
 use crate::catalog::folders::{self, Overlap};
 use crate::catalog::limits::{MAX_BANS, MAX_INHERITED, MAX_JOIN_TOKENS};
 use crate::catalog::{
@@ -13,7 +13,7 @@ use crate::ids::Name;
 use crate::ids::skeleton;
 
 /// Checks every rule that the changes in `touched` could have broken.
-pub(super) fn check(next: &View, touched: &Touched) -> Result<(), Rejection> {
+pub(in crate::catalog) fn check(next: &View, touched: &Touched) -> Result<(), Rejection> {
     for (key, put) in touched {
         let Some(put) = put else {
             if let Some(by) = next.referrers(key).next() {
@@ -90,7 +90,7 @@ pub(super) fn check(next: &View, touched: &Touched) -> Result<(), Rejection> {
 }
 
 /// Checks the rules for names and backup folders that `before` does not have.
-pub(super) fn check_new(before: &View, next: &View, touched: &Touched) -> Result<(), Violation> {
+pub(in crate::catalog) fn check_new(before: &View, next: &View, touched: &Touched) -> Result<(), Violation> {
     let mut skeletons: BTreeMap<Kind, BTreeMap<String, &str>> = BTreeMap::new();
     for (key, put) in touched {
         let Some(put) = put else { continue };

@@ -18,7 +18,7 @@
 
 use std::collections::BTreeSet;
 
-use argosy_model::catalog::{SshPolicy, SshSettings};
+use crate::catalog::{SshPolicy, SshSettings};
 
 /// An SSH algorithm that cannot be offered. The message follows a field name.
 #[derive(Debug, thiserror::Error)]
@@ -35,6 +35,8 @@ enum AlgorithmError {
     Unknown { name: String, known: String },
 }
 
+/// Maximum length of the name of an algorithm (RFC 4251, section 6).
+const MAX_NAME_CHARS: usize = 64;
 /// The SSH name of the DSA algorithm.
 pub const DSA: &str = "ssh-dss";
 /// The SSH name of RSA signatures with SHA-1.
@@ -200,7 +202,7 @@ pub fn enabled_algorithms(settings: &SshSettings, list: AlgorithmList) -> Vec<&'
     names
 }
 
-/// Returns `true` if a host key of type `algorithm` (see [`argosy_model::catalog::HostKey::algorithm`]) can create
+/// Returns `true` if a host key of type `algorithm` (see [`crate::catalog::HostKey::algorithm`]) can create
 /// signatures of type `name`.
 pub fn can_sign_with(algorithm: &str, name: &str) -> bool {
     let is_rsa = |text: &str| text.starts_with("rsa-") || text == RSA_SHA1;
@@ -286,7 +288,7 @@ fn check_algorithm(list: AlgorithmList, name: &str, settings: &SshSettings) -> R
     if is_supported || name == DSA && list == AlgorithmList::Signatures && settings.legacy_dsa {
         return Ok(());
     }
-    let sanitized = super::sanitize_for_log(name);
+    let sanitized = String::from_iter(name.escape_debug().take(MAX_NAME_CHARS));
     if ["ext-info-", "kex-strict-"]
         .iter()
         .any(|prefix| name.starts_with(prefix))

@@ -8,10 +8,10 @@ pub struct NodeId(pub u64);
 
 impl NodeId {
     /// Size of the range of IDs that each epoch assigns from.
-    pub(crate) const PER_EPOCH: u64 = 1_000_000_000;
+    pub const PER_EPOCH: u64 = 1_000_000_000;
 
     /// Returns the epoch in which this ID was assigned. Each recovery or restore starts a new one.
-    pub(crate) fn epoch(self) -> u64 {
+    pub fn epoch(self) -> u64 {
         self.0 / Self::PER_EPOCH
     }
 }

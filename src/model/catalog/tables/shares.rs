@@ -4,24 +4,23 @@
 
 use std::sync::Arc;
 
-use argosy_cluster::{Change, CodecError};
+use argosy_state_machine::{Change, CodecError};
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::limits::{DEFAULT_MAX_SHARE_LIFETIME, DEFAULT_MAX_SHARES_PER_ACCOUNT, MAX_SHARES, PURGE_BATCH_SIZE};
-use super::{
-    Account, AllowedShares, PasswordHash, Sharing, StoragePath, TokenAccess, TokenScope, View, Violation, codec,
-    inherit,
+use super::{Row, Table};
+use crate::catalog::limits::{
+    DEFAULT_MAX_SHARE_LIFETIME, DEFAULT_MAX_SHARES_PER_ACCOUNT, MAX_SHARES, PURGE_BATCH_SIZE,
+};
+use crate::catalog::{
+    Account, AllowedShares, PasswordHash, Sharing, StoragePath, TokenAccess, TokenScope, View, Violation, inherit,
 };
 use crate::clock::UnixMillis;
 use crate::ids::Name;
 use crate::openapi::{object_schema, type_schema};
 use crate::path::VirtualPath;
 use crate::units::TimeSpan;
-
-/// Key prefix of the rows. The link's ID follows.
-const ROW_PREFIX: &str = "share/";
 
 /// What the holder of a link can do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -93,6 +92,11 @@ pub struct Share {
     pub max_uses: Option<u32>,
     /// The number of uses so far. They are counted only if there is a maximum.
     pub uses: u32,
+}
+
+impl Row for Share {
+    type Key = Name;
+    const PREFIX: &str = "share/";
 }
 
 impl Share {
@@ -262,7 +266,7 @@ pub enum ShareOp {
 /// All share links. Cloning is cheap.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Shares {
-    by_id: OrdMap<Name, Arc<Share>>,
+    by_id: Table<Share, Arc<Share>>,
     by_account: OrdMap<Name, OrdSet<Name>>,
     by_expiry: OrdSet<(UnixMillis, Name)>,
 }
@@ -280,7 +284,7 @@ impl Shares {
     }
 
     /// Applies `operation` at the time `now`. Creating a link also removes some that have expired.
-    pub(super) fn apply(
+    pub(crate) fn apply(
         &mut self,
         operation: &ShareOp,
         now: UnixMillis,
@@ -316,49 +320,37 @@ impl Shares {
     }
 
     /// Removes the links of an account.
-    pub(super) fn remove_account(&mut self, account: &Name, changes: &mut Vec<Change>) {
+    pub(crate) fn remove_account(&mut self, account: &Name, changes: &mut Vec<Change>) {
         let ids = self.by_account.get(account).cloned().unwrap_or_default();
         changes.extend(ids.iter().map(|id| self.remove(id)));
     }
 
     /// Removes all links, because a recovered or restored cluster may lack revocations and uses.
-    pub(super) fn reset(&mut self, changes: &mut Vec<Change>) {
-        changes.extend(std::mem::take(self).by_id.keys().map(|id| row(id, None)));
+    pub(crate) fn reset(&mut self, changes: &mut Vec<Change>) {
+        changes.extend(std::mem::take(self).by_id.keys().map(|id| Share::change(id, None)));
     }
 
     /// Loads a stored row. Returns `false` if the row is not a link.
-    pub(super) fn restore(&mut self, key: &[u8], row: &[u8]) -> Result<bool, CodecError> {
-        if !key.starts_with(ROW_PREFIX.as_bytes()) {
-            return Ok(false);
-        }
-        self.insert(codec::decode("share link", row)?);
-        Ok(true)
+    pub(crate) fn restore(&mut self, key: &[u8], row: &[u8]) -> Result<bool, CodecError> {
+        Ok(Share::decode(key, row)?.map(|(_, share)| self.insert(share)).is_some())
     }
 
     fn insert(&mut self, share: Share) -> Change {
-        let (id, change) = (share.id.clone(), row(&share.id, Some(&share)));
+        let id = share.id.clone();
         let own = self.by_account.entry(share.account.clone()).or_default();
         own.insert(id.clone());
         self.by_expiry.insert((share.expires_at, id.clone()));
-        self.by_id.insert(id, Arc::new(share));
-        change
+        self.by_id.put(id, share)
     }
 
     fn remove(&mut self, id: &Name) -> Change {
-        if let Some(share) = self.by_id.remove(id) {
+        if let Some(share) = self.by_id.get(id) {
             self.by_expiry.remove(&(share.expires_at, id.clone()));
             let own = self.by_account.remove(&share.account).unwrap_or_default().without(id);
             if !own.is_empty() {
                 self.by_account.insert(share.account.clone(), own);
             }
         }
-        row(id, None)
-    }
-}
-
-fn row(id: &Name, share: Option<&Share>) -> Change {
-    Change {
-        key: format!("{ROW_PREFIX}{id}").into_bytes(),
-        value: share.map(|share| codec::encode(share).into()),
+        self.by_id.delete(id)
     }
 }

@@ -5,14 +5,16 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
-use imbl::{OrdMap, OrdSet};
+use argosy_state_machine::{Change, CodecError};
+use imbl::OrdSet;
 use serde::{Deserialize, Serialize};
 
-use super::limits::MAX_LOCK_BYTES_PER_ACCOUNT;
-use super::limits::{
+use super::{Row, Table};
+use crate::catalog::limits::MAX_LOCK_BYTES_PER_ACCOUNT;
+use crate::catalog::limits::{
     MAX_LOCK_OWNER_BYTES, MAX_LOCKS, MAX_LOCKS_PER_ACCOUNT, MAX_REVOKED_SESSIONS, MAX_REVOKED_SESSIONS_PER_ACCOUNT,
 };
-use super::{Rejection, Violation};
+use crate::catalog::{Rejection, Violation};
 use crate::clock::UnixMillis;
 use crate::identity::AccountId;
 use crate::ids::Name;
@@ -49,6 +51,11 @@ pub struct Lock {
     pub until: UnixMillis,
 }
 
+impl Row for Lock {
+    type Key = u128;
+    const PREFIX: &str = "lock/";
+}
+
 impl Lock {
     /// Returns the length of the fields that the client chooses.
     fn text_bytes(&self) -> usize {
@@ -64,6 +71,11 @@ pub struct RevokedSession {
     pub account: AccountId,
     /// The time at which the session cookie expires.
     pub until: UnixMillis,
+}
+
+impl Row for RevokedSession {
+    type Key = u128;
+    const PREFIX: &str = "signed-out/";
 }
 
 /// A change to the [`EphemeralState`].
@@ -117,7 +129,7 @@ impl EphemeralOp {
 
 /// The key of an entry in the [`EphemeralState`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum EphemeralKey {
+enum EphemeralKey {
     /// A lock, identified by its token.
     Lock(u128),
     /// A revoked web session, identified by its session ID.
@@ -127,9 +139,9 @@ pub enum EphemeralKey {
 /// All WebDAV locks and revoked web sessions. Cloning is O(1).
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct EphemeralState {
-    locks: OrdMap<u128, Arc<Lock>>,
+    locks: Table<Lock, Arc<Lock>>,
     by_location: OrdSet<(StoragePath, u128)>,
-    revoked_sessions: OrdMap<u128, RevokedSession>,
+    revoked_sessions: Table<RevokedSession>,
     by_expiry: OrdSet<(UnixMillis, EphemeralKey)>,
 }
 
@@ -226,11 +238,11 @@ impl EphemeralState {
         expired.take(max).filter_map(cleanup_op).collect()
     }
 
-    /// Applies one operation at the time `now`, and returns the keys of the changed entries.
+    /// Applies one operation at the time `now`, and returns the changed row.
     ///
     /// # Errors
     /// Fails if a conflicting lock exists, the lock to renew has expired, or a limit would be exceeded.
-    pub fn apply(&mut self, apply: &EphemeralOp, now: UnixMillis) -> Result<Vec<EphemeralKey>, Rejection> {
+    pub fn apply(&mut self, apply: &EphemeralOp, now: UnixMillis) -> Result<Option<Change>, Rejection> {
         let invalid = |violation| Err(Rejection::Invalid(violation));
         match apply {
             EphemeralOp::Acquire(lock) => {
@@ -253,8 +265,7 @@ impl EphemeralState {
                 {
                     return invalid(Violation::TooManyLocks);
                 }
-                self.insert(Arc::new(lock.clone()));
-                Ok(vec![EphemeralKey::Lock(lock.token)])
+                Ok(Some(self.insert(lock.clone())))
             }
             EphemeralOp::Renew { token, account, until } => {
                 let existing = self.locks.get(token);
@@ -266,76 +277,71 @@ impl EphemeralState {
                     ..Lock::clone(lock)
                 };
                 self.remove(EphemeralKey::Lock(*token));
-                self.insert(Arc::new(renewed));
-                Ok(vec![EphemeralKey::Lock(*token)])
+                Ok(Some(self.insert(renewed)))
             }
             EphemeralOp::Release { token, account } => {
-                if self.locks.get(token).is_none_or(|lock| lock.account != *account) {
-                    return Ok(Vec::new());
-                }
-                self.remove(EphemeralKey::Lock(*token));
-                Ok(vec![EphemeralKey::Lock(*token)])
+                let is_own = self.locks.get(token).is_some_and(|lock| lock.account == *account);
+                Ok(is_own.then(|| self.remove(EphemeralKey::Lock(*token))))
             }
             EphemeralOp::UseLink { link, .. } if self.is_signed_out(*link) => invalid(Violation::LinkUsed),
             EphemeralOp::SignOut { session, revoked } | EphemeralOp::UseLink { link: session, revoked } => {
                 if self.revoked_sessions.len() >= MAX_REVOKED_SESSIONS {
                     return invalid(Violation::TooManySignOuts);
                 }
-                self.sign_out(*session, revoked.clone());
-                Ok(vec![EphemeralKey::RevokedSession(*session)])
+                Ok(Some(self.sign_out(*session, revoked.clone())))
             }
         }
     }
 
-    /// Removes up to `max` entries that have expired by `now`, and returns their keys.
-    pub(super) fn purge_expired(&mut self, now: UnixMillis, max: usize) -> Vec<EphemeralKey> {
+    /// Removes up to `max` entries that have expired by `now`, and returns the changed rows.
+    pub(crate) fn purge_expired(&mut self, now: UnixMillis, max: usize) -> Vec<Change> {
         let expired = self.by_expiry.iter().take_while(|(until, _)| *until <= now);
         let expired: Vec<EphemeralKey> = expired.take(max).map(|(_, key)| *key).collect();
-        for key in &expired {
-            self.remove(*key);
-        }
-        expired
+        expired.into_iter().map(|key| self.remove(key)).collect()
     }
 
-    /// Releases all locks of the accounts that were deleted, and returns their keys.
-    pub(super) fn release_all(&mut self, is_deleted: impl Fn(&AccountId) -> bool) -> Vec<EphemeralKey> {
+    /// Releases all locks of the accounts that were deleted, and returns the changed rows.
+    pub(crate) fn release_all(&mut self, is_deleted: impl Fn(&AccountId) -> bool) -> Vec<Change> {
         let account_locks = self.locks.values().filter(|lock| is_deleted(&lock.account));
         let keys: Vec<EphemeralKey> = account_locks.map(|lock| EphemeralKey::Lock(lock.token)).collect();
-        for key in &keys {
-            self.remove(*key);
-        }
-        keys
+        keys.into_iter().map(|key| self.remove(key)).collect()
     }
 
-    pub(super) fn insert(&mut self, lock: Arc<Lock>) {
+    /// Loads a stored row. Returns `false` if it is neither a lock nor a revoked session.
+    pub(crate) fn restore(&mut self, key: &[u8], row: &[u8]) -> Result<bool, CodecError> {
+        let lock = Lock::decode(key, row)?.map(|(_, lock)| self.insert(lock));
+        let session = RevokedSession::decode(key, row)?.map(|(id, revoked)| self.sign_out(id, revoked));
+        Ok(lock.or(session).is_some())
+    }
+
+    fn insert(&mut self, lock: Lock) -> Change {
         self.by_location.insert((lock.location.clone(), lock.token));
         self.by_expiry.insert((lock.until, EphemeralKey::Lock(lock.token)));
-        self.locks.insert(lock.token, lock);
+        self.locks.put(lock.token, lock)
     }
 
-    pub(super) fn sign_out(&mut self, session: u128, revoked: RevokedSession) {
+    fn sign_out(&mut self, session: u128, revoked: RevokedSession) -> Change {
         self.remove(EphemeralKey::RevokedSession(session));
         self.by_expiry
             .insert((revoked.until, EphemeralKey::RevokedSession(session)));
-        self.revoked_sessions.insert(session, revoked);
+        self.revoked_sessions.put(session, revoked)
     }
 
-    pub(super) fn revoked_session(&self, session: u128) -> Option<&RevokedSession> {
-        self.revoked_sessions.get(&session)
-    }
-
-    fn remove(&mut self, key: EphemeralKey) {
-        let until = match key {
-            EphemeralKey::Lock(token) => self.locks.remove(&token).map(|lock| {
-                self.by_location.remove(&(lock.location.clone(), token));
-                lock.until
-            }),
-            EphemeralKey::RevokedSession(session) => {
-                self.revoked_sessions.remove(&session).map(|revoked| revoked.until)
+    fn remove(&mut self, key: EphemeralKey) -> Change {
+        match key {
+            EphemeralKey::Lock(token) => {
+                if let Some(lock) = self.locks.get(&token) {
+                    self.by_location.remove(&(lock.location.clone(), token));
+                    self.by_expiry.remove(&(lock.until, key));
+                }
+                self.locks.delete(&token)
             }
-        };
-        if let Some(until) = until {
-            self.by_expiry.remove(&(until, key));
+            EphemeralKey::RevokedSession(session) => {
+                if let Some(revoked) = self.revoked_sessions.get(&session) {
+                    self.by_expiry.remove(&(revoked.until, key));
+                }
+                self.revoked_sessions.delete(&session)
+            }
         }
     }
 }
@@ -440,7 +446,7 @@ mod tests {
         }
         assert_eq!(
             state.purge_expired(UnixMillis(100), usize::MAX),
-            [EphemeralKey::RevokedSession(7)]
+            [RevokedSession::change(&7, None)]
         );
         state.apply(&one_more, UnixMillis(100)).unwrap();
     }
@@ -503,14 +509,14 @@ mod tests {
         assert!(state.is_signed_out(7));
         assert_eq!(
             state.purge_expired(UnixMillis(99), 100),
-            [EphemeralKey::RevokedSession(7)]
+            [RevokedSession::change(&7, None)]
         );
         assert_eq!(state.purge_expired(UnixMillis(100), 4).len(), 4);
         assert_eq!(state.purge_expired(UnixMillis(100), 100).len(), 5);
         assert!(state.lock(3).is_some() && state.lock(4).is_none());
         assert_eq!(
             state.release_all(|account| account.name.as_str() == "alice"),
-            [EphemeralKey::Lock(3)]
+            [Lock::change(&3, None)]
         );
         assert_eq!(state, EphemeralState::default());
     }

@@ -2,15 +2,12 @@
 //!
 //! The journals themselves are replicated outside Raft. Verification compares them with this state.
 
-use argosy_cluster::{Change, CodecError};
-use imbl::OrdMap;
+use argosy_state_machine::Change;
 use serde::{Deserialize, Serialize};
 
-use super::codec;
+use super::{Row, Table};
 use crate::clock::UnixMillis;
 
-/// Key prefix of the rows. The journal's ID follows.
-const ROW_PREFIX: &str = "journal/";
 /// Maximum number of checkpoints per journal.
 const MAX_CHECKPOINTS: usize = 32;
 
@@ -35,6 +32,11 @@ pub struct CommittedJournal {
     pub checkpoints: Vec<Checkpoint>,
 }
 
+impl Row for CommittedJournal {
+    type Key = String;
+    const PREFIX: &str = "journal/";
+}
+
 /// A change to a [`CommittedJournal`]. One that does not advance the state has no effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
@@ -47,7 +49,7 @@ pub enum JournalOp {
 
 /// The committed state of all journals, by ID. Cloning is cheap.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct CommittedJournals(pub OrdMap<String, CommittedJournal>);
+pub struct CommittedJournals(pub Table<CommittedJournal>);
 
 impl CommittedJournal {
     /// Returns the highest sequence number that the journal is known to have reached.
@@ -80,35 +82,18 @@ impl CommittedJournals {
         self.0.get(&journal.to_string()).cloned().unwrap_or_default()
     }
 
-    pub(super) fn apply(&mut self, journal: &str, operation: JournalOp) -> Change {
+    pub(crate) fn apply(&mut self, journal: &str, operation: JournalOp) -> Change {
         let mut state = self.get(&journal);
         state.apply(operation);
-        self.set(journal, state)
+        self.0.put(journal.to_owned(), state)
     }
 
     /// Removes all checkpoints, because a recovered or restored cluster may lack the records that they refer to.
-    pub(super) fn reset(&mut self, changes: &mut Vec<Change>) {
-        for (journal, mut state) in self.0.clone() {
+    pub(crate) fn reset(&mut self, changes: &mut Vec<Change>) {
+        for (journal, mut state) in (*self.0).clone() {
             state.checkpoints.clear();
-            changes.push(self.set(&journal, state));
+            changes.push(self.0.put(journal, state));
         }
-    }
-
-    /// Loads a stored row. Returns `false` if the row is not about a journal.
-    pub(super) fn restore(&mut self, key: &[u8], row: &[u8]) -> Result<bool, CodecError> {
-        let Some(journal) = key.strip_prefix(ROW_PREFIX.as_bytes()) else {
-            return Ok(false);
-        };
-        let journal = String::from_utf8_lossy(journal).into_owned();
-        self.0.insert(journal, codec::decode("journal checkpoints", row)?);
-        Ok(true)
-    }
-
-    fn set(&mut self, journal: &str, state: CommittedJournal) -> Change {
-        let value = Some(codec::encode(&state).into());
-        self.0.insert(journal.to_owned(), state);
-        let key = format!("{ROW_PREFIX}{journal}").into_bytes();
-        Change { key, value }
     }
 }
 
@@ -143,7 +128,7 @@ mod tests {
         journals.apply("j", JournalOp::Expire(500));
         let row = journals.apply("j", JournalOp::Expire(400));
         let mut restored = CommittedJournals::default();
-        assert!(restored.restore(&row.key, &row.value.unwrap()).unwrap());
+        assert!(restored.0.restore(&row.key, &row.value.unwrap()).unwrap());
         assert_eq!(restored, journals);
         assert_eq!(journals.get(&"j").expired, 500);
         assert!(journals.get(&"j").checkpoints[0].sequence > 500);

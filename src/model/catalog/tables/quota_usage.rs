@@ -7,15 +7,13 @@ use std::collections::BTreeMap;
 use std::ops::{Add, Sub};
 use std::sync::Arc;
 
-use argosy_cluster::{Change, CodecError};
-use imbl::OrdMap;
+use argosy_state_machine::Change;
 use serde::{Deserialize, Serialize};
 
-use super::{Quota, StoragePath, codec};
+use super::{Row, Table};
+use crate::catalog::{Quota, StoragePath};
 use crate::clock::UnixMillis;
 
-/// Key prefix of the rows. The storage and the folder follow.
-const ROW_PREFIX: &str = "quota/";
 /// Time without a report after which a reservation is void, in milliseconds.
 pub const RESERVATION_TTL_MILLIS: i64 = 30_000;
 
@@ -162,6 +160,11 @@ pub struct FolderUsage {
     pub scan: ScanNeed,
 }
 
+impl Row for FolderUsage {
+    type Key = StoragePath;
+    const PREFIX: &str = "quota/";
+}
+
 impl FolderUsage {
     /// Returns the sum of the reservations that are valid at `now`, except that of `holder`.
     pub fn reserved(&self, except: Option<u64>, now: UnixMillis) -> Amount {
@@ -224,7 +227,7 @@ pub enum QuotaOp {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct QuotaUsage {
     /// The usage by folder.
-    pub folders: OrdMap<StoragePath, Arc<FolderUsage>>,
+    pub folders: Table<FolderUsage, Arc<FolderUsage>>,
 }
 
 impl QuotaUsage {
@@ -253,18 +256,9 @@ impl QuotaUsage {
             }
             (None, _) => return None,
         };
-        let key = [
-            ROW_PREFIX.as_bytes(),
-            folder.storage.as_str().as_bytes(),
-            folder.path.as_bytes(),
-        ]
-        .concat();
         match operation {
             QuotaOp::Track(label) => usage.label = label.clone(),
-            QuotaOp::Forget => {
-                self.folders.remove(folder);
-                return Some(Change { key, value: None });
-            }
+            QuotaOp::Forget => return Some(self.folders.delete(folder)),
             QuotaOp::Report(report) => apply_report(&mut usage, report, revision, at),
             QuotaOp::Rescan => (usage.scan, usage.changed_revision) = (ScanNeed::Now, revision),
             QuotaOp::Scanned {
@@ -283,19 +277,7 @@ impl QuotaUsage {
                 (usage.scanned_at, usage.scanned_revision) = (Some(at), revision);
             }
         }
-        let value = Some(codec::encode(&usage).into());
-        self.folders.insert(folder.clone(), Arc::new(usage));
-        Some(Change { key, value })
-    }
-
-    /// Loads a stored row. Returns `false` if it is not the usage of a folder.
-    pub(super) fn restore(&mut self, key: &[u8], row: &[u8]) -> Result<bool, CodecError> {
-        if !key.starts_with(ROW_PREFIX.as_bytes()) {
-            return Ok(false);
-        }
-        let usage: FolderUsage = codec::decode("usage of a folder", row)?;
-        self.folders.insert(usage.folder.clone(), Arc::new(usage));
-        Ok(true)
+        Some(self.folders.put(folder.clone(), usage))
     }
 }
 

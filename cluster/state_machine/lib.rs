@@ -1,18 +1,25 @@
 //! The [`StateMachine`] trait, which the application implements.
 //!
-//! The rest of the crate provides durability, ordering, retries, membership and snapshots.
+//! `argosy-cluster` provides durability, ordering, retries, membership and snapshots. The trait has its own crate, so
+//! that programs can use the types of a state machine without depending on Raft.
+
+mod node_id;
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use crate::limits::DELAYED_ROWS;
+pub use node_id::NodeId;
+
+/// Number of rows that are delayed when sorted rows are inserted into a map. It equals the capacity of two tree nodes,
+/// so that a node is split before the delayed rows fill it.
+const DELAYED_ROWS: usize = 32;
 
 /// A row of replicated state that a command wrote or removed.
 ///
-/// All state is a map from byte keys to byte values. This crate maintains the map (in memory, in sled, in snapshots and
-/// in the state hash). The state machine maintains its own typed representation and reports what changed.
+/// All state is a map from byte keys to byte values. The cluster keeps the map (in memory, in sled, in snapshots and
+/// in the state hash). The state machine keeps its own typed representation and reports what changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Change {
     /// Row key, unique within the state machine.
@@ -114,7 +121,7 @@ pub trait StateMachine: Send + 'static {
     /// Returns `true` if the row with this key is stored only on disk, not in memory.
     ///
     /// Intended for numerous, rarely read rows that `apply` never needs, such as a history. Their values are
-    /// replicated, hashed and readable with [`Cluster::rows`](crate::Cluster::rows) like any other. The result for a
+    /// replicated, hashed and readable with `Cluster::rows` like any other. The result for a
     /// given key must never change, even across releases.
     fn is_disk_only(_key: &[u8]) -> bool {
         false

@@ -1,0 +1,27 @@
+//! Replicated state that is not an object: it has no revision or history, and is not exported.
+//!
+//! To add a table, implement [`Row`] for its values, put a [`Table`] in [`operational::OperationalState`], and load it
+//! in that type's `restore`.
+
+pub mod checkpoints;
+pub mod ephemeral;
+pub mod handler_cursors;
+pub mod operational;
+pub mod quota_usage;
+pub mod shares;
+mod table;
+pub mod totp_usage;
+
+use serde::{Deserialize, Serialize};
+pub use table::{Row, RowKey, Table};
+
+use crate::ids::Name;
+
+/// The day on which an account was last used on any node, in days since 1970-01-01 UTC.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastUse(pub u32);
+
+impl Row for LastUse {
+    type Key = Name;
+    const PREFIX: &str = "last-used/";
+}
