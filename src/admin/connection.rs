@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use argosy_net::Permit;
 use argosy_net::http::{LingeringStream, RequestLimiter, RequestPool};
+use argosy_util::span;
 use axum::Router;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -55,6 +56,9 @@ pub async fn serve<S>(
         request.extensions_mut().insert(limiter.clone());
         let router = router.clone();
         limiter.clone().serve(request, move |request| async move {
+            if let Ok(id) = crate::request::query::request_id(request.headers()) {
+                span::record_request_id(&hex::encode(id.0));
+            }
             let (request, unread) = body_drain::track(request);
             let Ok(response) = router.oneshot(request).await;
             unread.finish(response).await.map(|body| {

@@ -9,11 +9,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use argosy_net::{AcceptedConnection, AdmissionPolicy, BusyReply, Security, Serve, ServeError, ServeFuture, TlsSource};
+use argosy_util::span;
 use axum::Router;
 use ipnet::IpNet;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::{Semaphore, mpsc, watch};
+use tracing::Instrument;
 
 use super::security::authn::Origin;
 use super::{connection, limits};
@@ -120,7 +122,9 @@ pub async fn serve_socket(listener: Arc<UnixListener>, router: Router, mut stop:
         let (router, alive, stop) = (router.clone(), alive.clone(), stop.clone());
         tokio::spawn(async move {
             let _guard = (permit, alive);
-            connection::serve(stream, None, router, Origin::Local { uid }, limits::IDLE_DEADLINE, stop).await;
+            connection::serve(stream, None, router, Origin::Local { uid }, limits::IDLE_DEADLINE, stop)
+                .instrument(span::connection("admin-socket"))
+                .await;
         });
     }
     drain(alive, closed).await;

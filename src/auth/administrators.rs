@@ -8,6 +8,7 @@ use std::net::{IpAddr, SocketAddr};
 use argosy_model::catalog::{AdminUser, IdentityProvider, PasswordHash, TotpId, View};
 use argosy_model::ids::Name;
 use argosy_model::ids::imitates;
+use argosy_util::task::spawn;
 use tokio::time::{Instant, sleep, sleep_until};
 use zeroize::Zeroizing;
 
@@ -148,7 +149,7 @@ impl Authenticator {
         self.check_passwords_accepted(&name, client_ip)?;
         let (this, delay) = (self.clone(), self.delay(&name, client_ip));
         // Run in a separate task, so that the attempt is counted even if the client disconnects.
-        let task = tokio::spawn(async move {
+        let task = spawn(async move {
             let _slot = slot;
             let user = match attempt.credential {
                 AdminCredential::Password { username, password } if is_local => {

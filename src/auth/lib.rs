@@ -40,6 +40,8 @@ use argosy_model::catalog::{AgeSource, RequiredAuth, View, ViewSource};
 use argosy_model::clock::Clock;
 use argosy_model::ids::Name;
 use argosy_session::{Credential, Principal};
+use argosy_util::task::spawn;
+use argosy_util::text::{replace_hidden, truncate};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use zeroize::Zeroizing;
@@ -418,7 +420,7 @@ impl Authenticator {
         let delay = self.delay(username, client_ip);
         // Run in a separate task, so that the attempt is counted even if the client disconnects during hashing.
         let (this, username, service) = (self.clone(), username.to_owned(), service.clone());
-        let task = tokio::spawn(async move {
+        let task = spawn(async move {
             let _slot = slot;
             this.check_password_and_record(&username, &password, &service, client_ip)
                 .await
@@ -587,18 +589,10 @@ fn redact_token(text: &str) -> Cow<'_, str> {
 }
 
 /// Makes a client-supplied string safe to log: redacts a token, as users paste one into the wrong field, then truncates
-/// the string and escapes its control characters.
+/// the string and escapes its hidden characters.
 pub fn sanitize_for_log(text: &str) -> String {
-    redact_token(text)
-        .chars()
-        .take(limits::MAX_USERNAME_CHARS)
-        .flat_map(|character| {
-            let escape = character.is_control();
-            let plain = (!escape).then_some(character);
-            let escaped = escape.then(|| character.escape_default()).into_iter().flatten();
-            plain.into_iter().chain(escaped)
-        })
-        .collect()
+    let text = truncate(&redact_token(text), limits::MAX_USERNAME_CHARS);
+    replace_hidden(&text, |hidden| hidden.escape_default().collect())
 }
 
 #[cfg(test)]

@@ -19,6 +19,7 @@ use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::{endpoints, x509};
 use argosy_session::{Credential, Principal};
+use argosy_util::task::spawn;
 use aws_lc_rs::{constant_time, hmac};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -178,7 +179,7 @@ impl Authenticator {
             return false;
         }
         let this = self.clone();
-        tokio::spawn(async move {
+        spawn(async move {
             let Some(resets) = this.inner.password_resets.get() else {
                 return;
             };

@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, OnceLock};
 
 use argosy_model::catalog::{Account, Object, PasswordHash};
+use argosy_util::task::spawn;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use zeroize::Zeroizing;
@@ -75,7 +76,7 @@ impl Authenticator {
             return;
         };
         let (imported, password) = (hash.to_owned(), Zeroizing::new(password.as_bytes().to_vec()));
-        tokio::spawn(async move {
+        spawn(async move {
             let Reservation(this, username) = &reservation;
             let salt = password::rehash_salt(&imported);
             let Some(Ok(hash)) = this.inner.pool.hash_with_salt(client_ip, password, Some(salt)).await else {

@@ -20,6 +20,7 @@ use argosy_model::path::VirtualPath;
 use argosy_model::units::TimeSpan;
 use argosy_model::x509::sha256;
 use argosy_session::{Credential, Principal, Session};
+use argosy_util::task::spawn;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use futures_util::future::BoxFuture;
@@ -275,7 +276,7 @@ impl Authenticator {
         self.check_passwords_accepted(&name, client_ip)?;
         let (inner, delay) = (self.inner.clone(), self.delay(&name, client_ip));
         // Run in a separate task, so that the attempt is counted even if the client disconnects.
-        let task = tokio::spawn(async move {
+        let task = spawn(async move {
             let (_slot, throttle) = (slot, &inner.throttle);
             let fits = password.len() <= MAX_PASSWORD_BYTES;
             let bytes = Zeroizing::new(if fits { password.as_bytes().to_vec() } else { Vec::new() });

@@ -9,16 +9,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_model::catalog::{SmtpSecurity, SmtpServer};
+use argosy_net::dial::{self, Stream};
 use argosy_net::outbound::{RequestError, client_config};
+use argosy_util::text::excerpt;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use lettre::message::header::{ContentTransferEncoding, ContentType, HeaderName, HeaderValue, MIME_VERSION_1_0};
 use lettre::message::{Mailbox, Message};
-use rustls::pki_types::ServerName;
-use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
-use tokio::net::TcpStream;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio_rustls::TlsConnector;
-use tokio_rustls::client::TlsStream;
 use zeroize::Zeroizing;
 
 /// Maximum size of a reply with all its lines.
@@ -184,8 +183,7 @@ impl Mailer {
 
     /// Returns a session that is encrypted as configured, and the server's extensions.
     async fn connect(&self) -> Result<(Session<Box<dyn Stream>>, Vec<String>), MailError> {
-        let mut socket = TcpStream::connect((self.server.host.as_str(), self.server.port())).await?;
-        socket.set_nodelay(true)?;
+        let mut socket = dial::connect((self.server.host.as_str(), self.server.port())).await?;
         let hello = match socket.local_addr()?.ip() {
             IpAddr::V4(address) => format!("EHLO [{address}]"),
             IpAddr::V6(address) => format!("EHLO [IPv6:{address}]"),
@@ -202,7 +200,11 @@ impl Mailer {
             plain.command("STARTTLS", 2, "STARTTLS").await?;
         }
         let stream: Box<dyn Stream> = match &self.tls {
-            Some(tls) => Box::new(self.handshake(tls, socket).await.map_err(MailError::Tls)?),
+            Some(tls) => Box::new(
+                dial::start_tls(tls, &self.server.host, socket)
+                    .await
+                    .map_err(MailError::Tls)?,
+            ),
             None => Box::new(socket),
         };
         let mut session = Session(BufReader::new(stream));
@@ -212,16 +214,7 @@ impl Mailer {
         let extensions = session.command(&hello, 2, "EHLO").await?;
         Ok((session, extensions))
     }
-
-    async fn handshake(&self, tls: &TlsConnector, socket: TcpStream) -> io::Result<TlsStream<TcpStream>> {
-        let name = ServerName::try_from(self.server.host.clone()).map_err(io::Error::other)?;
-        tls.connect(name, socket).await
-    }
 }
-
-trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
 
 /// The client's side of an SMTP connection (RFC 5321).
 struct Session<S>(BufReader<S>);
@@ -245,7 +238,7 @@ impl<S: Stream> Session<S> {
             let line = String::from_utf8_lossy(&line);
             let code = line.get(..3).filter(|_| line.ends_with('\n'));
             let code: u16 = code.and_then(|code| code.parse().ok()).ok_or(MailError::InvalidReply)?;
-            lines.push(line.get(4..).unwrap_or_default().trim().replace(char::is_control, " "));
+            lines.push(excerpt(line.get(4..).unwrap_or_default(), line.len()));
             if line.get(3..4) != Some("-") {
                 break code;
             }

@@ -2,11 +2,11 @@
 //!
 //! A template cannot turn the escaping off. A field that an event lacks is empty, or `null` in JSON.
 
-use std::fmt::Write as _;
 use std::io;
 use std::sync::Arc;
 
 use argosy_model::catalog::FieldError;
+use argosy_util::percent;
 use minijinja::value::{Serde, ValueKind};
 use minijinja::{AutoEscape, Environment, Error, ErrorKind, HtmlEscape, UndefinedBehavior, Value};
 use parking_lot::Mutex;
@@ -171,14 +171,7 @@ fn escape(value: &Value, escaping: Escaping, position: JsonPosition) -> Result<S
         (Escaping::Json, JsonPosition::AfterBackslash) => {
             return Err(invalid("a backslash before a value must be doubled"));
         }
-        (Escaping::Percent, _) => text.bytes().fold(String::new(), |mut encoded, byte| {
-            if byte.is_ascii_alphanumeric() || b"-._~/:@".contains(&byte) {
-                encoded.push(byte.into());
-            } else {
-                let _ = write!(encoded, "%{byte:02X}");
-            }
-            encoded
-        }),
+        (Escaping::Percent, _) => percent::encode_readable(&text),
         (Escaping::Markup, _) => HtmlEscape(&text.replace(is_unsafe, "\u{fffd}")).to_string(),
         (Escaping::Text, _) => text.replace(is_unsafe, "\u{fffd}"),
     })

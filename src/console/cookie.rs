@@ -1,9 +1,9 @@
 //! The console's cookies. The prefix `__Host-` keeps other hosts and plain HTTP from setting them.
 
+use argosy_util::http::find_cookie;
+use argosy_util::percent;
 use axum::response::Response;
 use http::{HeaderMap, HeaderValue, header};
-
-use crate::fields::{decode, encode};
 
 /// A cookie that scripts cannot read.
 pub struct Cookie {
@@ -26,11 +26,8 @@ impl Cookie {
 
     /// Returns the value in a request.
     pub fn get(&self, headers: &HeaderMap) -> Option<String> {
-        let lines = headers.get_all(header::COOKIE).iter();
-        let mut pairs = lines
-            .filter_map(|line| line.to_str().ok())
-            .flat_map(|line| line.split(';'));
-        pairs.find_map(|pair| pair.trim().strip_prefix(self.name)?.strip_prefix('=').map(decode))
+        let value = percent::decode(find_cookie(headers, self.name)?.as_bytes());
+        Some(String::from_utf8_lossy(&value).into_owned())
     }
 
     /// Adds the cookie to `response`. An empty value removes it from the browser.
@@ -43,7 +40,7 @@ impl Cookie {
         let cookie = format!(
             "{}={}; Path=/; Secure; HttpOnly; SameSite=Lax{max_age}",
             self.name,
-            encode(value)
+            percent::encode(value)
         );
         if let Ok(cookie) = HeaderValue::try_from(cookie) {
             response.headers_mut().append(header::SET_COOKIE, cookie);

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use argosy_util::text::visible;
+
 use crate::form::draft::plain_text;
 use crate::form::layout::field_label;
-use crate::html::{label, visible};
+use crate::html::label;
 use crate::prelude::*;
 
 /// The effect of a change on one object.

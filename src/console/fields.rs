@@ -1,6 +1,6 @@
-//! URL encoding, and the fields of queries and forms (`application/x-www-form-urlencoded`).
+//! The fields of queries and forms (`application/x-www-form-urlencoded`).
 
-use std::fmt::Display;
+use argosy_util::percent::encode;
 
 /// The decoded names and values of a query or form, in their original order.
 #[derive(Clone, Default)]
@@ -9,9 +9,7 @@ pub struct Fields(pub Vec<(String, String)>);
 impl Fields {
     /// Decodes a query or the body of a form. Invalid UTF-8 is replaced.
     pub fn parse(encoded: &str) -> Self {
-        let pairs = encoded.split('&').filter(|pair| !pair.is_empty());
-        let pairs = pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")));
-        Self(pairs.map(|(name, value)| (decode(name), decode(value))).collect())
+        Self(form_urlencoded::parse(encoded.as_bytes()).into_owned().collect())
     }
 
     /// Returns the first value of `name`, or an empty string.
@@ -37,33 +35,6 @@ impl Fields {
     }
 }
 
-/// Percent-encodes `text` for use as one path segment or query value.
-pub fn encode(text: impl Display) -> String {
-    let mut encoded = String::new();
-    for byte in text.to_string().bytes() {
-        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            encoded.push(char::from(byte));
-        } else {
-            encoded.push_str(&format!("%{byte:02X}"));
-        }
-    }
-    encoded
-}
-
-/// Decodes a query value. A `%` that is not followed by two hexadecimal digits is kept.
-pub fn decode(text: &str) -> String {
-    let (mut rest, mut bytes) = (text.as_bytes(), Vec::new());
-    while let Some((&first, tail)) = rest.split_first() {
-        let mut byte = [if first == b'+' { b' ' } else { first }];
-        rest = match tail.split_at_checked(2) {
-            Some((digits, tail)) if first == b'%' && hex::decode_to_slice(digits, &mut byte).is_ok() => tail,
-            _ => tail,
-        };
-        bytes.extend(byte);
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
-}
-
 /// Appends `query` to `path`, which may already have a query. Empty values are left out.
 pub fn url(path: &str, query: &[(&str, &str)]) -> String {
     let mut url = path.to_owned();
@@ -83,6 +54,6 @@ mod tests {
         let hostile = "a&b=c+d /?#%\"<é\n";
         let encoded = url("", &[("x", hostile), ("empty", ""), ("x", "2")]);
         assert_eq!(Fields::parse(&encoded[1..]).all("x"), [hostile, "2"]);
-        assert_eq!(decode("a+b%2%zz%ff%"), "a b%2%zz\u{fffd}%");
+        assert_eq!(Fields::parse("x=a+b%2%zz%ff%").get("x"), "a b%2%zz\u{fffd}%");
     }
 }

@@ -4,6 +4,7 @@
 
 use std::fmt::Display;
 
+use argosy_util::text::{format_size, plural};
 use askama::Template;
 use axum::response::{Html, IntoResponse};
 use jiff::Timestamp;
@@ -57,22 +58,6 @@ impl ValueExt for Value {
     }
 }
 
-/// Shows the characters that are invisible or change the text direction as code points.
-pub fn visible(text: impl Display) -> String {
-    let mut shown = String::new();
-    for character in text.to_string().chars() {
-        let is_hidden = matches!(character,
-            '\u{ad}' | '\u{61c}' | '\u{180e}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}'
-            | '\u{2060}'..='\u{206f}' | '\u{feff}' | '\u{fff9}'..='\u{fffb}' | '\u{e0000}'..='\u{e007f}');
-        if is_hidden || character.is_control() {
-            shown.push_str(&format!("\u{27e8}U+{:04X}\u{27e9}", u32::from(character)));
-        } else {
-            shown.push(character);
-        }
-    }
-    shown
-}
-
 /// Starts `text` with a capital letter.
 pub fn capitalize(text: impl Display) -> String {
     let mut text = text.to_string();
@@ -99,17 +84,8 @@ pub fn label(identifier: impl Display) -> String {
 /// Formats a number of bytes: `1.5 MiB`. Text that is not a number is kept.
 pub fn size(bytes: impl Display) -> String {
     let text = bytes.to_string();
-    let Ok(mut size) = text.parse::<f64>() else {
-        return text;
-    };
-    for unit in ["B", "KiB", "MiB", "GiB", "TiB"] {
-        if size < 1024.0 {
-            let decimals = usize::from(unit != "B" && size < 100.0);
-            return format!("{size:.decimals$}\u{a0}{unit}");
-        }
-        size /= 1024.0;
-    }
-    format!("{size:.1}\u{a0}PiB")
+    text.parse::<f64>()
+        .map_or(text, |size| format_size(size as u64).replace(' ', "\u{a0}"))
 }
 
 /// Formats an RFC 3339 timestamp in UTC. Other text is kept.
@@ -130,8 +106,7 @@ pub fn relative_time(timestamp: impl Display) -> String {
     let Some((length, unit)) = units.into_iter().find(|(length, _)| seconds.abs() >= *length) else {
         return "just now".to_owned();
     };
-    let count = seconds.abs() / length;
-    let span = format!("{count} {unit}{}", if count == 1 { "" } else { "s" });
+    let span = plural((seconds / length).unsigned_abs(), unit);
     if seconds > 0 {
         format!("{span} ago")
     } else {
@@ -150,7 +125,6 @@ mod tests {
         for (actual, expected) in [
             (value.text("a.0.b"), "x, 2"),
             (value.text("a.1.b.c"), ""),
-            (visible("a\u{202e}b\n"), "a⟨U+202E⟩b⟨U+000A⟩"),
             (label("smtp-servers"), "SMTP servers"),
             (size(1023), "1023\u{a0}B"),
             (size(1536), "1.5\u{a0}KiB"),

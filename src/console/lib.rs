@@ -33,6 +33,7 @@ mod prelude {
 
     pub use crate::context::Context;
     pub use crate::error::{Error, Result};
-    pub use crate::fields::{Fields, encode, url};
+    pub use crate::fields::{Fields, url};
     pub use crate::html::{ValueExt, render};
+    pub use argosy_util::percent::encode;
 }

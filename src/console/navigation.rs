@@ -1,9 +1,9 @@
 //! The links of the sidebar, which are also the pages that the search finds.
 
 use argosy_model::catalog::Kind;
+use argosy_util::percent::encode;
 
 use crate::context::Context;
-use crate::fields::encode;
 use crate::html::label;
 
 /// The heading of each section, and the label and path of its links.

@@ -4,7 +4,7 @@
 //! keeps state between the two requests, and no response contains the secrets in the form.
 
 use argosy_model::schema::variant;
-use aws_lc_rs::digest;
+use argosy_util::crypto::sha256;
 
 use crate::diff::ObjectDiff;
 use crate::prelude::*;
@@ -118,7 +118,7 @@ fn find<'a>(objects: &'a [Value], key: &Value) -> &'a Value {
 /// Returns the value with which a form confirms a change that was reviewed in `state`, which must contain no secret. If
 /// the state is different by then, the change is reviewed again.
 pub fn confirmation(state: &Value) -> String {
-    hex::encode(digest::digest(&digest::SHA256, state.to_string().as_bytes()))
+    hex::encode(sha256(state.to_string().as_bytes()))
 }
 
 /// Reviews or saves `change`, and responds with the dialog for either.

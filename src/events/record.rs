@@ -9,7 +9,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use argosy_model::clock::{Clock, UnixMillis};
-use aws_lc_rs::digest::{SHA256, digest};
+use argosy_util::crypto::{random, sha256};
 use serde::{Deserialize, Serialize};
 
 use crate::timestamp::TimestampFormatter;
@@ -50,8 +50,7 @@ pub struct JournalId(Arc<str>);
 impl JournalId {
     /// Chooses the ID of a new journal.
     pub(crate) fn generate(node: &str) -> std::io::Result<Self> {
-        let mut random = [0; RANDOM_DIGITS / 2];
-        aws_lc_rs::rand::fill(&mut random).map_err(|_| std::io::Error::other("the random number generator failed"))?;
+        let random = random::<{ RANDOM_DIGITS / 2 }>().map_err(std::io::Error::other)?;
         let id = format!("{node}-{}", hex::encode(random));
         id.parse().map_err(std::io::Error::other)
     }
@@ -121,9 +120,7 @@ pub struct ChainHash(#[serde(with = "hex::serde")] pub [u8; 32]);
 
 impl ChainHash {
     fn of(bytes: &[u8]) -> Self {
-        let mut hash = Self::default();
-        hash.0.copy_from_slice(digest(&SHA256, bytes).as_ref());
-        hash
+        Self(sha256(bytes))
     }
 }
 

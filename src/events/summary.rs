@@ -3,6 +3,7 @@
 
 use std::net::SocketAddr;
 
+use argosy_util::text::sanitize;
 use serde_json::Value;
 
 /// Length at which [`details`] is cut off, in characters.
@@ -10,18 +11,6 @@ const MAX_DETAILS_WIDTH: usize = 300;
 /// The fields that [`details`] omits.
 const NOT_IN_DETAILS: &str = "id time local_time node number event severity outcome reason_code reason account actor \
     groups peer session service prev_hash hash";
-
-/// Replaces bidirectional overrides and control characters other than line feeds, so that the text cannot manipulate a terminal or disguise a name.
-pub fn sanitize(text: &str) -> String {
-    text.chars()
-        .map(|character| match character {
-            '\n' => '\n',
-            '\u{202A}'..='\u{202E}' | '\u{2066}'..='\u{2069}' => '\u{FFFD}',
-            character if character.is_control() => '\u{FFFD}',
-            character => character,
-        })
-        .collect()
-}
 
 /// Returns a value as one line without control characters.
 pub fn plain(value: &Value) -> String {

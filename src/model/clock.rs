@@ -35,6 +35,24 @@ impl UnixMillis {
     }
 }
 
+/// Saturates instead of overflowing.
+impl std::ops::Add<std::time::Duration> for UnixMillis {
+    type Output = Self;
+
+    fn add(self, duration: std::time::Duration) -> Self {
+        Self(self.0.saturating_add(crate::units::TimeSpan(duration).signed_millis()))
+    }
+}
+
+/// Saturates instead of overflowing.
+impl std::ops::Sub<std::time::Duration> for UnixMillis {
+    type Output = Self;
+
+    fn sub(self, duration: std::time::Duration) -> Self {
+        Self(self.0.saturating_sub(crate::units::TimeSpan(duration).signed_millis()))
+    }
+}
+
 /// Text that is not an RFC 3339 timestamp.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("`{text}` is not a timestamp such as 2027-01-31T12:00:00Z: {cause}")]

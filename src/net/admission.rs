@@ -8,12 +8,14 @@ use std::net::{IpAddr, SocketAddr};
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
+use argosy_util::span;
 use futures_util::FutureExt;
 use ipnet::IpNet;
 use rustix::net::SendFlags;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
+use tracing::Instrument;
 
 use super::acme::{self, ChallengeSource};
 use super::drain::{Connections, Drain};
@@ -92,7 +94,7 @@ impl Admission {
             drain: drain.clone(),
         };
         let token = self.connections.token();
-        tokio::spawn(async move {
+        let serve = async move {
             let _token = token;
             let service = admission.recorder.service();
             match AssertUnwindSafe(drain.run_until_deadline(admission.run(pending), DRAIN_GRACE))
@@ -107,7 +109,8 @@ impl Admission {
                     tracing::error!(%service, %from, "panic while serving a connection; other connections are not affected")
                 }
             }
-        });
+        };
+        tokio::spawn(serve.instrument(span::connection(self.recorder.service().as_str())));
     }
 
     /// Runs a connection to its end. The steps are boxed, so that a session does not keep their memory.
@@ -119,6 +122,7 @@ impl Admission {
             Err(NotAdmitted::Rejected(reason)) => return self.reject(pending, reason).boxed().await,
         };
         let (peer, state) = (pending.peer, pending.state.clone());
+        span::record_peer(&peer);
         let serving = async {
             let accepted = self.establish(pending, permit, guard).boxed().await;
             let serving = accepted.map(|accepted| self.serve.clone().serve(accepted));

@@ -5,6 +5,7 @@
 pub mod acme;
 mod admission;
 mod bulk;
+pub mod dial;
 mod drain;
 pub mod http;
 pub mod limits;
@@ -42,7 +43,7 @@ use rejections::ConnectionRecorder;
 pub use admission::contains;
 pub use bulk::{BulkTransfer, BulkTransfers};
 pub use drain::Drain;
-pub use permit::{ConnectionLimitError, Permit, PermitLimits, network_of};
+pub use permit::{ConnectionLimitError, Permit, PermitLimits};
 pub use proxy::read::read_proxy_header;
 pub use rejections::{ListenerCounters, LogLimiter, RejectReason};
 pub use state::ConnectionState;

@@ -9,9 +9,10 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::IpAddr;
 use std::sync::Arc;
 
+use argosy_util::address::{client_network, site_network};
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
@@ -96,10 +97,10 @@ impl Applicant {
         connections: PermitLimits,
         state: Arc<ConnectionState>,
     ) -> Self {
-        let network = network_of(address);
+        let network = client_network(address).addr();
         Self {
             network,
-            site: site_of(network),
+            site: site_network(address).addr(),
             unauthenticated,
             connections,
             state,
@@ -404,39 +405,6 @@ impl AddressCounts {
 
 fn saturate(count: usize) -> u32 {
     u32::try_from(count).unwrap_or(u32::MAX)
-}
-
-/// Returns the key under which a peer is counted: the /64 of an IPv6 address, or the whole of an IPv4 address (native,
-/// IPv4-mapped or NAT64-translated).
-pub fn network_of(address: IpAddr) -> IpAddr {
-    match address.to_canonical() {
-        IpAddr::V6(address) if !is_translated(address) => {
-            let [a, b, c, d, ..] = address.segments();
-            IpAddr::V6(Ipv6Addr::new(a, b, c, d, 0, 0, 0, 0))
-        }
-        address => address,
-    }
-}
-
-/// Returns `true` if `address` has a NAT64 prefix (RFC 6052, RFC 8215). All IPv4 clients behind a translator appear in
-/// the same IPv6 network.
-fn is_translated(address: Ipv6Addr) -> bool {
-    matches!(
-        address.segments(),
-        [0x64, 0xff9b, 0, 0, 0, 0, ..] | [0x64, 0xff9b, 1, ..]
-    )
-}
-
-/// Returns the /48 of a result of [`network_of`], because a client with one /48 controls 65,536 /64 networks. A native
-/// or translated IPv4 address is its own site.
-fn site_of(network: IpAddr) -> IpAddr {
-    match network {
-        IpAddr::V6(network) if !is_translated(network) => {
-            let [a, b, c, ..] = network.segments();
-            IpAddr::V6(Ipv6Addr::new(a, b, c, 0, 0, 0, 0, 0))
-        }
-        address => address,
-    }
 }
 
 #[cfg(test)]

@@ -3,10 +3,10 @@
 //! A path is raw bytes with `/` as the separator and no final `/` (except the root). It is absolute if it starts with
 //! `/`, and otherwise relative to the login folder, which is `.`. For HTTP, both kinds start at the storage's URL.
 
-use std::net::SocketAddr;
-
 use argosy_model::clock::UnixMillis;
+use argosy_net::dial::DialStep;
 use argosy_storage::{FileType, StorageError};
+use argosy_util::text::excerpt;
 use async_trait::async_trait;
 use bytes::Bytes;
 
@@ -80,16 +80,8 @@ impl From<RemoteError> for StorageError {
 
 /// Makes a server's text safe for a log or a terminal: one line of bounded length, without control characters.
 pub fn printable(text: &[u8]) -> String {
-    let is_hidden = |c: char| {
-        c.is_control() || matches!(c, '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-    };
-    let text = String::from_utf8_lossy(&text[..text.len().min(4 * MAX_SERVER_TEXT_CHARS)]);
-    let words: Vec<&str> = text
-        .split(is_hidden)
-        .map(str::trim)
-        .filter(|part| !part.is_empty())
-        .collect();
-    words.join(" ").chars().take(MAX_SERVER_TEXT_CHARS).collect()
+    let start = &text[..text.len().min(4 * MAX_SERVER_TEXT_CHARS)];
+    excerpt(&String::from_utf8_lossy(start), MAX_SERVER_TEXT_CHARS)
 }
 
 /// What a server reports about a file or folder.
@@ -128,12 +120,8 @@ pub enum WriteMode {
 /// A completed step of opening a connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// The name of the server, or of the proxy if there is one, has these addresses.
-    Resolved(Vec<SocketAddr>),
-    /// TCP is connected to this address.
-    Connected(SocketAddr),
-    /// The proxy has connected to the server.
-    Proxied,
+    /// A step of opening the TCP connection.
+    Dial(DialStep),
     /// The server has presented a host key. Also reported if it is not trusted.
     HostKey {
         /// The algorithm, such as `ssh-ed25519`.

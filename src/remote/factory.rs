@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use argosy_model::catalog::{self, ClientTls, Kind, Object, RemoteSettings, Secret, Storage, StorageBackend};
+use argosy_net::dial::{Dialer, Proxy};
 use argosy_net::outbound::{client_config, plain_config};
 use argosy_storage::object::{RequestObserver, Unseal};
 use argosy_storage::{Backend, Environment};
@@ -13,7 +14,6 @@ use zeroize::Zeroizing;
 
 use crate::backend::RemoteBackend;
 use crate::client::{Client, Connector, Observer, RemoteError};
-use crate::connect::{Dialer, Proxy};
 use crate::ftp::{FtpConnector, FtpSecurity};
 use crate::http::{Dialect, HttpConnector, HttpLogin};
 pub use crate::metered::ConnectionCount;

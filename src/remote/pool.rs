@@ -4,7 +4,8 @@ use std::ops::Deref;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use argosy_model::clock::{Clock, UnixMillis};
+use argosy_model::clock::Clock;
+use argosy_util::backoff;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -163,10 +164,9 @@ impl Pool {
                 None
             }
             Err(RemoteError::LoginRefused(reason)) => {
-                let delay = FIRST_LOGIN_DELAY.saturating_mul(2u32.saturating_pow(state.refusals));
                 state.refusals = state.refusals.saturating_add(1);
-                let delay = delay.min(MAX_LOGIN_DELAY);
-                let next = UnixMillis(Clock::system().now().0 + delay.as_millis() as i64).to_rfc3339();
+                let delay = backoff::delay(FIRST_LOGIN_DELAY, MAX_LOGIN_DELAY, state.refusals);
+                let next = (Clock::system().now() + delay).to_rfc3339();
                 *reason = format!("{reason} (no new login is tried before {next}, unless the storage is changed)");
                 Some((RemoteError::LoginRefused(reason.clone()), Instant::now() + delay))
             }
@@ -228,6 +228,7 @@ impl Drop for Lease {
 pub(crate) mod tests {
     use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 
+    use argosy_model::clock::UnixMillis;
     use async_trait::async_trait;
     use futures_util::FutureExt;
     use futures_util::future::join_all;

@@ -6,6 +6,7 @@ use argosy_admin::routes::storage::{StorageTester, TestReport, TestRequest};
 use argosy_model::catalog::{Object, RemoteSettings, Storage, StorageBackend};
 use argosy_model::clock::Clock;
 use argosy_model::path::VirtualPath;
+use argosy_net::dial::DialStep;
 use argosy_remote::client::{Client, Connector, Observer, RemoteError, Step, WriteMode};
 use argosy_storage::FileType;
 use argosy_storage::object::Unseal;
@@ -298,12 +299,12 @@ impl Test {
 
     fn observe(&self, step: Step) {
         self.step(match step {
-            Step::Resolved(addresses) => {
+            Step::Dial(DialStep::Resolved(addresses)) => {
                 let addresses: Vec<_> = addresses.iter().map(|address| address.ip().to_string()).collect();
                 format!("resolved the name to {}", addresses.join(", "))
             }
-            Step::Connected(address) => format!("connected to {address}"),
-            Step::Proxied => "the proxy connected to the server".to_owned(),
+            Step::Dial(DialStep::Connected(address)) => format!("connected to {address}"),
+            Step::Dial(DialStep::Proxied) => "the proxy connected to the server".to_owned(),
             Step::HostKey {
                 algorithm,
                 fingerprint,

@@ -16,6 +16,7 @@ use argosy_model::x509::ClientCertificate;
 use argosy_net::tls::SharedSecret;
 use argosy_net::{AdmissionPolicy, LogLimiter, PermitLimits};
 use argosy_session::{NewSession, Principal, RegisteredSession, Registry, SessionLimitError};
+use argosy_util::span;
 use argosy_vfs::Vfs;
 
 use super::account_sessions::AccountSessions;
@@ -189,6 +190,7 @@ impl ServiceContext {
             .authenticator
             .check_required_certificate(&session.principal, service);
         certificate_checked?;
+        span::record_session(&session.id);
         self.journal.record(Event::LoginAccepted {
             account: session.account().clone(),
             provider: session.provider().cloned(),

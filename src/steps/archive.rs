@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::io::{self, Read, Seek, SeekFrom, Write};
 
 use argosy_model::path::windows;
+use argosy_util::percent;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use zip::write::SimpleFileOptions;
@@ -53,7 +54,7 @@ impl NewEntry<'_> {
         let mut name = String::new();
         for chunk in windows::escape(self.name).utf8_chunks() {
             name += chunk.valid();
-            name.extend(chunk.invalid().iter().map(|byte| format!("%{byte:02X}")));
+            name.extend(chunk.invalid().iter().copied().map(percent::escape_byte));
         }
         name
     }

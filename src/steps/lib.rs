@@ -73,11 +73,7 @@ pub enum Rejection {
 
 /// Shortens text that can contain parts of a hostile file, and removes its control characters.
 fn quote(text: impl ToString) -> String {
-    let text = text.to_string();
-    text.chars()
-        .filter(|character| !character.is_control())
-        .take(200)
-        .collect()
+    argosy_util::text::excerpt(&text.to_string(), 200)
 }
 
 /// Copies `input` to `output`. `check` receives the length of each chunk before it is written, and `invalid` describes

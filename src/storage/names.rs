@@ -1,6 +1,7 @@
 //! Names and relative paths on a storage.
 
 use argosy_model::path::fold_case;
+use argosy_util::crypto::random;
 
 use crate::StorageError;
 
@@ -50,8 +51,7 @@ pub fn join(folder: &[u8], below: &[u8]) -> Vec<u8> {
 
 /// Returns 32 random bits for a name that must be unique.
 pub fn random_bits() -> Result<u32, StorageError> {
-    let mut bytes = [0; 4];
-    aws_lc_rs::rand::fill(&mut bytes)
-        .map_err(|_| StorageError::Io("failed to generate a random name for the upload".to_owned()))?;
+    let bytes =
+        random::<4>().map_err(|_| StorageError::Io("failed to generate a random name for the upload".to_owned()))?;
     Ok(u32::from_ne_bytes(bytes))
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use argosy_delivery::{Fault, FaultKind};
 use argosy_storage::PrefixHash;
+use argosy_util::task::blocking;
 use argosy_vfs::{ByteStream, FileWriter, VfsError};
 use bytes::Bytes;
 use futures_util::stream::{self, BoxStream};
@@ -133,7 +134,7 @@ impl Content {
             return Ok(self.clone());
         }
         let owned = folder.to_owned();
-        let file = blocking(move || tempfile::tempfile_in(owned)).await;
+        let file = blocking(move || tempfile::tempfile_in(owned)).await.flatten();
         self.spool_to(file.map_err(|error| spool_fault(folder, &error))?, folder)
             .await
     }
@@ -164,7 +165,7 @@ impl Content {
             let file = file.clone();
             let read = move |offset: u64| {
                 let (file, mut data) = (file.clone(), vec![0; SPOOL_READ_BYTES.min(size - offset) as usize]);
-                blocking(move || file.read_exact_at(&mut data, offset).map(|()| Bytes::from(data)))
+                async move { blocking(move || file.read_exact_at(&mut data, offset).map(|()| Bytes::from(data))).await? }
             };
             let offsets = (start..size).step_by(SPOOL_READ_BYTES as usize);
             stream::iter(offsets).then(read).boxed()
@@ -194,10 +195,6 @@ impl Content {
 pub(crate) fn spool_fault(folder: &Path, error: &io::Error) -> Fault {
     let message = format!("failed to spool the file in {}: {error}", folder.display());
     Fault::new(FaultKind::Outage, message)
-}
-
-pub(crate) async fn blocking<T: Send + 'static>(job: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
-    tokio::task::spawn_blocking(job).await.map_err(io::Error::other)?
 }
 
 /// One pass over a [`Content`].

@@ -9,6 +9,7 @@ use std::time::Duration;
 use argosy_events::{Event, FileOperation, FileVerb};
 use argosy_model::catalog::SETTINGS_NAME;
 use argosy_storage::{File, Location, PrefixHash, WrittenRanges};
+use argosy_util::task::spawn;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
@@ -134,7 +135,7 @@ impl Inner {
             return None;
         };
         let (inner, event) = (self.clone(), event.clone());
-        tokio::spawn(async move {
+        spawn(async move {
             read_back.finish(&inner, event).await;
             drop(permit);
         });

@@ -9,6 +9,7 @@ use argosy_events::FileVerb;
 use argosy_model::catalog::Operation;
 use argosy_session::Session;
 use argosy_storage::{Backend, LockedUpload, MountedPath, Request};
+use argosy_util::crypto::random;
 
 use super::context::{OpContext, locate_in_mount};
 use super::file::OpenFileInner;
@@ -155,8 +156,7 @@ async fn create(context: &OpContext, new: &NewUpload) -> Result<u128, VfsError> 
         .caller
         .check_not_mount(&request.mounted.clone().into(), VfsError::IsFolder)?;
     context.check_quota(&request, new).await?;
-    let mut id = [0; 16];
-    aws_lc_rs::rand::fill(&mut id).map_err(|_| VfsError::Io("failed to generate a random upload ID".to_owned()))?;
+    let id = random::<16>().map_err(|_| VfsError::Io("failed to generate a random upload ID".to_owned()))?;
     let id = u128::from_be_bytes(id);
     backend.create_resumable(&request, id, new).await.map(|()| id)
 }

@@ -4,9 +4,11 @@ use std::future::ready;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
+use argosy_util::task::spawn;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Either};
 use tokio::runtime::Handle;
+use tracing::Instrument;
 
 use super::VfsError;
 
@@ -22,7 +24,7 @@ pub(super) fn start<T: Send + 'static>(
     };
     match work.as_mut().now_or_never() {
         Some(result) => Either::Left(ready(result)),
-        None => Either::Right(tokio::spawn(work).map(move |joined| joined.unwrap_or_else(lost))),
+        None => Either::Right(spawn(work).map(move |joined| joined.unwrap_or_else(lost))),
     }
 }
 
@@ -53,7 +55,7 @@ impl<T: Send + 'static> Drop for FinishOnDrop<T> {
         if let Some(work) = self.0.take()
             && let Ok(runtime) = Handle::try_current()
         {
-            runtime.spawn(work);
+            runtime.spawn(work.in_current_span());
         }
     }
 }

@@ -14,6 +14,8 @@ use argosy_model::identity::AccountId;
 use argosy_model::ids::Name;
 use argosy_service::context::{FailedLogin, LoginRequest, SessionStartError};
 use argosy_session::{Credential, Principal};
+use argosy_util::crypto::sha256;
+use argosy_util::span;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures_util::FutureExt;
@@ -154,7 +156,10 @@ pub async fn authenticate(connection: &Connection, headers: &HeaderMap) -> Resul
     let result = match result {
         Ok(AuthOutcome::Authenticated(principal, method)) => match sessions.get(&cache_key) {
             // The code in these credentials was used up by this session.
-            Some(guard) => Ok(guard),
+            Some(guard) => {
+                span::record_session(&guard.session().id);
+                Ok(guard)
+            }
             None => {
                 let started = start_with_code(connection, principal, method, code).boxed().await;
                 started.map(|guard| sessions.insert(cache_key, guard))
@@ -224,7 +229,9 @@ fn accepted_session(connection: &Connection, cache_key: &CacheKey) -> Option<Arc
     let credential = &guard.session().principal.credential;
     let by_password = credential.has_password() && credential.temporary().is_none();
     let expired = by_password && must_change_password(connection, guard.session().account_id());
-    (!expired).then_some(guard)
+    (!expired)
+        .then_some(guard)
+        .inspect(|guard| span::record_session(&guard.session().id))
 }
 
 /// Returns `true` if the account must change its password before it can sign in, or no longer exists. The
@@ -542,9 +549,9 @@ fn shared_slot_id(connection: &Connection, principal: &Principal) -> u128 {
     let (account, credential) = (principal.id(), principal.credential.describe());
     let (service, peer_ip) = (&connection.service.name, connection.peer.ip().to_canonical());
     let input = format!("{account}\0{service}\0{peer_ip}\0{credential}");
-    let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, input.as_bytes());
+    let digest = sha256(input.as_bytes());
     let mut prefix = [0; 16];
-    prefix.copy_from_slice(&digest.as_ref()[..16]);
+    prefix.copy_from_slice(&digest[..16]);
     u128::from_le_bytes(prefix)
 }
 

@@ -13,6 +13,7 @@ use argosy_model::x509::ClientCertificate;
 use argosy_net::http::{LingeringStream, RequestLimiter, RequestPool};
 use argosy_net::limits::{DISCARD_IDLE_TIMEOUT, DRAINED_IDLE_TIMEOUT, MAX_DISCARD_TIME};
 use argosy_net::{AcceptedConnection, BulkTransfers};
+use argosy_util::task::spawn;
 use argosy_vfs::Vfs;
 use futures_util::FutureExt;
 use http::request::Parts;
@@ -298,7 +299,7 @@ async fn handle(connection: Arc<Connection>, request: Request<Incoming>) -> Resp
         } else if head.version == Version::HTTP_2 {
             // Dropping the body would reset the stream, and curl then reports the reset instead of the response.
             let slot = head.extensions;
-            tokio::spawn(async move {
+            spawn(async move {
                 let _slot = slot;
                 discard_body(&mut body, usize::MAX, MAX_DISCARD_TIME).await;
             });

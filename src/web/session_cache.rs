@@ -11,6 +11,7 @@ use argosy_auth::reason::{Reason, ReasonCode};
 use argosy_model::clock::UnixMillis;
 use argosy_service::ServiceContext;
 use argosy_session::{CloseReason, RegisteredSession, Session};
+use argosy_util::crypto::random;
 use aws_lc_rs::hmac;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
@@ -103,8 +104,7 @@ impl Drop for LoginLock<'_> {
 impl SessionCache {
     /// Creates an empty cache. Returns `None` if the random number generator fails.
     pub fn new() -> Option<Self> {
-        let mut key = [0; 32];
-        aws_lc_rs::rand::fill(&mut key).ok()?;
+        let key = random::<32>().ok()?;
         Some(Self {
             hmac_key: hmac::Key::new(hmac::HMAC_SHA256, &key),
             entries: Mutex::default(),

@@ -1,8 +1,9 @@
-//! Parses and percent-encodes request paths and query strings. Performs no I/O.
+//! Parses request paths and query strings. Performs no I/O.
 
 use std::borrow::Cow;
 
 use argosy_model::path::{PathError, VirtualPath};
+use argosy_util::percent;
 
 /// The reason why a request target is invalid.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -62,39 +63,7 @@ impl Target {
 
 /// Percent-decodes a string (RFC 3986, section 2.1). `+` is left unchanged.
 pub fn decode(encoded: &str) -> Result<Cow<'_, [u8]>, UriError> {
-    if !encoded.contains('%') {
-        return Ok(Cow::Borrowed(encoded.as_bytes()));
-    }
-    let mut bytes = Vec::with_capacity(encoded.len());
-    let mut rest = encoded.bytes();
-    while let Some(byte) = rest.next() {
-        if byte != b'%' {
-            bytes.push(byte);
-            continue;
-        }
-        let mut digit = || rest.next().and_then(|digit| char::from(digit).to_digit(16));
-        let (Some(high), Some(low)) = (digit(), digit()) else {
-            return Err(UriError::InvalidEncoding);
-        };
-        bytes.push(u8::try_from(high << 4 | low).unwrap_or_default());
-    }
-    Ok(Cow::Owned(bytes))
-}
-
-/// Percent-encodes a path for use in a URL. Only unreserved characters and `/` are left unchanged.
-pub fn encode(path: &[u8]) -> String {
-    const HEX: &[u8; 16] = b"0123456789ABCDEF";
-    let mut text = String::with_capacity(path.len());
-    for byte in path {
-        if byte.is_ascii_alphanumeric() || b"-._~/".contains(byte) {
-            text.push(char::from(*byte));
-        } else {
-            text.push('%');
-            text.push(char::from(HEX[usize::from(byte >> 4)]));
-            text.push(char::from(HEX[usize::from(byte & 15)]));
-        }
-    }
-    text
+    percent::decode_strict(encoded).ok_or(UriError::InvalidEncoding)
 }
 
 /// The parameters of a query string, in order. `+` is decoded as a space.
@@ -185,8 +154,8 @@ mod tests {
     #[test]
     fn encoding_round_trips() {
         let all: Vec<u8> = (0..=255).filter(|byte| *byte != 0 && *byte != b'/').collect();
-        assert_eq!(decode(&encode(&all)).unwrap(), all);
-        assert_eq!(encode(b"/a b/\xff"), "/a%20b/%FF");
+        assert_eq!(decode(&percent::encode_path(&all)).unwrap(), all);
+        assert_eq!(percent::encode_path(b"/a b/\xff"), "/a%20b/%FF");
     }
 
     #[test]

@@ -15,6 +15,10 @@ use argosy_net::sealed::{self, SealError};
 use argosy_net::tls::SharedSecret;
 use argosy_service::locks::LockError;
 use argosy_session::{CloseReason, Credential, Principal, WebSessionId};
+use argosy_util::crypto::random;
+use argosy_util::http::find_cookie;
+use argosy_util::percent::encode_path;
+use argosy_util::span;
 use futures_util::FutureExt;
 use http::request::Parts;
 use http::{HeaderMap, Method, header};
@@ -24,7 +28,6 @@ use super::auth::{self, LoginError, RequestAuthError};
 use super::connection::Connection;
 use super::response::{self, Response};
 use super::session_cache::{CacheKey, SessionGuard};
-use super::uri::encode;
 
 /// Header in which the scripts of a page send the percent-encoded name of the account that the page was rendered for.
 const ACCOUNT_HEADER: &str = "argosy-account";
@@ -67,8 +70,7 @@ impl WebSession {
     /// Creates a web session that starts now. Returns `None` if the principal used a credential that browsers do not
     /// support, or if the random number generator fails.
     pub fn new(connection: &Connection, principal: &Principal) -> Option<Self> {
-        let mut id = [0; 16];
-        aws_lc_rs::rand::fill(&mut id).ok()?;
+        let id = random::<16>().ok()?;
         // Changing the second factor issues a new cookie, which must not outlast what the provider has confirmed.
         let now = connection.service.node.clock.now();
         let issued = principal
@@ -197,12 +199,7 @@ fn cookie_name(connection: &Connection) -> &'static str {
 
 /// Returns the value of the session cookie.
 fn cookie<'a>(connection: &Connection, headers: &'a HeaderMap) -> Option<&'a str> {
-    let name = cookie_name(connection);
-    let lines = headers.get_all(header::COOKIE).iter();
-    let mut pairs = lines
-        .filter_map(|line| line.to_str().ok())
-        .flat_map(|line| line.split(';'));
-    pairs.find_map(|pair| pair.trim().strip_prefix(name)?.strip_prefix('='))
+    find_cookie(headers, cookie_name(connection))
 }
 
 /// Returns `true` if the request has a session cookie and no `Authorization` header.
@@ -355,7 +352,7 @@ pub async fn authenticate_cookie(
 ) -> Result<(WebSession, Arc<SessionGuard>), RequestAuthError> {
     let (web, sealed) = open_cookie(connection, headers)?;
     let is_other = |page_account: &http::HeaderValue| {
-        page_account.as_bytes() != encode(web.account.as_str().as_bytes()).as_bytes()
+        page_account.as_bytes() != encode_path(web.account.as_str().as_bytes()).as_bytes()
     };
     if headers.get(ACCOUNT_HEADER).is_some_and(is_other) {
         return Err(RequestAuthError::OtherAccount(web.account));
@@ -406,6 +403,7 @@ fn cached_session(
         return Err(RequestAuthError::SessionExpired);
     }
     connection.set_authenticated(guard.session());
+    span::record_session(&guard.session().id);
     Ok(Some(guard))
 }
 

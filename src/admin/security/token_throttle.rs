@@ -10,6 +10,8 @@ use std::time::Duration;
 
 use argosy_model::clock::UnixMillis;
 use argosy_net::LogLimiter;
+use argosy_util::address::client_network;
+use argosy_util::backoff;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
@@ -53,7 +55,7 @@ impl TokenThrottle {
     fn record_failure(&self, address: IpAddr, now: UnixMillis) -> Duration {
         let mut failures = self.by_address.lock();
         let is_recent = |last_failure: UnixMillis| now.0.saturating_sub(last_failure.0) < limits::FAILURE_WINDOW_MILLIS;
-        let address = network_of(address);
+        let address = client_network(address).addr();
         if failures.len() >= limits::MAX_THROTTLED_ADDRESSES && !failures.contains_key(&address) {
             failures.retain(|_, (_, last_failure)| is_recent(*last_failure));
             if failures.len() >= limits::MAX_THROTTLED_ADDRESSES {
@@ -70,21 +72,8 @@ impl TokenThrottle {
         *last_failure = now;
         match count.checked_sub(limits::UNDELAYED_FAILURES) {
             None | Some(0) => Duration::ZERO,
-            Some(excess) => limits::INITIAL_FAILURE_DELAY
-                .saturating_mul(1 << (excess - 1).min(16))
-                .min(limits::MAX_FAILURE_DELAY),
+            Some(excess) => backoff::delay(limits::INITIAL_FAILURE_DELAY, limits::MAX_FAILURE_DELAY, excess),
         }
-    }
-}
-
-/// Maps an IPv6 address to its /64 network, because a single host usually controls a whole /64.
-fn network_of(address: IpAddr) -> IpAddr {
-    match address.to_canonical() {
-        IpAddr::V6(address) => {
-            let [a, b, c, d, ..] = address.segments();
-            std::net::Ipv6Addr::new(a, b, c, d, 0, 0, 0, 0).into()
-        }
-        address => address,
     }
 }
 

@@ -7,10 +7,11 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use argosy_events::{JournalId, JournalStore, Record};
+use argosy_util::task::blocking;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::filter::{self, Filter, FilterError};
-use super::{SearchError, blocking, concerns, limits};
+use super::{IndexError, SearchError, concerns, limits};
 use crate::{CompletenessSource, MissingEvents};
 
 /// The last event that a [`Follower`] has read from each journal. Written as event IDs separated by commas, and valid on
@@ -84,6 +85,8 @@ impl Follower {
             })
         })
         .await
+        .map_err(IndexError::from)
+        .flatten()
         .map_err(SearchError::Index)
     }
 
@@ -106,7 +109,7 @@ impl Follower {
             changes.mark_unchanged();
             let (store, filter, mut cursor) = (self.store.clone(), self.filter.clone(), self.cursor.clone());
             let read = blocking(move || Ok((read_batch(&store, &filter, &mut cursor)?, cursor)));
-            let (events, cursor) = read.await?;
+            let (events, cursor) = read.await.map_err(IndexError::from).flatten()?;
             let is_idle = cursor == self.cursor;
             self.cursor = cursor;
             if !events.is_empty() {

@@ -19,6 +19,7 @@ use std::time::Instant;
 
 use argosy_events::metrics::{Counter, Metrics};
 use argosy_events::{JournalExtent, JournalStore};
+use argosy_util::task::blocking;
 use parking_lot::Mutex;
 use rusqlite::{Connection, OpenFlags};
 use tokio::sync::{Notify, Semaphore, oneshot, watch};
@@ -144,9 +145,9 @@ impl AuditIndex {
                 database::delete(&index.path)?;
                 index.needs_rebuild.store(false, Ordering::SeqCst);
                 index.rebuilds.add(1);
-                Ok(())
+                Ok::<_, IndexError>(())
             })
-            .await?;
+            .await??;
         }
         let index = self.clone();
         blocking(move || {
@@ -160,7 +161,7 @@ impl AuditIndex {
             index.positions.send_replace(Some(writer.positions()?));
             result
         })
-        .await
+        .await?
     }
 
     fn note_failure(&self, error: &IndexError) {
@@ -209,6 +210,7 @@ impl AuditIndex {
             }
             return Err(SearchError::TimedOut);
         };
+        let result = result.map_err(IndexError::from).flatten();
         let page = result.inspect_err(|error| self.note_failure(error))?;
         Ok(Page { missing, ..page })
     }
@@ -260,12 +262,4 @@ fn lag(journal: &JournalExtent, positions: Option<&Positions>) -> u64 {
         .head
         .sequence
         .saturating_sub(indexed.max(journal.first.saturating_sub(1)))
-}
-
-/// Runs `work` on a thread that may block.
-async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, IndexError> + Send + 'static,
-) -> Result<T, IndexError> {
-    let result = tokio::task::spawn_blocking(work).await;
-    result.unwrap_or_else(|error| Err(std::io::Error::other(error).into()))
 }

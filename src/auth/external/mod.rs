@@ -18,6 +18,7 @@ use argosy_model::identity::NoAccount;
 use argosy_model::ids::Name;
 use argosy_model::x509::ClientCertificate;
 use argosy_session::{Credential, Principal};
+use argosy_util::task::spawn;
 use futures_util::future::BoxFuture;
 use russh::keys::PublicKey;
 use tokio::time::{Instant, sleep_until};
@@ -240,7 +241,7 @@ impl Authenticator {
         let delay = self.delay(&name, client_ip);
         // Run in a separate task, so that the attempt is counted even if the client disconnects.
         let this = self.clone();
-        let task = tokio::spawn(async move {
+        let task = spawn(async move {
             let (_slot, throttle) = (slot, &this.inner.throttle);
             let asked = this.ask_unless_locked_out(&chain, &attempt, has_session).await;
             // The provider may have revealed the user's canonical name.

@@ -2,10 +2,12 @@
 //!
 //! The protocol servers close connections after too many attempts, and `throttle` shares the counts between nodes.
 
-use std::net::{IpAddr, Ipv6Addr};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use argosy_model::catalog::Settings;
+use argosy_util::address::client_network;
+use argosy_util::backoff;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
@@ -34,11 +36,11 @@ pub(crate) enum FailureKey {
 
 impl FailureKey {
     pub(crate) fn address(client_ip: IpAddr) -> Self {
-        Self::Address(normalize_address(client_ip))
+        Self::Address(client_network(client_ip).addr())
     }
 
     pub(crate) fn unreported(client_ip: IpAddr) -> Self {
-        Self::Unreported(normalize_address(client_ip))
+        Self::Unreported(client_network(client_ip).addr())
     }
 
     pub(crate) fn account(username: &str) -> Self {
@@ -50,7 +52,7 @@ impl FailureKey {
     }
 
     pub(crate) fn account_and_address(username: &str, client_ip: IpAddr) -> Self {
-        Self::AccountAndAddress(truncate_username(username), normalize_address(client_ip))
+        Self::AccountAndAddress(truncate_username(username), client_network(client_ip).addr())
     }
 }
 
@@ -201,28 +203,6 @@ pub(crate) fn truncate_username(username: &str) -> String {
     username.chars().take(MAX_USERNAME_CHARS).collect()
 }
 
-/// Returns the address under which failures are counted: the /64 of a native IPv6 address, otherwise the address
-/// itself.
-pub(super) fn normalize_address(client_ip: IpAddr) -> IpAddr {
-    match client_ip.to_canonical() {
-        IpAddr::V6(address) if !is_nat64(address) => {
-            let [a, b, c, d, ..] = address.segments();
-            IpAddr::V6(Ipv6Addr::new(a, b, c, d, 0, 0, 0, 0))
-        }
-        address => address,
-    }
-}
-
-/// Returns `true` if `address` is an IPv4 address translated by NAT64 (RFC 6052, RFC 8215).
-///
-/// All clients of a translator share one IPv6 network, so they are counted individually, like IPv4 clients.
-pub(crate) fn is_nat64(address: Ipv6Addr) -> bool {
-    matches!(
-        address.segments(),
-        [0x64, 0xff9b, 0, 0, 0, 0, ..] | [0x64, 0xff9b, 1, ..]
-    )
-}
-
 fn is_within_window(count: Counter, settings: &Settings, now: Instant) -> bool {
     now.duration_since(count.last_failure) < settings.failure_window.0
 }
@@ -233,9 +213,7 @@ fn backoff_delay(count: Counter, settings: &Settings, now: Instant) -> Duration 
         return Duration::ZERO;
     }
     let failures = count.failures.saturating_add(count.remote);
-    let doublings = failures.saturating_sub(1).min(31);
-    let delay = settings.login_delay.0.saturating_mul(1 << doublings);
-    delay.min(settings.max_login_delay.0)
+    backoff::delay(settings.login_delay.0, settings.max_login_delay.0, failures)
 }
 
 #[cfg(test)]

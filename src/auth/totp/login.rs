@@ -11,6 +11,7 @@ use argosy_model::identity::ExternalIdentity;
 use argosy_model::ids::Name;
 use argosy_model::path::fold_case;
 use argosy_session::Principal;
+use argosy_util::task::spawn;
 use zeroize::Zeroizing;
 
 use super::{RecoveryCodes, TotpError, TotpSecret, TotpUser, split_suffix};
@@ -256,7 +257,7 @@ impl Authenticator {
         }
         // Run in a separate task, so that the attempt is counted even if the client disconnects.
         let (this, user) = (self.clone(), TotpUser::of(&principal));
-        let task = tokio::spawn(async move {
+        let task = spawn(async move {
             let (_slot, throttle) = (slot, &this.inner.throttle);
             let result = this.second_factors()?.verify(&user, &code, peer).await;
             match result {

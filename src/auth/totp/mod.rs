@@ -20,6 +20,7 @@ use argosy_model::catalog::{
 };
 use argosy_model::clock::Clock;
 use argosy_model::ids::Name;
+use argosy_util::task::spawn;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -344,7 +345,7 @@ impl SecondFactors {
         };
         let (store, journal) = (self.store.clone(), self.journal.clone());
         // Run in a separate task, so that the event is recorded even if the client disconnects.
-        let task = tokio::spawn(async move { store.commit(change).await.map(|()| journal.record(event)) });
+        let task = spawn(async move { store.commit(change).await.map(|()| journal.record(event)) });
         task.await.map_err(|error| TotpError::Unavailable(error.to_string()))?
     }
 

@@ -23,6 +23,7 @@ use argosy_model::catalog::tables::handler_cursors::{Creation, DeliveryOp, Posit
 use argosy_model::catalog::{EventHandler, Object, OperationalOp, View, ViewSource};
 use argosy_model::clock::Clock;
 use argosy_model::ids::Name;
+use argosy_util::task::blocking;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -226,7 +227,7 @@ impl Engine {
     async fn load(&self) -> BTreeMap<Name, Progress> {
         let path = self.deps.progress_file.clone();
         let read = move || Ok(serde_json::from_slice(&std::fs::read(path)?)?);
-        blocking(read).await.unwrap_or_default()
+        blocking(read).await.flatten().unwrap_or_default()
     }
 
     /// Writes the progress file if it would differ from `saved`. It is not synced: losing it only causes duplicates.
@@ -244,7 +245,7 @@ impl Engine {
             std::fs::write(&temporary, content?)?;
             std::fs::rename(temporary, path)
         };
-        match blocking(write).await {
+        match blocking(write).await.flatten() {
             Ok(()) => *saved = current,
             Err(error) => tracing::debug!(%error, "failed to save the progress of the event handlers"),
         }
@@ -297,7 +298,7 @@ impl Engine {
                 .reader(&journal, sequence.saturating_sub(1))
                 .read(1, limits::READ_BYTES)
         };
-        Ok(blocking(read).await?.pop().filter(|record| record.id() == id))
+        Ok(blocking(read).await.flatten()?.pop().filter(|record| record.id() == id))
     }
 }
 
@@ -341,10 +342,6 @@ fn parse_id(id: &str) -> Option<(JournalId, u64)> {
 
 fn is_set(stop: &watch::Receiver<bool>) -> bool {
     *stop.borrow() || stop.has_changed().is_err()
-}
-
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
-    tokio::task::spawn_blocking(work).await?
 }
 
 #[cfg(test)]

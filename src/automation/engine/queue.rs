@@ -6,9 +6,10 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use argosy_events::{JournalId, JournalStore, Reader, Record};
+use argosy_util::task::blocking;
 use tokio::time::Instant;
 
-use super::{blocking, limits};
+use super::limits;
 use crate::filter::Filter;
 
 /// An event that waits for delivery.
@@ -149,7 +150,7 @@ impl Queue {
                 records.retain(|record| filter.matches(record));
                 Ok((reader, records, range))
             };
-            match blocking(read).await {
+            match blocking(read).await.flatten() {
                 Ok((reader, records, Some((available, last)))) => {
                     if available > after + 1 {
                         filled.expired.push((journal.id, after + 1..=available - 1));

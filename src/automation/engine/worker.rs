@@ -11,13 +11,15 @@ use argosy_model::catalog::tables::handler_cursors::DeadLetter;
 use argosy_model::catalog::{EventHandler, Kind, Object, ObjectKey, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
+use argosy_util::backoff;
+use argosy_util::task::blocking;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
 use super::probe::{Candidates, Overtakers, account_of};
 use super::queue::{Entry, Queue};
-use super::{Engine, Failure, HandlerState, Host, blocking, is_set, limits, parse_id};
+use super::{Engine, Failure, HandlerState, Host, is_set, limits, parse_id};
 use crate::actions::{Action, BatchPolicy, DeliveryError};
 use crate::filter::Filter;
 
@@ -210,7 +212,7 @@ impl Worker {
         let (deps, created) = (&engine.deps, self.state.lock().progress.position.created.at);
         let start = UnixMillis(created.0 + (deps.system_clock.now().0 - deps.cluster_clock.now().0));
         let (store, id) = (deps.journals.clone(), journal.id.clone());
-        match blocking(move || store.sequence_before(&id, start)).await {
+        match blocking(move || store.sequence_before(&id, start)).await.flatten() {
             // A replica that is still being copied may lack more events from before the creation.
             Ok(cursor) if cursor >= journal.head.sequence && journal.id != deps.journals.local() => {
                 self.finished.insert(journal.id.clone(), journal.head.sequence);
@@ -543,10 +545,14 @@ impl Worker {
 
     /// Records a failure, and delays the next attempt.
     fn fail(&mut self, run: &mut Run, error: impl Display, retry_after: Option<Duration>) {
-        let delay = limits::FIRST_RETRY_DELAY.saturating_mul(2_u32.saturating_pow(run.failures));
-        let requested = retry_after.unwrap_or_default().min(limits::MAX_RETRY_AFTER);
-        run.next_attempt = Instant::now() + delay.min(run.handler.spec.max_retry_delay.0).max(requested);
         run.failures = run.failures.saturating_add(1);
+        let delay = backoff::delay(
+            limits::FIRST_RETRY_DELAY,
+            run.handler.spec.max_retry_delay.0,
+            run.failures,
+        );
+        let requested = retry_after.unwrap_or_default().min(limits::MAX_RETRY_AFTER);
+        run.next_attempt = Instant::now() + delay.max(requested);
         self.note_error(&error);
         let now = self.engine.deps.cluster_clock.now();
         self.state.lock().activity.report.failing_since.get_or_insert(now);

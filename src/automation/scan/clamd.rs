@@ -1,9 +1,10 @@
 //! The client for the `INSTREAM` command of clamd(8).
 
 use argosy_model::catalog::ClamdScanner;
+use argosy_net::dial;
 use futures_util::TryStreamExt;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader, BufWriter};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::UnixStream;
 
 use super::{MAX_RESPONSE_BYTES, ScanError, ScanFile, Verdict, connect, exchange, found, quote};
 
@@ -13,8 +14,7 @@ pub(super) async fn scan(spec: &ClamdScanner, file: ScanFile<'_>) -> Result<Verd
         let stream = connect(address, UnixStream::connect(address)).await?;
         return exchange(stream, |writer| send(writer, file), receive).await;
     }
-    let stream = connect(address, TcpStream::connect(address)).await?;
-    stream.set_nodelay(true)?;
+    let stream = connect(address, dial::connect(address)).await?;
     exchange(stream, |writer| send(writer, file), receive).await
 }
 

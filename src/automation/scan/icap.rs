@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use argosy_model::catalog::{IcapScanner, Kind};
 use argosy_model::path::windows;
+use argosy_net::dial;
 use argosy_net::outbound;
+use argosy_util::percent;
 use futures_util::TryStreamExt;
-use rustls::pki_types::ServerName;
 use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::io::{BufReader, BufWriter};
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use super::{MAX_RESPONSE_BYTES, ScanContext, ScanError, ScanFile, Verdict, connect, exchange, found, quote};
@@ -26,8 +26,7 @@ pub(super) async fn scan(
 ) -> Result<Verdict, ScanError> {
     let server = spec.server().map_err(DeliveryError::temporary)?;
     let head = request_head(&spec.url, server.authority, &file);
-    let stream = connect(server.authority, TcpStream::connect((server.host, server.port))).await?;
-    stream.set_nodelay(true)?;
+    let stream = connect(server.authority, dial::connect((server.host, server.port))).await?;
     if !server.is_tls {
         return exchange(stream, |writer| send(writer, head, file), receive).await;
     }
@@ -35,8 +34,7 @@ pub(super) async fn scan(
     let key = context.unseal(Kind::Scanner, name, key).await?;
     let config = outbound::client_config(&spec.tls, key.as_ref().map(|key| key.as_slice()));
     let connector = TlsConnector::from(Arc::new(config.map_err(DeliveryError::temporary)?));
-    let host = ServerName::try_from(server.host.to_owned()).map_err(io::Error::other)?;
-    let stream = connect(server.authority, connector.connect(host, stream)).await;
+    let stream = connect(server.authority, dial::start_tls(&connector, server.host, stream)).await;
     // The conversion adds advice to TLS errors.
     let stream = stream.map_err(DeliveryError::temporary)?;
     exchange(stream, |writer| send(writer, head, file), receive).await
@@ -44,11 +42,7 @@ pub(super) async fn scan(
 
 /// Returns the ICAP request up to the content, which is presented as the response to an HTTP download.
 fn request_head(url: &str, authority: &str, file: &ScanFile<'_>) -> String {
-    let escape = |byte: &u8| match byte.is_ascii_alphanumeric() || *byte == b'.' {
-        true => char::from(*byte).to_string(),
-        false => format!("%{byte:02X}"),
-    };
-    let name: String = windows::sanitize(file.name).iter().map(escape).collect();
+    let name = percent::encode_bytes(&windows::sanitize(file.name));
     let size = file.size;
     let request = format!("GET /{name} HTTP/1.1\r\nHost: argosy\r\n\r\n");
     let response =

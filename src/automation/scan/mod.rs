@@ -13,6 +13,7 @@ use argosy_events::metrics::{CounterVec, HistogramVec, Metrics, Samples};
 use argosy_model::catalog::{Kind, Object, ScanEngine, Scanner, ScriptScanner, Secret, View};
 use argosy_model::ids::Name;
 use argosy_model::units::{ByteSize, TimeSpan};
+use argosy_util::text::excerpt;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
@@ -292,8 +293,7 @@ fn found(threat: &str) -> Result<Verdict, ScanError> {
 
 /// Makes text from a scanner fit for an event or a message.
 fn quote(text: &str) -> String {
-    let printable = text.trim().chars().filter(|character| !character.is_control());
-    printable.take(MAX_QUOTED_CHARS).collect()
+    excerpt(text, MAX_QUOTED_CHARS)
 }
 
 async fn connect<S>(server: &str, connecting: impl Future<Output = io::Result<S>>) -> Result<S, ScanError> {

@@ -20,7 +20,7 @@ async fn only_exact_clamd_response_is_clean() {
     for (response, expected) in [
         ("stream: OK\0", "clean"),
         ("stream: Win.OK FOUND\0", "infected Win.OK"),
-        ("stream: a\x1b\nb FOUND\0", "infected ab"),
+        ("stream: a\x1b\nb FOUND\0", "infected a b"),
         ("stream: Heuristics.Limits.Exceeded.MaxFileSize FOUND\0", "Unsupported"),
         ("INSTREAM size limit exceeded. ERROR\0", "Unsupported"),
         ("stream: Can't allocate memory ERROR\0stream: OK\0", "Response"),

@@ -13,6 +13,8 @@ use std::time::Duration;
 use argosy_model::catalog::{Script, View};
 use argosy_model::ids::Name;
 use argosy_model::units::TimeSpan;
+use argosy_util::task::blocking;
+use argosy_util::text::is_hidden;
 use bytes::Bytes;
 use futures_util::TryStreamExt;
 use futures_util::future::try_join;
@@ -127,8 +129,7 @@ pub async fn run(
     }
     let _permit = RUNNING.acquire().await;
     let source = script.source.clone();
-    let folder = tokio::task::spawn_blocking(move || WorkingFolder::create(&source));
-    let folder = folder.await.map_err(io::Error::other)??;
+    let folder = blocking(move || WorkingFolder::create(&source)).await??;
     let stdout = invocation.output.take().map_or_else(Stdio::null, Stdio::from);
     let mut child = command(script, policy, &invocation, &folder.0)?
         .stdout(stdout)
@@ -282,7 +283,7 @@ impl<'a> OutputTail<'a> {
             }
         }
         let text = String::from_utf8_lossy(&self.bytes[self.bytes.len().saturating_sub(MAX_REPORTED_BYTES)..]);
-        let words = text.split(|character: char| character.is_control() || character.is_whitespace());
+        let words = text.split(|character: char| is_hidden(character) || character.is_whitespace());
         words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join(" ")
     }
 }

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use argosy_util::task::blocking;
 use rustix::process::Pid;
 
 /// Maximum number of processes of one run.
@@ -28,7 +29,7 @@ pub(super) async fn exceeded(group: Option<Pid>) {
     loop {
         tokio::time::sleep(COUNT_INTERVAL).await;
         let group = group.clone();
-        if tokio::task::spawn_blocking(move || count(&group))
+        if blocking(move || count(&group))
             .await
             .is_ok_and(|count| count > MAX_PROCESSES)
         {

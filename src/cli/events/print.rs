@@ -4,6 +4,7 @@ use std::fmt::Write;
 
 use argosy_events::csv;
 use argosy_events::summary::{address, details, plain, user};
+use argosy_util::text::replace_hidden;
 use serde_json::Value;
 
 use crate::error::CliError;
@@ -88,16 +89,14 @@ impl Printer {
 
 /// Serializes `value`, also escaping the characters that JSON allows and that a terminal would interpret.
 fn escape_json(value: &Value) -> String {
-    let json = value.to_string();
-    let mut text = String::with_capacity(json.len());
-    for (original, sanitized) in json.chars().zip(output::sanitize(&json).chars()) {
-        if original == sanitized {
-            text.push(original);
-        } else {
-            let _ = write!(text, "\\u{:04x}", u32::from(original));
-        }
-    }
-    text
+    replace_hidden(&value.to_string(), |hidden| {
+        let mut units = [0; 2];
+        hidden
+            .encode_utf16(&mut units)
+            .iter()
+            .map(|unit| format!("\\u{unit:04x}"))
+            .collect()
+    })
 }
 
 fn table_cells(event: &Value) -> [String; TABLE_COLUMNS.len()] {

@@ -88,7 +88,7 @@ fn notify_systemd(state: NotifyState<'_>) {
 }
 
 fn log_to_stderr(config: &NodeConfig) -> Result<(), ServeError> {
-    let filter = EnvFilter::try_new(&config.log_filter)
+    let filter = EnvFilter::try_new(format!("{},{}", config.log_filter, argosy_util::span::DIRECTIVE))
         .map_err(|error| ServeError::LogFilter(config.log_filter.clone(), error))?;
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)

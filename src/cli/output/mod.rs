@@ -6,8 +6,8 @@ mod yaml;
 
 use std::io::{IsTerminal, Write};
 
-pub use argosy_events::summary::sanitize;
 use argosy_model::clock::UnixMillis;
+pub use argosy_util::text::sanitize;
 use clap::ValueEnum;
 use serde_json::Value;
 

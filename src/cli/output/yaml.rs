@@ -3,6 +3,7 @@
 //! `serde_yaml_ng` quotes by the rules of YAML 1.2 only and cannot be configured, so a YAML 1.1 reader would turn its
 //! `off` into a boolean and its `18:00` into a number.
 
+use argosy_util::text::is_hidden;
 use serde_json::Value;
 
 /// Plain scalars that YAML 1.1 reads as a boolean or null, compared without regard to case.
@@ -53,11 +54,7 @@ fn write(value: &Value, indent: usize, out: &mut String) {
 }
 
 fn needs_escape(character: char) -> bool {
-    character.is_control()
-        || matches!(
-            character,
-            '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{feff}' | '\u{fffe}' | '\u{ffff}'
-        )
+    is_hidden(character) || matches!(character, '\u{fffe}' | '\u{ffff}')
 }
 
 fn fits_literal_block(text: &str) -> bool {
@@ -71,6 +68,7 @@ fn inline(text: &str) -> String {
         let escape = |character: char| match character {
             '\n' => "\\n".to_owned(),
             '"' | '\\' => format!("\\{character}"),
+            '\u{10000}'.. if needs_escape(character) => format!("\\U{:08x}", u32::from(character)),
             _ if needs_escape(character) => format!("\\u{:04x}", u32::from(character)),
             _ => character.to_string(),
         };

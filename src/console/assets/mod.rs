@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use aws_lc_rs::digest;
+use argosy_util::http::Assets;
 use axum::response::IntoResponse;
 use http::header;
 
@@ -11,45 +11,31 @@ use crate::error::{Error, Result};
 /// The start of the path of every asset.
 pub const PREFIX: &str = "/console/assets/";
 
-const JAVASCRIPT: &str = "text/javascript; charset=utf-8";
-
-/// File name, content type and content of each asset.
-const ASSETS: &[(&str, &str, &str)] = &[
-    ("requests.js", JAVASCRIPT, include_str!("requests.js")),
-    ("console.js", JAVASCRIPT, include_str!("console.js")),
-    ("activity.js", JAVASCRIPT, include_str!("activity.js")),
-    ("console.css", "text/css; charset=utf-8", include_str!("console.css")),
-    ("icon.svg", "image/svg+xml", include_str!("icon.svg")),
+/// Name and content of each asset.
+const FILES: &[(&str, &str)] = &[
+    ("requests.js", include_str!("requests.js")),
+    ("console.js", include_str!("console.js")),
+    ("activity.js", include_str!("activity.js")),
+    ("console.css", include_str!("console.css")),
+    ("icon.svg", include_str!("icon.svg")),
 ];
 
-static CONTENT_HASH: LazyLock<String> = LazyLock::new(|| {
-    let contents: String = ASSETS.iter().map(|(_, _, content)| *content).collect();
-    hex::encode(&digest::digest(&digest::SHA256, contents.as_bytes()).as_ref()[..8])
-});
+static ASSETS: LazyLock<Assets> = LazyLock::new(|| Assets::new(FILES));
 
 /// Returns the URL of the asset `name`.
 pub fn href(name: &str) -> String {
-    format!("{PREFIX}{}/{name}", *CONTENT_HASH)
+    format!("{PREFIX}{}/{name}", ASSETS.hash())
 }
 
 /// Serves the asset whose path after [`PREFIX`] is `HASH/NAME`.
 pub fn serve(path: &str) -> Result {
     let (hash, name) = path.split_once('/').ok_or_else(Error::not_found)?;
-    let (_, content_type, content) = ASSETS
-        .iter()
-        .find(|asset| asset.0 == name)
-        .ok_or_else(Error::not_found)?;
-    // A different hash comes from a page that a node with another version rendered.
-    let caching = if hash == *CONTENT_HASH {
-        "public, max-age=31536000, immutable"
-    } else {
-        "no-store"
-    };
-    Ok((
-        [(header::CONTENT_TYPE, *content_type), (header::CACHE_CONTROL, caching)],
-        *content,
-    )
-        .into_response())
+    let asset = ASSETS.get(hash, name).ok_or_else(Error::not_found)?;
+    let headers = [
+        (header::CONTENT_TYPE, asset.content_type),
+        (header::CACHE_CONTROL, asset.cache_control),
+    ];
+    Ok((headers, asset.content).into_response())
 }
 
 #[cfg(test)]
@@ -58,7 +44,7 @@ mod tests {
 
     #[test]
     fn assets_total_less_than_200_kib() {
-        let bytes: usize = ASSETS.iter().map(|(_, _, content)| content.len()).sum();
+        let bytes: usize = FILES.iter().map(|(_, content)| content.len()).sum();
         assert!(bytes < 200 * 1024, "{bytes} bytes");
     }
 }

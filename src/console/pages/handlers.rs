@@ -1,5 +1,7 @@
 //! The pages that show and control event handlers.
 
+use argosy_util::text::plural;
+
 use super::transfers::list_with_status;
 use crate::prelude::*;
 
@@ -83,7 +85,7 @@ async fn act(ctx: Context, Path((name, action)): Path<(String, String)>) -> Resu
                 .await?
                 .number("count");
             let outcome = if action == "retry" { "Retrying" } else { "Discarded" };
-            format!("{outcome} {count} dead letter{}", if count == 1 { "" } else { "s" })
+            format!("{outcome} {}", plural(count, "dead letter"))
         }
         _ => return Err(Error::not_found()),
     };

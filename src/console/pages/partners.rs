@@ -1,6 +1,7 @@
 //! The new-partner wizard, and the connection sheet that it ends with.
 
 use argosy_model::catalog::SETTINGS_NAME;
+use argosy_util::crypto::fill_random;
 use http::uri::Authority;
 
 use super::accounts::account_path;
@@ -183,7 +184,7 @@ pub async fn generate_password(ctx: &Context) -> Result<String> {
         .max(policy.number("min_length"))
         .max(policy.number("min_entropy") / 3);
     let mut bytes = vec![0; usize::try_from(length).map_err(Error::internal)?];
-    aws_lc_rs::rand::fill(&mut bytes).map_err(Error::internal)?;
+    fill_random(&mut bytes).map_err(Error::internal)?;
     let character = |byte: u8| char::from(PASSWORD_ALPHABET[usize::from(byte) % PASSWORD_ALPHABET.len()]);
     Ok(bytes.into_iter().map(character).collect())
 }

@@ -1,6 +1,6 @@
 //! Signing in by password, single sign-on or one-time link, and signing out.
 
-use aws_lc_rs::{digest, rand};
+use argosy_util::crypto::{random, sha256};
 
 use crate::cookie;
 use crate::prelude::*;
@@ -107,10 +107,9 @@ fn local_target(next: &str) -> &str {
 
 /// Stores a verifier in the browser. The API returns a grant that is of no use without it.
 async fn begin_sign_on(ctx: Context, Path(provider): Path<String>) -> Result {
-    let mut verifier = [0; 32];
-    rand::fill(&mut verifier).map_err(Error::internal)?;
+    let verifier = random::<32>().map_err(Error::internal)?;
     let verifier = hex::encode(verifier);
-    let challenge = hex::encode(digest::digest(&digest::SHA256, verifier.as_bytes()));
+    let challenge = hex::encode(sha256(verifier.as_bytes()));
     let location = url(
         "/api/v1/login/sso",
         &[("provider", &provider), ("challenge", &challenge)],

@@ -7,13 +7,12 @@ use std::sync::Arc;
 use std::{fmt, io};
 
 use argosy_model::catalog::{LdapServer, LdapTransport};
+use argosy_net::dial::{self, Stream};
+use argosy_util::text::excerpt;
 use bytes::BytesMut;
 use ldap3::asn1::{ASNTag, write};
 use rustls::ClientConfig;
-use rustls::pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use zeroize::Zeroizing;
 
 /// Maximum size of all responses to one request.
@@ -174,9 +173,6 @@ impl Entry {
     }
 }
 
-pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
-
 /// A connection to one server.
 pub(super) struct Connection {
     stream: Box<dyn Stream>,
@@ -199,9 +195,8 @@ impl Connection {
 
     /// Connects to `server`. Never continues without TLS if the server should have it.
     pub async fn open(server: &LdapServer, tls: &Arc<ClientConfig>) -> Result<Self, LdapError> {
-        let socket = TcpStream::connect((server.host.as_str(), server.port)).await;
+        let socket = dial::connect((server.host.as_str(), server.port)).await;
         let socket = socket.map_err(LdapError::Connect)?;
-        socket.set_nodelay(true)?;
         let mut plain = Self::new(socket);
         match server.transport {
             LdapTransport::Plain => return Ok(plain),
@@ -217,9 +212,7 @@ impl Connection {
                 }
             }
         }
-        let name = ServerName::try_from(server.host.clone());
-        let name = name.map_err(|error| LdapError::Handshake(io::Error::other(error)))?;
-        let stream = TlsConnector::from(tls.clone()).connect(name, plain.stream).await;
+        let stream = dial::start_tls(&tls.clone().into(), &server.host, plain.stream).await;
         Ok(Self::new(stream.map_err(LdapError::Handshake)?))
     }
 
@@ -319,9 +312,7 @@ impl Connection {
             return Err(LdapError::Malformed);
         };
         self.is_busy = false;
-        let message = String::from_utf8_lossy(message);
-        let printable = message.chars().filter(|character| !character.is_control());
-        let message = printable.take(MAX_MESSAGE_CHARS).collect();
+        let message = excerpt(&String::from_utf8_lossy(message), MAX_MESSAGE_CHARS);
         Ok(Outcome { code, message })
     }
 }

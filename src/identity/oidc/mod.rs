@@ -13,8 +13,9 @@ use argosy_auth::provider::{
 };
 use argosy_model::catalog::OidcProvider;
 use argosy_net::outbound::{PooledClient, RequestLimits, plain_config};
+use argosy_util::crypto::{random, sha256};
+use argosy_util::percent;
 use aws_lc_rs::constant_time::verify_slices_are_equal;
-use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use bytes::Bytes;
@@ -97,7 +98,7 @@ impl OidcClient {
                 .map(String::as_str)
                 .filter(|scope| *scope != "openid"),
         );
-        let challenge = URL_SAFE_NO_PAD.encode(digest(&SHA256, pending.code_verifier.as_bytes()));
+        let challenge = URL_SAFE_NO_PAD.encode(sha256(pending.code_verifier.as_bytes()));
         let parameters = [
             ("response_type", "code"),
             ("client_id", &self.spec.client_id),
@@ -162,13 +163,14 @@ impl OidcClient {
             }
             Some(secret) => {
                 // Both parts are encoded first (RFC 6749, section 2.3.1).
-                let credentials = STANDARD.encode(format!("{}:{}", percent_encode(client_id), percent_encode(secret)));
+                let credentials =
+                    STANDARD.encode(format!("{}:{}", percent::encode(client_id), percent::encode(secret)));
                 request = request.header(header::AUTHORIZATION, format!("Basic {credentials}"));
             }
         }
         let fields = form
             .iter()
-            .map(|(name, value)| format!("{name}={}", percent_encode(value)));
+            .map(|(name, value)| format!("{name}={}", percent::encode(value)));
         let body = fields.collect::<Vec<_>>().join("&");
         let response = self.send(request, body).await?;
         if response.status().is_client_error()
@@ -292,18 +294,9 @@ fn quote(text: &str) -> String {
     format!("{:?}", text.trim().chars().take(MAX_QUOTED_CHARS).collect::<String>())
 }
 
-fn percent_encode(text: &str) -> String {
-    let encode = |byte: u8| match byte.is_ascii_alphanumeric() || b"-._".contains(&byte) {
-        true => char::from(byte).to_string(),
-        false => format!("%{byte:02X}"),
-    };
-    text.bytes().map(encode).collect()
-}
-
 /// Returns 256 random bits as 43 URL-safe characters.
 fn random_text() -> Result<String, ProviderError> {
-    let mut bytes = [0; 32];
-    aws_lc_rs::rand::fill(&mut bytes).map_err(|_| ProviderError::unavailable("the random number generator failed"))?;
+    let bytes = random::<32>().map_err(ProviderError::unavailable)?;
     Ok(URL_SAFE_NO_PAD.encode(bytes))
 }
 

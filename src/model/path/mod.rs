@@ -212,24 +212,6 @@ impl fmt::Debug for VirtualPath {
     }
 }
 
-/// Reverses percent-encoding. A `%` without two hexadecimal digits stands for itself.
-pub fn percent_decode(mut text: &[u8]) -> Vec<u8> {
-    let mut decoded = Vec::with_capacity(text.len());
-    while let [first, rest @ ..] = text {
-        let mut byte = [*first];
-        text = rest;
-        if *first == b'%'
-            && let Some((digits, rest)) = rest.split_at_checked(2)
-            && digits.iter().all(u8::is_ascii_hexdigit)
-            && hex::decode_to_slice(digits, &mut byte).is_ok()
-        {
-            text = rest;
-        }
-        decoded.extend(byte);
-    }
-    decoded
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

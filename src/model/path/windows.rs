@@ -2,7 +2,9 @@
 //!
 //! Characters that Windows merely rejects, such as `?`, are not covered. Neither are case and short (8.3) names.
 
-use super::{MAX_COMPONENT_BYTES, percent_decode};
+use argosy_util::percent;
+
+use super::MAX_COMPONENT_BYTES;
 
 /// Returns why Windows would take the path component `name` for something else, as a clause that follows "the name".
 pub fn ambiguity(name: &[u8]) -> Option<&'static str> {
@@ -77,7 +79,7 @@ fn needs_encoding(name: &[u8]) -> bool {
     if ambiguity(name).is_some() {
         return !matches!(name, b"." | b"..");
     }
-    let decoded = percent_decode(name);
+    let decoded = percent::decode(name);
     decoded != name && encode(&decoded).eq_ignore_ascii_case(name) && needs_encoding(&decoded)
 }
 
@@ -85,7 +87,7 @@ fn encode(name: &[u8]) -> Vec<u8> {
     let (end, mut encoded) = (trim_end(name).len(), Vec::new());
     for (index, byte) in name.iter().enumerate() {
         if matches!(byte, b'\\' | b':' | b'%') || index >= end || (index == 0 && is_device(name)) {
-            encoded.extend(format!("%{byte:02X}").bytes());
+            encoded.extend(percent::escape_byte(*byte).bytes());
         } else {
             encoded.push(*byte);
         }

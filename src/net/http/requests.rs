@@ -12,10 +12,12 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use argosy_util::span;
 use bytes::Bytes;
 use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header};
 use hyper::body::{Body, Frame, SizeHint};
 use parking_lot::Mutex;
+use tracing::{Instrument, Span};
 
 use crate::Permit;
 use crate::limits::{MAX_HEADER_FIELDS, MAX_SHARED_REQUESTS, RESERVED_REQUESTS, TRAILER_SLOTS};
@@ -164,9 +166,11 @@ impl RequestLimiter {
             let body = ResponseBody {
                 body: (!is_head).then_some(body),
                 slot: is_http2.then_some(slot),
+                span: Span::current(),
             };
             Ok(Response::from_parts(head, body))
         }
+        .instrument(span::request())
     }
 
     fn reserve(self: Arc<Self>, with_trailers: bool) -> Option<RequestSlot> {
@@ -220,7 +224,11 @@ impl RequestLimiter {
 
 /// Builds a response without a body, because a body would stay in memory for as long as the client does not read it.
 fn rejection<B>(status: StatusCode) -> Response<ResponseBody<B>> {
-    let mut response = Response::new(ResponseBody { body: None, slot: None });
+    let mut response = Response::new(ResponseBody {
+        body: None,
+        slot: None,
+        span: Span::none(),
+    });
     *response.status_mut() = status;
     if status == StatusCode::SERVICE_UNAVAILABLE {
         let delay = HeaderValue::from_static("1");
@@ -250,6 +258,8 @@ impl Drop for RequestSlot {
 pub struct ResponseBody<B> {
     body: Option<B>,
     slot: Option<Arc<RequestSlot>>,
+    /// The span of the request, which hyper has left by the time it reads the body.
+    span: Span,
 }
 
 /// A chunk of a response. hyper drops the body once the last chunk is queued, but the chunk waits for flow control.
@@ -269,10 +279,13 @@ impl<B: Body<Data = Bytes> + Unpin> Body for ResponseBody<B> {
     type Error = B::Error;
 
     fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
-        let Some(body) = &mut self.body else {
+        let Self {
+            body: Some(body), span, ..
+        } = &mut *self
+        else {
             return Poll::Ready(None);
         };
-        let frame = ready!(Pin::new(body).poll_frame(context));
+        let frame = ready!(span.in_scope(|| Pin::new(body).poll_frame(context)));
         let attach_slot = |data| match self.slot.clone() {
             Some(slot) => Bytes::from_owner(Chunk { data, _slot: slot }),
             None => data,

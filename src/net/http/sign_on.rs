@@ -5,6 +5,7 @@
 //! browser would not send a `SameSite=Strict` session cookie.
 
 use argosy_model::clock::UnixMillis;
+use argosy_util::http::find_cookie;
 use http::{HeaderMap, header};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -48,12 +49,7 @@ impl SignOnCookie<'_> {
 
     /// Returns the state in a request's cookie, unless it is missing, forged or expired.
     pub fn get<T: DeserializeOwned>(&self, headers: &HeaderMap, now: UnixMillis) -> Option<T> {
-        let name = self.full_name();
-        let lines = headers.get_all(header::COOKIE).iter();
-        let mut pairs = lines
-            .filter_map(|line| line.to_str().ok())
-            .flat_map(|line| line.split(';'));
-        let value = pairs.find_map(|pair| pair.trim().strip_prefix(&name)?.strip_prefix('='))?;
+        let value = find_cookie(headers, &self.full_name())?;
         let (expires_at, state): (i64, T) = sealed::open(self.secret, &self.purpose, value)?;
         (now.0 < expires_at).then_some(state)
     }

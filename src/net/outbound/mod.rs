@@ -1,17 +1,18 @@
 //! The HTTP client for all outbound requests, with timeouts, size limits, CA trust, proxies and an SSRF policy.
 //!
-//! Proxies are taken from the node's environment: `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`.
+//! HTTP and SOCKS5 proxies are taken from the node's environment: `HTTPS_PROXY`, `HTTP_PROXY` and `NO_PROXY`.
 
 mod pooled;
 mod ssrf_guard;
 
-use std::error::Error;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::Duration;
 
 use argosy_model::catalog::{ClientTls, FieldError};
 use argosy_model::x509::Certificate;
+use argosy_util::error::root_cause;
+use argosy_util::percent;
 use bytes::{Bytes, BytesMut};
 use http::{Method, StatusCode, header};
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
@@ -63,15 +64,6 @@ pub enum RequestError {
     ClientCertificate(#[from] TlsIdentityError),
     #[error("cannot create the HTTP client: {}", root_cause(.0))]
     Client(#[source] reqwest::Error),
-}
-
-/// Returns the innermost error, because reqwest's own message omits the cause.
-fn root_cause(error: &reqwest::Error) -> &dyn Error {
-    let mut cause: &dyn Error = error;
-    while let Some(source) = cause.source() {
-        cause = source;
-    }
-    cause
 }
 
 /// Which servers a client accepts over TLS.
@@ -203,10 +195,13 @@ fn proxy_for(proxies: &Matcher, url: &Url) -> Option<Intercept> {
 }
 
 fn to_proxy(intercept: &Intercept) -> reqwest::Result<Proxy> {
-    let proxy = Proxy::all(intercept.uri().to_string())?;
-    Ok(match intercept.basic_auth() {
-        Some(credentials) => proxy.custom_http_auth(credentials.clone()),
-        None => proxy,
+    // Like an HTTP proxy, a SOCKS proxy resolves the name.
+    let proxy = Proxy::all(intercept.uri().to_string().replacen("socks5://", "socks5h://", 1))?;
+    Ok(match (intercept.basic_auth(), intercept.raw_auth()) {
+        (Some(credentials), _) => proxy.custom_http_auth(credentials.clone()),
+        // reqwest puts these into the proxy's URL without encoding a `%`.
+        (_, Some((user, password))) => proxy.basic_auth(&percent::encode(user), &percent::encode(password)),
+        (None, None) => proxy,
     })
 }
 

@@ -297,6 +297,46 @@ async fn pooled_client_leaves_a_name_to_the_proxy_only_if_private_addresses_are_
 }
 
 #[tokio::test]
+async fn socks_proxy_serves_requests_under_the_same_policy() {
+    let (listener, proxy) = listen("socks5").await;
+    let proxy = proxy.replace("://", "://al:p%2541@");
+    let accept = async |request: &[u8], response: &str| {
+        let (mut stream, _) = listener.accept().await.unwrap();
+        let [_, methods] = stream.read_u16().await.unwrap().to_be_bytes();
+        stream.read_exact(&mut vec![0; methods.into()]).await.unwrap();
+        for (reply, expected) in [(b"\x05\x02", &b"\x01\x02al\x04p%41"[..]), (b"\x01\x00", request)] {
+            stream.write_all(reply).await.unwrap();
+            let mut received = vec![0; expected.len()];
+            stream.read_exact(&mut received).await.unwrap();
+            assert_eq!(received, expected);
+        }
+        stream.write_all(b"\x05\x00\x00\x01addrpp").await.unwrap();
+        let response = format!("HTTP/1.1 {response}\r\nConnection: close\r\n\r\n");
+        respond(stream, &[("/", response.into_bytes())]).await;
+    };
+    // This name is not valid in DNS, so its lookup fails without a query.
+    let (url, request) = ("http://erp..invalid/", b"\x05\x01\x00\x03\x0cerp..invalid\x00\x50");
+    let (strict, lenient) = (pooled(false, Some(&proxy)), pooled(true, Some(&proxy)));
+    tokio::join!(accept(request, "200 OK"), async {
+        assert_eq!(lenient.send(get(url)).await.unwrap().status(), 200)
+    });
+    for (client, url) in [
+        (&strict, url),
+        (&strict, "http://10.0.0.1/"),
+        (&lenient, "http://169.254.169.254/"),
+    ] {
+        let error = client.send(get(url)).await.unwrap_err();
+        assert!(matches!(error, RequestError::Resolve { .. }), "{url}: {error}");
+    }
+    let mut client = client(&ServerTrust::Unverified);
+    client.proxies = Matcher::builder().all(proxy).build();
+    tokio::join!(accept(request, "302 Found\r\nLocation: http://127.0.0.1:1/"), async {
+        let error = client.download(url).await.unwrap_err();
+        assert!(error.to_string().contains("non-public address 127.0.0.1"), "{error}");
+    });
+}
+
+#[tokio::test]
 async fn pooled_client_replaces_stale_connections() {
     let (listener, url) = listen("http").await;
     // Each connection answers one request, and is reset when the next arrives.

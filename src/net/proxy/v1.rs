@@ -2,6 +2,8 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use argosy_util::text::parse_decimal;
+
 use super::{ParseStatus, ProxyError, ProxyHeader, V1_SIGNATURE, canonical};
 use crate::limits::MAX_PROXY_V1_BYTES;
 
@@ -56,7 +58,6 @@ fn parse_address(family: &str, field: &str) -> Result<IpAddr, ProxyError> {
 
 /// Parses a port. The specification allows only digits, without leading zeros.
 fn parse_port(field: &str) -> Result<u16, ProxyError> {
-    let well_formed = field.bytes().all(|byte| byte.is_ascii_digit()) && (field == "0" || !field.starts_with('0'));
-    let number = well_formed.then(|| field.parse().ok()).flatten();
+    let number = parse_decimal(field.as_bytes()).filter(|_| field == "0" || !field.starts_with('0'));
     number.ok_or(ProxyError::Malformed("port is not a number from 0 to 65535"))
 }

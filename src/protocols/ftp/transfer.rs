@@ -10,6 +10,8 @@ use std::time::Duration;
 
 use argosy_model::path::VirtualPath;
 use argosy_session::Session;
+use argosy_util::crypto::random;
+use argosy_util::task::spawn;
 use argosy_vfs::{BufferPool, Chunk, OpenFile, OpenOptions, VfsError};
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -316,8 +318,7 @@ async fn store_unique(
 }
 
 fn with_random_suffix(path: &VirtualPath) -> Option<VirtualPath> {
-    let mut random = [0; 8];
-    aws_lc_rs::rand::fill(&mut random).ok()?;
+    let random = random::<8>().ok()?;
     let name = format!(".{:016x}", u64::from_le_bytes(random));
     let name = [path.file_name().unwrap_or(b"upload"), name.as_bytes()].concat();
     path.parent().unwrap_or_else(VirtualPath::root).join(&name).ok()
@@ -380,7 +381,7 @@ async fn linger(mut stream: DataStream, linger_slots: &Arc<Semaphore>) {
         return;
     }
     let permit = linger_slots.clone().acquire_owned().await;
-    tokio::spawn(async move {
+    spawn(async move {
         let _permit = permit;
         let mut discarded = [0; 64];
         let wait_for_eof = async {

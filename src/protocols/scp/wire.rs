@@ -3,6 +3,7 @@
 use std::fmt;
 
 use argosy_model::clock::UnixMillis;
+use argosy_util::text::parse_decimal;
 
 use super::limits::{MAX_LINE_BYTES, MAX_TIMESTAMP_SECS};
 
@@ -120,7 +121,7 @@ fn parse_entry(rest: &[u8]) -> Result<(u32, u64, Vec<u8>), RecordError> {
         .iter()
         .position(|byte| *byte == b' ')
         .ok_or(RecordError::InvalidSize)?;
-    let size = parse_decimal(&rest[..end]).filter(|size| i64::try_from(*size).is_ok());
+    let size = parse_decimal::<u64>(&rest[..end]).filter(|size| i64::try_from(*size).is_ok());
     let size = size.ok_or(RecordError::InvalidSize)?;
     let name = &rest[end + 1..];
     let is_single_component = !matches!(name, b"" | b"." | b"..") && !name.iter().any(|byte| matches!(byte, b'/' | 0));
@@ -131,20 +132,12 @@ fn parse_entry(rest: &[u8]) -> Result<(u32, u64, Vec<u8>), RecordError> {
     Ok((mode & MODE_MASK, size, name.to_vec()))
 }
 
-/// Parses a decimal number. Signs and whitespace are not allowed.
-fn parse_decimal(text: &[u8]) -> Option<u64> {
-    if text.is_empty() || !text.iter().all(u8::is_ascii_digit) {
-        return None;
-    }
-    std::str::from_utf8(text).ok()?.parse().ok()
-}
-
 /// Parses `MODIFIED MICROSECONDS ACCESSED MICROSECONDS`.
 fn parse_times(rest: &[u8]) -> Option<Times> {
     let mut numbers = [0; 4];
     let mut parts = rest.split(|byte| *byte == b' ');
     for slot in &mut numbers {
-        *slot = parse_decimal(parts.next()?)?;
+        *slot = parse_decimal::<u64>(parts.next()?)?;
     }
     let [modified, modified_micros, accessed, accessed_micros] = numbers;
     if parts.next().is_some() {

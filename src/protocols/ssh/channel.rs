@@ -8,6 +8,7 @@ use std::sync::atomic::AtomicBool;
 
 use argosy_service::ServiceContext;
 use argosy_session::Session;
+use argosy_util::task::spawn;
 use futures_util::FutureExt;
 use russh::Channel;
 use russh::server::Msg;
@@ -97,7 +98,7 @@ impl Subsystem {
             flow,
             is_last,
         };
-        let worker = tokio::spawn(exec::run(program, scp::ScpContext { vfs, session }, channel));
+        let worker = spawn(exec::run(program, scp::ScpContext { vfs, session }, channel));
         Self::Program { input, worker }
     }
 
@@ -126,7 +127,7 @@ impl Subsystem {
             publish_on_logout,
         });
         let worker_inbox = inbox.clone();
-        let worker = tokio::spawn(async move {
+        let worker = spawn(async move {
             let outcome = AssertUnwindSafe(serving).catch_unwind().await.unwrap_or_else(|_| {
                 tracing::error!(session = %session.id, "SFTP channel task panicked; other channels are not affected");
                 SftpExit::ProtocolError("internal server error".to_owned())

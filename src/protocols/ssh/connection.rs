@@ -9,6 +9,7 @@ use std::time::Duration;
 use argosy_auth::reason::{Reason, ReasonCode};
 use argosy_net::{AcceptedConnection, BUSY_MESSAGE, ConnectionState, is_untrusted_proxy_header};
 use argosy_session::{CloseReason, RegisteredSession};
+use argosy_util::task::spawn;
 use russh::Disconnect;
 use russh::server::Handle;
 use tokio::sync::{mpsc, watch};
@@ -89,11 +90,11 @@ pub(super) async fn serve(service: Arc<SshService>, prepared: Arc<PreparedConfig
     } = accepted;
     let socket = Socket::new(stream, control.clone(), flow.clone());
     let started = tokio::select! {
-        started = timeout_at(login_deadline, russh::server::run_stream(prepared.config.clone(), socket, handler)) => started,
+        started = timeout_at(login_deadline, russh::server::start_stream(prepared.config.clone(), socket, handler)) => started,
         _ = drain.started() => return record_rejection(&service, &state, peer, Reason::new(ReasonCode::Shutdown, "the service is shutting down")),
     };
-    let mut running = match started {
-        Ok(Ok(running)) => running,
+    let (handle, mut running) = match started {
+        Ok(Ok((handle, session))) => (handle, spawn(session)),
         // The listener has already reported this connection.
         Ok(Err(russh::Error::IO(error))) if is_untrusted_proxy_header(&error) => return,
         failed => {
@@ -105,7 +106,6 @@ pub(super) async fn serve(service: Arc<SshService>, prepared: Arc<PreparedConfig
             return;
         }
     };
-    let handle = running.handle();
     let mut supervisor = Supervisor {
         control: control.clone(),
         flow,
@@ -122,15 +122,15 @@ pub(super) async fn serve(service: Arc<SshService>, prepared: Arc<PreparedConfig
         result = &mut running => Termination {
             disconnect: None,
             reason: match result {
-                Ok(()) => {
+                Ok(Ok(())) => {
                     sent_disconnect.send_replace(true);
                     Reason::new(ReasonCode::Success, "the client closed the connection")
                 }
-                Err(russh::Error::Join(_)) => {
+                Err(_) => {
                     tracing::error!(%peer, "SSH connection task panicked; other connections are not affected");
                     Reason::new(ReasonCode::Internal, "internal server error")
                 }
-                Err(error) => {
+                Ok(Err(error)) => {
                     let code = match error {
                         russh::Error::IO(_) | russh::Error::HUP | russh::Error::Disconnect | russh::Error::KeepaliveTimeout => {
                             ReasonCode::ConnectionLost

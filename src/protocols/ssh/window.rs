@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use argosy_util::task::spawn;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -70,7 +71,7 @@ impl Shrinker {
     fn start(flow: Arc<FlowControl>, interval: Duration) -> Self {
         let needed = Arc::new(AtomicU64::new(0));
         let recent = needed.clone();
-        let task = tokio::spawn(async move {
+        let task = spawn(async move {
             loop {
                 tokio::time::sleep(interval).await;
                 flow.shrink_window(recent.swap(0, Ordering::Relaxed));

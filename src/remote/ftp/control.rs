@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use argosy_net::dial::Stream;
 use futures_util::FutureExt;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use zeroize::Zeroizing;
 
 use crate::client::{RemoteError, printable};
-use crate::connect::{Stream, within};
+use crate::connect::within;
 
 /// Maximum size of one line of a reply or a listing.
 const MAX_LINE_BYTES: u64 = 8 * 1024;

@@ -17,6 +17,7 @@ use std::time::Duration;
 
 use argosy_model::catalog::ClientTls;
 use argosy_model::clock::UnixMillis;
+use argosy_net::dial::Dialer;
 use async_trait::async_trait;
 use bytes::Bytes;
 use rustls::client::{ClientSessionMemoryCache, Resumption};
@@ -32,7 +33,7 @@ use crate::client::{
     Client, Connector, Listing, Observer, Reader, RemoteAttributes, RemoteEntry, RemoteError, Step, WriteMode, Writer,
     printable,
 };
-use crate::connect::{Dialer, within};
+use crate::connect::{start_tls, within};
 
 /// Limit of the wait for what normally has already arrived on the other connection of a transfer.
 const GRACE_PERIOD: Duration = Duration::from_secs(2);
@@ -108,7 +109,9 @@ impl FtpConnector {
     async fn open(&self, observer: &Observer, replacement: Option<&Arc<ClientConfig>>) -> Result<Session, RemoteError> {
         let cache = Arc::new(ClientSessionMemoryCache::new(MAX_TLS_SESSIONS));
         let Self { dialer, host, .. } = self;
-        let socket = dialer.connect(host, self.port, observer).await?;
+        let socket = dialer
+            .connect(host, self.port, &|step| observer(Step::Dial(step)))
+            .await?;
         // The name may have several addresses.
         let data_host = match dialer.proxy {
             Some(_) => host.clone(),
@@ -132,9 +135,7 @@ impl FtpConnector {
             if !is_implicit {
                 require_protection(&mut control, "AUTH", "TLS", 234).await?;
             }
-            let stream = dialer
-                .start_tls(control.into_stream()?, config.clone(), host, observer)
-                .await?;
+            let stream = start_tls(dialer, control.into_stream()?, config.clone(), host, observer).await?;
             control = Control::new(Box::new(stream), dialer.timeout);
         }
         if is_implicit {

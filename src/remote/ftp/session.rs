@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::windows;
+use argosy_net::dial::{Dialer, Stream};
 use argosy_storage::FileType;
 use bytes::Bytes;
 use rustls::ClientConfig;
@@ -14,7 +15,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, BufReader};
 use super::control::{Connection, Control, check_argument};
 use super::parse;
 use crate::client::{RemoteAttributes, RemoteEntry, RemoteError};
-use crate::connect::{Dialer, Stream, unobserved, within};
+use crate::connect::{start_tls, unobserved, within};
 
 /// Limit of the search for a name in listings, as a multiple of the timeout.
 const SEARCH_TIMEOUTS: u32 = 10;
@@ -226,7 +227,7 @@ impl Session {
             self.set_type(true).await?;
         }
         let port = self.passive_port().await?;
-        let socket = self.dialer.connect(&self.data_host, port, &unobserved()).await?;
+        let socket = self.dialer.connect(&self.data_host, port, &drop).await?;
         // A normal close would tell the server that an abandoned upload is complete.
         socket.set_zero_linger()?;
         // Some servers keep the offset of a failed transfer for the next one.
@@ -246,7 +247,7 @@ impl Session {
         self.control.require(verb, argument, &[125, 150]).await?;
         let stream: Box<dyn Stream> = match self.tls.clone() {
             None => Box::new(socket),
-            Some((config, name)) => match self.dialer.start_tls(socket, config, &name, &unobserved()).await {
+            Some((config, name)) => match start_tls(&self.dialer, socket, config, &name, &unobserved()).await {
                 Ok(stream) => Box::new(stream),
                 Err(error @ RemoteError::Untrusted(_)) => return Err(error),
                 Err(error) => return Err(self.interrupted(error).await),

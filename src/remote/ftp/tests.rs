@@ -1,6 +1,8 @@
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, symlink};
 
+use argosy_model::catalog::ProxyProtocol;
+use argosy_net::dial::Proxy;
 use argosy_storage::FileType;
 use proptest::prelude::*;
 use rustls::RootCertStore;
@@ -9,7 +11,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::net::TcpListener;
 
 use super::*;
-use crate::connect::{Proxy, ProxyProtocol, unobserved};
+use crate::connect::unobserved;
 use crate::testing::ftp::{FtpServer, Program, client_config, connector};
 
 macro_rules! assert_fails {

@@ -1,6 +1,7 @@
 //! Conversion between paths and URLs.
 
-use argosy_model::path::{percent_decode, windows};
+use argosy_model::path::windows;
+use argosy_util::percent;
 use reqwest::Url;
 
 use crate::client::RemoteError;
@@ -19,13 +20,7 @@ pub(super) fn url_of(base: &Url, path: &[u8], is_folder: bool) -> Result<Url, Re
             return Err(RemoteError::InvalidName("a path must not contain `..`".into()));
         }
         encoded.push('/');
-        for &byte in name {
-            if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-                encoded.push(byte.into());
-            } else {
-                encoded.push_str(&format!("%{byte:02X}"));
-            }
-        }
+        encoded += &percent::encode_bytes(name);
     }
     if is_folder || encoded.len() == base_length {
         encoded.push('/');
@@ -48,9 +43,9 @@ pub(super) fn names_below(folder: &Url, href: &str) -> Option<Vec<Vec<u8>>> {
         }
         _ => href.to_owned(),
     };
-    let mut names = split(path.as_bytes()).map(percent_decode);
+    let mut names = split(path.as_bytes()).map(|name| percent::decode(name).into_owned());
     if path.starts_with('/') {
-        for expected in split(folder.path().as_bytes()).map(percent_decode) {
+        for expected in split(folder.path().as_bytes()).map(percent::decode) {
             // A server that ignores case answers with the stored spelling.
             names.next().filter(|name| name.eq_ignore_ascii_case(&expected))?;
         }

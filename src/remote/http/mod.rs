@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
 use argosy_model::clock::UnixMillis;
+use argosy_net::dial::Dialer;
 use argosy_storage::FileType;
 use async_trait::async_trait;
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -27,7 +28,7 @@ use self::transfer::{Download, Upload};
 use crate::client::{
     Client, Connector, Listing, Observer, Reader, RemoteAttributes, RemoteError, Step, WriteMode, Writer,
 };
-use crate::connect::{Dialer, within};
+use crate::connect::within;
 
 const FOLDER: RemoteAttributes = RemoteAttributes {
     file_type: FileType::Folder,

@@ -4,8 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use argosy_net::dial::Stream;
 use argosy_net::limits::MAX_REDIRECTS;
 use argosy_net::outbound::check_url;
+use argosy_util::error::root_cause;
 use bytes::Bytes;
 use http::header::{ACCEPT_ENCODING, AUTHORIZATION, HOST, LOCATION, USER_AGENT};
 use http::{HeaderMap, HeaderName, Method, StatusCode};
@@ -22,8 +24,8 @@ use rustls::sign::CertifiedKey;
 use tokio::task::AbortHandle;
 
 use super::{HttpConnector, location};
-use crate::client::{Observer, RemoteError, printable};
-use crate::connect::{Stream, unobserved, within};
+use crate::client::{Observer, RemoteError, Step, printable};
+use crate::connect::{start_tls, unobserved, within};
 
 /// Maximum size of an unwanted response body that is read in order to keep the connection.
 const MAX_DISCARDED_BYTES: usize = 64 * 1024;
@@ -119,7 +121,7 @@ impl Session {
         let HttpConnector { base, dialer, tls, .. } = &self.connector;
         let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
         let port = url.port_or_known_default().unwrap_or_default();
-        let tcp = dialer.connect(host, port, observer).await?;
+        let tcp = dialer.connect(host, port, &|step| observer(Step::Dial(step))).await?;
         if url.host() != base.host() && dialer.proxy.is_none() {
             check_public(&format!("https://{}", tcp.peer_addr()?))?;
         }
@@ -130,7 +132,7 @@ impl Session {
                 anonymous.client_auth_cert_resolver = Arc::new(NoClientCertificate);
                 anonymous.resumption = Resumption::disabled();
             }
-            Box::new(dialer.start_tls(tcp, tls, host, observer).await?)
+            Box::new(start_tls(dialer, tcp, tls, host, observer).await?)
         } else {
             Box::new(tcp)
         };
@@ -256,10 +258,7 @@ fn check_public(url: &str) -> Result<(), RemoteError> {
 }
 
 fn transport_error(error: hyper::Error) -> RemoteError {
-    let mut cause: &dyn std::error::Error = &error;
-    while let Some(source) = cause.source() {
-        cause = source;
-    }
+    let cause = root_cause(&error);
     let message = printable(cause.to_string().as_bytes());
     let tls = cause
         .downcast_ref::<std::io::Error>()

@@ -5,6 +5,7 @@ use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::time::Duration;
 
+use argosy_net::dial::Stream;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rustls::RootCertStore;
@@ -19,7 +20,7 @@ use crate::client::RemoteError::{
     Denied, Exists, Failed, Full, InvalidName, LoginRefused, NotFound, Protocol, Settings, Unreachable, Unsupported,
     Untrusted,
 };
-use crate::connect::{Stream, unobserved};
+use crate::connect::unobserved;
 use crate::testing::http::{DavProgram, DavServer};
 
 const TIMEOUT: Duration = Duration::from_secs(60);

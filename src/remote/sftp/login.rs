@@ -139,7 +139,9 @@ impl SftpConnector {
             let dial_observer = if first_key.is_some() { &quiet } else { observer };
             let stream = self
                 .dialer
-                .connect(&self.spec.host, self.spec.port(), dial_observer)
+                .connect(&self.spec.host, self.spec.port(), &|step| {
+                    dial_observer(Step::Dial(step))
+                })
                 .await?;
             let socket = Socket(stream.as_fd().try_clone_to_owned()?.into());
             let presented = Arc::new(Mutex::new(None));

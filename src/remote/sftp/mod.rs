@@ -13,7 +13,9 @@ use std::sync::Arc;
 
 use argosy_model::catalog::SftpStorage;
 use argosy_model::clock::UnixMillis;
+use argosy_net::dial::Dialer;
 use argosy_storage::FileType;
+use argosy_util::crypto::random;
 use async_trait::async_trait;
 use parking_lot::Mutex;
 use russh::keys::{Algorithm, PrivateKey};
@@ -26,7 +28,7 @@ use self::wire::{Request, attribute, kind, open};
 use crate::client::{
     Client, Connector, Listing, Observer, Reader, RemoteAttributes, RemoteError, Step, WriteMode, Writer,
 };
-use crate::connect::{Dialer, within};
+use crate::connect::within;
 
 const LIMITS: &[u8] = b"limits@openssh.com";
 const POSIX_RENAME: &[u8] = b"posix-rename@openssh.com";
@@ -162,8 +164,7 @@ impl SftpClient {
                 return Err(RemoteError::Exists);
             }
         }
-        let mut random = [0; 8];
-        aws_lc_rs::rand::fill(&mut random).map_err(|_| RemoteError::Exists)?;
+        let random = random::<8>().map_err(|_| RemoteError::Exists)?;
         let folder = &to[..to.iter().rposition(|byte| *byte == b'/').map_or(0, |slash| slash + 1)];
         let old = [folder, b".argosy-replaced-", hex::encode(random).as_bytes()].concat();
         self.plain_rename(to, &old).await?;

@@ -8,10 +8,10 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use argosy_net::dial::Dialer;
 use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion};
 
-use crate::connect::Dialer;
 use crate::ftp::{FtpConnector, FtpSecurity};
 
 const TIMEOUT: Duration = Duration::from_secs(60);

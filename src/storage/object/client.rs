@@ -3,12 +3,13 @@
 //! Contents go through object_store. Metadata, listings and copies are our own signed requests, because object_store
 //! cannot name a folder marker, fails a whole listing over one unusual key, and has no conditional copy or delete.
 
-use std::error::Error;
 use std::sync::Arc;
 use std::time::Instant;
 
 use argosy_model::clock::UnixMillis;
-use aws_lc_rs::digest;
+use argosy_util::crypto::short_hash;
+use argosy_util::error::root_cause;
+use argosy_util::percent;
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_LENGTH};
 use http::{HeaderMap, Method, StatusCode};
@@ -55,14 +56,10 @@ impl From<object_store::Error> for ObjectError {
         match error {
             NotFound { .. } => Self::NotFound,
             AlreadyExists { .. } | Precondition { .. } => Self::Precondition,
-            PermissionDenied { .. } | Unauthenticated { .. } => Self::Denied(root_cause(&error)),
-            _ => Self::Request(root_cause(&error)),
+            PermissionDenied { .. } | Unauthenticated { .. } => Self::Denied(root_cause(&error).to_string()),
+            _ => Self::Request(root_cause(&error).to_string()),
         }
     }
-}
-
-fn root_cause(error: &dyn Error) -> String {
-    error.source().map_or_else(|| error.to_string(), root_cause)
 }
 
 /// The service, with what is needed to sign a request for it.
@@ -122,8 +119,7 @@ impl ObjectVersion {
 
     /// Returns a number that differs between versions.
     pub fn version_tag(&self) -> u64 {
-        let hash = digest::digest(&digest::SHA256, self.etag.as_bytes());
-        u64::from_be_bytes(hash.as_ref().first_chunk().copied().unwrap_or_default())
+        short_hash(self.etag.as_bytes())
     }
 }
 
@@ -166,7 +162,7 @@ impl RawRequest {
         let slash = if key.is_empty() { "" } else { "/" };
         Self {
             method,
-            target: format!("{slash}{}", wire::encode_key(key)),
+            target: format!("{slash}{}", percent::encode_path(key.as_bytes())),
             headers: Vec::new(),
             body: Bytes::new(),
             retries: MAX_RETRIES,
@@ -176,7 +172,7 @@ impl RawRequest {
 
     pub fn query(mut self, name: &str, value: &str) -> Self {
         let separator = if self.target.contains('?') { '&' } else { '?' };
-        self.target += &format!("{separator}{name}={}", wire::encode(value));
+        self.target += &format!("{separator}{name}={}", percent::encode_bytes(value.as_bytes()));
         self
     }
 
@@ -328,7 +324,7 @@ impl Client {
                 }
                 Err(error) => {
                     let is_temporary = !matches!(error.kind(), HttpErrorKind::Decode | HttpErrorKind::Unknown);
-                    (ObjectError::Request(root_cause(&error)), is_temporary)
+                    (ObjectError::Request(root_cause(&error).to_string()), is_temporary)
                 }
             };
             if error == ObjectError::Precondition && request.accepts_own_conflict && retries < request.retries {

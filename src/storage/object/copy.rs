@@ -2,12 +2,12 @@
 
 use std::time::Instant;
 
+use argosy_util::percent;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::Method;
 
 use super::client::{Client, ObjectError, ObjectVersion, Provider, RawRequest};
 use super::limits::{CONCURRENT_PART_COPIES, COPY_PART_BYTES, COPY_POLL_INTERVAL, COPY_TIMEOUT, MAX_PARTS};
-use super::wire;
 
 /// The headers that a copy in parts must set itself, besides user metadata.
 const CONTENT_HEADERS: [&str; 5] = [
@@ -81,7 +81,7 @@ impl Client {
             Provider::Gcs { .. } => ("x-goog-copy-source", "x-goog-copy-source-if-match", &self.bucket),
             Provider::Azure { .. } => ("x-ms-copy-source", "x-ms-source-if-match", &self.transport.url),
         };
-        let path = format!("{bucket}/{}", wire::encode_key(&source.key));
+        let path = format!("{bucket}/{}", percent::encode_path(source.key.as_bytes()));
         request.header(location, &path).header(condition, &source.etag)
     }
 

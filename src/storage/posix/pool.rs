@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use argosy_model::catalog::{Object, Storage};
+use argosy_util::task::in_current_span;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use tokio::sync::{Semaphore, oneshot};
 
@@ -228,7 +229,7 @@ impl Pool {
         job: J,
     ) -> impl Future<Output = Result<T, StorageError>> + Send + 'static + use<T, J> {
         let (job, result) = with_result_channel(job);
-        let job: Job = Box::new(job);
+        let job: Job = in_current_span(job);
         let mut state = self.shared.lock();
         if state.active_locking_jobs < MAX_LOCKING_THREADS {
             state.active_locking_jobs += 1;
@@ -243,7 +244,7 @@ impl Pool {
     /// Queues `job` without waiting for it. The caller must limit the number of such jobs.
     pub(super) fn submit(&self, job: impl FnOnce() + Send + 'static) {
         let mut state = self.shared.lock();
-        state.jobs.push_back(Box::new(job));
+        state.jobs.push_back(in_current_span(job));
         Shared::wake_one(&self.shared, state);
     }
 }

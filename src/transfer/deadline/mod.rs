@@ -16,10 +16,11 @@ use argosy_events::{DeadlineProgress, Event};
 use argosy_model::catalog::{CronSchedule, Transfer, TransferDeadline};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
+use argosy_util::crypto::short_hash;
 use serde::{Deserialize, Serialize};
 
 use crate::schedule::{ScheduleContext, StateError};
-use crate::select::{Selector, SourceFile, short_hash};
+use crate::select::{Selector, SourceFile};
 
 /// The key of the names of the deadlines. Without it, one that is removed and added again would continue its old state.
 const NAMES_KEY: &str = "deadlines";

@@ -15,8 +15,9 @@ use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_storage::names::random_bits;
+use argosy_util::crypto::sha256;
 use argosy_vfs::{Endpoint, FileVersion, VfsError};
-use aws_lc_rs::{digest, hmac};
+use aws_lc_rs::hmac;
 use parking_lot::Mutex;
 
 pub use self::destination::{Destination, Handle};
@@ -118,7 +119,7 @@ impl EndpointContext {
 }
 
 fn short_digest(text: &str) -> String {
-    hex::encode(&digest::digest(&digest::SHA256, text.as_bytes()).as_ref()[..6])
+    hex::encode(&sha256(text.as_bytes())[..6])
 }
 
 /// Returns the form in which the delivery protocol stores a version.

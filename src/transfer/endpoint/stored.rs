@@ -13,6 +13,7 @@ use argosy_delivery::{Fault, FaultKind};
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
 use argosy_storage::Attributes;
+use argosy_util::task::blocking;
 use argosy_vfs::{Endpoint, FileType, FileVersion, VfsError};
 use futures_util::TryStreamExt;
 use parking_lot::Mutex;
@@ -20,7 +21,7 @@ use tempfile::NamedTempFile;
 use tokio::time::Instant;
 
 use super::{EndpointContext, OrFault, fault};
-use crate::copy::{Content, blocking, has_content, spool_fault};
+use crate::copy::{Content, has_content, spool_fault};
 
 /// Maximum number of only copies that a run holds on the node's disk.
 const MAX_SPOOLED_FILES: usize = 512;
@@ -233,7 +234,7 @@ impl StoredFile {
             std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&owned)?;
             NamedTempFile::with_prefix_in("partial-", owned).and_then(|file| Ok((file.reopen()?, file)))
         };
-        let (handle, file) = blocking(create).await.map_err(failed)?;
+        let (handle, file) = blocking(create).await.flatten().map_err(failed)?;
         let content = match content.spool_to(handle, folder).await {
             Ok(content) => content,
             Err(fault) => {
@@ -314,7 +315,7 @@ pub fn copy_name(id: &str, source: &VirtualPath) -> String {
 /// Removes a file from the node's disk. Returns its path if it remains.
 async fn remove_copy(path: PathBuf) -> Option<PathBuf> {
     let owned = path.clone();
-    let error = blocking(move || std::fs::remove_file(owned)).await.err()?;
+    let error = blocking(move || std::fs::remove_file(owned)).await.flatten().err()?;
     tracing::warn!(%error, path = %path.display(), "failed to remove the copy of a file");
     Some(path)
 }
@@ -358,7 +359,7 @@ impl EndpointContext {
             file.persist(&path)?.sync_all()?;
             std::fs::File::open(folder)?.sync_all().map(|()| path)
         };
-        let result = blocking(persist).await;
+        let result = blocking(persist).await.flatten();
         result
             .inspect_err(|error| tracing::warn!(%error, %source, "failed to save a download"))
             .ok()

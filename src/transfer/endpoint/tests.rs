@@ -236,7 +236,7 @@ async fn check_publication(fixture: &mut Fixture, when_collected: Probe) {
     for (target, size) in [("/out/empty", 0), ("/out/new/folder/a", 3), ("/out/large", 5 * MIB + 1)] {
         let data = pattern(size);
         let handle = fixture.prepare(target, &data).await;
-        assert_eq!(handle.sha256, Some(hex::encode(digest::digest(&digest::SHA256, &data))));
+        assert_eq!(handle.sha256, Some(hex::encode(sha256(&data))));
         assert_eq!(fixture.get(target).await, None);
         fixture.fail_over();
         let handle: Handle = serde_json::from_value(json!(handle)).unwrap();

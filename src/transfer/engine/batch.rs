@@ -18,6 +18,7 @@ use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_storage::names::random_bits;
+use argosy_util::crypto::short_hash;
 use argosy_vfs::FileVersion;
 use futures_util::future::join_all;
 use serde::de::IgnoredAny;
@@ -30,7 +31,7 @@ use super::queue::Work;
 use super::{ARRIVAL_BATCH, TransferRun};
 use crate::endpoint::encode_version;
 use crate::schedule::{JobState, StateError};
-use crate::select::{Scan, SourceFile, short_hash};
+use crate::select::{Scan, SourceFile};
 
 /// The key of the open batch.
 const HEADER_KEY: &str = "batch";

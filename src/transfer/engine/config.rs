@@ -8,6 +8,7 @@ use argosy_model::catalog::{NameTemplate, OverwriteRule, Pattern, SETTINGS_NAME,
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
+use argosy_util::crypto::short_hash;
 use argosy_vfs::Endpoint;
 use tokio::sync::Semaphore;
 
@@ -15,7 +16,7 @@ use super::TransferRun;
 use crate::deadline::Deadlines;
 use crate::endpoint::{Disposal, MAX_NAME_ATTEMPTS, numbered};
 use crate::schedule::{ScheduleContext, StateError};
-use crate::select::{NameContext, NameError, Namer, Selector, SelectorContext, SourceFile, resolve_name, short_hash};
+use crate::select::{NameContext, NameError, Namer, Selector, SelectorContext, SourceFile, resolve_name};
 
 /// A destination with its templates compiled.
 pub(super) struct Route {

@@ -7,7 +7,6 @@ use argosy_admin::transfers::{
     ActiveFile, DeadlineReport, FileAction, FilePage, FileState, MAX_ACTIVE_FILES, MAX_FILES, PlannedFile,
     RecordedFile, TransferCommand, TransferError, TransferPlan, TransferReply, TransferReport,
 };
-use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -204,7 +203,7 @@ impl TransferRun {
                 path: row.file.path,
                 size: decode_version(&row.record.version).map_or(0, |version| version.size),
                 attempts: row.record.attempts,
-                retry_at: delay.map(|delay| UnixMillis(self.node.clock.now().0 + delay.as_millis() as i64)),
+                retry_at: delay.map(|delay| self.node.clock.now() + delay),
                 error: row.record.error,
             });
         }

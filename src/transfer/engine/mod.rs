@@ -29,6 +29,7 @@ use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_storage::names::random_bits;
+use argosy_util::backoff;
 use argosy_vfs::{Endpoint, Vfs};
 use async_trait::async_trait;
 use futures_util::future::join_all;
@@ -631,14 +632,8 @@ impl TransferRun {
     }
 }
 
-/// Returns a delay that doubles with each failure, less up to a quarter so that files do not stay in step.
-fn back_off(first: Duration, max: Duration, failures: u32) -> Duration {
-    let delay = first.saturating_mul(1 << failures.saturating_sub(1).min(24)).min(max);
-    delay.mul_f64(1.0 - f64::from(random_bits().unwrap_or(0)) / f64::from(u32::MAX) / 4.0)
-}
-
 fn outage_delay(retry: &TransferRetry, failures: u32) -> Duration {
-    back_off(
+    backoff::jittered(
         retry.delay.0.min(MIN_OUTAGE_DELAY),
         retry.max_delay.0.min(MAX_OUTAGE_DELAY),
         failures,

@@ -10,6 +10,7 @@ use argosy_model::catalog::{AfterDelivery, InDoubtRule, MarkerContent, NameTempl
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
 use argosy_storage::PrefixHash;
+use argosy_util::crypto::short_hash;
 use bytes::Bytes;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 
@@ -19,7 +20,7 @@ use super::ledger::Published;
 use super::queue::Dependency;
 use crate::copy;
 use crate::endpoint::{Destination, Handle, OrFault};
-use crate::select::{NameContext, SourceFile, short_hash};
+use crate::select::{NameContext, SourceFile};
 use crate::steps::{StepError, StepOutputs};
 
 /// The bytes of a record that the paths of its handles may take. A record that is too large would stop the transfer.

@@ -10,6 +10,7 @@ use argosy_events::{Event, EventOutcome, TransferredFile};
 use argosy_model::catalog::AfterDelivery;
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
+use argosy_util::backoff;
 use argosy_vfs::FileVersion;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -20,7 +21,7 @@ use super::batch::{Batch, Member};
 use super::config::Config;
 use super::ledger::{FileDetails, FileKey, FileRow};
 use super::queue::{Dependency, Work};
-use super::{TransferRun, back_off, outage_delay};
+use super::{TransferRun, outage_delay};
 use crate::endpoint::{Disposal, Handle, decode_version, encode_version, file_attributes, is_time_set};
 use crate::schedule::StateError;
 use crate::select::SourceFile;
@@ -249,7 +250,7 @@ impl<'a> Task<'a> {
                 .then(|| queue.count_unstable(self.key, &file.path, listed))
                 .flatten()
                 .map(|unstable| {
-                    let delay = back_off(retry.delay.0, retry.max_delay.0, unstable.attempts - 1);
+                    let delay = backoff::jittered(retry.delay.0, retry.max_delay.0, unstable.attempts - 1);
                     if unstable.attempts > 1 {
                         unstable.until = Instant::now() + delay;
                     }
@@ -419,10 +420,7 @@ impl Attempt<'_> {
     }
 
     fn record_retry(&self, reason: String, attempts: u32, delay: Duration) {
-        let (file, retry_at) = (
-            self.describe(None),
-            UnixMillis(self.run.node.clock.now().0 + delay.as_millis() as i64),
-        );
+        let (file, retry_at) = (self.describe(None), self.run.node.clock.now() + delay);
         (self.run.node.record)(Event::TransferRetrying {
             file,
             attempts,
@@ -501,7 +499,7 @@ impl Attempt<'_> {
                 return Ok(outage_delay(retry, outages));
             }
             Outcome::Retry { fault, attempts } => {
-                let delay = back_off(retry.delay.0, retry.max_delay.0, attempts);
+                let delay = backoff::jittered(retry.delay.0, retry.max_delay.0, attempts);
                 self.record_retry(fault.message, attempts, delay);
                 return Ok(delay);
             }

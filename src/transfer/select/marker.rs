@@ -10,11 +10,12 @@ use std::sync::Arc;
 
 use argosy_model::catalog::{NameTemplate, NameValues};
 use argosy_model::clock::UnixMillis;
+use argosy_util::crypto::short_hash;
 use argosy_vfs::FileVersion;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use super::{Scan, Selector, SourceFile, SourceKind, short_hash};
+use super::{Scan, Selector, SourceFile, SourceKind};
 
 /// Maximum number of markers that are noted in one folder. The files of the others wait for a later scan.
 const MAX_MARKERS: usize = 1 << 20;

@@ -21,8 +21,8 @@ use argosy_model::catalog::{
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::path::VirtualPath;
 use argosy_storage::{Attributes, FileType, StorageError};
+use argosy_util::crypto::short_hash;
 use argosy_vfs::{FileVersion, SystemCaller};
-use aws_lc_rs::digest;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -85,12 +85,6 @@ impl SourceFile {
     pub(crate) fn name(&self) -> &[u8] {
         self.path.file_name().unwrap_or_default()
     }
-}
-
-/// Returns a hash that is the same on every node and in every release.
-pub(crate) fn short_hash(bytes: &[u8]) -> u64 {
-    let hash = digest::digest(&digest::SHA256, bytes);
-    u64::from_be_bytes(hash.as_ref().first_chunk().copied().unwrap_or_default())
 }
 
 /// What to do about a file that has arrived through Argosy.

@@ -6,6 +6,7 @@ use argosy_model::catalog::{
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::{PathError, VirtualPath, windows};
 use argosy_storage::names::{is_reserved, join, split};
+use argosy_util::crypto::{format_uuid, random_uuid};
 
 use super::{RESERVED_PREFIX, SourceFile};
 
@@ -86,7 +87,7 @@ impl Namer<'_> {
             time: self.transfer.local_time(context.now)?,
             modified: file.version.modified,
             sequence: context.sequence,
-            uuid: &random_uuid()?,
+            uuid: &format_uuid(random_uuid().map_err(|_| NameError::Random)?),
             sender: context.sender,
         };
         Ok(NameTemplate::parse(template, self.regex)?.render(&values))
@@ -140,14 +141,4 @@ pub fn resolve_name(folder: &VirtualPath, relative: &[u8]) -> Result<VirtualPath
         return Err(NameError::Reserved);
     }
     Ok(VirtualPath::resolve(folder, relative)?)
-}
-
-/// Returns a UUID of version 4 (RFC 9562, section 5.4).
-fn random_uuid() -> Result<String, NameError> {
-    let mut bytes = [0_u8; 16];
-    aws_lc_rs::rand::fill(&mut bytes).map_err(|_| NameError::Random)?;
-    (bytes[6], bytes[8]) = (bytes[6] & 0x0f | 0x40, bytes[8] & 0x3f | 0x80);
-    Ok([0..4, 4..6, 6..8, 8..10, 10..16]
-        .map(|part| hex::encode(&bytes[part]))
-        .join("-"))
 }

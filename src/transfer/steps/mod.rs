@@ -22,6 +22,7 @@ use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_steps::TransformError;
 use argosy_steps::archive::{self, NewEntry};
+use argosy_util::task::blocking;
 use aws_lc_rs::digest;
 use bytes::Bytes;
 use futures_util::TryStreamExt;
@@ -29,7 +30,7 @@ use futures_util::stream::BoxStream;
 use tokio::sync::Semaphore;
 use zeroize::Zeroizing;
 
-use self::spool::{CHUNK_BYTES, Spool, SpoolFile, blocking};
+use self::spool::{CHUNK_BYTES, Spool, SpoolFile};
 pub(crate) use self::spool::{SPACE_CHECK_BYTES, check_space};
 use self::transform::{StoredKey, Transformation};
 

@@ -7,6 +7,7 @@ use std::os::unix::fs::{FileExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
+use argosy_util::task::blocking;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
@@ -41,11 +42,6 @@ pub(crate) fn check_space(file: impl AsFd, size: u64) -> io::Result<()> {
         return Err(io::Error::new(io::ErrorKind::StorageFull, message));
     }
     Ok(())
-}
-
-/// Runs blocking work, and reports a panic as an error.
-pub(super) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
-    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)
 }
 
 /// Creates and opens spool files for one run. They fail once that run is dropped, which ends its blocking work.

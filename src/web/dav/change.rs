@@ -5,6 +5,8 @@
 use argosy_model::catalog::{Operation, StoragePath};
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
+use argosy_util::crypto::random;
+use argosy_util::task::spawn;
 use argosy_vfs::tree::{CopyOver, EntryFailure, TreeOps};
 use argosy_vfs::{AttributeChange, Attributes, FileType, OpenFile, OpenOptions, VfsError};
 use http::{StatusCode, header};
@@ -420,7 +422,7 @@ async fn move_over(
         let (vfs, guard, locks) = (ctx.vfs.clone(), ctx.guard.clone(), ctx.node().locks.clone());
         let (source_path, destination_path, backup_path) = (from.clone(), to.clone(), backup.clone());
         let (source, location) = (source.clone(), location.cloned());
-        let replacing = tokio::spawn(async move {
+        let replacing = spawn(async move {
             let (vfs, session) = (&vfs, guard.session());
             let replaced = TreeOps { vfs, session }
                 .replace(&source_path, &destination_path, &backup_path)
@@ -446,7 +448,7 @@ async fn move_over(
         let (vfs, guard, locks) = (ctx.vfs.clone(), ctx.guard.clone(), ctx.node().locks.clone());
         let source = source.clone();
         let (cancel_guard, cancelled) = oneshot::channel();
-        let moving = tokio::spawn(async move {
+        let moving = spawn(async move {
             let (vfs, session) = (&vfs, guard.session());
             let moved = TreeOps { vfs, session }.move_over(&plan, &source, cancelled).await;
             if matches!(moved, Ok((true, _))) {
@@ -474,14 +476,8 @@ async fn move_over(
 
 /// Returns a random hidden path in the same folder as `path`, with `purpose` in its name.
 fn temp_sibling(path: &VirtualPath, purpose: &str) -> Result<VirtualPath, ErrorResponse> {
-    let mut random = [0; 8];
-    if aws_lc_rs::rand::fill(&mut random).is_err() {
-        return Err(problem(
-            StatusCode::INTERNAL_SERVER_ERROR,
-            "internal",
-            "the random number generator failed",
-        ));
-    }
+    let random =
+        random().map_err(|error| problem(StatusCode::INTERNAL_SERVER_ERROR, "internal", &error.to_string()))?;
     let name = format!(".{purpose}-{:016x}", u64::from_le_bytes(random));
     let folder = path.parent().unwrap_or_else(VirtualPath::root);
     folder
@@ -518,7 +514,7 @@ async fn copy_over(
     let (vfs, guard, locks) = (ctx.vfs.clone(), ctx.guard.clone(), ctx.node().locks.clone());
     // The sender is dropped with the request future, which cancels the copy.
     let (cancel_guard, cancelled) = oneshot::channel();
-    let copying = tokio::spawn(async move {
+    let copying = spawn(async move {
         let (vfs, session) = (&vfs, guard.session());
         let copied = TreeOps { vfs, session }.copy_over(&plan, cancelled).await;
         if copied.is_ok() {

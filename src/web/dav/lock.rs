@@ -6,6 +6,7 @@ use argosy_model::catalog::limits::MAX_LOCK_OWNER_BYTES;
 use argosy_model::catalog::{Lock, StoragePath};
 use argosy_model::clock::UnixMillis;
 use argosy_service::locks::LockError;
+use argosy_util::crypto::{format_uuid, random_uuid};
 use argosy_vfs::{OpenOptions, VfsError};
 use http::{StatusCode, header};
 use hyper::body::Incoming;
@@ -21,15 +22,7 @@ use crate::response::{self, Response};
 
 /// Formats a lock token as a UUID URN (RFC 9562).
 pub fn format_token(token: u128) -> String {
-    let hex = format!("{token:032x}");
-    format!(
-        "urn:uuid:{}-{}-{}-{}-{}",
-        &hex[..8],
-        &hex[8..12],
-        &hex[12..16],
-        &hex[16..20],
-        &hex[20..]
-    )
+    format!("urn:uuid:{}", format_uuid(token))
 }
 
 /// Parses a lock token. Returns `None` if it is not in the format that this server issues.
@@ -43,15 +36,6 @@ pub fn parse_token(text: &str) -> Option<u128> {
     format_token(token)
         .ends_with(&uuid.to_ascii_lowercase())
         .then_some(token)
-}
-
-/// Generates a random version 4 UUID.
-fn new_token() -> Option<u128> {
-    let mut random = [0; 16];
-    aws_lc_rs::rand::fill(&mut random).ok()?;
-    random[6] = random[6] & 0x0f | 0x40;
-    random[8] = random[8] & 0x3f | 0x80;
-    Some(u128::from_be_bytes(random))
 }
 
 /// Writes a lock as `DAV:activelock`. `root` is the URL of the locked resource.
@@ -174,7 +158,7 @@ pub async fn lock(ctx: &RequestContext<'_>, body: &mut Incoming) -> Result<Respo
         let detail = "a virtual folder that only contains mounts cannot be locked";
         return Err(Box::new(response::problem(StatusCode::FORBIDDEN, "denied", detail)));
     };
-    let Some(token) = new_token() else {
+    let Ok(token) = random_uuid() else {
         let detail = "the random number generator failed";
         return Err(Box::new(response::problem(
             StatusCode::INTERNAL_SERVER_ERROR,
@@ -322,7 +306,7 @@ mod tests {
     #[test]
     fn token_round_trips_and_rejects_other_formats() {
         for _ in 0..100 {
-            let token = new_token().unwrap();
+            let token = random_uuid().unwrap();
             assert_eq!(parse_token(&format_token(token)), Some(token));
         }
         for text in [

@@ -25,6 +25,7 @@ use argosy_model::path::VirtualPath;
 use argosy_service::ServiceContext;
 use argosy_service::locks::Locks;
 use argosy_session::Session;
+use argosy_util::percent::encode_path;
 use argosy_vfs::{Attributes, FileType, OpenOptions, Vfs, VfsError};
 use futures_util::FutureExt;
 use http::request::Parts;
@@ -36,7 +37,7 @@ use super::connection::Connection;
 use super::files::file_response;
 use super::response::{self, Response};
 use super::session_cache::SessionGuard;
-use super::uri::{Target, encode};
+use super::uri::Target;
 use super::{auth, status};
 
 /// Path prefix of WebDAV.
@@ -276,7 +277,7 @@ fn parse_depth(headers: &HeaderMap) -> Result<Option<Depth>, ErrorResponse> {
 /// Returns the percent-encoded WebDAV URL path of a virtual path.
 fn href(path: &VirtualPath, folder: bool) -> String {
     let suffix = if folder && !path.is_root() { "/" } else { "" };
-    format!("{PREFIX}{}{suffix}", encode(path.as_bytes()))
+    format!("{PREFIX}{}{suffix}", encode_path(path.as_bytes()))
 }
 
 /// The reason why a URL in a header does not refer to a WebDAV resource of this server.

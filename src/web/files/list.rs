@@ -5,6 +5,7 @@ use std::io;
 use std::sync::Arc;
 
 use argosy_model::path::VirtualPath;
+use argosy_util::percent;
 use argosy_vfs::{Attributes, Entry, Listing, VfsError};
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
@@ -20,7 +21,6 @@ use crate::limits::{
 };
 use crate::response::{self, Response};
 use crate::session_cache::SessionGuard;
-use crate::uri::encode;
 
 /// The media type of newline-delimited JSON.
 const NDJSON: &str = "application/x-ndjson";
@@ -154,7 +154,7 @@ impl Ord for ByName {
 fn page_response(context: &RequestContext<'_>, page: Page, limit: usize) -> Response {
     let path = href(context.path(), true);
     let last = page.entries.last().filter(|_| page.has_more);
-    let next = last.map(|last| format!("{path}?limit={limit}&after={}", encode_param(&last.name)));
+    let next = last.map(|last| format!("{path}?limit={limit}&after={}", percent::encode_bytes(&last.name)));
     let mut encoder = PageEncoder {
         prefix: "{\"entries\":[".to_owned(),
         entries: page.entries.into_iter(),
@@ -212,11 +212,6 @@ impl Iterator for PageEncoder {
         self.suffix = Some(suffix);
         Some(text.into())
     }
-}
-
-/// Percent-encodes a name for use as a query parameter value.
-fn encode_param(name: &[u8]) -> String {
-    encode(name).replace('/', "%2F")
 }
 
 fn child_json(folder: &VirtualPath, entry: &Entry) -> Option<serde_json::Value> {

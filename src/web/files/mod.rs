@@ -30,6 +30,7 @@ mod write;
 
 use std::sync::Arc;
 
+use argosy_util::percent::encode_path;
 use futures_util::FutureExt;
 use http::{Method, StatusCode};
 use hyper::body::Incoming;
@@ -46,7 +47,7 @@ use argosy_vfs::{Attributes, FileType, Vfs, VfsError};
 use super::connection::Connection;
 use super::response::{self, Response};
 use super::session_cache::SessionGuard;
-use super::uri::{Query, Target, UriError, encode};
+use super::uri::{Query, Target, UriError};
 use super::{status, web_session};
 
 /// The URL prefix of the file API.
@@ -245,5 +246,5 @@ fn entry_json(path: &VirtualPath, name: &[u8], attributes: &Attributes) -> Value
 /// Returns the API URL of `path`.
 fn href(path: &VirtualPath, is_folder: bool) -> String {
     let suffix = if is_folder && !path.is_root() { "/" } else { "" };
-    format!("{PREFIX}{TREE_PATH}{}{suffix}", encode(path.as_bytes()))
+    format!("{PREFIX}{TREE_PATH}{}{suffix}", encode_path(path.as_bytes()))
 }

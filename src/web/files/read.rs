@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use argosy_model::path::windows;
 use argosy_model::x509::hex;
+use argosy_util::crypto::random;
+use argosy_util::percent;
 use argosy_vfs::{Attributes, FileType, HashAlgorithm, HashRequest, OpenFile, VfsError};
 use bytes::Bytes;
 use futures_util::stream::{FuturesOrdered, StreamExt};
@@ -170,7 +172,7 @@ pub(super) fn content_disposition(name: &[u8]) -> String {
             _ => '_',
         })
         .collect();
-    let exact = crate::uri::encode(&name).replace('/', "%2F");
+    let exact = percent::encode_bytes(&name);
     format!("attachment; filename=\"{fallback}\"; filename*=UTF-8''{exact}")
 }
 
@@ -226,14 +228,13 @@ fn content_response(
 
 /// Builds a `multipart/byteranges` response (RFC 9110, section 14.6).
 fn multipart_response(file: Arc<OpenFile>, guard: &Arc<SessionGuard>, size: u64, ranges: &[(u64, u64)]) -> Response {
-    let mut random = [0; 16];
-    if aws_lc_rs::rand::fill(&mut random).is_err() {
+    let Ok(random) = random::<16>() else {
         return response::problem(
             StatusCode::INTERNAL_SERVER_ERROR,
             "internal",
             "failed to generate random bytes",
         );
-    }
+    };
     let boundary = format!("argosy-{}", hex(&random));
     let mut parts: Vec<Body> = Vec::new();
     let mut total = 0;

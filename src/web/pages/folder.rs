@@ -10,6 +10,8 @@ use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_session::Session;
+use argosy_util::percent::encode_path;
+use argosy_util::text::format_size;
 use argosy_vfs::{Entry, FileType, Permissions, QuotaStatus, VfsError};
 use askama::Template;
 use http::StatusCode;
@@ -21,7 +23,7 @@ use super::{message_page, redirect, require_session};
 use crate::connection::Connection;
 use crate::limits::{MAX_SORTED_ENTRIES, PAGE_ROWS};
 use crate::response::Response;
-use crate::uri::{Query, Target, encode};
+use crate::uri::{Query, Target};
 use crate::{files, status};
 
 /// The usage from which a quota is shown as a warning.
@@ -79,7 +81,7 @@ pub(super) async fn get(connection: &Connection, head: &Parts, rest: &str) -> Re
             return Ok(redirect(&format!(
                 "{}/tree{}",
                 files::PREFIX,
-                encode(target.path.as_bytes())
+                encode_path(target.path.as_bytes())
             )));
         }
         if !target.trailing_slash {
@@ -154,7 +156,7 @@ fn error_page(connection: &Connection, error: &VfsError, session: &Session) -> R
 /// Returns the URL of a folder's page.
 fn folder_url(path: &VirtualPath) -> String {
     let suffix = if path.is_root() { "" } else { "/" };
-    format!("/files{}{suffix}", encode(path.as_bytes()))
+    format!("/files{}{suffix}", encode_path(path.as_bytes()))
 }
 
 /// One page of a folder listing or of search results, with at most [`PAGE_ROWS`] rows.
@@ -265,7 +267,7 @@ impl FolderPage<'_> {
     /// Returns the link and the name of each component of the path.
     fn breadcrumbs(&self) -> impl Iterator<Item = (String, &[u8])> {
         self.path.components().scan("/files/".to_owned(), |href, component| {
-            *href += &(encode(component) + "/");
+            *href += &(encode_path(component) + "/");
             Some((href.clone(), component))
         })
     }
@@ -283,7 +285,7 @@ impl FolderPage<'_> {
         let href = format!("?sort={}&order={}", sort_param(sort), order_param(descending));
         match self.options.filter.as_bytes() {
             [] => href,
-            filter => format!("{href}&q={}", encode(filter)),
+            filter => format!("{href}&q={}", encode_path(filter)),
         }
     }
 
@@ -311,13 +313,13 @@ impl FolderPage<'_> {
     fn row<'e>(&self, entry: &'e Entry) -> Option<Row<'e>> {
         let path = VirtualPath::resolve(self.path, &entry.name).ok()?;
         let (attributes, permissions) = (&entry.attributes, &self.permissions);
-        let encoded_path = encode(path.as_bytes());
+        let encoded_path = encode_path(path.as_bytes());
         let (kind, href, size) = match attributes.file_type {
             FileType::Folder => ("folder", Some(folder_url(&path)), String::new()),
             FileType::File => {
                 let href = format!(
                     "/files{encoded_path}?account={}",
-                    encode(self.account.as_str().as_bytes())
+                    encode_path(self.account.as_str().as_bytes())
                 );
                 ("file", Some(href), format_size(attributes.size))
             }
@@ -365,7 +367,7 @@ impl FolderPage<'_> {
         };
         let next = listing.has_more.then(|| {
             let href = if listing.is_large {
-                let last = listing.rows.last().map(|entry| encode(&entry.name));
+                let last = listing.rows.last().map(|entry| encode_path(&entry.name));
                 format!("{first}&after={}", last.unwrap_or_default())
             } else {
                 format!("{first}&page={}", listing.page + 2)
@@ -398,43 +400,12 @@ fn format_count(number: impl Display) -> String {
     text
 }
 
-/// Formats a size with decimal units, such as `1.2 MB`.
-pub(super) fn format_size(bytes: u64) -> String {
-    const UNITS: [&str; 6] = ["kB", "MB", "GB", "TB", "PB", "EB"];
-    if bytes < 1000 {
-        return format!("{bytes} B");
-    }
-    let mut tenths = bytes / 100;
-    let mut unit = 0;
-    while tenths >= 10_000 && unit + 1 < UNITS.len() {
-        tenths /= 1000;
-        unit += 1;
-    }
-    if tenths < 1000 {
-        format!("{}.{} {}", tenths / 10, tenths % 10, UNITS[unit])
-    } else {
-        format!("{} {}", tenths / 10, UNITS[unit])
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn formats_sizes_and_counts() {
-        for (bytes, expected) in [
-            (0, "0 B"),
-            (999, "999 B"),
-            (1000, "1.0 kB"),
-            (1_234_567, "1.2 MB"),
-            (123_456_789, "123 MB"),
-            (999_999, "999 kB"),
-            (1 << 40, "1.0 TB"),
-            (u64::MAX, "18.4 EB"),
-        ] {
-            assert_eq!(format_size(bytes), expected);
-        }
+    fn formats_counts() {
         for (number, expected) in [(0, "0"), (1000, "1,000"), (1_234_567, "1,234,567")] {
             assert_eq!(format_count(number), expected);
         }

@@ -3,6 +3,7 @@
 //! The markup is in `templates`, where askama escapes every expression. Do not use the `safe` filter.
 
 use argosy_model::ids::Name;
+use argosy_util::text::visible;
 use askama::Template;
 use http::{StatusCode, header};
 
@@ -15,26 +16,9 @@ pub const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'
                           connect-src 'self'; form-action 'self'; frame-src 'self' blob:; base-uri 'none'; \
                           frame-ancestors 'none'";
 
-/// Returns whether a character is invisible or changes the text direction.
-fn is_hidden(character: char) -> bool {
-    character.is_control()
-        || matches!(character,
-            '\u{ad}' | '\u{61c}' | '\u{180e}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}'
-            | '\u{2060}'..='\u{206f}' | '\u{feff}' | '\u{fff9}'..='\u{fffb}' | '\u{e0000}'..='\u{e007f}')
-}
-
 /// Converts a name for display. Invalid UTF-8 is replaced, and invisible characters are shown as code points.
 pub fn display_name(name: impl AsRef<[u8]>) -> String {
-    let name = name.as_ref();
-    let mut text = String::with_capacity(name.len());
-    for character in String::from_utf8_lossy(name).chars() {
-        if is_hidden(character) {
-            text.push_str(&format!("\u{27e8}U+{:04X}\u{27e9}", u32::from(character)));
-        } else {
-            text.push(character);
-        }
-    }
-    text
+    visible(String::from_utf8_lossy(name.as_ref()))
 }
 
 /// The data that `base.html` needs. Every page has it in a field named `layout`.

@@ -6,6 +6,7 @@ use argosy_auth::SelfServiceError;
 use argosy_auth::links::{Link, LinkClient, LinkInput};
 use argosy_model::catalog::inherit;
 use argosy_model::endpoints::{self, Endpoint};
+use argosy_util::address::client_network;
 use askama::Template;
 use http::StatusCode;
 use http::request::Parts;
@@ -75,7 +76,7 @@ pub(super) async fn request_reset(connection: &Connection, head: &Parts, body: &
         Err(response) => return *response,
     };
     let (authenticator, is_requested) = (&connection.service.node.authenticator, !is_safe_method(&head.method));
-    let (name, network) = (field(&fields, "name"), argosy_net::network_of(connection.peer.ip()));
+    let (name, network) = (field(&fields, "name"), client_network(connection.peer.ip()).addr());
     if is_requested && !authenticator.request_password_reset(name.trim().to_owned(), client(connection), network) {
         let text = "Too many links were requested from your network. Try again in an hour.";
         return message_page(connection, StatusCode::TOO_MANY_REQUESTS, "Too many requests", text);

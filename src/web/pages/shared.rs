@@ -18,6 +18,7 @@ use argosy_model::catalog::tables::shares::{FileVersion, Share, ShareTarget};
 use argosy_model::clock::UnixMillis;
 use argosy_model::x509::hex;
 use argosy_session::{Principal, Session};
+use argosy_util::text::format_size;
 use argosy_vfs::{OpenFile, OpenOptions, VfsError};
 use askama::Template;
 use http::request::Parts;
@@ -25,7 +26,6 @@ use http::{HeaderName, Method, StatusCode, header};
 use hyper::body::Incoming;
 use zeroize::Zeroizing;
 
-use super::folder::format_size;
 use super::html::{Layout, display_name, render};
 use super::{field, parse_form};
 use crate::auth::{self, LoginError};

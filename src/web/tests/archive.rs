@@ -141,7 +141,7 @@ async fn archives_rows_selected_on_folder_page() {
     for row in 0..500 {
         let name = [format!("{row:03} ").into_bytes(), b"\xff".repeat(200)].concat();
         write(&fixture, &[b"in/", &*name].concat(), format!("{row}").as_bytes());
-        let path = super::super::uri::encode(&[b"/in/", &*name].concat());
+        let path = argosy_util::percent::encode_path(&[b"/in/", &*name].concat());
         form.push(format!(
             "href={}",
             format!("{TREE}{path}").replace('%', "%25").replace('/', "%2F")

@@ -47,7 +47,7 @@ async fn file_api_webdav_and_folder_page_show_quota() {
     for (text, part) in [
         (&properties, "<D:quota-available-bytes>500<"),
         (&properties, "<D:quota-used-bytes>9500<"),
-        (&page, "value=\"95\"></progress>9.5 kB of 10.0 kB used"),
+        (&page, "value=\"95\"></progress>9.2 KiB of 9.7 KiB used"),
         (&page, "value=\"25\"></progress>1 of 4 files"),
     ] {
         assert!(text.contains(part), "{part}: {text}");

@@ -6,11 +6,11 @@ use std::net::IpAddr;
 
 use argosy_model::catalog::Settings;
 use argosy_model::clock::UnixMillis;
+use argosy_util::address::is_nat64;
 use ipnet::Ipv6Net;
 use serde::{Deserialize, Serialize};
 
 use crate::limits::WIDE_PREFIXES;
-use crate::lockout::backoff::is_nat64;
 
 /// An IPv6 prefix during one fixed time window.
 ///

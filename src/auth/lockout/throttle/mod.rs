@@ -16,6 +16,7 @@ use std::time::Duration;
 use argosy_model::catalog::{Settings, View, ViewSource};
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_session::slots::LeaderError;
+use argosy_util::task::spawn;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -372,7 +373,7 @@ impl Throttle {
     /// Sends `report` to the leader. Returns `None` if no response arrives in time.
     async fn report(&self, report: FailureReport) -> Option<FailureTotals> {
         // Run in a separate task, so that the report is sent even if the client disconnects before the response.
-        let task = tokio::spawn(tokio::time::timeout(FAILURE_REPORT_TIMEOUT, self.leader.report(report)));
+        let task = spawn(tokio::time::timeout(FAILURE_REPORT_TIMEOUT, self.leader.report(report)));
         match task.await {
             Ok(Ok(Ok(totals))) => return Some(totals),
             Ok(Ok(Err(reason))) => {
@@ -449,7 +450,7 @@ impl Throttle {
         };
         // Do not wait for the result. If the report is lost, the account's owner just has fewer attempts left for a
         // while.
-        tokio::spawn(tokio::time::timeout(FAILURE_REPORT_TIMEOUT, self.leader.report(report)));
+        spawn(tokio::time::timeout(FAILURE_REPORT_TIMEOUT, self.leader.report(report)));
     }
 
     /// Records a successful login from `client_ip`. Returns `true` if it should decrement the address's failure count.

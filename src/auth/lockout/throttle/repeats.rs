@@ -5,11 +5,11 @@
 
 use std::net::IpAddr;
 
+use argosy_util::address::client_network;
 use aws_lc_rs::digest;
 use serde::{Deserialize, Serialize};
 
 use super::{AuthMethod, FailureReport, Throttle, is_allowlisted};
-use crate::lockout::backoff::normalize_address;
 
 /// A digest of the address, user name and password of an attempt, and of the account's salted hash. It is only held in
 /// memory.
@@ -38,7 +38,7 @@ impl std::fmt::Debug for AttemptId {
 impl Throttle {
     /// Returns the ID of an attempt. `hash` is the account's stored hash, or empty if there is none.
     pub(crate) fn attempt_id(&self, username: &str, hash: &str, password: &str, client_ip: IpAddr) -> AttemptId {
-        let address = normalize_address(client_ip).to_string();
+        let address = client_network(client_ip).addr().to_string();
         let id = AttemptId::new(&[address.as_str(), username, hash, password].map(str::as_bytes));
         // Guesses made while the account is banned must count again afterwards. Otherwise an attacker could make many
         // during the ban and repeat them for free.

@@ -8,6 +8,8 @@ use std::net::IpAddr;
 use argosy_model::catalog::{Ban, BanTarget, Settings, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
+use argosy_util::address::client_network;
+use argosy_util::crypto::sha256;
 use ipnet::IpNet;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -17,7 +19,7 @@ use super::ipv6_prefix::{PrefixWindow, window_seconds};
 use super::repeats::AttemptId;
 use crate::bounded_map::BoundedMap;
 use crate::limits::{MAX_FAILURE_COUNTERS, MAX_REMEMBERED_ATTEMPTS};
-use crate::lockout::backoff::{FailureKey, is_nat64};
+use crate::lockout::backoff::FailureKey;
 use crate::lockout::bans::{BanIndexCache, is_wide_prefix};
 
 /// The number of failed logins for one address, account or prefix.
@@ -320,15 +322,8 @@ impl FailureAggregator {
 fn network_over_limit(client_ip: IpAddr, totals: &FailureTotals, settings: &Settings) -> Option<(Name, IpNet, String)> {
     let is_over_limit = |total: u32, limit: u32| limit > 0 && total >= limit;
     if is_over_limit(totals.address, settings.throttle.max_failures_per_address) {
-        let FailureKey::Address(address) = FailureKey::address(client_ip) else {
-            return None;
-        };
-        let prefix_len = match address {
-            IpAddr::V4(_) => 32,
-            IpAddr::V6(address) if is_nat64(address) => 128,
-            IpAddr::V6(_) => 64,
-        };
-        let network = IpNet::new(address, prefix_len).ok()?;
+        let network = client_network(client_ip);
+        let address = network.addr();
         let name = Name::parse(&format!("auto-address-{address}")).ok()?;
         let (failures, seconds) = (totals.address, settings.failure_window.0.as_secs());
         return Some((
@@ -352,8 +347,7 @@ fn account_ban_name(account: &Name) -> Option<Name> {
     let plain = format!("auto-account-{account}");
     Name::parse(&plain)
         .or_else(|_| {
-            let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, account.as_str().as_bytes());
-            let hex = hex::encode(digest);
+            let hex = hex::encode(sha256(account.as_str().as_bytes()));
             Name::parse(&format!("auto-account-{hex}"))
         })
         .ok()

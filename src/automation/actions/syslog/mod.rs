@@ -15,11 +15,11 @@ use std::time::Duration;
 
 use argosy_events::Record;
 use argosy_model::catalog::actions::{SyslogAction, SyslogFraming, SyslogTransport};
+use argosy_net::dial;
 use argosy_net::outbound;
 use futures_util::future::BoxFuture;
-use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
-use tokio::net::{TcpStream, UdpSocket};
+use tokio::net::UdpSocket;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
 
@@ -95,13 +95,11 @@ impl Syslog {
             }
             return result;
         }
-        let mut socket = TcpStream::connect(server).await?;
-        socket.set_nodelay(true)?;
+        let mut socket = dial::connect(server).await?;
         match &self.tls {
             None => self.send_stream(&mut socket, messages).await?,
             Some(tls) => {
-                let name = ServerName::try_from(self.spec.host.clone()).map_err(io::Error::other)?;
-                let mut stream = tls.connect(name, &mut socket).await?;
+                let mut stream = dial::start_tls(tls, &self.spec.host, &mut socket).await?;
                 self.send_stream(&mut stream, messages).await?;
             }
         }

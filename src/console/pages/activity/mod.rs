@@ -3,6 +3,7 @@
 mod timeline;
 
 use argosy_events::{EVENT_NAMES, csv, summary};
+use argosy_util::text::sanitize;
 use axum::body::Body;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::header;
@@ -324,6 +325,6 @@ async fn export_page(ctx: &Context, after: &str) -> Result<(String, String)> {
     let query = [("limit", EXPORT_PAGE_SIZE), ("after", after)];
     let page = ctx.get(&url(&api_url(ctx, "/events"), &query)).await?;
     let events = page.items("events").iter().filter_map(Value::as_object);
-    let rows = events.map(|event| summary::sanitize(&csv::row(event.clone())) + "\r\n");
+    let rows = events.map(|event| sanitize(&csv::row(event.clone())) + "\r\n");
     Ok((rows.collect(), page.text("next")))
 }

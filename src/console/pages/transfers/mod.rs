@@ -2,7 +2,8 @@
 
 mod new;
 
-use crate::html::visible;
+use argosy_util::text::{plural, visible};
+
 use crate::prelude::*;
 
 /// Number of transfers or files on a page.
@@ -144,7 +145,7 @@ async fn act(ctx: Context, Path((name, action)): Path<(String, String)>) -> Resu
             .post(&path(&format!("files/{action}")), &selection)
             .await?
             .number("count");
-        format!("{count} file{}", if count == 1 { "" } else { "s" })
+        plural(count, "file")
     };
     Ok(ctx.redirect(&href(&name), &format!("{outcome} {subject}")))
 }

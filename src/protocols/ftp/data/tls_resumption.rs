@@ -8,6 +8,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use argosy_util::crypto::random;
 use parking_lot::{Mutex, MutexGuard};
 use rustls::ServerConfig;
 use rustls::crypto::aws_lc_rs::Ticketer;
@@ -22,9 +23,7 @@ pub type SessionTag = [u8; TAG_BYTES];
 
 /// Generates a tag. Returns `None` if the random number generator fails.
 pub fn generate_tag() -> Option<SessionTag> {
-    let mut tag = [0; TAG_BYTES];
-    aws_lc_rs::rand::fill(&mut tag).ok()?;
-    Some(tag)
+    random().ok()
 }
 
 /// The trusted session tags of one control connection.

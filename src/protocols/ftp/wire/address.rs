@@ -2,10 +2,12 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4};
 
+use argosy_util::text::parse_decimal;
+
 /// Parses `h1,h2,h3,h4,p1,p2`, six decimal numbers from 0 to 255.
 pub fn parse_port(text: &[u8]) -> Option<SocketAddrV4> {
     let text = std::str::from_utf8(text).ok()?;
-    let numbers = text.trim().split(',').map(parse_decimal::<u8>);
+    let numbers = text.trim().split(',').map(|part| parse_decimal::<u8>(part.as_bytes()));
     let numbers: [u8; 6] = numbers.collect::<Option<Vec<_>>>()?.try_into().ok()?;
     let [a, b, c, d, high, low] = numbers;
     Some(SocketAddrV4::new(
@@ -74,7 +76,7 @@ pub fn parse_eprt(text: &[u8]) -> Option<EprtArgument> {
     let ["", family, address, port, ""] = parts[..] else {
         return None;
     };
-    let port = parse_decimal::<u16>(port)?;
+    let port = parse_decimal::<u16>(port.as_bytes())?;
     if !family.bytes().all(|byte| byte.is_ascii_digit()) || family.is_empty() {
         return None;
     }
@@ -84,12 +86,6 @@ pub fn parse_eprt(text: &[u8]) -> Option<EprtArgument> {
         Some(AddressFamily::V6) => IpAddr::V6(address.parse::<Ipv6Addr>().ok()?),
     };
     Some(EprtArgument::Address(SocketAddr::new(address.to_canonical(), port)))
-}
-
-/// Parses an unsigned decimal number.
-fn parse_decimal<T: std::str::FromStr>(text: &str) -> Option<T> {
-    let digits = !text.is_empty() && text.len() <= 20 && text.bytes().all(|byte| byte.is_ascii_digit());
-    digits.then(|| text.parse().ok()).flatten()
 }
 
 #[cfg(test)]

@@ -198,7 +198,7 @@ fn parse_access_command(verb: &str, argument: &[u8]) -> MaybeParsed {
             "TLS-P" => AuthMechanism::TlsP,
             _ => AuthMechanism::Other,
         }),
-        "PBSZ" => match parse_decimal(argument).and_then(|size| u32::try_from(size).ok()) {
+        "PBSZ" => match parse_number(argument).and_then(|size| u32::try_from(size).ok()) {
             Some(size) => Command::Pbsz(size),
             None => return Some(Err(ParseError::InvalidArgument("PBSZ 0"))),
         },
@@ -237,11 +237,11 @@ fn parse_transfer_command(verb: &str, argument: &[u8]) -> MaybeParsed {
         "TYPE" => parse_type(argument),
         "STRU" => parse_letter_code(argument, b'F', Command::Stru, "STRU F"),
         "MODE" => parse_letter_code(argument, b'S', Command::Mode, "MODE S"),
-        "REST" => match parse_decimal(argument) {
+        "REST" => match parse_number(argument) {
             Some(offset) => Ok(Command::Rest(offset)),
             None => Err(ParseError::InvalidArgument("REST offset")),
         },
-        "ALLO" => match parse_decimal(split_at_space(argument).0) {
+        "ALLO" => match parse_number(split_at_space(argument).0) {
             Some(size) => Ok(Command::Allo(size)),
             None => Err(ParseError::InvalidArgument("ALLO size")),
         },
@@ -348,10 +348,8 @@ fn parse_type(argument: &[u8]) -> Result<Command, ParseError> {
 }
 
 /// Parses an unsigned decimal number.
-fn parse_decimal(text: &[u8]) -> Option<u64> {
-    let text = std::str::from_utf8(text.trim_ascii()).ok()?;
-    let digits = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    digits.then(|| text.parse().ok()).flatten()
+fn parse_number(text: &[u8]) -> Option<u64> {
+    argosy_util::text::parse_decimal(text.trim_ascii())
 }
 
 /// Parses `ls` options followed by a path. Unknown options are ignored, and `--` ends the options.
@@ -388,8 +386,8 @@ fn parse_xhash(hash: HashAlgorithm, argument: &[u8]) -> Result<Command, ParseErr
         [] => None,
         _ => {
             let (start, end) = split_at_space(rest);
-            let end = (!end.is_empty()).then(|| parse_decimal(end).ok_or(USAGE)).transpose()?;
-            Some((parse_decimal(start).ok_or(USAGE)?, end))
+            let end = (!end.is_empty()).then(|| parse_number(end).ok_or(USAGE)).transpose()?;
+            Some((parse_number(start).ok_or(USAGE)?, end))
         }
     };
     Ok(Command::Xhash(hash, path.to_vec(), range))

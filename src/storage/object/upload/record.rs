@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
+use argosy_util::crypto::random;
 use http::Method;
 use serde::{Deserialize, Serialize};
 
@@ -170,8 +171,7 @@ impl RecordFile {
 
 /// Returns 128 random bits in hexadecimal.
 pub(super) fn random_name() -> Result<String, StorageError> {
-    let mut bytes = [0; 16];
-    aws_lc_rs::rand::fill(&mut bytes)
-        .map_err(|_| StorageError::Io("failed to generate a random name for the upload".to_owned()))?;
+    let bytes =
+        random::<16>().map_err(|_| StorageError::Io("failed to generate a random name for the upload".to_owned()))?;
     Ok(hex::encode(bytes))
 }

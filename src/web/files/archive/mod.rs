@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use argosy_model::catalog::Operation;
 use argosy_model::path::VirtualPath;
+use argosy_util::percent::encode_path;
 use argosy_vfs::{FileType, OpenOptions, Vfs, VfsError};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};
@@ -31,7 +32,7 @@ use crate::limits::{MAX_ARCHIVE_FORM_BYTES, MAX_ARCHIVE_PATHS, MAX_CONCURRENT_AR
 use crate::response::{self, Response};
 use crate::session_cache::SessionGuard;
 use crate::status;
-use crate::uri::{Query, Target, encode};
+use crate::uri::{Query, Target};
 use format::{FileState, ZipEncoder};
 use plan::ArchiveItem;
 
@@ -114,7 +115,7 @@ fn parse_roots(form: &str) -> Result<Vec<VirtualPath>, ErrorResponse> {
     let mut roots = Vec::new();
     for (name, value) in query.pairs() {
         let target = match name {
-            "path" if value.first() == Some(&b'/') => Target::parse(&encode(value)),
+            "path" if value.first() == Some(&b'/') => Target::parse(&encode_path(value)),
             // A percent-encoded URL from a listing. HTML forms can only submit text, but file names are arbitrary
             // bytes.
             "href" => {

@@ -3,8 +3,7 @@
 
 use std::sync::LazyLock;
 
-use argosy_model::x509::hex;
-use aws_lc_rs::digest;
+use argosy_util::http::Assets;
 use http::{StatusCode, header};
 
 use super::html::CONTENT_SECURITY_POLICY;
@@ -12,70 +11,50 @@ use crate::response::{self, Response};
 
 const PREFIX: &str = "/assets/";
 
-const JAVASCRIPT: &str = "text/javascript; charset=utf-8";
-const SVG: &str = "image/svg+xml";
-
-/// File name, content type and content of each asset.
-const ASSETS: &[(&str, &str, &str)] = &[
-    ("app.js", JAVASCRIPT, include_str!("app.js")),
-    ("dialogs.js", JAVASCRIPT, include_str!("dialogs.js")),
-    ("files.js", JAVASCRIPT, include_str!("files.js")),
-    ("menu.js", JAVASCRIPT, include_str!("menu.js")),
-    ("preview.js", JAVASCRIPT, include_str!("preview.js")),
-    ("queue.js", JAVASCRIPT, include_str!("queue.js")),
-    ("rows.js", JAVASCRIPT, include_str!("rows.js")),
-    ("server.js", JAVASCRIPT, include_str!("server.js")),
-    ("shares.js", JAVASCRIPT, include_str!("shares.js")),
-    ("uploads.js", JAVASCRIPT, include_str!("uploads.js")),
-    ("style.css", "text/css; charset=utf-8", include_str!("style.css")),
-    ("icon.svg", SVG, include_str!("icon.svg")),
-    ("folder.svg", SVG, include_str!("folder.svg")),
-    ("file.svg", SVG, include_str!("file.svg")),
-    ("archive.svg", SVG, include_str!("archive.svg")),
-    ("code.svg", SVG, include_str!("code.svg")),
-    ("image.svg", SVG, include_str!("image.svg")),
-    ("locked.svg", SVG, include_str!("locked.svg")),
-    ("media.svg", SVG, include_str!("media.svg")),
-    ("table.svg", SVG, include_str!("table.svg")),
-    ("text.svg", SVG, include_str!("text.svg")),
-    ("link.svg", SVG, include_str!("link.svg")),
+/// Name and content of each asset.
+const FILES: &[(&str, &str)] = &[
+    ("app.js", include_str!("app.js")),
+    ("dialogs.js", include_str!("dialogs.js")),
+    ("files.js", include_str!("files.js")),
+    ("menu.js", include_str!("menu.js")),
+    ("preview.js", include_str!("preview.js")),
+    ("queue.js", include_str!("queue.js")),
+    ("rows.js", include_str!("rows.js")),
+    ("server.js", include_str!("server.js")),
+    ("shares.js", include_str!("shares.js")),
+    ("uploads.js", include_str!("uploads.js")),
+    ("style.css", include_str!("style.css")),
+    ("icon.svg", include_str!("icon.svg")),
+    ("folder.svg", include_str!("folder.svg")),
+    ("file.svg", include_str!("file.svg")),
+    ("archive.svg", include_str!("archive.svg")),
+    ("code.svg", include_str!("code.svg")),
+    ("image.svg", include_str!("image.svg")),
+    ("locked.svg", include_str!("locked.svg")),
+    ("media.svg", include_str!("media.svg")),
+    ("table.svg", include_str!("table.svg")),
+    ("text.svg", include_str!("text.svg")),
+    ("link.svg", include_str!("link.svg")),
 ];
 
-/// Hash over the names and contents of all assets.
-static CONTENT_HASH: LazyLock<String> = LazyLock::new(|| {
-    let mut context = digest::Context::new(&digest::SHA256);
-    for (name, _, content) in ASSETS {
-        context.update(name.as_bytes());
-        context.update(&(content.len() as u64).to_be_bytes());
-        context.update(content.as_bytes());
-    }
-    let hash = context.finish();
-    hex(&hash.as_ref()[..8])
-});
+static ASSETS: LazyLock<Assets> = LazyLock::new(|| Assets::new(FILES));
 
 /// Returns the URL path of the asset `name`.
 pub fn href(name: &str) -> String {
-    format!("{PREFIX}{}/{name}", &**CONTENT_HASH)
+    format!("{PREFIX}{}/{name}", ASSETS.hash())
 }
 
 /// Serves the asset at `path`. Returns `None` if the path is not of the form `/assets/HASH/NAME`.
 pub fn serve(path: &str) -> Option<Response> {
     let (hash, name) = path.strip_prefix(PREFIX)?.split_once('/')?;
-    let Some((_, content_type, content)) = ASSETS.iter().find(|(asset_name, _, _)| *asset_name == name) else {
+    let Some(asset) = ASSETS.get(hash, name) else {
         let detail = "no such asset";
         return Some(response::problem(StatusCode::NOT_FOUND, "not-found", detail));
     };
-    let mut response = response::with_body(StatusCode::OK, response::full_body(*content));
-    response::set_header(&mut response, header::CONTENT_TYPE, content_type);
+    let mut response = response::with_body(StatusCode::OK, response::full_body(asset.content));
+    response::set_header(&mut response, header::CONTENT_TYPE, asset.content_type);
     response::set_header(&mut response, header::CONTENT_SECURITY_POLICY, CONTENT_SECURITY_POLICY);
-    // A different hash comes from a page rendered by a node that runs another version. Serve this node's asset, but do
-    // not let the browser cache it under that URL.
-    let cache_control = if *hash == **CONTENT_HASH {
-        "public, max-age=31536000, immutable"
-    } else {
-        "no-store"
-    };
-    response::set_header(&mut response, header::CACHE_CONTROL, cache_control);
+    response::set_header(&mut response, header::CACHE_CONTROL, asset.cache_control);
     Some(response)
 }
 
@@ -85,7 +64,7 @@ mod tests {
 
     #[test]
     fn assets_total_less_than_200_kib() {
-        let bytes: usize = ASSETS.iter().map(|(_, _, content)| content.len()).sum();
+        let bytes: usize = FILES.iter().map(|(_, content)| content.len()).sum();
         assert!(bytes < 200 * 1024, "{bytes} bytes");
     }
 

@@ -110,13 +110,9 @@ export async function stat(path) {
 }
 
 export function formatSize(bytes) {
-  if (bytes < 1000) return `${bytes} B`;
-  const units = ['kB', 'MB', 'GB', 'TB', 'PB'];
-  let value = bytes / 1000;
-  let unit = 0;
-  while (value >= 1000 && unit + 1 < units.length) {
-    value /= 1000;
-    unit += 1;
-  }
-  return `${value < 100 ? value.toFixed(1) : Math.floor(value)} ${units[unit]}`;
+  const units = ['B', 'KiB', 'MiB', 'GiB', 'TiB', 'PiB', 'EiB'];
+  let power = 0;
+  while (bytes >= 1024 ** (power + 1) && power + 1 < units.length) power += 1;
+  const value = Math.floor(bytes * 10 / 1024 ** power) / 10;
+  return `${power > 0 && value < 100 ? value.toFixed(1) : Math.floor(value)} ${units[power]}`;
 }

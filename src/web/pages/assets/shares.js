@@ -27,10 +27,10 @@ export async function create(kind, path) {
       ...labeled('Expires after', lifetime),
       ...labeled('Password (optional)', password),
       ...labeled(isUpload ? 'Maximum number of files' : 'Download limit (optional)', uses),
-      ...(isUpload ? labeled('Maximum size of each file, in MB', size) : []))],
+      ...(isUpload ? labeled('Maximum size of each file, in MiB', size) : []))],
     onSubmit: async () => {
       const body = { kind, path: decodePath(path) || '/', lifetime: `${lifetime.value}s`, password: password.value || null, max_uses: Number(uses.value) || null };
-      if (isUpload) body.max_file_size = `${size.value}MB`;
+      if (isUpload) body.max_file_size = `${size.value}MiB`;
       return (await request('POST', `${API}/shares`, { headers: { 'Content-Type': 'application/json' }, body: JSON.stringify(body) })).json();
     },
   });

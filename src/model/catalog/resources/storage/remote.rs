@@ -2,7 +2,8 @@
 
 use std::net::IpAddr;
 
-use aws_lc_rs::digest::{SHA256, digest};
+use argosy_util::crypto::sha256;
+use aws_lc_rs::digest::SHA256;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use schemars::JsonSchema;
@@ -241,7 +242,7 @@ fn pin_fingerprint(pin: &str) -> Option<String> {
             let (algorithm, key) = (words.next()?, STANDARD.decode(words.next()?).ok()?);
             // The encoded key begins with the length and the name of its algorithm (RFC 4253, section 6.6).
             key.get(4..).filter(|rest| rest.starts_with(algorithm.as_bytes()))?;
-            digest(&SHA256, &key).as_ref().to_vec()
+            sha256(&key).to_vec()
         }
     };
     (hash.len() == SHA256.output_len()).then(|| format!("SHA256:{}", STANDARD_NO_PAD.encode(hash)))

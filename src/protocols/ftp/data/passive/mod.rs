@@ -10,6 +10,7 @@ use std::sync::Arc;
 use argosy_model::catalog::DataPeer;
 use argosy_net::limits::PROXY_HEADER_TIMEOUT;
 use argosy_net::{LogLimiter, contains, read_proxy_header};
+use argosy_util::crypto::random;
 use ipnet::IpNet;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
@@ -69,14 +70,8 @@ pub fn is_same_ip(a: IpAddr, b: IpAddr) -> bool {
     a.to_canonical() == b.to_canonical()
 }
 
-fn network(address: IpAddr) -> Option<IpNet> {
-    let address = address.to_canonical();
-    let prefix_len = if address.is_ipv4() {
-        NETWORK_PREFIX_LEN_V4
-    } else {
-        NETWORK_PREFIX_LEN_V6
-    };
-    IpNet::new(address, prefix_len).ok().map(|network| network.trunc())
+fn network(address: IpAddr) -> IpNet {
+    argosy_util::address::network(address, NETWORK_PREFIX_LEN_V4, NETWORK_PREFIX_LEN_V6)
 }
 
 /// An established TCP data connection.
@@ -165,8 +160,7 @@ impl PassivePorts {
         range: (u16, u16),
         expected: ExpectedPeer,
     ) -> io::Result<PortLease> {
-        let mut random = [0; 4];
-        aws_lc_rs::rand::fill(&mut random).map_err(|_| io::Error::other("random number generator failure"))?;
+        let random = random::<4>().map_err(io::Error::other)?;
         let (first, last) = (u32::from(range.0), u32::from(range.1.max(range.0)));
         let count = last - first + 1;
         let start = u32::from_le_bytes(random) % count;
