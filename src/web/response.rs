@@ -8,12 +8,15 @@ use bytes::Bytes;
 use http::{HeaderName, HeaderValue, StatusCode, header};
 use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt, Empty, Full};
-use serde_json::{Value, json};
+use schemars::JsonSchema;
+use serde::Serialize;
 
 /// A response body.
 pub type Body = UnsyncBoxBody<Bytes, io::Error>;
 /// An HTTP response.
 pub type Response = http::Response<Body>;
+/// An error response. Boxed to keep `Result`s small, because most requests succeed.
+pub type ErrorResponse = Box<Response>;
 /// Initial header capacity. It fits the most frequent response, a file download, without reallocation.
 const HEADER_CAPACITY: usize = 12;
 
@@ -40,37 +43,82 @@ pub fn with_body(status: StatusCode, body: Body) -> Response {
     response
 }
 
-/// Builds a JSON response that must not be cached.
-pub fn json(status: StatusCode, value: &Value) -> Response {
-    let mut response = with_body(status, full_body(value.to_string()));
-    set_header(&mut response, header::CONTENT_TYPE, "application/json");
-    set_header(&mut response, header::CACHE_CONTROL, "no-store");
+/// Builds a response that must not be cached.
+pub fn uncached(status: StatusCode, media_type: &'static str, body: Body) -> Response {
+    let mut response = with_body(status, body);
+    set_static_header(&mut response, header::CONTENT_TYPE, media_type);
+    set_static_header(&mut response, header::CACHE_CONTROL, "no-store");
     response
 }
 
-/// Builds a problem details response.
-///
-/// `code` is the stable last part of the problem type. `detail` says what failed, why, and what the client can do.
-pub fn problem(status: StatusCode, code: &str, detail: &str) -> Response {
-    let title = status.canonical_reason().unwrap_or("Error");
-    let value = json!({
-        "type": format!("urn:argosy:problem:{code}"),
-        "title": title,
-        "status": status.as_u16(),
-        "detail": detail,
-    });
-    let mut response = json(status, &value);
-    set_header(&mut response, header::CONTENT_TYPE, "application/problem+json");
-    response
+/// Encodes a message of an API. That cannot fail, because messages have only strings as keys.
+pub fn to_json(message: &impl Serialize) -> String {
+    serde_json::to_string(message).unwrap_or_default()
+}
+
+/// Builds a JSON response that must not be cached.
+pub fn json(status: StatusCode, message: &impl Serialize) -> Response {
+    uncached(status, "application/json", full_body(to_json(message)))
+}
+
+/// Problem details (RFC 9457).
+#[derive(Serialize, JsonSchema)]
+pub struct Problem<'a> {
+    #[schemars(pattern("^urn:argosy:problem:[a-z-]+$"))]
+    r#type: String,
+    title: &'a str,
+    #[schemars(range(min = 400, max = 599))]
+    status: u16,
+    /// The kind of the problem, for programs. It is the last part of `type` and never changes.
+    code: &'a str,
+    /// What failed and why.
+    detail: &'a str,
+    /// What to do about it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    hint: Option<&'a str>,
+}
+
+/// Builds a [`Problem`] response. `message` has the form `DETAIL` or `DETAIL; HINT`, like the errors of lower layers.
+pub fn problem(status: StatusCode, code: &str, message: &str) -> Response {
+    let (detail, hint) = split_hint(message);
+    let problem = Problem {
+        r#type: format!("urn:argosy:problem:{code}"),
+        title: status.canonical_reason().unwrap_or("Error"),
+        status: status.as_u16(),
+        code,
+        detail,
+        hint,
+    };
+    uncached(status, "application/problem+json", full_body(to_json(&problem)))
+}
+
+/// Splits a message at the first semicolon that is not part of a name in backticks.
+fn split_hint(message: &str) -> (&str, Option<&str>) {
+    let mut is_quoted = false;
+    for (index, character) in message.char_indices() {
+        is_quoted ^= character == '`';
+        if !is_quoted && let Some(hint) = message[index..].strip_prefix("; ") {
+            return (&message[..index], Some(hint));
+        }
+    }
+    (message, None)
+}
+
+/// Builds a [`problem`] to return as an error.
+pub fn error(status: StatusCode, code: &str, message: &str) -> ErrorResponse {
+    Box::new(problem(status, code, message))
+}
+
+/// Reports a request whose syntax is wrong.
+pub fn bad_request(message: &str) -> ErrorResponse {
+    error(StatusCode::BAD_REQUEST, "malformed", message)
 }
 
 /// Builds a 405 response that lists the allowed methods.
-pub fn method_not_allowed(allowed: &'static str) -> Response {
+pub fn method_not_allowed(allowed: &str) -> Response {
     let detail = format!("method not allowed; allowed methods: {allowed}");
     let mut response = problem(StatusCode::METHOD_NOT_ALLOWED, "method-not-allowed", &detail);
-    response
-        .headers_mut()
-        .insert(header::ALLOW, HeaderValue::from_static(allowed));
+    set_header(&mut response, header::ALLOW, allowed);
     response
 }
 
@@ -83,5 +131,21 @@ pub fn set_static_header(response: &mut Response, name: HeaderName, value: &'sta
 pub fn set_header(response: &mut Response, name: HeaderName, value: &str) {
     if let Ok(value) = HeaderValue::from_str(value) {
         response.headers_mut().insert(name, value);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hint_starts_at_first_semicolon_outside_a_name() {
+        for (message, detail, hint) in [
+            ("not found", "not found", None),
+            ("expired; sign in; retry", "expired", Some("sign in; retry")),
+            ("`é; b` is missing; create it", "`é; b` is missing", Some("create it")),
+        ] {
+            assert_eq!(split_hint(message), (detail, hint));
+        }
     }
 }

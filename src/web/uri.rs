@@ -1,9 +1,12 @@
 //! Parses request paths and query strings. Performs no I/O.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 use argosy_model::path::{PathError, VirtualPath};
 use argosy_util::percent;
+use serde::de::value::{BorrowedBytesDeserializer, Error, MapDeserializer, SeqDeserializer};
+use serde::de::{Deserialize, Deserializer, Error as _, IntoDeserializer, Visitor};
 
 /// The reason why a request target is invalid.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -90,20 +93,68 @@ impl Query {
         self.0.iter().find(|(key, _)| key == name).map(|(_, value)| &**value)
     }
 
-    /// Returns all names and values.
-    pub fn pairs(&self) -> impl Iterator<Item = (&str, &[u8])> {
-        self.0.iter().map(|(name, value)| (&**name, &**value))
+    /// Reads the parameters into the fields of a struct.
+    ///
+    /// A `Vec` gets all values of its parameter, and any other type the first. A `bool` is true unless the value is
+    /// `false` or `0`.
+    pub fn deserialize<'a, T: Deserialize<'a>>(&'a self) -> Result<T, Error> {
+        let mut parameters = BTreeMap::<&str, Vec<&[u8]>>::new();
+        for (name, value) in &self.0 {
+            parameters.entry(name).or_default().push(value);
+        }
+        let field = |(name, values)| (name, Parameter { name, values });
+        T::deserialize(MapDeserializer::new(parameters.into_iter().map(field)))
+    }
+}
+
+/// A query parameter with at least one value.
+struct Parameter<'a> {
+    name: &'a str,
+    values: Vec<&'a [u8]>,
+}
+
+impl<'a> IntoDeserializer<'a> for Parameter<'a> {
+    type Deserializer = Self;
+
+    fn into_deserializer(self) -> Self {
+        self
+    }
+}
+
+impl<'a> Deserializer<'a> for Parameter<'a> {
+    type Error = Error;
+
+    fn deserialize_any<V: Visitor<'a>>(self, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_borrowed_bytes(self.values[0])
     }
 
-    /// Returns the first parameter name that is not in `known`.
-    pub fn first_unknown(&self, known: &[&str]) -> Option<&str> {
-        let unknown = self.0.iter().find(|(name, _)| !known.contains(&&**name));
-        unknown.map(|(name, _)| &**name)
+    fn deserialize_bool<V: Visitor<'a>>(self, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_bool(!matches!(self.values[0], b"false" | b"0"))
     }
 
-    /// Returns `true` if `name` is present and its value is not `false` or `0`.
-    pub fn is_set(&self, name: &str) -> bool {
-        self.get(name).is_some_and(|value| !matches!(value, b"false" | b"0"))
+    fn deserialize_u64<V: Visitor<'a>>(self, visitor: V) -> Result<V::Value, Error> {
+        let number = String::from_utf8_lossy(self.values[0]).parse::<u64>();
+        visitor.visit_u64(number.map_err(|_| Error::custom(format!("`{}` must be a number", self.name)))?)
+    }
+
+    fn deserialize_option<V: Visitor<'a>>(self, visitor: V) -> Result<V::Value, Error> {
+        visitor.visit_some(self)
+    }
+
+    fn deserialize_seq<V: Visitor<'a>>(self, visitor: V) -> Result<V::Value, Error> {
+        let values = self.values.into_iter().map(BorrowedBytesDeserializer::<Error>::new);
+        visitor.visit_seq(SeqDeserializer::new(values))
+    }
+
+    fn deserialize_enum<V: Visitor<'a>>(self, _: &str, names: &[&str], visitor: V) -> Result<V::Value, Error> {
+        let value = visitor.visit_enum(String::from_utf8_lossy(self.values[0]).into_deserializer());
+        value.map_err(|_: Error| Error::custom(format!("`{}` must be one of: {}", self.name, names.join(", "))))
+    }
+
+    serde::forward_to_deserialize_any! {
+        <V: Visitor<'a>>
+        i8 i16 i32 i64 u8 u16 u32 f32 f64 char str string bytes byte_buf unit unit_struct newtype_struct tuple
+        tuple_struct map struct identifier ignored_any
     }
 }
 
@@ -163,8 +214,23 @@ mod tests {
         let query = Query::parse(Some("a=1&b=x+y%2B&a=2&c")).unwrap();
         assert_eq!(query.get("b"), Some(&b"x y+"[..]));
         assert_eq!(query.get("a"), Some(&b"1"[..]));
-        assert!(query.is_set("c") && !query.is_set("d"));
-        assert_eq!(query.first_unknown(&["a", "b"]), Some("c"));
+        #[derive(Debug, Default, serde::Deserialize)]
+        #[serde(default, deny_unknown_fields)]
+        struct Fields<'a> {
+            a: usize,
+            b: Option<&'a [u8]>,
+            c: bool,
+            d: bool,
+            e: Vec<String>,
+        }
+        let Fields { a, b, c, d, .. } = query.deserialize().unwrap();
+        assert_eq!((a, b, c, d), (1, Some(&b"x y+"[..]), true, false));
+        let query = Query::parse(Some("e=1&b=%FF&c=0&e=2")).unwrap();
+        let Fields { b, c, e, .. } = query.deserialize().unwrap();
+        assert_eq!((b, c, &*e.concat()), (Some(&b"\xff"[..]), false, "12"));
+        for invalid in ["a=x", "unknown"] {
+            assert!(Query::parse(Some(invalid)).unwrap().deserialize::<Fields>().is_err());
+        }
         assert!(Query::parse(Some("a=%")).is_err());
     }
 }

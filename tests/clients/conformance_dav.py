@@ -1,11 +1,10 @@
 """Conformance test driver for WebDAV. Argument: protocol (the service kind)."""
 
 import email.utils
-import json
 import xml.etree.ElementTree as xml
 
 from conformance import RejectedError, serve
-from http_client import HttpClient, percent_decode, percent_encode
+from http_client import HttpClient, percent_decode, percent_encode, problem_message
 
 PREFIX = "/dav"
 DONE = {"done": True}
@@ -24,7 +23,7 @@ class WebDav:
     def request(self, method, path, headers=None, body=None, allowed_statuses=()):
         status, response_headers, content = self.http.request(method, self.url_path(path), headers, body)
         if status >= 300 and status not in allowed_statuses:
-            raise RejectedError(status, json.loads(content)["detail"] if content[:1] == b"{" else content.decode())
+            raise RejectedError(status, problem_message(content) if content[:1] == b"{" else content.decode())
         return status, response_headers, content
 
     def put(self, path, source):

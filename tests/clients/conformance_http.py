@@ -4,7 +4,7 @@ import datetime
 import json
 
 from conformance import RejectedError, serve
-from http_client import HttpClient, percent_decode, percent_encode
+from http_client import HttpClient, percent_decode, percent_encode, problem_message
 
 TREE = "/api/files/v1/tree"
 DONE = {"done": True}
@@ -24,7 +24,7 @@ class FileApi:
         target = TREE + percent_encode(path) + ("?" + query if query else "")
         status, headers, content = self.http.request(method, target, headers, body)
         if status >= 300 and status not in allowed_statuses:
-            raise RejectedError(status, json.loads(content)["detail"])
+            raise RejectedError(status, problem_message(content))
         return status, headers, content
 
     def put(self, path, source):

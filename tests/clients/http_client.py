@@ -2,12 +2,18 @@
 
 import base64
 import http.client
+import json
 import ssl
 from urllib.parse import quote, unquote_to_bytes
 
 from client import ARGS
 
 UNRESERVED = "-._~/"
+
+
+def problem_message(content):
+    problem = json.loads(content)
+    return "; ".join(problem[field] for field in ("detail", "hint") if field in problem)
 
 
 def percent_encode(path):

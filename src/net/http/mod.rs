@@ -17,7 +17,7 @@ pub fn busy_reply(mut security: Security) -> BusyReply {
         Arc::make_mut(config).alpn_protocols = vec![b"http/1.1".to_vec()];
     }
     let body = format!(
-        r#"{{"type":"urn:argosy:problem:too-many-connections","title":"Service Unavailable","status":503,"detail":"{BUSY_MESSAGE}"}}"#
+        r#"{{"type":"urn:argosy:problem:too-many-connections","title":"Service Unavailable","status":503,"code":"too-many-connections","detail":"{BUSY_MESSAGE}"}}"#
     );
     let message = format!(
         "HTTP/1.1 503 Service Unavailable\r\ncontent-type: application/problem+json\r\ncontent-length: {}\r\n\

@@ -1,154 +1,161 @@
 //! The account API under `/api/account/v1`, through which an account manages its own credentials and sessions.
 //!
-//! | Request | Body | Response |
-//! |---|---|---|
-//! | `GET /tokens` | | `{"tokens": [TOKEN]}` |
-//! | `POST /tokens` | `{"name", "scope"?, "folder"?, "expires_at"?, "password"?}` | 201, TOKEN with its `secret` (only here) |
-//! | `DELETE /tokens/NAME` | | 204 |
-//! | `GET /keys` | | `{"keys": [KEY]}` |
-//! | `POST /keys` | `{"key", "comment"?, "expires_at"?, "password"?}` | 201, KEY |
-//! | `DELETE /keys/ID` | | 204 |
-//! | `POST /password` | `{"new", "password"?}` | 204 |
-//! | `GET /sessions` | | `{"sessions": [SESSION], "unresponsive_nodes": [NAME]}` |
-//! | `DELETE /sessions/ID` | | 204 |
-//! | `GET /openapi.json` | | the OpenAPI document |
-//!
-//! TOKEN is `{"name", "scope", "folder", "created_at", "expires_at"}`, where the scope is `read`, `upload` or `all`.
-//! KEY is `{"id", "fingerprint", "key", "comment", "expires_at"}`. SESSION is `{"id", "node", "protocol", "from",
-//! "started_at", "credential", "browser"}`. Timestamps are RFC 3339, or null if unset. Errors are problem details, as
-//! in the file API.
-//!
 //! Clients authenticate as for the file API, except that tokens are not accepted: a leaked token must not be able to
 //! create more credentials. With Basic authentication, `POST /password` takes the current password from the header and
 //! also accepts one that must be changed. With a session cookie, all three POST requests need `password`.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use argosy_auth::self_service::key_fingerprint;
 use argosy_auth::{NewKey, PasswordChangeError, SelfServiceError};
-use argosy_model::catalog::{Account, AccountToken, AuthorizedKey, Object, TokenAccess};
+use argosy_model::catalog::{Account, AuthorizedKey, Object};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::SessionId;
-use argosy_service::account_sessions::AccountSession;
+use argosy_model::openapi::OperationDoc;
+use argosy_session::Session;
+use futures_util::future::BoxFuture;
 use http::request::Parts;
-use http::{Method, StatusCode, header};
-use http_body_util::{BodyExt, Limited};
+use http::{StatusCode, header};
 use hyper::body::Incoming;
-use serde::Deserialize;
-use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
 
-use super::{PREFIX, confirm_password, end_session, error_status, openapi, parse_new_token};
+use super::messages::{AddKey, ChangePassword, CreateToken, Key, KeyList, NewToken, SessionList, Token, TokenList};
+use super::{PREFIX, confirm_password, end_session, error_status, parse_new_token};
 use crate::auth::{self, RequestAuthError};
 use crate::connection::Connection;
-use crate::limits::MAX_JSON_BYTES;
-use crate::response::{self, Response};
+use crate::openapi::{DocumentBuilder, request_schema};
+use crate::request::read_json;
+use crate::response::{self, ErrorResponse, Response, bad_request};
 use crate::session_cache::SessionGuard;
 use crate::uri::decode;
 use crate::web_session;
 
-type ErrorResponse = Box<Response>;
+const DESCRIPTION: &str = "Lets an account manage its own tokens, SSH keys, password and sessions. Tokens grant access to files only \
+     and are not accepted here. Errors are problem details (RFC 9457) with a stable `code`.";
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct CreateTokenRequest {
-    name: String,
-    #[serde(default)]
-    scope: TokenAccess,
-    #[serde(default)]
-    folder: String,
-    expires_at: Option<String>,
-    password: Option<String>,
+type Handler = for<'a> fn(&'a Call<'a>, &'a mut Incoming) -> BoxFuture<'a, Result<Response, ErrorResponse>>;
+
+struct Operation {
+    method: &'static str,
+    /// `/RESOURCE` or `/RESOURCE/{ITEM}`, relative to [`PREFIX`].
+    path: &'static str,
+    describe: fn(&mut DocumentBuilder) -> OperationDoc,
+    handler: Handler,
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct AddKeyRequest {
-    key: String,
-    comment: Option<String>,
-    expires_at: Option<String>,
-    password: Option<String>,
+/// Declares `OPERATIONS`, from which routing and the OpenAPI document follow. A doc comment is the summary.
+macro_rules! operations {
+    ($(
+        #[doc = $summary:literal]
+        $method:ident $path:literal => $handler:ident($($request:ty)?) -> $status:ident $response:ty;
+    )*) => {
+        static OPERATIONS: &[Operation] = &[$(Operation {
+            method: stringify!($method),
+            path: $path,
+            describe: |api| {
+                api.returning::<$response>(StatusCode::$status, $summary.trim())$(.body(request_schema::<$request>()))?
+            },
+            handler: |call, _body| Box::pin(async move {
+                let result: Result<$response, _> = $handler(call $(, read_json::<$request>(_body).await?)?).await;
+                result.map(|message| match StatusCode::$status {
+                    StatusCode::NO_CONTENT => response::empty(StatusCode::NO_CONTENT),
+                    status => response::json(status, &message),
+                })
+            }),
+        }),*];
+    };
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct ChangePasswordRequest {
-    new: String,
-    password: Option<String>,
+operations! {
+    /// List tokens, without their secrets
+    GET "/tokens" => list_tokens() -> OK TokenList;
+    /// Create a token
+    POST "/tokens" => create_token(CreateToken) -> CREATED NewToken;
+    /// Delete a token and close the sessions that use it
+    DELETE "/tokens/{name}" => delete_token() -> NO_CONTENT ();
+    /// List SSH keys
+    GET "/keys" => list_keys() -> OK KeyList;
+    /// Add an SSH key
+    POST "/keys" => add_key(AddKey) -> CREATED Key;
+    /// Delete an SSH key and close the sessions that use it
+    DELETE "/keys/{id}" => delete_key() -> NO_CONTENT ();
+    /// Change the password
+    POST "/password" => change_password(ChangePassword) -> NO_CONTENT ();
+    /// List the account's sessions on all nodes
+    GET "/sessions" => list_sessions() -> OK SessionList;
+    /// Close a session; a browser session is signed out on all nodes
+    DELETE "/sessions/{session}" => delete_session() -> NO_CONTENT ();
+    /// Get this OpenAPI document
+    GET "/openapi.json" => get_document() -> OK Map<String, Value>;
 }
+
+static DOCUMENT: LazyLock<Value> = LazyLock::new(|| {
+    let mut api = DocumentBuilder::new(PREFIX, |name| match name {
+        "session" => json!({ "type": "string", "pattern": "^[0-9a-f]{32}$" }),
+        _ => json!({ "type": "string", "minLength": 1, "pattern": "^[^/]+$" }),
+    });
+    for operation in OPERATIONS {
+        let doc = (operation.describe)(&mut api);
+        api.add(&[operation.method], operation.path, doc);
+    }
+    api.finish("Argosy account API", DESCRIPTION, &[("password", "basic")])
+});
 
 /// Handles an account API request.
 pub async fn handle(connection: &Arc<Connection>, head: &Parts, body: &mut Incoming) -> Response {
     route(connection, head, body).await.unwrap_or_else(|error| *error)
 }
 
-async fn route(connection: &Connection, head: &Parts, body: &mut Incoming) -> Result<Response, ErrorResponse> {
-    let path = head.uri.path().strip_prefix(PREFIX).unwrap_or_default();
+/// Splits a path into the resource and the item.
+fn split_path(path: &str) -> (&str, Option<&str>) {
     let mut parts = path.trim_start_matches('/').splitn(2, '/');
-    let (resource, item) = (parts.next().unwrap_or_default(), parts.next());
-    let allowed = match (resource, item) {
-        ("tokens" | "keys", None) => "GET, HEAD, POST",
-        ("sessions" | openapi::DOCUMENT_PATH, None) => "GET, HEAD",
-        ("password", None) => "POST",
-        ("tokens" | "keys" | "sessions", Some(_)) => "DELETE",
-        _ => {
-            let detail = "no such resource; the account API provides tokens, keys, sessions and password";
-            return Err(Box::new(response::problem(StatusCode::NOT_FOUND, "not-found", detail)));
+    (parts.next().unwrap_or_default(), parts.next())
+}
+
+async fn route(connection: &Connection, head: &Parts, body: &mut Incoming) -> Result<Response, ErrorResponse> {
+    let (resource, item) = split_path(head.uri.path().strip_prefix(PREFIX).unwrap_or_default());
+    let operation = find_operation(head.method.as_str(), resource, item)?;
+    let changes_password = resource == "password";
+    // This needs no session, because the current password may be one that must be changed before signing in.
+    let guard = if changes_password && auth::basic_credentials(&head.headers).is_some() {
+        if web_session::is_cross_site_write(connection, head) {
+            return Err(Box::new(RequestAuthError::CrossSite.to_response()));
         }
+        None
+    } else {
+        Some(authenticate(connection, head).await?)
     };
-    if !allowed.split(", ").any(|method| method == head.method.as_str()) {
-        return Err(Box::new(response::method_not_allowed(allowed)));
-    }
-    if resource == "password" {
-        return change_password(connection, head, body).await;
-    }
-    let guard = authenticate(connection, head).await?;
-    let _busy = connection.mark_busy();
-    let item = item.map(|item| decode(item).map(|item| String::from_utf8_lossy(&item).into_owned()));
-    let item = item.transpose().map_err(|error| bad_request(&error.to_string()))?;
-    let (node, session) = (&connection.service.node, guard.session());
-    let authenticator = &node.authenticator;
-    let no_content = || Ok(response::empty(StatusCode::NO_CONTENT));
-    match (resource, item) {
-        ("tokens", Some(name)) => {
-            let result = authenticator.delete_token(session, &node.name, &name).await;
-            result.map_err(error_response).and_then(|()| no_content())
-        }
-        ("keys", Some(id)) => {
-            let fingerprint = format!("SHA256:{}", id.replace('-', "+").replace('_', "/"));
-            let result = authenticator.delete_key(session, &node.name, &fingerprint).await;
-            result.map_err(error_response).and_then(|()| no_content())
-        }
-        ("tokens", None) if head.method == Method::POST => create_token(connection, head, &guard, body).await,
-        ("keys", None) if head.method == Method::POST => add_key(connection, head, &guard, body).await,
-        ("tokens", None) => {
-            let tokens: Vec<_> = load_account(connection, &guard)?
-                .spec
-                .tokens
-                .iter()
-                .map(token_to_json)
-                .collect();
-            Ok(response::json(StatusCode::OK, &json!({ "tokens": tokens })))
-        }
-        ("keys", None) => {
-            let keys: Vec<_> = load_account(connection, &guard)?
-                .spec
-                .keys
-                .iter()
-                .map(key_to_json)
-                .collect();
-            Ok(response::json(StatusCode::OK, &json!({ "keys": keys })))
-        }
-        (openapi::DOCUMENT_PATH, None) => Ok(response::json(StatusCode::OK, &openapi::document())),
-        (_, Some(id)) => delete_session(connection, &guard, &id).await,
-        (_, None) => {
-            let listing = node.account_sessions.list(session.account_id().clone()).await;
-            let sessions: Vec<_> = listing.sessions.iter().map(session_to_json).collect();
-            let value = json!({ "sessions": sessions, "unresponsive_nodes": listing.unresponsive_nodes });
-            Ok(response::json(StatusCode::OK, &value))
+    // The body of a password change may come from a client that has not been authenticated yet.
+    let _buffer_limit = changes_password.then(|| connection.limit_buffering());
+    let _busy = (!changes_password).then(|| connection.mark_busy());
+    let item = decode(item.unwrap_or_default()).map_err(|error| bad_request(&error.to_string()))?;
+    let call = Call {
+        connection,
+        head,
+        session: guard.as_ref().map(|guard| guard.session()),
+        item: &String::from_utf8_lossy(&item),
+    };
+    (operation.handler)(&call, body).await
+}
+
+fn find_operation(method: &str, resource: &str, item: Option<&str>) -> Result<&'static Operation, ErrorResponse> {
+    let mut allowed = Vec::new();
+    for operation in OPERATIONS {
+        let (name, parameter) = split_path(operation.path);
+        if name == resource && parameter.is_some() == item.is_some() {
+            allowed.push(operation.method);
+            allowed.extend((operation.method == "GET").then_some("HEAD"));
+            if allowed.contains(&method) {
+                return Ok(operation);
+            }
         }
     }
+    if allowed.is_empty() {
+        let message = "no such resource; the account API provides tokens, keys, sessions and password";
+        return Err(response::error(StatusCode::NOT_FOUND, "not-found", message));
+    }
+    Err(Box::new(response::method_not_allowed(&allowed.join(", "))))
 }
 
 async fn authenticate(connection: &Connection, head: &Parts) -> Result<Arc<SessionGuard>, ErrorResponse> {
@@ -157,85 +164,124 @@ async fn authenticate(connection: &Connection, head: &Parts) -> Result<Arc<Sessi
     let credential = &guard.session().principal.credential;
     if credential.token_hash().is_some() || credential.temporary().is_some() {
         let detail = "a token or temporary credential cannot be used to view or change credentials; use the account's own password";
-        return Err(Box::new(response::problem(
-            StatusCode::FORBIDDEN,
-            "out-of-token-scope",
-            detail,
-        )));
+        return Err(response::error(StatusCode::FORBIDDEN, "out-of-token-scope", detail));
     }
     Ok(guard)
 }
 
-fn load_account(connection: &Connection, guard: &SessionGuard) -> Result<Arc<Object<Account>>, ErrorResponse> {
-    let view = (connection.service.node.views)();
-    let account = guard.session().effective_account(&view).ok();
-    account.ok_or_else(|| Box::new(RequestAuthError::SessionExpired.to_response()))
+/// Context of one request.
+struct Call<'a> {
+    connection: &'a Connection,
+    head: &'a Parts,
+    /// `None` only for a password change with Basic credentials.
+    session: Option<&'a Arc<Session>>,
+    /// The decoded path parameter.
+    item: &'a str,
 }
 
-/// Checks `password` if the request is authenticated by a cookie. Other requests carry their own credentials.
-async fn confirm_web_session(
-    connection: &Connection,
-    head: &Parts,
-    guard: &SessionGuard,
-    password: Option<String>,
-) -> Result<(), ErrorResponse> {
-    let password = Zeroizing::new(password.unwrap_or_default());
-    if !web_session::uses_cookie(connection, &head.headers) {
-        return Ok(());
+impl Call<'_> {
+    fn session(&self) -> Result<&Arc<Session>, ErrorResponse> {
+        self.session
+            .ok_or_else(|| Box::new(RequestAuthError::NoCredentials.to_response()))
     }
-    confirm_password(connection, guard.session(), password)
-        .await
-        .map_err(error_response)
+
+    fn account(&self) -> Result<Arc<Object<Account>>, ErrorResponse> {
+        let view = (self.connection.service.node.views)();
+        let account = self.session()?.effective_account(&view);
+        account.map_err(|_| Box::new(RequestAuthError::SessionExpired.to_response()))
+    }
+
+    /// Checks `password` if the request is authenticated by a cookie. Other requests carry their own credentials.
+    async fn confirm_web_session(&self, password: Option<String>) -> Result<(), ErrorResponse> {
+        let (session, password) = (self.session()?, Zeroizing::new(password.unwrap_or_default()));
+        if !web_session::uses_cookie(self.connection, &self.head.headers) {
+            return Ok(());
+        }
+        let confirmed = confirm_password(self.connection, session, password).await;
+        confirmed.map_err(error_response)
+    }
 }
 
-async fn create_token(
-    connection: &Connection,
-    head: &Parts,
-    guard: &SessionGuard,
-    body: &mut Incoming,
-) -> Result<Response, ErrorResponse> {
-    let request: CreateTokenRequest = read_json(body).await?;
-    confirm_web_session(connection, head, guard, request.password).await?;
+async fn get_document(_: &Call<'_>) -> Result<Map<String, Value>, ErrorResponse> {
+    Ok(DOCUMENT.as_object().cloned().unwrap_or_default())
+}
+
+async fn list_tokens(call: &Call<'_>) -> Result<TokenList, ErrorResponse> {
+    let account = call.account()?;
+    let tokens = account.spec.tokens.iter();
+    let tokens = tokens.map(|token| Token::new(&token.name, &token.scope, token.created_at, token.expires_at));
+    Ok(TokenList {
+        tokens: tokens.collect(),
+    })
+}
+
+async fn create_token(call: &Call<'_>, request: CreateToken) -> Result<NewToken, ErrorResponse> {
+    call.confirm_web_session(request.password).await?;
     let expires_at = parse_expiry(request.expires_at.as_deref())?;
     let new = parse_new_token(&request.name, request.scope, &request.folder, expires_at).map_err(error_response)?;
-    let name = new.name.clone();
-    let node = &connection.service.node;
-    let result = node.authenticator.create_token(guard.session(), &node.name, new).await;
-    let secret = result.map_err(error_response)?;
-    let account = load_account(connection, guard)?;
-    let token = account.spec.tokens.iter().find(|token| token.name == name);
-    let mut value = token.map_or_else(|| json!({ "name": name }), token_to_json);
-    value["secret"] = secret.as_str().into();
-    Ok(response::json(StatusCode::CREATED, &value))
+    let (name, scope) = (new.name.clone(), new.scope.clone());
+    let (node, session) = (&call.connection.service.node, call.session()?);
+    let created = node.authenticator.create_token(session, &node.name, new).await;
+    let secret = created.map_err(error_response)?.as_str().to_owned();
+    let token = match call.account()?.spec.tokens.iter().find(|token| token.name == name) {
+        Some(stored) => Token::new(&name, &stored.scope, stored.created_at, stored.expires_at),
+        None => Token::new(&name, &scope, node.clock.now(), expires_at),
+    };
+    Ok(NewToken { token, secret })
 }
 
-async fn add_key(
-    connection: &Connection,
-    head: &Parts,
-    guard: &SessionGuard,
-    body: &mut Incoming,
-) -> Result<Response, ErrorResponse> {
-    let request: AddKeyRequest = read_json(body).await?;
-    confirm_web_session(connection, head, guard, request.password).await?;
+async fn delete_token(call: &Call<'_>) -> Result<(), ErrorResponse> {
+    let (node, session) = (&call.connection.service.node, call.session()?);
+    let deleted = node.authenticator.delete_token(session, &node.name, call.item).await;
+    deleted.map_err(error_response)
+}
+
+async fn list_keys(call: &Call<'_>) -> Result<KeyList, ErrorResponse> {
+    let account = call.account()?;
+    let keys = account.spec.keys.iter().map(|key| Key::new(key_fingerprint(key), key));
+    Ok(KeyList { keys: keys.collect() })
+}
+
+async fn add_key(call: &Call<'_>, request: AddKey) -> Result<Key, ErrorResponse> {
+    call.confirm_web_session(request.password).await?;
+    let submitted = AuthorizedKey {
+        key: request.key.clone(),
+        comment: request.comment.clone().unwrap_or_default(),
+        expires_at: parse_expiry(request.expires_at.as_deref())?,
+    };
     let new = NewKey {
         line: request.key,
         comment: request.comment,
-        expires_at: parse_expiry(request.expires_at.as_deref())?,
+        expires_at: submitted.expires_at,
     };
-    let node = &connection.service.node;
-    let added = node.authenticator.add_key(guard.session(), &node.name, new).await;
+    let (node, session) = (&call.connection.service.node, call.session()?);
+    let added = node.authenticator.add_key(session, &node.name, new).await;
     let fingerprint = added.map_err(error_response)?;
-    let account = load_account(connection, guard)?;
-    let mut keys = account.spec.keys.iter();
-    let key = keys.find(|key| key_fingerprint(key) == fingerprint);
-    let value = key.map_or_else(|| json!({ "fingerprint": fingerprint }), key_to_json);
-    Ok(response::json(StatusCode::CREATED, &value))
+    let account = call.account()?;
+    let stored = account.spec.keys.iter().find(|key| key_fingerprint(key) == fingerprint);
+    Ok(Key::new(fingerprint, stored.unwrap_or(&submitted)))
 }
 
-async fn delete_session(connection: &Connection, guard: &SessionGuard, id: &str) -> Result<Response, ErrorResponse> {
-    let id: SessionId = id.parse().map_err(|error| bad_request(&format!("{error}")))?;
-    match end_session(connection, guard.session().account_id(), id).await {
-        Ok(true) => Ok(response::empty(StatusCode::NO_CONTENT)),
+async fn delete_key(call: &Call<'_>) -> Result<(), ErrorResponse> {
+    let (node, session) = (&call.connection.service.node, call.session()?);
+    let fingerprint = format!("SHA256:{}", call.item.replace('-', "+").replace('_', "/"));
+    let deleted = node.authenticator.delete_key(session, &node.name, &fingerprint).await;
+    deleted.map_err(error_response)
+}
+
+async fn list_sessions(call: &Call<'_>) -> Result<SessionList, ErrorResponse> {
+    let account = call.session()?.account_id().clone();
+    let listing = call.connection.service.node.account_sessions.list(account).await;
+    Ok(SessionList {
+        sessions: listing.sessions.into_iter().map(Into::into).collect(),
+        unresponsive_nodes: listing.unresponsive_nodes,
+    })
+}
+
+async fn delete_session(call: &Call<'_>) -> Result<(), ErrorResponse> {
+    let id: SessionId = call.item.parse().map_err(|error| bad_request(&format!("{error}")))?;
+    match end_session(call.connection, call.session()?.account_id(), id).await {
+        Ok(true) => Ok(()),
         Ok(false) => Err(error_response(SelfServiceError::NotFound(
             "This session does not exist or has already ended".to_owned(),
         ))),
@@ -247,36 +293,16 @@ async fn delete_session(connection: &Connection, guard: &SessionGuard, id: &str)
     }
 }
 
-/// Changes the password. With Basic credentials no session is required, because the current password may be one that
-/// must be changed before the account can sign in.
-async fn change_password(
-    connection: &Connection,
-    head: &Parts,
-    body: &mut Incoming,
-) -> Result<Response, ErrorResponse> {
-    let basic = auth::basic_credentials(&head.headers);
-    if basic.is_some() && web_session::is_cross_site_write(connection, head) {
-        return Err(Box::new(RequestAuthError::CrossSite.to_response()));
-    }
-    let guard = match &basic {
-        Some(_) => None,
-        None => Some(authenticate(connection, head).await?),
-    };
-    let _buffer_limit = connection.limit_buffering();
-    let request: ChangePasswordRequest = read_json(body).await?;
+async fn change_password(call: &Call<'_>, request: ChangePassword) -> Result<(), ErrorResponse> {
+    let Call { connection, head, .. } = *call;
     let _busy = connection.mark_busy();
     let new = Zeroizing::new(request.new);
-    let (changed, name) = match (basic, &guard, request.password) {
+    let (changed, name) = match (auth::basic_credentials(&head.headers), call.session, request.password) {
         (Some((name, old)), ..) => (auth::change_basic_password(connection, &name, &old, new).await, name),
-        (None, Some(guard), Some(old)) => {
-            let (name, second_factor) = (
-                guard.session().account().to_string(),
-                guard.session().principal.second_factor,
-            );
-            (
-                auth::change_password(connection, &name, Zeroizing::new(old), new, second_factor).await,
-                name,
-            )
+        (None, Some(session), Some(old)) => {
+            let (name, second_factor) = (session.account().to_string(), session.principal.second_factor);
+            let changed = auth::change_password(connection, &name, Zeroizing::new(old), new, second_factor).await;
+            (changed, name)
         }
         (None, ..) => {
             return Err(bad_request(
@@ -285,13 +311,13 @@ async fn change_password(
         }
     };
     match changed {
-        Ok(_) => Ok(response::empty(StatusCode::NO_CONTENT)),
+        Ok(_) => Ok(()),
         Err(PasswordChangeError::Auth(error)) => {
             auth::record_failed_password(connection, &name, (&error).into());
             Err(Box::new(RequestAuthError::InvalidCredentials.to_response_for(head)))
         }
         Err(PasswordChangeError::Policy(violations)) => {
-            let text = format!("The new password {}", violations.join("; it "));
+            let text = format!("The new password {}", violations.join(", and it "));
             Err(error_response(SelfServiceError::Invalid(text)))
         }
         Err(PasswordChangeError::Unavailable(reason)) => {
@@ -303,30 +329,9 @@ async fn change_password(
     }
 }
 
-/// Reads a JSON request body of limited size.
-pub async fn read_json<T: DeserializeOwned>(body: &mut Incoming) -> Result<T, ErrorResponse> {
-    let collected = Limited::new(body, MAX_JSON_BYTES).collect().await;
-    let collected =
-        collected.map_err(|_| bad_request(&format!("the body must be JSON of at most {MAX_JSON_BYTES} bytes")))?;
-    let bytes = Zeroizing::new(collected.to_bytes().to_vec());
-    // Report only the position, never the content, because a value could be a password.
-    serde_json::from_slice(&bytes).map_err(|error| {
-        let position = (error.line(), error.column());
-        let hint = "see openapi.json for the expected fields";
-        bad_request(&format!(
-            "invalid request body at line {}, column {}; {hint}",
-            position.0, position.1
-        ))
-    })
-}
-
 fn parse_expiry(text: Option<&str>) -> Result<Option<UnixMillis>, ErrorResponse> {
     let time = text.map(UnixMillis::from_rfc3339).transpose();
     time.map_err(|reason| error_response(SelfServiceError::Invalid(format!("invalid `expires_at`: {reason}"))))
-}
-
-fn bad_request(detail: &str) -> ErrorResponse {
-    Box::new(response::problem(StatusCode::BAD_REQUEST, "malformed", detail))
 }
 
 /// Converts a self-service error into a problem response.
@@ -339,43 +344,14 @@ pub fn error_response(error: SelfServiceError) -> ErrorResponse {
     Box::new(response)
 }
 
-fn expiry_to_json(time: Option<UnixMillis>) -> Value {
-    time.map_or(Value::Null, |time| time.to_rfc3339().into())
-}
+#[cfg(test)]
+mod tests {
+    use argosy_model::openapi::lint_document;
 
-fn token_to_json(token: &AccountToken) -> Value {
-    json!({
-        "name": token.name,
-        "scope": token.scope.access,
-        "folder": String::from_utf8_lossy(token.scope.folder.as_bytes()),
-        "created_at": token.created_at.to_rfc3339(),
-        "expires_at": expiry_to_json(token.expires_at),
-    })
-}
+    use super::*;
 
-fn key_to_json(key: &AuthorizedKey) -> Value {
-    let fingerprint = key_fingerprint(key);
-    let id = fingerprint
-        .trim_start_matches("SHA256:")
-        .replace('+', "-")
-        .replace('/', "_");
-    json!({
-        "id": id,
-        "fingerprint": fingerprint,
-        "key": key.key,
-        "comment": key.comment,
-        "expires_at": expiry_to_json(key.expires_at),
-    })
-}
-
-fn session_to_json(session: &AccountSession) -> Value {
-    json!({
-        "id": session.id.to_string(),
-        "node": session.node,
-        "protocol": session.protocol,
-        "from": session.from,
-        "started_at": session.started_at.to_rfc3339(),
-        "credential": session.credential,
-        "browser": session.web.is_some(),
-    })
+    #[test]
+    fn document_has_no_dangling_references() {
+        assert_eq!(lint_document(&DOCUMENT), (Vec::new(), OPERATIONS.len()));
+    }
 }

@@ -3,7 +3,7 @@
 //! `argosy_auth` decides what an account may change. The request handlers are in `api` and `pages`.
 
 pub mod api;
-mod openapi;
+mod messages;
 
 use argosy_auth::{NewToken, SelfServiceError};
 use argosy_model::catalog::{TokenAccess, TokenScope};

@@ -17,17 +17,13 @@ use tokio::time::Instant;
 
 use super::preconditions::{self, Change};
 use super::{
-    Depth, ErrorResponse, RequestContext, ResourceUrlError, XML_DECLARATION, bad_request, dav_status, href,
-    parse_depth, parse_resource_url, xml_response,
+    Depth, RequestContext, ResourceUrlError, XML_DECLARATION, dav_status, href, parse_depth, parse_resource_url,
+    xml_response,
 };
 use crate::conditions;
 use crate::files::{receive_body, recheck_preconditions_on_publish};
 use crate::limits::LOCK_RECHECK_THRESHOLD;
-use crate::response::{self, Response};
-
-fn problem(status: StatusCode, code: &str, detail: &str) -> ErrorResponse {
-    Box::new(response::problem(status, code, detail))
-}
+use crate::response::{self, ErrorResponse, Response, bad_request};
 
 fn method_not_allowed() -> ErrorResponse {
     Box::new(response::method_not_allowed(
@@ -69,12 +65,12 @@ pub async fn put(ctx: &RequestContext<'_>, body: &mut Incoming) -> Result<Respon
         ..OpenOptions::default()
     };
     let reject = |error| match error {
-        VfsError::Exists if create_only => problem(
+        VfsError::Exists if create_only => response::error(
             StatusCode::PRECONDITION_FAILED,
             "precondition-failed",
             "a file or folder with this name already exists",
         ),
-        VfsError::Exists if conditions::is_conditional(headers) => problem(
+        VfsError::Exists if conditions::is_conditional(headers) => response::error(
             StatusCode::PRECONDITION_FAILED,
             "precondition-failed",
             "precondition failed; fetch the current state of the resource and try again",
@@ -141,7 +137,7 @@ async fn apply_mtime_header(ctx: &RequestContext<'_>, file: &OpenFile) -> bool {
 pub async fn mkcol(ctx: &RequestContext<'_>, body: &Incoming) -> Result<Response, ErrorResponse> {
     if !body.is_end_stream() {
         let detail = "MKCOL must not have a request body";
-        return Err(problem(StatusCode::UNSUPPORTED_MEDIA_TYPE, "body", detail));
+        return Err(response::error(StatusCode::UNSUPPORTED_MEDIA_TYPE, "body", detail));
     }
     let path = ctx.path();
     if ctx.lookup_complete(path).await?.is_some() {
@@ -223,7 +219,7 @@ pub async fn delete(ctx: &RequestContext<'_>) -> Result<Response, ErrorResponse>
     if path.is_root() {
         // An accidentally truncated path must not delete all of an account's files.
         let detail = "the root folder cannot be deleted; specify a file or folder inside it";
-        return Err(problem(StatusCode::FORBIDDEN, "denied", detail));
+        return Err(response::error(StatusCode::FORBIDDEN, "denied", detail));
     }
     let attributes = ctx.vfs.attributes(ctx.session(), path, false).await;
     let attributes = attributes.map_err(|error| ctx.error_response(&error))?;
@@ -257,7 +253,7 @@ fn destination(ctx: &RequestContext<'_>) -> Result<VirtualPath, ErrorResponse> {
         Ok(destination_path) => Ok(destination_path.path),
         Err(ResourceUrlError::External) => {
             let detail = "`Destination` is not a WebDAV path on this server";
-            Err(problem(StatusCode::BAD_GATEWAY, "external-destination", detail))
+            Err(response::error(StatusCode::BAD_GATEWAY, "external-destination", detail))
         }
         Err(ResourceUrlError::Malformed(reason)) => Err(bad_request(&format!("invalid `Destination`: {reason}"))),
     }
@@ -280,7 +276,7 @@ pub async fn copy_or_move(ctx: &RequestContext<'_>, is_move: bool) -> Result<Res
     let source = ctx.vfs.attributes(ctx.session(), from, !is_move).await;
     let source = source.map_err(|error| ctx.error_response(&error))?;
     if from.is_root() && is_move || to.is_root() || *from == to {
-        return Err(problem(
+        return Err(response::error(
             StatusCode::FORBIDDEN,
             "denied",
             "the source and destination must differ, and the root folder cannot be moved or replaced",
@@ -290,7 +286,7 @@ pub async fn copy_or_move(ctx: &RequestContext<'_>, is_move: bool) -> Result<Res
     let check_disjoint = |from: &VirtualPath, to: &VirtualPath| {
         if from.is_within(to) || is_folder && (is_move || recursive) && to.is_within(from) {
             let detail = "cannot copy or move a folder into itself, or replace a folder that contains the source";
-            return Err(problem(StatusCode::FORBIDDEN, "denied", detail));
+            return Err(response::error(StatusCode::FORBIDDEN, "denied", detail));
         }
         Ok(())
     };
@@ -322,7 +318,7 @@ pub async fn copy_or_move(ctx: &RequestContext<'_>, is_move: bool) -> Result<Res
     preconditions::check(ctx, &changes).await?;
     if existing.is_some() && !overwrite {
         let detail = "the destination already exists and `Overwrite` is F";
-        return Err(problem(StatusCode::PRECONDITION_FAILED, "exists", detail));
+        return Err(response::error(StatusCode::PRECONDITION_FAILED, "exists", detail));
     }
     let _busy = ctx.connection.mark_busy();
     execute_copy_or_move(
@@ -477,7 +473,7 @@ async fn move_over(
 /// Returns a random hidden path in the same folder as `path`, with `purpose` in its name.
 fn temp_sibling(path: &VirtualPath, purpose: &str) -> Result<VirtualPath, ErrorResponse> {
     let random =
-        random().map_err(|error| problem(StatusCode::INTERNAL_SERVER_ERROR, "internal", &error.to_string()))?;
+        random().map_err(|error| response::error(StatusCode::INTERNAL_SERVER_ERROR, "internal", &error.to_string()))?;
     let name = format!(".{purpose}-{:016x}", u64::from_le_bytes(random));
     let folder = path.parent().unwrap_or_else(VirtualPath::root);
     folder

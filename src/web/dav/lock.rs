@@ -13,12 +13,9 @@ use hyper::body::Incoming;
 
 use super::preconditions::{self, Change, IfHeader};
 use super::xml::Element;
-use super::{
-    Depth, ErrorResponse, RequestContext, XML_DECLARATION, bad_request, parse_depth, precondition_error, read_xml,
-    xml_response,
-};
+use super::{Depth, RequestContext, XML_DECLARATION, parse_depth, precondition_error, read_xml, xml_response};
 use crate::limits::{DEFAULT_LOCK_SECONDS, MAX_LOCK_SECONDS, MAX_XML_BYTES};
-use crate::response::{self, Response};
+use crate::response::{self, ErrorResponse, Response, bad_request};
 
 /// Formats a lock token as a UUID URN (RFC 9562).
 pub fn format_token(token: u128) -> String {
@@ -119,11 +116,7 @@ async fn lock_error_response(ctx: &RequestContext<'_>, location: &StoragePath, e
             response::set_header(&mut response, header::RETRY_AFTER, "5");
             Box::new(response)
         }
-        LockError::Rejected(reason) => Box::new(response::problem(
-            StatusCode::INSUFFICIENT_STORAGE,
-            "not-locked",
-            &reason,
-        )),
+        LockError::Rejected(reason) => response::error(StatusCode::INSUFFICIENT_STORAGE, "not-locked", &reason),
     }
 }
 
@@ -156,15 +149,11 @@ pub async fn lock(ctx: &RequestContext<'_>, body: &mut Incoming) -> Result<Respo
     let location = ctx.vfs.storage_path(ctx.session(), ctx.path(), true).await;
     let Some(location) = location.map_err(|error| ctx.error_response(&error))? else {
         let detail = "a virtual folder that only contains mounts cannot be locked";
-        return Err(Box::new(response::problem(StatusCode::FORBIDDEN, "denied", detail)));
+        return Err(response::error(StatusCode::FORBIDDEN, "denied", detail));
     };
     let Ok(token) = random_uuid() else {
         let detail = "the random number generator failed";
-        return Err(Box::new(response::problem(
-            StatusCode::INTERNAL_SERVER_ERROR,
-            "internal",
-            detail,
-        )));
+        return Err(response::error(StatusCode::INTERNAL_SERVER_ERROR, "internal", detail));
     };
     let now = ctx.node().clock.now();
     let lock = Lock {
@@ -290,7 +279,7 @@ pub async fn unlock(ctx: &RequestContext<'_>) -> Result<Response, ErrorResponse>
     };
     if lock.account != *ctx.session().account_id() {
         let detail = "the lock belongs to another account";
-        return Err(Box::new(response::problem(StatusCode::FORBIDDEN, "denied", detail)));
+        return Err(response::error(StatusCode::FORBIDDEN, "denied", detail));
     }
     let _busy = ctx.connection.mark_busy();
     if let Err(error) = locks.release(lock.token, lock.account.clone()).await {

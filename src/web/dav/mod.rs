@@ -35,7 +35,7 @@ use hyper::body::{Body, Incoming};
 
 use super::connection::Connection;
 use super::files::file_response;
-use super::response::{self, Response};
+use super::response::{self, ErrorResponse, Response, bad_request};
 use super::session_cache::SessionGuard;
 use super::uri::Target;
 use super::{auth, status};
@@ -44,8 +44,6 @@ use super::{auth, status};
 pub const PREFIX: &str = "/dav";
 /// Value of the `Allow` header for all files and folders.
 const ALLOWED_METHODS: &str = "OPTIONS, GET, HEAD, PUT, DELETE, MKCOL, COPY, MOVE, PROPFIND, PROPPATCH, LOCK, UNLOCK";
-/// An error response. Boxed to keep `Result`s small, because most requests succeed.
-type ErrorResponse = Box<Response>;
 
 /// Context of one authenticated WebDAV request.
 struct RequestContext<'a> {
@@ -108,11 +106,7 @@ impl RequestContext<'_> {
             Ok(attributes) if !attributes.partial => Err(self.error_response(&VfsError::NotFolder)),
             Ok(_) | Err(VfsError::NotFound | VfsError::NotFolder) => {
                 let detail = format!("the folder `{parent}` does not exist; create it first");
-                Err(Box::new(response::problem(
-                    StatusCode::CONFLICT,
-                    "parent-not-found",
-                    &detail,
-                )))
+                Err(response::error(StatusCode::CONFLICT, "parent-not-found", &detail))
             }
             Err(error) => Err(self.error_response(&error)),
         }
@@ -135,10 +129,6 @@ fn dav_error_response(error: &VfsError, session: &Session) -> ErrorResponse {
     Box::new(response)
 }
 
-fn bad_request(detail: &str) -> ErrorResponse {
-    Box::new(response::problem(StatusCode::BAD_REQUEST, "malformed", detail))
-}
-
 /// Builds an error response for a WebDAV precondition (RFC 4918, section 16). `inner` is the content of `DAV:error`.
 fn precondition_error(status: StatusCode, inner: &str) -> ErrorResponse {
     let text = format!("{XML_DECLARATION}<D:error xmlns:D=\"DAV:\">{inner}</D:error>");
@@ -149,10 +139,7 @@ const XML_DECLARATION: &str = "<?xml version=\"1.0\" encoding=\"utf-8\"?>\n";
 const XML_CONTENT_TYPE: &str = "application/xml; charset=utf-8";
 
 fn xml_response(status: StatusCode, text: String) -> Response {
-    let mut response = response::with_body(status, response::full_body(text));
-    response::set_header(&mut response, header::CONTENT_TYPE, XML_CONTENT_TYPE);
-    response::set_header(&mut response, header::CACHE_CONTROL, "no-store");
-    response
+    response::uncached(status, XML_CONTENT_TYPE, response::full_body(text))
 }
 
 /// Builds the OPTIONS response, which is the same for every path. Clients request `/` before authenticating to detect
@@ -251,7 +238,7 @@ async fn read_xml(body: &mut Incoming, max: usize) -> Result<Option<xml::Element
 
 fn body_too_large(max: usize) -> ErrorResponse {
     let detail = format!("the XML body exceeds {max} bytes");
-    Box::new(response::problem(StatusCode::PAYLOAD_TOO_LARGE, "too-large", &detail))
+    response::error(StatusCode::PAYLOAD_TOO_LARGE, "too-large", &detail)
 }
 
 /// Value of the `Depth` header (RFC 4918, section 10.2).

@@ -12,8 +12,9 @@ use argosy_vfs::{Attributes, FileType, VfsError};
 use http::StatusCode;
 
 use super::lock::{format_token, parse_token};
-use super::{ErrorResponse, RequestContext, bad_request, href, parse_resource_url, precondition_error};
+use super::{RequestContext, href, parse_resource_url, precondition_error};
 use crate::limits::MAX_IF_CONDITIONS;
+use crate::response::{ErrorResponse, bad_request};
 use crate::{conditions, response};
 
 /// A resource that a request modifies.
@@ -203,11 +204,11 @@ pub async fn check(ctx: &RequestContext<'_>, changes: &[Change<'_>]) -> Result<(
     if !if_header.evaluate(ctx).await? {
         let detail =
             "the conditions in the `If` header are not met; fetch the current state of the resource and try again";
-        return Err(Box::new(response::problem(
+        return Err(response::error(
             StatusCode::PRECONDITION_FAILED,
             "precondition-failed",
             detail,
-        )));
+        ));
     }
     check_http_preconditions(ctx).await
 }
@@ -230,11 +231,11 @@ async fn check_http_preconditions(ctx: &RequestContext<'_>) -> Result<(), ErrorR
         return Ok(());
     }
     let detail = "precondition failed; fetch the current state of the resource and try again";
-    Err(Box::new(response::problem(
+    Err(response::error(
         StatusCode::PRECONDITION_FAILED,
         "precondition-failed",
         detail,
-    )))
+    ))
 }
 
 /// Fails with 423 if a lock covers the change and the request does not submit its token as the owning account.

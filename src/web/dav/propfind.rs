@@ -14,21 +14,21 @@ use argosy_service::space::Space;
 use argosy_vfs::{Attributes, Entry, FileType, Listing, Vfs, VfsError};
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt};
+use http::StatusCode;
 use http::request::Parts;
-use http::{StatusCode, header};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Frame, Incoming};
 
 use super::properties::{self, LIVE_PROPERTIES, QUOTA_PROPERTIES, Resource};
 use super::xml::{self, DAV_NAMESPACE, Element, QName};
 use super::{
-    Depth, ErrorResponse, RequestContext, XML_CONTENT_TYPE, XML_DECLARATION, bad_request, href, parse_depth,
-    precondition_error, preconditions, read_xml, xml_response,
+    Depth, RequestContext, XML_CONTENT_TYPE, XML_DECLARATION, href, parse_depth, precondition_error, preconditions,
+    read_xml, xml_response,
 };
 use crate::limits::{
     LISTING_BATCH_ENTRIES, MAX_PROPERTIES, MAX_REPORTED_LOCKS, MAX_XML_BYTES, TRANSFER_CHUNK_BYTES, XATTR_BATCH_ENTRIES,
 };
-use crate::response::{self, Response};
+use crate::response::{self, ErrorResponse, Response, bad_request};
 use crate::session_cache::SessionGuard;
 
 /// The properties that a request selects.
@@ -215,10 +215,11 @@ pub async fn handle(ctx: &RequestContext<'_>, body: &mut Incoming) -> Result<Res
     };
     let mut text = format!("{XML_DECLARATION}<D:multistatus xmlns:D=\"DAV:\">\n");
     writer.write_target(&attributes, &mut text).await.map_err(reject)?;
-    let mut response = response::with_body(StatusCode::MULTI_STATUS, stream_body(text, listing, writer));
-    response::set_header(&mut response, header::CONTENT_TYPE, XML_CONTENT_TYPE);
-    response::set_header(&mut response, header::CACHE_CONTROL, "no-store");
-    Ok(response)
+    Ok(response::uncached(
+        StatusCode::MULTI_STATUS,
+        XML_CONTENT_TYPE,
+        stream_body(text, listing, writer),
+    ))
 }
 
 const MULTISTATUS_END: &str = "</D:multistatus>\n";

@@ -12,10 +12,10 @@ use hyper::body::Incoming;
 use super::preconditions::{self, Change};
 use super::properties::{self, LIVE_PROPERTIES, QUOTA_PROPERTIES, WINDOWS_NAMESPACE};
 use super::xml::{self, DAV_NAMESPACE, Element, QName};
-use super::{ErrorResponse, RequestContext, XML_DECLARATION, bad_request, dav_status, href, read_xml, xml_response};
+use super::{RequestContext, XML_DECLARATION, dav_status, href, read_xml, xml_response};
 use crate::conditions::parse_date;
 use crate::limits::{MAX_PROPERTIES, MAX_PROPPATCH_BYTES};
-use crate::response::Response;
+use crate::response::{ErrorResponse, Response, bad_request};
 
 /// One `set` or `remove` instruction.
 enum Instruction {

@@ -12,43 +12,41 @@ use futures_util::stream::{self, StreamExt};
 use http::{Method, StatusCode, header};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
-use serde_json::json;
 
+use super::messages::{self, Folder, ReadQuery};
 use super::page_cache::EntryBatch;
-use super::{ErrorResponse, RequestContext, bad_request, entry_json, href};
+use super::{RequestContext, href};
 use crate::limits::{
     DEFAULT_PAGE_ENTRIES, LISTING_BATCH_ENTRIES, MAX_PAGE_ENTRIES, PAGE_CACHE_ENTRIES, TRANSFER_CHUNK_BYTES,
 };
-use crate::response::{self, Response};
+use crate::response::{self, ErrorResponse, Response, bad_request};
 use crate::session_cache::SessionGuard;
 
 /// The media type of newline-delimited JSON.
-const NDJSON: &str = "application/x-ndjson";
+pub(super) const NDJSON: &str = "application/x-ndjson";
 
 /// Handles `GET` and `HEAD` on a folder. `attributes` must have been read before the folder is listed.
 pub(super) async fn get_folder(
     context: &RequestContext<'_>,
     head: &http::request::Parts,
+    query: &ReadQuery<'_>,
     attributes: &Attributes,
 ) -> Result<Response, ErrorResponse> {
     let accept = head.headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
     let wants_ndjson = accept.is_some_and(|accept| accept.contains(NDJSON));
     if head.method == Method::HEAD {
         // HEAD only tests for existence. The folder is not read, so this works without the list permission.
-        page_limit(context)?;
-        let mut response = response::empty(StatusCode::OK);
-        let content_type = if wants_ndjson { NDJSON } else { "application/json" };
-        response::set_header(&mut response, header::CONTENT_TYPE, content_type);
-        response::set_header(&mut response, header::CACHE_CONTROL, "no-store");
-        return Ok(response);
+        page_limit(query)?;
+        let media_type = if wants_ndjson { NDJSON } else { "application/json" };
+        return Ok(response::uncached(StatusCode::OK, media_type, response::empty_body()));
     }
     let listing = context.vfs().list(context.session(), context.path()).await;
     let listing = listing.map_err(|error| context.error_response(&error))?;
     if wants_ndjson {
         return Ok(ndjson_response(listing, context.guard.clone(), context.path().clone()));
     }
-    let limit = page_limit(context)?;
-    let after = context.query.get("after");
+    let limit = page_limit(query)?;
+    let after = query.after;
     let (cache, session) = (&context.connection.service.page_cache, context.session().id);
     let cached = after.and_then(|after| cache.take(session, context.path(), after, attributes));
     let cached = cached.filter(|batch| batch.entries.len() >= limit || !batch.has_more);
@@ -74,12 +72,8 @@ pub(super) async fn get_folder(
 }
 
 /// Returns the page size from the `limit` parameter.
-fn page_limit(context: &RequestContext<'_>) -> Result<usize, ErrorResponse> {
-    let Some(text) = context.query.get("limit") else {
-        return Ok(DEFAULT_PAGE_ENTRIES);
-    };
-    let text = std::str::from_utf8(text).ok();
-    let limit = text.and_then(|text| text.parse::<usize>().ok());
+fn page_limit(query: &ReadQuery<'_>) -> Result<usize, ErrorResponse> {
+    let limit = query.limit.or(Some(DEFAULT_PAGE_ENTRIES));
     let limit = limit.filter(|limit| (1..=MAX_PAGE_ENTRIES).contains(limit));
     limit.ok_or_else(|| bad_request(&format!("`limit` must be a number from 1 to {MAX_PAGE_ENTRIES}")))
 }
@@ -155,11 +149,18 @@ fn page_response(context: &RequestContext<'_>, page: Page, limit: usize) -> Resp
     let path = href(context.path(), true);
     let last = page.entries.last().filter(|_| page.has_more);
     let next = last.map(|last| format!("{path}?limit={limit}&after={}", percent::encode_bytes(&last.name)));
+    // The entries are streamed into the empty list. URLs are percent-encoded, so there is no other bracket.
+    let mut prefix = response::to_json(&Folder {
+        entries: Vec::new(),
+        next: next.clone(),
+        path,
+    });
+    let suffix = prefix.split_off(prefix.find(']').unwrap_or_default());
     let mut encoder = PageEncoder {
-        prefix: "{\"entries\":[".to_owned(),
+        prefix,
         entries: page.entries.into_iter(),
         folder: context.path().clone(),
-        suffix: Some(format!("],\"next\":{},\"path\":{}}}", json!(next), json!(path))),
+        suffix: Some(suffix),
     };
     let first = encoder.next().unwrap_or_default();
     let body = if encoder.suffix.is_none() {
@@ -168,9 +169,7 @@ fn page_response(context: &RequestContext<'_>, page: Page, limit: usize) -> Resp
         let chunks = std::iter::once(first).chain(encoder);
         StreamBody::new(stream::iter(chunks.map(|chunk| Ok::<_, io::Error>(Frame::data(chunk))))).boxed_unsync()
     };
-    let mut response = response::with_body(StatusCode::OK, body);
-    response::set_header(&mut response, header::CONTENT_TYPE, "application/json");
-    response::set_header(&mut response, header::CACHE_CONTROL, "no-store");
+    let mut response = response::uncached(StatusCode::OK, "application/json", body);
     if let Some(next) = next {
         response::set_header(&mut response, header::LINK, &format!("<{next}>; rel=\"next\""));
     }
@@ -205,7 +204,7 @@ impl Iterator for PageEncoder {
             };
             if let Some(value) = child_json(&self.folder, &entry) {
                 text.push_str(&self.prefix);
-                text.push_str(&value.to_string());
+                text.push_str(&value);
                 ",".clone_into(&mut self.prefix);
             }
         }
@@ -214,9 +213,9 @@ impl Iterator for PageEncoder {
     }
 }
 
-fn child_json(folder: &VirtualPath, entry: &Entry) -> Option<serde_json::Value> {
+fn child_json(folder: &VirtualPath, entry: &Entry) -> Option<String> {
     let path = folder.join(&entry.name).ok()?;
-    Some(entry_json(&path, &entry.name, &entry.attributes))
+    Some(response::to_json(&messages::Entry::new(&path, &entry.attributes)))
 }
 
 /// Streams all entries as NDJSON in storage order. An error partway through aborts the response.
@@ -229,7 +228,7 @@ fn ndjson_response(listing: Listing, guard: Arc<SessionGuard>, folder: VirtualPa
             Ok(entries) => {
                 let mut lines = String::new();
                 for value in entries.iter().filter_map(|entry| child_json(&folder, entry)) {
-                    lines.push_str(&value.to_string());
+                    lines.push_str(&value);
                     lines.push('\n');
                 }
                 Some((Ok(Bytes::from(lines)), Some((listing, guard, folder))))
@@ -237,10 +236,7 @@ fn ndjson_response(listing: Listing, guard: Arc<SessionGuard>, folder: VirtualPa
         }
     });
     let body = StreamBody::new(chunks.map(|chunk| chunk.map(Frame::data))).boxed_unsync();
-    let mut response = response::with_body(StatusCode::OK, body);
-    response::set_header(&mut response, header::CONTENT_TYPE, NDJSON);
-    response::set_header(&mut response, header::CACHE_CONTROL, "no-store");
-    response
+    response::uncached(StatusCode::OK, NDJSON, body)
 }
 
 #[cfg(test)]

@@ -21,6 +21,7 @@
 mod archive;
 mod change;
 mod list;
+mod messages;
 mod openapi;
 mod page_cache;
 mod read;
@@ -34,7 +35,7 @@ use argosy_util::percent::encode_path;
 use futures_util::FutureExt;
 use http::{Method, StatusCode};
 use hyper::body::Incoming;
-use serde_json::{Value, json};
+use serde::Deserialize;
 
 pub(super) use page_cache::{EntryBatch, PageCache};
 pub(super) use read::file_response;
@@ -42,10 +43,10 @@ pub(super) use write::{UploadError, receive_body, recheck_preconditions_on_publi
 
 use argosy_model::path::{PathError, VirtualPath};
 use argosy_session::Session;
-use argosy_vfs::{Attributes, FileType, Vfs, VfsError};
+use argosy_vfs::{Attributes, Vfs, VfsError};
 
 use super::connection::Connection;
-use super::response::{self, Response};
+use super::response::{self, ErrorResponse, Response, bad_request};
 use super::session_cache::SessionGuard;
 use super::uri::{Query, Target, UriError};
 use super::{status, web_session};
@@ -53,8 +54,6 @@ use super::{status, web_session};
 /// The URL prefix of the file API.
 pub const PREFIX: &str = "/api/files/v1";
 const TREE_PATH: &str = "/tree";
-/// An error response. Boxed to keep `Result`s small, because most requests succeed.
-type ErrorResponse = Box<Response>;
 
 /// The `Allow` header for files and folders.
 const ALLOWED_METHODS: &str = "GET, HEAD, PUT, POST, PATCH, DELETE, OPTIONS";
@@ -131,22 +130,14 @@ impl RequestContext<'_> {
     async fn attributes(&self) -> Result<Attributes, VfsError> {
         self.vfs().attributes(self.session(), self.path(), true).await
     }
-
-    /// Rejects query parameters that are not in `known`. Ignoring one could silently do something that the client did
-    /// not intend.
-    fn check_params(&self, known: &[&str]) -> Result<(), ErrorResponse> {
-        match self.query.first_unknown(known) {
-            None => Ok(()),
-            Some(name) => Err(bad_request(&format!(
-                "unknown query parameter `{name}`; expected one of: {}",
-                known.join(", ")
-            ))),
-        }
-    }
 }
 
-fn bad_request(detail: &str) -> ErrorResponse {
-    Box::new(response::problem(StatusCode::BAD_REQUEST, "malformed", detail))
+/// Reads the query parameters. Each `T` rejects unknown ones, because ignoring one could silently do something that the
+/// client did not intend.
+fn parameters<'a, T: Deserialize<'a>>(query: &'a Query) -> Result<T, ErrorResponse> {
+    query
+        .deserialize()
+        .map_err(|error| bad_request(&format!("invalid parameter: {error}")))
 }
 
 /// Converts an invalid request target into a response. An overlong path or name is reported as an invalid name, not as
@@ -155,7 +146,7 @@ fn invalid_target(error: &UriError) -> ErrorResponse {
     match error {
         UriError::Path(PathError::TooLong | PathError::ComponentTooLong) => {
             let (status, code) = status::for_error(&VfsError::InvalidName(String::new()));
-            Box::new(response::problem(status, code, &error.to_string()))
+            response::error(status, code, &error.to_string())
         }
         _ => bad_request(&error.to_string()),
     }
@@ -216,31 +207,6 @@ pub async fn handle(connection: &Arc<Connection>, head: &http::request::Parts, b
         _ => return response::method_not_allowed(ALLOWED_METHODS),
     };
     result.unwrap_or_else(|error| *error)
-}
-
-/// Serializes an entry as JSON. A name that is not valid UTF-8 is converted lossily, but `href` is always exact.
-fn entry_json(path: &VirtualPath, name: &[u8], attributes: &Attributes) -> Value {
-    let file_type = match attributes.file_type {
-        FileType::File => "file",
-        FileType::Folder => "folder",
-        FileType::Link => "link",
-        FileType::Other => "other",
-    };
-    let mut value = json!({
-        "name": String::from_utf8_lossy(name),
-        "type": file_type,
-        "modified": attributes.modified.to_rfc3339(),
-        "mode": format!("{:04o}", attributes.mode),
-        "href": href(path, attributes.file_type == FileType::Folder),
-    });
-    if attributes.file_type == FileType::File {
-        value["size"] = json!(attributes.size);
-        value["etag"] = json!(super::conditions::etag(attributes));
-    }
-    if attributes.partial {
-        value["partial"] = json!(true);
-    }
-    value
 }
 
 /// Returns the API URL of `path`.

@@ -14,21 +14,21 @@ use futures_util::{FutureExt, Stream};
 use http::{Method, StatusCode, Version, header};
 use http_body_util::{BodyExt, Full, StreamBody};
 use hyper::body::Frame;
-use serde_json::json;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use super::{ErrorResponse, RequestContext, bad_request, entry_json, list};
+use super::messages::{Checksum, ChecksumAlgorithm, Entry, Quota, ReadQuery};
+use super::{RequestContext, list, parameters};
 use crate::conditions::{self, PreconditionOutcome, Ranges, Validators};
 use crate::limits::{
     MAX_CHECKSUM_BYTES, MAX_TOTAL_READS_AHEAD, READ_AHEAD_DEPTH, SMALL_FILE_BYTES, TRANSFER_CHUNK_BYTES,
 };
-use crate::response::{self, Body, Response};
+use crate::response::{self, Body, ErrorResponse, Response};
 use crate::session_cache::SessionGuard;
 
 /// Handles `GET` and `HEAD`.
 pub(super) async fn get(context: &RequestContext<'_>, head: &http::request::Parts) -> Result<Response, ErrorResponse> {
-    context.check_params(&["stat", "checksum", "limit", "after"])?;
-    let wants_metadata = context.query.is_set("stat") || context.query.get("checksum").is_some();
+    let query: ReadQuery = parameters(&context.query)?;
+    let wants_metadata = query.stat || query.checksum.is_some();
     // Most requests are for files, so try to open the path first and save a stat call.
     let mut open_error = None;
     if !wants_metadata && !context.target.trailing_slash {
@@ -43,34 +43,36 @@ pub(super) async fn get(context: &RequestContext<'_>, head: &http::request::Part
         .await
         .map_err(|error| context.error_response(&error))?;
     if wants_metadata {
-        stat(context, &attributes).boxed().await
+        stat(context, &attributes, query.checksum).boxed().await
     } else if attributes.file_type == FileType::Folder {
-        list::get_folder(context, head, &attributes).boxed().await
+        list::get_folder(context, head, &query, &attributes).boxed().await
     } else {
         Err(context.error_response(&open_error.unwrap_or(VfsError::NotFolder)))
     }
 }
 
-async fn stat(context: &RequestContext<'_>, attributes: &Attributes) -> Result<Response, ErrorResponse> {
-    let name = context.path().file_name().unwrap_or_default();
-    let mut value = entry_json(context.path(), name, attributes);
+async fn stat(
+    context: &RequestContext<'_>,
+    attributes: &Attributes,
+    checksum: Option<ChecksumAlgorithm>,
+) -> Result<Response, ErrorResponse> {
+    let mut entry = Entry::new(context.path(), attributes);
     if attributes.file_type == FileType::Folder
         && let Some(quota) = context.vfs().quota(context.session(), context.path())
     {
-        value["quota"] = json!({
-            "used_bytes": quota.used_bytes,
-            "max_bytes": quota.max_bytes,
-            "used_files": quota.used_files,
-            "max_files": quota.max_files,
+        entry.quota = Some(Quota {
+            used_bytes: quota.used_bytes,
+            max_bytes: quota.max_bytes,
+            used_files: quota.used_files,
+            max_files: quota.max_files,
         });
     }
-    if let Some(algorithm) = context.query.get("checksum") {
+    if let Some(algorithm) = checksum {
         let hash = match algorithm {
-            b"sha-256" => HashAlgorithm::Sha256,
-            b"sha-512" => HashAlgorithm::Sha512,
-            b"sha-1" => HashAlgorithm::Sha1,
-            b"md5" => HashAlgorithm::Md5,
-            _ => return Err(bad_request("`checksum` must be sha-256, sha-512, sha-1 or md5")),
+            ChecksumAlgorithm::Sha256 => HashAlgorithm::Sha256,
+            ChecksumAlgorithm::Sha512 => HashAlgorithm::Sha512,
+            ChecksumAlgorithm::Sha1 => HashAlgorithm::Sha1,
+            ChecksumAlgorithm::Md5 => HashAlgorithm::Md5,
         };
         let _busy = context.connection.mark_busy();
         let request = HashRequest {
@@ -82,9 +84,12 @@ async fn stat(context: &RequestContext<'_>, attributes: &Attributes) -> Result<R
         };
         let digest = context.vfs().hashes(context.session(), context.path(), request).await;
         let digest = digest.map_err(|error| context.error_response(&error))?;
-        value["checksum"] = json!({ "algorithm": String::from_utf8_lossy(algorithm), "value": hex(&digest) });
+        entry.checksum = Some(Checksum {
+            algorithm,
+            value: hex(&digest),
+        });
     }
-    Ok(response::json(StatusCode::OK, &value))
+    Ok(response::json(StatusCode::OK, &entry))
 }
 
 /// Returns the download response for a file, or `None` if the path is a folder.

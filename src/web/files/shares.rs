@@ -8,22 +8,19 @@ use argosy_auth::shares::{NewShare, link_owner};
 use argosy_model::catalog::Operation;
 use argosy_model::catalog::tables::shares::{FileVersion, ShareSummary, ShareTarget};
 use argosy_model::endpoints::web_url;
-use argosy_model::path::VirtualPath;
-use argosy_model::units::{ByteSize, TimeSpan};
 use argosy_session::Session;
 use argosy_vfs::{Attributes, FileType, VfsError};
 use http::request::Parts;
 use http::{Method, StatusCode, header};
 use hyper::body::Incoming;
-use serde::Deserialize;
-use serde_json::json;
 use zeroize::Zeroizing;
 
-use super::ErrorResponse;
-use crate::account_api::api::{error_response, read_json};
+use super::messages::{CreateShare, CreatedShare, ShareKind, ShareList};
+use crate::account_api::api::error_response;
 use crate::connection::Connection;
 use crate::limits::{DEFAULT_SHARE_FILE_BYTES, DEFAULT_SHARE_UPLOADS};
-use crate::response::{self, Response};
+use crate::request::read_json;
+use crate::response::{self, ErrorResponse, Response};
 use crate::{pages, status};
 
 /// The path of the endpoint, relative to the API prefix.
@@ -37,24 +34,6 @@ pub(super) fn allowed_methods(rest: &str) -> &'static str {
     }
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum Kind {
-    Download,
-    Upload,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct CreateRequest {
-    kind: Kind,
-    path: VirtualPath,
-    lifetime: Option<TimeSpan>,
-    password: Option<String>,
-    max_uses: Option<NonZeroU32>,
-    max_file_size: Option<ByteSize>,
-}
-
 /// Handles an authenticated request. `rest` is empty or `/ID`.
 pub(super) async fn handle(
     connection: &Connection,
@@ -66,7 +45,7 @@ pub(super) async fn handle(
     match (&head.method, rest.strip_prefix('/')) {
         (&Method::GET | &Method::HEAD, None) => {
             let shares = list(connection, session).map_err(error_response)?;
-            Ok(response::json(StatusCode::OK, &json!({ "shares": shares })))
+            Ok(response::json(StatusCode::OK, &ShareList { shares }))
         }
         (&Method::POST, None) => create(connection, session, head, read_json(body).await?).await,
         (&Method::DELETE, Some(id)) => {
@@ -107,7 +86,7 @@ async fn create(
     connection: &Connection,
     session: &Arc<Session>,
     head: &Parts,
-    request: CreateRequest,
+    request: CreateShare,
 ) -> Result<Response, ErrorResponse> {
     let _busy = connection.mark_busy();
     if !connection.http_settings().file_manager {
@@ -116,7 +95,7 @@ async fn create(
         ));
     }
     let target = inspect(connection, session, &request).await?;
-    let default_uses = matches!(request.kind, Kind::Upload).then_some(DEFAULT_SHARE_UPLOADS);
+    let default_uses = matches!(request.kind, ShareKind::Upload).then_some(DEFAULT_SHARE_UPLOADS);
     let new = NewShare {
         path: request.path,
         target,
@@ -133,22 +112,22 @@ async fn create(
         let host = head.uri.authority().map(http::uri::Authority::as_str).or(host);
         format!("{}://{}", connection.protocol(), host.unwrap_or("localhost"))
     });
-    let mut value = json!(share.summary(&view, node.clock.now()));
-    value["url"] = format!("{origin}{}{}", pages::shared::PREFIX, token.as_str()).into();
-    Ok(response::json(StatusCode::CREATED, &value))
+    let share = share.summary(&view, node.clock.now());
+    let url = format!("{origin}{}{}", pages::shared::PREFIX, token.as_str());
+    Ok(response::json(StatusCode::CREATED, &CreatedShare { share, url }))
 }
 
 /// Checks that the account itself can do what the link is to allow.
 async fn inspect(
     connection: &Connection,
     session: &Arc<Session>,
-    request: &CreateRequest,
+    request: &CreateShare,
 ) -> Result<ShareTarget, ErrorResponse> {
     let (vfs, path) = (&connection.vfs, &request.path);
     let failed = |error: VfsError| Box::new(status::error_response(&error, session));
     let attributes = vfs.attributes(session, path, false).await.map_err(failed)?;
     match (&request.kind, attributes.file_type) {
-        (Kind::Download, FileType::File) => {
+        (ShareKind::Download, FileType::File) => {
             let file = vfs.open_unless_folder(session, path).await.map_err(failed)?;
             let file = file.ok_or_else(|| failed(VfsError::IsFolder))?;
             file.suppress_event();
@@ -159,7 +138,7 @@ async fn inspect(
                 version => Ok(ShareTarget::Download(version)),
             }
         }
-        (Kind::Upload, FileType::Folder) => {
+        (ShareKind::Upload, FileType::Folder) => {
             if !vfs
                 .permissions(session)
                 .map_err(failed)?
@@ -170,7 +149,7 @@ async fn inspect(
             let max_file_size = request.max_file_size.map_or(DEFAULT_SHARE_FILE_BYTES, |size| size.0);
             Ok(ShareTarget::Upload { max_file_size })
         }
-        (Kind::Download, _) => Err(invalid("Only regular files can be shared for download")),
-        (Kind::Upload, _) => Err(invalid("Uploads can be requested only for a folder")),
+        (ShareKind::Download, _) => Err(invalid("Only regular files can be shared for download")),
+        (ShareKind::Upload, _) => Err(invalid("Uploads can be requested only for a folder")),
     }
 }

@@ -26,10 +26,10 @@ use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
 
 use super::write::UploadWriter;
-use super::{ErrorResponse, PREFIX, bad_request, href, invalid_target};
+use super::{PREFIX, href, invalid_target};
 use crate::connection::Connection;
 use crate::limits::{MAX_UPLOAD_METADATA_BYTES, RESUMABLE_UPLOAD_TTL};
-use crate::response::{self, Response};
+use crate::response::{self, ErrorResponse, Response, bad_request};
 use crate::session_cache::SessionGuard;
 use crate::uri::UriError;
 use crate::{conditions, status, web_session};
@@ -37,7 +37,7 @@ use crate::{conditions, status, web_session};
 /// The path of the uploads endpoint, relative to the API prefix.
 pub(super) const PATH: &str = "/uploads";
 /// The media type of upload data.
-const OFFSET_OCTET_STREAM: &str = "application/offset+octet-stream";
+pub(super) const OFFSET_OCTET_STREAM: &str = "application/offset+octet-stream";
 const COLLECTION_METHODS: &str = "OPTIONS, POST";
 const UPLOAD_METHODS: &str = "OPTIONS, HEAD, PATCH, DELETE";
 
@@ -297,7 +297,7 @@ fn check_length(context: &RequestContext<'_>, length: Option<u64>) -> Result<(),
 }
 
 fn too_large(detail: &str) -> ErrorResponse {
-    Box::new(response::problem(StatusCode::PAYLOAD_TOO_LARGE, "too-large", detail))
+    response::error(StatusCode::PAYLOAD_TOO_LARGE, "too-large", detail)
 }
 
 fn locked() -> ErrorResponse {

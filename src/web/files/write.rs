@@ -17,10 +17,11 @@ use hyper::body::{Body, Incoming};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::change::precondition_failed;
-use super::{ErrorResponse, RequestContext, bad_request, href};
+use super::messages::EmptyQuery;
+use super::{RequestContext, href, parameters};
 use crate::connection::Connection;
 use crate::limits::{MAX_QUEUED_WRITES, MAX_TOTAL_QUEUED_WRITES, TRANSFER_CHUNK_BYTES};
-use crate::response::{self, Response};
+use crate::response::{self, ErrorResponse, Response, bad_request};
 use crate::{conditions, status};
 
 /// An error that prevented a request body from being stored.
@@ -53,7 +54,7 @@ pub(super) async fn put(
     head: &http::request::Parts,
     body: &mut Incoming,
 ) -> Result<Response, ErrorResponse> {
-    context.check_params(&[])?;
+    parameters::<EmptyQuery>(&context.query)?;
     if context.target.trailing_slash {
         return Err(bad_request(
             "the path refers to a folder; use POST with `?mkdir` to create one",
@@ -77,11 +78,11 @@ pub(super) async fn put(
         ..OpenOptions::default()
     };
     let to_response = |error| match error {
-        VfsError::Exists if create_only => Box::new(response::problem(
+        VfsError::Exists if create_only => response::error(
             StatusCode::PRECONDITION_FAILED,
             "precondition-failed",
             "a file or folder with this name already exists",
-        )),
+        ),
         VfsError::Exists if conditions::is_conditional(&head.headers) => Box::new(precondition_failed(true)),
         error => context.error_response(&error),
     };

@@ -25,7 +25,7 @@ use super::{
 use crate::account_api;
 use crate::auth::{self, LoginError};
 use crate::connection::Connection;
-use crate::response::Response;
+use crate::response::{ErrorResponse, Response};
 use crate::session_cache::SessionGuard;
 use crate::uri::Query;
 use crate::web_session::WebSession;
@@ -149,7 +149,7 @@ pub(super) struct AccountContext<'a> {
 
 impl<'a> AccountContext<'a> {
     /// Authenticates the request. On failure, returns the response to send instead.
-    pub(super) async fn authenticate(connection: &'a Connection, head: &Parts) -> Result<Self, Box<Response>> {
+    pub(super) async fn authenticate(connection: &'a Connection, head: &Parts) -> Result<Self, ErrorResponse> {
         let (web_session, guard) = require_session(connection, head).await?;
         if guard.session().principal.credential.temporary().is_some() {
             let text = "You signed in with a temporary password, which can’t be used to view or change the account.";
@@ -174,7 +174,7 @@ impl<'a> AccountContext<'a> {
         connection: &'a Connection,
         head: &Parts,
         body: &mut Incoming,
-    ) -> Result<(Self, Query), Box<Response>> {
+    ) -> Result<(Self, Query), ErrorResponse> {
         let context = Self::authenticate(connection, head).await?;
         let form = read_form(connection, body).await?;
         let current = context.guard.session().account();
@@ -244,21 +244,53 @@ pub(super) async fn get(connection: &Connection, head: &Parts) -> Response {
     context.render_page(StatusCode::OK, notice, &Query::default()).await
 }
 
-/// Handles the password form. The current web session continues with the new password, and all others end.
-pub(super) async fn change_password(connection: &Connection, head: &Parts, body: &mut Incoming) -> Response {
-    let (context, form) = match AccountContext::from_form(connection, head, body).await {
+/// The subject of a form on the account page.
+pub(super) enum Form {
+    Password,
+    SecondFactor,
+    Sessions,
+    Credentials,
+}
+
+impl Form {
+    /// Returns the form that is submitted to `path`.
+    pub(super) fn at(path: &str) -> Option<Self> {
+        match path.strip_prefix("/account")? {
+            "" => Some(Self::Password),
+            "/totp" | "/totp/recovery-codes" | "/totp/delete" => Some(Self::SecondFactor),
+            "/sessions" => Some(Self::Sessions),
+            "/keys" | "/keys/delete" | "/tokens" | "/tokens/delete" => Some(Self::Credentials),
+            _ => None,
+        }
+    }
+}
+
+/// Authenticates and handles the submission of a form.
+pub(super) async fn post(connection: &Connection, head: &Parts, body: &mut Incoming, form: Form) -> Response {
+    let (context, fields) = match AccountContext::from_form(connection, head, body).await {
         Ok(parsed) => parsed,
         Err(response) => return *response,
     };
     let _busy = connection.mark_busy();
+    match form {
+        Form::Password => change_password(&context, &fields).await,
+        Form::SecondFactor => super::second_factor::post_account(&context, head.uri.path(), &fields).await,
+        Form::Sessions => sessions::end(&context, &fields).await,
+        Form::Credentials => super::credentials::post(&context, head.uri.path(), &fields).await,
+    }
+}
+
+/// Handles the password form. The current web session continues with the new password, and all others end.
+async fn change_password(context: &AccountContext<'_>, form: &Query) -> Response {
+    let connection = context.connection;
     let account = context.guard.session().account().clone();
     let empty_form = Query::default();
-    let new = Zeroizing::new(field(&form, "new"));
-    if *new != field(&form, "confirmation") {
+    let new = Zeroizing::new(field(form, "new"));
+    if *new != field(form, "confirmation") {
         let message = "The new passwords don’t match. Your password wasn’t changed.";
         return context.render_invalid(message, &empty_form).await;
     }
-    let old = Zeroizing::new(field(&form, "password"));
+    let old = Zeroizing::new(field(form, "password"));
     let second_factor = context.guard.session().principal.second_factor;
     let principal = match auth::change_password(connection, account.as_str(), old, new, second_factor).await {
         Ok(principal) => principal,

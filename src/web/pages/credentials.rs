@@ -6,14 +6,11 @@ use argosy_auth::{NewKey, SelfServiceError};
 use argosy_model::catalog::{AuthorizedKey, TokenAccess};
 use argosy_model::clock::UnixMillis;
 use http::StatusCode;
-use http::request::Parts;
-use hyper::body::Incoming;
 use zeroize::Zeroizing;
 
 use super::account::{AccountContext, Notice};
 use super::{field, redirect};
 use crate::account_api::{confirm_password, parse_new_token};
-use crate::connection::Connection;
 use crate::response::Response;
 use crate::uri::Query;
 
@@ -63,22 +60,18 @@ fn parse_expiry(form: &Query, name: &str, now: UnixMillis) -> Result<Option<Unix
 }
 
 /// Handles the forms that add or delete a key or token. The request path selects the action.
-pub(super) async fn post(connection: &Connection, head: &Parts, body: &mut Incoming) -> Response {
-    let (context, form) = match AccountContext::from_form(connection, head, body).await {
-        Ok(parsed) => parsed,
-        Err(response) => return *response,
-    };
-    let _busy = connection.mark_busy();
+pub(super) async fn post(context: &AccountContext<'_>, path: &str, form: &Query) -> Response {
+    let connection = context.connection;
     let node = &connection.service.node;
     let (authenticator, session) = (&node.authenticator, context.guard.session());
-    let (id, now) = (field(&form, "id"), node.clock.now());
-    if !head.uri.path().ends_with("/delete")
-        && let Err(error) = confirm_password(connection, session, Zeroizing::new(field(&form, "password"))).await
+    let (id, now) = (field(form, "id"), node.clock.now());
+    if !path.ends_with("/delete")
+        && let Err(error) = confirm_password(connection, session, Zeroizing::new(field(form, "password"))).await
     {
-        return context.render_error(&error, &form).await;
+        return context.render_error(&error, form).await;
     }
-    let result = match head.uri.path() {
-        "/account/tokens" => return create_token(&context, &form).await,
+    let result = match path {
+        "/account/tokens" => return create_token(context, form).await,
         "/account/tokens/delete" => {
             let deleted = authenticator.delete_token(session, &node.name, &id).await;
             deleted.map(|()| "/account?done=token-deleted")
@@ -87,11 +80,11 @@ pub(super) async fn post(connection: &Connection, head: &Parts, body: &mut Incom
             let deleted = authenticator.delete_key(session, &node.name, &id).await;
             deleted.map(|()| "/account?done=key-deleted")
         }
-        _ => match parse_expiry(&form, "key-expiry", now) {
+        _ => match parse_expiry(form, "key-expiry", now) {
             Ok(expires_at) => {
                 let new = NewKey {
-                    line: field(&form, "key"),
-                    comment: Some(field(&form, "comment")),
+                    line: field(form, "key"),
+                    comment: Some(field(form, "comment")),
                     expires_at,
                 };
                 let added = authenticator.add_key(session, &node.name, new).await;
@@ -102,7 +95,7 @@ pub(super) async fn post(connection: &Connection, head: &Parts, body: &mut Incom
     };
     match result {
         Ok(location) => redirect(location),
-        Err(error) => context.render_error(&error, &form).await,
+        Err(error) => context.render_error(&error, form).await,
     }
 }
 

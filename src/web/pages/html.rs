@@ -59,9 +59,7 @@ pub(super) fn render(page: &impl Template, status: StatusCode) -> Response {
             return response::empty(StatusCode::INTERNAL_SERVER_ERROR);
         }
     };
-    let mut response = response::with_body(status, response::full_body(html));
-    response::set_header(&mut response, header::CONTENT_TYPE, "text/html; charset=utf-8");
-    response::set_header(&mut response, header::CACHE_CONTROL, "no-store");
+    let mut response = response::uncached(status, "text/html; charset=utf-8", response::full_body(html));
     response::set_header(&mut response, header::CONTENT_SECURITY_POLICY, CONTENT_SECURITY_POLICY);
     // With `no-referrer`, browsers would omit the origin from form submissions, and the CSRF check needs it.
     response::set_header(&mut response, header::REFERRER_POLICY, "same-origin");

@@ -17,7 +17,7 @@ use super::html::{Layout, display_name, render};
 use super::{field, message_page, read_form, requested_host};
 use crate::account_api;
 use crate::connection::Connection;
-use crate::response::Response;
+use crate::response::{ErrorResponse, Response};
 use crate::uri::Query;
 use crate::web_session::is_safe_method;
 
@@ -61,7 +61,7 @@ fn client(connection: &Connection) -> LinkClient {
 }
 
 /// Returns the query of a GET or the form of a POST.
-async fn read_fields(connection: &Connection, head: &Parts, body: &mut Incoming) -> Result<Query, Box<Response>> {
+async fn read_fields(connection: &Connection, head: &Parts, body: &mut Incoming) -> Result<Query, ErrorResponse> {
     if is_safe_method(&head.method) {
         return Ok(Query::parse(head.uri.query()).unwrap_or_default());
     }

@@ -38,13 +38,13 @@ use askama::Template;
 use futures_util::FutureExt;
 use http::request::Parts;
 use http::{Method, StatusCode, header};
-use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 
 use super::auth::{RequestAuthError, other_account_message};
 use super::connection::Connection;
 use super::limits::MAX_FORM_BYTES;
-use super::response::{self, Response};
+use super::request::read_body;
+use super::response::{self, ErrorResponse, Response};
 use super::session_cache::SessionGuard;
 use super::uri::Query;
 use super::web_session::{self, WebSession};
@@ -77,19 +77,11 @@ struct RefreshPage<'a> {
 pub async fn handle(connection: &Arc<Connection>, head: &Parts, body: &mut Incoming) -> Response {
     let is_safe_method = web_session::is_safe_method(&head.method);
     let path = head.uri.path();
+    let account_form = account::Form::at(path);
     let allowed = match path {
         "/sign-in" | "/account" | "/forgot-password" | argosy_auth::links::PATH | shares::PATH => "GET, HEAD, POST",
-        "/sign-out"
-        | "/sign-in/code"
-        | "/sign-in/sso"
-        | "/account/totp"
-        | "/account/totp/recovery-codes"
-        | "/account/totp/delete"
-        | "/account/sessions"
-        | "/account/keys"
-        | "/account/tokens"
-        | "/account/keys/delete"
-        | "/account/tokens/delete" => "POST",
+        "/sign-out" | "/sign-in/code" | "/sign-in/sso" => "POST",
+        _ if account_form.is_some() => "POST",
         sign_on::CALLBACK_PATH => "GET",
         _ => "GET, HEAD",
     };
@@ -104,9 +96,6 @@ pub async fn handle(connection: &Arc<Connection>, head: &Parts, body: &mut Incom
         "/sign-in" if is_safe_method => sign_in::get(connection, head).boxed().await,
         "/sign-in" => sign_in::post(connection, body).boxed().await,
         "/sign-in/code" => second_factor::post_code(connection, body).boxed().await,
-        "/account/totp" | "/account/totp/recovery-codes" | "/account/totp/delete" => {
-            second_factor::post_account(connection, head, body).boxed().await
-        }
         "/sign-in/sso" => sign_on::begin(connection, head, body).boxed().await,
         sign_on::CALLBACK_PATH => sign_on::finish(connection, head).boxed().await,
         "/sign-out" => sign_in::sign_out(connection, head).boxed().await,
@@ -116,15 +105,15 @@ pub async fn handle(connection: &Arc<Connection>, head: &Parts, body: &mut Incom
         argosy_auth::links::PATH => links::set_credentials(connection, head, body).boxed().await,
         "/" => redirect("/files/"),
         "/account" if is_safe_method => account::get(connection, head).boxed().await,
-        "/account" => account::change_password(connection, head, body).boxed().await,
         shares::PATH => shares::handle(connection, head, body).boxed().await,
-        "/account/sessions" => sessions::end(connection, head, body).boxed().await,
-        "/account/keys" | "/account/tokens" | "/account/keys/delete" | "/account/tokens/delete" => {
-            credentials::post(connection, head, body).boxed().await
-        }
-        _ => match (serve_static(connection, path), path.strip_prefix("/files")) {
-            (Some(response), _) => response,
-            (None, Some(rest)) if rest.is_empty() || rest.starts_with('/') => {
+        _ => match (
+            account_form,
+            serve_static(connection, path),
+            path.strip_prefix("/files"),
+        ) {
+            (Some(form), ..) => account::post(connection, head, body, form).boxed().await,
+            (_, Some(response), _) => response,
+            (.., Some(rest)) if rest.is_empty() || rest.starts_with('/') => {
                 folder::get(connection, head, rest).boxed().await
             }
             _ => message_page(
@@ -192,7 +181,7 @@ fn link_account(head: &Parts) -> Option<Vec<u8>> {
 async fn require_session(
     connection: &Connection,
     head: &Parts,
-) -> Result<(WebSession, Arc<SessionGuard>), Box<Response>> {
+) -> Result<(WebSession, Arc<SessionGuard>), ErrorResponse> {
     let expected_account = link_account(head);
     if expected_account.is_some() && !web_session::is_same_origin(connection, head) {
         // The link was shared outside the web client. Drop the parameter, so that it opens the recipient's file at this
@@ -244,7 +233,7 @@ async fn require_session(
 }
 
 /// Reads a submitted form. Returns an error page if it is too large or malformed.
-async fn read_form(connection: &Connection, body: &mut Incoming) -> Result<Query, Box<Response>> {
+async fn read_form(connection: &Connection, body: &mut Incoming) -> Result<Query, ErrorResponse> {
     let text = "The form couldn’t be read. Go back and try again.";
     let form = parse_form(body).await;
     form.ok_or_else(|| {
@@ -258,8 +247,7 @@ async fn read_form(connection: &Connection, body: &mut Incoming) -> Result<Query
 }
 
 async fn parse_form(body: &mut Incoming) -> Option<Query> {
-    let body = Limited::new(body, MAX_FORM_BYTES).collect().await.ok()?;
-    let bytes = zeroize::Zeroizing::new(body.to_bytes().to_vec());
+    let bytes = read_body(body, MAX_FORM_BYTES).await?;
     Query::parse(Some(std::str::from_utf8(&bytes).ok()?)).ok()
 }
 

@@ -13,7 +13,6 @@ use argosy_net::sealed;
 use argosy_session::Principal;
 use askama::Template;
 use http::StatusCode;
-use http::request::Parts;
 use hyper::body::Incoming;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
@@ -261,25 +260,18 @@ async fn verify_or_enroll(
 }
 
 /// Handles the forms of the account page. The request path selects the action.
-pub(super) async fn post_account(connection: &Connection, head: &Parts, body: &mut Incoming) -> Response {
-    let (context, form) = match AccountContext::from_form(connection, head, body).await {
-        Ok(parsed) => parsed,
-        Err(response) => return *response,
-    };
-    let _busy = connection.mark_busy();
+pub(super) async fn post_account(context: &AccountContext<'_>, path: &str, form: &Query) -> Response {
+    let connection = context.connection;
     let session = context.guard.session();
-    if let Err(error) = confirm_password(connection, session, Zeroizing::new(field(&form, "password"))).await {
+    if let Err(error) = confirm_password(connection, session, Zeroizing::new(field(form, "password"))).await {
         return context.render_error(&error, &Query::default()).await;
     }
-    if head.uri.path() == "/account/totp" {
+    if path == "/account/totp" {
         let page = ask(connection, &session.principal, true, "/account?done=totp");
         let text = format!("{UNAVAILABLE}.");
         return page.unwrap_or_else(|_| message_page(connection, StatusCode::SERVICE_UNAVAILABLE, "Try again", &text));
     }
-    let (code, removes) = (
-        Zeroizing::new(field(&form, "code")),
-        head.uri.path().ends_with("/delete"),
-    );
+    let (code, removes) = (Zeroizing::new(field(form, "code")), path.ends_with("/delete"));
     match change(connection, session.principal.clone(), code, removes).await {
         Ok(response) => response,
         Err(error) => {

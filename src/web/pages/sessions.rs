@@ -5,15 +5,13 @@ use std::collections::BTreeSet;
 use argosy_model::ids::SessionId;
 use argosy_service::account_sessions::AccountSessionList;
 use http::StatusCode;
-use http::request::Parts;
-use hyper::body::Incoming;
 
 use super::account::AccountContext;
 use super::{field, message_page, redirect};
 use crate::account_api::end_session;
-use crate::connection::Connection;
 use crate::limits::MAX_LISTED_SESSIONS;
 use crate::response::Response;
+use crate::uri::Query;
 
 /// Lists the account's sessions on all nodes. A browser session appears once, however many nodes it uses.
 pub(super) async fn list(context: &AccountContext<'_>) -> AccountSessionList {
@@ -30,13 +28,9 @@ pub(super) async fn list(context: &AccountContext<'_>) -> AccountSessionList {
 }
 
 /// Handles the form that ends a session on any node. A browser session is ended on all nodes.
-pub(super) async fn end(connection: &Connection, head: &Parts, body: &mut Incoming) -> Response {
-    let (context, form) = match AccountContext::from_form(connection, head, body).await {
-        Ok(parsed) => parsed,
-        Err(response) => return *response,
-    };
-    let _busy = connection.mark_busy();
-    let Ok(id) = field(&form, "id").parse::<SessionId>() else {
+pub(super) async fn end(context: &AccountContext<'_>, form: &Query) -> Response {
+    let connection = context.connection;
+    let Ok(id) = field(form, "id").parse::<SessionId>() else {
         return redirect("/account");
     };
     match end_session(connection, context.guard.session().account_id(), id).await {

@@ -95,6 +95,7 @@ async fn invalid_methods_paths_and_parameters_get_client_errors() {
         let response = fixture.request("GET", &format!("{TREE}{target}"), &[], b"").await;
         assert_eq!(response.status, 400, "{target}");
         assert_eq!(response.header("content-type"), Some("application/problem+json"));
+        assert_eq!(response.json()["code"], "malformed");
     }
     assert_eq!(
         fixture

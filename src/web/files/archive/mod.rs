@@ -21,15 +21,17 @@ use argosy_vfs::{FileType, OpenOptions, Vfs, VfsError};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};
 use http::{Method, StatusCode, header};
-use http_body_util::{BodyExt, Limited, StreamBody};
+use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Frame, Incoming};
 use tokio::sync::OwnedSemaphorePermit;
 
+use super::messages::ArchiveQuery;
 use super::read::{content_disposition, read_chunks};
-use super::{ErrorResponse, PREFIX, TREE_PATH, bad_request, invalid_target};
+use super::{PREFIX, TREE_PATH, invalid_target, parameters};
 use crate::connection::Connection;
 use crate::limits::{MAX_ARCHIVE_FORM_BYTES, MAX_ARCHIVE_PATHS, MAX_CONCURRENT_ARCHIVES, TRANSFER_CHUNK_BYTES};
-use crate::response::{self, Response};
+use crate::request::read_body;
+use crate::response::{self, ErrorResponse, Response, bad_request};
 use crate::session_cache::SessionGuard;
 use crate::status;
 use crate::uri::{Query, Target};
@@ -86,22 +88,19 @@ pub(super) async fn handle(
             StreamBody::new(streamer.into_stream().map(|bytes| bytes.map(Frame::data))).boxed_unsync()
         }
     };
-    let mut response = response::with_body(StatusCode::OK, body);
-    response::set_header(&mut response, header::CONTENT_TYPE, "application/zip");
+    let mut response = response::uncached(StatusCode::OK, "application/zip", body);
     response::set_header(&mut response, header::CONTENT_DISPOSITION, &content_disposition(&name));
-    response::set_header(&mut response, header::CACHE_CONTROL, "no-store");
     Ok(response)
 }
 
 async fn read_form(body: &mut Incoming) -> Result<String, ErrorResponse> {
-    let body = Limited::new(body, MAX_ARCHIVE_FORM_BYTES).collect().await;
-    let body = body.map_err(|_| {
+    let mut body = read_body(body, MAX_ARCHIVE_FORM_BYTES).await.ok_or_else(|| {
         bad_request(&format!(
             "the form is larger than {MAX_ARCHIVE_FORM_BYTES} bytes or could not be read; download the parent \
                  folder instead"
         ))
     })?;
-    String::from_utf8(body.to_bytes().into()).map_err(|_| bad_request("the form is not valid UTF-8"))
+    String::from_utf8(std::mem::take(&mut *body)).map_err(|_| bad_request("the form is not valid UTF-8"))
 }
 
 /// Parses the requested paths and removes duplicates. The pairs are counted first, because parsing a long form could
@@ -112,24 +111,20 @@ fn parse_roots(form: &str) -> Result<Vec<VirtualPath>, ErrorResponse> {
         return Err(bad_request(&detail));
     }
     let query = Query::parse(Some(form)).map_err(|error| invalid_target(&error))?;
+    let query: ArchiveQuery = parameters(&query)?;
+    let parse = |encoded: &str| Target::parse(encoded).map_err(|error| invalid_target(&error));
     let mut roots = Vec::new();
-    for (name, value) in query.pairs() {
-        let target = match name {
-            "path" if value.first() == Some(&b'/') => Target::parse(&encode_path(value)),
-            // A percent-encoded URL from a listing. HTML forms can only submit text, but file names are arbitrary
-            // bytes.
-            "href" => {
-                let href = std::str::from_utf8(value).ok();
-                let path = href.and_then(|href| href.strip_prefix(PREFIX)?.strip_prefix(TREE_PATH));
-                let path = path.filter(|path| path.is_empty() || path.starts_with('/'));
-                Target::parse(path.ok_or_else(|| bad_request("`href` must be a URL from a folder listing"))?)
-            }
-            "path" => return Err(bad_request("`path` must start with `/`")),
-            _ => {
-                return Err(bad_request("unknown parameter; expected `path` or `href`"));
-            }
-        };
-        roots.push(target.map_err(|error| invalid_target(&error))?.path);
+    for path in query.path {
+        if !path.starts_with(b"/") {
+            return Err(bad_request("`path` must start with `/`"));
+        }
+        roots.push(parse(&encode_path(path))?.path);
+    }
+    // HTML forms can only submit text, but file names are arbitrary bytes, so pages send percent-encoded URLs.
+    for href in &query.href {
+        let path = href.strip_prefix(PREFIX).and_then(|rest| rest.strip_prefix(TREE_PATH));
+        let path = path.filter(|path| path.is_empty() || path.starts_with('/'));
+        roots.push(parse(path.ok_or_else(|| bad_request("`href` must be a URL from a folder listing"))?)?.path);
     }
     if roots.is_empty() {
         return Err(bad_request("at least one `path` is required"));

@@ -10,7 +10,7 @@ export const ACCOUNT = document.body.dataset.account;
 /** Sent with every request, so that the server rejects it if another account has since signed in with this browser. */
 export const ACCOUNT_HEADER = ACCOUNT ? { 'Argosy-Account': ACCOUNT } : {};
 
-/** A failed request. `status` is 0 for a network error. `code` is the last part of the problem type. */
+/** A failed request. `status` is 0 for a network error. `code` is the code of the problem. */
 export class ApiError extends Error {
   constructor(status, code, detail) {
     super(detail);
@@ -27,8 +27,8 @@ export function parseProblem(status, text) {
   } catch {
     // The response probably came from a proxy. Report just the status.
   }
-  const code = (problem.type || '').split(':').pop();
-  return new ApiError(status, code, toSentence(problem.detail || `The server returned an error (${status || 'unexpected response'}).`));
+  const message = [problem.detail, problem.hint].filter(Boolean).join('; ');
+  return new ApiError(status, problem.code || '', toSentence(message || `The server returned an error (${status || 'unexpected response'}).`));
 }
 
 function toSentence(text) {
