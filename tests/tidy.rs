@@ -132,6 +132,44 @@ fn modules_do_not_use_forbidden_paths() {
 }
 
 #[test]
+fn remote_commands_depend_on_no_server_code() {
+    const ALLOWED: &[&str] = &[
+        "api",
+        "cli",
+        "crypto",
+        "events",
+        "model",
+        "russh",
+        "state-machine",
+        "util",
+    ];
+    let mut cargo = std::process::Command::new(env!("CARGO"));
+    cargo.args(["metadata", "--format-version=1", "--no-deps", "--offline"]);
+    let output = cargo.current_dir(repository_root()).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let metadata: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    let is_allowed =
+        |package: &&serde_json::Value| ALLOWED.iter().any(|name| package["name"] == format!("argosy-{name}"));
+    // If the allowed crates depend only on each other, `argosy-cli` reaches no other crate.
+    let packages: Vec<_> = metadata["packages"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .filter(is_allowed)
+        .collect();
+    assert!(packages.iter().any(|package| package["name"] == "argosy-cli"));
+    let mut violations = Vec::new();
+    for package in packages {
+        for dependency in package["dependencies"].as_array().unwrap() {
+            if dependency["path"].is_string() && dependency["kind"] != "dev" && !is_allowed(&dependency) {
+                violations.push(format!("{} depends on {}", package["name"], dependency["name"]));
+            }
+        }
+    }
+    assert_none(&violations, "the remote commands must build without the server");
+}
+
+#[test]
 fn injected_bugs_are_behind_their_feature() {
     let gate = "#[cfg(feature = \"injected-bugs\")]";
     // In the cluster crate, these are constants without the feature. Elsewhere the module does not exist without it.

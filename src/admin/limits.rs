@@ -79,8 +79,6 @@ pub const DRAIN_DEADLINE: Duration = Duration::from_secs(5);
 pub const DEFAULT_PAGE_SIZE: usize = 1_000;
 /// Maximum number of objects per page.
 pub const MAX_PAGE_SIZE: usize = 5_000;
-/// Maximum number of folders that one request creates for an account.
-pub const MAX_CREATED_FOLDERS: usize = 10;
 /// Time allowed for creating one of them.
 pub const FOLDER_DEADLINE: Duration = Duration::from_secs(10);
 /// Maximum number of objects scanned for one page. A selective filter can therefore produce short pages.
@@ -154,8 +152,6 @@ pub const MAX_CONCURRENT_HASHES: usize = 2;
 pub const MAX_SIGN_IN_BODY_BYTES: usize = 16 * 1024;
 /// Time for redeeming the grant of a single sign-on, which includes typing a code.
 pub const GRANT_LIFETIME: TimeSpan = TimeSpan::mins(3);
-/// Time for using a one-time link to the console.
-pub const LINK_LIFETIME: TimeSpan = TimeSpan::mins(30);
 /// Time after its expiry for which a used link is remembered, so that a node whose clock is behind rejects it too.
 pub const USED_LINK_RETENTION: TimeSpan = TimeSpan::days(1);
 /// Time after a sign-in within which the session can enroll a second factor.

@@ -1,14 +1,13 @@
 //! Generates the OpenAPI 3.1 document of the admin API from the routing table, in which every route has a
 //! [`OperationDoc`].
 //!
-//! `argosy_model::openapi` assembles the document. Object schemas come from `dto::schema` and roles from `route_authz`.
+//! `argosy_model::openapi` assembles the document. Object schemas come from `argosy_api::kinds::schema` and roles from `route_authz`.
 
+use argosy_api::kinds::schema::{self, Usage};
 use argosy_model::catalog::Kind;
 use argosy_model::openapi::Document;
 use serde_json::{Map, Value, json};
 
-use super::dto::schema::{self, Usage};
-use super::dto::{self};
 use super::limits::{DEFAULT_PAGE_SIZE, DEFAULT_WAIT_SECONDS, MAX_PAGE_SIZE, MAX_WAIT_SECONDS};
 use super::problem::ProblemKind;
 use super::request::etag;
@@ -165,7 +164,7 @@ fn schemas() -> Map<String, Value> {
     let mut schemas = Map::new();
     for kind in Kind::ALL {
         let name = kind_name(kind);
-        let spec = schema::publish(dto::output_schema(kind), Usage::Response);
+        let spec = schema::publish(argosy_api::kinds::output_schema(kind), Usage::Response);
         let mut object = object_schema(&[
             ("kind", json!({ "const": kind.as_str() })),
             ("name", schema::name()),
@@ -196,7 +195,7 @@ fn schemas() -> Map<String, Value> {
         }
         let mut put = schema::object(Map::from_iter([(
             "spec".to_owned(),
-            schema::publish(dto::input_schema(kind), Usage::Put),
+            schema::publish(argosy_api::kinds::input_schema(kind), Usage::Put),
         )]));
         put["required"] = json!(["spec"]);
         for read_only in ["kind", "name"] {
@@ -209,7 +208,7 @@ fn schemas() -> Map<String, Value> {
         schemas.insert(format!("{name}Put"), put);
         let patch = schema::object(Map::from_iter([(
             "spec".to_owned(),
-            schema::publish(dto::input_schema(kind), Usage::Patch),
+            schema::publish(argosy_api::kinds::input_schema(kind), Usage::Patch),
         )]));
         schemas.insert(format!("{name}Patch"), patch);
     }

@@ -5,6 +5,7 @@
 
 #[macro_use]
 pub mod operation;
+pub mod kinds;
 pub mod limits;
 mod operations;
 pub mod options;
@@ -13,3 +14,11 @@ pub mod problem;
 pub use operation::Operation;
 pub use operations::*;
 pub use problem::{Problem, ProblemCode};
+
+/// The page of the console that redeems a one-time link.
+pub const CONSOLE_LINK_PATH: &str = "/console/sign-in/link";
+
+/// Returns the URL of a one-time link. The secret is in the fragment, which no proxy or link scanner sends in a request.
+pub fn console_link_url(authority: &str, link: &str) -> String {
+    format!("https://{authority}{CONSOLE_LINK_PATH}#{link}")
+}

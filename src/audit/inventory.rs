@@ -2,7 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use argosy_events::{Head, JournalId, Segment};
+use argosy_events::verify::files::{FileExtent, Manifest, ManifestEntry};
+use argosy_events::verify::heads;
+use argosy_events::{Head, JournalId};
+use argosy_model::catalog::tables::checkpoints::CommittedJournals;
+use argosy_model::clock::UnixMillis;
 use serde::{Deserialize, Serialize};
 
 /// Peer route that returns an [`Inventory`]. The request is `true` to include the files.
@@ -39,15 +43,6 @@ pub struct Extent {
     pub files: Vec<FileExtent>,
 }
 
-/// One file of a journal.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FileExtent {
-    /// The sequence number in its name.
-    pub first: u64,
-    /// Its length.
-    pub bytes: u64,
-}
-
 /// Request for [`READ_ROUTE`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct ReadRequest {
@@ -71,6 +66,22 @@ pub struct WaitRequest {
 }
 
 impl Inventory {
+    /// Combines the committed state with the copies on `node`.
+    pub fn manifest(&self, node: &str, time: UnixMillis, committed: &CommittedJournals) -> Manifest {
+        let mut journals = BTreeMap::<JournalId, ManifestEntry>::new();
+        for (id, state) in committed.0.iter() {
+            let Ok(id) = id.parse() else { continue };
+            let entry = journals.entry(id).or_default();
+            (entry.expired, entry.checkpoints) = (state.expired, heads(state));
+        }
+        for (id, copy) in &self.copies {
+            let entry = journals.entry(id.clone()).or_default();
+            (entry.head, entry.files) = (copy.head, copy.files.clone());
+        }
+        let node = node.to_owned();
+        Manifest { node, time, journals }
+    }
+
     /// Returns the last sequence number of this node's copy of `journal`, or 0 if it has none.
     pub fn end(&self, journal: &JournalId) -> u64 {
         self.copies.get(journal).map_or(0, |copy| copy.head.sequence)
@@ -81,15 +92,6 @@ impl Inventory {
         WaitRequest {
             journal: self.local.clone(),
             sequence: self.end(&self.local),
-        }
-    }
-}
-
-impl From<&Segment> for FileExtent {
-    fn from(segment: &Segment) -> Self {
-        Self {
-            first: segment.first,
-            bytes: segment.bytes,
         }
     }
 }

@@ -1,22 +1,20 @@
 //! `argosy audit ...`: shows the replication of the audit log, verifies it and exports it.
 
-use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use argosy_audit::verify::Report;
-use argosy_audit::verify::files::{self, FolderError, JOURNALS_FOLDER, MANIFEST_NAME, MAX_MANIFEST_BYTES, Manifest};
 use argosy_events::JournalId;
-use bytes::Bytes;
+use argosy_events::verify::Report;
+use argosy_events::verify::files::{self, FolderError, JOURNALS_FOLDER, MANIFEST_NAME, Manifest};
 use clap::Subcommand;
-use http_body_util::BodyExt;
-use hyper::body::Incoming;
 use serde_json::{Value, json};
 
 use super::client::Client;
 use super::client::target::GlobalArgs;
 use super::error::{CliError, Exit};
 use super::output::{self, Column, Format};
-use super::{limits, sys};
+use super::sys;
+use crate::client::download::Download;
+use crate::client::endpoint::ApiRequest;
 
 const STATUS_COLUMNS: &[Column] = &[
     ("JOURNAL", "journal"),
@@ -57,12 +55,12 @@ pub enum AuditCommand {
 }
 
 /// Runs the command.
-pub fn run(global: &GlobalArgs, command: &AuditCommand) -> Result<(), CliError> {
+pub async fn run(global: &GlobalArgs, command: &AuditCommand) -> Result<(), CliError> {
     match command {
-        AuditCommand::Status => sys::runtime()?.block_on(status(&global.client()?, global.output)),
+        AuditCommand::Status => status(&global.client()?, global.output).await,
         AuditCommand::Verify { folders, journal } => {
             let report = match folders.is_empty() {
-                true => sys::runtime()?.block_on(verify_online(&global.client()?, journal.as_ref()))?,
+                true => verify_online(&global.client()?, journal.as_ref()).await?,
                 false => files::verify_folders(folders, journal.as_ref()).map_err(|error| match error {
                     FolderError::File(_) | FolderError::Empty(_) => CliError::usage(error.to_string()),
                     FolderError::Read(..) => CliError::new(Exit::Partial, error.to_string()),
@@ -75,7 +73,7 @@ pub fn run(global: &GlobalArgs, command: &AuditCommand) -> Result<(), CliError> 
             }
             print_report(global.output, &report, folders.is_empty())
         }
-        AuditCommand::Export { folder } => sys::runtime()?.block_on(export(&global.client()?, folder, global.output)),
+        AuditCommand::Export { folder } => export(&global.client()?, folder, global.output).await,
     }
 }
 
@@ -108,71 +106,18 @@ async fn status(client: &Client, format: Format) -> Result<(), CliError> {
     Ok(())
 }
 
-/// The body of a response that is read piece by piece.
-struct Download {
-    body: Incoming,
-    unread: Bytes,
-}
-
-impl Download {
-    async fn start(client: &Client, path: &str) -> Result<Self, CliError> {
-        let response = tokio::time::timeout(limits::RESPONSE_TIMEOUT, client.stream(path, &[])).await;
-        Ok(Self {
-            body: response.map_err(|_| incomplete())??.into_body(),
-            unread: Bytes::new(),
-        })
-    }
-
-    /// Waits until there are unread bytes. Returns `false` at the end of the body.
-    async fn fill(&mut self) -> Result<bool, CliError> {
-        while self.unread.is_empty() {
-            let frame = tokio::time::timeout(limits::STREAM_IDLE_TIMEOUT, self.body.frame()).await;
-            let Some(frame) = frame.map_err(|_| incomplete())? else {
-                return Ok(false);
-            };
-            let frame = frame.map_err(|error| incomplete().with_source(error))?;
-            self.unread = frame.into_data().unwrap_or_default();
-        }
-        Ok(true)
-    }
-
-    /// Parses the next line that is not empty.
-    async fn read_json<T: serde::de::DeserializeOwned>(&mut self) -> Result<T, CliError> {
-        let mut line = Vec::new();
-        while (line.len() as u64) < MAX_MANIFEST_BYTES && self.fill().await? {
-            let end = self.unread.iter().position(|byte| *byte == b'\n');
-            line.extend_from_slice(&self.unread.split_to(end.map_or(self.unread.len(), |end| end + 1)));
-            if line == b"\n" {
-                line.clear();
-            } else if end.is_some() {
-                break;
-            }
-        }
-        serde_json::from_slice(&line).map_err(|error| incomplete().with_source(error))
-    }
-
-    async fn save(&mut self, path: &Path, mut length: u64) -> Result<(), CliError> {
-        let mut file = sys::AtomicFile::create(path, 0o600)?;
-        while length > 0 {
-            if !self.fill().await? {
-                return Err(incomplete());
-            }
-            let chunk = self.unread.split_to(length.min(self.unread.len() as u64) as usize);
-            length -= chunk.len() as u64;
-            let written = file.file.write_all(&chunk);
-            written.map_err(|error| sys::SysError::Write(path.to_owned(), error))?;
-        }
-        Ok(file.commit()?)
-    }
-}
-
-fn incomplete() -> CliError {
-    CliError::unavailable("the node did not send the whole response; check its log and try again")
-}
-
 async fn verify_online(client: &Client, journal: Option<&JournalId>) -> Result<Report, CliError> {
     let query = journal.map(|id| format!("?journal={id}")).unwrap_or_default();
-    let mut download = Download::start(client, &format!("/api/v1/audit/verify{query}")).await?;
+    let mut download = Download::start(
+        client,
+        &ApiRequest {
+            method: http::Method::GET,
+            path: &format!("/api/v1/audit/verify{query}"),
+            headers: &[],
+            body: None,
+        },
+    )
+    .await?;
     download.read_json().await
 }
 
@@ -225,7 +170,16 @@ async fn export(client: &Client, folder: &Path, format: Format) -> Result<(), Cl
         let message = format!("{} is not empty; choose another folder", folder.display());
         return Err(CliError::usage(message));
     }
-    let mut download = Download::start(client, "/api/v1/audit/export").await?;
+    let mut download = Download::start(
+        client,
+        &ApiRequest {
+            method: http::Method::GET,
+            path: "/api/v1/audit/export",
+            headers: &[],
+            body: None,
+        },
+    )
+    .await?;
     let manifest: Manifest = download.read_json().await?;
     // The manifest comes first, so that an interrupted export fails verification.
     sys::create_private_dir(folder)?;

@@ -1,10 +1,10 @@
 //! `argosy completion SHELL`: generates shell completions.
 
-use clap::{Args, CommandFactory, ValueEnum};
+use clap::{Args, ValueEnum};
 use clap_complete::Shell;
 
 use super::error::CliError;
-use super::{Cli, output};
+use super::output;
 
 /// Arguments of `argosy completion`.
 #[derive(Debug, Args)]
@@ -21,13 +21,13 @@ enum ShellArg {
 }
 
 /// Prints the completion script.
-pub fn run(args: &CompletionArgs) -> Result<(), CliError> {
+pub fn run(mut root: clap::Command, args: &CompletionArgs) -> Result<(), CliError> {
     let shell = match args.shell {
         ShellArg::Bash => Shell::Bash,
         ShellArg::Zsh => Shell::Zsh,
         ShellArg::Fish => Shell::Fish,
     };
     let mut script = Vec::new();
-    clap_complete::generate(shell, &mut Cli::command(), "argosy", &mut script);
+    clap_complete::generate(shell, &mut root, "argosy", &mut script);
     output::emit(&String::from_utf8_lossy(&script))
 }

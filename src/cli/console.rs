@@ -1,50 +1,28 @@
 //! `argosy console`: prints a one-time link that signs in to the admin console.
 
-use std::net::IpAddr;
-
-use argosy_admin::limits::LINK_LIFETIME;
+use argosy_api::limits::LINK_LIFETIME;
 use http::Method;
 use serde_json::json;
 
 use super::client::endpoint::Endpoint;
 use super::error::CliError;
-use super::{Context, output};
-use argosy_server::config::NodeConfig;
+use super::{Context, Program, output};
 
 /// Creates and prints a link with the rights of the caller.
-pub async fn run(context: &Context) -> Result<(), CliError> {
+pub async fn run(context: &Context, program: &Program) -> Result<(), CliError> {
     let created = context
         .client
         .send(Method::POST, "/api/v1/whoami/link", &[], None)
         .await?
         .body;
     let link = created["link"].as_str().unwrap_or_default();
-    let url = match context.client.first_endpoint() {
-        Some(Endpoint::Server { authority, .. }) => argosy_console::link_url(authority, link),
-        Some(Endpoint::Socket(socket)) => {
-            let config = NodeConfig::load(socket.parent().unwrap_or(socket), &|key| std::env::var(key).ok());
-            node_url(&config.map_err(CliError::other)?, link)
-        }
+    let authority = match context.client.first_endpoint() {
+        Some(Endpoint::Server { authority, .. }) => authority.clone(),
+        Some(Endpoint::Socket(socket)) => (program.admin_authority)(socket.parent().unwrap_or(socket))?,
         None => return Err(CliError::usage("the profile has no server")),
     };
+    let url = argosy_api::console_link_url(&authority, link);
     let message = format!("This link signs in to the console once, within {LINK_LIFETIME}:\n  {url}");
     let document = json!({ "url": url, "expires_at": created["expires_at"] });
     output::print_message(context.format, &message, &document)
-}
-
-/// Returns the URL of `link` at the admin port of a node.
-pub fn node_url(config: &NodeConfig, link: &str) -> String {
-    let host = match config.admin_address.ip() {
-        address if !address.is_unspecified() => address.to_string(),
-        _ => config
-            .admin_names
-            .first()
-            .cloned()
-            .unwrap_or_else(|| config.peer_address.host()),
-    };
-    let authority = match host.parse() {
-        Ok(IpAddr::V6(address)) => format!("[{address}]:{}", config.admin_address.port()),
-        _ => format!("{host}:{}", config.admin_address.port()),
-    };
-    argosy_console::link_url(&authority, link)
 }

@@ -1,48 +1,44 @@
-//! The command-line interface. All commands except those in `local` and `demo` are clients of the admin API.
+//! The commands that are clients of the admin API. They depend on no server code; `argosy-local` adds those that do.
 //!
 //! `resource` derives the commands of every resource kind from its schema; `kinds` holds the hand-written additions.
 
 mod access;
 mod audit;
-mod backup;
+pub mod backup;
 mod catalog;
-mod client;
+pub mod client;
 mod cluster;
 mod completion;
-mod confirm;
+pub mod confirm;
 mod console;
-mod demo;
 pub mod error;
 mod events;
 mod health;
-mod help;
-mod import;
-mod input;
+pub mod help;
+pub mod input;
 mod kinds;
-mod limits;
-mod local;
+pub mod limits;
 mod openapi;
-mod output;
-mod parse;
+pub mod output;
+pub mod parse;
 mod resource;
 mod status;
-mod sys;
+pub mod sys;
 
 use std::error::Error;
 use std::ffi::OsString;
-use std::process::ExitCode;
+use std::path::Path;
 
-use argosy_automation::script::sandbox;
 use clap::error::ErrorKind;
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
 use futures_util::FutureExt;
+use serde_json::json;
 
 use self::catalog::{apply, export, get, history, rollback, watch};
 use self::client::target::GlobalArgs;
 use self::client::{Client, login, profile};
 use self::cluster::{job, node, quota, session, share};
 use self::error::{CliError, EXIT_CODES};
-use self::local::{init, join, node_key, recover, serve, unlock};
 use self::output::Format;
 
 /// The data directory used when neither `--data` nor `ARGOSY_DATA` is set.
@@ -74,43 +70,30 @@ Examples:
     max_term_width = 110,
     after_help = format!("{EXAMPLES}\n\n{EXIT_CODES}")
 )]
-pub struct Cli {
+pub struct Cli<C: Subcommand> {
+    /// The options of every command.
     #[command(flatten)]
-    global: GlobalArgs,
+    pub global: GlobalArgs,
+    /// The command.
     #[command(subcommand)]
-    command: Command,
+    pub command: C,
 }
 
+/// What the commands need to know about the program that includes them.
+pub struct Program {
+    /// Builds the root of the program's command tree.
+    pub command: fn() -> clap::Command,
+    /// Returns the `host:port` of the admin port of the node in a data directory.
+    pub admin_authority: fn(&Path) -> Result<String, CliError>,
+}
+
+/// The commands that need no server code.
 #[derive(Debug, Subcommand)]
-enum Command {
-    /// Create a cluster with this machine as its first node
-    Init(init::InitArgs),
-    /// Add this machine to an existing cluster
-    Join(join::JoinArgs),
-    /// Run the node on this machine
-    ///
-    /// If the data directory has no node and ARGOSY_BOOTSTRAP is `init`, `join` or `join-learner`, the node is first
-    /// created from ARGOSY_NAME and ARGOSY_PEER_ADDRESS. A join token is read from ARGOSY_JOIN_TOKEN_FILE, or requested
-    /// from the nodes that share ARGOSY_BOOTSTRAP_DIR.
-    Serve(unlock::UnlockArgs),
-    /// Manage the passphrase of this node's key file
-    ///
-    /// The node must be stopped.
-    #[command(subcommand)]
-    NodeKey(node_key::NodeKeyCommand),
+#[allow(missing_docs, reason = "a flattened variant has no help text")]
+pub enum Command {
     /// Verify and export the audit log, and show its replication
     #[command(subcommand)]
     Audit(audit::AuditCommand),
-    /// Create, verify and restore backups
-    #[command(subcommand)]
-    Backup(backup::BackupCommand),
-    /// Turn this node into a one-node cluster after a permanent loss of quorum
-    ///
-    /// The node must be stopped, and all other nodes must be powered down. It keeps its identity, its keys and every
-    /// change that it has received, and rejects the old members from then on. Jobs are paused until `argosy job resume`.
-    Recover(recover::RecoverArgs),
-    /// Run a three-node demo cluster on this machine
-    Demo(demo::DemoArgs),
     /// Show the cluster's quorum, leader and nodes
     Status,
     /// Check that a node is ready for clients
@@ -162,12 +145,6 @@ enum Command {
     ///
     /// An export omits the history and the private keys of certificates. Use `argosy backup create` for a complete copy.
     Export(export::ExportArgs),
-    /// Convert accounts from another server or a CSV file for `argosy apply`
-    ///
-    /// This needs no running server. Settings that cannot be converted are listed; where they could restrict access, the
-    /// account gets less access or is imported disabled.
-    #[command(subcommand)]
-    Import(import::ImportCommand),
     /// Show the history of changes
     History(history::HistoryArgs),
     /// Compare an object at two revisions, or at one revision and now
@@ -218,24 +195,19 @@ trait Run {
     fn run(self, context: &Context) -> impl Future<Output = Result<(), CliError>>;
 }
 
-/// Parses the arguments, runs the command, prints any error and returns the exit code.
-pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
-    let arguments: Vec<_> = arguments.into_iter().collect();
-    match arguments.get(1) {
-        Some(command) if command == sandbox::SUBCOMMAND => sandbox::main(&arguments[2..]),
-        _ => ExitCode::from(execute(arguments)),
-    }
-}
-
-fn execute(arguments: impl IntoIterator<Item = OsString>) -> u8 {
-    let arguments: Vec<_> = arguments.into_iter().collect();
-    let cli = match Cli::try_parse_from(&arguments) {
+/// Parses the arguments, runs the command with `dispatch`, prints any error and returns the exit code.
+pub fn execute<C: Subcommand>(
+    arguments: &[OsString],
+    dispatch: impl FnOnce(Cli<C>) -> Result<(), Box<dyn Error>>,
+) -> u8 {
+    let screen = || help::screen(Cli::<C>::command(), arguments);
+    let cli = match Cli::try_parse_from(arguments) {
         Ok(cli) => cli,
         Err(error) if error.kind() == ErrorKind::DisplayHelp => {
-            return u8::from(output::emit(&help::screen(&arguments)).is_err());
+            return u8::from(output::emit(&screen()).is_err());
         }
         Err(error) if error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
-            eprint!("{}", help::screen(&arguments));
+            eprint!("{}", screen());
             return 2;
         }
         Err(error) => {
@@ -258,90 +230,51 @@ fn execute(arguments: impl IntoIterator<Item = OsString>) -> u8 {
     }
 }
 
-fn dispatch(cli: Cli) -> Result<(), Box<dyn Error>> {
-    let Cli { global, command } = cli;
-    let data_dir = global.data_dir();
-    let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build();
-    match command {
-        Command::Init(args) => {
-            let passphrase = args.node.unlock.initial_passphrase()?;
-            Ok(init::run(&data_dir, &args, passphrase, global.output)?)
-        }
-        Command::Join(args) => {
-            let token = input::read_join_token(args.token_stdin, global.token_file.as_deref())?;
-            let passphrase = args.node.unlock.initial_passphrase()?;
-            Ok(join::run(&data_dir, &args, &token, passphrase, global.output)?)
-        }
-        Command::Serve(unlock) => serve::run(&data_dir, &unlock),
-        Command::NodeKey(command) => Ok(node_key::run(&data_dir, &command, global.output)?),
-        Command::Audit(command) => Ok(audit::run(&global, &command)?),
-        Command::Backup(command) => Ok(backup::run(&global, &command)?),
-        Command::Recover(args) => Ok(recover::recover(&data_dir, &args, global.output)?),
-        Command::Import(command) => Ok(import::run(&command, global.output)?),
-        Command::Demo(args) => Ok(demo::run(&args)?),
-        Command::Completion(args) => Ok(completion::run(&args)?),
-        Command::Man(args) => Ok(help::write_man_pages(&args, global.output)?),
-        Command::Version => {
-            let version = env!("CARGO_PKG_VERSION");
-            let document = serde_json::json!({ "version": version });
-            Ok(output::print_message(
-                global.output,
-                &format!("argosy {version}"),
-                &document,
-            )?)
-        }
-        Command::Profile(command) => Ok(runtime()?.block_on(profile::run(&global, command))?),
-        Command::Login(args) => Ok(runtime()?.block_on(login::login(&global, args))?),
-        Command::Logout => Ok(runtime()?.block_on(login::logout(&global))?),
-        command => {
-            let context = Context {
-                client: global.client()?,
-                format: global.output,
-            };
-            Ok(runtime()?.block_on(run_api_command(&context, command))?)
+impl Command {
+    /// Runs the command.
+    pub fn run(self, global: &GlobalArgs, program: &Program) -> Result<(), CliError> {
+        let format = global.output;
+        let context = || global.client().map(|client| Context { client, format });
+        match self {
+            Self::Audit(command) => block_on(audit::run(global, &command)),
+            Self::Completion(args) => completion::run((program.command)(), &args),
+            Self::Man(args) => help::write_man_pages((program.command)(), &args, format),
+            Self::Version => {
+                let version = env!("CARGO_PKG_VERSION");
+                output::print_message(format, &format!("argosy {version}"), &json!({ "version": version }))
+            }
+            Self::Profile(command) => block_on(profile::run(global, command)),
+            Self::Login(args) => block_on(login::login(global, args)),
+            Self::Logout => block_on(login::logout(global)),
+            Self::Status => block_on(status::run(&context()?)),
+            Self::Whoami => block_on(login::whoami(&context()?)),
+            Self::Console => block_on(console::run(&context()?, program)),
+            Self::Health => block_on(health::run(&context()?)),
+            Self::Openapi => block_on(openapi::run(&context()?)),
+            Self::Resource(command) => block_on(command.run(&context()?)),
+            Self::Session(command) => block_on(command.run(&context()?)),
+            Self::Events(command) => block_on(command.run(&context()?)),
+            Self::Node(command) => block_on(command.run(&context()?)),
+            Self::Access(command) => block_on(command.run(&context()?)),
+            Self::Quota(command) => block_on(command.run(&context()?)),
+            Self::Share(command) => block_on(command.run(&context()?)),
+            Self::Job(command) => block_on(command.run(&context()?)),
+            Self::ClusterCa(command) => block_on(command.run(&context()?)),
+            Self::Apply(command) => block_on(command.run(&context()?)),
+            Self::Export(command) => block_on(command.run(&context()?)),
+            Self::History(command) => block_on(command.run(&context()?)),
+            Self::Diff(command) => block_on(command.run(&context()?)),
+            Self::Rollback(command) => block_on(command.run(&context()?)),
+            Self::Watch(command) => block_on(command.run(&context()?)),
+            Self::Get(command) => block_on(command.run(&context()?)),
         }
     }
 }
 
-async fn run_api_command(context: &Context, command: Command) -> Result<(), CliError> {
-    match command {
-        Command::Init(_)
-        | Command::Join(_)
-        | Command::Serve(_)
-        | Command::NodeKey(_)
-        | Command::Audit(_)
-        | Command::Backup(_)
-        | Command::Recover(_)
-        | Command::Import(_)
-        | Command::Demo(_)
-        | Command::Profile(_)
-        | Command::Login(_)
-        | Command::Logout
-        | Command::Man(_)
-        | Command::Version
-        | Command::Completion(_) => Ok(()),
-        Command::Status => status::run(context).boxed_local().await,
-        Command::Whoami => login::whoami(context).boxed_local().await,
-        Command::Console => console::run(context).boxed_local().await,
-        Command::Health => health::run(context).boxed_local().await,
-        Command::Resource(command) => command.run(context).boxed_local().await,
-        Command::Session(command) => command.run(context).boxed_local().await,
-        Command::Events(command) => command.run(context).boxed_local().await,
-        Command::Node(command) => command.run(context).boxed_local().await,
-        Command::Access(command) => command.run(context).boxed_local().await,
-        Command::Quota(command) => command.run(context).boxed_local().await,
-        Command::Share(command) => command.run(context).boxed_local().await,
-        Command::Job(command) => command.run(context).boxed_local().await,
-        Command::ClusterCa(command) => command.run(context).boxed_local().await,
-        Command::Apply(args) => args.run(context).boxed_local().await,
-        Command::Export(args) => args.run(context).boxed_local().await,
-        Command::History(args) => args.run(context).boxed_local().await,
-        Command::Diff(args) => args.run(context).boxed_local().await,
-        Command::Rollback(args) => args.run(context).boxed_local().await,
-        Command::Openapi => openapi::run(context).boxed_local().await,
-        Command::Watch(args) => args.run(context).boxed_local().await,
-        Command::Get(args) => args.run(context).boxed_local().await,
-    }
+/// Runs `task` on this thread. It is boxed, so that the runtime is compiled only once.
+fn block_on(task: impl Future<Output = Result<(), CliError>>) -> Result<(), CliError> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.map_err(sys::SysError::Runtime)?.block_on(task.boxed_local())
 }
 
 #[cfg(test)]

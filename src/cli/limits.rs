@@ -25,13 +25,6 @@ pub const MAX_STREAM_EVENT_BYTES: usize = 16 * 1024 * 1024;
 /// Idle timeout of a stream. Nodes send heartbeats at a shorter interval.
 pub const STREAM_IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Interval at which nodes look for requests and tokens in the bootstrap directory.
-pub const BOOTSTRAP_POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a new node waits for a join token in the bootstrap directory.
-pub const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(120);
-/// Lifetime of a join token in the bootstrap directory.
-pub const BOOTSTRAP_TOKEN_TTL: &str = "5m";
-
 /// Maximum number of attempts at a change that conflicts with concurrent changes.
 pub const MAX_CONFLICT_ATTEMPTS: usize = 5;
 /// Number of objects requested per page.
@@ -51,14 +44,6 @@ pub const MAX_PAGES: usize = 10_000;
 pub const MAX_FILE_BYTES: u64 = 4 * 1024 * 1024;
 /// Maximum size of an `apply` manifest, in bytes.
 pub const MAX_MANIFEST_BYTES: u64 = 256 * 1024 * 1024;
-/// Maximum number of key files that an import reads for one account.
-pub const MAX_IMPORTED_KEY_FILES: usize = 1_000;
-/// Maximum nesting of `Include` in an imported `sshd_config`.
-pub const MAX_INCLUDE_DEPTH: usize = 16;
-/// Maximum number of files and directories whose modes an import checks for one account.
-pub const MAX_SCANNED_ENTRIES: usize = 1_000_000;
-/// Maximum depth of the directories whose modes an import checks.
-pub const MAX_SCANNED_DEPTH: usize = 100;
 /// Maximum size of a secret, in bytes.
 pub const MAX_SECRET_BYTES: u64 = 64 * 1024;
 /// Maximum number of objects listed by name in the summary of a change.

@@ -12,6 +12,7 @@ pub const NONE: &str = "none";
 
 /// Why an argument value was rejected.
 #[derive(Debug, thiserror::Error)]
+#[allow(missing_docs, reason = "the messages describe the fields")]
 pub enum ValueError {
     /// The value does not have the described form.
     #[error("expected {0}")]

@@ -1,14 +1,10 @@
 //! Operating system services that several commands use: files, randomness and the async runtime.
 
 use std::fs::File;
-use std::future::Future;
 use std::io::Write;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::pin::Pin;
 
-use argosy_cluster::{NodeId, PeerService, RequestId};
-use bytes::Bytes;
 use zeroize::Zeroizing;
 
 use super::error::CliError;
@@ -33,20 +29,6 @@ pub enum SysError {
 impl From<SysError> for CliError {
     fn from(error: SysError) -> Self {
         Self::other(error)
-    }
-}
-
-/// A peer service that rejects every call, for a cluster that runs only to make one change.
-pub struct NoPeers;
-
-impl PeerService for NoPeers {
-    fn call<'a>(
-        &'a self,
-        _from: NodeId,
-        route: &'a str,
-        _request: Bytes,
-    ) -> Pin<Box<dyn Future<Output = Result<Bytes, argosy_cluster::PeerServiceError>> + Send + 'a>> {
-        Box::pin(async move { Err(format!("`{route}` is unavailable while the node is being initialized").into()) })
     }
 }
 
@@ -96,6 +78,13 @@ impl AtomicFile {
         })
     }
 
+    /// Appends `bytes`.
+    pub fn write(&mut self, bytes: &[u8]) -> Result<(), SysError> {
+        self.file
+            .write_all(bytes)
+            .map_err(|error| SysError::Write(self.path.clone(), error))
+    }
+
     /// Syncs the file, renames it to its final name, then syncs the directory.
     pub fn commit(self) -> Result<(), SysError> {
         self.file
@@ -121,14 +110,13 @@ fn parent_dir(path: &Path) -> &Path {
 /// Writes a file atomically and durably.
 pub fn write_file(path: &Path, content: &[u8], mode: u32) -> Result<(), SysError> {
     let mut file = AtomicFile::create(path, mode)?;
-    let written = file.file.write_all(content);
-    written.map_err(|error| SysError::Write(path.to_owned(), error))?;
+    file.write(content)?;
     file.commit()
 }
 
-/// Generates a random request ID.
-pub fn new_request_id() -> Result<RequestId, SysError> {
-    random().map(RequestId)
+/// Generates a random request ID, in hexadecimal.
+pub fn new_request_id() -> Result<String, SysError> {
+    random::<16>().map(hex::encode)
 }
 
 /// Returns `N` bytes from the system's random number generator.

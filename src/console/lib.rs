@@ -17,7 +17,6 @@ mod pages;
 mod review;
 mod serve;
 
-pub use pages::link_url;
 pub use serve::router;
 
 /// The names that most pages need.

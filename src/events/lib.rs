@@ -7,6 +7,7 @@ pub mod counters;
 pub mod csv;
 mod event;
 mod file;
+pub mod filter;
 mod hint;
 mod journal;
 mod json;
@@ -20,6 +21,7 @@ mod store;
 pub mod summary;
 mod timestamp;
 mod transfer;
+pub mod verify;
 
 pub use argosy_model::events::{Outcome, Severity};
 pub use counters::Counters;

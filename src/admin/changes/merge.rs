@@ -1,10 +1,10 @@
 //! Applies a JSON merge patch (RFC 7396) to a spec in response form, producing the spec to put.
 
+use argosy_api::kinds::schema::restore_nulls;
 use argosy_model::schema::{properties, tag, variant};
 use serde_json::{Map, Value};
 
 use crate::dto::fields::type_of;
-use crate::dto::schema::restore_nulls;
 use crate::problem::Problem;
 
 /// The read-only fields that a response has in addition to `spec`.

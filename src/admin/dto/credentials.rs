@@ -1,82 +1,14 @@
 //! Request fields that carry credentials, shared by the extensions of several kinds.
 
-use std::borrow::Cow;
-
+use argosy_api::kinds::{Plaintext, Update};
 use argosy_auth::password::digest;
 use argosy_auth::password_formats::imported_algorithm;
 use argosy_model::catalog::PasswordHash;
-use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
-use serde::{Deserialize, Deserializer};
 use zeroize::Zeroizing;
 
 use super::{Export, Request};
 use crate::limits;
 use crate::problem::{Problem, ProblemKind};
-
-/// A secret string in a request. It is wiped when dropped.
-#[derive(Default)]
-pub(super) struct Plaintext(pub Zeroizing<String>);
-
-impl<'de> Deserialize<'de> for Plaintext {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        String::deserialize(deserializer).map(|text| Self(Zeroizing::new(text)))
-    }
-}
-
-impl JsonSchema for Plaintext {
-    fn schema_name() -> Cow<'static, str> {
-        "Plaintext".into()
-    }
-
-    fn json_schema(_: &mut SchemaGenerator) -> Schema {
-        json_schema!({ "type": "string", "writeOnly": true, "x-secret": true, "x-flag": false })
-    }
-}
-
-/// A field that keeps its current value if it is omitted, and is cleared by null.
-pub(super) enum Update<T> {
-    Keep,
-    Clear,
-    Set(T),
-}
-
-#[expect(clippy::derivable_impls, reason = "the derive would require `T: Default`")]
-impl<T> Default for Update<T> {
-    fn default() -> Self {
-        Self::Keep
-    }
-}
-
-impl<'de, T: Deserialize<'de>> Deserialize<'de> for Update<T> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Option::deserialize(deserializer).map(|value| value.map_or(Self::Clear, Self::Set))
-    }
-}
-
-impl<T: JsonSchema> JsonSchema for Update<T> {
-    fn schema_name() -> Cow<'static, str> {
-        format!("Update-{}", T::schema_name()).into()
-    }
-
-    fn schema_id() -> Cow<'static, str> {
-        format!("Update<{}>", T::schema_id()).into()
-    }
-
-    fn json_schema(generator: &mut SchemaGenerator) -> Schema {
-        let mut schema = T::json_schema(generator);
-        schema.insert("x-keep".into(), true.into());
-        schema.insert("x-optional".into(), true.into());
-        schema
-    }
-}
-
-/// The SHA-256 of a token, from an export with credentials.
-#[derive(Deserialize, JsonSchema)]
-pub(super) struct TokenHash(
-    #[serde(with = "hex")]
-    #[schemars(with = "String", length(equal = 64), extend("pattern" = "^[0-9A-Fa-f]{64}$", "x-flag" = false))]
-    pub [u8; 32],
-);
 
 /// The password change that a request specifies.
 pub(super) enum Password {

@@ -6,7 +6,6 @@
 mod credentials;
 pub mod fields;
 mod kinds;
-pub mod schema;
 mod secrets;
 mod validate;
 
@@ -14,18 +13,16 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
-use schemars::JsonSchema;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
-use serde_json::{Map, Value, json};
-use zeroize::Zeroizing;
-
-pub use self::secrets::{MovedSecret, moved_secret};
+use argosy_api::kinds::{Extended, input_fields, input_schema};
 use argosy_model::catalog::{FieldError, Kind, Object, ObjectKey, Registered, Secret, Spec, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::schema::{for_each_node, omit_defaults, properties, retain};
+use serde::Serialize;
+use serde_json::{Map, Value, json};
+use zeroize::Zeroizing;
 
+pub use self::secrets::{MovedSecret, moved_secret};
 use super::cluster_handle::ClusterHandle;
 use super::limits;
 use super::problem::{Problem, ProblemKind};
@@ -198,12 +195,8 @@ type CustomFilter<T> = (&'static str, FilterType, fn(&T, &str) -> bool);
 /// The name of a credential and, if it is set, bytes that change when it does.
 type Credential<'a> = (&'static str, Option<&'a [u8]>);
 
-/// Hand-written parts of a kind's API. A field of `Input` or `Output` replaces the resource's field of that name.
-trait Extension: Registered {
-    /// Additional fields of a request.
-    type Input: DeserializeOwned + JsonSchema;
-    /// Additional fields of a response.
-    type Output: Serialize + JsonSchema;
+/// Hand-written parts of a kind's API.
+trait Extension: Extended {
     /// Whether [`build`](Self::build) honours [`ParseContext::quick`].
     const QUICK: bool = false;
     /// Additional list filters.
@@ -224,10 +217,6 @@ trait Extension: Registered {
     }
 }
 
-/// The input or output of an extension that adds no fields.
-#[derive(Serialize, serde::Deserialize, JsonSchema)]
-struct NoFields {}
-
 /// Tests a spec against the value of a filter.
 type FilterTest = Box<dyn Fn(&Spec, &str) -> bool + Send + Sync>;
 
@@ -242,12 +231,8 @@ type Credentials = Vec<(String, Vec<u8>)>;
 
 /// Everything that the API knows about one kind, with the extension's types erased.
 struct KindApi {
-    input: Value,
-    output: Value,
     has_secrets: bool,
     quick: bool,
-    /// The names of the fields of the extension's input.
-    input_fields: Vec<String>,
     filters: Vec<Filter>,
     build: fn(Value, &mut Request<'_>) -> Result<Spec, Problem>,
     computed: fn(&Spec) -> Value,
@@ -257,17 +242,9 @@ struct KindApi {
 
 impl KindApi {
     fn plain(kind: Kind) -> Self {
-        Self::new(kind, &Value::Null, &Value::Null)
-    }
-
-    fn new(kind: Kind, extra_input: &Value, extra_output: &Value) -> Self {
-        let (input, output) = schema::combine(kind.schema(), extra_input, extra_output);
         Self {
-            input,
-            output,
             has_secrets: secrets::has_any(kind.schema()),
             quick: true,
-            input_fields: properties(extra_input).map(|(name, _)| name.clone()).collect(),
             filters: derived_filters(kind),
             build: |_, request| request.parse_spec(),
             computed: |_| Value::Null,
@@ -277,11 +254,7 @@ impl KindApi {
     }
 
     fn extended<T: Extension>() -> Self {
-        let (input, output) = (
-            argosy_model::schema::of::<T::Input>(),
-            argosy_model::schema::of::<T::Output>(),
-        );
-        let mut api = Self::new(T::KIND, &input, &output);
+        let mut api = Self::plain(T::KIND);
         api.filters
             .extend(T::FILTERS.iter().map(|&(name, value_type, test)| Filter {
                 name,
@@ -355,16 +328,6 @@ fn join(path: &str, field: &str) -> String {
     }
 }
 
-/// Returns the simplified schema of a spec in a request. Read-only fields are marked, and are accepted but ignored.
-pub fn input_schema(kind: Kind) -> &'static Value {
-    &api(kind).input
-}
-
-/// Returns the simplified schema of a spec in a response.
-pub fn output_schema(kind: Kind) -> &'static Value {
-    &api(kind).output
-}
-
 /// Returns the name of every [`Secret`] field of any kind, in JSON quotes.
 pub fn secret_field_names() -> &'static BTreeSet<String> {
     static NAMES: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
@@ -406,12 +369,16 @@ pub fn build(key: &ObjectKey, mut spec: Value, path: &str, context: &ParseContex
         let reason = format!("must be `{name}`, the only {} object", key.kind);
         return Err(Problem::invalid("name", reason));
     }
-    validate::check(&api.input, &mut spec, path)?;
+    validate::check(input_schema(key.kind), &mut spec, path)?;
     let defaults = key.kind.dependent_defaults(&spec);
     fill_defaults(&mut spec, defaults);
     let mut input = Map::new();
     if let Value::Object(fields) = &mut spec {
-        input.extend(api.input_fields.iter().filter_map(|name| fields.remove_entry(name)));
+        input.extend(
+            input_fields(key.kind)
+                .iter()
+                .filter_map(|name| fields.remove_entry(name)),
+        );
     }
     let mut request = Request {
         key,

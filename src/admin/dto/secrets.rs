@@ -1,7 +1,7 @@
 //! Seals the [`Secret`] fields of a request, and hides them in a response.
 
-use argosy_model::catalog::Secret;
-use argosy_model::catalog::Spec;
+use argosy_api::kinds::schema::is_secret;
+use argosy_model::catalog::{Secret, Spec};
 use argosy_model::schema::{for_each_node, is_required, member, omit_defaults, properties, retain, variant};
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
@@ -11,10 +11,6 @@ use crate::problem::Problem;
 
 /// Encrypts a plaintext.
 type Seal<'a> = &'a dyn Fn(&[u8]) -> Result<Secret, Problem>;
-
-pub(super) fn is_secret(schema: &Value) -> bool {
-    schema["x-secret"] == true
-}
 
 /// Returns whether `schema` has a secret at any depth.
 pub(super) fn has_any(schema: &Value) -> bool {

@@ -5,6 +5,7 @@
 use std::fmt::Display;
 use std::str::FromStr;
 
+use argosy_api::kinds::schema::keeps_null;
 use argosy_model::catalog::fields::pattern::{Scope, Syntax};
 use argosy_model::catalog::{Network, Pattern};
 use argosy_model::clock::UnixMillis;
@@ -107,11 +108,6 @@ fn check_object(schema: &Value, fields: &mut Map<String, Value>, path: &str, ver
 
 fn has_exclusive(schema: &Value, fields: &Map<String, Value>) -> bool {
     strings(&schema["x-exclusive"]).any(|name| fields.contains_key(name))
-}
-
-/// Returns whether omitting the field keeps its current value, so that only null removes it.
-pub(super) fn keeps_null(field: &Value) -> bool {
-    field["x-keep"] == true || field["x-secret"] == true
 }
 
 fn check_integer(schema: &Value, value: &Value, path: &str) -> Result<(), Problem> {

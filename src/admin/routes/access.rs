@@ -171,8 +171,8 @@ async fn create(
     let mut fields = FieldReader::new(parse_json(&read_body(body).await?)?, "")?;
     let paths: Vec<VirtualPath> = fields.require("paths")?;
     fields.finish()?;
-    if paths.len() > limits::MAX_CREATED_FOLDERS {
-        let reason = format!("may have at most {} entries", limits::MAX_CREATED_FOLDERS);
+    if paths.len() > argosy_api::limits::MAX_CREATED_FOLDERS {
+        let reason = format!("may have at most {} entries", argosy_api::limits::MAX_CREATED_FOLDERS);
         return Err(Problem::invalid("paths", reason));
     }
     let (view, name) = (read_view(&api, &ReadQuery::default()).await?, segment.name()?);

@@ -11,6 +11,7 @@
 
 use std::collections::BTreeSet;
 
+use argosy_api::kinds::schema;
 use argosy_model::catalog::limits::MAX_TRANSACTION_STEPS;
 use argosy_model::catalog::{Kind, ObjectKey, Precondition, Transaction, View};
 use argosy_model::ids::Name;
@@ -23,7 +24,6 @@ use super::object::{DesiredSpec, add_puts, build, ignore_read_only_fields};
 use crate::changes::plan;
 use crate::changes::propose::{self, Change};
 use crate::dto::fields::FieldReader;
-use crate::dto::schema;
 use crate::openapi::{self, DocExt, OperationDoc, schema_ref};
 use crate::problem::{Problem, ProblemKind};
 use crate::request::query::{PlanQuery, QueryParams, WriteRequest};

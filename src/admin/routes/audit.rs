@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_audit::inventory::{self, INVENTORY_ROUTE, Inventory, READ_ROUTE, ReadRequest, WAIT_ROUTE};
-use argosy_audit::verify::files::{ChunkReader, Manifest};
-use argosy_audit::verify::{JournalCopy, Report};
 use argosy_cluster::NodeId;
+use argosy_events::verify::files::ChunkReader;
+use argosy_events::verify::{JournalCopy, Report};
 use argosy_events::{AuditWarning, Event, JournalId};
 use argosy_model::catalog::tables::checkpoints::CommittedJournals;
 use axum::Extension;
@@ -231,7 +231,7 @@ async fn verify_cluster(api: Arc<AdminApi>, only: Option<JournalId>) -> io::Resu
                     end: copy.head.sequence.max(if must_be_whole { end } else { 0 }),
                 });
             }
-            report.verify(&id, copies, &argosy_audit::verify::heads(&committed.get(&id)));
+            report.verify(&id, copies, &argosy_events::verify::heads(&committed.get(&id)));
         }
         report
     };
@@ -265,7 +265,7 @@ async fn export(State(api): State<Arc<AdminApi>>, Extension(caller): Extension<C
         operation: "export",
         query: String::new(),
     });
-    let manifest = Manifest::new(&api.node, api.clock.now(), &committed, &inventory?);
+    let manifest = inventory?.manifest(&api.node, api.clock.now(), &committed);
     let mut first_line = serde_json::to_vec(&manifest).map_err(|error| internal(error.into()))?;
     first_line.push(b'\n');
     let journals = stream::iter(manifest.journals);

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use argosy_api::kinds::schema;
 use argosy_cluster::{Backup, Passphrase};
 use argosy_events::Event;
 use argosy_model::catalog::{AdminRole, MIN_BACKUP_PASSPHRASE_CHARS};
@@ -17,7 +18,6 @@ use zeroize::Zeroizing;
 use super::Route;
 use crate::AdminApi;
 use crate::dto::fields::FieldReader;
-use crate::dto::schema;
 use crate::openapi::{DocExt, OperationDoc};
 use crate::problem::{Problem, ProblemKind};
 use crate::request::query::{self, QueryParams, ReadQuery};

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use argosy_api::kinds::schema;
 use argosy_cluster::CaError;
 use argosy_events::Event;
 use argosy_model::catalog::AdminRole;
@@ -21,7 +22,6 @@ use super::node::{resolve_node, truncate};
 use super::status::member_name;
 use crate::changes::propose;
 use crate::dto::fields::FieldReader;
-use crate::dto::schema;
 use crate::openapi::{OperationDoc, array_schema, object_schema, type_schema};
 use crate::problem::{Problem, ProblemKind};
 use crate::request::query::{self, PathSegment};

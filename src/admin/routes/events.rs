@@ -4,7 +4,8 @@
 
 use std::sync::Arc;
 
-use argosy_audit::{Filter, FilterError, FollowCursor, Follower, Page, Search, SearchError};
+use argosy_audit::{FollowCursor, Follower, Page, Search, SearchError};
+use argosy_events::filter::{Filter, FilterError};
 use argosy_events::{Event, Record};
 use argosy_model::catalog::AdminRole;
 use argosy_model::clock::UnixMillis;

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use argosy_api::kinds::schema;
 use argosy_model::catalog::history::Record;
 use argosy_model::catalog::{Kind, ObjectKey, Spec};
 use argosy_model::ids::Name;
@@ -17,7 +18,7 @@ use super::Route;
 use crate::changes::diff::ObjectDiff;
 use crate::changes::history::{self, IndexedRecord};
 use crate::changes::propose;
-use crate::dto::{self, schema};
+use crate::dto;
 use crate::openapi::{DocExt, OperationDoc, array_schema, object_schema, schema_ref, type_schema};
 use crate::problem::{Problem, ProblemKind};
 use crate::request::list_query::{self, Glob};

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use argosy_api::kinds::schema;
 use argosy_auth::links::{self, AccountMail};
 use argosy_events::{Event, EventOutcome};
 use argosy_model::catalog::{Account, CredentialKind, Invitation, Object, View, inherit};
@@ -21,7 +22,6 @@ use super::Route;
 use super::temporary_credential::{read_account, update};
 use crate::changes::propose::json_response;
 use crate::dto::fields::FieldReader;
-use crate::dto::schema;
 use crate::openapi::{OperationDoc, array_schema, object_schema, schema_ref, type_schema};
 use crate::problem::{Problem, ProblemKind};
 use crate::request::query::{self, PathSegment, QueryParams, WriteQuery};

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use argosy_api::kinds::schema;
 use argosy_events::Event;
 use argosy_model::catalog::{Actor, AdminRole, JoinToken, Kind, ObjectKey, Transaction};
 use argosy_model::clock::UnixMillis;
@@ -19,7 +20,6 @@ use serde_json::{Map, json};
 use super::Route;
 use crate::changes::propose;
 use crate::dto::fields::FieldReader;
-use crate::dto::schema;
 use crate::openapi::{OperationDoc, object_schema, type_schema};
 use crate::problem::{Problem, ProblemKind};
 use crate::request::query;

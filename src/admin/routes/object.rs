@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use argosy_api::kinds::schema;
 use argosy_model::catalog::{AdminRole, JobId, Kind, ObjectKey, Precondition, Spec, Transaction, View};
 use argosy_model::ids::Name;
 use axum::Extension;
@@ -17,7 +18,7 @@ use crate::changes::merge;
 use crate::changes::propose::{self, Change, NewSecret};
 use crate::changes::retry::Retries;
 use crate::dto::fields::FieldReader;
-use crate::dto::{self, ParseContext, ParsedSpec, schema};
+use crate::dto::{self, ParseContext, ParsedSpec};
 use crate::openapi::{self, DocExt, OperationDoc, schema_ref};
 use crate::problem::{Problem, ProblemKind};
 use crate::request::etag;
@@ -284,7 +285,11 @@ impl DesiredSpec {
                 if let Some(home) = patch.get("home") {
                     check_home_patch(&current["spec"]["home"], home)?;
                 }
-                Ok(merge::apply(&current["spec"], patch, dto::input_schema(key.kind)))
+                Ok(merge::apply(
+                    &current["spec"],
+                    patch,
+                    argosy_api::kinds::input_schema(key.kind),
+                ))
             }
         }
     }

@@ -19,7 +19,7 @@ use crate::problem::{Problem, ProblemKind};
 use crate::request::etag;
 use crate::request::query::{self, PathSegment, QueryParams, WriteQuery};
 use crate::security::authn::Caller;
-use crate::{AdminApi, dto, limits};
+use crate::{AdminApi, limits};
 
 /// The media types accepted for a patch.
 pub const MEDIA_TYPES: [&str; 2] = ["application/merge-patch+json", "application/json"];
@@ -43,7 +43,7 @@ pub(super) async fn patch(
     let precondition = etag::parse_precondition(&headers)?;
     let body = query::read_body(body).await?;
     let request = query::fingerprint(&api, &caller, &format!("patch {key}"), &headers, &body).await?;
-    let patch = merge::extract_patch(query::parse_json(&body)?, dto::input_schema(kind))?;
+    let patch = merge::extract_patch(query::parse_json(&body)?, argosy_api::kinds::input_schema(kind))?;
     let mut retries = Retries::new(request, wait, precondition, limits::MAX_PATCH_ATTEMPTS);
     if body.len() <= limits::MAX_QUICK_BODY_BYTES {
         let desired = DesiredSpec::Patch(patch.clone());

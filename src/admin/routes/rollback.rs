@@ -6,6 +6,7 @@
 //!
 //! `changes::rollback` defines which fields are restored and which are skipped.
 
+use argosy_api::kinds::schema;
 use argosy_cluster::NodeError;
 use argosy_model::catalog::limits::MAX_TRANSACTION_STEPS;
 use argosy_model::catalog::{Account, Kind, Registered};
@@ -22,7 +23,6 @@ use crate::changes::retry::Retries;
 use crate::changes::rollback::target;
 use crate::changes::{plan, propose};
 use crate::dto::fields::FieldReader;
-use crate::dto::schema;
 use crate::dto::{MovedSecret, moved_secret};
 use crate::openapi::{self, DocExt, OperationDoc, schema_ref, type_schema};
 use crate::problem::{Problem, ProblemKind};

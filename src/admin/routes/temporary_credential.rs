@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use argosy_api::accounts::{CredentialSummary, CredentialType};
+use argosy_api::kinds::schema;
 use argosy_cluster::RequestId;
 use argosy_crypto::host_key::HostKeyAlgorithm;
 use argosy_model::catalog::limits::{MAX_TEMPORARY_CREDENTIALS, MAX_TEMPORARY_LIFETIME};
@@ -10,7 +12,6 @@ use argosy_model::catalog::{
 };
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
-use argosy_model::path::VirtualPath;
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::rejection::PathRejection;
@@ -18,15 +19,12 @@ use axum::extract::{Path, State};
 use axum::response::Response;
 use axum::routing::{delete, get, post};
 use http::StatusCode;
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::Route;
 use crate::changes::propose::{self, RequestFingerprint};
 use crate::changes::retry::Retries;
 use crate::dto::fields::FieldReader;
-use crate::dto::schema;
 use crate::openapi::{OperationDoc, array_schema, object_schema, schema_ref, type_schema};
 use crate::problem::{Problem, ProblemKind};
 use crate::request::query::{self, PathSegment, QueryParams, ReadQuery, WriteQuery};
@@ -132,57 +130,14 @@ pub fn routes() -> Vec<Route> {
     ]
 }
 
-/// What a temporary credential consists of.
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-enum CredentialType {
-    Password,
-    Key,
-    #[serde(rename = "password+key")]
-    PasswordAndKey,
-}
-
-/// A temporary credential without its secrets.
-#[derive(Serialize, JsonSchema)]
-pub(crate) struct Summary {
-    /// The name, unique within the account.
-    name: Name,
-    /// What the credential consists of.
-    #[serde(rename = "type")]
-    credential_type: CredentialType,
-    /// The SHA-256 fingerprint of the key.
-    fingerprint: Option<String>,
-    /// The operations that the credential allows, within the account's permissions.
-    scope: TokenAccess,
-    /// The credential works only in this folder.
-    folder: VirtualPath,
-    /// When the credential was created.
-    created_at: UnixMillis,
-    /// When the credential expires.
-    expires_at: UnixMillis,
-}
-
-impl From<&TemporaryCredential> for Summary {
-    fn from(credential: &TemporaryCredential) -> Self {
-        Self {
-            name: credential.name.clone(),
-            credential_type: match (&credential.password_digest, &credential.key) {
-                (Some(_), Some(_)) => CredentialType::PasswordAndKey,
-                (Some(_), None) => CredentialType::Password,
-                (None, _) => CredentialType::Key,
-            },
-            fingerprint: credential.key.as_deref().map(argosy_crypto::keys::line_fingerprint),
-            scope: credential.scope.access,
-            folder: credential.scope.folder.clone(),
-            created_at: credential.created_at,
-            expires_at: credential.expires_at,
-        }
-    }
-}
-
 async fn list(State(api): State<Arc<AdminApi>>, segment: PathSegment) -> Result<Response, Problem> {
     let account = read_account(&api, &segment.name()?).await?;
-    let credentials: Vec<_> = account.spec.temporary_credentials.iter().map(Summary::from).collect();
+    let credentials: Vec<_> = account
+        .spec
+        .temporary_credentials
+        .iter()
+        .map(CredentialSummary::from)
+        .collect();
     Ok(propose::json_response(
         StatusCode::OK,
         &json!({ "credentials": credentials }),
@@ -287,7 +242,7 @@ fn generate(body: Value, now: UnixMillis) -> Result<(TemporaryCredential, Map<St
         expires_at,
     };
     let secrets = Map::from_iter([
-        ("credential".to_owned(), json!(Summary::from(&credential))),
+        ("credential".to_owned(), json!(CredentialSummary::from(&credential))),
         (
             "password".to_owned(),
             json!(password.as_ref().map(|password| password.as_str())),

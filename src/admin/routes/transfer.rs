@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use argosy_api::kinds::schema::{Usage, publish};
 use argosy_events::Event;
 use argosy_model::catalog::{AdminRole, Kind, Object, ObjectKey, Precondition, Transaction, Transfer, View};
 use argosy_model::ids::Name;
@@ -22,7 +23,6 @@ use super::Route;
 use super::session::{MemberResponse, broadcast};
 use super::status::Finding;
 use crate::changes::propose;
-use crate::dto::schema::{Usage, publish};
 use crate::openapi::{DocExt, OperationDoc, array_schema, object_schema, type_schema};
 use crate::problem::{Problem, ProblemKind};
 use crate::request::list_query::parse_limit;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use argosy_events::verify::Report;
 use argosy_model::clock::UnixMillis;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -24,7 +25,7 @@ operations! {
     /// Verify the copies of the journals on all reachable nodes.
     ///
     /// Line feeds are sent until the result is ready.
-    VerifyAudit: GET "/api/v1/audit/verify", Auditor { Query query: VerifyQuery } -> Value;
+    VerifyAudit: GET "/api/v1/audit/verify", Auditor { Query query: VerifyQuery } -> Report;
     /// Download this node's copy of the audit log: a manifest on one line, then the files that it lists.
     ExportAudit: GET "/api/v1/audit/export", Auditor {} -> Binary;
 }

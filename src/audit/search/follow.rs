@@ -6,11 +6,11 @@ use std::io;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use argosy_events::filter::{self, Filter, FilterError};
 use argosy_events::{JournalId, JournalStore, Record};
 use argosy_util::task::blocking;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::filter::{self, Filter, FilterError};
 use super::{IndexError, SearchError, concerns, limits};
 use crate::{CompletenessSource, MissingEvents};
 

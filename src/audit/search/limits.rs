@@ -2,13 +2,6 @@
 
 use std::time::Duration;
 
-/// Maximum number of values in a filter.
-pub const MAX_FILTER_VALUES: usize = 128;
-/// Maximum length of one value in a filter, in bytes.
-pub const MAX_VALUE_BYTES: usize = 4096;
-/// Maximum length of a glob, in bytes. A longer path matches only literally.
-pub const MAX_GLOB_BYTES: usize = 256;
-
 /// Maximum number of records of one journal that one transaction adds or removes.
 pub const INDEX_BATCH_RECORDS: usize = 5_000;
 /// Maximum size of the records of one journal that one transaction adds, in bytes.

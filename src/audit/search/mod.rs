@@ -3,7 +3,6 @@
 //! The index is a SQLite database that only points into the journals, and can be rebuilt from them at any time.
 
 mod database;
-mod filter;
 mod follow;
 mod limits;
 mod query;
@@ -17,6 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
+use argosy_events::filter::Filter;
 use argosy_events::metrics::{Counter, Metrics};
 use argosy_events::{JournalExtent, JournalStore};
 use argosy_util::task::blocking;
@@ -27,7 +27,6 @@ use tokio::time::timeout;
 
 pub use self::database::IndexError;
 use self::database::{Positions, Writer};
-pub use self::filter::{Filter, FilterError};
 pub use self::follow::{FollowCursor, Follower};
 pub use self::query::{Cursor, Page, Search};
 use crate::{CompletenessSource, MissingEvents};

@@ -5,13 +5,13 @@ use std::io;
 use std::str::FromStr;
 use std::time::Instant;
 
+use argosy_events::filter::{self, Filter, FilterError};
 use argosy_events::{JournalId, JournalStore, Record};
 use argosy_model::clock::UnixMillis;
 use rusqlite::types::Value;
 use rusqlite::{Connection, params_from_iter};
 
 use super::database::{COUNTER_BITS, IndexError, keys_at};
-use super::filter::{self, Filter, FilterError};
 use super::{limits, terms};
 use crate::MissingEvents;
 

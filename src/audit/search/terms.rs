@@ -7,9 +7,8 @@ use std::fmt::Write;
 use std::net::IpAddr;
 
 use argosy_events::Fields;
+use argosy_events::filter::{self, Filter, PathPattern};
 use ipnet::IpNet;
-
-use super::filter::{self, Filter, PathPattern};
 
 /// Length of the pieces of a file name by which a glob finds it, in bytes.
 const NGRAM_BYTES: usize = 3;

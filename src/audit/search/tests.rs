@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use argosy_events::filter::{Filter, FilterError};
 use argosy_events::{Journal, JournalId, Record};
 use argosy_model::clock::{Clock, UnixMillis};
 use serde_json::{Value, json};
@@ -179,8 +180,8 @@ async fn misspelled_type_or_node_is_pointed_out() {
 
 #[test]
 fn invalid_filters_name_the_parameter() {
-    let too_many = "node=a&".repeat(limits::MAX_FILTER_VALUES + 1);
-    let too_long = format!("path={}", "a".repeat(limits::MAX_VALUE_BYTES + 1));
+    let too_many = "node=a&".repeat(argosy_events::filter::MAX_FILTER_VALUES + 1);
+    let too_long = format!("path={}", "a".repeat(argosy_events::filter::MAX_VALUE_BYTES + 1));
     let queries = "since=yesterday until=2027-02-30 since=1d&until=2d type=upload outcome=ok severity=high sha256=ab \
                    address=10.0.0.0/33 id=7 account= path=a&path=b color=red";
     for query in queries.split(' ').chain([&*too_many, &*too_long]) {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use argosy_admin::limits::MAX_CREATED_FOLDERS;
+use argosy_api::limits::MAX_CREATED_FOLDERS;
 use argosy_model::catalog::limits::MAX_TRANSACTION_STEPS;
 use argosy_model::path::VirtualPath;
 use clap::Args;

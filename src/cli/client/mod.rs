@@ -3,10 +3,11 @@
 //! A change carries a request ID, so it is applied at most once even if it is retried. `endpoint` implements a single
 //! HTTP exchange.
 
+pub mod download;
 pub mod endpoint;
 pub mod event_stream;
 pub mod login;
-pub mod profile;
+pub(crate) mod profile;
 mod profile_store;
 pub mod target;
 pub mod trust;

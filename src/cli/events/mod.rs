@@ -2,7 +2,7 @@
 
 mod print;
 
-use argosy_audit::Filter;
+use argosy_events::filter::Filter;
 use argosy_model::clock::Clock;
 use clap::{Args, Subcommand};
 use serde_json::Value;

@@ -8,15 +8,14 @@ mod examples;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use clap::{Arg, Args, Command, CommandFactory};
+use clap::{Arg, Args, Command};
 use serde_json::json;
 
-use super::Cli;
 use super::error::CliError;
 use super::output::{self, Format};
 
 /// The headings of `argosy --help`, each with its commands. A command that is not listed appears under the last one.
-pub(super) const SUBJECTS: &[(&str, &str)] = &[
+pub const SUBJECTS: &[(&str, &str)] = &[
     ("Setup commands", "demo init join serve node-key"),
     ("Cluster commands", "status health node join-token cluster-ca job"),
     (
@@ -49,14 +48,14 @@ const MIN_DESCRIPTION_WIDTH: usize = 30;
 /// Returns the complete command tree, with each command's examples appended to its `after_help`.
 ///
 /// This builds the flags of every kind, so it is too slow for parsing.
-pub fn command_tree() -> Command {
+pub fn command_tree(root: Command) -> Command {
     fn add_examples(command: Command) -> Command {
         let notes = command.get_after_help().map(ToString::to_string);
         let parts: Vec<_> = notes.into_iter().chain(examples::section(&command)).collect();
         let command = command.after_help(parts.join("\n\n").trim_start().to_owned());
         command.mut_subcommands(add_examples)
     }
-    let mut root = Cli::command().disable_help_subcommand(true);
+    let mut root = root.disable_help_subcommand(true);
     root.build();
     add_examples(root)
 }
@@ -75,8 +74,8 @@ pub fn full_name(command: &Command) -> &str {
 /// Returns the help screen of the command that `arguments` name.
 ///
 /// Descriptions are wrapped only on a terminal, so that `grep` finds a flag together with its description.
-pub fn screen(arguments: &[OsString]) -> String {
-    let root = command_tree();
+pub fn screen(root: Command, arguments: &[OsString]) -> String {
+    let root = command_tree(root);
     let (mut command, mut arguments) = (&root, arguments.iter().skip(1));
     while let Some(argument) = arguments.next() {
         let takes_value = |arg: &Arg| {
@@ -198,11 +197,11 @@ pub struct ManArgs {
 }
 
 /// Writes one man page for each command.
-pub fn write_man_pages(args: &ManArgs, format: Format) -> Result<(), CliError> {
+pub fn write_man_pages(root: Command, args: &ManArgs, format: Format) -> Result<(), CliError> {
     let dir = args.dir.display();
     let failed = |error: std::io::Error| CliError::failed(format!("cannot write to {dir}")).with_source(error);
     std::fs::create_dir_all(&args.dir).map_err(failed)?;
-    let root = command_tree();
+    let root = command_tree(root);
     let commands = descendants(&root);
     for &command in &commands {
         let page = clap_mangen::Man::new(command.clone()).source(concat!("argosy ", env!("CARGO_PKG_VERSION")));

@@ -2,17 +2,15 @@
 
 use std::collections::BTreeSet;
 
-use argosy_model::catalog::Grant;
-use argosy_model::catalog::Kind;
+use argosy_model::catalog::{Grant, Kind};
 use argosy_model::path::VirtualPath;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use crate::error::CliError;
 use crate::output::Column;
-use crate::resource::Fields;
 use crate::resource::edit::WriteArgs;
-use crate::resource::{self, NameArg, read};
+use crate::resource::{self, Fields, NameArg, read};
 use crate::{Context, parse};
 
 const COLUMNS: &[Column] = &[

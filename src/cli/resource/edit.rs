@@ -45,7 +45,7 @@ impl ChangeArgs {
     pub fn request_id_header(&self) -> Result<(&'static str, String), CliError> {
         let id = match &self.request_id {
             Some(id) => id.clone(),
-            None => new_request_id()?,
+            None => sys::new_request_id()?,
         };
         Ok((REQUEST_ID_HEADER, id))
     }
@@ -106,11 +106,6 @@ fn parse_request_id(text: &str) -> Result<String, ValueError> {
         return Ok(text.to_ascii_lowercase());
     }
     Err(ValueError::Expected("the 32 hexadecimal digits from the error message"))
-}
-
-fn new_request_id() -> Result<String, CliError> {
-    let id = sys::random::<16>()?;
-    Ok(format!("{:032x}", u128::from_be_bytes(id)))
 }
 
 /// Returns the API path of an object.

@@ -2,7 +2,7 @@
 
 use std::pin::Pin;
 
-use argosy_admin::dto::input_schema;
+use argosy_api::kinds::input_schema;
 use argosy_model::catalog::Kind;
 use clap::{ArgGroup, ArgMatches, Args, Command, Subcommand};
 use serde_json::Value;

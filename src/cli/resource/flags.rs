@@ -21,7 +21,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::OnceLock;
 
-use argosy_admin::dto::input_schema;
+use argosy_api::kinds::input_schema;
 use argosy_model::catalog::Kind;
 use argosy_model::schema::{is_required, properties, tag};
 use argosy_model::units::{ByteSize, TimeSpan, UnitError};

@@ -10,15 +10,14 @@ mod field_names;
 mod flags;
 pub mod read;
 
+use argosy_api::kinds::input_schema;
+use argosy_model::catalog::Kind;
 use clap::error::ErrorKind;
 use clap::{ArgMatches, Args, Command, FromArgMatches, Subcommand};
 use serde_json::{Map, Value};
 
 use self::edit::{ChangeArgs, WriteArgs};
 pub use self::extension::{CustomFlags, CustomVerbs, Extension, ToPatch};
-use argosy_admin::dto::input_schema;
-use argosy_model::catalog::Kind;
-
 use self::read::{ListArgs, ReadArgs};
 use super::confirm::ConfirmArgs;
 use super::error::CliError;

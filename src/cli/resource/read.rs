@@ -8,9 +8,9 @@ use super::edit::{object_path, with_query};
 use crate::client::endpoint::ApiResponse;
 use crate::client::percent_encode;
 use crate::error::CliError;
-use crate::output::Format;
+use crate::output::{self, Format};
 use crate::parse::ValueError;
-use crate::{Context, kinds, limits, output};
+use crate::{Context, kinds, limits};
 
 /// Options of every read command.
 #[derive(Debug, Clone, Copy, Default, Args)]

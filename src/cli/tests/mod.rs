@@ -2,15 +2,11 @@
 
 mod batches;
 mod copies;
-mod examples;
 mod flags;
 mod grants;
-mod help;
-mod markdown;
 mod members;
 mod nodes;
 mod providers;
-mod reference;
 mod tls;
 mod transfers;
 
@@ -32,172 +28,12 @@ use tokio::sync::watch;
 
 use super::*;
 
-#[test]
-fn clap_definitions_are_consistent() {
-    Cli::command().debug_assert();
-}
+type Cli = crate::Cli<Command>;
 
-#[test]
-fn validates_arguments_before_sending() {
-    let check = |line: &str, expected: Result<(), &str>| {
-        let parsed = Cli::try_parse_from(line.split(' '));
-        match (parsed, expected) {
-            (Ok(_), Ok(())) => {}
-            (Err(error), Err(fragment)) => assert!(error.to_string().contains(fragment), "{line}: {error}"),
-            (Ok(_), Err(_)) => panic!("{line} was accepted"),
-            (Err(error), Ok(())) => panic!("{line}: {error}"),
-        }
-    };
-    check("argosy account list", Ok(()));
-    check(
-        "argosy account create alice --home-storage s --home-folder /a --password-stdin --wait",
-        Ok(()),
-    );
-    check(
-        "argosy account create alice --allowed-network 10.0.0.0/8 --allowed-network ::1 --expires 30d --max-sessions none",
-        Ok(()),
-    );
-    check("argosy account create a/b", Err("path separator"));
-    check("argosy account create --password-stdin", Err("required"));
-    check(
-        "argosy account create a --password --password-stdin",
-        Err("cannot be used with"),
-    );
-    check("argosy account create a --password secret", Err("unexpected argument"));
-    check("argosy account create a --expires soon", Err("neither a time"));
-    check("argosy account create a --max-sessions many", Err("whole number"));
-    check("argosy account password a --password-stdin", Ok(()));
-    check(
-        "argosy account key add alice --file k.pub --expires 30d --wait --wait-timeout 60",
-        Ok(()),
-    );
-    check("argosy account key add alice --wait-timeout 5", Err("--wait"));
-    check("argosy account key add alice --wait --wait-timeout 61", Err("1..=60"));
-    check("argosy account key remove alice SHA256:x", Ok(()));
-    check(
-        "argosy account grant add a --path /x --allow read,list --deny delete",
-        Ok(()),
-    );
-    check(
-        "argosy account grant add a --path /x --allow fly",
-        Err("valid operations"),
-    );
-    check("argosy account grant add a --glob /**/*.exe --deny write", Ok(()));
-    check("argosy account grant add a --allow read", Err("required"));
-    check(
-        "argosy account grant add a --path x --allow read",
-        Err("starts with `/`"),
-    );
-    check(
-        "argosy account grant add a --path /x --glob /y --allow read",
-        Err("cannot be used with"),
-    );
-    check(
-        "argosy account mount add a --path /s --storage files --folder /",
-        Ok(()),
-    );
-    check("argosy group mount add a --path /s --storage files", Err("--folder"));
-    check("argosy account mount add a --storage files", Err("--path"));
-    check(
-        "argosy account set a --required-auth password+key --max-upload-size 2G --hours none",
-        Ok(()),
-    );
-    check("argosy account set a --required-auth luck", Err("password+key"));
-    check("argosy account set a --upload-rate fast", Err("expected a size"));
-    check("argosy account set a --max-upload-size 1.5GiB", Err("fractions"));
-    check("argosy group member add g a b c", Ok(()));
-    check("argosy group member add g", Err("required"));
-    check("argosy grant-set grant add r --regex .* --allow all", Ok(()));
-    check("argosy ban create b --network 192.0.2.7 --until 1d", Ok(()));
-    check("argosy ban add b --account a", Ok(()));
-    check("argosy ban remove b", Ok(()));
-    check("argosy ban create b", Err("required"));
-    check(
-        "argosy ban create b --network 10.0.0.1 --account a",
-        Err("cannot be used with"),
-    );
-    check("argosy authority create ca", Err("--key-file"));
-    check("argosy authority revoke ca", Err("required"));
-    check("argosy authority revoke ca --serial 7 --id laptop", Ok(()));
-    check("argosy watch --kind account,group --from 7", Ok(()));
-    check("argosy watch --kind robots", Err("valid kinds"));
-    check("argosy administrator create anna --role owner", Ok(()));
-    check(
-        "argosy administrator create anna --role god",
-        Err("viewer, auditor, operator, owner"),
-    );
-    check(
-        "argosy api-token create t --administrator anna --expires 2027-01-31T12:00:00Z",
-        Ok(()),
-    );
-    check("argosy service create sftp --port 22 --host-key main", Ok(()));
-    check("argosy service create sftp --port 0", Err("0 is not between 1 and"));
-    check(
-        "argosy service set sftp --address 10.0.0.1 --reset-address",
-        Err("cannot be used with"),
-    );
-    check("argosy host-key create main --algorithm rsa-3072", Ok(()));
-    check("argosy serve --passphrase-file f", Ok(()));
-    check(
-        "argosy serve --passphrase-file f --unlock-prompt",
-        Err("cannot be used with"),
-    );
-    check("argosy node-key seal --unlock-stdin --new-stdin", Ok(()));
-    check("argosy node-key seal secret", Err("unexpected argument"));
-    check("argosy host-key create main --algorithm dsa", Err("ed25519"));
-    check(
-        "argosy storage create files --root /srv --case-insensitive true",
-        Ok(()),
-    );
-    check("argosy settings set --login-delay 100ms", Ok(()));
-    check("argosy apply -f objects.yaml --wait", Ok(()));
-    check("argosy get account alice --output json", Ok(()));
-    check("argosy get robot", Err("valid kinds"));
-    check("argosy session close 1", Err("32 hexadecimal"));
-    check("argosy session close 00112233445566778899aabbccddeeff", Ok(()));
-    check("argosy join-token create --ttl 15m", Ok(()));
-    check("argosy join-token create --ttl 15", Err("duration with a unit"));
-    check("argosy node remove 3", Ok(()));
-    let new = "--name n1 --peer 10.0.0.1:7400 --service-address 10.0.0.1 --admin 10.0.0.1:8443";
-    check(&format!("argosy init --data /d {new} --sftp-port 2022"), Ok(()));
-    check(&format!("argosy join {new} --token-stdin"), Ok(()));
-    check(&format!("argosy join {new} --token-file /t"), Ok(()));
-    check(
-        &format!("argosy join {new} --token-stdin --token-file /t"),
-        Err("cannot be used with"),
-    );
-    check("argosy init --name n1", Err("--peer"));
-    check("argosy serve --data /d", Ok(()));
-    let id = "00112233445566778899aabbccddeeff";
-    check(
-        &format!("argosy account delete a --request-id {id} --if-revision 4"),
-        Ok(()),
-    );
-    check("argosy account delete a --request-id 12", Err("32 hexadecimal"));
-    check(
-        "argosy --server https://a:1 --server https://b:1 --ca ca.crt status",
-        Ok(()),
-    );
-    check("argosy status --ca sha256:12", Err("64 hexadecimal"));
-    check("argosy completion bash", Ok(()));
-    check("argosy completion tcsh", Err("possible values"));
-    check(
-        "argosy profile add p --server https://a:1 --ca x --token-stdin --use",
-        Ok(()),
-    );
-    check(
-        "argosy profile add p --ca x --trust-first-use",
-        Err("cannot be used with"),
-    );
-    check(
-        "argosy profile add p --token-stdin --token-env X",
-        Err("cannot be used with"),
-    );
-    check("argosy profile use", Err("required"));
-    check("argosy profile use --none", Ok(()));
-    check("argosy demo --dir /d", Ok(()));
-    check("argosy", Err("Usage"));
-}
+const PROGRAM: Program = Program {
+    command: Cli::command,
+    admin_authority: |_| Ok("localhost:8443".to_owned()),
+};
 
 /// A test node that serves its admin API on a local socket in a temporary directory and on a TLS port.
 struct TestServer {
@@ -265,7 +101,10 @@ impl TestServer {
 fn execute_line(line: &str, expected_code: u8) {
     let arguments: Vec<OsString> = line.split(' ').map(OsString::from).collect();
     // The command starts its own runtime, so it needs a separate thread.
-    let code = std::thread::spawn(move || execute(arguments)).join().unwrap();
+    let code =
+        std::thread::spawn(move || execute(&arguments, |cli: Cli| Ok(cli.command.run(&cli.global, &PROGRAM)?)))
+            .join()
+            .unwrap();
     assert_eq!(code, expected_code, "{line}");
 }
 
@@ -514,5 +353,45 @@ fn stopped_node_is_unavailable() {
     assert_eq!(mode(&path), 0o600);
     fn mode(path: &Path) -> u32 {
         std::fs::metadata(path).unwrap().permissions().mode() & 0o777
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn new_host_key_is_unused_until_selected() {
+    let server = TestServer::new().await;
+    let host_keys = |service: &str| {
+        let view = server.node.cluster.view();
+        let keys = view.services.get(service).unwrap().spec.host_keys.clone();
+        keys.iter().map(ToString::to_string).collect::<Vec<_>>()
+    };
+    server.run("host-key create main", 0);
+    server.run("service create sftp --port 2022", 0);
+    server.run("host-key create next", 0);
+    server.run("host-key show next", 0);
+    server.run("service create second --port 2023", 0);
+    assert_eq!([host_keys("sftp"), host_keys("second")], [["main"]; 2]);
+    server.run("service set sftp --host-key next", 0);
+    assert_eq!(host_keys("sftp"), ["next"]);
+    // The existing services use different keys, so there is no default.
+    server.run("service create third --port 2024", 2);
+}
+
+#[test]
+fn headings_list_existing_flags() {
+    let root = help::command_tree(Cli::command());
+    let kinds = argosy_model::catalog::Kind::ALL.into_iter();
+    for kind in kinds.filter(|kind| kind.metadata().is_declarative) {
+        let set = root
+            .find_subcommand(kind.as_str())
+            .unwrap()
+            .find_subcommand("set")
+            .unwrap();
+        let headings = kinds::extension(kind).headings.iter();
+        for flag in headings.flat_map(|(_, flags)| flags.split_whitespace()) {
+            assert!(
+                set.get_arguments().any(|arg| arg.get_long() == Some(flag)),
+                "{kind:?} --{flag}"
+            );
+        }
     }
 }

@@ -38,24 +38,6 @@ async fn node_removal_is_unavailable_only_if_nothing_was_changed() {
 }
 
 #[test]
-fn init_and_join_reject_existing_node() {
-    let dir = tempfile::tempdir().unwrap();
-    let data = dir.path().display();
-    let token = dir.path().join("token");
-    std::fs::write(&token, "argosy-join-x\n").unwrap();
-    std::fs::create_dir(dir.path().join("cluster")).unwrap();
-    let assert_rejected = || {
-        let args = format!("--data {data} --name n1 --peer 10.0.0.1:7400");
-        execute_line(&format!("argosy init {args}"), 3);
-        execute_line(&format!("argosy join {args} --token-file {}", token.display()), 3);
-    };
-    // First with an unfinished node, then with a complete one.
-    assert_rejected();
-    std::fs::write(dir.path().join(argosy_server::config::FILE_NAME), "").unwrap();
-    assert_rejected();
-}
-
-#[test]
 fn watch_fails_fast_if_first_connection_fails() {
     let dir = tempfile::tempdir().unwrap();
     let started = std::time::Instant::now();

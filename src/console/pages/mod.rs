@@ -27,7 +27,6 @@ mod search;
 mod sign_in;
 
 use axum::Router;
-pub use sign_in::link_url;
 
 /// Returns the routes of all pages.
 pub fn routes() -> Router {

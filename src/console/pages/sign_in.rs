@@ -6,7 +6,7 @@ use crate::cookie;
 use crate::prelude::*;
 use crate::serve::{SIGN_IN, SIGN_OUT};
 
-const LINK: &str = "/console/sign-in/link";
+const LINK: &str = argosy_api::CONSOLE_LINK_PATH;
 
 /// Returns the routes that need no session.
 pub fn routes() -> Router {
@@ -19,11 +19,6 @@ pub fn routes() -> Router {
         .route("/console/sign-in/sso", get(finish_sign_on))
         .route("/console/sign-in/sso/{provider}", get(begin_sign_on))
         .route(SIGN_OUT, post(sign_out))
-}
-
-/// Returns the URL of a one-time link. The secret is in the fragment, which no proxy or link scanner sends in a request.
-pub fn link_url(authority: &str, link: &str) -> String {
-    format!("https://{authority}{LINK}#{link}")
 }
 
 /// What the form asks for.

@@ -8,10 +8,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use argosy_audit::verify::files::{MANIFEST_NAME, Manifest};
-use argosy_audit::verify::heads;
 use argosy_audit::{EXPIRY_FILE_NAME, expired_until};
 use argosy_cluster::Cluster;
+use argosy_events::verify::files::MANIFEST_NAME;
+use argosy_events::verify::heads;
 use argosy_events::{AuditWarning, Event, JournalExtent, JournalId, JournalStore, Segment};
 use argosy_model::catalog::limits::MAX_OPERATIONAL_OPS;
 use argosy_model::catalog::tables::checkpoints::{Checkpoint, CommittedJournals, JournalOp};
@@ -242,7 +242,7 @@ impl Retention {
     async fn write_manifest(&self) -> io::Result<()> {
         let (committed, node) = (self.committed(), self.node.clone());
         blocking(&self.replication, move |this| {
-            let manifest = Manifest::new(&node, this.clock.now(), &committed, &this.inventory());
+            let manifest = this.inventory().manifest(&node, this.clock.now(), &committed);
             write_json(&this.audit_dir.join(MANIFEST_NAME), &manifest)
         })
         .await

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use argosy_admin::peers;
-use argosy_audit::{AuditIndex, Filter, Search};
+use argosy_audit::{AuditIndex, Search};
 use argosy_cluster::Cluster;
+use argosy_events::filter::Filter;
 use argosy_model::catalog::{Catalog, Transfer};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;

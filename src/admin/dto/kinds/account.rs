@@ -1,134 +1,22 @@
 //! Parses the credentials of an account: its password, SSH keys and tokens.
 
+use argosy_api::kinds::account::{
+    Input, KeyInput, KeyOutput, Output, PasswordHistory, ShortForm, TokenFields, TokenInput,
+};
+use argosy_api::kinds::{TokenHash, Update};
 use argosy_auth::password_formats::imported_algorithm;
 use argosy_auth::password_policy;
-use argosy_crypto::keys::line_fingerprint;
-use argosy_crypto::keys::{SshKeyError, parse_user_key};
-use argosy_model::catalog::limits::{MAX_KEYS, MAX_PASSWORD_HISTORY, MAX_TEXT_BYTES, MAX_TOKENS};
-use argosy_model::catalog::{Account, AccountToken, AuthorizedKey, PasswordState, TokenAccess, TokenScope};
-use argosy_model::clock::UnixMillis;
-use argosy_model::ids::Name;
-use argosy_model::path::VirtualPath;
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use argosy_crypto::keys::{SshKeyError, line_fingerprint, parse_user_key};
+use argosy_model::catalog::limits::MAX_TEXT_BYTES;
+use argosy_model::catalog::{Account, AccountToken, AuthorizedKey, PasswordState, TokenScope};
 use serde_json::json;
 
-use crate::dto::credentials::{Password, Plaintext, TokenHash, Update};
+use crate::dto::credentials::Password;
 use crate::dto::{Credential, CustomFilter, Export, Extension, Request};
 use crate::problem::Problem;
 use crate::request::list_query::FilterType;
-use crate::routes::temporary_credential::Summary;
-
-#[derive(Default, Deserialize, JsonSchema)]
-#[serde(default)]
-pub(in crate::dto) struct Input {
-    /// A new password, which must satisfy the password policy. Omit it to keep the current one; null removes it.
-    password: Update<Plaintext>,
-    /// A password hash from an export or another product: bcrypt, SHA-crypt, PBKDF2, yescrypt or Argon2. Only owners may set it.
-    password_hash: Option<Plaintext>,
-    /// Require a password change at the next login.
-    password_must_change: Option<bool>,
-    /// The password's age and history, from an export. Only owners may set it.
-    #[schemars(extend("writeOnly" = true, "x-flag" = false))]
-    password_state: Option<PasswordHistory>,
-    /// Authorized SSH public keys.
-    #[schemars(length(max = MAX_KEYS), extend("default" = [], "x-flag" = false, "x-verbatim" = true))]
-    keys: Vec<ShortForm<KeyInput>>,
-    /// The tokens to keep; the others are deleted. Omit it to keep all. Only the account itself creates tokens.
-    #[schemars(extend("maxItems" = MAX_TOKENS, "x-flag" = false))]
-    tokens: Update<Vec<ShortForm<TokenInput>>>,
-}
-
-/// An object, or a string that stands for its only required field.
-#[derive(Deserialize, JsonSchema)]
-#[serde(untagged)]
-enum ShortForm<T> {
-    Short(String),
-    Full(T),
-}
-
-#[derive(Deserialize, JsonSchema)]
-struct PasswordHistory {
-    /// When the password was set.
-    changed_at: Option<UnixMillis>,
-    /// Hashes of previous passwords, newest first.
-    #[serde(default)]
-    #[schemars(length(max = MAX_PASSWORD_HISTORY))]
-    previous_hashes: Vec<String>,
-}
-
-#[derive(Deserialize, JsonSchema)]
-struct KeyInput {
-    /// One public key: a line of a `.pub` or `authorized_keys` file, or a key in RFC 4716 or PEM format.
-    key: String,
-    /// A comment on the key. The default is the comment in the line.
-    #[schemars(extend("default" = ""))]
-    comment: Option<String>,
-    /// The key is rejected after this time.
-    expires_at: Option<UnixMillis>,
-    #[serde(rename = "fingerprint")]
-    #[schemars(extend("readOnly" = true))]
-    _fingerprint: Option<String>,
-}
-
-#[derive(Deserialize, JsonSchema)]
-struct TokenInput {
-    #[serde(flatten)]
-    token: TokenFields,
-    /// The hash of the secret, from an export. Only owners may set it.
-    secret_hash: Option<TokenHash>,
-}
-
-#[derive(Serialize, Deserialize, JsonSchema)]
-struct TokenFields {
-    /// The token's name, unique within the account.
-    name: Name,
-    /// The operations that the token allows, within the account's permissions.
-    #[serde(default)]
-    scope: TokenAccess,
-    /// The token works only in this folder.
-    #[serde(default)]
-    folder: VirtualPath,
-    /// When the token was created.
-    created_at: Option<UnixMillis>,
-    /// When the token expires. By default it does not expire.
-    expires_at: Option<UnixMillis>,
-}
-
-#[derive(Serialize, JsonSchema)]
-pub(in crate::dto) struct Output {
-    /// Whether a password is set.
-    password_set: bool,
-    /// The algorithm of the password's hash, if it was imported and no login has replaced it yet.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    password_imported: Option<&'static str>,
-    /// Whether the password must be changed at the next login.
-    password_must_change: bool,
-    /// When the password was set.
-    password_changed_at: Option<UnixMillis>,
-    /// Authorized SSH public keys.
-    keys: Vec<KeyOutput>,
-    /// The tokens that the account has created.
-    tokens: Vec<TokenFields>,
-    /// Short-lived passwords and keys, which have their own routes.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    temporary_credentials: Vec<Summary>,
-    /// When the pending invitation expires.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    invitation_expires_at: Option<UnixMillis>,
-}
-
-#[derive(Serialize, JsonSchema)]
-struct KeyOutput {
-    #[serde(flatten)]
-    key: AuthorizedKey,
-    /// The SHA-256 fingerprint of the key.
-    fingerprint: String,
-}
 
 impl Extension for Account {
-    type Input = Input;
-    type Output = Output;
     const QUICK: bool = true;
     const FILTERS: &'static [CustomFilter<Self>] = &[
         ("description", FilterType::Text, |account, part| {
@@ -200,12 +88,16 @@ impl Extension for Account {
         };
         Output {
             password_set: self.password.is_some(),
-            password_imported: self.password.as_ref().and_then(|hash| imported_algorithm(&hash.0)),
+            password_imported: self
+                .password
+                .as_ref()
+                .and_then(|hash| imported_algorithm(&hash.0))
+                .map(str::to_owned),
             password_must_change: self.password_state.must_change,
             password_changed_at: self.password_state.changed_at,
             keys: self.keys.iter().map(key).collect(),
             tokens: self.tokens.iter().map(token).collect(),
-            temporary_credentials: self.temporary_credentials.iter().map(Summary::from).collect(),
+            temporary_credentials: self.temporary_credentials.iter().map(Into::into).collect(),
             invitation_expires_at: self.invitation.as_ref().map(|invitation| invitation.expires_at),
         }
     }

@@ -1,34 +1,15 @@
 //! Hashes the password of an administrator.
 
+use argosy_api::kinds::administrator::{Input, Output};
 use argosy_auth::password_policy;
 use argosy_model::catalog::Administrator;
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
 
-use crate::dto::credentials::{Password, Plaintext, Update};
+use crate::dto::credentials::Password;
 use crate::dto::{Credential, Export, Extension, Request};
 use crate::limits::MIN_PASSWORD_BYTES;
 use crate::problem::Problem;
 
-#[derive(Default, Deserialize, JsonSchema)]
-#[serde(default)]
-pub(in crate::dto) struct Input {
-    /// A new password. Omit it to keep the current one; null removes it.
-    password: Update<Plaintext>,
-    /// A password hash from an export. Only owners may set it.
-    password_hash: Option<Plaintext>,
-}
-
-#[derive(Serialize, JsonSchema)]
-pub(in crate::dto) struct Output {
-    /// Whether a password is set.
-    password_set: bool,
-}
-
 impl Extension for Administrator {
-    type Input = Input;
-    type Output = Output;
-
     fn build(input: Input, request: &mut Request<'_>) -> Result<Self, Problem> {
         let spec: Self = request.parse()?;
         let current = request.context.view.administrators.get(&request.key.name);

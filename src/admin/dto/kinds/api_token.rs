@@ -1,29 +1,15 @@
 //! Generates the secret of an API token. It is returned once, and only its hash is stored.
 
+use argosy_api::kinds::api_token::Input;
+use argosy_api::kinds::{NoFields, TokenHash};
 use argosy_crypto::{new_token, sha256};
 use argosy_model::catalog::ApiToken;
-use schemars::JsonSchema;
-use serde::Deserialize;
 
-use crate::dto::credentials::{TokenHash, internal};
-use crate::dto::{Credential, Export, Extension, NoFields, Request};
+use crate::dto::credentials::internal;
+use crate::dto::{Credential, Export, Extension, Request};
 use crate::problem::Problem;
 
-#[derive(Default, Deserialize, JsonSchema)]
-#[serde(default)]
-pub(in crate::dto) struct Input {
-    /// Generate a new secret for an existing token.
-    #[schemars(extend("writeOnly" = true, "x-flag" = false))]
-    rotate: bool,
-    /// The hash of a secret, from an export.
-    #[schemars(extend("writeOnly" = true))]
-    secret_hash: Option<TokenHash>,
-}
-
 impl Extension for ApiToken {
-    type Input = Input;
-    type Output = NoFields;
-
     fn build(input: Input, request: &mut Request<'_>) -> Result<Self, Problem> {
         let spec: Self = request.parse()?;
         let current = request.context.view.api_tokens.get(&request.key.name);

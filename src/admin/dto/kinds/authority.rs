@@ -1,69 +1,19 @@
 //! Parses and verifies the keys, certificates and CRLs of a certificate authority.
 
+use argosy_api::kinds::authority::{CertificateSummary, CrlSummary, Output, Pem};
 use argosy_crypto::certificates::limits::MAX_TOTAL_CRL_BYTES;
 use argosy_crypto::certificates::{chain, check_key_strength, pem};
 use argosy_crypto::keys::parse_public_key;
 use argosy_model::catalog::limits::MAX_AUTHORITY_KEYS;
 use argosy_model::catalog::{Authority, AuthorityKind};
-use argosy_model::clock::UnixMillis;
 use argosy_model::x509::{Certificate, CertificateMetadata, CrlMetadata, KeyKind, RevocationList};
 use argosy_net::tls;
 use argosy_net::tls::crl::check_crl;
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
 
 use crate::dto::{Extension, Request};
 use crate::problem::Problem;
 
-#[derive(Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-pub(in crate::dto) struct Pem {
-    /// TLS: the CA's certificates in PEM format; several during a key rotation.
-    #[schemars(length(max = MAX_AUTHORITY_KEYS), extend("x-verbatim" = true, "x-flag" = false))]
-    certificates: Vec<String>,
-    /// TLS: certificate revocation lists in PEM format or as DER in base64, at most one per issuer.
-    #[schemars(length(max = MAX_AUTHORITY_KEYS), extend("x-verbatim" = true, "x-flag" = false))]
-    crls: Vec<String>,
-}
-
-#[derive(Serialize, JsonSchema)]
-pub(in crate::dto) struct Output {
-    #[serde(flatten)]
-    pem: Pem,
-    /// A summary of each certificate.
-    certificate_summaries: Vec<CertificateSummary>,
-    /// A summary of each CRL.
-    crl_summaries: Vec<CrlSummary>,
-}
-
-#[derive(Serialize, JsonSchema)]
-struct CertificateSummary {
-    /// The certificate's subject.
-    subject: String,
-    /// The certificate's SHA-256 fingerprint.
-    fingerprint: String,
-    /// When the certificate expires.
-    not_after: UnixMillis,
-}
-
-#[derive(Serialize, JsonSchema)]
-struct CrlSummary {
-    /// The CA that issued the list.
-    issuer: String,
-    /// The CRL number, if the list has one.
-    number: Option<String>,
-    /// When the list was issued.
-    this_update: UnixMillis,
-    /// When the next list is due.
-    next_update: Option<UnixMillis>,
-    /// The number of revoked certificates.
-    revoked: usize,
-}
-
 impl Extension for Authority {
-    type Input = Pem;
-    type Output = Output;
-
     fn build(input: Pem, request: &mut Request<'_>) -> Result<Self, Problem> {
         let mut authority: Self = request.parse()?;
         if authority.kind == AuthorityKind::TlsClient {

@@ -2,15 +2,14 @@
 
 use std::net::IpAddr;
 
+use argosy_api::kinds::NoFields;
 use argosy_model::catalog::{Ban, BanTarget};
 
-use crate::dto::{CustomFilter, Export, Extension, NoFields, Request};
+use crate::dto::{CustomFilter, Export, Extension, Request};
 use crate::problem::Problem;
 use crate::request::list_query::FilterType;
 
 impl Extension for Ban {
-    type Input = NoFields;
-    type Output = NoFields;
     const QUICK: bool = true;
     const FILTERS: &'static [CustomFilter<Self>] = &[(
         "address",

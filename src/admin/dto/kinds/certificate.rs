@@ -16,48 +16,21 @@
 //! `self_signed` and `acme` are stored, because a job renews these certificates. Repeating them changes nothing, unless
 //! the request also has `renew` or `new_key`.
 
+use argosy_api::kinds::Plaintext;
+use argosy_api::kinds::certificate::{Input, Output};
 use argosy_crypto::certificates::issue::{self, CertificateSubject, GeneratedKey};
-use argosy_crypto::certificates::limits::{MAX_PKCS12_BASE64_BYTES, PLACEHOLDER_DAYS};
+use argosy_crypto::certificates::limits::PLACEHOLDER_DAYS;
 use argosy_crypto::certificates::{self, TlsKeyPair, chain, pem, pkcs12};
 use argosy_model::catalog::{Acme, Certificate, CertificateKey, IssuedCertificate, SelfSigned, SigningRequest};
-use argosy_model::clock::UnixMillis;
 use argosy_model::x509::{self, KeyKind};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-use crate::dto::credentials::{Plaintext, internal};
+use crate::dto::credentials::internal;
 use crate::dto::{Credential, CustomFilter, Export, Extension, Request};
 use crate::problem::Problem;
 use crate::request::list_query::FilterType;
-
-#[derive(Default, Deserialize, JsonSchema)]
-#[serde(default)]
-pub(in crate::dto) struct Input {
-    /// The certificate and its issuers in PEM format, in any order. It may also contain the private key.
-    #[schemars(extend("x-verbatim" = true))]
-    chain: Option<String>,
-    /// The private key in PEM format.
-    private: Option<Plaintext>,
-    /// A PKCS#12 file in base64.
-    #[schemars(length(max = MAX_PKCS12_BASE64_BYTES))]
-    pkcs12: Option<Plaintext>,
-    /// The password of the PKCS#12 file.
-    pkcs12_password: Option<Plaintext>,
-    /// The type of key to generate: `ecdsa-p256` (the default), `ecdsa-p384`, `ed25519`, `rsa-3072` or `rsa-4096`.
-    algorithm: Option<String>,
-    /// Generate a key and a certificate signing request.
-    #[schemars(extend("writeOnly" = true))]
-    request: Option<CertificateSubject>,
-    /// Renew a self-signed or ACME certificate now, in the background.
-    #[schemars(extend("writeOnly" = true))]
-    renew: Option<bool>,
-    /// Replace the key of a self-signed or ACME certificate.
-    #[schemars(extend("writeOnly" = true))]
-    new_key: Option<bool>,
-}
 
 /// What a request asks of the key and chain of a self-signed or ACME certificate.
 struct Renewal<'a> {
@@ -77,34 +50,7 @@ impl Renewal<'_> {
     }
 }
 
-#[derive(Serialize, JsonSchema)]
-pub(in crate::dto) struct Output {
-    /// Whether there is a chain that services can present.
-    issued: bool,
-    /// The certificate chain in PEM format, leaf first.
-    chain: Option<String>,
-    /// The pending certificate signing request in PEM format.
-    csr: Option<String>,
-    algorithm: Option<String>,
-    subject: Option<String>,
-    issuer: Option<String>,
-    serial: Option<String>,
-    /// Subject alternative names.
-    names: Vec<String>,
-    not_before: Option<UnixMillis>,
-    /// The earliest expiry time in the chain.
-    not_after: Option<UnixMillis>,
-    /// The SHA-256 of the leaf certificate.
-    fingerprint: Option<String>,
-    /// When the certificate will be renewed automatically.
-    renews_at: Option<UnixMillis>,
-    /// Whether a first or a requested certificate has yet to be obtained.
-    renewal_pending: bool,
-}
-
 impl Extension for Certificate {
-    type Input = Input;
-    type Output = Output;
     const FILTERS: &'static [CustomFilter<Self>] = &[
         ("issued", FilterType::Bool, |certificate, issued| {
             certificate.issued.is_some() == (issued == "true")

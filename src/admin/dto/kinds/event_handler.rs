@@ -1,14 +1,12 @@
 //! Checks the event names, templates and secrets of an event handler.
 
+use argosy_api::kinds::NoFields;
 use argosy_model::catalog::{EventHandler, FieldError};
 
-use crate::dto::{Extension, NoFields, Request};
+use crate::dto::{Extension, Request};
 use crate::problem::Problem;
 
 impl Extension for EventHandler {
-    type Input = NoFields;
-    type Output = NoFields;
-
     fn build(_: NoFields, request: &mut Request<'_>) -> Result<Self, Problem> {
         argosy_automation::actions::validate_secrets(&request.fields["action"])
             .map_err(|FieldError { path, reason }| request.invalid(&format!("action.{path}"), reason))?;

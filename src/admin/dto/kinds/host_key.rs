@@ -2,39 +2,17 @@
 //!
 //! A request that names neither another algorithm nor a private key keeps the current key pair.
 
+use argosy_api::kinds::Update;
+use argosy_api::kinds::host_key::{Input, Output};
 use argosy_crypto::host_key::HostKeyAlgorithm;
 use argosy_crypto::keys::line_fingerprint;
 use argosy_model::catalog::HostKey;
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
 
-use crate::dto::credentials::{Plaintext, Update, internal};
+use crate::dto::credentials::internal;
 use crate::dto::{Credential, Export, Extension, Request};
 use crate::problem::Problem;
 
-#[derive(Default, Deserialize, JsonSchema)]
-#[serde(default)]
-pub(in crate::dto) struct Input {
-    /// The type of key to generate: `ed25519` (the default), `rsa-3072`, `ecdsa-nistp256`, `ecdsa-nistp384` or
-    /// `ecdsa-nistp521`.
-    algorithm: Option<String>,
-    /// A private key to import, in PEM format and without a passphrase.
-    private: Option<Plaintext>,
-    /// A host certificate for the key. Omit it to keep the current one while the key pair is unchanged.
-    #[schemars(extend("x-verbatim" = true, "x-flag" = false))]
-    certificate: Update<String>,
-}
-
-#[derive(Serialize, JsonSchema)]
-pub(in crate::dto) struct Output {
-    /// The SHA-256 fingerprint of the public key.
-    fingerprint: String,
-}
-
 impl Extension for HostKey {
-    type Input = Input;
-    type Output = Output;
-
     fn build(input: Input, request: &mut Request<'_>) -> Result<Self, Problem> {
         let context = request.context;
         let current = context.view.host_keys.get(&request.key.name).map(|object| &object.spec);

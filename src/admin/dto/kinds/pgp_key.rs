@@ -2,58 +2,21 @@
 //!
 //! Only another private key replaces a private key. Another copy of the same key adds its renewals and revocations.
 
+use argosy_api::kinds::NoFields;
+use argosy_api::kinds::pgp_key::{Algorithm, Input};
 use argosy_model::catalog::PgpKey;
 use argosy_model::clock::UnixMillis;
-use argosy_model::units::TimeSpan;
 use argosy_steps::openpgp::{Key, KeyAlgorithm};
-use schemars::JsonSchema;
-use serde::Deserialize;
 
-use crate::dto::credentials::{Plaintext, internal};
-use crate::dto::{Credential, Export, Extension, NoFields, Request};
+use crate::dto::credentials::internal;
+use crate::dto::{Credential, Export, Extension, Request};
 use crate::problem::Problem;
 
 /// Maximum length of an armored key, in bytes.
 const MAX_KEY_BYTES: usize = 65_536;
 const TOO_LARGE: &str = "is larger than 64KiB; export the key with `gpg --export-options export-minimal`";
 
-#[derive(Default, Deserialize, JsonSchema)]
-#[serde(default)]
-pub(in crate::dto) struct Input {
-    /// Generate a key with this user ID, such as `Example Ltd <mft@example.com>`. Ignored in an import.
-    #[schemars(length(max = 200))]
-    user_id: Option<String>,
-    /// The type of key to generate. The default is `ed25519`.
-    algorithm: Option<Algorithm>,
-    /// Time after which a generated key expires. By default it does not expire.
-    #[schemars(extend("x-min" = "1d", "x-max" = "7300d"))]
-    valid_for: Option<TimeSpan>,
-    /// A public key to import, in ASCII armor.
-    #[schemars(extend("x-verbatim" = true, "x-flag" = false))]
-    public: Option<String>,
-    /// A private key to import, in ASCII armor.
-    private: Option<Plaintext>,
-    /// The passphrase of `private`. It is not stored.
-    passphrase: Option<Plaintext>,
-}
-
-#[derive(Clone, Copy, Deserialize, JsonSchema)]
-enum Algorithm {
-    /// Ed25519 for signatures and Curve25519 for encryption.
-    #[serde(rename = "ed25519")]
-    Ed25519,
-    /// RSA with 3072 bits, for partners whose software does not support elliptic curves.
-    #[serde(rename = "rsa-3072")]
-    Rsa3072,
-    /// RSA with 4096 bits.
-    #[serde(rename = "rsa-4096")]
-    Rsa4096,
-}
-
 impl Extension for PgpKey {
-    type Input = Input;
-    type Output = NoFields;
-
     fn build(input: Input, request: &mut Request<'_>) -> Result<Self, Problem> {
         let context = request.context;
         let current = context.view.pgp_keys.get(&request.key.name).map(|object| &object.spec);

@@ -1,15 +1,13 @@
 //! Checks a service's algorithms against those that the SSH and TLS libraries support.
 
+use argosy_api::kinds::NoFields;
 use argosy_model::catalog::Service;
 use argosy_model::x509::KeyKind;
 
-use crate::dto::{Extension, NoFields, Request};
+use crate::dto::{Extension, Request};
 use crate::problem::Problem;
 
 impl Extension for Service {
-    type Input = NoFields;
-    type Output = NoFields;
-
     fn build(_: NoFields, request: &mut Request<'_>) -> Result<Self, Problem> {
         let service: Self = request.parse()?;
         // Whether the algorithms suit the host keys is checked for the whole change, which may also replace the keys.

@@ -1,27 +1,17 @@
 //! Generates or imports the client key of an SFTP storage.
 
+use argosy_api::kinds::NoFields;
+use argosy_api::kinds::storage::Input;
 use argosy_crypto::host_key::{HostKeyAlgorithm, KeyPair};
 use argosy_model::catalog::{Storage, StorageBackend};
-use schemars::JsonSchema;
-use serde::Deserialize;
 use serde_json::Value;
 use zeroize::Zeroizing;
 
 use crate::dto::credentials::internal;
-use crate::dto::{Extension, NoFields, Request};
+use crate::dto::{Extension, Request};
 use crate::problem::Problem;
 
-#[derive(Default, Deserialize, JsonSchema)]
-#[serde(default)]
-pub(in crate::dto) struct Input {
-    /// For `sftp`: generate a `private_key` of this type unless the storage has one. One of `ed25519`, `rsa-3072`,
-    /// `ecdsa-nistp256`, `ecdsa-nistp384` and `ecdsa-nistp521`.
-    generate_key: Option<String>,
-}
-
 impl Extension for Storage {
-    type Input = Input;
-    type Output = NoFields;
     const QUICK: bool = true;
 
     fn build(input: Input, request: &mut Request<'_>) -> Result<Self, Problem> {

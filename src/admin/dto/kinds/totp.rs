@@ -1,15 +1,13 @@
 //! Validates the name and the base32 secret of a second factor.
 
+use argosy_api::kinds::NoFields;
 use argosy_auth::totp::TotpSecret;
 use argosy_model::catalog::{Totp, TotpOwner};
 
-use crate::dto::{Credential, Export, Extension, NoFields, Request};
+use crate::dto::{Credential, Export, Extension, Request};
 use crate::problem::Problem;
 
 impl Extension for Totp {
-    type Input = NoFields;
-    type Output = NoFields;
-
     fn build(_: NoFields, request: &mut Request<'_>) -> Result<Self, Problem> {
         if TotpOwner::parse(request.key.name.as_str()).is_none() {
             let reason = format!("must be {}", TotpOwner::FORMS);

@@ -4,6 +4,7 @@ mod passwords;
 mod services;
 mod storages;
 
+use argosy_api::kinds::output_schema;
 use argosy_crypto::host_key::{HostKeyAlgorithm, generate_host_key};
 use argosy_model::ids::Name;
 use serde_json::{Value, json};

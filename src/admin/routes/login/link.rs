@@ -4,6 +4,7 @@
 
 use std::sync::Arc;
 
+use argosy_api::limits::LINK_LIFETIME;
 use argosy_events::{Event, ReasonCode};
 use argosy_model::catalog::{
     Actor, AdminSession, AdminUser, Command, EphemeralOp, Outcome, Rejection, RevokedSession, Transaction, Violation,
@@ -23,7 +24,7 @@ use serde_json::json;
 use super::{admit, commit, internal, start, text_fields};
 use crate::AdminApi;
 use crate::changes::propose;
-use crate::limits::{LINK_LIFETIME, USED_LINK_RETENTION};
+use crate::limits::USED_LINK_RETENTION;
 use crate::openapi::OperationDoc;
 use crate::problem::{Problem, ProblemKind};
 use crate::routes::Route;

@@ -9,6 +9,7 @@ mod whoami;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use argosy_api::kinds::schema;
 use argosy_auth::AuthError;
 use argosy_auth::administrators::AdminCredential;
 use argosy_auth::reason::Reason;
@@ -29,7 +30,6 @@ use zeroize::Zeroizing;
 use super::Route;
 use crate::changes::propose;
 use crate::dto::fields::FieldReader;
-use crate::dto::schema;
 use crate::openapi::{OperationDoc, object_schema, type_schema};
 use crate::problem::{Problem, ProblemKind};
 use crate::request::query;

@@ -5,7 +5,7 @@ mod status;
 
 use std::time::Instant;
 
-use argosy_admin::transfers::{FileAction, TransferReport};
+use argosy_api::transfers::{FileAction, TransferReport};
 use argosy_model::catalog::Kind;
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
@@ -268,7 +268,7 @@ async fn await_run(
     let (mut node, mut error) = (None, None);
     loop {
         let status = context.client.get(&route(target, "status")).await?.body;
-        let report = TransferReport::deserialize(&status).map_err(CliError::other)?;
+        let report = TransferReport::deserialize(&status).unwrap_or_default();
         if let Some(run) = report.last_run.filter(|run| run.started_at >= requested_at) {
             output::print_message(context.format, &status::format_run(&run), &json!(run))?;
             let message = match report.failed + report.in_doubt {

@@ -2,7 +2,7 @@
 
 use std::io::IsTerminal;
 
-use argosy_admin::transfers::{ActiveFile, NotedFile, RunSummary, TransferReport};
+use argosy_api::transfers::{ActiveFile, NotedFile, RunSummary, TransferReport};
 use argosy_model::clock::UnixMillis;
 use serde::Deserialize;
 use serde_json::{Value, json};

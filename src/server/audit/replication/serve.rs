@@ -9,10 +9,11 @@ use std::time::Duration;
 
 use argosy_admin::peers;
 use argosy_audit::inventory::{
-    FileExtent, INVENTORY_ROUTE, Inventory, MAX_READ_BYTES, READ_ROUTE, ReadRequest, WAIT_ROUTE, WaitRequest,
+    INVENTORY_ROUTE, Inventory, MAX_READ_BYTES, READ_ROUTE, ReadRequest, WAIT_ROUTE, WaitRequest,
 };
 use argosy_cluster::{NodeId, PeerService, PeerServiceError, RejectedJoin};
 use argosy_events::JournalId;
+use argosy_events::verify::files::FileExtent;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};

@@ -1,0 +1,23 @@
+//! The fields that the API adds to the `administrator` resource.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{Plaintext, Update};
+
+/// The additional fields of a request.
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Input {
+    /// A new password. Omit it to keep the current one; null removes it.
+    pub password: Update<Plaintext>,
+    /// A password hash from an export. Only owners may set it.
+    pub password_hash: Option<Plaintext>,
+}
+
+/// The additional fields of a response.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct Output {
+    /// Whether a password is set.
+    pub password_set: bool,
+}

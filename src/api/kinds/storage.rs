@@ -1,0 +1,13 @@
+//! The fields that the API adds to the `storage` resource.
+
+use schemars::JsonSchema;
+use serde::Deserialize;
+
+/// The additional fields of a request.
+#[derive(Default, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Input {
+    /// For `sftp`: generate a `private_key` of this type unless the storage has one. One of `ed25519`, `rsa-3072`,
+    /// `ecdsa-nistp256`, `ecdsa-nistp384` and `ecdsa-nistp521`.
+    pub generate_key: Option<String>,
+}

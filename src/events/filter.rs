@@ -1,0 +1,317 @@
+//! The conditions of a search.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
+
+use argosy_model::catalog::Network;
+use argosy_model::clock::UnixMillis;
+use argosy_model::units::TimeSpan;
+use globset::{GlobBuilder, GlobSet, GlobSetBuilder};
+
+use crate::{EVENT_NAMES, Fields, JournalId, Record, event_name_hint};
+
+/// Maximum number of values in a filter.
+pub const MAX_FILTER_VALUES: usize = 128;
+/// Maximum length of one value in a filter, in bytes.
+pub const MAX_VALUE_BYTES: usize = 4096;
+/// Maximum length of a glob, in bytes. A longer path matches only literally.
+const MAX_GLOB_BYTES: usize = 256;
+const OUTCOMES: &[&str] = &["success", "denied", "error", "aborted"];
+/// From lowest to highest.
+const SEVERITIES: &[&str] = &["info", "warning", "error", "critical"];
+
+/// An invalid parameter of a search.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("`{parameter}` {reason}")]
+pub struct FilterError {
+    /// The name of the parameter.
+    pub parameter: String,
+    /// A clause that follows the name.
+    pub reason: String,
+}
+
+impl FilterError {
+    /// Reports that `parameter` is invalid.
+    pub fn new(parameter: &str, reason: impl ToString) -> Self {
+        Self {
+            parameter: parameter.to_owned(),
+            reason: reason.to_string(),
+        }
+    }
+}
+
+/// The conditions that an event must all meet. The default matches every event.
+#[derive(Debug, Clone, Default)]
+pub struct Filter {
+    /// The earliest time, inclusive.
+    pub since: Option<UnixMillis>,
+    /// The latest time, exclusive.
+    pub until: Option<UnixMillis>,
+    /// The accepted values of some of the [`keywords`].
+    pub keywords: BTreeMap<String, BTreeSet<String>>,
+    excluded_types: BTreeSet<String>,
+    /// The network that contains the client's address.
+    pub network: Option<Network>,
+    /// The pattern that one of the [`paths`] matches.
+    pub path: Option<PathPattern>,
+    /// The journal and sequence number of the event.
+    pub id: Option<(JournalId, u64)>,
+}
+
+impl Filter {
+    /// The name and description of each parameter that [`parse`](Self::parse) accepts.
+    pub const PARAMETERS: [(&str, &str); 16] = [
+        (
+            "since",
+            "The earliest time: RFC 3339, a date in UTC, or a duration before now such as `7d`.",
+        ),
+        (
+            "until",
+            "The end of the period, in the same forms. A date includes that day.",
+        ),
+        ("type", "Event names, separated by commas."),
+        ("exclude_type", "Names of events to leave out, separated by commas."),
+        (
+            "outcome",
+            "`success`, `denied`, `error` or `aborted`, separated by commas.",
+        ),
+        (
+            "severity",
+            "The lowest severity: `info`, `warning`, `error` or `critical`.",
+        ),
+        ("account", "The name of an account."),
+        ("provider", "The name of an identity provider."),
+        ("actor", "The name of an administrator."),
+        ("transfer", "The name of a transfer."),
+        ("address", "The client's IP address, or a network that contains it."),
+        ("path", "A path, a folder, a file name or a glob."),
+        ("sha256", "The SHA-256 of a file, in hexadecimal."),
+        ("node", "The node that recorded the event."),
+        ("session", "The ID of a session."),
+        ("id", "The ID of an event."),
+    ];
+
+    /// Returns whether the period includes events that have expired, the newest of them at `expired_until`. A period
+    /// without a start begins at `retained_from`, unless it ends before that.
+    pub fn reaches_expired(&self, expired_until: UnixMillis, retained_from: UnixMillis) -> bool {
+        self.since.unwrap_or(retained_from) <= expired_until || self.until.is_some_and(|until| until <= expired_until)
+    }
+
+    /// Parses pairs of a name and a value. Durations count back from `now`.
+    ///
+    /// Repeated values of a parameter are alternatives, except that times, `address`, `path` and `id` take only one.
+    pub fn parse<'a>(
+        parameters: impl IntoIterator<Item = (&'a str, &'a str)>,
+        now: UnixMillis,
+    ) -> Result<Self, FilterError> {
+        let mut filter = Self::default();
+        for (count, (name, value)) in parameters.into_iter().enumerate() {
+            if count == MAX_FILTER_VALUES {
+                return Err(FilterError::new(
+                    name,
+                    format!("exceeds the limit of {count} values in a search"),
+                ));
+            }
+            filter.add(name, value, now)?;
+        }
+        match (filter.since, filter.until) {
+            (Some(since), Some(until)) if since >= until => Err(FilterError::new("since", "must be before `until`")),
+            _ => Ok(filter),
+        }
+    }
+
+    fn add(&mut self, name: &str, value: &str, now: UnixMillis) -> Result<(), FilterError> {
+        let invalid = |reason: &str| FilterError::new(name, reason);
+        let one_of = |known: &[&str]| invalid(&format!("must be one of {}", known.join(", ")));
+        if value.is_empty() || value.len() > MAX_VALUE_BYTES {
+            return Err(invalid(&format!("must have 1 to {} bytes", MAX_VALUE_BYTES)));
+        }
+        let mut accept = |values: &[&str]| {
+            let accepted = self.keywords.entry(name.to_owned()).or_default();
+            accepted.extend(values.iter().map(|value| (*value).to_owned()));
+            false
+        };
+        let is_repeated = match name {
+            "since" | "until" => {
+                let time = parse_time(value, name == "until", now).ok_or_else(|| {
+                    invalid("must be a time (2027-01-31T12:00:00Z), a date (2027-01-31) or a duration before now (7d)")
+                })?;
+                let bound = if name == "since" {
+                    &mut self.since
+                } else {
+                    &mut self.until
+                };
+                bound.replace(time).is_some()
+            }
+            "type" | "exclude_type" | "outcome" => {
+                let known = if name == "outcome" { OUTCOMES } else { EVENT_NAMES };
+                let values: Vec<_> = value.split(',').collect();
+                match values.iter().find(|value| !known.contains(value)) {
+                    Some(unknown) if name != "outcome" => {
+                        let hint = event_name_hint(unknown);
+                        return Err(invalid(&format!("is not the name of an event; {hint}")));
+                    }
+                    Some(_) => return Err(one_of(known)),
+                    None if name == "exclude_type" => {
+                        self.excluded_types.extend(values.into_iter().map(str::to_owned));
+                        false
+                    }
+                    None => accept(&values),
+                }
+            }
+            "severity" => {
+                let lowest = SEVERITIES.iter().position(|severity| *severity == value);
+                accept(&SEVERITIES[lowest.ok_or_else(|| one_of(SEVERITIES))?..])
+            }
+            "sha256" if value.len() != 64 || !value.bytes().all(|byte| byte.is_ascii_hexdigit()) => {
+                return Err(invalid("must have 64 hexadecimal digits"));
+            }
+            "sha256" => accept(&[&value.to_ascii_lowercase()]),
+            "account" | "provider" | "actor" | "transfer" | "node" | "session" => accept(&[value]),
+            "address" => {
+                let network = value
+                    .parse::<Network>()
+                    .map_err(|error| FilterError::new(name, error))?;
+                self.network.replace(network).is_some()
+            }
+            "path" => self.path.replace(PathPattern::new(value)).is_some(),
+            "id" => {
+                let id =
+                    parse_id(value).ok_or_else(|| invalid("must be an event ID such as node-1-0123456789ab-42"))?;
+                self.id.replace(id).is_some()
+            }
+            _ => return Err(invalid("is not a parameter of a search")),
+        };
+        match is_repeated {
+            true => Err(invalid("can be given only once")),
+            false => Ok(()),
+        }
+    }
+
+    /// Returns whether `record` meets all conditions.
+    pub fn matches(&self, record: &Record) -> bool {
+        let Ok(fields) = record.fields() else {
+            return false;
+        };
+        let is_id =
+            |(journal, sequence): &(JournalId, u64)| record.sequence() == *sequence && record.journal() == *journal;
+        self.since.is_none_or(|since| record.time() >= Some(since))
+            && self.until.is_none_or(|until| record.time() < Some(until))
+            && self.id.as_ref().is_none_or(is_id)
+            && !self.excluded_types.contains(&*fields.event)
+            && keywords(&fields)
+                .into_iter()
+                .all(|(name, value)| self.accepts(name, value))
+            && self
+                .network
+                .is_none_or(|network| address(&fields).is_some_and(|address| network.contains(&address)))
+            && self
+                .path
+                .as_ref()
+                .is_none_or(|pattern| paths(&fields).any(|path| pattern.matches(path)))
+    }
+
+    /// Returns whether the keyword `name` may have `value`.
+    pub fn accepts(&self, name: &str, value: Option<&str>) -> bool {
+        let accepted = self.keywords.get(name);
+        accepted.is_none_or(|accepted| value.is_some_and(|value| accepted.contains(value)))
+    }
+}
+
+/// Returns the fields that are compared exactly, by the names of their parameters.
+pub fn keywords<'a>(fields: &'a Fields<'_>) -> [(&'static str, Option<&'a str>); 10] {
+    [
+        ("type", Some(&fields.event)),
+        ("outcome", Some(&fields.outcome)),
+        ("severity", Some(&fields.severity)),
+        ("node", Some(&fields.node)),
+        ("account", fields.account.as_deref()),
+        ("provider", fields.provider.as_deref()),
+        ("actor", fields.actor.as_deref()),
+        ("transfer", fields.transfer.as_deref()),
+        ("session", fields.session.as_deref()),
+        ("sha256", fields.sha256.as_deref()),
+    ]
+}
+
+/// Returns the client's address.
+pub fn address(fields: &Fields<'_>) -> Option<IpAddr> {
+    let peer: SocketAddr = fields.peer.as_deref()?.parse().ok()?;
+    Some(peer.ip().to_canonical())
+}
+
+/// Returns the paths of an event, without their leading slashes.
+pub fn paths<'a>(fields: &'a Fields<'_>) -> impl Iterator<Item = &'a str> {
+    // In an event without a path, the target is a node or a network.
+    let target = fields.path.as_ref().and(fields.target.as_deref());
+    let paths = [
+        fields.path.as_deref(),
+        target,
+        fields.storage_path.as_deref(),
+        fields.target_storage_path.as_deref(),
+    ];
+    paths.into_iter().flatten().map(|path| path.trim_start_matches('/'))
+}
+
+/// Returns the last component of `path`.
+pub fn file_name(path: &str) -> &str {
+    path.rsplit_once('/').map_or(path, |(_, name)| name)
+}
+
+/// Splits an event ID into its journal and sequence number.
+pub fn parse_id(text: &str) -> Option<(JournalId, u64)> {
+    let (journal, sequence) = text.rsplit_once('-')?;
+    Some((journal.parse().ok()?, sequence.parse().ok()?))
+}
+
+/// Parses a time, a duration before `now`, or a date. A date stands for its start, or for its end if `is_end` is set.
+fn parse_time(text: &str, is_end: bool, now: UnixMillis) -> Option<UnixMillis> {
+    if let Ok(age) = text.parse::<TimeSpan>() {
+        return Some(UnixMillis(now.0.saturating_sub(age.signed_millis()).max(0)));
+    }
+    // The format of the CLI's tables.
+    if let Some((date, time)) = text.strip_suffix(" UTC").and_then(|text| text.split_once(' ')) {
+        return UnixMillis::from_rfc3339(&format!("{date}T{time}Z")).ok();
+    }
+    UnixMillis::from_rfc3339(text).ok().or_else(|| {
+        let start = UnixMillis::from_rfc3339(&format!("{text}T00:00:00Z")).ok()?;
+        Some(UnixMillis(start.0 + TimeSpan::days(is_end.into()).signed_millis()))
+    })
+}
+
+/// The value of `path`. It always matches literally, because file names can contain the characters of a glob.
+#[derive(Debug, Clone)]
+pub struct PathPattern {
+    /// The pattern without leading and trailing slashes.
+    pub text: String,
+    /// Whether the pattern had no slash, and so applies to file names.
+    pub is_name: bool,
+    /// The compiled pattern, if it is a valid glob.
+    pub glob: Option<GlobSet>,
+}
+
+impl PathPattern {
+    fn new(pattern: &str) -> Self {
+        let text = pattern.trim_matches('/');
+        let compile = || {
+            let glob = GlobBuilder::new(text)
+                .literal_separator(true)
+                .backslash_escape(false)
+                .build();
+            GlobSetBuilder::new().add(glob.ok()?).build().ok()
+        };
+        let is_glob = text.contains(['*', '?', '[', '{']) && text.len() <= MAX_GLOB_BYTES;
+        Self {
+            text: text.to_owned(),
+            is_name: !pattern.contains('/'),
+            glob: is_glob.then(compile).flatten(),
+        }
+    }
+
+    fn matches(&self, path: &str) -> bool {
+        let path = if self.is_name { file_name(path) } else { path };
+        let rest = path.strip_prefix(self.text.as_str());
+        rest.is_some_and(|rest| self.text.is_empty() || rest.is_empty() || rest.starts_with('/'))
+            || self.glob.as_ref().is_some_and(|glob| glob.is_match(path))
+    }
+}

@@ -1,0 +1,145 @@
+//! Creates the demo's nodes, objects and sample files on the first start.
+//!
+//! A kill or power loss can interrupt this at any point. The next start detects the existing state and continues.
+
+use argosy_cli::sys;
+use argosy_crypto::host_key::{HostKeyAlgorithm, KeyPair, generate_host_key};
+use argosy_server::config::{self, NodeConfig};
+use serde_json::{Value, json};
+
+use super::nodes::LOG_FILE;
+use super::{ADMIN_PORT, Demo, DemoError, PEER_PORT, PORTS, Variables, node_name, render};
+
+/// The file in the demo directory that stores the account's password.
+pub const PASSWORD_FILE: &str = "demo-password";
+/// The file in the demo directory that stores the first administrator's token.
+const TOKEN_FILE: &str = "admin-token";
+/// The input of `argosy apply`.
+const OBJECTS: &str = include_str!("objects.yaml");
+/// Replaces the token that `init` printed, if the demo was interrupted before saving it.
+const ROTATE_TOKEN: &str = "- { kind: api-token, name: first, spec: { administrator: admin, rotate: true } }\n";
+
+macro_rules! samples {
+    ($($path:literal),* $(,)?) => { &[$(($path, include_bytes!(concat!("samples/", $path)))),*] };
+}
+
+/// The path and content of each file in the account's home folder.
+const SAMPLES: &[(&str, &[u8])] = samples![
+    "invoices/INV-1041.pdf",
+    "orders/PO-7730.csv",
+    "orders/PO-7731.csv",
+    "reports/stock-levels.json",
+    "price-list.csv",
+    "shipments.svg",
+    "welcome.txt",
+];
+
+impl Demo {
+    /// Runs `init` or `join` for a node.
+    fn create_node(&self, number: u8, arguments: &[&str], input: Option<&str>) -> Result<Value, DemoError> {
+        let (peer, admin) = (self.address(number, PEER_PORT), self.address(number, ADMIN_PORT));
+        let options = [
+            format!("--name={}", node_name(number)),
+            format!("--peer={peer}"),
+            format!("--admin={admin}"),
+            format!("--service-address={}", peer.ip()),
+        ];
+        let options = options.each_ref().map(String::as_str);
+        self.run_client(number, &[arguments, &options].concat(), input)
+    }
+
+    /// Returns the initial port of each service.
+    fn initial_ports(&self) -> Variables {
+        let ports = PORTS
+            .iter()
+            .map(|(name, port)| (*name, self.address(1, *port).port().to_string()));
+        ports.collect()
+    }
+
+    /// Creates node 1 without starting it.
+    pub(super) fn init_first_node(&self) -> Result<(), DemoError> {
+        self.clean_up_unfinished_node(1)?;
+        let port = render("--sftp-port={{sftp}}", &self.initial_ports());
+        self.save_token(&self.create_node(1, &["init", &port], None)?["token"])
+    }
+
+    /// Creates and starts another node.
+    pub(super) fn add_node(&mut self, number: u8) -> Result<(), DemoError> {
+        self.clean_up_unfinished_node(number)?;
+        if let Err(join_error) = self.join(number) {
+            // An interrupted join may have registered the node's name although its key is lost. Remove it and retry.
+            self.run_client(1, &["node", "remove", &node_name(number)], None)
+                .map_err(|_| join_error)?;
+            self.join(number)?;
+        }
+        self.start(number)?;
+        self.wait_until_ready(number)?;
+        println!("  node-{number} has joined");
+        Ok(())
+    }
+
+    fn join(&self, number: u8) -> Result<Value, DemoError> {
+        let response = self.run_client(1, &["join-token", "create"], None)?;
+        self.create_node(number, &["join", "--token-stdin"], response["token"].as_str())
+    }
+
+    /// Removes the remains of an interrupted `init` or `join`, which would make the next attempt fail.
+    ///
+    /// A node that has run before is only missing its configuration. Its data is not removed, and the error is returned
+    /// to the user.
+    fn clean_up_unfinished_node(&self, number: u8) -> Result<(), DemoError> {
+        let data_dir = self.data_dir(number);
+        if !config::is_unfinished(&data_dir) {
+            return Ok(());
+        }
+        if data_dir.join(LOG_FILE).exists() {
+            let loaded = NodeConfig::load(&data_dir, &|_| None);
+            return loaded.map(|_| ()).map_err(DemoError::Config);
+        }
+        let cluster_dir = data_dir.join("cluster");
+        std::fs::remove_dir_all(&cluster_dir)
+            .map_err(|error| DemoError::Io(format!("failed to remove {}", cluster_dir.display()), error))
+    }
+
+    /// Creates the sample files and applies [`OBJECTS`], unless that has been done. The password file is written last,
+    /// so an interrupted attempt is repeated in full.
+    pub(super) fn create_objects(&self) -> Result<(), DemoError> {
+        if self.dir.join(PASSWORD_FILE).exists() {
+            return Ok(());
+        }
+        let home = self.dir.join("files/demo");
+        for folder in ["inbox", "outbox", "uploads"] {
+            sys::create_private_dir(&home.join(folder))?;
+        }
+        for (path, content) in SAMPLES {
+            let path = home.join(path);
+            sys::create_private_dir(path.parent().unwrap_or(&home))?;
+            sys::write_file(&path, content, 0o644)?;
+        }
+        let KeyPair { public, private, .. } =
+            generate_host_key(HostKeyAlgorithm::Ed25519).map_err(|error| DemoError::Key(error.into()))?;
+        self.write_private_file("demo-key", &private)?;
+        self.write_private_file("demo-key.pub", &format!("{public} demo-key\n"))?;
+        let password = sys::generate_password()?;
+
+        let mut variables = self.initial_ports();
+        // JSON strings are valid in YAML.
+        variables.extend([
+            ("files", json!(self.dir.join("files").to_string_lossy()).to_string()),
+            ("public-key", json!(format!("{public} demo-key")).to_string()),
+            ("password", json!(*password).to_string()),
+        ]);
+        let has_token = self.dir.join(TOKEN_FILE).exists();
+        let objects = render(OBJECTS, &variables) + if has_token { "" } else { ROTATE_TOKEN };
+        let response = self.run_client(1, &["apply", "--file", "-", "--wait"], Some(&objects))?;
+        if !has_token {
+            self.save_token(&response["secrets"][0]["secret"])?;
+        }
+        self.write_private_file(PASSWORD_FILE, &format!("{}\n", *password))
+    }
+
+    fn save_token(&self, token: &Value) -> Result<(), DemoError> {
+        let token = token.as_str().ok_or(DemoError::MissingToken)?;
+        self.write_private_file(TOKEN_FILE, &format!("{token}\n"))
+    }
+}

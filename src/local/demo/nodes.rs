@@ -1,0 +1,213 @@
+//! Starts, monitors and stops the demo's node processes.
+
+use std::path::Path;
+use std::process::{Child, Stdio};
+use std::time::{Duration, Instant};
+
+use argosy_cli::SOCKET_NAME;
+use futures_util::future::join_all;
+use rustix::fd::OwnedFd;
+use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
+use serde_json::Value;
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
+use tokio::net::UnixStream;
+
+use super::{Demo, DemoError, NODES, POLL_INTERVAL, PORTS, find_by_name, node_name};
+
+/// The log file in a node's data directory. It exists once the node has been started.
+pub const LOG_FILE: &str = "log.txt";
+/// How long to wait for a node to become ready.
+pub const READY_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long to wait for a node to stop before killing it.
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A node that the demo started.
+pub struct NodeProcess {
+    number: u8,
+    child: Child,
+    /// Whether the process has exited and was reaped, after which its PID may be reused.
+    exited: bool,
+}
+
+impl Demo {
+    /// Starts a node without waiting for it.
+    pub(super) fn start(&mut self, number: u8) -> Result<(), DemoError> {
+        self.check_interrupted()?;
+        let path = self.data_dir(number).join(LOG_FILE);
+        let fail = |error: std::io::Error| DemoError::Io(path.display().to_string(), error);
+        let log = std::fs::OpenOptions::new()
+            .create(true)
+            .append(true)
+            .open(&path)
+            .map_err(fail)?;
+        let mut command = self.command(number, &["serve"]);
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
+        let child = command
+            .spawn()
+            .map_err(|error| DemoError::Io(format!("failed to start node-{number}"), error))?;
+        self.nodes.push(NodeProcess {
+            number,
+            child,
+            exited: false,
+        });
+        Ok(())
+    }
+
+    /// Returns the PID of a node that the demo started.
+    pub(super) fn pid(&self, number: u8) -> Option<u32> {
+        let node = self.nodes.iter().find(|node| node.number == number)?;
+        Some(node.child.id())
+    }
+
+    /// Waits until a node has opened the ports of the demo's services.
+    pub(super) fn wait_until_ready(&mut self, number: u8) -> Result<(), DemoError> {
+        let deadline = Instant::now() + READY_TIMEOUT;
+        loop {
+            self.check_interrupted()?;
+            if let Some(node) = self.nodes.iter_mut().find(|node| node.number == number)
+                && let Ok(Some(status)) = node.child.try_wait()
+            {
+                node.exited = true;
+                let (node, log) = (number, self.log_tail(number));
+                return Err(DemoError::NodeExited { node, status, log });
+            }
+            let result = self
+                .run_client(number, &["service", "list"], None)
+                .and_then(|services| {
+                    let status = self.run_client(number, &["status"], None)?;
+                    check_enforced(&services, &status, number)
+                });
+            match result {
+                Ok(()) => return Ok(()),
+                Err(error) if Instant::now() > deadline => {
+                    let (node, reason, log) = (number, Box::new(error), self.log_tail(number));
+                    return Err(DemoError::NotReady { node, reason, log });
+                }
+                Err(_) => std::thread::sleep(POLL_INTERVAL),
+            }
+        }
+    }
+
+    fn log_tail(&self, number: u8) -> String {
+        let text = std::fs::read_to_string(self.data_dir(number).join(LOG_FILE)).unwrap_or_default();
+        let lines: Vec<&str> = text.lines().collect();
+        lines[lines.len().saturating_sub(10)..].join("\n")
+    }
+
+    /// Prints a message for each node that has exited since the last call.
+    pub(super) fn report_exited_nodes(&mut self) {
+        for node in self.nodes.iter_mut().filter(|node| !node.exited) {
+            if let Ok(Some(status)) = node.child.try_wait() {
+                node.exited = true;
+                let name = node_name(node.number);
+                println!("{name} exited ({status}). To restart it, run: ./argosy serve --data {name}");
+            }
+        }
+    }
+
+    /// Stops all nodes, including those that the user restarted.
+    pub(super) fn stop_nodes(&mut self) {
+        // If this demo started no node, any that are running belong to another demo in the same directory.
+        if self.nodes.is_empty() {
+            return;
+        }
+        let running = self.nodes.iter().filter(|node| !node.exited);
+        let pidfds = running.filter_map(|node| pidfd_open(Pid::from_child(&node.child), PidfdFlags::empty()).ok());
+        self.runtime.block_on(async { join_all(pidfds.map(terminate)).await });
+        for node in &mut self.nodes {
+            let _ = node.child.kill();
+            let _ = node.child.wait();
+        }
+        let sockets = NODES.map(|number| self.data_dir(number).join(SOCKET_NAME));
+        self.runtime
+            .block_on(join_all(sockets.iter().map(|socket| terminate_listener(socket))));
+    }
+}
+
+/// Stops the process that listens on a node's admin socket, if there is one.
+async fn terminate_listener(socket: &Path) -> Option<()> {
+    let pid = listener_pid(socket).await?;
+    let pidfd = pidfd_open(pid, PidfdFlags::empty()).ok()?;
+    // The node may have exited, and its PID been reused, before the pidfd was opened.
+    if listener_pid(socket).await? != pid {
+        return None;
+    }
+    terminate(pidfd).await
+}
+
+/// Returns the PID of the process that listens on `socket`, if it belongs to the current user.
+async fn listener_pid(socket: &Path) -> Option<Pid> {
+    let peer = UnixStream::connect(socket).await.ok()?.peer_cred().ok()?;
+    Pid::from_raw(peer.pid()?).filter(|_| peer.uid() == rustix::process::geteuid().as_raw())
+}
+
+/// Sends SIGTERM and waits for the process to exit. Sends SIGKILL after [`STOP_TIMEOUT`].
+#[expect(
+    deprecated,
+    reason = "the replacement is unsafe, and `with_interest` is sound for an `OwnedFd`"
+)]
+async fn terminate(pidfd: OwnedFd) -> Option<()> {
+    let pidfd = AsyncFd::with_interest(pidfd, Interest::READABLE).ok()?;
+    for signal in [Signal::TERM, Signal::KILL] {
+        pidfd_send_signal(pidfd.get_ref(), signal).ok()?;
+        if tokio::time::timeout(STOP_TIMEOUT, pidfd.readable()).await.is_ok() {
+            return Some(());
+        }
+    }
+    None
+}
+
+/// Checks that the node reports the demo's services as enforced. Connecting to a port would not prove this, because
+/// another program may be listening on it.
+fn check_enforced(services: &Value, status: &Value, number: u8) -> Result<(), DemoError> {
+    let node = find_by_name(&status["nodes"], &node_name(number));
+    for (name, _) in PORTS {
+        let mut failures = node["failures"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter_map(Value::as_str);
+        if let Some(failure) = failures.find(|failure| failure.starts_with(&format!("service/{name}: "))) {
+            return Err(DemoError::ServiceFailed(failure.to_owned()));
+        }
+        let required = find_by_name(services, name)["revision"].as_u64().unwrap_or(1);
+        if node["enforced"].as_u64().is_none_or(|revision| revision < required) {
+            return Err(DemoError::ServicePending);
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn node_is_ready_once_service_is_enforced() {
+        let services = json!([{ "name": "sftp", "revision": 3 }, { "name": "https", "revision": 12 }]);
+        let check = |node: Value, expected: Result<(), &str>| {
+            let mut status = json!({ "nodes": [{ "name": "node-1", "enforced": 20, "failures": [] }, node] });
+            status["nodes"][1]["name"] = "node-2".into();
+            match (check_enforced(&services, &status, 2), expected) {
+                (Ok(()), Ok(())) => {}
+                (Err(error), Err(fragment)) => assert!(error.to_string().contains(fragment), "{status}: {error}"),
+                (found, _) => panic!("{status}: {found:?}"),
+            }
+        };
+        check(json!({ "enforced": 12, "failures": [] }), Ok(()));
+        check(
+            json!({ "enforced": 12, "failures": ["certificate/main: expired", "service/other: failed"] }),
+            Ok(()),
+        );
+        check(json!({ "enforced": 11, "failures": [] }), Err("not opened its ports"));
+        check(json!({ "unreachable": "starting" }), Err("not opened its ports"));
+        let bind_failure = "service/sftp: failed to bind 127.0.0.2:22: address in use";
+        check(
+            json!({ "enforced": 12, "failures": [bind_failure] }),
+            Err("address in use"),
+        );
+    }
+}

@@ -1,0 +1,646 @@
+//! Reads an SFTPGo backup.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use argosy_cli::error::CliError;
+use argosy_model::catalog::{CredentialKind, Operation, Operations, Quota};
+use argosy_model::clock::UnixMillis;
+use argosy_model::path::VirtualPath;
+use argosy_model::units::ByteSize;
+use aws_lc_rs::{digest, hkdf};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use salsa20::cipher::{KeyInit, KeyIvInit, StreamCipher};
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+
+use super::model::{Account, AddressRule, Effect, Import};
+use super::rules::{Dialect, Paths, Rule, escape, glob_to_regex, literal_ends};
+
+/// From this version of the backup format on, an allowed network overrides a denied one.
+const ALLOW_OVERRIDES_DENY_SINCE: u32 = 16;
+const PRIMARY_GROUP: u8 = 1;
+const SECONDARY_GROUP: u8 = 2;
+/// Counters, timestamps and options of SFTPGo's own operation.
+const IRRELEVANT: &str = "id created_at updated_at last_login first_download first_upload last_password_change \
+    last_quota_update used_quota_size used_quota_files used_upload_data_transfer used_download_data_transfer has_password \
+    expires_in disable_fs_checks external_auth_cache_time user_type default_shares_expiration max_shares_expiration hooks";
+/// Settings that do not restrict access. They are reported, but do not disable the account.
+const NOT_RESTRICTING: &str = "uid gid role additional_info additional_emails tls_username tls_certs \
+    recovery_codes oidc_custom_fields password_strength password_policy";
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Dump {
+    version: u32,
+    users: Vec<User>,
+    groups: Vec<Group>,
+    folders: Vec<Folder>,
+    #[serde(flatten)]
+    other: Map<String, Value>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct User {
+    username: String,
+    status: i64,
+    email: String,
+    description: String,
+    expiration_date: i64,
+    password: String,
+    public_keys: Vec<String>,
+    groups: Vec<Membership>,
+    virtual_folders: Vec<Folder>,
+    #[serde(flatten)]
+    settings: Settings,
+}
+
+#[derive(Deserialize)]
+struct Membership {
+    name: String,
+    #[serde(rename = "type")]
+    kind: u8,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Group {
+    name: String,
+    description: String,
+    user_settings: Settings,
+    virtual_folders: Vec<Folder>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Folder {
+    name: String,
+    mapped_path: String,
+    virtual_path: String,
+    quota_size: i64,
+    quota_files: i64,
+    filesystem: Filesystem,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Filesystem {
+    /// 0 is the local file system.
+    provider: u8,
+}
+
+/// The settings of a user or a group.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Settings {
+    home_dir: String,
+    filesystem: Filesystem,
+    permissions: BTreeMap<String, Vec<String>>,
+    max_sessions: u64,
+    quota_size: i64,
+    quota_files: i64,
+    upload_bandwidth: u64,
+    download_bandwidth: u64,
+    filters: Filters,
+    #[serde(flatten)]
+    other: Map<String, Value>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Filters {
+    allowed_ip: Vec<String>,
+    denied_ip: Vec<String>,
+    denied_login_methods: Vec<String>,
+    web_client: Vec<String>,
+    file_patterns: Vec<FilePatterns>,
+    access_time: Vec<AccessTime>,
+    start_directory: String,
+    max_upload_file_size: u64,
+    require_password_change: bool,
+    allow_api_key_auth: bool,
+    totp_config: Totp,
+    #[serde(flatten)]
+    other: Map<String, Value>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct FilePatterns {
+    path: String,
+    allowed_patterns: Vec<String>,
+    denied_patterns: Vec<String>,
+    deny_policy: u8,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct AccessTime {
+    /// 0 is Sunday.
+    day_of_week: usize,
+    from: String,
+    to: String,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Totp {
+    enabled: bool,
+    secret: Secret,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Secret {
+    status: String,
+    payload: String,
+    key: String,
+    additional_data: String,
+}
+
+pub fn read(text: &str) -> Result<Import, CliError> {
+    let invalid = |reason: String| CliError::failed(format!("this is not an SFTPGo backup: {reason}"));
+    let mut value: Value = serde_json::from_str(text).map_err(|error| invalid(error.to_string()))?;
+    remove_nulls(&mut value);
+    // The message of the error could quote a secret.
+    let dump: Dump = serde_path_to_error::deserialize(value)
+        .map_err(|error| invalid(format!("`{}` has the wrong type", error.path())))?;
+    let mut import = Import::default();
+    for (name, _) in dump.other.iter().filter(|(_, value)| is_set(value)) {
+        import.report(
+            Effect::Skipped,
+            "server",
+            name,
+            "only users, groups and folders are imported; recreate what you need",
+        );
+    }
+    let advice = "is not part of a backup; check it for hooks, plugins and limits that restrict logins or file access";
+    import.report(Effect::Note, "server", "sftpgo.json", advice);
+    // Lists of type 1 are the allow list, and entries of mode 2 are denials.
+    let mut entries = dump
+        .other
+        .get("ip_lists")
+        .and_then(Value::as_array)
+        .into_iter()
+        .flatten();
+    let has_ip_lists = entries.any(|entry| entry["type"] == 1 || entry["mode"] == 2);
+    let groups: BTreeMap<_, _> = dump.groups.iter().map(|group| (group.name.as_str(), group)).collect();
+    let folders: BTreeMap<_, _> = dump
+        .folders
+        .iter()
+        .map(|folder| (folder.name.as_str(), folder))
+        .collect();
+    import.groups = dump
+        .groups
+        .iter()
+        .map(|group| (group.name.clone(), group.description.clone()))
+        .collect();
+    for user in &dump.users {
+        let mut account = Account::new(&user.username);
+        let mut layers = vec![Layer {
+            settings: &user.settings,
+            folders: &user.virtual_folders,
+            kind: 0,
+        }];
+        for membership in &user.groups {
+            let Some(group) = groups.get(membership.name.as_str()) else {
+                account.report(Effect::Disabled, "groups", "a group is missing; make a complete backup");
+                continue;
+            };
+            account.groups.insert(group.name.clone());
+            layers.push(Layer {
+                settings: &group.user_settings,
+                folders: &group.virtual_folders,
+                kind: membership.kind,
+            });
+        }
+        layers.retain(|layer| layer.kind <= SECONDARY_GROUP);
+        layers.sort_by_key(|layer| layer.kind);
+        add_identity(&mut account, user);
+        add_filters(&mut account, &layers, dump.version);
+        add_limits(&mut account, &layers);
+        add_folders(&mut account, &layers, &folders);
+        add_start_folder(&mut account, &layers);
+        add_permissions(&mut account, &layers);
+        if has_ip_lists {
+            let advice = "the server's lists are not imported; set --allowed-network on the services, and create bans";
+            account.report(Effect::Disabled, "ip_lists", advice);
+        }
+        import.accounts.push(account);
+    }
+    Ok(import)
+}
+
+/// The settings of the user (kind 0) or of one of its groups. Earlier layers take precedence, except that the primary
+/// group determines the home and the permissions of `/`.
+struct Layer<'a> {
+    settings: &'a Settings,
+    folders: &'a [Folder],
+    kind: u8,
+}
+
+impl Layer<'_> {
+    fn expand(&self, text: &str, account: &Account) -> String {
+        match self.kind {
+            0 => text.to_owned(),
+            _ => text.replace("%username%", &account.name),
+        }
+    }
+
+    /// Returns the expanded virtual `path`, unless the layer cannot have settings for it.
+    fn path(&self, path: &str, account: &mut Account) -> Option<String> {
+        if path.contains("%role%") {
+            account.unsupported("%role%");
+        }
+        let path = format!("/{}", self.expand(path, account).trim_matches('/'));
+        (path != "/" || self.kind != SECONDARY_GROUP).then_some(path)
+    }
+}
+
+/// Go writes empty lists and maps as null.
+fn remove_nulls(value: &mut Value) {
+    match value {
+        Value::Object(map) => {
+            map.retain(|_, value| !value.is_null());
+            map.values_mut().for_each(remove_nulls);
+        }
+        Value::Array(values) => values.iter_mut().for_each(remove_nulls),
+        _ => {}
+    }
+}
+
+fn is_set(value: &Value) -> bool {
+    match value {
+        Value::Object(map) => map.values().any(is_set),
+        Value::Array(values) => !values.is_empty(),
+        _ => ![json!(0), json!(false), json!(""), json!("None")].contains(value),
+    }
+}
+
+fn add_identity(account: &mut Account, user: &User) {
+    account.disabled = user.status != 1;
+    account.email.clone_from(&user.email);
+    account.description.clone_from(&user.description);
+    account.expires_at = (user.expiration_date > 0).then_some(UnixMillis(user.expiration_date));
+    if user.password.starts_with(['$', '{']) {
+        account.set_hash(&user.password);
+    } else if !user.password.is_empty() && user.password != "[**redacted**]" {
+        account.set_plain_password(&user.password);
+    }
+    for key in &user.public_keys {
+        account.add_keys("public_keys", key, None);
+    }
+    let filters = &user.settings.filters;
+    if filters.require_password_change {
+        account.set("password_must_change", true);
+    }
+    if filters.totp_config.enabled {
+        let advice = "codes are assumed to use SHA-1, and are required on every protocol";
+        account.report(Effect::Note, "totp_config", advice);
+        account.set_totp("totp_config", &decrypt(&filters.totp_config.secret).unwrap_or_default());
+    }
+}
+
+/// Opens a secret that needs no master key. It is a NaCl secret box whose key is derived from the backup itself.
+fn decrypt(secret: &Secret) -> Option<String> {
+    if secret.status == "Plain" {
+        return Some(secret.payload.clone());
+    }
+    let (salt, context) = (hex::decode(&secret.key).ok()?, secret.additional_data.as_bytes());
+    let seed = digest::digest(&digest::SHA256, &[&salt[..], context, &salt[..]].concat());
+    let (mut key, info) = ([0; 32], [context]);
+    let extracted = hkdf::Salt::new(hkdf::HKDF_SHA256, &salt).extract(seed.as_ref());
+    extracted.expand(&info, hkdf::HKDF_SHA256).ok()?.fill(&mut key).ok()?;
+    let sealed = STANDARD.decode(&secret.payload).ok()?;
+    let (nonce, rest) = sealed.split_at_checked(24)?;
+    let (tag, ciphertext) = rest.split_at_checked(16)?;
+    // The first 32 bytes of the key stream are the key of the authenticator.
+    let mut stream = [&[0; 32][..], ciphertext].concat();
+    salsa20::XSalsa20::new_from_slices(&key, nonce)
+        .ok()?
+        .apply_keystream(&mut stream);
+    let expected = poly1305::Poly1305::new_from_slice(&stream[..32])
+        .ok()?
+        .compute_unpadded(ciphertext);
+    String::from_utf8(stream.split_off(32))
+        .ok()
+        .filter(|_| expected[..] == *tag)
+}
+
+/// Adds the lists, to which every layer contributes.
+fn add_filters(account: &mut Account, layers: &[Layer<'_>], version: u32) {
+    let all = |list: fn(&Filters) -> &Vec<String>| -> Vec<&str> {
+        layers
+            .iter()
+            .flat_map(|layer| list(&layer.settings.filters))
+            .map(String::as_str)
+            .collect()
+    };
+    let (allowed, denied) = (all(|filters| &filters.allowed_ip), all(|filters| &filters.denied_ip));
+    if !allowed.is_empty() || !denied.is_empty() {
+        let mut filter = Vec::new();
+        filter.extend(
+            allowed
+                .iter()
+                .filter_map(|text| account.address_rule("allowed_ip", true, text)),
+        );
+        filter.extend(
+            denied
+                .iter()
+                .filter_map(|text| account.address_rule("denied_ip", false, text)),
+        );
+        filter.sort_by_key(|rule| rule.allow != (version >= ALLOW_OVERRIDES_DENY_SINCE));
+        filter.extend(AddressRule::everywhere(allowed.is_empty()));
+        account.restrict_networks(&filter);
+    }
+
+    let denied = all(|filters| &filters.denied_login_methods);
+    let allows = |method: &str| !denied.contains(&method);
+    let both = allows("publickey+password") || allows("publickey+keyboard-interactive");
+    let password = allows("password") && allows("password-over-SSH");
+    account.set_methods("denied_login_methods", password, allows("publickey"), both);
+    if allows("password") && !password {
+        let advice = "passwords are denied on every protocol, not only on SSH; change --required-auth to allow them";
+        account.report(Effect::Narrowed, "denied_login_methods", advice);
+    }
+
+    for option in all(|filters| &filters.web_client) {
+        match option {
+            "password-change-disabled" => account.locked_credentials.push(CredentialKind::Password),
+            "publickey-change-disabled" => account.locked_credentials.push(CredentialKind::Keys),
+            "write-disabled" => account.unsupported(option),
+            _ => account.report(Effect::Skipped, "web_client", format!("`{option}` has no equivalent")),
+        }
+    }
+    if !layers.iter().any(|layer| layer.settings.filters.allow_api_key_auth) {
+        account.locked_credentials.push(CredentialKind::Tokens);
+    }
+
+    let others = layers
+        .iter()
+        .flat_map(|layer| layer.settings.other.iter().chain(&layer.settings.filters.other));
+    for (name, _) in others.filter(|(_, value)| is_set(value)) {
+        let is_in = |list: &str| list.split_whitespace().any(|known| known == name);
+        let advice = match name.as_str() {
+            _ if is_in(IRRELEVANT) => continue,
+            _ if is_in(NOT_RESTRICTING) => {
+                account.report(Effect::Skipped, name, "has no equivalent, and does not restrict access");
+                continue;
+            }
+            "denied_protocols" => "list the groups that may use each service with `argosy service set NAME --group`",
+            "ftp_security" => "offer only FTP services that require TLS",
+            "two_factor_protocols" | "2fa_protocols" => {
+                "require a second factor with a rule in `mfa.required_for` of the settings"
+            }
+            "password_expiration" => "use `argosy settings set --password-max-age`",
+            _ => {
+                account.unsupported(name);
+                continue;
+            }
+        };
+        account.report(Effect::Disabled, name, advice);
+    }
+}
+
+fn add_limits(account: &mut Account, layers: &[Layer<'_>]) {
+    let first = |limit: fn(&Settings) -> u64| {
+        let primary = layers.iter().filter(|layer| layer.kind <= PRIMARY_GROUP);
+        primary.map(|layer| limit(layer.settings)).find(|limit| *limit > 0)
+    };
+    account.set("max_sessions", first(|settings| settings.max_sessions));
+    let mut restrictions = Map::new();
+    for (field, limit, unit) in [
+        (
+            "max_upload_size",
+            first(|settings| settings.filters.max_upload_file_size),
+            1,
+        ),
+        ("session_upload_rate", first(|settings| settings.upload_bandwidth), 1024),
+        (
+            "session_download_rate",
+            first(|settings| settings.download_bandwidth),
+            1024,
+        ),
+    ] {
+        restrictions.extend(limit.map(|limit| (field.to_owned(), json!(limit.saturating_mul(unit).to_string()))));
+    }
+    let mut hours = Vec::new();
+    for time in layers.iter().flat_map(|layer| &layer.settings.filters.access_time) {
+        let is_time = |text: &str| text.len() == 5 && text.parse::<jiff::civil::Time>().is_ok();
+        match ["sun", "mon", "tue", "wed", "thu", "fri", "sat"].get(time.day_of_week) {
+            Some(day) if is_time(&time.from) && is_time(&time.to) && time.from < time.to => {
+                let to = if time.to == "23:59" { "24:00" } else { &time.to };
+                hours.push(json!({ "days": [day], "from": time.from, "to": to }));
+            }
+            _ => account.report(
+                Effect::Disabled,
+                "access_time",
+                "has an invalid period; set the hours by hand",
+            ),
+        }
+    }
+    if !hours.is_empty() {
+        account.report(
+            Effect::Note,
+            "access_time",
+            "is taken as UTC; change the zone if SFTPGo used local time",
+        );
+        restrictions.insert("hours".to_owned(), hours.into());
+    }
+    if !restrictions.is_empty() {
+        account.set("restrictions", restrictions);
+    }
+}
+
+/// Converts limits of which only positive ones are set.
+fn quota(size: i64, files: i64) -> Quota {
+    let [size, files] = [size, files].map(|limit| u64::try_from(limit).ok().filter(|limit| *limit > 0));
+    Quota {
+        size: size.map(ByteSize),
+        files,
+    }
+}
+
+fn add_folders(account: &mut Account, layers: &[Layer<'_>], definitions: &BTreeMap<&str, &Folder>) {
+    let (mut home, mut is_local) = (None, true);
+    let primary = layers.iter().filter(|layer| layer.kind <= PRIMARY_GROUP);
+    let quotas = primary.map(|layer| quota(layer.settings.quota_size, layer.settings.quota_files));
+    let user_quota = quotas.fold(Quota::default(), Quota::or);
+    for layer in layers {
+        if layer.kind <= PRIMARY_GROUP {
+            let directory = layer.expand(&layer.settings.home_dir, account);
+            home = Some(directory).filter(|directory| !directory.is_empty()).or(home);
+            is_local &= layer.settings.filesystem.provider == 0;
+        }
+        for folder in layer.folders {
+            let Some(path) = layer.path(&folder.virtual_path, account) else {
+                continue;
+            };
+            let definition = definitions.get(folder.name.as_str()).copied().unwrap_or(folder);
+            let directory = layer.expand(&definition.mapped_path, account);
+            let is_usable = definition.filesystem.provider == 0 && !directory.contains("%role%");
+            if account.folders.contains_key(&path) {
+                continue;
+            }
+            // -1 makes the folder count towards the user's quota.
+            let limit = if folder.quota_size < 0 && folder.quota_files < 0 {
+                if user_quota.is_set() {
+                    let advice = format!("`{path}` shared the quota of the home, and now has its own of the same size");
+                    account.report(Effect::Note, "quota_size", advice);
+                }
+                user_quota
+            } else {
+                quota(folder.quota_size, folder.quota_files)
+            };
+            account.quotas.insert(path.clone(), limit);
+            account.folders.insert(path, is_usable.then_some(directory));
+        }
+    }
+    account.quotas.entry("/".to_owned()).or_insert(user_quota);
+    let home = home.filter(|home| is_local && !home.contains("%role%"));
+    account.folders.entry("/".to_owned()).or_insert(home);
+}
+
+fn add_start_folder(account: &mut Account, layers: &[Layer<'_>]) {
+    let start = layers
+        .iter()
+        .filter(|layer| layer.kind <= PRIMARY_GROUP)
+        .map(|layer| layer.expand(&layer.settings.filters.start_directory, account))
+        .find(|start| !start.is_empty())
+        .unwrap_or_default();
+    match VirtualPath::parse(start.as_bytes()) {
+        Ok(path) if !start.contains("%role%") => account.set_start_folder(&path),
+        _ => account.report(
+            Effect::Skipped,
+            "start_directory",
+            "is not a plain path; set --start-folder",
+        ),
+    }
+}
+
+/// Adds the rules. The permissions of the nearest folder apply, and so do the file patterns of the nearest folder.
+fn add_permissions(account: &mut Account, layers: &[Layer<'_>]) {
+    let (mut permissions, mut patterns) = (BTreeMap::new(), BTreeMap::new());
+    for layer in layers {
+        for (path, names) in &layer.settings.permissions {
+            match layer.path(path, account) {
+                Some(path) if path == "/" => _ = permissions.insert(path, names),
+                Some(path) => _ = permissions.entry(path).or_insert(names),
+                None => {}
+            }
+        }
+        for filter in &layer.settings.filters.file_patterns {
+            if let Some(path) = layer.path(&filter.path, account) {
+                patterns.entry(path).or_insert(filter);
+            }
+        }
+    }
+
+    let any_of = |globs: &[String]| {
+        let regexes = globs.iter().map(|glob| glob_to_regex(glob, Dialect::Go, true));
+        regexes
+            .collect::<Option<Vec<_>>>()
+            .map(|regexes| format!("(?:.*/)?(?:{})", regexes.join("|")))
+    };
+    // Matches the path of an entry relative to its folder.
+    let mut entries = Some(".+".to_owned());
+    for (path, filter) in &patterns {
+        if !filter.denied_patterns.is_empty() {
+            let prefix = format!("{}/", path.trim_end_matches('/'));
+            let regex = any_of(&filter.denied_patterns).map(|names| escape(&prefix) + &names);
+            let paths = regex.and_then(|regex| Paths::matching(&regex, &prefix, ""));
+            let rule = Rule::only(&filter.denied_patterns.join(","), paths, Operations::NONE);
+            account
+                .rules
+                .push(rule.deciding(|operation| operation != Operation::List));
+        }
+        if !filter.allowed_patterns.is_empty() && path == "/" {
+            entries = any_of(&filter.allowed_patterns);
+        } else if !filter.allowed_patterns.is_empty() {
+            let advice = "allowed patterns are imported only for `/`; set --files-allowed, or add grants with globs";
+            account.report(Effect::Disabled, "allowed_patterns", advice);
+        }
+        if filter.deny_policy != 0 {
+            account.report(
+                Effect::Disabled,
+                "deny_policy",
+                "denied files cannot be hidden from listings",
+            );
+        }
+        if patterns
+            .keys()
+            .any(|outer| outer != path && (outer == "/" || path.starts_with(&format!("{outer}/"))))
+        {
+            let advice = format!("the patterns of enclosing folders also apply in `{path}`; review the grants");
+            account.report(Effect::Narrowed, "file_patterns", advice);
+        }
+    }
+
+    let mut permissions: Vec<_> = permissions.into_iter().collect();
+    let has_wildcards = |path: &str| literal_ends(path).0 != path;
+    permissions.sort_by_key(|(path, _)| {
+        (
+            Reverse(path.trim_end_matches('/').matches('/').count()),
+            has_wildcards(path),
+        )
+    });
+    for (path, names) in permissions {
+        let operations = operations(account, names);
+        if !has_wildcards(&path) && entries.as_deref() == Some(".+") {
+            account.rules.extend(Rule::folder(&path, operations));
+            continue;
+        }
+        let base = path.trim_end_matches('/');
+        let (folder, prefix, listed) = if has_wildcards(base) {
+            let folder = glob_to_regex(base, Dialect::Go, false).map(|glob| format!("(?:{glob}|{})", escape(base)));
+            let prefix = literal_ends(base).0;
+            let listed = folder
+                .as_ref()
+                .and_then(|folder| Paths::matching(&format!("{folder}(?:/.*)?"), prefix, ""));
+            (folder, prefix.to_owned(), listed)
+        } else {
+            (Some(escape(base)), format!("{base}/"), Paths::below(&path))
+        };
+        let regex = folder
+            .zip(entries.as_ref())
+            .map(|(folder, entries)| format!("{folder}/{entries}"));
+        let contents = regex.and_then(|regex| Paths::matching(&regex, &prefix, ""));
+        account
+            .rules
+            .extend(Rule::listing_and_entries(&path, [listed, contents], operations));
+    }
+}
+
+fn operations(account: &mut Account, names: &[String]) -> Operations {
+    use Operation::{Append, Delete, List, MakeFolder, Overwrite, Read, RemoveFolder, Rename, SetAttributes, Write};
+    let has = |name: &str| names.iter().any(|known| known == name);
+    if has("*") {
+        return Operations::FULL_ACCESS;
+    }
+    let mut operations = Vec::new();
+    for name in names {
+        operations.extend_from_slice(match name.as_str() {
+            "list" => &[List],
+            "download" => &[Read],
+            "upload" => &[Write],
+            "overwrite" => &[Overwrite, Append],
+            "delete" => &[Delete, RemoveFolder],
+            "delete_files" => &[Delete],
+            "delete_dirs" => &[RemoveFolder],
+            "create_dirs" => &[MakeFolder],
+            "rename" | "rename_files" | "rename_dirs" if has("rename") || has("rename_files") && has("rename_dirs") => {
+                &[Rename]
+            }
+            "chmod" | "chtimes" if has("chmod") && has("chtimes") => &[SetAttributes],
+            "copy" => &[],
+            _ => {
+                let advice = format!("`{name}` is left out, because no operation allows only that; review the grants");
+                account.report(Effect::Narrowed, "permissions", advice);
+                &[]
+            }
+        });
+    }
+    operations.into_iter().collect()
+}

@@ -1,0 +1,127 @@
+//! The commands that act on this machine and need server code. With those of [`argosy_cli`], they form the `argosy`
+//! program.
+
+mod backup;
+mod bootstrap;
+mod demo;
+mod import;
+mod init;
+mod join;
+mod limits;
+mod node_key;
+mod owner;
+mod recover;
+mod serve;
+mod unlock;
+
+use std::error::Error;
+use std::ffi::OsString;
+use std::net::IpAddr;
+use std::path::Path;
+use std::process::ExitCode;
+
+use argosy_automation::script::sandbox;
+use argosy_cli::error::CliError;
+use argosy_cli::{Program, input};
+use argosy_server::config::NodeConfig;
+use clap::{CommandFactory, Subcommand};
+
+type Cli = argosy_cli::Cli<Command>;
+
+const PROGRAM: Program = Program {
+    command: Cli::command,
+    admin_authority: |data| load_config(data).map(|config| admin_authority(&config)),
+};
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Create a cluster with this machine as its first node
+    Init(init::InitArgs),
+    /// Add this machine to an existing cluster
+    Join(join::JoinArgs),
+    /// Run the node on this machine
+    ///
+    /// If the data directory has no node and ARGOSY_BOOTSTRAP is `init`, `join` or `join-learner`, the node is first
+    /// created from ARGOSY_NAME and ARGOSY_PEER_ADDRESS. A join token is read from ARGOSY_JOIN_TOKEN_FILE, or requested
+    /// from the nodes that share ARGOSY_BOOTSTRAP_DIR.
+    Serve(unlock::UnlockArgs),
+    /// Manage the passphrase of this node's key file
+    ///
+    /// The node must be stopped.
+    #[command(subcommand)]
+    NodeKey(node_key::NodeKeyCommand),
+    /// Create, verify and restore backups
+    #[command(subcommand)]
+    Backup(backup::BackupCommand),
+    /// Turn this node into a one-node cluster after a permanent loss of quorum
+    ///
+    /// The node must be stopped, and all other nodes must be powered down. It keeps its identity, its keys and every
+    /// change that it has received, and rejects the old members from then on. Jobs are paused until `argosy job resume`.
+    Recover(recover::RecoverArgs),
+    /// Run a three-node demo cluster on this machine
+    Demo(demo::DemoArgs),
+    /// Convert accounts from another server or a CSV file for `argosy apply`
+    ///
+    /// This needs no running server. Settings that cannot be converted are listed; where they could restrict access, the
+    /// account gets less access or is imported disabled.
+    #[command(subcommand)]
+    Import(import::ImportCommand),
+    #[command(flatten)]
+    Remote(argosy_cli::Command),
+}
+
+/// Parses the arguments, runs the command, prints any error and returns the exit code.
+pub fn run(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
+    let arguments: Vec<_> = arguments.into_iter().collect();
+    match arguments.get(1) {
+        Some(command) if command == sandbox::SUBCOMMAND => sandbox::main(&arguments[2..]),
+        _ => ExitCode::from(execute(arguments)),
+    }
+}
+
+fn execute(arguments: Vec<OsString>) -> u8 {
+    argosy_cli::execute(&arguments, dispatch)
+}
+
+fn dispatch(Cli { global, command }: Cli) -> Result<(), Box<dyn Error>> {
+    let (data_dir, format) = (global.data_dir(), global.output);
+    match command {
+        Command::Init(args) => init::run(&data_dir, &args, args.node.unlock.initial_passphrase()?, format)?,
+        Command::Join(args) => {
+            let token = input::read_join_token(args.token_stdin, global.token_file.as_deref())?;
+            join::run(&data_dir, &args, &token, args.node.unlock.initial_passphrase()?, format)?;
+        }
+        Command::Serve(unlock) => serve::run(&data_dir, &unlock)?,
+        Command::NodeKey(command) => node_key::run(&data_dir, &command, format)?,
+        Command::Backup(command) => backup::run(&global, &command)?,
+        Command::Recover(args) => recover::recover(&data_dir, &args, format)?,
+        Command::Import(command) => import::run(&command, format)?,
+        Command::Demo(args) => demo::run(&args)?,
+        Command::Remote(command) => command.run(&global, &PROGRAM)?,
+    }
+    Ok(())
+}
+
+/// Loads the configuration of the node in `data`, with the overrides from the environment.
+fn load_config(data: &Path) -> Result<NodeConfig, CliError> {
+    NodeConfig::load(data, &|key| std::env::var(key).ok()).map_err(CliError::other)
+}
+
+/// Returns the `host:port` at which a browser reaches the admin port of a node.
+fn admin_authority(config: &NodeConfig) -> String {
+    let host = match config.admin_address.ip() {
+        address if !address.is_unspecified() => address.to_string(),
+        _ => config
+            .admin_names
+            .first()
+            .cloned()
+            .unwrap_or_else(|| config.peer_address.host()),
+    };
+    match host.parse() {
+        Ok(IpAddr::V6(address)) => format!("[{address}]:{}", config.admin_address.port()),
+        _ => format!("{host}:{}", config.admin_address.port()),
+    }
+}
+
+#[cfg(test)]
+mod tests;
