@@ -170,6 +170,14 @@ fn remote_commands_depend_on_no_server_code() {
 }
 
 #[test]
+fn server_uses_the_admin_crate_only_to_start_it() {
+    let mut users = sources(&["src/server", "src/transfer"], &[".rs"]);
+    users.retain(|source| source.text.contains("argosy_admin") && !source.path.starts_with("src/server/admin/"));
+    let violations: Vec<_> = users.into_iter().map(|source| source.path).collect();
+    assert_none(&violations, "only src/server/admin may use `argosy_admin`");
+}
+
+#[test]
 fn injected_bugs_are_behind_their_feature() {
     let gate = "#[cfg(feature = \"injected-bugs\")]";
     // In the cluster crate, these are constants without the feature. Elsewhere the module does not exist without it.

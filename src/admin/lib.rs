@@ -3,20 +3,16 @@
 //! [`AdminApi`] authenticates a caller, validates the request and proposes the change to the cluster. Any node accepts
 //! any request.
 
-pub mod cluster_handle;
 pub mod connection;
 pub mod dto;
 pub mod limits;
-pub mod mail;
 pub mod metrics_cache;
 pub mod openapi;
 pub mod peers;
 pub mod problem;
-pub mod reseal;
 pub mod routes;
 pub mod serve;
 pub mod traffic;
-pub mod transfers;
 
 pub mod changes;
 pub mod request;
@@ -32,27 +28,19 @@ use std::sync::Arc;
 use argosy_audit::AuditIndex;
 use argosy_automation::engine::Engine;
 use argosy_automation::scan::Scanners;
-use argosy_events::Journal;
-use argosy_model::clock::Clock;
+use argosy_model::health::{Finding, Readiness};
 use argosy_net::BanCheck;
 use argosy_net::tls::SharedSecret;
+use argosy_node::NodeHandle;
 use argosy_session::Registry;
 use tokio::sync::Semaphore;
 
 use self::changes::watch::{ChangeLog, ChangeRecorder};
-use self::cluster_handle::ClusterHandle;
 use self::metrics_cache::MetricsCache;
 use self::problem::{Problem, ProblemKind};
 use self::routes::access::AccountFiles;
 use self::routes::storage::StorageTester;
 use self::security::token_throttle::TokenThrottle;
-
-/// Readiness of the node to accept clients.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Readiness {
-    /// Reasons why the node is not ready; empty if it is ready.
-    pub reasons: Vec<String>,
-}
 
 /// Callbacks that report the node's health.
 #[derive(Clone)]
@@ -64,7 +52,7 @@ pub struct NodeHealth {
     /// Returns the status of the background workers for `/api/v1/status`, as a JSON array.
     pub workers: Arc<dyn Fn() -> serde_json::Value + Send + Sync>,
     /// Returns further warnings for `/api/v1/status` that are the same on every node, such as expiring certificates.
-    pub warnings: Arc<dyn Fn() -> Vec<routes::status::Finding> + Send + Sync>,
+    pub warnings: Arc<dyn Fn() -> Vec<Finding> + Send + Sync>,
 }
 
 /// This node's copy of the audit log.
@@ -75,12 +63,10 @@ pub struct AuditDeps {
 
 /// Dependencies of an [`AdminApi`].
 pub struct AdminApiDeps {
-    /// Handle to the cluster.
-    pub cluster: Arc<dyn ClusterHandle>,
+    /// This node.
+    pub node: NodeHandle,
     /// Registry of this node's sessions.
     pub registry: Arc<Registry>,
-    /// Journal that receives audit events.
-    pub journal: Journal,
     /// The audit log. Only tests have none.
     pub audit: Option<AuditDeps>,
     /// The event handlers of this node, if it runs any.
@@ -95,10 +81,6 @@ pub struct AdminApiDeps {
     pub authenticator: argosy_auth::Authenticator,
     /// The cluster's key, which seals sessions.
     pub secret: SharedSecret,
-    /// Source of the current time.
-    pub clock: Clock,
-    /// Name of this node.
-    pub node: String,
     /// Health callbacks of this node.
     pub health: NodeHealth,
     /// Ban lookup. Requests that need a token are rejected if they come from a banned address.
@@ -107,9 +89,8 @@ pub struct AdminApiDeps {
 
 /// The admin API of a node.
 pub struct AdminApi {
-    pub(crate) cluster: Arc<dyn ClusterHandle>,
+    pub(crate) node: NodeHandle,
     pub(crate) registry: Arc<Registry>,
-    pub(crate) journal: Journal,
     audit: Option<AuditDeps>,
     pub(crate) handlers: Option<Arc<Engine>>,
     pub(crate) scanners: Arc<Scanners>,
@@ -117,8 +98,6 @@ pub struct AdminApi {
     pub(crate) files: Option<Arc<dyn AccountFiles>>,
     pub(crate) authenticator: argosy_auth::Authenticator,
     secret: SharedSecret,
-    pub(crate) clock: Clock,
-    pub(crate) node: String,
     pub(crate) health: NodeHealth,
     pub(crate) metrics_cache: MetricsCache,
     banned: BanCheck,
@@ -136,10 +115,9 @@ impl AdminApi {
     /// Creates the API. It serves no requests until its [`router`](Self::router) is attached to a listener.
     pub fn new(deps: AdminApiDeps) -> Arc<Self> {
         Arc::new(Self {
-            change_recorder: Arc::new(ChangeRecorder::new(deps.cluster.clone())),
-            cluster: deps.cluster,
+            change_recorder: Arc::new(ChangeRecorder::new(deps.node.clone())),
+            node: deps.node,
             registry: deps.registry,
-            journal: deps.journal,
             audit: deps.audit,
             handlers: deps.handlers,
             scanners: deps.scanners,
@@ -147,8 +125,6 @@ impl AdminApi {
             files: deps.files,
             authenticator: deps.authenticator,
             secret: deps.secret,
-            clock: deps.clock,
-            node: deps.node,
             health: deps.health,
             metrics_cache: MetricsCache::default(),
             banned: deps.banned,

@@ -7,14 +7,16 @@ use argosy_events::verify::heads;
 use argosy_events::{Head, JournalId};
 use argosy_model::catalog::tables::checkpoints::CommittedJournals;
 use argosy_model::clock::UnixMillis;
+use argosy_node::peers::PeerRoute;
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 /// Peer route that returns an [`Inventory`]. The request is `true` to include the files.
-pub const INVENTORY_ROUTE: &str = "audit-inventory";
+pub const INVENTORY_ROUTE: PeerRoute<bool, Inventory> = PeerRoute::new("audit-inventory");
 /// Peer route that returns the bytes for a [`ReadRequest`].
-pub const READ_ROUTE: &str = "audit-read";
+pub const READ_ROUTE: PeerRoute<ReadRequest, Bytes> = PeerRoute::raw("audit-read").waiting();
 /// Peer route that responds when the node has the record of a [`WaitRequest`], or after a short time.
-pub const WAIT_ROUTE: &str = "audit-wait";
+pub const WAIT_ROUTE: PeerRoute<WaitRequest, ()> = PeerRoute::new("audit-wait").waiting();
 /// Maximum number of bytes that one [`ReadRequest`] returns.
 pub const MAX_READ_BYTES: u64 = 256 * 1024;
 

@@ -1,7 +1,9 @@
-//! The search index of the audit log.
+//! Replication, retention and search of the audit log.
 
 mod completeness;
 pub mod inventory;
+pub mod replication;
+pub mod retention;
 mod search;
 
 pub use completeness::{CompletenessSource, EXPIRY_FILE_NAME, MissingEvents, expired_until};

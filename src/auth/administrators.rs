@@ -113,7 +113,7 @@ impl Authenticator {
         peer: SocketAddr,
     ) -> Result<(), AuthError> {
         let credential = match user {
-            AdminUser::External(identity) if !user.has_password(&(self.inner.views)()) => {
+            AdminUser::External(identity) if !user.has_password(&self.inner.node.view()) => {
                 AdminCredential::SignOn(identity.clone())
             }
             _ => AdminCredential::Password {
@@ -127,7 +127,7 @@ impl Authenticator {
     }
 
     async fn throttle_administrator(&self, attempt: Attempt) -> Result<(AdminUser, Option<TotpId>), AuthError> {
-        let (view, throttle, client_ip) = ((self.inner.views)(), &self.inner.throttle, attempt.peer.ip());
+        let (view, throttle, client_ip) = (self.inner.node.view(), &self.inner.throttle, attempt.peer.ip());
         let providers = view.identity_providers.values();
         let chain = self.provider_chain(providers.filter(|provider| has_administrators(&provider.spec)));
         let (name, is_local) = match &attempt.credential {
@@ -189,7 +189,7 @@ impl Authenticator {
         client_ip: IpAddr,
     ) -> Result<AdminUser, AuthError> {
         let (inner, throttle) = (&self.inner, &self.inner.throttle);
-        let administrator = (inner.views)().administrators.get(username).cloned();
+        let administrator = inner.node.view().administrators.get(username).cloned();
         let stored = administrator.as_ref().and_then(|object| object.spec.password.clone());
         let stored = stored.map(|hash| hash.0);
         let id = throttle.attempt_id(name, stored.as_deref().unwrap_or_default(), password, client_ip);
@@ -260,7 +260,7 @@ impl Authenticator {
         peer: SocketAddr,
     ) -> Result<ExternalIdentity, AuthError> {
         crate::external::check_syntax(&username)?;
-        check_not_local(&(self.inner.views)(), &username)?;
+        check_not_local(&self.inner.node.view(), &username)?;
         if password.len() > MAX_PASSWORD_BYTES {
             return Err(AuthError::WrongPassword);
         }
@@ -282,7 +282,7 @@ impl Authenticator {
 
     /// Checks that a user whom a provider has authenticated has an administrator role.
     pub fn admit_administrator(&self, identity: ExternalIdentity) -> Result<AdminUser, AuthError> {
-        let view = (self.inner.views)();
+        let view = self.inner.node.view();
         check_not_local(&view, identity.username.as_str())?;
         let user = AdminUser::External(Box::new(ExternalIdentity {
             email: None,
@@ -290,7 +290,7 @@ impl Authenticator {
             mounts: Vec::new(),
             ..identity
         }));
-        let role = user.role(&view, self.inner.clock.now());
+        let role = user.role(&view, self.inner.node.clock.now());
         role.map(|_| user).map_err(AuthError::NotAdministrator)
     }
 
@@ -306,14 +306,14 @@ impl Authenticator {
             AdminUser::External(identity) => external_name(identity.username.as_str()),
         };
         self.check_administrator_lockout(&name, peer.ip())?;
-        let view = (self.inner.views)();
+        let view = self.inner.node.view();
         TotpUser::from(user).check_spelling(&view)?;
         let enrolled = user.totp(&view);
         let proved = match (enrolled, code) {
             (None, _) | (_, Code::NotNeeded) => enrolled,
             (Some(_), Code::Missing) => return Err(TotpError::CodeRequired.into()),
             (Some(_), Code::Sent(code)) => {
-                let verified = self.second_factors()?.verify(&user.into(), &code, peer).await;
+                let verified = self.second_factors().verify(&user.into(), &code, peer).await;
                 if verified == Err(TotpError::WrongCode) {
                     self.inner.throttle.record_failure(&name, peer.ip()).await;
                 }

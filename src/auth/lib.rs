@@ -3,13 +3,16 @@
 //! [`Authenticator`] turns a credential into a principal, and checks later that the credential is still valid. The
 //! reason for a failed login is recorded in the journal and is not sent to the client.
 
+mod account_writer;
 pub mod administrators;
 mod bounded_map;
 mod certificates;
 mod client_certificates;
+pub mod credential_cleanup;
 mod external;
 pub mod host_identity;
 mod hours;
+pub mod last_used;
 pub mod limits;
 pub mod links;
 pub mod lockout;
@@ -28,23 +31,31 @@ pub mod revalidate;
 pub mod self_service;
 pub mod shares;
 pub mod temporary;
+#[cfg(any(test, feature = "testing"))]
+pub mod testing;
 pub mod totp;
 
 use std::borrow::Cow;
+use std::collections::HashSet;
 use std::net::IpAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_crypto::keys;
-use argosy_model::catalog::{AgeSource, RequiredAuth, View, ViewSource};
-use argosy_model::clock::Clock;
+use argosy_model::catalog::{RequiredAuth, View};
 use argosy_model::ids::Name;
+use argosy_node::NodeHandle;
 use argosy_session::{Credential, Principal};
 use argosy_util::task::spawn;
 use argosy_util::text::{replace_hidden, truncate};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use zeroize::Zeroizing;
+
+use bounded_map::BoundedMap;
+use lockout::throttle::{AuthMethod, FailureReporter, Lockout, Throttle};
+use password_cache::PasswordCache;
+use pool::{HashPool, VerifyResult};
 
 pub use certificates::SshSignatureError;
 pub use external::{LoginClient, ProviderChain, ProviderTest, WaitHook};
@@ -58,14 +69,8 @@ pub use password_change::{
     AccountWriteError, AccountWriter, CredentialChange, PasswordChangeContext, PasswordChangeError, PasswordOutcome,
 };
 pub use password_formats::{HashImportError, import_hash};
-pub use rehash::RehashWriter;
 pub use revalidate::{revalidate_session, revalidate_with_bans};
 pub use self_service::{NewKey, NewToken, SelfServiceError};
-
-use bounded_map::BoundedMap;
-use lockout::throttle::{AuthMethod, FailureReporter, Lockout, Standalone, Throttle};
-use password_cache::PasswordCache;
-use pool::{HashPool, VerifyResult};
 
 /// The reason for a failed authentication. It is logged, but never sent to the client.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -262,6 +267,20 @@ pub enum AuthenticatorError {
     Thread(#[source] std::io::Error),
 }
 
+/// Dependencies of an [`Authenticator`].
+pub struct AuthenticatorDeps {
+    /// This node.
+    pub node: NodeHandle,
+    /// The clients of the identity providers.
+    pub providers: provider::Providers,
+    /// Sends invitations and password reset links.
+    pub mailer: links::AccountMailer,
+    /// Counts failed logins across the cluster. Outside tests, this is the node.
+    pub leader: Arc<dyn FailureReporter>,
+    /// Commits self-service changes. Outside tests, this is the node.
+    pub account_writer: Arc<dyn AccountWriter>,
+}
+
 /// Verifies credentials. All protocols on a node share one instance, so their failed logins are counted together.
 #[derive(Clone)]
 pub struct Authenticator {
@@ -269,90 +288,65 @@ pub struct Authenticator {
 }
 
 struct Inner {
-    views: ViewSource,
-    clock: Clock,
+    node: NodeHandle,
+    mailer: links::AccountMailer,
     pool: HashPool,
     password_cache: PasswordCache,
-    rehashes: rehash::Rehashes,
+    /// The accounts whose passwords this node must not start to rehash.
+    rehashes: Mutex<HashSet<String>>,
     throttle: Throttle,
-    providers: OnceLock<provider::Providers>,
+    providers: provider::Providers,
     /// The names that providers have given for the spellings that clients used on a service.
     canonical_names: Mutex<BoundedMap<(Name, String), Name>>,
     /// The hash to verify against if the account does not exist or has no password, so that every login attempt takes
     /// the same time.
     dummy_hash: String,
-    second_factors: OnceLock<totp::SecondFactors>,
-    share_store: OnceLock<Arc<dyn shares::ShareStore>>,
+    second_factors: totp::SecondFactors,
     /// Writes self-service credential changes to the catalog.
-    account_writer: OnceLock<Arc<dyn AccountWriter>>,
-    password_resets: OnceLock<links::PasswordResets>,
+    account_writer: Arc<dyn AccountWriter>,
+    password_resets: links::PasswordResets,
     /// For each account, the start of its rate limit window and the number of self-service changes since then.
     self_service_counts: self_service::HourlyCounts<Name>,
     share_counts: self_service::HourlyCounts<Name>,
-    /// Returns the time since a leader was last confirmed. If unset, the staleness check is skipped.
-    leader_contact_age: OnceLock<AgeSource>,
 }
 
 impl Authenticator {
-    /// Creates an authenticator that counts failed logins on this node only, and starts the hashing threads.
-    pub fn new(views: ViewSource, clock: Clock) -> Result<Self, AuthenticatorError> {
-        Self::with_leader(views, clock, Arc::new(Standalone))
-    }
-
-    /// Creates an authenticator that reports failed logins to `leader`, and starts the hashing threads.
-    pub fn with_leader(
-        views: ViewSource,
-        clock: Clock,
-        leader: Arc<dyn FailureReporter>,
-    ) -> Result<Self, AuthenticatorError> {
+    /// Creates an authenticator and starts the hashing threads.
+    pub fn new(deps: AuthenticatorDeps) -> Result<Self, AuthenticatorError> {
+        let node = deps.node;
         let random: [u8; 16] = argosy_crypto::random()?;
         let dummy_hash = hash_password(&format!("{:032x}", u128::from_le_bytes(random)))?;
         Ok(Self {
             inner: Arc::new(Inner {
-                throttle: Throttle::new(views.clone(), clock.clone(), leader),
-                providers: OnceLock::new(),
+                throttle: Throttle::new(node.views(), node.clock.clone(), deps.leader),
+                providers: deps.providers,
+                mailer: deps.mailer,
                 canonical_names: Mutex::new(BoundedMap::new(limits::MAX_CANONICAL_NAMES)),
-                views,
-                clock,
                 pool: HashPool::start().map_err(AuthenticatorError::Thread)?,
                 password_cache: PasswordCache::new()?,
-                rehashes: rehash::Rehashes::default(),
+                rehashes: Mutex::default(),
                 dummy_hash: dummy_hash.0,
-                second_factors: OnceLock::new(),
-                share_store: OnceLock::new(),
-                account_writer: OnceLock::new(),
-                password_resets: OnceLock::new(),
+                second_factors: totp::SecondFactors::new(&node),
+                account_writer: deps.account_writer,
+                password_resets: links::PasswordResets::new(),
                 share_counts: self_service::HourlyCounts::new(limits::MAX_NEW_SHARES),
                 self_service_counts: self_service::HourlyCounts::new(limits::MAX_SELF_SERVICE_CHANGES),
-                leader_contact_age: OnceLock::new(),
+                node,
             }),
         })
-    }
-
-    /// Enables self-service changes of passwords, keys and tokens through `writer`. Only the first call has an effect.
-    pub fn set_account_writer(&self, writer: Arc<dyn AccountWriter>) {
-        let _ = self.inner.account_writer.set(writer);
-    }
-
-    /// Enables the staleness check: logins are rejected while `leader_contact_age` exceeds the `max_staleness` setting.
-    /// Only the first call has an effect.
-    pub fn set_leader_contact_age(&self, leader_contact_age: AgeSource) {
-        let _ = self.inner.leader_contact_age.set(leader_contact_age);
     }
 
     /// Fails if this node has had no contact with a confirmed leader for too long. Every authentication method calls
     /// this.
     pub fn check_staleness(&self) -> Result<(), AuthError> {
-        let Some(leader_contact_age) = self.inner.leader_contact_age.get() else {
-            return Ok(());
-        };
+        let leader_contact_age = || self.inner.node.leader_contact_age();
         #[cfg(feature = "injected-bugs")]
         if argosy_model::injected_bugs::is_active(argosy_model::injected_bugs::Bug::LoginWaitsForLeader)
             && leader_contact_age() > Duration::from_millis(500)
         {
             return Err(AuthError::Stale("the leader is not responding".to_owned()));
         }
-        match (self.inner.views)().staleness_error(|| leader_contact_age()) {
+        match self.inner.node.view().staleness_error(leader_contact_age) {
             Some(reason) => Err(AuthError::Stale(reason)),
             None => Ok(()),
         }
@@ -457,7 +451,7 @@ impl Authenticator {
             return result;
         }
         let (inner, throttle) = (&self.inner, &self.inner.throttle);
-        let stored = stored_hash(&(inner.views)(), username);
+        let stored = stored_hash(&inner.node.view(), username);
         let hash = stored.as_ref().unwrap_or(&inner.dummy_hash);
         let id = throttle.attempt_id(username, stored.as_deref().unwrap_or_default(), password, client_ip);
         let matches = match throttle.earlier_match(id) {
@@ -505,7 +499,7 @@ impl Authenticator {
         service: &Name,
         client_ip: IpAddr,
     ) -> Result<PasswordOutcome, AuthError> {
-        let view = (self.inner.views)();
+        let view = self.inner.node.view();
         let account = view.account(username).ok_or(AuthError::UnknownAccount)?;
         let hash = stored.ok_or(AuthError::NoPassword)?;
         if stored_hash(&view, username).as_deref().map(password::digest) != Some(password::digest(hash)) {
@@ -540,7 +534,7 @@ impl Authenticator {
     /// that the password is correct.
     fn can_skip_hash(&self, username: &str, hash: &str, password: &str, (service, client_ip): (&Name, IpAddr)) -> bool {
         let inner = &self.inner;
-        let view = (inner.views)();
+        let view = inner.node.view();
         let login_allowed = view.account(username).is_some_and(|account| {
             account.spec.required_auth != RequiredAuth::Key
                 && self

@@ -1,5 +1,7 @@
 //! Limits and parameters for authentication.
 
+use std::time::Duration;
+
 /// Number of dedicated password hashing threads.
 pub const VERIFY_THREADS: usize = 2;
 /// Maximum number of queued hashing jobs.
@@ -140,3 +142,24 @@ pub const MIN_PASSWORD_REFUSAL: std::time::Duration = std::time::Duration::from_
 pub const MAX_REFUSAL_PADDING: std::time::Duration = std::time::Duration::from_millis(500);
 /// Lifetime of a share link whose creator does not choose one.
 pub const DEFAULT_SHARE_LIFETIME: argosy_model::units::TimeSpan = argosy_model::units::TimeSpan::days(7);
+
+/// Timeout for the leader to count a failed login and create any resulting ban.
+pub const FAILURE_COUNT_TIMEOUT: Duration = Duration::from_millis(900);
+/// Interval at which the leader checks for expired bans.
+pub const BAN_GC_INTERVAL: Duration = Duration::from_secs(1);
+/// Timeout for removing expired bans.
+pub const BAN_GC_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum number of bans removed in one transaction.
+pub const BAN_GC_BATCH_SIZE: usize = 500;
+/// Interval between reports of the accounts that were used on this node.
+pub const USAGE_REPORT_INTERVAL: Duration = Duration::from_secs(30);
+/// Interval at which the leader removes expired temporary credentials.
+pub const CREDENTIAL_CLEANUP_INTERVAL: Duration = Duration::from_secs(600);
+/// Maximum number of accounts whose expired temporary credentials are removed at once.
+pub const MAX_CLEANUP_ACCOUNTS: usize = 100;
+/// Timeout for one usage report.
+pub const USAGE_REPORT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for the final usage report, which delays shutdown.
+pub const FINAL_USAGE_REPORT_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout for a self-service credential change.
+pub const SELF_SERVICE_TIMEOUT: Duration = Duration::from_secs(10);

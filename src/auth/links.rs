@@ -13,7 +13,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use argosy_crypto::{RandomError, random};
-use argosy_events::{Event, EventOutcome, Journal, ReasonCode};
+use argosy_events::{Event, EventOutcome, ReasonCode};
 use argosy_model::catalog::{Account, CredentialKind, Object, RequiredAuth, View, inherit};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
@@ -52,19 +52,11 @@ pub struct AccountMail {
     pub body: String,
 }
 
-/// What password resets need from the node.
-pub trait ResetBackend: Send + Sync {
-    /// Returns a key that is the same on every node, or `None` if this node does not have it yet.
-    fn key(&self) -> Option<Zeroizing<[u8; 32]>>;
-
-    /// Sends a message through the SMTP server of the settings.
-    fn send(&self, mail: AccountMail) -> BoxFuture<'_, Result<(), Reason>>;
-}
+/// Sends a message through the SMTP server of the settings.
+pub type AccountMailer = Box<dyn Fn(AccountMail) -> BoxFuture<'static, Result<(), Reason>> + Send + Sync>;
 
 /// A node's state for password resets.
 pub(super) struct PasswordResets {
-    backend: Arc<dyn ResetBackend>,
-    journal: Journal,
     by_address: HourlyCounts<IpAddr>,
     by_account: HourlyCounts<Name>,
     pending: Semaphore,
@@ -140,8 +132,24 @@ fn encode_token(account: &Name, secret: &str) -> String {
 }
 
 impl PasswordResets {
-    fn token(&self, account: &Object<Account>, expires_at: i64) -> Option<String> {
-        let key = hmac::Key::new(hmac::HMAC_SHA256, &self.backend.key()?[..]);
+    pub(super) fn new() -> Self {
+        Self {
+            by_address: HourlyCounts::new(MAX_RESET_REQUESTS_PER_ADDRESS),
+            by_account: HourlyCounts::new(MAX_RESET_LINKS_PER_ACCOUNT),
+            pending: Semaphore::new(MAX_PENDING_RESET_LINKS),
+        }
+    }
+}
+
+impl Authenticator {
+    /// Sends `mail` once, without retrying.
+    pub async fn send_mail(&self, mail: AccountMail) -> Result<(), Reason> {
+        (self.inner.mailer)(mail).await
+    }
+
+    fn reset_token(&self, account: &Object<Account>, expires_at: i64) -> Option<String> {
+        let key = self.inner.node.derive(b"password reset link 1")?;
+        let key = hmac::Key::new(hmac::HMAC_SHA256, &key[..]);
         // Revisions are used again after a restore from a backup, so the password and the address are included.
         let (password, email) = (&account.spec.password.as_ref()?.0, account.spec.email.as_ref()?);
         let signed = format!(
@@ -151,19 +159,6 @@ impl PasswordResets {
         let mac = URL_SAFE_NO_PAD.encode(hmac::sign(&key, signed.as_bytes()));
         Some(encode_token(&account.name, &format!("{expires_at}.{mac}")))
     }
-}
-
-impl Authenticator {
-    /// Enables password resets, if the settings allow them. Only the first call has an effect.
-    pub fn set_reset_backend(&self, backend: Arc<dyn ResetBackend>, journal: Journal) {
-        let _ = self.inner.password_resets.set(PasswordResets {
-            backend,
-            journal,
-            by_address: HourlyCounts::new(MAX_RESET_REQUESTS_PER_ADDRESS),
-            by_account: HourlyCounts::new(MAX_RESET_LINKS_PER_ACCOUNT),
-            pending: Semaphore::new(MAX_PENDING_RESET_LINKS),
-        });
-    }
 
     /// Starts sending a reset link to the account `username`. Returns `false` if the client's `network` has made too
     /// many requests.
@@ -171,23 +166,19 @@ impl Authenticator {
     /// The account is looked up in a separate task, so neither the result nor its timing depends on the account.
     pub fn request_password_reset(&self, username: String, client: LinkClient, network: IpAddr) -> bool {
         let client_ip = client.peer.ip().to_canonical();
-        let exempt = (self.inner.views)().settings().throttle.allow;
+        let exempt = self.inner.node.view().settings().throttle.allow;
         let is_exempt = exempt.iter().any(|allowed| allowed.contains(&client_ip));
-        let is_accepted =
-            |resets: &PasswordResets| is_exempt || resets.by_address.try_count(&network, self.inner.clock.now());
-        if !self.inner.password_resets.get().is_some_and(is_accepted) {
+        let requests = &self.inner.password_resets.by_address;
+        if !is_exempt && !requests.try_count(&network, self.inner.node.clock.now()) {
             return false;
         }
         let this = self.clone();
         spawn(async move {
-            let Some(resets) = this.inner.password_resets.get() else {
-                return;
-            };
-            let outcome = match this.send_reset_link(resets, &username, &client).await {
+            let outcome = match this.send_reset_link(&username, &client).await {
                 Ok(()) => EventOutcome::Success,
                 Err(reason) => EventOutcome::Failed(reason.code, reason.text),
             };
-            resets.journal.record(Event::PasswordResetRequested {
+            this.inner.node.journal.record(Event::PasswordResetRequested {
                 account: sanitize_for_log(&username),
                 peer: client.peer,
                 service: client.service,
@@ -197,13 +188,9 @@ impl Authenticator {
         true
     }
 
-    async fn send_reset_link(
-        &self,
-        resets: &PasswordResets,
-        username: &str,
-        client: &LinkClient,
-    ) -> Result<(), Reason> {
-        let (view, now) = ((self.inner.views)(), self.inner.clock.now());
+    async fn send_reset_link(&self, username: &str, client: &LinkClient) -> Result<(), Reason> {
+        let resets = &self.inner.password_resets;
+        let (view, now) = (self.inner.node.view(), self.inner.node.clock.now());
         let account = view.account(username);
         let account = account.ok_or_else(|| Reason::from(&AuthError::UnknownAccount))?;
         let to = self.reset_address(&view, &account, client)?;
@@ -221,7 +208,7 @@ impl Authenticator {
             .filter(|service| service.kind.is_tls())
             .or_else(|| endpoints::web_service(&view, &account.name, &groups));
         let url = service.and_then(|service| endpoints::web_url(&view, service));
-        let token = resets.token(&account, now.0.saturating_add(RESET_LINK_MINUTES * 60_000));
+        let token = self.reset_token(&account, now.0.saturating_add(RESET_LINK_MINUTES * 60_000));
         let (Some(url), Some(token)) = (url, token) else {
             return Err(Reason::new(ReasonCode::Unavailable, "this node cannot create a link"));
         };
@@ -233,7 +220,7 @@ impl Authenticator {
             account.name
         );
         let subject = "Reset your password".to_owned();
-        resets.backend.send(AccountMail { to, subject, body }).await
+        self.send_mail(AccountMail { to, subject, body }).await
     }
 
     /// Returns the account's e-mail address if `client` may reset its password.
@@ -255,14 +242,14 @@ impl Authenticator {
 
     /// Checks a token without using it up. Returns `None` if it is unknown, used or expired.
     pub fn open_link(&self, token: &str, client: &LinkClient) -> Option<Link> {
-        let (view, now) = ((self.inner.views)(), self.inner.clock.now());
+        let (view, now) = (self.inner.node.view(), self.inner.node.clock.now());
         let (name, secret) = token.split_once('.')?;
         let account = view.account(std::str::from_utf8(&URL_SAFE_NO_PAD.decode(name).ok()?).ok()?)?;
         let spec = &account.spec;
         let expires_at = match secret.split_once('.') {
             Some((expires_at, _)) => {
                 let expires_at = expires_at.parse().ok()?;
-                let expected = self.inner.password_resets.get()?.token(&account, expires_at)?;
+                let expected = self.reset_token(&account, expires_at)?;
                 constant_time::verify_slices_are_equal(expected.as_bytes(), token.as_bytes()).ok()?;
                 self.reset_address(&view, &account, client).ok()?;
                 UnixMillis(expires_at)
@@ -323,7 +310,7 @@ impl Authenticator {
             change.subject = key_fingerprint(&key);
         }
         // A weak password must not cost a one-time code. Earlier passwords are compared only after the code.
-        let policy = (self.inner.views)().settings().passwords;
+        let policy = self.inner.node.view().settings().passwords;
         let violations = password_policy::violations(&policy, &input.password, account.name.as_str());
         if sets_password && !violations.is_empty() {
             return Err(policy_error(&violations));
@@ -350,14 +337,14 @@ impl Authenticator {
             }
             let bytes = Zeroizing::new(input.password.as_bytes().to_vec());
             let hash = self.inner.pool.hash(client_ip, bytes).await.ok_or_else(unavailable)?;
-            let (previous, now) = (account.spec.password.as_ref(), self.inner.clock.now());
+            let (previous, now) = (account.spec.password.as_ref(), self.inner.node.clock.now());
             change.spec.password = Some(hash.map_err(|error| policy_error(&[error.to_string()]))?);
             change.spec.password_state = account
                 .spec
                 .password_state
                 .after_change(previous, now, policy.history_count);
         }
-        let writer = self.inner.account_writer.get().ok_or_else(unavailable)?;
+        let writer = &self.inner.account_writer;
         writer.write(change).await.map_err(|error| match error {
             AccountWriteError::Stale => {
                 SelfServiceError::NotFound("The account has just changed. Open the link again".to_owned())

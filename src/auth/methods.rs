@@ -46,7 +46,7 @@ impl Authenticator {
         client_ip: IpAddr,
     ) -> Result<Principal, AuthError> {
         self.check_key_lockout(username, client_ip)?;
-        let view = (self.inner.views)();
+        let view = self.inner.node.view();
         let context = self.auth_context(&view, service, client_ip);
         let credential = Credential::Key {
             key: keys::validate(key, context.accepts_dsa())?,
@@ -68,7 +68,7 @@ impl Authenticator {
     ) -> Result<Principal, AuthError> {
         self.check_key_lockout(username, client_ip)?;
         let certified: CertifiedKey = certificates::parse(certificate)?;
-        let view = (self.inner.views)();
+        let view = self.inner.node.view();
         // A connection can briefly outlive its service. Without the service, there is no list of trusted CAs to check.
         if !view.services.contains_key(service) {
             return Err(AuthError::ServiceRemoved);
@@ -81,7 +81,7 @@ impl Authenticator {
     /// Returns `true` if `service` trusts an SSH user CA. If so, an unknown offered key is not enough to reject the
     /// client, because it may belong to a certificate.
     pub fn accepts_certificates(&self, service: &Name) -> bool {
-        let view = (self.inner.views)();
+        let view = self.inner.node.view();
         let service = view.services.get(service);
         service.is_some_and(|service| !service.spec.user_authorities.is_empty())
     }
@@ -98,7 +98,7 @@ impl Authenticator {
         service: &Name,
         client_ip: IpAddr,
     ) -> Result<AuthProgress, AuthError> {
-        let view = (self.inner.views)();
+        let view = self.inner.node.view();
         let context = self.auth_context(&view, service, client_ip);
         let subject = |principal: &Principal| principal.external.as_ref().map(|identity| identity.subject.clone());
         let credential = match previous {
@@ -140,9 +140,9 @@ impl Authenticator {
         if argosy_model::injected_bugs::is_active(argosy_model::injected_bugs::Bug::AdmitDisabledAccount) {
             return Ok(());
         }
-        let view = (self.inner.views)();
+        let view = self.inner.node.view();
         let bans = self.inner.throttle.bans(&view);
-        revalidate::revalidate_with_bans(&bans, &view, session, node, self.inner.clock.now())
+        revalidate::revalidate_with_bans(&bans, &view, session, node, self.inner.node.clock.now())
     }
 
     pub(super) fn check_key_lockout(&self, username: &str, client_ip: IpAddr) -> Result<(), AuthError> {
@@ -153,7 +153,7 @@ impl Authenticator {
     }
 
     pub(super) fn auth_context<'a>(&self, view: &'a View, service: &'a Name, client_ip: IpAddr) -> AuthContext<'a> {
-        AuthContext::new(view, service, client_ip, self.inner.clock.now())
+        AuthContext::new(view, service, client_ip, self.inner.node.clock.now())
     }
 }
 

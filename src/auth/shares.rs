@@ -19,27 +19,21 @@ use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_model::units::TimeSpan;
 use argosy_model::x509::sha256;
+use argosy_node::CommitError;
 use argosy_session::{Credential, Principal, Session};
 use argosy_util::task::spawn;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use futures_util::future::BoxFuture;
 use zeroize::Zeroizing;
 
-use crate::limits::MAX_NEW_SHARES;
-use crate::limits::{DEFAULT_SHARE_LIFETIME, MAX_PASSWORD_BYTES};
+use super::limits::SELF_SERVICE_TIMEOUT;
+use crate::limits::{DEFAULT_SHARE_LIFETIME, MAX_NEW_SHARES, MAX_PASSWORD_BYTES};
 use crate::lockout::throttle::{AuthMethod, Lockout};
 use crate::pool::VerifyResult;
 use crate::{AuthError, Authenticator, SelfServiceError};
 
 /// Starts the name under which the wrong passwords for a link are counted. No account's name contains a slash.
 pub(crate) const LOCKOUT_PREFIX: &str = "Share/";
-
-/// Commits changes to share links. The server implements it.
-pub trait ShareStore: Send + Sync {
-    /// Resolves once `transaction` has been applied on this node. Records `event` then, even if the future is dropped.
-    fn commit(&self, transaction: Transaction, event: Option<Event>) -> BoxFuture<'_, Result<(), ShareCommitError>>;
-}
 
 /// A failure to change a share link.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -124,11 +118,6 @@ fn locate(view: &Arc<View>, account: &Arc<Object<Account>>, path: &VirtualPath) 
 }
 
 impl Authenticator {
-    /// Enables share links. Only the first call has an effect.
-    pub fn set_share_store(&self, store: Arc<dyn ShareStore>) {
-        let _ = self.inner.share_store.set(store);
-    }
-
     /// Creates a link for the session's account. Returns it with its token, which cannot be retrieved later.
     ///
     /// # Errors
@@ -139,7 +128,7 @@ impl Authenticator {
         node: &str,
         new: NewShare,
     ) -> Result<(Share, Zeroizing<String>), SelfServiceError> {
-        let (view, now) = ((self.inner.views)(), self.inner.clock.now());
+        let (view, now) = (self.inner.node.view(), self.inner.node.clock.now());
         let account = link_owner(&view, session)?;
         let session_expired = |_| SelfServiceError::Forbidden("Your session has expired. Sign in again".to_owned());
         self.validate_new_session(session, node).map_err(session_expired)?;
@@ -210,7 +199,7 @@ impl Authenticator {
     /// # Errors
     /// See [`SelfServiceError`].
     pub async fn revoke_share(&self, session: &Session, id: &str) -> Result<(), SelfServiceError> {
-        let view = (self.inner.views)();
+        let view = self.inner.node.view();
         let account = link_owner(&view, session)?;
         let share = view.operational.shares.all().get(id);
         let share = share
@@ -246,7 +235,7 @@ impl Authenticator {
     pub fn authenticate_share(&self, share: &Share, service: &Name, client_ip: IpAddr) -> Result<Principal, AuthError> {
         self.check_key_lockout(share.account.as_str(), client_ip)?;
         self.check_staleness()?;
-        let view = (self.inner.views)();
+        let view = self.inner.node.view();
         let principal = Principal::local(share.account.clone(), Credential::Share(share.id.clone()));
         let context = self.auth_context(&view, service, client_ip);
         let account = context.check_principal(&principal)?;
@@ -305,10 +294,22 @@ impl Authenticator {
         hashed.and_then(Result::ok).ok_or_else(busy)
     }
 
+    /// Resolves once `transaction` has been applied on this node. Records `event` even if the future is dropped.
     async fn commit_share(&self, transaction: Transaction, event: Option<Event>) -> Result<(), ShareCommitError> {
-        let unset = || ShareCommitError::Unavailable("share links are not available on this node".to_owned());
-        let store = self.inner.share_store.get().ok_or_else(unset)?;
-        store.commit(transaction, event).await
+        let node = self.inner.node.clone();
+        let task = tokio::spawn(async move {
+            let proposal = node.propose(transaction).at_lower_bound();
+            let result = proposal.commit(SELF_SERVICE_TIMEOUT).await;
+            if let (Ok(_) | Err(CommitError::NotApplied(_)), Some(event)) = (&result, event) {
+                node.journal.record(event);
+            }
+            result.map(drop).map_err(|error| match error {
+                CommitError::Rejected(rejection) => ShareCommitError::Rejected(Box::new(rejection)),
+                error => ShareCommitError::Unavailable(error.to_string()),
+            })
+        });
+        task.await
+            .map_err(|error| ShareCommitError::Unavailable(error.to_string()))?
     }
 }
 

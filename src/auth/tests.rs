@@ -1,14 +1,16 @@
 use argosy_crypto::host_key::{HostKeyAlgorithm, generate_host_key};
-use argosy_model::catalog::{Account, AuthorizedKey, Object, PasswordHash, Service, Settings};
-use argosy_model::clock::UnixMillis;
+use argosy_model::catalog::{Account, AuthorizedKey, Object, PasswordHash, Service, Settings, ViewSource};
+use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::ids::Name;
 use argosy_model::units::TimeSpan;
+use argosy_node::testing::FakeCluster;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use russh::keys::PublicKey;
 
 use super::*;
+use crate::{AccountWriter, AuthenticatorDeps};
 
 pub(super) const CLIENT_IP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 1));
 pub(super) const NOW: UnixMillis = UnixMillis(1_000_000);
@@ -35,6 +37,7 @@ pub(super) fn account() -> Account {
 pub(super) struct Fixture {
     pub(super) view: Arc<Mutex<Arc<View>>>,
     pub(super) authenticator: Authenticator,
+    pub(super) cluster: Arc<FakeCluster>,
 }
 
 impl Fixture {
@@ -42,9 +45,12 @@ impl Fixture {
         let view = Arc::new(Mutex::new(Arc::new(View::default())));
         let source = view.clone();
         let views: ViewSource = Arc::new(move || source.lock().clone());
+        let cluster = FakeCluster::with_views(views);
+        let deps = AuthenticatorDeps::standalone(cluster.handle(Clock::fixed(NOW)));
         let fixture = Self {
             view,
-            authenticator: Authenticator::new(views, Clock::fixed(NOW)).unwrap(),
+            authenticator: Authenticator::new(deps).unwrap(),
+            cluster,
         };
         fixture.set_account(account);
         fixture.set_settings(Settings {
@@ -52,6 +58,11 @@ impl Fixture {
             ..Settings::default()
         });
         fixture
+    }
+
+    pub(super) fn with_writer(mut self, writer: Arc<dyn AccountWriter>) -> Self {
+        Arc::get_mut(&mut self.authenticator.inner).unwrap().account_writer = writer;
+        self
     }
 
     /// Replaces the cluster settings. The fixture starts without a login delay, because delays use the real clock.
@@ -165,7 +176,11 @@ async fn rejects_unusable_account_despite_correct_password() {
 async fn account_change_overrides_cached_password() {
     let fixture = Fixture::new(with_password("secret"));
     fixture.log_in("alice", "secret").await.unwrap();
-    let same = (fixture.authenticator.inner.views)()
+    let same = fixture
+        .authenticator
+        .inner
+        .node
+        .view()
         .account("alice")
         .unwrap()
         .spec
@@ -204,9 +219,7 @@ async fn skips_hash_only_if_login_would_succeed() {
     assert!(!skips_hash(CLIENT_IP));
     fixture.set_account(good);
     assert!(skips_hash(CLIENT_IP));
-    fixture
-        .authenticator
-        .set_leader_contact_age(Arc::new(|| Duration::from_secs(61)));
+    *fixture.cluster.leader_contact_age.lock() = Duration::from_secs(61);
     fixture.set_settings(Settings {
         max_staleness: Some(TimeSpan::secs(60)),
         ..Settings::default()

@@ -12,12 +12,8 @@ use argosy_model::catalog::{ClientTls, IdentityProvider, Kind, Object, ProviderS
 use argosy_model::clock::Clock;
 use argosy_model::ids::Name;
 use argosy_net::outbound;
-use futures_util::future::BoxFuture;
+use argosy_node::NodeHandle;
 use zeroize::Zeroizing;
-
-/// Decrypts a ciphertext, given its associated data and the ciphertext.
-pub type Unsealer =
-    Arc<dyn Fn(Vec<u8>, Vec<u8>) -> BoxFuture<'static, Result<Zeroizing<Vec<u8>>, ProviderError>> + Send + Sync>;
 
 /// What a client is built from, besides the spec of its type.
 #[derive(Clone)]
@@ -51,22 +47,20 @@ impl ProviderContext {
 ///
 /// # Errors
 /// Fails if a secret cannot be decrypted or the TLS settings are unusable on this node.
-pub async fn build(
-    provider: &Object<IdentityProvider>,
-    unsealer: &Unsealer,
-    clock: Clock,
-) -> Result<Arc<dyn Provider>, ProviderError> {
+pub async fn build(provider: &Object<IdentityProvider>, node: &NodeHandle) -> Result<Arc<dyn Provider>, ProviderError> {
     let spec = serde_json::to_value(&provider.spec).map_err(ProviderError::unavailable)?;
     let mut secrets = Vec::new();
     for (_, secret) in Secret::find_all(&spec) {
         let associated_data = Secret::context(Kind::IdentityProvider, &provider.name);
-        let plaintext = unsealer(associated_data, secret.sealed.clone()).await?;
+        let plaintext = node.unseal(&associated_data, &secret.sealed).await;
+        let plaintext =
+            plaintext.map_err(|error| ProviderError::Unavailable(format!("failed to decrypt a secret: {error}")))?;
         secrets.push((secret, plaintext));
     }
     let context = ProviderContext {
         name: provider.name.clone(),
         spec: provider.spec.clone(),
-        clock,
+        clock: node.clock.clone(),
         secrets,
     };
     match &context.spec.source {

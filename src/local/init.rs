@@ -5,7 +5,6 @@
 use std::fs::{File, TryLockError};
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,7 +14,7 @@ use argosy_cli::client::trust;
 use argosy_cli::error::{CliError, Exit};
 use argosy_cli::output::{self, Format};
 use argosy_cli::{parse, sys};
-use argosy_cluster::{Cluster, InitOptions, NodeId, Passphrase, PeerAddress, PeerService, RequestId, StartOptions};
+use argosy_cluster::{Cluster, InitOptions, Passphrase, PeerAddress, RequestId, StartOptions};
 use argosy_crypto::host_key::{HostKeyAlgorithm, KeyPair, generate_host_key};
 use argosy_model::catalog::{
     Actor, AdminRole, Administrator, ApiToken, Catalog, Command, HostKey, Kind, Outcome, SETTINGS_NAME, Secret,
@@ -24,8 +23,8 @@ use argosy_model::catalog::{
 use argosy_model::clock::Clock;
 use argosy_model::ids::Name;
 use argosy_net::tls::SharedSecret;
+use argosy_node::peers::PeerRouter;
 use argosy_server::config::{self, LogFormat, NodeConfig};
-use bytes::Bytes;
 use serde_json::json;
 
 use super::unlock::UnlockArgs;
@@ -241,20 +240,6 @@ fn create_node(config: &NodeConfig, sftp_port: u16, passphrase: Option<Passphras
     Ok(credentials)
 }
 
-/// A peer service that rejects every call, for a cluster that runs only to make one change.
-struct NoPeers;
-
-impl PeerService for NoPeers {
-    fn call<'a>(
-        &'a self,
-        _from: NodeId,
-        route: &'a str,
-        _request: Bytes,
-    ) -> Pin<Box<dyn Future<Output = Result<Bytes, argosy_cluster::PeerServiceError>> + Send + 'a>> {
-        Box::pin(async move { Err(format!("`{route}` is unavailable while the node is being initialized").into()) })
-    }
-}
-
 /// Starts the single-node cluster, commits the initial objects and stops it again.
 async fn bootstrap_catalog(
     config: &NodeConfig,
@@ -265,7 +250,7 @@ async fn bootstrap_catalog(
         passphrase,
         ..StartOptions::new(config.cluster_dir(), config.peer_listen)
     };
-    let cluster = Cluster::<Catalog>::start(options, Arc::new(NoPeers))
+    let cluster = Cluster::<Catalog>::start(options, Arc::new(PeerRouter::default()))
         .await
         .map_err(CliError::other)?;
     let result = propose_initial_objects(&cluster, config, sftp_port).await;
@@ -333,7 +318,7 @@ async fn propose_initial_objects(
         (token_name, Spec::ApiToken(token)),
     ]);
     let command = Command {
-        actor: argosy_admin::security::local_user::node_actor(&config.name),
+        actor: argosy_node::local_user::node_actor(&config.name),
         from: None,
         at: now,
         transaction: Transaction {

@@ -182,7 +182,7 @@ async fn start_epoch(
     };
     let reason = format!("{operation} at revision {}", cutoff.revision);
     let command = Command {
-        actor: argosy_admin::security::local_user::node_actor(&config.name),
+        actor: argosy_node::local_user::node_actor(&config.name),
         from: None,
         at: Clock::system().now(),
         transaction: Transaction {
@@ -213,7 +213,7 @@ fn report(
     match Journal::open(&config.events_dir(), &config.name, Clock::system()) {
         Ok(journal) => {
             journal.stop_after(Event::EpochStarted {
-                requester: argosy_admin::security::local_user::offline_requester(&config.name),
+                requester: argosy_node::local_user::offline_requester(&config.name),
                 operation,
                 epoch,
                 revision,

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
 /// Maximum length of a name, in UTF-8 bytes.
 pub const MAX_NAME_BYTES: usize = 128;
 
@@ -123,7 +125,7 @@ impl schemars::JsonSchema for Name {
 }
 
 /// The ID of a session on a node: 128 random bits, written as 32 hexadecimal digits.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SessionId(pub u128);
 
 impl fmt::Display for SessionId {

@@ -9,11 +9,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use argosy_admin::NodeHealth;
-use argosy_admin::peers::{DrainControl, DrainProgress, DrainRequest};
 use argosy_events::metrics::Metrics;
 use argosy_events::{Event, Journal};
-use futures_util::future::BoxFuture;
+use argosy_model::health::{DrainProgress, DrainRequest, Readiness};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -114,15 +112,10 @@ impl NodeDrain {
         });
     }
 
-    /// Wraps `health` so that it reports not ready during a drain or a shutdown.
-    pub fn wrap_health(self: &Arc<Self>, mut health: NodeHealth) -> NodeHealth {
-        let (drain, ready) = (self.clone(), health.ready);
-        health.ready = Arc::new(move || {
-            let mut readiness = ready();
-            readiness.reasons.extend(drain.not_ready_reason());
-            readiness
-        });
-        self.delay.wrap_health(health)
+    /// Answers a readiness probe, which reports not ready during a drain or a shutdown.
+    pub fn on_probe(&self, mut readiness: Readiness) -> Readiness {
+        readiness.reasons.extend(self.not_ready_reason());
+        self.delay.on_probe(readiness, Instant::now())
     }
 
     /// Returns a reason while the node is drained, and afterwards until its ports are open again.
@@ -178,24 +171,21 @@ impl NodeDrain {
         }
         File::open(&self.data_dir)?.sync_all()
     }
-}
 
-impl DrainControl for NodeDrain {
-    fn handle(self: Arc<Self>, request: DrainRequest) -> BoxFuture<'static, io::Result<DrainProgress>> {
-        Box::pin(async move {
-            if request != DrainRequest::Query {
-                let drain = self.clone();
-                tokio::task::spawn_blocking(move || drain.change(request)).await??;
-            }
-            let accepting = self.mode.borrow().stage() == DrainStage::Accepting;
-            let mut enforced = self.enforced.clone();
-            let applied = enforced.wait_for(|enforced| enforced.drained_connections.is_none() == accepting);
-            let _ = tokio::time::timeout(limits::DRAIN_APPLY_TIMEOUT, applied).await;
-            let connections = self.enforced.borrow().drained_connections;
-            Ok(DrainProgress {
-                drained: self.is_drained(),
-                connections: connections.filter(|_| !accepting),
-            })
+    /// Carries out `request`. Fails if the new state cannot be stored.
+    pub async fn handle(self: Arc<Self>, request: DrainRequest) -> io::Result<DrainProgress> {
+        if request != DrainRequest::Query {
+            let drain = self.clone();
+            tokio::task::spawn_blocking(move || drain.change(request)).await??;
+        }
+        let accepting = self.mode.borrow().stage() == DrainStage::Accepting;
+        let mut enforced = self.enforced.clone();
+        let applied = enforced.wait_for(|enforced| enforced.drained_connections.is_none() == accepting);
+        let _ = tokio::time::timeout(limits::DRAIN_APPLY_TIMEOUT, applied).await;
+        let connections = self.enforced.borrow().drained_connections;
+        Ok(DrainProgress {
+            drained: self.is_drained(),
+            connections: connections.filter(|_| !accepting),
         })
     }
 }

@@ -2,17 +2,14 @@
 
 use std::sync::Arc;
 
-use argosy_cluster::Cluster;
-use argosy_events::Journal;
-use argosy_events::metrics::Metrics;
-use argosy_model::catalog::{Catalog, Object, Secret, Storage};
+use argosy_model::catalog::{Object, Secret, Storage};
+use argosy_node::NodeHandle;
 use argosy_storage::object::{MemoryBudget, ObjectContext, Unseal};
-use argosy_vfs::Vfs;
+use argosy_vfs::VfsHooks;
 
-/// Enables object and remote storages in `vfs`, and returns the memory budget of object stores.
-pub fn enable(vfs: &Vfs, cluster: &Cluster<Catalog>, metrics: &Metrics, journal: &Journal) -> MemoryBudget {
-    let budget = MemoryBudget::new(cluster.view().settings().object_store_memory.0);
-    let measured = budget.clone();
+/// Returns the hooks that enable object and remote storages. Object storages share `budget`.
+pub fn hooks(node: &NodeHandle, budget: &MemoryBudget) -> VfsHooks {
+    let (metrics, measured) = (&node.metrics, budget.clone());
     metrics.on_scrape("object_store_memory", move |samples| {
         samples.gauge(
             "argosy_object_store_memory_bytes",
@@ -32,7 +29,7 @@ pub fn enable(vfs: &Vfs, cluster: &Cluster<Catalog>, metrics: &Metrics, journal:
         "Duration of requests to object stores, including their bodies, and to remote servers, until data flows.",
         ["operation", "storage"],
     );
-    let unseal = unsealer(cluster);
+    let unseal = unsealer(node);
     let shared = budget.clone();
     let context = move |storage: &Object<Storage>| {
         let (name, requests, durations) = (storage.name.clone(), requests.clone(), durations.clone());
@@ -45,25 +42,27 @@ pub fn enable(vfs: &Vfs, cluster: &Cluster<Catalog>, metrics: &Metrics, journal:
             }),
         }
     };
-    super::remote_storages::enable(vfs, cluster, metrics, journal, context.clone());
-    vfs.set_object_context(Box::new(context));
-    budget
+    VfsHooks {
+        remote_factory: Some(super::remote_storages::backend_factory(node, context.clone())),
+        object_context: Some(Box::new(context)),
+        ..VfsHooks::default()
+    }
 }
 
 /// Returns the function that decrypts the secrets of storages.
-pub fn unsealer(cluster: &Cluster<Catalog>) -> Unseal {
-    let cluster = cluster.clone();
+pub fn unsealer(node: &NodeHandle) -> Unseal {
+    let node = node.clone();
     Arc::new(move |context: Vec<u8>, secret: Secret| {
-        let cluster = cluster.clone();
-        Box::pin(async move { cluster.unseal(&context, &secret.sealed).await.ok() })
+        let node = node.clone();
+        Box::pin(async move { node.unseal(&context, &secret.sealed).await.ok() })
     })
 }
 
 /// Applies changes of the setting `object_store_memory` for ever.
-pub async fn follow_memory_limit(cluster: Cluster<Catalog>, budget: MemoryBudget) {
-    let mut revisions = cluster.revisions();
+pub async fn follow_memory_limit(node: NodeHandle, budget: MemoryBudget) {
+    let mut revisions = node.revisions();
     revisions.mark_changed();
     while revisions.changed().await.is_ok() {
-        budget.set_limit(cluster.view().settings().object_store_memory.0);
+        budget.set_limit(node.view().settings().object_store_memory.0);
     }
 }

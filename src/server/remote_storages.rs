@@ -4,16 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use argosy_cluster::Cluster;
-use argosy_events::metrics::Metrics;
 use argosy_events::{Event, Journal};
-use argosy_model::catalog::{Catalog, Object, Storage, StorageBackend};
+use argosy_model::catalog::{Object, Storage, StorageBackend};
 use argosy_model::ids::Name;
+use argosy_node::NodeHandle;
 use argosy_remote::client::{Observer, Step};
 use argosy_remote::connect::unobserved;
 use argosy_remote::factory::{self, ConnectionCount, RemoteContext};
 use argosy_storage::object::ObjectContext;
-use argosy_vfs::Vfs;
 use parking_lot::Mutex;
 
 /// Minimum time between two banner events of a storage. Some banners contain the time.
@@ -42,18 +40,15 @@ impl RecordedBanner {
     }
 }
 
-/// Enables remote storages in `vfs`. They share the decryption and the request metrics of `object_context`.
-pub fn enable(
-    vfs: &Vfs,
-    cluster: &Cluster<Catalog>,
-    metrics: &Metrics,
-    journal: &Journal,
+/// Returns the factory of remote backends. They share the decryption and the request metrics of `object_context`.
+pub fn backend_factory(
+    node: &NodeHandle,
     object_context: impl Fn(&Object<Storage>) -> ObjectContext + Send + Sync + 'static,
-) {
+) -> argosy_vfs::RemoteBackendFactory {
     let partners = Arc::<Mutex<BTreeMap<Name, Partner>>>::default();
-    let (measured, scraped_cluster) = (partners.clone(), cluster.clone());
-    metrics.on_scrape("remote_storages", move |samples| {
-        let (view, partners) = (scraped_cluster.view(), measured.lock());
+    let (measured, scraped) = (partners.clone(), node.clone());
+    node.metrics.on_scrape("remote_storages", move |samples| {
+        let (view, partners) = (scraped.view(), measured.lock());
         for (name, partner) in partners.iter().filter(|(name, _)| view.storages.contains_key(*name)) {
             samples.gauge(
                 "argosy_storage_connections",
@@ -63,10 +58,10 @@ pub fn enable(
             );
         }
     });
-    let (cluster, journal) = (cluster.clone(), journal.clone());
-    vfs.set_remote_factory(Box::new(move |storage, environment| {
+    let (node, journal) = (node.clone(), node.journal.clone());
+    Box::new(move |storage, environment| {
         let partner = {
-            let (view, mut partners) = (cluster.view(), partners.lock());
+            let (view, mut partners) = (node.view(), partners.lock());
             partners.retain(|name, _| view.storages.contains_key(name));
             partners.entry(storage.name.clone()).or_default().clone()
         };
@@ -81,7 +76,7 @@ pub fn enable(
             connections: partner.connections,
         };
         factory::backend(storage, environment, context)
-    }));
+    })
 }
 
 fn record_banners(storage: Name, recorded: Arc<Mutex<RecordedBanner>>, journal: Journal) -> Observer {

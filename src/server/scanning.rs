@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use argosy_admin::peers::EnforcementSource;
 use argosy_automation::actions::Unsealer;
 use argosy_automation::scan::{ScanContext, ScanFile, Scanners, Verdict};
 use argosy_vfs::{ScanRequest, ScanVerdict, Scanner};
@@ -35,13 +34,4 @@ impl Scanner for NodeScanner {
             }
         })
     }
-}
-
-/// Adds the scanners that are failing to the reports of `source`.
-pub fn add_warnings(source: EnforcementSource, scanners: Arc<Scanners>) -> EnforcementSource {
-    Arc::new(move || {
-        let mut report = source();
-        report.warnings.extend(scanners.warnings());
-        report
-    })
 }

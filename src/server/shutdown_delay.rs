@@ -2,11 +2,10 @@
 //!
 //! Without the delay, a load balancer would detect the shutdown only after sending clients to a closed port.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use argosy_admin::{NodeHealth, Readiness};
+use argosy_model::health::Readiness;
 use parking_lot::Mutex;
 
 use super::limits;
@@ -31,16 +30,8 @@ impl ShutdownDelay {
         }
     }
 
-    /// Wraps `health` so that it records readiness probes and reports not ready once the delay has started.
-    pub fn wrap_health(self: &Arc<Self>, health: NodeHealth) -> NodeHealth {
-        let (delay, ready) = (self.clone(), health.ready);
-        NodeHealth {
-            ready: Arc::new(move || delay.on_probe(ready(), Instant::now())),
-            ..health
-        }
-    }
-
-    fn on_probe(&self, mut readiness: Readiness, now: Instant) -> Readiness {
+    /// Records a readiness probe, and makes it report not ready once the delay has started.
+    pub fn on_probe(&self, mut readiness: Readiness, now: Instant) -> Readiness {
         if self.started.load(Ordering::Relaxed) {
             readiness.reasons.push("the node is shutting down".to_owned());
         } else if readiness.reasons.is_empty() {

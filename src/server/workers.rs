@@ -3,249 +3,161 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use argosy_admin::traffic::TrafficSampler;
-use argosy_audit::AuditIndex;
-use argosy_auth::Authenticator;
-use argosy_cluster::Cluster;
-use argosy_events::{Journal, JournalStore};
-use argosy_model::catalog::Catalog;
-use argosy_session::Registry;
-use argosy_storage::object::MemoryBudget;
-use argosy_vfs::Vfs;
+use argosy_audit::retention::Retention;
+use argosy_auth::{credential_cleanup, last_used, lockout};
+use argosy_backup::BackupJob;
+use argosy_certificates::crl_refresh::CrlRefresher;
+use argosy_certificates::renewal::CertificateRenewal;
+use argosy_node::jobs::{Job, JobContext, runner, scheduler};
+use argosy_node::reseal;
+use argosy_node::supervisor::WorkerKind::{Essential, Housekeeping};
+use argosy_node::supervisor::{StopSignal, Supervisor, WorkerOutput, until_stopped};
+use argosy_service::lock_service;
+use argosy_session::peers::{broadcast_updates, exchange_demands};
+use argosy_vfs::quota::background::{QuotaJob, report_usage};
+use argosy_vfs::staging_gc;
 use tokio::sync::{OnceCell, watch};
 use tokio::task::JoinHandle;
 
-use super::accounts::lock_service::{self, LockService};
-use super::accounts::{bandwidth, bans, last_used, session_slots};
-use super::audit::replication::Replication;
-use super::audit::retention::Retention;
-use super::backup_schedule::{BackupJob, BackupTimes};
-use super::certificate_renewal::CertificateRenewal;
-use super::cluster::clock_skew::Clocks;
-use super::cluster::{cluster_events, data_dirs, reseal};
-use super::crl_refresh::CrlRefresher;
-use super::jobs::{Job, JobContext, runner, scheduler};
-use super::quotas::{self, QuotaJob};
-use super::staging_gc;
-use super::storage_probe::StorageProbes;
-use super::supervisor::WorkerKind::{Essential, Housekeeping};
-use super::supervisor::{StopSignal, Supervisor, until_stopped};
-use super::transfers::{ArrivalForwarder, TransferJob};
-use crate::reconcile::{EnforcementStatus, Reconciler};
+use crate::cluster::{cluster_events, data_dirs};
+use crate::components::Components;
+use crate::object_stores;
+use crate::reconcile::Reconciler;
 
-/// The handles that housekeeping workers use. Every run of a worker gets a clone.
-#[derive(Clone)]
-pub struct WorkerContext {
-    pub cluster: Cluster<Catalog>,
-    pub node: String,
-    pub clocks: Clocks,
-    pub journal: Journal,
-    pub journals: JournalStore,
-    pub replication: Arc<Replication>,
-    pub registry: Arc<Registry>,
-    pub vfs: Vfs,
-    pub locks: Arc<LockService>,
-    pub backup_times: BackupTimes,
-    pub traffic: Arc<TrafficSampler>,
-    pub enforced: watch::Receiver<EnforcementStatus>,
-    pub probes: StorageProbes,
-    pub object_store_memory: MemoryBudget,
-    pub transfer_job: TransferJob,
-    pub arrivals: Arc<ArrivalForwarder>,
-    pub replica_problems: watch::Sender<Vec<String>>,
-}
-
-/// Starts the housekeeping workers and returns them in the order in which shutdown waits for them.
-pub fn start_housekeeping(supervisor: &Supervisor, context: WorkerContext, stop: StopSignal) -> Vec<JoinHandle<()>> {
-    // Survives restarts, so that a restart does not make the cleanup trust a clock that has jumped ahead.
-    let jump_detector = staging_gc::ClockJumpDetector::new(context.clocks.cluster.now(), Instant::now());
-    let jump_detector = Arc::new(parking_lot::Mutex::new(jump_detector));
-    let mut workers = Spawner {
-        supervisor,
-        context,
-        stop,
-        tasks: Vec::new(),
-    };
-    workers.spawn("clock-skew", |cx, stop| cx.clocks.run(cx.cluster, stop));
-    workers.spawn("session-slots", |cx, stop| {
-        session_slots::broadcast_updates(cx.cluster, cx.registry, stop)
-    });
-    workers.spawn("bandwidth-shares", |cx, stop| {
-        until_stopped(stop, bandwidth::exchange_demands(cx.cluster, cx.registry))
-    });
-    workers.spawn("last-used", |cx, stop| {
-        last_used::run(cx.cluster, cx.registry, cx.clocks.cluster, cx.node, stop)
-    });
-    workers.spawn("credential-cleanup", |cx, stop| {
-        super::accounts::temporary_credentials::run(cx.cluster, cx.clocks.cluster, cx.node, stop)
-    });
-    workers.spawn("quota-reports", quotas::report_usage);
-    workers.spawn("reseal", |cx, stop| {
-        reseal::run(cx.cluster, cx.clocks.cluster, cx.node, stop)
-    });
-    workers.spawn("crl-refresh", |cx, stop| {
-        CrlRefresher::new(cx.cluster, cx.clocks.cluster, cx.journal, &cx.node).run(stop)
-    });
-    workers.spawn("cluster-events", |cx, stop| {
-        cluster_events::record(
-            cx.cluster,
-            cx.vfs,
-            cx.probes,
-            cx.journal,
-            cx.enforced,
-            cx.replica_problems,
-            stop,
-        )
-    });
-    workers.spawn("data-dirs", |cx, stop| {
-        until_stopped(stop, data_dirs::run(cx.cluster, cx.vfs))
-    });
-    workers.spawn("storage-probe", |cx, stop| {
-        until_stopped(stop, cx.probes.run(cx.cluster, cx.vfs))
-    });
-    workers.spawn("object-store-memory", |cx, stop| {
-        until_stopped(
-            stop,
-            super::object_stores::follow_memory_limit(cx.cluster, cx.object_store_memory),
-        )
-    });
-    workers.spawn("lock-expiry", |cx, stop| {
-        lock_service::remove_expired(cx.cluster, cx.clocks.cluster, cx.node, stop)
-    });
-    workers.spawn("sign-out-retry", |cx, stop| {
-        lock_service::retry_sign_outs(cx.locks, stop)
-    });
-    workers.spawn("ban-expiry", |cx, stop| {
-        bans::remove_expired(cx.cluster, cx.clocks.cluster, cx.node, stop)
-    });
-    workers.spawn("audit-retention", |cx, stop| {
-        let retention = Retention {
-            replication: cx.replication,
-            cluster: cx.cluster,
-            node: cx.node,
-        };
-        until_stopped(stop, retention.run(cx.enforced))
-    });
-    workers.spawn("backup-age", |cx, stop| {
-        until_stopped(stop, cx.backup_times.refresh(cx.cluster))
-    });
-    workers.spawn("traffic", |cx, stop| {
-        until_stopped(stop, cx.traffic.run(cx.registry, cx.journal, cx.clocks.cluster))
-    });
-    workers.spawn("job-scheduler", |cx, stop| {
-        until_stopped(stop, scheduler::run(job_context(&cx)))
-    });
-    workers.spawn("job-runner", |cx, stop| {
-        until_stopped(stop, runner::run(job_context(&cx), cx.journal))
-    });
-    workers.spawn("transfer-arrivals", |cx, stop| {
-        until_stopped(stop, cx.arrivals.run(cx.cluster))
-    });
-    workers.spawn("staging-gc", move |cx, stop| {
-        staging_gc::run(cx.vfs, cx.cluster, cx.clocks, jump_detector.clone(), stop)
-    });
-    workers.tasks
-}
-
-/// Starts the worker that rechecks the users of identity providers. It runs until all sessions have ended.
-pub fn start_rechecks(
-    supervisor: &Supervisor,
-    authenticator: Authenticator,
-    registry: Arc<Registry>,
-    stop: StopSignal,
-) {
-    supervisor.spawn("identity-recheck", Housekeeping, stop, move |stop| {
-        let (authenticator, registry) = (authenticator.clone(), registry.clone());
-        until_stopped(stop, async move { authenticator.watch_providers(&registry).await })
-    });
-}
-
-/// Starts the worker that keeps the search index up to date.
-pub fn start_indexer(supervisor: &Supervisor, index: Arc<AuditIndex>, stop: StopSignal) {
-    supervisor.spawn("audit-index", Housekeeping, stop, move |mut stop| {
-        let run = index.clone().run();
-        async move {
-            tokio::select! {
-                biased;
-                _ = stop.wait_for(|stop| *stop) => Ok(()),
-                result = run => result.map(|never| match never {}),
-            }
-        }
-    });
-}
-
-/// Starts the worker that copies the journals of the other nodes.
-pub fn start_replication(
-    supervisor: &Supervisor,
-    replication: Arc<Replication>,
-    cluster: Cluster<Catalog>,
-    stop: StopSignal,
-) {
-    supervisor.spawn("audit-replication", Housekeeping, stop, move |mut stop| {
-        let run = replication.clone().run(cluster.clone());
-        async move {
-            tokio::select! {
-                biased;
-                _ = stop.wait_for(|stop| *stop) => Ok(()),
-                result = run => result,
-            }
-        }
-    });
-}
-
-/// Returns the kinds of job.
-fn jobs(cx: &WorkerContext) -> Vec<Arc<dyn Job>> {
-    let backup = BackupJob {
-        cluster: cx.cluster.clone(),
-        vfs: cx.vfs.clone(),
-        clock: cx.clocks.cluster.clone(),
-        journal: cx.journal.clone(),
-    };
-    let renewal = CertificateRenewal {
-        cluster: cx.cluster.clone(),
-        clock: cx.clocks.cluster.clone(),
-        journal: cx.journal.clone(),
-    };
-    let quota = QuotaJob {
-        cluster: cx.cluster.clone(),
-        vfs: cx.vfs.clone(),
-        clock: cx.clocks.cluster.clone(),
-        journal: cx.journal.clone(),
-    };
-    vec![
-        Arc::new(backup),
-        Arc::new(renewal),
-        Arc::new(quota),
-        Arc::new(cx.transfer_job.clone()),
-    ]
-}
-
-fn job_context(cx: &WorkerContext) -> JobContext {
-    JobContext {
-        cluster: cx.cluster.clone(),
-        clock: cx.clocks.cluster.clone(),
-        node: cx.node.clone(),
-        kinds: jobs(cx),
-    }
-}
-
-struct Spawner<'a> {
-    supervisor: &'a Supervisor,
-    context: WorkerContext,
+/// Starts housekeeping workers that have the same stop signal. Every run of a worker gets a clone of the components.
+pub struct Workers<'a> {
+    components: &'a Components,
     stop: StopSignal,
     tasks: Vec<JoinHandle<()>>,
 }
 
-impl Spawner<'_> {
-    fn spawn<F>(&mut self, name: &'static str, run: impl Fn(WorkerContext, StopSignal) -> F + Send + Sync + 'static)
+impl Components {
+    /// Returns the means to start workers that run until `stop` is set.
+    pub fn workers(&self, stop: StopSignal) -> Workers<'_> {
+        Workers {
+            components: self,
+            stop,
+            tasks: Vec::new(),
+        }
+    }
+}
+
+impl Workers<'_> {
+    /// Starts a worker that needs no cleanup, and is dropped when it must stop.
+    pub fn spawn<F>(&mut self, name: &'static str, run: impl Fn(Components) -> F + Send + Sync + 'static)
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        let context = self.context.clone();
-        let run = move |stop| run(context.clone(), stop);
-        self.tasks
-            .push(self.supervisor.spawn(name, Housekeeping, self.stop.clone(), run));
+        self.spawn_graceful(name, move |cx, stop| until_stopped(stop, run(cx)));
     }
+
+    /// Starts a worker that watches the stop signal itself.
+    fn spawn_graceful<F>(
+        &mut self,
+        name: &'static str,
+        run: impl Fn(Components, StopSignal) -> F + Send + Sync + 'static,
+    ) where
+        F: Future<Output: WorkerOutput> + Send + 'static,
+    {
+        let (cx, supervisor) = (self.components.clone(), &self.components.supervisor);
+        let task = supervisor.spawn(name, Housekeeping, self.stop.clone(), move |stop| run(cx.clone(), stop));
+        self.tasks.push(task);
+    }
+}
+
+/// Starts the housekeeping workers and returns them in the order in which shutdown waits for them.
+pub fn start_housekeeping(cx: &Components, stop: StopSignal) -> Vec<JoinHandle<()>> {
+    // Survives restarts, so that a restart does not make the cleanup trust a clock that has jumped ahead.
+    let jump_detector = staging_gc::ClockJumpDetector::new(cx.node.clock.now(), Instant::now());
+    let jump_detector = Arc::new(parking_lot::Mutex::new(jump_detector));
+    let mut workers = cx.workers(stop);
+    workers.spawn_graceful("clock-skew", |cx, stop| cx.clocks.run(cx.node, stop));
+    workers.spawn_graceful("session-slots", |cx, stop| {
+        broadcast_updates(cx.node, cx.registry, stop)
+    });
+    workers.spawn("bandwidth-shares", |cx| exchange_demands(cx.node, cx.registry));
+    workers.spawn_graceful("last-used", |cx, stop| last_used::run(cx.node, cx.registry, stop));
+    workers.spawn("credential-cleanup", |cx| credential_cleanup::run(cx.node));
+    workers.spawn_graceful("quota-reports", |cx, stop| {
+        report_usage(cx.node, cx.vfs, cx.registry, stop)
+    });
+    workers.spawn_graceful("reseal", |cx, stop| reseal::run(cx.node, stop));
+    workers.spawn_graceful("crl-refresh", |cx, stop| CrlRefresher::new(cx.node).run(stop));
+    workers.spawn("cluster-events", cluster_events::record);
+    workers.spawn("data-dirs", |cx| data_dirs::run(cx.node, cx.vfs));
+    workers.spawn("storage-probe", |cx| cx.probes.run(cx.node, cx.vfs));
+    workers.spawn("object-store-memory", |cx| {
+        object_stores::follow_memory_limit(cx.node, cx.object_store_memory)
+    });
+    workers.spawn_graceful("lock-expiry", |cx, stop| lock_service::remove_expired(cx.node, stop));
+    workers.spawn("sign-out-retry", |cx| lock_service::retry_sign_outs(cx.locks));
+    workers.spawn_graceful("ban-expiry", |cx, stop| lockout::leader::remove_expired(cx.node, stop));
+    workers.spawn("audit-retention", |mut cx| async move {
+        let _ = cx.enforced.wait_for(|enforced| enforced.revision > 0).await;
+        let replication = cx.replication;
+        Retention { replication }.run().await;
+    });
+    workers.spawn("backup-age", |cx| cx.backup_times.refresh(cx.node));
+    workers.spawn("job-scheduler", |cx| scheduler::run(job_context(cx)));
+    workers.spawn("job-runner", |cx| runner::run(job_context(cx)));
+    workers.spawn("transfer-arrivals", |cx| cx.arrivals.run(cx.node));
+    workers.spawn_graceful("staging-gc", move |cx, stop| {
+        staging_gc::run(cx.vfs, cx.node, cx.clocks, jump_detector.clone(), stop)
+    });
+    workers.tasks
+}
+
+/// Starts the workers that sessions need until they have drained.
+pub fn start_session_workers(cx: &Components, sweeper: Arc<argosy_web::Sweeper>, stop: StopSignal) {
+    let mut workers = cx.workers(stop);
+    workers.spawn("identity-recheck", |cx| async move {
+        cx.authenticator.watch_providers(&cx.registry).await;
+    });
+    workers.spawn("http-sessions", move |_| sweeper.clone().run());
+}
+
+/// Starts the workers that copy the journals of the other nodes and keep the search index up to date.
+pub fn start_audit(cx: &Components, stop: StopSignal) {
+    let mut workers = cx.workers(stop);
+    workers.spawn_graceful("audit-replication", |cx, mut stop| async move {
+        tokio::select! {
+            biased;
+            _ = stop.wait_for(|stop| *stop) => Ok(()),
+            result = cx.replication.run() => result,
+        }
+    });
+    workers.spawn_graceful("audit-index", |cx, mut stop| async move {
+        tokio::select! {
+            biased;
+            _ = stop.wait_for(|stop| *stop) => Ok(()),
+            result = cx.index.run() => result.map(|never| match never {}),
+        }
+    });
+}
+
+/// Starts the worker that delivers events.
+pub fn start_handlers(cx: &Components, stop: StopSignal) -> Vec<JoinHandle<()>> {
+    let mut workers = cx.workers(stop);
+    workers.spawn_graceful("event-handlers", |cx, stop| cx.handlers.run_on(cx.node, stop));
+    workers.tasks
+}
+
+/// Lists the kinds of job.
+fn job_context(cx: Components) -> JobContext {
+    let (node, vfs) = (cx.node, cx.vfs);
+    let kinds: Vec<Arc<dyn Job>> = vec![
+        Arc::new(BackupJob {
+            node: node.clone(),
+            vfs: vfs.clone(),
+        }),
+        Arc::new(CertificateRenewal { node: node.clone() }),
+        Arc::new(QuotaJob {
+            node: node.clone(),
+            vfs,
+        }),
+        Arc::new(cx.transfer_job),
+    ];
+    JobContext { node, kinds }
 }
 
 /// Starts the two essential workers, which enforce the configuration on services and on sessions.

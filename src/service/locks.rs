@@ -1,6 +1,6 @@
 //! Interfaces to short-lived cluster-wide state: locks and web sign-outs.
 //!
-//! The server implements the traits; tests use an in-memory implementation.
+//! [`LockService`](crate::lock_service::LockService) implements the traits; tests use an in-memory implementation.
 
 use std::sync::Arc;
 

@@ -3,6 +3,7 @@
 //! `argosy-auth` produces the [`Principal`] of a session. The server's reconcilers close sessions that are revoked.
 
 pub mod bandwidth;
+pub mod peers;
 pub mod permits;
 mod principal;
 pub mod slots;
@@ -15,18 +16,19 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use argosy_model::catalog::{Account, Object, View, inherit};
+use argosy_model::clock::UnixMillis;
+use argosy_model::identity::{AccountId, ExternalIdentity, NoAccount, effective_account};
+use argosy_model::ids::{Name, SessionId};
 use argosy_model::path::VirtualPath;
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 pub use argosy_model::credential::{CertifiedKey, Credential};
 pub use principal::Principal;
 
-use argosy_model::catalog::{Account, Object, View, inherit};
-use argosy_model::clock::UnixMillis;
 pub use argosy_model::close_reason::CloseReason;
-use argosy_model::identity::{AccountId, ExternalIdentity, NoAccount, effective_account};
-use argosy_model::ids::{Name, SessionId};
 
 /// Maximum number of accounts remembered as used between two calls of [`Registry::take_used`].
 pub const MAX_USED_ACCOUNTS: usize = 100_000;
@@ -41,7 +43,7 @@ pub fn is_reserved_for_others(own: usize, total: usize, max: usize) -> bool {
 }
 
 /// Identifies a browser's web session, which is valid on every node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WebSessionId {
     /// 128 random bits.
     pub id: u128,

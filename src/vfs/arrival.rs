@@ -19,7 +19,7 @@ pub type ArrivalHook = Box<dyn Fn(&Name, &VirtualPath) + Send + Sync>;
 
 impl Inner {
     pub(super) fn announce_arrival(&self, storage: &Name, path: &VirtualPath) {
-        if let Some(hook) = self.arrival_hook.get() {
+        if let Some(hook) = self.hooks.arrival_hook.as_ref() {
             hook(storage, path);
         }
     }
@@ -36,12 +36,6 @@ impl Inner {
 }
 
 impl Vfs {
-    /// Calls `hook` for each `file-arrived` on this node, and for each file that a transfer publishes from it. Only the
-    /// first call has an effect.
-    pub fn on_arrival(&self, hook: ArrivalHook) {
-        let _ = self.inner.arrival_hook.set(hook);
-    }
-
     /// Returns a handle through which no `file-arrived` is recorded, for placeholders and the server's own temporary
     /// files.
     pub fn without_arrivals(&self) -> Self {

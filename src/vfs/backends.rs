@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 use std::path::PathBuf;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_model::catalog::{Object, Storage, StorageBackend};
@@ -24,8 +24,6 @@ pub type RemoteBackendFactory = Box<dyn Fn(&Arc<Object<Storage>>, Environment) -
 /// The backends of this node.
 pub(super) struct Backends {
     environment: Environment,
-    object_context: OnceLock<ObjectContextSource>,
-    remote_factory: OnceLock<RemoteBackendFactory>,
     by_name: RwLock<HashMap<Name, BuiltBackend>>,
 }
 
@@ -38,8 +36,6 @@ impl Backends {
     pub(super) fn new(environment: Environment) -> Self {
         Self {
             environment,
-            object_context: OnceLock::new(),
-            remote_factory: OnceLock::new(),
             by_name: RwLock::default(),
         }
     }
@@ -82,14 +78,14 @@ impl Inner {
     }
 
     fn build_backend(&self, storage: &Arc<Object<Storage>>) -> Arc<dyn Backend> {
-        match (&storage.spec.backend, self.backends.remote_factory.get()) {
+        match (&storage.spec.backend, self.hooks.remote_factory.as_ref()) {
             (StorageBackend::Posix(_), _) => self.posix.backend(storage.clone()),
             (_, Some(build)) if storage.spec.remote().is_some() => build(storage, self.backends.environment.clone()),
             _ => {
                 let context = self
-                    .backends
+                    .hooks
                     .object_context
-                    .get()
+                    .as_ref()
                     .map_or_else(keyless_context, |source| source(storage));
                 Arc::new(ObjectBackend::new(storage, self.backends.environment.clone(), context))
             }
@@ -107,18 +103,6 @@ fn keyless_context() -> ObjectContext {
 }
 
 impl Vfs {
-    /// Gives object storages their keys, memory and metrics. Must be called before one is used. Only the first call has an
-    /// effect.
-    pub fn set_object_context(&self, source: ObjectContextSource) {
-        let _ = self.inner.backends.object_context.set(source);
-    }
-
-    /// Enables remote storages, whose operations fail otherwise. Must be called before one is used. Only the first call
-    /// has an effect.
-    pub fn set_remote_factory(&self, factory: RemoteBackendFactory) {
-        let _ = self.inner.backends.remote_factory.set(factory);
-    }
-
     /// Sets the data directories of `node`, given with symbolic links resolved. A storage that contains one of them, or
     /// is inside one, is unhealthy and cannot be used.
     pub fn set_data_dirs(&self, node: u64, dirs: Vec<PathBuf>) {

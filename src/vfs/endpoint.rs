@@ -242,7 +242,8 @@ impl Endpoint {
             return Ok(());
         };
         let view = (self.0.inner.view)();
-        let (Some(scanner), Some(client)) = (view.scanners.get(name.name()), self.0.inner.scanner.get()) else {
+        let (Some(scanner), Some(client)) = (view.scanners.get(name.name()), self.0.inner.hooks.scanner.as_ref())
+        else {
             return Err(VfsError::NotScanned("the scanner is unavailable".to_owned()));
         };
         let is_unreadable = AtomicBool::new(false);

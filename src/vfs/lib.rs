@@ -29,12 +29,14 @@ mod listing;
 mod ls_format;
 mod permissions;
 mod properties;
-mod quota;
+pub mod quota;
 mod rate_limit;
 mod recent_uploads;
 mod resumable;
 mod scan;
 mod staged_folder;
+pub mod staging_gc;
+pub mod storage_probe;
 mod system;
 mod task;
 #[cfg(any(test, feature = "testing"))]
@@ -44,8 +46,8 @@ mod tests;
 pub mod tree;
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 
 use argosy_events::{ArrivalRoute, FileVerb, Journal};
 use argosy_model::catalog::{AgeSource, Operation, View, ViewSource};
@@ -55,19 +57,18 @@ use argosy_session::Session;
 use argosy_storage::posix::{Faults, Posix};
 use argosy_storage::{Environment, MountedPath, NewName, Policy};
 use bytes::Bytes;
-use context::check_new_name;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-
 use tokio::sync::Semaphore;
 
 use backends::Backends;
-use context::{MountRelation, OpContext};
+use context::{MountRelation, OpContext, check_new_name};
 use file::OpenFileInner;
 use handle_limits::HandleLimiter;
 use health::{Health, HealthMonitor};
-pub use listing::Listing;
 use rate_limit::RateLimiter;
+
+pub use listing::Listing;
 
 pub use argosy_storage::{
     AttributeChange, Attributes, BufferPool, Chunk, CleanupStats, Entry, FileType, FsStats, NewUpload, OpenOptions,
@@ -105,7 +106,23 @@ pub struct Vfs {
     records_arrivals: bool,
 }
 
+/// What the VFS needs from the crates above it. A node provides everything; a test only what it uses.
+#[derive(Default)]
+pub struct VfsHooks {
+    /// Operations are rejected while this age exceeds the `max_staleness` setting.
+    pub leader_contact_age: Option<AgeSource>,
+    /// Scans files. Without it, no file that needs a scan is accepted.
+    pub scanner: Option<Arc<dyn Scanner>>,
+    /// Called for each `file-arrived` on this node, and for each file that a transfer publishes from it.
+    pub arrival_hook: Option<ArrivalHook>,
+    /// Gives object storages their keys, memory and metrics.
+    pub object_context: Option<ObjectContextSource>,
+    /// Enables remote storages, whose operations fail otherwise.
+    pub remote_factory: Option<RemoteBackendFactory>,
+}
+
 struct Inner {
+    hooks: VfsHooks,
     view: ViewSource,
     clock: Clock,
     journal: Journal,
@@ -120,10 +137,6 @@ struct Inner {
     background_hashes: Arc<Semaphore>,
     /// Next ID for [`Vfs::for_client`].
     next_client: AtomicU64,
-    /// Returns the time since the last confirmed leader contact. While unset, the view is never considered stale.
-    leader_contact_age: OnceLock<AgeSource>,
-    scanner: OnceLock<Arc<dyn Scanner>>,
-    arrival_hook: OnceLock<ArrivalHook>,
     recent_uploads: recent_uploads::RecentUploads,
     /// Keeps an account from filling the queue of a scanner.
     scan_permits: argosy_session::permits::AccountPermits,
@@ -136,8 +149,9 @@ impl Inner {
     fn check_serving(&self, view: &View) -> Result<(), VfsError> {
         self.check_journal(view)?;
         let stale = self
+            .hooks
             .leader_contact_age
-            .get()
+            .as_ref()
             .and_then(|leader_contact_age| view.staleness_error(|| leader_contact_age()));
         stale.map_or(Ok(()), |reason| Err(VfsError::Stale(reason)))
     }
@@ -145,11 +159,18 @@ impl Inner {
 
 impl Vfs {
     /// Creates the VFS. `node` is this node's ID, which becomes part of the names of staged files.
-    pub fn new(view: ViewSource, clock: Clock, journal: Journal, node: u64) -> Self {
-        Self::with_faults(view, clock, journal, node, Faults::default())
+    pub fn new(view: ViewSource, clock: Clock, journal: Journal, node: u64, hooks: VfsHooks) -> Self {
+        Self::with_faults(view, clock, journal, node, hooks, Faults::default())
     }
 
-    fn with_faults(view: ViewSource, clock: Clock, journal: Journal, node: u64, faults: Faults) -> Self {
+    fn with_faults(
+        view: ViewSource,
+        clock: Clock,
+        journal: Journal,
+        node: u64,
+        hooks: VfsHooks,
+        faults: Faults,
+    ) -> Self {
         let health = Arc::<Health>::default();
         let environment = Environment {
             node,
@@ -163,6 +184,7 @@ impl Vfs {
         };
         Self {
             inner: Arc::new(Inner {
+                hooks,
                 quotas: QuotaAccounting::new(view.clone(), clock.clone()),
                 view,
                 clock,
@@ -174,9 +196,6 @@ impl Vfs {
                 rate_limiter: Arc::default(),
                 background_hashes: Arc::new(Semaphore::new(limits::MAX_BACKGROUND_HASHES)),
                 next_client: AtomicU64::new(1),
-                leader_contact_age: OnceLock::new(),
-                scanner: OnceLock::new(),
-                arrival_hook: OnceLock::new(),
                 recent_uploads: Default::default(),
                 scan_permits: Default::default(),
                 quarantine_lock: Default::default(),
@@ -221,12 +240,6 @@ impl Vfs {
             peer: Some(peer),
             ..self.clone()
         }
-    }
-
-    /// Rejects all operations while `leader_contact_age` exceeds the `max_staleness` setting. Only the first call has
-    /// an effect.
-    pub fn enforce_max_staleness(&self, leader_contact_age: AgeSource) {
-        let _ = self.inner.leader_contact_age.set(leader_contact_age);
     }
 
     fn context(&self, session: &Arc<Session>) -> OpContext {

@@ -46,3 +46,25 @@ pub const MAX_RECENT_UPLOADS: usize = 256;
 pub const MAX_QUARANTINED_FILES: usize = 100;
 /// How long a login waits for the storage of its start folder.
 pub const START_FOLDER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Interval between scans for staged uploads of nodes that have left the cluster.
+pub const STAGING_GC_INTERVAL: Duration = Duration::from_secs(3600);
+/// Interval between probes of a healthy storage.
+pub const STORAGE_PROBE_INTERVAL: Duration = Duration::from_secs(5);
+/// Interval between probes of a storage that has failed.
+pub const STORAGE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Time after which a storage that has not responded to a probe is unreachable.
+pub const STORAGE_ACCESS_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for asking another node about a storage.
+pub const STORAGE_QUERY_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time after which a node answers that it cannot tell. Leaves the rest of [`STORAGE_QUERY_TIMEOUT`] for the network.
+pub const STORAGE_ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum number of storages about which this node asks the others at once.
+pub const MAX_CONCURRENT_STORAGE_QUERIES: usize = 16;
+/// A clock that advances by this much more than the monotonic clock is considered to have jumped forward.
+pub const MAX_CLOCK_JUMP: Duration = Duration::from_secs(600);
+/// How long age-based cleanup is suspended after a forward clock jump, unless the clock is set back sooner. Gives an
+/// operator time to notice.
+pub const CLOCK_JUMP_GRACE_PERIOD: Duration = Duration::from_secs(3 * 24 * 3600);
+/// How long the services wait at startup for leftover staged uploads to be cleaned up.
+pub const STARTUP_CLEANUP_TIMEOUT: Duration = Duration::from_secs(3);

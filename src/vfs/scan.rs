@@ -64,11 +64,6 @@ pub enum ScanVerdict {
 }
 
 impl Vfs {
-    /// Sets the means to scan files. Until then, no file that needs a scan is accepted. Only the first call has an effect.
-    pub fn set_scanner(&self, scanner: Arc<dyn Scanner>) {
-        let _ = self.inner.scanner.set(scanner);
-    }
-
     /// Renames by copying and deleting, so that what arrives is scanned and no handle or link of the source leads to it.
     pub(super) async fn rename_by_copy(
         &self,
@@ -170,7 +165,7 @@ struct SealedUpload<'a> {
 impl SealedUpload<'_> {
     async fn check(&self, name: &Name) -> Result<(), VfsError> {
         let view = (self.context.inner.view)();
-        let (Some(scanner), Some(client)) = (view.scanners.get(name), self.context.inner.scanner.get()) else {
+        let (Some(scanner), Some(client)) = (view.scanners.get(name), self.context.inner.hooks.scanner.as_ref()) else {
             return Err(VfsError::NotScanned(UNAVAILABLE.to_owned()));
         };
         let (permits, spec) = (&self.context.inner.scan_permits, &scanner.spec);

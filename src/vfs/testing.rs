@@ -6,7 +6,7 @@ use argosy_model::clock::Clock;
 use argosy_storage::posix::{FaultPoint, Faults};
 use rustix::io::Errno;
 
-use crate::Vfs;
+use crate::{Vfs, VfsHooks};
 
 impl Vfs {
     /// Creates a VFS whose writes fail with `ENOSPC` while `is_full` returns true.
@@ -33,6 +33,6 @@ impl Vfs {
             }
             (point == FaultPoint::Write && is_full()).then_some(Errno::NOSPC)
         };
-        Self::with_faults(view, clock, journal, 1, Faults::from_hook(inject))
+        Self::with_faults(view, clock, journal, 1, VfsHooks::default(), Faults::from_hook(inject))
     }
 }

@@ -6,13 +6,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use argosy_cluster::{NodeId, PeerError};
+use argosy_cluster::NodeId;
 use argosy_model::catalog::{Kind, Spec, Transaction, View};
+use argosy_model::health::StorageState;
+use argosy_node::enforcement::{ENFORCED, EnforcedRequest, EnforcementReport};
+use argosy_node::peers::CallError;
 use futures_util::future::join_all;
 use serde_json::{Map, Value, json};
 use tokio::time::Instant;
 
-use crate::peers::{ENFORCED, EnforcedRequest, EnforcementReport, StorageState, decode, encode};
 use crate::{AdminApi, limits};
 
 /// The condition to wait for.
@@ -72,7 +74,7 @@ impl MemberState {
 /// Waits until every member has enforced `target`, for at most `timeout`. Returns their states, keyed by node name.
 pub async fn wait_for_members(api: &Arc<AdminApi>, target: &EnforcementTarget, timeout: Duration) -> Value {
     let expires_at = Instant::now() + timeout;
-    let members = api.cluster.status().members;
+    let members = api.node.status().members;
     let states = join_all(members.into_iter().map(|(id, member)| async move {
         let state = member_state(api, id, target, expires_at).await;
         (member.name, state.to_json())
@@ -102,17 +104,12 @@ async fn query_member(api: &AdminApi, node: NodeId, target: &EnforcementTarget, 
         revision,
         wait_millis: u64::try_from((deadline / 2).as_millis()).unwrap_or(0),
     };
-    let response = match encode(&request) {
-        Ok(request) => api.cluster.call(node, ENFORCED, request, deadline).await,
-        Err(reason) => return MemberState::Failed(reason.to_string()),
-    };
-    let report: EnforcementReport = match response.map(|bytes| decode(ENFORCED, &bytes)) {
-        Ok(Ok(report)) => report,
-        Ok(Err(error)) => return MemberState::Failed(error.to_string()),
-        Err(PeerError::Rejected(reason)) => return MemberState::Failed(reason),
-        Err(PeerError::Unreachable(reason)) => return MemberState::Unreachable(reason),
-    };
-    evaluate(&report, target)
+    match api.node.call(node, ENFORCED, &request, deadline).await {
+        Ok(report) => evaluate(&report, target),
+        Err(CallError::Rejected(reason)) => MemberState::Failed(reason),
+        Err(CallError::Unreachable(reason)) => MemberState::Unreachable(reason),
+        Err(error @ CallError::Message(..)) => MemberState::Failed(error.to_string()),
+    }
 }
 
 fn evaluate(report: &EnforcementReport, target: &EnforcementTarget) -> MemberState {

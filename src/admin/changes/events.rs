@@ -36,7 +36,7 @@ pub(super) async fn record_outcome(
         },
         Err(error) => rejected(Problem::from_propose(error)),
     };
-    api.journal.record(event);
+    api.node.journal.record(event);
 }
 
 async fn catalog_changed(api: &AdminApi, requester: Requester, transaction: &Transaction, revision: u64) -> Event {
@@ -71,7 +71,7 @@ fn list_objects(api: &AdminApi, transaction: &Transaction, revision: u64) -> Vec
         .iter()
         .map(|(name, spec)| format!("put {} `{name}`", spec.kind().as_str()));
     // The catalog also deletes the join tokens of an issuer who loses access.
-    let view = api.cluster.view();
+    let view = api.node.view();
     let deleted = view.deleted.since(revision.saturating_sub(1)).into_iter().flatten();
     let join_tokens = deleted
         .filter(|(at, key)| *at == revision && key.kind == Kind::JoinToken && !transaction.deletes.contains(key))

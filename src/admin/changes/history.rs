@@ -30,11 +30,7 @@ pub async fn read(
         limit,
         reverse,
     };
-    let rows = api
-        .cluster
-        .rows(query)
-        .await
-        .map_err(|error| Problem::from_read(&error))?;
+    let rows = api.node.rows(query).await.map_err(|error| Problem::from_read(&error))?;
     let decoded = tokio::task::spawn_blocking(move || {
         rows.into_iter()
             .filter_map(|row| Some((parse_row_key(&row.key)?.1, decode_record(&row.value))))
@@ -91,7 +87,7 @@ pub async fn revision_records(api: &AdminApi, revision: u64) -> Result<Vec<Index
     }
     if records.is_empty() {
         ensure_retained(api, revision).await?;
-        let ban_note = match revision < api.cluster.view().ban_history_complete_after {
+        let ban_note = match revision < api.node.view().ban_history_complete_after {
             true => ", or only automatic bans, whose history is retained for less time",
             false => "",
         };
@@ -106,7 +102,7 @@ pub async fn revision_records(api: &AdminApi, revision: u64) -> Result<Vec<Index
 
 /// Fails if `revision` does not exist yet or has been pruned from the history.
 pub async fn ensure_retained(api: &AdminApi, revision: u64) -> Result<(), Problem> {
-    let newest = api.cluster.view().revision;
+    let newest = api.node.view().revision;
     if revision > newest {
         let detail = format!("revision {revision} does not exist yet; the newest is {newest}");
         return Err(Problem::new(ProblemKind::NotFound, detail).with("newest", newest));

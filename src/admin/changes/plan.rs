@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use argosy_model::catalog::{Catalog, Command, ObjectKey, Outcome, Transaction, View};
+use argosy_model::catalog::{ObjectKey, Outcome, Transaction, View};
 use axum::response::Response;
 use http::StatusCode;
 use serde_json::{Value, json};
@@ -57,17 +57,9 @@ pub async fn dry_run(
     if let Err(problem) = propose::check_safety(api, caller, &transaction).await {
         return Err(problem.with("plan", plan));
     }
-    let command = Command {
-        actor: caller.actor.clone(),
-        from: caller.origin.address(),
-        at: api.clock.now(),
-        transaction,
-    }
-    .encode();
-    match Catalog::dry_run(view, &command) {
-        Outcome::Rejected(rejection) => {
-            Err(propose::rejection_to_problem(&rejection, &command.transaction).with("plan", plan))
-        }
+    let proposal = api.node.propose(transaction.clone());
+    match proposal.by(caller.actor.clone(), caller.origin.address()).dry_run(view) {
+        Outcome::Rejected(rejection) => Err(propose::rejection_to_problem(&rejection, &transaction).with("plan", plan)),
         Outcome::Applied => {
             let body = json!({ "dry_run": true, "revision": view.revision, "plan": plan });
             Ok(propose::json_response(StatusCode::OK, &body))

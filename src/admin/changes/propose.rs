@@ -6,7 +6,7 @@ use std::time::Duration;
 use argosy_cluster::{Committed, RequestId};
 use argosy_model::catalog::rules::{self, ProposalError};
 use argosy_model::catalog::{
-    Command, Kind, ObjectKey, Outcome, Precondition, Rejection, Transaction, View, codec, feature_level,
+    Kind, ObjectKey, Outcome, Precondition, Rejection, Transaction, View, codec, feature_level,
 };
 use axum::response::{IntoResponse, Response};
 use http::{HeaderValue, StatusCode, header};
@@ -14,11 +14,10 @@ use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
 
 use super::enforced::{self, EnforcementTarget};
-use crate::dto;
 use crate::problem::{Problem, ProblemKind};
 use crate::request::etag;
 use crate::security::authn::Caller;
-use crate::{AdminApi, limits};
+use crate::{AdminApi, dto, limits};
 
 /// Identifies a request and its content, so that a retry can be recognized.
 #[derive(Debug, Clone, Copy)]
@@ -142,7 +141,7 @@ pub async fn run_to_completion<T: Send + 'static>(
 /// Rejects a transaction that would harm the cluster or lock out the caller. Runs before the catalog validates it.
 pub async fn check_safety(api: &AdminApi, caller: &Caller, transaction: &Transaction) -> Result<(), Problem> {
     check_feature_level(api, transaction)?;
-    let (view, now) = (api.cluster.view(), api.clock.now());
+    let (view, now) = (api.node.view(), api.node.clock.now());
     rules::check_proposal(&view, transaction, caller.origin.address(), now).map_err(|error| {
         let problem = Problem::new(ProblemKind::Invalid, error.to_string());
         match error {
@@ -158,7 +157,7 @@ pub async fn check_safety(api: &AdminApi, caller: &Caller, transaction: &Transac
 
 /// Rejects a transaction that nodes of an older release could not decode, while the cluster may still have such nodes.
 fn check_feature_level(api: &AdminApi, transaction: &Transaction) -> Result<(), Problem> {
-    let level = api.cluster.feature_level();
+    let level = api.node.feature_level();
     if level >= feature_level::NEWEST || level >= codec::feature_level(transaction) {
         return Ok(());
     }
@@ -179,15 +178,12 @@ async fn propose(
         .map_err(|problem| problem.with("request", request.original_id.to_string()))?;
     let (api, caller) = (api.clone(), caller.clone());
     let task = tokio::spawn(async move {
-        let command = Command {
-            actor: caller.actor.clone(),
-            from: caller.origin.address(),
-            at: api.clock.now(),
-            transaction: transaction.clone(),
-        };
         let result = api
-            .cluster
-            .propose_request(request.id, request.body_hash, command, limits::PROPOSE_DEADLINE)
+            .node
+            .propose(transaction.clone())
+            .by(caller.actor.clone(), caller.origin.address())
+            .for_request(request.id, request.body_hash)
+            .submit(limits::PROPOSE_DEADLINE)
             .await;
         let is_stale = |outcome: &Outcome| matches!(outcome, Outcome::Rejected(Rejection::PreconditionFailed { .. }));
         if !(will_retry && result.as_ref().is_ok_and(|committed| is_stale(&committed.outcome))) {
@@ -231,7 +227,7 @@ pub async fn commit_and_respond_with(
     change: Change,
     mut body: Map<String, Value>,
 ) -> Result<Response, Problem> {
-    let warnings = warnings(&api.cluster.view(), &change.transaction);
+    let warnings = warnings(&api.node.view(), &change.transaction);
     if !warnings.is_empty() {
         body.insert("warnings".to_owned(), warnings.into());
     }
@@ -240,12 +236,12 @@ pub async fn commit_and_respond_with(
     body.insert("revision".to_owned(), revision.into());
     body.insert("request".to_owned(), change.request.original_id.to_string().into());
     if !change.secrets.is_empty() {
-        let view = api.cluster.view();
+        let view = api.node.view();
         let secrets: Vec<_> = change.secrets.iter().map(|new| secret_to_json(new, &view)).collect();
         body.insert("secrets".to_owned(), secrets.into());
     }
     if let Some((wait, transaction)) = waited_for {
-        let objects = enforced::affected_objects(&api.cluster.view(), &transaction);
+        let objects = enforced::affected_objects(&api.node.view(), &transaction);
         let target = EnforcementTarget { revision, objects };
         body.insert(
             "enforced".to_owned(),

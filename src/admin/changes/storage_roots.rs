@@ -6,17 +6,16 @@
 use std::path::{Path, PathBuf};
 
 use argosy_model::catalog::{Kind, Spec, Transaction};
+use argosy_node::peers::MemberResponse;
 use serde_json::json;
 
-use crate::peers::{ENFORCED, EnforcedRequest, EnforcementReport};
 use crate::problem::{Problem, ProblemKind};
-use crate::routes::session::{MemberResponse, broadcast};
 use crate::{AdminApi, limits};
 
 /// Checks that no new storage root contains, or is inside, the data directory of a reachable member, or is in
 /// `/proc`.
 pub(super) async fn check(api: &AdminApi, transaction: &Transaction) -> Result<(), Problem> {
-    let view = api.cluster.view();
+    let view = api.node.view();
     let mut new_roots = Vec::new();
     for (name, spec) in &transaction.puts {
         if let Spec::Storage(storage) = spec
@@ -32,11 +31,7 @@ pub(super) async fn check(api: &AdminApi, transaction: &Transaction) -> Result<(
     if new_roots.is_empty() {
         return Ok(());
     }
-    let request = EnforcedRequest {
-        revision: 0,
-        wait_millis: 0,
-    };
-    let responses: Vec<MemberResponse<EnforcementReport>> = broadcast(api, ENFORCED, &request).await;
+    let responses = api.node.member_reports(limits::PEER_DEADLINE).await;
     for (name, root) in new_roots {
         let resolved = resolve(root).await;
         let roots = || resolved.as_deref().into_iter().chain([Path::new(root)]);

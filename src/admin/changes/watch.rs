@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_model::catalog::{Kind, ObjectKey, View};
+use argosy_node::NodeHandle;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::cluster_handle::ClusterHandle;
 use crate::limits;
 
 /// Heartbeat interval and send timeout of a watch.
@@ -160,7 +160,7 @@ impl ChangeLog {
 pub struct ChangeRecorder {
     /// The changes recorded so far.
     pub changes: Arc<ChangeLog>,
-    cluster: Arc<dyn ClusterHandle>,
+    node: NodeHandle,
     revisions: watch::Receiver<u64>,
     /// The last recorded view. A restarted [`ChangeRecorder::run`] resumes from it, so no change is lost.
     recorded: arc_swap::ArcSwap<View>,
@@ -168,11 +168,11 @@ pub struct ChangeRecorder {
 
 impl ChangeRecorder {
     /// Creates a recorder that starts at the current revision.
-    pub fn new(cluster: Arc<dyn ClusterHandle>) -> Self {
-        let (revisions, view) = (cluster.revisions(), cluster.view());
+    pub fn new(node: NodeHandle) -> Self {
+        let (revisions, view) = (node.revisions(), node.view());
         Self {
             changes: Arc::new(ChangeLog::new(view.revision)),
-            cluster,
+            node,
             revisions,
             recorded: view.into(),
         }
@@ -182,7 +182,7 @@ impl ChangeRecorder {
     pub async fn run(self: Arc<Self>) {
         let mut revisions = self.revisions.clone();
         while revisions.changed().await.is_ok() {
-            let view = self.cluster.view();
+            let view = self.node.view();
             self.changes.record(&self.recorded.load(), &view);
             self.recorded.store(view);
             // Batches changes that arrive in quick succession.

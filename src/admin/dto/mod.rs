@@ -18,22 +18,23 @@ use argosy_model::catalog::{FieldError, Kind, Object, ObjectKey, Registered, Sec
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::schema::{for_each_node, omit_defaults, properties, retain};
+use argosy_node::NodeHandle;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
 
-pub use self::secrets::{MovedSecret, moved_secret};
-use super::cluster_handle::ClusterHandle;
 use super::limits;
 use super::problem::{Problem, ProblemKind};
 use super::request::list_query::{FilterType, ListQuery, Page};
+
+pub use self::secrets::{MovedSecret, moved_secret};
 
 /// The context needed to parse a spec.
 pub struct ParseContext<'a> {
     /// The current state. Secrets that a request omits are taken from here.
     pub view: &'a View,
     /// Seals secrets.
-    pub cluster: &'a dyn ClusterHandle,
+    pub node: &'a NodeHandle,
     /// The current time.
     pub now: UnixMillis,
     /// The time at which new CAs, CRLs and host certificates must be valid. `None` accepts expired ones, as in an old
@@ -52,10 +53,10 @@ pub struct ParseContext<'a> {
 
 impl<'a> ParseContext<'a> {
     /// Creates a context for a caller who is not an owner.
-    pub fn new(view: &'a View, cluster: &'a dyn ClusterHandle, now: UnixMillis) -> Self {
+    pub fn new(view: &'a View, node: &'a NodeHandle, now: UnixMillis) -> Self {
         Self {
             view,
-            cluster,
+            node,
             now,
             valid_at: Some(now),
             hashes: Cell::new(0),
@@ -90,7 +91,7 @@ impl<'a> ParseContext<'a> {
     /// Seals a secret of the object `key`.
     fn seal(&self, key: &ObjectKey, plaintext: &[u8]) -> Result<Secret, Problem> {
         self.reject_if_quick()?;
-        let sealed = self.cluster.seal(&Secret::context(key.kind, &key.name), plaintext);
+        let sealed = self.node.seal(&Secret::context(key.kind, &key.name), plaintext);
         sealed.map(Secret::new).map_err(|error| {
             let detail = format!("failed to encrypt a secret of {key}; nothing was changed: {error}");
             Problem::new(ProblemKind::NodeOperationFailed, detail)

@@ -54,7 +54,7 @@ pub(crate) async fn denial(api: &AdminApi, caller: &Caller, required: AdminRole)
         return Some(error.to_string());
     }
     api.ban_reason(caller.origin)
-        .or_else(|| match actor_role(&api.cluster.view(), &actor, api.clock.now()) {
+        .or_else(|| match actor_role(&api.node.view(), &actor, api.node.clock.now()) {
             Ok(role) => (role < required).then(|| format!("the role {} is not allowed to read this", role.as_str())),
             Err(denial) => Some(denial.to_string()),
         })

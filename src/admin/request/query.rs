@@ -155,18 +155,18 @@ impl PathSegment {
 /// Waits until this node's view satisfies the consistency requirements of `query`, and returns it.
 pub async fn read_view(api: &AdminApi, query: &ReadQuery) -> Result<Arc<View>, Problem> {
     if query.consistency == Consistency::Linearizable {
-        api.cluster
+        api.node
             .linearize(limits::READ_DEADLINE)
             .await
             .map_err(|error| Problem::from_read(&error))?;
     }
     if let Some(revision) = query.min_revision {
-        api.cluster
+        api.node
             .applied(revision, limits::READ_DEADLINE)
             .await
             .map_err(|error| Problem::from_read(&error).with("min_revision", revision))?;
     }
-    Ok(api.cluster.view())
+    Ok(api.node.view())
 }
 
 /// Returns the request ID of a write: 32 hexadecimal digits from `Idempotency-Key` or `X-Request-Id`, or a random ID if

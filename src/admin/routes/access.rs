@@ -93,7 +93,7 @@ async fn check(
     segment: PathSegment,
     QueryParams(query): QueryParams<CheckQuery>,
 ) -> Result<Response, Problem> {
-    let view = api.cluster.view();
+    let view = api.node.view();
     let account = find_account(&view, &segment.name()?)?;
     let path = query
         .path
@@ -180,7 +180,7 @@ async fn create(
     propose::run_to_completion(async move {
         for path in &paths {
             let result = create_folder(&api, &access, path).await;
-            api.journal.record(Event::AccountFolderCreated {
+            api.node.journal.record(Event::AccountFolderCreated {
                 request: caller.audit(&result),
                 owner: name.clone(),
                 path: path.clone(),

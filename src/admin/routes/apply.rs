@@ -69,7 +69,7 @@ async fn apply(QueryParams(options): QueryParams<PlanQuery>, write: WriteRequest
         ..Transaction::default()
     };
     let secrets = add_puts(&mut transaction, built);
-    let view = api.cluster.view();
+    let view = api.node.view();
     if options.dry_run {
         return plan::dry_run(&api, &caller, &view, transaction).await;
     }

@@ -13,6 +13,7 @@ use argosy_events::verify::files::ChunkReader;
 use argosy_events::verify::{JournalCopy, Report};
 use argosy_events::{AuditWarning, Event, JournalId};
 use argosy_model::catalog::tables::checkpoints::CommittedJournals;
+use argosy_node::peers::MemberResponse;
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::State;
@@ -26,13 +27,12 @@ use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 
 use super::Route;
-use super::session::{MemberResponse, broadcast};
 use crate::changes::propose;
 use crate::openapi::{OperationDoc, array_schema, object_schema, type_schema};
 use crate::problem::{Problem, ProblemKind};
 use crate::request::query::QueryParams;
 use crate::security::authn::Caller;
-use crate::{AdminApi, limits, peers};
+use crate::{AdminApi, limits};
 
 const EXPORT_MEDIA_TYPE: &str = "application/octet-stream";
 /// Timeout for reading one chunk of a file.
@@ -84,18 +84,15 @@ pub fn routes() -> Vec<Route> {
 
 /// Gives this node a moment to receive the last records of `node`, which is about to be removed.
 pub(super) async fn collect_journal(api: &AdminApi, node: NodeId) {
-    if let Ok(inventory) = inventory_of(api, node, false, COLLECT_TIMEOUT).await
-        && let Ok(request) = peers::encode(&inventory.wait_request())
-    {
-        let this = api.cluster.id();
-        let _ = api.cluster.call(this, WAIT_ROUTE, request, limits::PEER_DEADLINE).await;
+    if let Ok(inventory) = inventory_of(api, node, false, COLLECT_TIMEOUT).await {
+        let (this, request) = (api.node.id(), inventory.wait_request());
+        let _ = api.node.call(this, WAIT_ROUTE, &request, limits::PEER_DEADLINE).await;
     }
 }
 
 async fn inventory_of(api: &AdminApi, node: NodeId, with_files: bool, timeout: Duration) -> io::Result<Inventory> {
-    let request = peers::encode(&with_files).map_err(io::Error::other)?;
-    let response = api.cluster.call(node, INVENTORY_ROUTE, request, timeout).await;
-    peers::decode(INVENTORY_ROUTE, &response.map_err(io::Error::other)?).map_err(io::Error::other)
+    let response = api.node.call(node, INVENTORY_ROUTE, &with_files, timeout).await;
+    response.map_err(io::Error::other)
 }
 
 /// The inventories of the members that responded.
@@ -108,7 +105,11 @@ struct Inventories {
 impl Inventories {
     async fn collect(api: &AdminApi, with_files: bool) -> Self {
         let (mut nodes, mut unreachable) = (Vec::new(), Vec::new());
-        for MemberResponse { id, member, result } in broadcast(api, INVENTORY_ROUTE, &with_files).await {
+        for MemberResponse { id, member, result } in api
+            .node
+            .call_all(INVENTORY_ROUTE, &with_files, limits::PEER_DEADLINE)
+            .await
+        {
             match result {
                 Ok(inventory) => nodes.push((id, member.name, inventory)),
                 Err(error) => unreachable.push(format!("{} is unreachable: {error}", member.name)),
@@ -132,7 +133,7 @@ impl Inventories {
 }
 
 async fn status(State(api): State<Arc<AdminApi>>) -> Response {
-    let committed = api.cluster.view().operational.journals.clone();
+    let committed = api.node.view().operational.journals.clone();
     let inventories = Inventories::collect(&api, false).await;
     let describe = |(id, last): (JournalId, u64)| {
         let copies = inventories.nodes.iter().map(|(_, node, inventory)| {
@@ -169,7 +170,7 @@ async fn verify(
     Extension(caller): Extension<Caller>,
     QueryParams(VerifyQuery { journal }): QueryParams<VerifyQuery>,
 ) -> Response {
-    api.journal.record(Event::AuditRead {
+    api.node.journal.record(Event::AuditRead {
         request: caller.audit(&Ok::<_, Problem>(())),
         operation: "verify",
         query: journal.as_ref().map(|id| format!("journal={id}")).unwrap_or_default(),
@@ -188,7 +189,7 @@ async fn verify(
 async fn verify_cluster(api: Arc<AdminApi>, only: Option<JournalId>) -> io::Result<Report> {
     let _permit = VERIFICATION.acquire().await.map_err(io::Error::other)?;
     // What is expected of the journals is determined before their files are listed, and what has expired afterwards.
-    let committed = api.cluster.view().operational.journals.clone();
+    let committed = api.node.view().operational.journals.clone();
     let mut ends = Inventories::collect(&api, false).await.ends(&committed);
     ends.retain(|id, _| only.as_ref().is_none_or(|only| id == only));
     let Inventories { nodes, unreachable } = Inventories::collect(&api, true).await;
@@ -197,11 +198,11 @@ async fn verify_cluster(api: Arc<AdminApi>, only: Option<JournalId>) -> io::Resu
         unchecked: unreachable,
         ..Report::default()
     };
-    if let Err(error) = api.cluster.linearize(limits::READ_DEADLINE).await {
+    if let Err(error) = api.node.linearize(limits::READ_DEADLINE).await {
         let reason = format!("this node may lack recent checkpoints and expiries: {}", error.reason);
         report.unchecked.push(reason);
     }
-    let expired = api.cluster.view().operational.journals.clone();
+    let expired = api.node.view().operational.journals.clone();
 
     let (alive, is_whole_log) = (Arc::new(()), only.is_none());
     let (is_alive, runtime, reader) = (Arc::downgrade(&alive), tokio::runtime::Handle::current(), api.clone());
@@ -239,33 +240,34 @@ async fn verify_cluster(api: Arc<AdminApi>, only: Option<JournalId>) -> io::Resu
     drop(alive);
     let findings = report.finding_count();
     if findings > 0 {
-        api.journal.record(Event::AuditVerificationFailed { findings });
+        api.node.journal.record(Event::AuditVerificationFailed { findings });
         let text = "the last verification failed; run `argosy audit verify`".to_owned();
-        api.journal.set_warning(AuditWarning::VerificationFailed, Some(text));
+        api.node
+            .journal
+            .set_warning(AuditWarning::VerificationFailed, Some(text));
     } else if is_whole_log && report.unchecked.is_empty() {
-        api.journal.set_warning(AuditWarning::VerificationFailed, None);
-        api.journal.set_warning(AuditWarning::FileAltered, None);
+        api.node.journal.set_warning(AuditWarning::VerificationFailed, None);
+        api.node.journal.set_warning(AuditWarning::FileAltered, None);
     }
     Ok(report)
 }
 
 async fn read_chunk(api: &AdminApi, node: NodeId, request: ReadRequest) -> io::Result<Bytes> {
-    let request = peers::encode(&request).map_err(io::Error::other)?;
-    let response = api.cluster.call(node, READ_ROUTE, request, READ_TIMEOUT).await;
+    let response = api.node.call(node, READ_ROUTE, &request, READ_TIMEOUT).await;
     response.map_err(io::Error::other)
 }
 
 async fn export(State(api): State<Arc<AdminApi>>, Extension(caller): Extension<Caller>) -> Result<Response, Problem> {
     let internal = |error: io::Error| Problem::new(ProblemKind::Internal, format!("cannot list the journals: {error}"));
-    let committed = api.cluster.view().operational.journals.clone();
-    let inventory = inventory_of(&api, api.cluster.id(), true, READ_TIMEOUT).await;
+    let committed = api.node.view().operational.journals.clone();
+    let inventory = inventory_of(&api, api.node.id(), true, READ_TIMEOUT).await;
     let inventory = inventory.map_err(internal);
-    api.journal.record(Event::AuditRead {
+    api.node.journal.record(Event::AuditRead {
         request: caller.audit(&inventory),
         operation: "export",
         query: String::new(),
     });
-    let manifest = inventory?.manifest(&api.node, api.clock.now(), &committed);
+    let manifest = inventory?.manifest(&api.node.name, api.node.clock.now(), &committed);
     let mut first_line = serde_json::to_vec(&manifest).map_err(|error| internal(error.into()))?;
     first_line.push(b'\n');
     let journals = stream::iter(manifest.journals);
@@ -273,7 +275,7 @@ async fn export(State(api): State<Arc<AdminApi>>, Extension(caller): Extension<C
     let files = requests.then(move |request| {
         let api = api.clone();
         async move {
-            let chunk = read_chunk(&api, api.cluster.id(), request).await;
+            let chunk = read_chunk(&api, api.node.id(), request).await;
             chunk.inspect_err(|error| tracing::warn!(%error, "failed to export the audit log"))
         }
     });

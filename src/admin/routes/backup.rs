@@ -49,7 +49,7 @@ async fn create(
 ) -> Result<Response, Problem> {
     let passphrase = parse_passphrase(query::parse_json(&query::read_body(body).await?)?)?;
     let started = start(&api, &caller, &read, passphrase).await;
-    api.journal.record(Event::BackupRequested {
+    api.node.journal.record(Event::BackupRequested {
         request: caller.audit(&started),
         revision: started.as_ref().ok().map(|backup| backup.summary.revision),
     });
@@ -81,6 +81,6 @@ async fn start(api: &AdminApi, caller: &Caller, read: &ReadQuery, passphrase: Pa
     // A token that was revoked while this node was isolated must not obtain the cluster's keys.
     caller.confirm_role(api, AdminRole::Owner).await?;
     query::read_view(api, read).await?;
-    let backup = api.cluster.backup(passphrase, api.clock.now().0).await;
+    let backup = api.node.backup(passphrase, api.node.clock.now().0).await;
     backup.map_err(|error| Problem::new(ProblemKind::NodeOperationFailed, error.to_string()))
 }

@@ -61,7 +61,7 @@ fn to_hex(bytes: [u8; 32]) -> String {
 
 fn describe_ca(api: &AdminApi) -> Value {
     let fingerprint = |der: &[u8]| format!("sha256:{}", to_hex(argosy_crypto::sha256(der)));
-    let certificates = api.cluster.certificates();
+    let certificates = api.node.certificates();
     let previous = certificates.previous.as_ref().map(|previous| {
         let until = UnixMillis(i64::try_from(previous.until_ms).unwrap_or(i64::MAX));
         json!({ "fingerprint": fingerprint(&previous.certificate), "overlap_ends_at": until })
@@ -121,8 +121,8 @@ async fn rotate_ca(
         return Err(Problem::invalid("overlap", reason));
     }
     propose::run_to_completion(async move {
-        let result = change_ca(&api, &caller, api.cluster.rotate_ca(overlap)).await;
-        api.journal.record(Event::ClusterCaRotated {
+        let result = change_ca(&api, &caller, api.node.rotate_ca(overlap)).await;
+        api.node.journal.record(Event::ClusterCaRotated {
             request: caller.audit(&result),
             overlap_seconds: overlap.as_secs(),
         });
@@ -136,9 +136,9 @@ async fn retire_ca(
     Extension(caller): Extension<Caller>,
 ) -> Result<Response, Problem> {
     propose::run_to_completion(async move {
-        let result = change_ca(&api, &caller, api.cluster.retire_previous_ca()).await;
+        let result = change_ca(&api, &caller, api.node.retire_previous_ca()).await;
         let request = caller.audit(&result);
-        api.journal.record(Event::ClusterCaRetired { request });
+        api.node.journal.record(Event::ClusterCaRetired { request });
         result
     })
     .await
@@ -151,7 +151,7 @@ async fn rotate_key(
 ) -> Result<Response, Problem> {
     let task = async move {
         let result = rotate_node_key(&api, &caller, &segment).await;
-        api.journal.record(Event::NodeKeyRotated {
+        api.node.journal.record(Event::NodeKeyRotated {
             request: caller.audit(&result),
             target: result
                 .as_ref()
@@ -172,8 +172,8 @@ async fn rotate_node_key(
 ) -> Result<(String, [u8; 32]), Problem> {
     caller.confirm_role(api, AdminRole::Owner).await?;
     let id = resolve_node(api, segment)?;
-    let name = member_name(&api.cluster.status(), id);
-    match api.cluster.rotate_node_key(id).await {
+    let name = member_name(&api.node.status(), id);
+    match api.node.rotate_node_key(id).await {
         Ok(fingerprint) => Ok((name, fingerprint)),
         Err(error) => {
             let detail = format!("failed to rotate the key of node `{name}`: {error}");

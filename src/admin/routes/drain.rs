@@ -5,9 +5,11 @@
 
 use std::sync::Arc;
 
-use argosy_cluster::{NodeId, PeerError};
+use argosy_cluster::NodeId;
 use argosy_events::Event;
 use argosy_model::catalog::AdminRole;
+use argosy_model::health::{DrainProgress, DrainRequest};
+use argosy_node::peers::CallError;
 use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
@@ -18,11 +20,10 @@ use serde_json::json;
 
 use super::Route;
 use super::node::{resolve_node, truncate};
-use super::session::{MemberResponse, broadcast};
 use super::status::member_name;
 use crate::changes::propose;
 use crate::openapi::{OperationDoc, array_schema, object_schema, type_schema};
-use crate::peers::{self, DRAIN, DrainProgress, DrainRequest, ENFORCED, EnforcedRequest, EnforcementReport};
+use crate::peers::DRAIN;
 use crate::problem::{Problem, ProblemKind};
 use crate::request::query::{PathSegment, QueryParams};
 use crate::security::authn::Caller;
@@ -107,10 +108,8 @@ async fn change(
     let task_api = api.clone();
     let task = async move {
         let result = authorize_and_send(&task_api, &caller, &segment, request).await;
-        let target = result
-            .as_ref()
-            .map(|(id, _)| member_name(&task_api.cluster.status(), *id));
-        task_api.journal.record(Event::DrainRequested {
+        let target = result.as_ref().map(|(id, _)| member_name(&task_api.node.status(), *id));
+        task_api.node.journal.record(Event::DrainRequested {
             request: caller.audit(&result),
             target: target.unwrap_or_else(|_| truncate(&segment)),
             action,
@@ -137,13 +136,12 @@ async fn authorize_and_send(
 }
 
 async fn send(api: &AdminApi, id: NodeId, request: DrainRequest) -> Result<DrainProgress, Problem> {
-    let name = member_name(&api.cluster.status(), id);
-    let internal = |error: peers::PeerMessageError| Problem::new(ProblemKind::Internal, error.to_string());
-    let body = peers::encode(&request).map_err(internal)?;
-    let detail = match api.cluster.call(id, DRAIN, body, limits::NODE_DRAIN_DEADLINE).await {
-        Ok(response) => return peers::decode(DRAIN, &response).map_err(internal),
-        Err(PeerError::Rejected(reason)) => format!("{name}: {reason}"),
-        Err(PeerError::Unreachable(reason)) => {
+    let name = member_name(&api.node.status(), id);
+    let detail = match api.node.call(id, DRAIN, &request, limits::NODE_DRAIN_DEADLINE).await {
+        Ok(progress) => return Ok(progress),
+        Err(error @ CallError::Message(..)) => return Err(Problem::new(ProblemKind::Internal, error.to_string())),
+        Err(CallError::Rejected(reason)) => format!("{name}: {reason}"),
+        Err(CallError::Unreachable(reason)) => {
             format!("{name} is unreachable: {reason}; retry when it is running, because it stores its own drain state")
         }
     };
@@ -152,11 +150,7 @@ async fn send(api: &AdminApi, id: NodeId, request: DrainRequest) -> Result<Drain
 
 /// Describes what node `id` must still give up. Leadership and leases count only if another node can take them.
 async fn respond(api: &AdminApi, id: NodeId, progress: DrainProgress) -> Response {
-    let request = EnforcedRequest {
-        revision: 0,
-        wait_millis: 0,
-    };
-    let reports: Vec<MemberResponse<EnforcementReport>> = broadcast(api, ENFORCED, &request).await;
+    let reports = api.node.member_reports(limits::PEER_DEADLINE).await;
     let (mut other_voter, mut other_server) = (false, false);
     for other in reports.iter().filter(|other| other.id != id) {
         if let Some(report) = other.result.as_ref().ok().filter(|report| !report.drained) {
@@ -164,7 +158,7 @@ async fn respond(api: &AdminApi, id: NodeId, progress: DrainProgress) -> Respons
             other_server |= !report.listening.is_empty();
         }
     }
-    let (status, view) = (api.cluster.status(), api.cluster.view());
+    let (status, view) = (api.node.status(), api.node.view());
     let leases = view
         .operational
         .leases

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use argosy_automation::DeliveryError;
-use argosy_automation::actions::Unsealer;
-use argosy_automation::engine::{Engine, HandlerReport, NodeReport};
+use argosy_automation::actions::unsealer;
+use argosy_automation::engine::{Engine, HANDLERS, HandlerReport, NodeReport};
 use argosy_events::Event;
 use argosy_model::catalog::tables::handler_cursors::DeliveryOp;
 use argosy_model::catalog::{AdminRole, EventHandler, Object, OperationalOp, Transaction, View};
+use argosy_model::health::Finding;
 use argosy_model::units::TimeSpan;
+use argosy_node::peers::MemberResponse;
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::State;
@@ -20,16 +21,12 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::Route;
-use super::session::{MemberResponse, broadcast};
-use super::status::Finding;
-use crate::AdminApi;
 use crate::changes::propose;
-use crate::cluster_handle::ClusterHandle;
 use crate::openapi::{DocExt, OperationDoc, array_schema, object_schema, type_schema};
-use crate::peers::HANDLERS;
 use crate::problem::{Problem, ProblemKind};
 use crate::request::query::{PathSegment, QueryParams, ReadQuery, parse_json, read_body, read_view};
 use crate::security::authn::Caller;
+use crate::{AdminApi, limits};
 
 /// Returns the routes.
 pub fn routes() -> Vec<Route> {
@@ -109,17 +106,6 @@ pub fn routes() -> Vec<Route> {
     ]
 }
 
-/// Returns the function with which actions decrypt their secrets.
-pub fn unsealer(cluster: Arc<dyn ClusterHandle>) -> Unsealer {
-    Arc::new(move |context, sealed| {
-        let cluster = cluster.clone();
-        Box::pin(async move {
-            let plaintext = cluster.unseal(&context, &sealed).await;
-            plaintext.map_err(|error| DeliveryError::temporary(format_args!("failed to decrypt a secret: {error}")))
-        })
-    })
-}
-
 /// Returns one line for each handler that is failing or has dead letters.
 pub(super) async fn warnings(api: &AdminApi) -> Vec<Finding> {
     let mut warnings = Vec::new();
@@ -146,11 +132,11 @@ async fn status(State(api): State<Arc<AdminApi>>) -> Response {
 }
 
 async fn statuses(api: &AdminApi) -> Vec<Value> {
-    let view = api.cluster.view();
+    let view = api.node.view();
     if view.event_handlers.is_empty() {
         return Vec::new();
     }
-    let responses = broadcast(api, HANDLERS, &()).await;
+    let responses = api.node.call_all(HANDLERS, &(), limits::PEER_DEADLINE).await;
     view.event_handlers
         .values()
         .map(|handler| summarize(&view, handler, &responses))
@@ -220,14 +206,15 @@ async fn test(
     let view = read_view(&api, &ReadQuery::default()).await?;
     let handler = find(&view, &segment)?;
     propose::run_to_completion(async move {
-        let (sample, result) = engine(&api)?.test(&handler, view, unsealer(api.cluster.clone())).await;
+        let (sample, result) = engine(&api)?.test(&handler, view, unsealer(api.node.clone())).await;
         let result = result.map_err(|error| Problem::new(ProblemKind::NodeOperationFailed, error.to_string()));
-        api.journal.record(Event::HandlerTested {
+        api.node.journal.record(Event::HandlerTested {
             request: caller.audit(&result),
             handler: handler.name.clone(),
         });
         let error = result.err().map(|problem| problem.detail);
-        let body = json!({ "node": api.node, "delivered": error.is_none(), "error": error, "event": sample.to_json() });
+        let body =
+            json!({ "node": api.node.name, "delivered": error.is_none(), "error": error, "event": sample.to_json() });
         Ok(propose::json_response(StatusCode::OK, &body))
     })
     .await
@@ -256,7 +243,7 @@ async fn list(
         let event = event.map(|record| record.to_json());
         rows.push(json!({ "id": id, "failed_at": letter.failed_at, "error": letter.error, "retry": letter.retry, "event": event }));
     }
-    api.journal.record(Event::AuditRead {
+    api.node.journal.record(Event::AuditRead {
         request: caller.audit(&Ok(())),
         operation: "dead-letters",
         query: format!("handler={}", handler.name),

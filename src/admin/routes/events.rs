@@ -102,9 +102,9 @@ pub async fn search(api: Arc<AdminApi>, caller: Caller, parameters: Parameters) 
     caller.require_role(AdminRole::Auditor)?;
     let search = parse_search(&api, &parameters)?;
     propose::run_to_completion(async move {
-        let (filter, max_age) = (search.filter.clone(), api.cluster.view().audit_settings().max_age.0);
+        let (filter, max_age) = (search.filter.clone(), api.node.view().audit_settings().max_age.0);
         let max_age = i64::try_from(max_age.as_millis()).unwrap_or(i64::MAX);
-        let retained_from = UnixMillis(api.clock.now().0.saturating_sub(max_age));
+        let retained_from = UnixMillis(api.node.clock.now().0.saturating_sub(max_age));
         let page = api.audit()?.index.search(search).await.map_err(Problem::from);
         let page = page.map(|page| Page {
             expired_until: page
@@ -136,7 +136,7 @@ fn parse_search(api: &AdminApi, parameters: &Parameters) -> Result<Search, Probl
         }
     }
     Ok(Search {
-        filter: Filter::parse(conditions, api.clock.now())?,
+        filter: Filter::parse(conditions, api.node.clock.now())?,
         oldest_first,
         after,
         limit,
@@ -154,7 +154,7 @@ fn record<T>(
         .iter()
         .map(|(name, value)| format!("{name}={value}"))
         .collect();
-    api.journal.record(Event::AuditRead {
+    api.node.journal.record(Event::AuditRead {
         request: caller.audit(result),
         operation,
         query: pairs.join("&"),
@@ -172,7 +172,7 @@ async fn start_follow(
         .iter()
         .map(|(name, value)| (name.as_str(), value.as_str()))
         .collect();
-    let filter = Filter::parse(conditions, api.clock.now())?;
+    let filter = Filter::parse(conditions, api.node.clock.now())?;
     let last_id = headers.get("last-event-id").map(|id| id.to_str().unwrap_or_default());
     let after = last_id.map(str::parse::<FollowCursor>).transpose()?;
     let follower = api.audit()?.index.follow(filter, after).await.map_err(Problem::from);

@@ -73,7 +73,7 @@ async fn export(
         Err(problem) => Err(problem),
     };
     let exported = page.as_ref().ok();
-    api.journal.record(Event::CredentialsExported {
+    api.node.journal.record(Event::CredentialsExported {
         request: caller.audit(&page),
         revision: exported.and_then(|page| page["revision"].as_u64()),
         object_count: exported.and_then(|page| page["objects"].as_array()).map_or(0, Vec::len),
@@ -148,7 +148,7 @@ fn parse_cursor(text: &str) -> Result<ObjectKey, Problem> {
 async fn unseal(api: &AdminApi, object: &Object<Spec>, spec: &mut Value) -> Result<(), Problem> {
     let (kind, name) = (object.spec.kind(), &object.name);
     for (pointer, secret) in Secret::find_all(spec) {
-        let plaintext = api.cluster.unseal(&Secret::context(kind, name), &secret.sealed).await;
+        let plaintext = api.node.unseal(&Secret::context(kind, name), &secret.sealed).await;
         let plaintext = plaintext.map_err(|error| {
             let detail = format!("failed to decrypt a secret of {kind} `{name}`: {error}");
             Problem::new(ProblemKind::NodeOperationFailed, detail)

@@ -59,7 +59,7 @@ async fn ready(State(api): State<Arc<AdminApi>>) -> Response {
 }
 
 async fn cluster(State(api): State<Arc<AdminApi>>) -> Response {
-    let cluster_status = api.cluster.status();
+    let cluster_status = api.node.status();
     let body = json!({
         "quorum": cluster_status.quorum,
         "role": cluster_status.role,

@@ -133,7 +133,7 @@ async fn list_entries(
 
 /// Waits until this node has applied every committed change, so that history reads are linearizable like other reads.
 async fn linearize(api: &AdminApi) -> Result<(), Problem> {
-    let read = api.cluster.linearize(limits::READ_DEADLINE).await;
+    let read = api.node.linearize(limits::READ_DEADLINE).await;
     read.map(|_| ()).map_err(|error| Problem::from_read(&error))
 }
 
@@ -259,7 +259,7 @@ async fn diff(
     let name = Name::parse(&query.name).map_err(|error| Problem::new(ProblemKind::Malformed, error.to_string()))?;
     let key = ObjectKey { kind: query.kind, name };
     linearize(&api).await?;
-    let to = query.to.unwrap_or_else(|| api.cluster.view().revision);
+    let to = query.to.unwrap_or_else(|| api.node.view().revision);
     let before = spec_at(&api, &key, query.from).await?;
     let after = spec_at(&api, &key, to).await?;
     if before.is_none() && after.is_none() {
@@ -275,7 +275,7 @@ async fn diff(
 /// Returns the spec that an object had at `revision`, or `None` if it did not exist.
 async fn spec_at(api: &AdminApi, key: &ObjectKey, revision: u64) -> Result<Option<Spec>, Problem> {
     // Take the view before reading the history, so that a change between the two reads appears in the history.
-    let view = api.cluster.view();
+    let view = api.node.view();
     let mut changes = history::changed_since(api, revision, std::slice::from_ref(key)).await?;
     let original = match changes.remove(key) {
         Some(changed) => changed.original,

@@ -135,7 +135,7 @@ async fn test(
             };
             Problem::new(ProblemKind::NodeOperationFailed, detail)
         });
-        api.journal.record(Event::ProviderTested {
+        api.node.journal.record(Event::ProviderTested {
             request: caller.audit(&result),
             provider: provider.name.clone(),
             account: argosy_auth::sanitize_for_log(user.unwrap_or_default()),
@@ -144,7 +144,7 @@ async fn test(
             result.as_ref().ok(),
             result.as_ref().err().map(|problem| &problem.detail),
         );
-        let body = json!({ "node": api.node, "steps": test.steps, "error": error, "access": access });
+        let body = json!({ "node": api.node.name, "steps": test.steps, "error": error, "access": access });
         Ok(propose::json_response(StatusCode::OK, &body))
     })
     .await

@@ -20,13 +20,13 @@ use serde_json::{Map, json};
 
 use super::Route;
 use super::temporary_credential::{read_account, update};
+use crate::AdminApi;
 use crate::changes::propose::json_response;
 use crate::dto::fields::FieldReader;
 use crate::openapi::{OperationDoc, array_schema, object_schema, schema_ref, type_schema};
 use crate::problem::{Problem, ProblemKind};
 use crate::request::query::{self, PathSegment, QueryParams, WriteQuery};
 use crate::security::authn::Caller;
-use crate::{AdminApi, mail};
 
 const PATH: &str = "/api/v1/accounts/{name}/invitation";
 const DEFAULT_LIFETIME: TimeSpan = TimeSpan::days(7);
@@ -105,7 +105,7 @@ async fn list_endpoints(
 ) -> Result<Response, Problem> {
     let name = segment.name()?;
     let account = read_account(&api, &name).await?;
-    let view = api.cluster.view();
+    let view = api.node.view();
     let groups = inherit::group_names(&view, Some(account));
     let endpoints = endpoints::for_account(&view, &name, &groups, query.host.as_deref().unwrap_or("localhost"));
     let body = json!({ "endpoints": endpoints, "public_host": view.settings().public_host });
@@ -136,11 +136,11 @@ async fn create(
         ));
     }
     let account = read_account(&api, &name).await?;
-    let view = api.cluster.view();
+    let view = api.node.view();
     let token = links::new_invitation_token(&name);
     let token = token.map_err(|error| Problem::new(ProblemKind::Internal, error.to_string()))?;
     let url = format!("{}{}?token={token}", web_url(&view, &account)?, links::PATH);
-    let expires_at = UnixMillis(api.clock.now().0.saturating_add(lifetime.signed_millis()));
+    let expires_at = UnixMillis(api.node.clock.now().0.saturating_add(lifetime.signed_millis()));
     let invite = |current: &mut Account| {
         if current.email != account.spec.email {
             let detail = "the account's e-mail address has just changed; try again";
@@ -168,7 +168,7 @@ async fn create(
         ),
     };
     let mut reply = query::parse_json(&query::read_body(response.into_body()).await?)?;
-    let outcome = match mail::send(&*api.cluster, mail).await {
+    let outcome = match api.authenticator.send_mail(mail).await {
         Ok(()) => {
             (reply["sent_to"], reply["url"]) = (json!(email), json!(null));
             EventOutcome::Success
@@ -178,7 +178,7 @@ async fn create(
             EventOutcome::Failed(reason.code, reason.text)
         }
     };
-    api.journal.record(Event::InvitationSent {
+    api.node.journal.record(Event::InvitationSent {
         account: name,
         email,
         outcome,

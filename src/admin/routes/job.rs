@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use argosy_model::catalog::{OperationalOp, Transaction, View};
+use argosy_model::health::Finding;
 use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
@@ -11,7 +12,7 @@ use http::StatusCode;
 use serde_json::json;
 
 use super::Route;
-use super::status::{Finding, member_name};
+use super::status::member_name;
 use crate::AdminApi;
 use crate::changes::propose;
 use crate::openapi::{OperationDoc, array_schema, object_schema, type_schema};
@@ -58,7 +59,7 @@ pub(super) fn problems(view: &View) -> Vec<Finding> {
 }
 
 async fn list(State(api): State<Arc<AdminApi>>) -> Response {
-    let (view, status) = (api.cluster.view(), api.cluster.status());
+    let (view, status) = (api.node.view(), api.node.status());
     let pause = &view.operational.pause;
     let jobs = view.operational.leases.iter().map(|(job, lease)| {
         let state = match lease.node {

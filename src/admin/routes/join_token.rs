@@ -69,7 +69,7 @@ async fn create(
     }
     let task = async move {
         let created = issue(&api, &caller, TimeSpan::secs(seconds)).await;
-        api.journal.record(Event::JoinTokenIssued {
+        api.node.journal.record(Event::JoinTokenIssued {
             request: caller.audit(&created),
             name: created.as_ref().ok().map(|created| created.name.clone()),
             ttl_seconds: seconds,
@@ -83,11 +83,11 @@ async fn create(
 /// Has the cluster issue a token, and then creates its object. Without the object, the token admits no node.
 async fn issue(api: &Arc<AdminApi>, caller: &Caller, ttl: TimeSpan) -> Result<CreatedToken, Problem> {
     caller.confirm_role(api, AdminRole::Owner).await?;
-    let issued = api.cluster.create_join_token(ttl.0).await;
+    let issued = api.node.create_join_token(ttl.0).await;
     let issued = issued.map_err(|error| Problem::new(ProblemKind::NodeOperationFailed, error.to_string()))?;
     let name = JoinToken::name(&issued.id).map_err(|error| Problem::new(ProblemKind::Internal, error.to_string()))?;
-    let mut expires_at = UnixMillis(api.clock.now().0.saturating_add(ttl.signed_millis()));
-    if let Some(limit) = caller.expires_at(&api.cluster.view()) {
+    let mut expires_at = UnixMillis(api.node.clock.now().0.saturating_add(ttl.signed_millis()));
+    if let Some(limit) = caller.expires_at(&api.node.view()) {
         expires_at = expires_at.min(limit);
     }
     let issuer = caller.actor.clone();
@@ -106,7 +106,7 @@ async fn issue(api: &Arc<AdminApi>, caller: &Caller, ttl: TimeSpan) -> Result<Cr
 /// Revokes the tokens that were created through the local socket of the removed node `removed`.
 pub(super) async fn revoke_issued_on(api: &Arc<AdminApi>, caller: &Caller, removed: &str) -> Result<(), Problem> {
     let mut transaction = Transaction::default();
-    for (name, token) in api.cluster.view().join_tokens.iter() {
+    for (name, token) in api.node.view().join_tokens.iter() {
         if matches!(&token.spec.issuer, Actor::Root { node, .. } if node == removed) {
             let (kind, name) = (Kind::JoinToken, name.clone());
             transaction.deletes.push(ObjectKey { kind, name });

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use argosy_cluster::{NodeError, NodeId};
 use argosy_events::Event;
 use argosy_model::catalog::{AdminRole, Object, Spec};
+use argosy_node::reseal;
 use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
@@ -24,7 +25,7 @@ use crate::problem::{Problem, ProblemKind};
 use crate::request::list_query::{self, Glob};
 use crate::request::query::{PathSegment, QueryParams};
 use crate::security::authn::Caller;
-use crate::{AdminApi, limits, reseal};
+use crate::{AdminApi, limits};
 
 /// Returns the membership routes.
 pub fn routes() -> Vec<Route> {
@@ -85,7 +86,7 @@ async fn list_nodes(
         .as_deref()
         .map_or(Ok(limits::DEFAULT_PAGE_SIZE), list_query::parse_limit)?;
     let name = query.name.as_deref().map(Glob::parse).transpose()?;
-    let status = api.cluster.status();
+    let status = api.node.status();
     let members = status.members.iter().filter(|(id, member)| {
         let is_after_cursor = query.after.is_none_or(|after| id.0 > after);
         is_after_cursor && name.as_ref().is_none_or(|pattern| pattern.matches(&member.name))
@@ -107,7 +108,7 @@ async fn list_nodes(
 
 /// Resolves a node ID or name to a member, or to a node whose removal was interrupted.
 pub(super) fn resolve_node(api: &AdminApi, segment: &PathSegment) -> Result<NodeId, Problem> {
-    find_node(&api.cluster.known_nodes(), segment)
+    find_node(&api.node.known_nodes(), segment)
 }
 
 /// Finds a node by ID or name. Fails if `segment` is one node's ID and another node's name, because removing the wrong
@@ -151,7 +152,7 @@ async fn remove(
             Ok((_, name)) => name.clone(),
             Err(_) => truncate(&segment),
         };
-        task_api.journal.record(Event::NodeRemoved {
+        task_api.node.journal.record(Event::NodeRemoved {
             request: task_caller.audit(&removed),
             target,
         });
@@ -161,7 +162,7 @@ async fn remove(
     // The removed node may hold the old data key, so nothing may stay sealed with it.
     let mut body = json!({ "removed": id, "name": name });
     // Catch up first, because this node's view may be stale and still use an old data key.
-    match api.cluster.linearize(limits::PROPOSE_DEADLINE).await {
+    match api.node.linearize(limits::PROPOSE_DEADLINE).await {
         Ok(_) => {
             if let Err(problem) = join_token::revoke_issued_on(&api, &caller, &name).await {
                 tracing::error!(node = %name, error = %problem.detail, "failed to revoke a removed node's join tokens");
@@ -171,7 +172,7 @@ async fn remove(
         Err(error) => {
             let state = format!("failed: cannot confirm which secrets must be resealed: {error}");
             tracing::error!(node = %name, reason = %state, "failed to reseal secrets");
-            let view = api.cluster.view();
+            let view = api.node.view();
             let objects = reseal::objects_with_secrets(&view);
             let failed = objects
                 .iter()
@@ -187,27 +188,23 @@ async fn remove(
 async fn remove_node(api: &AdminApi, caller: &Caller, segment: &PathSegment) -> Result<(NodeId, String), Problem> {
     caller.confirm_role(api, AdminRole::Owner).await?;
     let id = resolve_node(api, segment)?;
-    if id == api.cluster.id() {
+    if id == api.node.id() {
         let detail = "a node cannot remove itself, so nothing was done; send the request to another member";
         return Err(Problem::new(ProblemKind::Invalid, detail));
     }
-    let name = api
-        .cluster
-        .known_nodes()
-        .remove(&id)
-        .unwrap_or_else(|| truncate(segment));
+    let name = api.node.known_nodes().remove(&id).unwrap_or_else(|| truncate(segment));
     // Wait for a live leader. If there is none, the removal has not started.
-    let confirm_leader = || api.cluster.linearize(limits::PROPOSE_DEADLINE);
+    let confirm_leader = || api.node.linearize(limits::PROPOSE_DEADLINE);
     confirm_leader().await.map_err(|error| {
         let detail = format!("cannot remove node `{name}`: {}; nothing was changed", error.reason);
         Problem::new(ProblemKind::Unavailable, detail)
     })?;
     super::audit::collect_journal(api, id).await;
-    let Err(error) = api.cluster.remove_node(id).await else {
+    let Err(error) = api.node.remove_node(id).await else {
         return Ok((id, name));
     };
     // A removal has several steps, and the leader can fail between them or before it responds.
-    if confirm_leader().await.is_ok() && api.cluster.status().members.contains_key(&id) {
+    if confirm_leader().await.is_ok() && api.node.status().members.contains_key(&id) {
         return Err(operation_failed(&error));
     }
     Err(Problem::new(ProblemKind::OutcomeUnknown, error.to_string()).with("outcome", "unknown"))
@@ -216,7 +213,7 @@ async fn remove_node(api: &AdminApi, caller: &Caller, segment: &PathSegment) -> 
 /// Reseals every secret with the newest data key, and returns the result for each object.
 async fn reseal_all(api: &Arc<AdminApi>, caller: &Caller) -> Value {
     let mut results = Map::new();
-    for object in reseal::stale_objects(&api.cluster.view(), api.cluster.data_key_id()) {
+    for object in reseal::stale_objects(&api.node.view(), api.node.data_key_id()) {
         let label = reseal_label(&object);
         let result = match reseal_one(api, caller, &object).await {
             Ok(()) => "resealed".to_owned(),
@@ -234,8 +231,8 @@ async fn reseal_all(api: &Arc<AdminApi>, caller: &Caller) -> Value {
 
 /// Returns whether the cluster confirms that `object` no longer uses an old data key.
 async fn is_resealed(api: &AdminApi, object: &Object<Spec>) -> bool {
-    api.cluster.linearize(limits::PROPOSE_DEADLINE).await.is_ok()
-        && !reseal::stale_objects(&api.cluster.view(), api.cluster.data_key_id())
+    api.node.linearize(limits::PROPOSE_DEADLINE).await.is_ok()
+        && !reseal::stale_objects(&api.node.view(), api.node.data_key_id())
             .iter()
             .any(|stale| reseal_label(stale) == reseal_label(object))
 }
@@ -245,7 +242,7 @@ fn reseal_label(object: &Object<Spec>) -> String {
 }
 
 async fn reseal_one(api: &Arc<AdminApi>, caller: &Caller, object: &Object<Spec>) -> Result<(), Problem> {
-    let transaction = reseal::transaction(&*api.cluster, object).await;
+    let transaction = reseal::transaction(&api.node, object).await;
     let transaction = transaction.map_err(|error| Problem::new(ProblemKind::NodeOperationFailed, error.to_string()))?;
     propose::commit(api, caller, transaction).await.map(|_| ())
 }
@@ -257,7 +254,7 @@ async fn transfer_leader(
 ) -> Result<Response, Problem> {
     let task = async move {
         let result = transfer_leadership(&api, &caller, &segment).await;
-        api.journal.record(Event::LeadershipTransferred {
+        api.node.journal.record(Event::LeadershipTransferred {
             request: caller.audit(&result),
             target: result.as_ref().map_or_else(|_| truncate(&segment), String::clone),
         });
@@ -271,9 +268,9 @@ async fn transfer_leader(
 async fn transfer_leadership(api: &AdminApi, caller: &Caller, segment: &PathSegment) -> Result<String, Problem> {
     caller.confirm_role(api, AdminRole::Owner).await?;
     let id = resolve_node(api, segment)?;
-    let result = api.cluster.transfer_leadership(Some(id)).await;
+    let result = api.node.transfer_leadership(Some(id)).await;
     result.map_err(|error| operation_failed(&error))?;
-    Ok(member_name(&api.cluster.status(), id))
+    Ok(member_name(&api.node.status(), id))
 }
 
 async fn set_voter<const VOTER: bool>(
@@ -283,7 +280,7 @@ async fn set_voter<const VOTER: bool>(
 ) -> Result<Response, Problem> {
     let task = async move {
         let result = change_role(&api, &caller, &segment, VOTER).await;
-        api.journal.record(Event::NodeRoleRequested {
+        api.node.journal.record(Event::NodeRoleRequested {
             request: caller.audit(&result),
             target: result.as_ref().map_or_else(|_| truncate(&segment), String::clone),
             role: if VOTER { "voter" } else { "learner" },
@@ -301,11 +298,11 @@ async fn set_voter<const VOTER: bool>(
 async fn change_role(api: &AdminApi, caller: &Caller, segment: &PathSegment, voter: bool) -> Result<String, Problem> {
     caller.confirm_role(api, AdminRole::Owner).await?;
     let id = resolve_node(api, segment)?;
-    let result = api.cluster.set_voter(id, voter).await;
+    let result = api.node.set_voter(id, voter).await;
     result.map_err(|error| operation_failed(&error))?;
     // Catch up, so that the caller's next request sees the new role. The change is committed even if this fails.
-    let _ = api.cluster.linearize(limits::READ_DEADLINE).await;
-    Ok(member_name(&api.cluster.status(), id))
+    let _ = api.node.linearize(limits::READ_DEADLINE).await;
+    Ok(member_name(&api.node.status(), id))
 }
 
 #[cfg(test)]

@@ -224,7 +224,7 @@ pub fn build_from_local_view(
     if !dto::supports_quick(key.kind) {
         return None;
     }
-    let view = api.cluster.view();
+    let view = api.node.view();
     let expected_state = view
         .revision_of(key)
         .map_or(Precondition::Absent, Precondition::Revision);
@@ -237,7 +237,7 @@ pub fn build_from_local_view(
     let context = ParseContext {
         owner: caller.role >= AdminRole::Owner,
         quick: true,
-        ..ParseContext::new(&view, &*api.cluster, api.clock.now())
+        ..ParseContext::new(&view, &api.node, api.node.clock.now())
     };
     let spec = desired.resolve(&view, key).ok()?;
     let built = dto::build(key, spec, "spec", &context).ok()?;
@@ -317,7 +317,7 @@ pub async fn build(
     objects: Vec<(ObjectKey, DesiredSpec, String)>,
     allow_expired: bool,
 ) -> Result<Vec<(ObjectKey, ParsedSpec, Option<u64>)>, Problem> {
-    api.cluster.linearize(limits::READ_DEADLINE).await.map_err(|error| {
+    api.node.linearize(limits::READ_DEADLINE).await.map_err(|error| {
         Problem::new(
             ProblemKind::Unavailable,
             format!("the change was rejected and nothing was changed: {error}"),
@@ -334,13 +334,13 @@ pub async fn build(
     let owner = caller.role >= AdminRole::Owner;
     let built = tokio::task::spawn_blocking(move || {
         let _permit = permit;
-        let view: Arc<View> = worker.cluster.view();
-        let now = worker.clock.now();
+        let view: Arc<View> = worker.node.view();
+        let now = worker.node.clock.now();
         let context = ParseContext {
             owner,
             valid_at: (!allow_expired).then_some(now),
             legacy_dsa: objects.iter().any(|(key, desired, _)| desired.accepts_dsa(key.kind)),
-            ..ParseContext::new(&view, &*worker.cluster, now)
+            ..ParseContext::new(&view, &worker.node, now)
         };
         objects
             .into_iter()

@@ -113,7 +113,7 @@ async fn list(
 ) -> Result<Response, Problem> {
     let limit = query.limit.as_deref();
     let limit = limit.map_or(Ok(limits::DEFAULT_PAGE_SIZE), list_query::parse_limit)?;
-    let (page, now) = (query.select(&api.cluster.view(), limit)?, api.clock.now());
+    let (page, now) = (query.select(&api.node.view(), limit)?, api.node.clock.now());
     let describe = |usage: &Arc<FolderUsage>| {
         json!({
             "storage": usage.folder.storage,
@@ -138,7 +138,7 @@ async fn rescan(
     Extension(caller): Extension<Caller>,
     QueryParams(query): QueryParams<QuotaQuery>,
 ) -> Result<Response, Problem> {
-    let selected = query.select(&api.cluster.view(), usize::MAX)?;
+    let selected = query.select(&api.node.view(), usize::MAX)?;
     for batch in selected.chunks(MAX_OPERATIONAL_OPS) {
         let request = |usage: &Arc<FolderUsage>| OperationalOp::Quota {
             folder: usage.folder.clone(),

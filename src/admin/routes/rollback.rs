@@ -82,7 +82,7 @@ async fn rollback(QueryParams(options): QueryParams<PlanQuery>, write: WriteRequ
     let request = RollbackRequest::parse(parsed.body)?;
     let mut retries = Retries::new(parsed.request, parsed.wait, None, limits::MAX_PATCH_ATTEMPTS);
     loop {
-        let read = api.cluster.linearize(limits::READ_DEADLINE).await;
+        let read = api.node.linearize(limits::READ_DEADLINE).await;
         read.map_err(|error| Problem::from_read(&error))?;
         let changes = history::changed_since(&api, request.revision, &request.objects).await?;
         let (transaction, skipped) = build_transaction(&api, changes, &request).await?;
@@ -90,7 +90,7 @@ async fn rollback(QueryParams(options): QueryParams<PlanQuery>, write: WriteRequ
         for kind in puts.chain(transaction.deletes.iter().map(|key| key.kind)) {
             caller.require_role(kind.metadata().write_role)?;
         }
-        let view = api.cluster.view();
+        let view = api.node.view();
         if options.dry_run {
             let planned = plan::dry_run(&api, &caller, &view, transaction).await;
             return planned.map_err(|problem| request.add_hint(problem));
@@ -149,7 +149,7 @@ async fn build_transaction(
             target(&key, original_spec.as_ref(), current_spec.as_ref(), with_credentials).with_latest_crls(last);
         match (&mut restored.spec, &current_spec) {
             (Some(Spec::Account(account)), current) if with_credentials => {
-                account.keep_revocations(current.as_ref().and_then(Account::from_spec), api.clock.now());
+                account.keep_revocations(current.as_ref().and_then(Account::from_spec), api.node.clock.now());
             }
             (Some(spec), Some(current)) if !with_credentials => check_endpoint(&key, current, spec)?,
             _ => {}
@@ -177,7 +177,7 @@ async fn build_transaction(
 async fn check_secrets(api: &AdminApi, key: &ObjectKey, spec: &Spec) -> Result<(), Problem> {
     let context = Secret::context(key.kind, &key.name);
     for (_, secret) in spec.secrets() {
-        let unsealed = api.cluster.unseal(&context, &secret.sealed).await;
+        let unsealed = api.node.unseal(&context, &secret.sealed).await;
         unsealed.map_err(|error: NodeError| {
             let detail = format!(
                 "{key} of that revision can no longer be decrypted ({error}); roll back only the other objects"

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use argosy_automation::actions::unsealer;
 use argosy_automation::scan::ScanContext;
 use argosy_events::Event;
 use argosy_model::catalog::AdminRole;
@@ -13,7 +14,6 @@ use http::StatusCode;
 use serde_json::json;
 
 use super::Route;
-use super::event_handler::unsealer;
 use crate::AdminApi;
 use crate::changes::propose;
 use crate::openapi::{OperationDoc, array_schema, object_schema, type_schema};
@@ -49,18 +49,18 @@ async fn test(
         let context = ScanContext {
             view: &view,
             scanner: &scanner,
-            unsealer: &unsealer(api.cluster.clone()),
+            unsealer: &unsealer(api.node.clone()),
         };
         let report = api.scanners.test(&context).await;
         let result = match &report.error {
             Some(error) => Err(Problem::new(ProblemKind::NodeOperationFailed, error.clone())),
             None => Ok(()),
         };
-        api.journal.record(Event::ScannerTested {
+        api.node.journal.record(Event::ScannerTested {
             request: caller.audit(&result),
             scanner: name,
         });
-        let body = json!({ "node": api.node, "steps": report.steps, "error": report.error });
+        let body = json!({ "node": api.node.name, "steps": report.steps, "error": report.error });
         Ok(propose::json_response(StatusCode::OK, &body))
     })
     .await

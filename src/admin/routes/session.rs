@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use argosy_cluster::{Member, NodeId, PeerError};
 use argosy_events::Event;
 use argosy_model::catalog::AdminRole;
 use argosy_model::ids::SessionId;
@@ -10,18 +9,14 @@ use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
 use axum::routing::{get, post};
-use futures_util::future::join_all;
 use http::StatusCode;
-use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::Route;
 use crate::changes::propose;
 use crate::openapi::{DocExt, OperationDoc, array_schema, object_schema, type_schema};
-use crate::peers::{
-    self, CLOSE_SESSION, CloseSessionRequest, CloseSessionResponse, ListSessionsRequest, ListSessionsResponse, SESSIONS,
-};
+use crate::peers::{CLOSE_SESSION, ListSessionsRequest, SESSIONS};
 use crate::problem::{Problem, ProblemKind};
 use crate::request::list_query;
 use crate::request::query::{PathSegment, QueryParams};
@@ -70,54 +65,6 @@ pub fn routes() -> Vec<Route> {
     ]
 }
 
-/// One member's response to a [`broadcast`].
-pub struct MemberResponse<T> {
-    /// The member's node ID.
-    pub id: NodeId,
-    /// The member's entry in the cluster membership.
-    pub member: Member,
-    /// The response, or the reason why there is none.
-    pub result: Result<T, MemberError>,
-}
-
-/// Why a member gave no usable response.
-#[derive(Debug, thiserror::Error)]
-pub enum MemberError {
-    /// The member could not be reached.
-    #[error("{0}")]
-    Unreachable(String),
-    /// The member rejected the request.
-    #[error("the node rejected the request: {0}")]
-    Rejected(String),
-    /// The request or the response could not be encoded or decoded.
-    #[error(transparent)]
-    Message(#[from] peers::PeerMessageError),
-}
-
-/// Sends a request to all members concurrently, and returns their responses.
-pub async fn broadcast<Q: Serialize, T: DeserializeOwned>(
-    api: &AdminApi,
-    route: &'static str,
-    request: &Q,
-) -> Vec<MemberResponse<T>> {
-    let members = api.cluster.status().members;
-    join_all(members.into_iter().map(|(id, member)| {
-        let request = peers::encode(request);
-        let call = async move {
-            match api.cluster.call(id, route, request?, limits::PEER_DEADLINE).await {
-                Ok(bytes) => Ok(peers::decode(route, &bytes)?),
-                Err(PeerError::Unreachable(reason)) => Err(MemberError::Unreachable(reason)),
-                Err(PeerError::Rejected(reason)) => Err(MemberError::Rejected(reason)),
-            }
-        };
-        async move {
-            let result = call.await;
-            MemberResponse { id, member, result }
-        }
-    }))
-    .await
-}
-
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct SessionQuery {
@@ -147,7 +94,7 @@ async fn list_sessions(
         // One more shows whether there is a next page.
         limit: Some(limit + 1),
     };
-    let responses: Vec<MemberResponse<ListSessionsResponse>> = broadcast(&api, SESSIONS, &request).await;
+    let responses = api.node.call_all(SESSIONS, &request, limits::PEER_DEADLINE).await;
     let (mut found, mut unreachable, mut count) = (Vec::new(), Vec::new(), 0);
     for node in responses {
         let name = node.member.name;
@@ -192,7 +139,7 @@ async fn close(
         .map_err(|error| Problem::new(ProblemKind::Malformed, format!("{error}")))?;
     let task = async move {
         let closed = close_on_any_node(&api, &caller, id).await;
-        api.journal.record(Event::SessionCloseRequested {
+        api.node.journal.record(Event::SessionCloseRequested {
             request: caller.audit(&closed),
             session: id,
             target: closed.as_ref().ok().cloned(),
@@ -207,12 +154,11 @@ async fn close(
 /// Sends the close request to every node, and returns the name of the node that had the session.
 async fn close_on_any_node(api: &AdminApi, caller: &Caller, id: SessionId) -> Result<String, Problem> {
     caller.confirm_role(api, AdminRole::Operator).await?;
-    let responses: Vec<MemberResponse<CloseSessionResponse>> =
-        broadcast(api, CLOSE_SESSION, &CloseSessionRequest { id: id.to_string() }).await;
+    let responses = api.node.call_all(CLOSE_SESSION, &id, limits::PEER_DEADLINE).await;
     let mut unreachable = Vec::new();
     for node in responses {
         match node.result {
-            Ok(response) if response.closed => return Ok(node.member.name),
+            Ok(true) => return Ok(node.member.name),
             Ok(_) => {}
             Err(reason) => unreachable.push(json!({ "node": node.member.name, "reason": reason.to_string() })),
         }

@@ -55,7 +55,7 @@ async fn list(
 ) -> Result<Response, Problem> {
     let limit = query.limit.as_deref();
     let limit = limit.map_or(Ok(limits::DEFAULT_PAGE_SIZE), list_query::parse_limit)?;
-    let (view, now) = (api.cluster.view(), api.clock.now());
+    let (view, now) = (api.node.view(), api.node.clock.now());
     let shares = &view.operational.shares;
     let from = query.after.clone().map_or(Bound::Unbounded, Bound::Excluded);
     let selected: Box<dyn Iterator<Item = &Arc<Share>>> = match &query.account {
@@ -77,7 +77,7 @@ async fn revoke(
     Extension(caller): Extension<Caller>,
     PathSegment(id): PathSegment,
 ) -> Result<Response, Problem> {
-    let share = api.cluster.view().operational.shares.all().get(id.as_str()).cloned();
+    let share = api.node.view().operational.shares.all().get(id.as_str()).cloned();
     let detail = "no share link has this ID; see `argosy share list`";
     let share = share.ok_or_else(|| Problem::new(ProblemKind::NotFound, detail))?;
     let revision = propose::run_to_completion(async move {
@@ -86,7 +86,7 @@ async fn revoke(
             ..Transaction::default()
         };
         let revision = propose::commit(&api, &caller, transaction).await?;
-        api.journal.record(Event::ShareRevoked {
+        api.node.journal.record(Event::ShareRevoked {
             share: share.id.clone(),
             requester: Requester {
                 account: Some(share.account.clone()),

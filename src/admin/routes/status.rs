@@ -1,10 +1,12 @@
 //! `GET /api/v1/status`: this node's view of the cluster and its members. Works without a quorum.
 
-use std::fmt::Display;
 use std::sync::Arc;
 
 use argosy_cluster::{ClusterStatus, Member, NodeId};
 use argosy_model::catalog::{Object, Service};
+use argosy_model::health::Finding;
+use argosy_node::enforcement::EnforcementReport;
+use argosy_node::peers::MemberResponse;
 use axum::extract::State;
 use axum::response::Response;
 use axum::routing::get;
@@ -12,33 +14,9 @@ use http::StatusCode;
 use serde_json::{Value, json};
 
 use super::Route;
-use super::session::{MemberResponse, broadcast};
-use crate::AdminApi;
 use crate::changes::propose;
 use crate::openapi::{OperationDoc, array_schema, object_schema, type_schema};
-use crate::peers::{ENFORCED, EnforcedRequest, EnforcementReport};
-
-/// A problem or a warning, with the object that it is about.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Finding {
-    /// One line for the operator.
-    pub message: String,
-    /// `node/NAME`, `job/KIND/NAME` or `KIND/NAME`; `None` if it is about the whole cluster.
-    pub subject: Option<String>,
-}
-
-impl Finding {
-    /// Creates a finding about a resource, a `node` or a `job`.
-    pub fn about(kind: impl Display, name: impl Display, message: String) -> Self {
-        let subject = Some(format!("{kind}/{name}"));
-        Self { message, subject }
-    }
-
-    /// Creates a finding about the whole cluster.
-    pub fn general(message: String) -> Self {
-        Self { message, subject: None }
-    }
-}
+use crate::{AdminApi, limits};
 
 /// Returns the status route.
 pub fn routes() -> Vec<Route> {
@@ -127,17 +105,13 @@ pub fn routes() -> Vec<Route> {
 }
 
 async fn status(State(api): State<Arc<AdminApi>>) -> Response {
-    let (status, revision) = (api.cluster.status(), api.cluster.view().revision);
-    let request = EnforcedRequest {
-        revision: 0,
-        wait_millis: 0,
-    };
-    let (reports, handler_warnings, transfer_warnings): (Vec<MemberResponse<EnforcementReport>>, _, _) = tokio::join!(
-        broadcast(&api, ENFORCED, &request),
+    let (status, revision) = (api.node.status(), api.node.view().revision);
+    let (reports, handler_warnings, transfer_warnings) = tokio::join!(
+        api.node.member_reports(limits::PEER_DEADLINE),
         super::event_handler::warnings(&api),
         super::transfer::warnings(&api)
     );
-    let view = api.cluster.view();
+    let view = api.node.view();
     let failure_tolerance =
         status.failure_tolerance(|id| reports.iter().any(|report| report.id == id && report.result.is_ok()));
     let warnings = [
@@ -152,7 +126,7 @@ async fn status(State(api): State<Arc<AdminApi>>) -> Response {
     if !reports.iter().any(|report| report.id == status.node) {
         problems.push(Finding::general(format!(
             "{} is not in its own member list: it is still catching up, or it has been removed",
-            api.node
+            api.node.name
         )));
     }
     for MemberResponse { id, member, result } in reports {
@@ -224,7 +198,7 @@ async fn status(State(api): State<Arc<AdminApi>>) -> Response {
     let body = json!({
         "version": env!("CARGO_PKG_VERSION"),
         "cluster": status.cluster,
-        "node": { "id": status.node, "name": api.node },
+        "node": { "id": status.node, "name": api.node.name },
         "role": status.role,
         "leader": status.leader.map(|leader| member_name(&status, leader)),
         "quorum": status.quorum,

@@ -98,13 +98,13 @@ async fn test(
             Some(error) => Err(Problem::new(ProblemKind::NodeOperationFailed, error.clone())),
             None => Ok(()),
         };
-        api.journal.record(Event::StorageTested {
+        api.node.journal.record(Event::StorageTested {
             request: caller.audit(&result),
             storage: name,
             write,
         });
         let mut body = json!(report);
-        body["node"] = json!(api.node);
+        body["node"] = json!(api.node.name);
         Ok(propose::json_response(StatusCode::OK, &body))
     })
     .await

@@ -151,7 +151,7 @@ async fn create(
     QueryParams(options): QueryParams<WriteQuery>,
     body: Body,
 ) -> Result<Response, Problem> {
-    let (name, now) = (segment.name()?, api.clock.now());
+    let (name, now) = (segment.name()?, api.node.clock.now());
     let (new, secrets) = generate(query::parse_json(&query::read_body(body).await?)?, now)?;
     let add = |account: &mut Account| {
         let existing = &mut account.temporary_credentials;

@@ -54,7 +54,7 @@ async fn enroll(
     let secret = TotpSecret::generate().map_err(internal)?;
     let codes = RecoveryCodes::generate().map_err(internal)?;
     let (kind, text) = (Kind::Totp, secret.to_base32());
-    let sealed = api.cluster.seal(&Secret::context(kind, &name), text.as_bytes());
+    let sealed = api.node.seal(&Secret::context(kind, &name), text.as_bytes());
     let spec = Totp {
         secret: Secret::new(sealed.map_err(internal)?),
         id: secret.id(),

@@ -10,12 +10,11 @@ use http::StatusCode;
 use serde_json::json;
 
 use super::Route;
-use super::session::broadcast;
-use crate::AdminApi;
 use crate::changes::propose;
 use crate::openapi::{OperationDoc, array_schema, object_schema, type_schema};
 use crate::peers::TRAFFIC;
 use crate::traffic::{MINUTE_MILLIS, MINUTES, Minute, Minutes};
+use crate::{AdminApi, limits};
 
 /// Returns the traffic route.
 pub fn routes() -> Vec<Route> {
@@ -32,13 +31,13 @@ pub fn routes() -> Vec<Route> {
 
 async fn traffic(State(api): State<Arc<AdminApi>>) -> Response {
     let (mut nodes, mut unreachable) = (Vec::<Minutes>::new(), Vec::new());
-    for response in broadcast(&api, TRAFFIC, &()).await {
+    for response in api.node.call_all(TRAFFIC, &(), limits::PEER_DEADLINE).await {
         match response.result {
             Ok(minutes) => nodes.push(minutes),
             Err(_) => unreachable.push(response.member.name),
         }
     }
-    let current = api.clock.now().0.div_euclid(MINUTE_MILLIS);
+    let current = api.node.clock.now().0.div_euclid(MINUTE_MILLIS);
     let minutes = (current + 1 - MINUTES..=current).map(|number| {
         let mut total = Minute::default();
         for minute in nodes.iter().filter_map(|minutes| minutes.get(&number)) {

@@ -4,10 +4,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use argosy_api::kinds::schema::{Usage, publish};
+use argosy_api::transfers::{
+    FileAction, FilePage, FileState, MAX_FILES, TransferCommand, TransferError, TransferPlan, TransferReply,
+    TransferReport,
+};
 use argosy_events::Event;
 use argosy_model::catalog::{AdminRole, Kind, Object, ObjectKey, Precondition, Transaction, Transfer, View};
+use argosy_model::health::Finding;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
+use argosy_node::peers::{CallError, MemberResponse};
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::State;
@@ -20,19 +26,14 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::Route;
-use super::session::{MemberResponse, broadcast};
-use super::status::Finding;
 use crate::changes::propose;
 use crate::openapi::{DocExt, OperationDoc, array_schema, object_schema, type_schema};
+use crate::peers::{COMMAND_ROUTE, COMMAND_TIMEOUT, REPORTS_ROUTE};
 use crate::problem::{Problem, ProblemKind};
 use crate::request::list_query::parse_limit;
 use crate::request::query::{PathSegment, QueryParams, ReadQuery, parse_json, read_body, read_view};
 use crate::security::authn::Caller;
-use crate::transfers::{
-    COMMAND_ROUTE, COMMAND_TIMEOUT, FileAction, FilePage, FileState, MAX_FILES, REPORTS_ROUTE, TransferCommand,
-    TransferError, TransferPlan, TransferReply, TransferReport,
-};
-use crate::{AdminApi, limits, peers};
+use crate::{AdminApi, limits};
 
 /// Returns the routes.
 pub fn routes() -> Vec<Route> {
@@ -172,11 +173,11 @@ impl Status {
 }
 
 async fn statuses(api: &AdminApi) -> Vec<Status> {
-    let view = api.cluster.view();
+    let view = api.node.view();
     if view.transfers.is_empty() {
         return Vec::new();
     }
-    let nodes = broadcast(api, REPORTS_ROUTE, &()).await;
+    let nodes = api.node.call_all(REPORTS_ROUTE, &(), limits::PEER_DEADLINE).await;
     view.transfers
         .values()
         .map(|transfer| Status::new(&view, transfer, &nodes))
@@ -227,12 +228,12 @@ async fn status(
     segment: PathSegment,
 ) -> Result<Response, Problem> {
     // The status is also wanted without a quorum, but a transfer that was just created must be found.
-    if !api.cluster.view().transfers.contains_key(&segment.name()?) {
-        let _ = api.cluster.linearize(limits::READ_DEADLINE).await;
+    if !api.node.view().transfers.contains_key(&segment.name()?) {
+        let _ = api.node.linearize(limits::READ_DEADLINE).await;
     }
-    let view = api.cluster.view();
+    let view = api.node.view();
     let transfer = find(&view, &segment)?;
-    let nodes = broadcast(&api, REPORTS_ROUTE, &()).await;
+    let nodes = api.node.call_all(REPORTS_ROUTE, &(), limits::PEER_DEADLINE).await;
     Ok(respond(&Status::new(&view, &transfer, &nodes).to_json(&caller)))
 }
 
@@ -250,11 +251,11 @@ async fn find_current(api: &AdminApi, segment: &PathSegment) -> Result<Arc<Objec
 
 /// Has the node that runs the transfer `name` carry out `command`. Waits for a lease that is being assigned or moved.
 async fn execute(api: &AdminApi, name: &Name, command: TransferCommand) -> Result<Value, Problem> {
-    let internal = |error: peers::PeerMessageError| Problem::new(ProblemKind::Internal, error.to_string());
-    let request = peers::encode(&(name, &command)).map_err(internal)?;
+    let is_change = matches!(command, TransferCommand::Change { .. });
+    let request = (name.clone(), command);
     let deadline = Instant::now() + limits::TRANSFER_LEASE_DEADLINE;
     let result = loop {
-        let view = api.cluster.view();
+        let view = api.node.view();
         if view.operational.pause.is_some() {
             let detail = "all jobs are paused, including this transfer; run `argosy job resume`";
             return Err(Problem::new(ProblemKind::PreconditionFailed, detail));
@@ -267,10 +268,13 @@ async fn execute(api: &AdminApi, name: &Name, command: TransferCommand) -> Resul
             .and_then(|lease| lease.node)
         {
             let timeout = COMMAND_TIMEOUT + limits::PEER_DEADLINE;
-            match api.cluster.call(node, COMMAND_ROUTE, request.clone(), timeout).await {
-                Ok(reply) => result = peers::decode(COMMAND_ROUTE, &reply).map_err(internal)?,
+            match api.node.call(node, COMMAND_ROUTE, &request, timeout).await {
+                Ok(reply) => result = reply,
+                Err(error @ CallError::Message(..)) => {
+                    return Err(Problem::new(ProblemKind::Internal, error.to_string()));
+                }
                 // Repeating a retry could send a file again that is in doubt once more.
-                Err(error) if matches!(command, TransferCommand::Change { .. }) => {
+                Err(error) if is_change => {
                     let detail = format!("the node that runs the transfer did not reply: {error}");
                     return Err(Problem::new(ProblemKind::OutcomeUnknown, detail));
                 }
@@ -286,7 +290,7 @@ async fn execute(api: &AdminApi, name: &Name, command: TransferCommand) -> Resul
         let kind = match error {
             TransferError::NotRunning => ProblemKind::Unavailable,
             TransferError::UnknownFile(..) => ProblemKind::NotFound,
-            TransferError::TimedOut if matches!(command, TransferCommand::Change { .. }) => ProblemKind::OutcomeUnknown,
+            TransferError::TimedOut if is_change => ProblemKind::OutcomeUnknown,
             TransferError::TimedOut | TransferError::Failed(_) => ProblemKind::NodeOperationFailed,
         };
         Problem::new(kind, error.to_string())
@@ -316,7 +320,7 @@ async fn execute_and_record(
     propose::run_to_completion(async move {
         let result = execute(&api, &name, command).await;
         for path in paths {
-            api.journal.record(Event::TransferRequested {
+            api.node.journal.record(Event::TransferRequested {
                 request: caller.audit(&result),
                 transfer: name.clone(),
                 action,

@@ -121,7 +121,7 @@ async fn read_backlog(
 ) -> Result<Backlog, Problem> {
     // Take the revision before reading the history. A change between the two reads is then sent again from the change
     // log.
-    let until = api.cluster.view().revision;
+    let until = api.node.view().revision;
     let changed_objects = history::changed_since(api, from, &[]).await;
     let changed_objects = changed_objects.map_err(|problem| match problem.kind {
         ProblemKind::Gone | ProblemKind::TooLarge => {
@@ -135,7 +135,7 @@ async fn read_backlog(
     })?;
     changes.since(until).map_err(|too_old| gone_error(from, too_old))?;
     // Check after reading the history, so that bans pruned during the read are detected.
-    let oldest = api.cluster.view().ban_history_complete_after;
+    let oldest = api.node.view().ban_history_complete_after;
     if from < oldest && kinds.contains(&Kind::Ban) {
         return Err(gone_error(from, RevisionTooOldError { oldest }));
     }
@@ -288,7 +288,7 @@ impl Watcher {
     }
 
     async fn send_changes(&mut self, changed: Vec<LoggedChange>) -> Result<(), EndReason> {
-        let view = self.api.cluster.view();
+        let view = self.api.node.view();
         let mut text = String::new();
         // Advance the cursor only past sent events, so that a watch that ends while waiting to send reports the correct
         // revision to resume from.

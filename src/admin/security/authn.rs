@@ -13,12 +13,12 @@ use argosy_model::catalog::{Actor, AdminRole, ApiToken, Denial, Memo, ObjectMap,
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_net::http::RequestLimiter;
+use argosy_node::local_user;
 use axum::extract::{MatchedPath, Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, HeaderValue, header};
 
-use super::local_user;
 use super::route_authz::{self, Requirement};
 use super::session::{self, SESSION_PREFIX};
 use crate::problem::{Problem, ProblemKind};
@@ -146,7 +146,7 @@ impl Caller {
         if matches!(self.actor, Actor::Root { .. }) {
             return Ok(());
         }
-        api.cluster.linearize(limits::READ_DEADLINE).await.map_err(|error| {
+        api.node.linearize(limits::READ_DEADLINE).await.map_err(|error| {
             let detail = format!(
                 "nothing was done: cannot confirm that {self} is still authorized: {error}; try another node, \
                      or use the local socket"
@@ -154,7 +154,7 @@ impl Caller {
             Problem::new(ProblemKind::NotConfirmed, detail)
         })?;
         let forbidden = |denial: Denial| Problem::new(ProblemKind::Forbidden, denial.to_string());
-        let current_role = actor_role(&api.cluster.view(), &self.actor, api.clock.now()).map_err(forbidden)?;
+        let current_role = actor_role(&api.node.view(), &self.actor, api.node.clock.now()).map_err(forbidden)?;
         let current = Self {
             role: current_role,
             ..self.clone()
@@ -209,7 +209,8 @@ async fn run_as(
     mut request: Request,
     next: Next,
 ) -> Response {
-    api.access_log.record_use(&api.journal, &caller, api.clock.now());
+    api.access_log
+        .record_use(&api.node.journal, &caller, api.node.clock.now());
     let (method, uri) = (request.method().clone(), request.uri().clone());
     let response = match authorize(api, &caller, &request, requirement) {
         Err(problem) => problem.into_response(),
@@ -224,7 +225,7 @@ async fn run_as(
     {
         let request = format!("{method} {}", uri.path());
         api.access_log
-            .record_denial(&api.journal, &caller, request, problem.detail.clone());
+            .record_denial(&api.node.journal, &caller, request, problem.detail.clone());
     }
     response
 }
@@ -248,7 +249,7 @@ fn authorize(
             Err(Problem::new(ProblemKind::MethodNotAllowed, detail))
         }
         Some(Some(Requirement::Public | Requirement::Authenticated)) => Ok(()),
-        Some(Some(Requirement::Role(_))) if caller.must_enroll(&api.cluster.view()) => {
+        Some(Some(Requirement::Role(_))) if caller.must_enroll(&api.node.view()) => {
             let detail = format!("{}; use `POST /api/v1/whoami/totp`", Denial::EnrollmentRequired);
             Err(Problem::new(ProblemKind::EnrollmentRequired, detail))
         }
@@ -276,7 +277,7 @@ async fn authenticate(api: &AdminApi, origin: Option<Origin>, credential: Creden
     reject_banned(api, origin, if is_session { "session" } else { "token" }).await?;
     if let (Origin::Local { uid }, Credential::Missing) = (origin, &credential) {
         return Ok(Caller {
-            actor: local_user::socket_actor(&api.node, uid),
+            actor: local_user::socket_actor(&api.node.name, uid),
             role: AdminRole::Owner,
             origin,
         });
@@ -340,7 +341,7 @@ impl LoginFailure {
         (requester.actor, requester.token) = (self.actor, self.token);
         let (method, code) = (self.method, self.code);
         let log_limiter = &api.token_throttle.log_limiter;
-        log_limiter.record(&api.journal, self.reason, |reason| Event::AdminLoginFailed {
+        log_limiter.record(&api.node.journal, self.reason, |reason| Event::AdminLoginFailed {
             requester,
             method,
             code,
@@ -367,7 +368,7 @@ pub(crate) async fn throttle_failure(api: &AdminApi, origin: Origin, failure: Lo
     let Origin::Remote(peer) = origin else {
         return Ok(());
     };
-    if api.token_throttle.delay(peer.ip(), api.clock.now()).await {
+    if api.token_throttle.delay(peer.ip(), api.node.clock.now()).await {
         return Ok(());
     }
     Err(Problem::new(
@@ -413,7 +414,7 @@ pub type TokenIndex = Memo<ObjectMap<ApiToken>, HashMap<[u8; 32], Name>>;
 /// An unauthenticated client can present any number of tokens, so the lookup uses an index instead of scanning all
 /// tokens. It need not be constant-time, because a partial hash match reveals nothing about the secret.
 fn verify_token(api: &AdminApi, token: &str) -> Result<(Actor, AdminRole), LoginFailure> {
-    let (view, now) = (api.cluster.view(), api.clock.now());
+    let (view, now) = (api.node.view(), api.node.clock.now());
     let names = api.tokens.get_or_compute(
         |tokens| tokens.ptr_eq(&view.api_tokens),
         || (view.api_tokens.clone(), index_by_hash(&view.api_tokens)),

@@ -2,7 +2,6 @@
 
 pub mod access_log;
 pub mod authn;
-pub mod local_user;
 pub mod route_authz;
 pub mod session;
 pub mod token_throttle;

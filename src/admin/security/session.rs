@@ -30,7 +30,7 @@ pub(crate) fn seal(api: &AdminApi, purpose: &str, value: &impl Serialize) -> Res
 
 /// Returns the bearer token for `session`.
 pub(crate) fn issue(api: &AdminApi, session: AdminSession) -> Result<String, Problem> {
-    let revision = api.cluster.view().revision;
+    let revision = api.node.view().revision;
     let sealed = seal(api, PURPOSE, &SessionToken { session, revision })?;
     Ok(format!("{SESSION_PREFIX}{sealed}"))
 }
@@ -39,8 +39,8 @@ pub(crate) fn issue(api: &AdminApi, session: AdminSession) -> Result<String, Pro
 pub(crate) async fn open(api: &AdminApi, token: &str) -> Option<AdminSession> {
     let token: SessionToken = sealed::open(&api.secret, PURPOSE, token.strip_prefix(SESSION_PREFIX)?)?;
     // A node that lags may not know the password or second factor yet. If it cannot catch up, its view decides.
-    if api.cluster.view().revision < token.revision {
-        let _ = api.cluster.applied(token.revision, limits::READ_DEADLINE).await;
+    if api.node.view().revision < token.revision {
+        let _ = api.node.applied(token.revision, limits::READ_DEADLINE).await;
     }
     Some(token.session)
 }
@@ -52,7 +52,7 @@ pub(super) async fn verify(api: &AdminApi, token: &str) -> Result<(Actor, AdminR
     let actor = session.user.id().to_string();
     let failure = |code, reason: String| LoginFailure::new("session", code, &reason).by(&actor);
     let role = |session: &AdminSession| {
-        let role = session.role(&api.cluster.view(), api.clock.now());
+        let role = session.role(&api.node.view(), api.node.clock.now());
         role.map_err(|denial| match denial {
             Denial::SessionExpired => failure(ReasonCode::CredentialExpired, denial.to_string()),
             _ => failure(ReasonCode::Revoked, denial.to_string()),

@@ -38,7 +38,7 @@ fn view(objects: &Value) -> Arc<View> {
             name: name(&text("name")),
         };
         let empty = View::default();
-        let context = ParseContext::new(&empty, &*node.cluster, UnixMillis(0));
+        let context = ParseContext::new(&empty, &node.api.node, UnixMillis(0));
         let built = dto::build(&key, row["spec"].clone(), "spec", &context).unwrap();
         match built.spec {
             Spec::Account(spec) => {

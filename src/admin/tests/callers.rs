@@ -153,7 +153,7 @@ async fn token_flood_is_fully_counted_but_partly_journaled() {
     let folder = tempfile::tempdir().unwrap();
     let mut node = TestNode::new();
     let journal = Journal::open(folder.path(), "node-1", node.clock.clone()).unwrap();
-    node.api_mut().journal = journal.clone();
+    node.api_mut().node.journal = journal.clone();
     for _ in 0..REQUESTS {
         let response = remote_request(&node, "GET", "/api/v1/status", &["Bearer argosy_x"]).await;
         assert_eq!(response.status, 401);

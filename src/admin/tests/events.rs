@@ -15,13 +15,13 @@ impl Fixture {
     fn new() -> Self {
         let (mut node, folder) = (TestNode::new(), tempfile::tempdir().unwrap());
         let journal = Journal::open(folder.path(), "node-1", node.clock.clone()).unwrap();
-        node.api_mut().journal = journal;
+        node.api_mut().node.journal = journal;
         Self { node, folder }
     }
 
     /// Stops the journal and returns its text.
     fn finish(self) -> String {
-        self.node.api.journal.stop();
+        self.node.api.node.journal.stop();
         let paths = std::fs::read_dir(self.folder.path())
             .unwrap()
             .map(|entry| entry.unwrap().path());

@@ -20,12 +20,11 @@ use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use argosy_cluster::RequestId;
-use argosy_model::catalog::{Actor, Ban, BanTarget, Command, Kind, ObjectKey, Outcome, Spec, Transaction};
+use argosy_model::catalog::{Actor, Ban, BanTarget, Kind, ObjectKey, Outcome, Spec, Transaction};
 use argosy_model::ids::Name;
+use argosy_node::ClusterHandle;
 use serde_json::{Value, json};
 
-use super::cluster_handle::ClusterHandle;
 use super::limits;
 use super::security::authn::Origin;
 use super::testing::{TestNode, TestResponse};
@@ -70,19 +69,8 @@ async fn commit_as_node(node: &TestNode, transaction: Transaction) -> u64 {
         node: "node-1".to_owned(),
         user: None,
     };
-    let command = Command {
-        actor,
-        from: None,
-        at: node.clock.now(),
-        transaction,
-    };
-    let id = RequestId(argosy_crypto::random().unwrap());
-    let proposed = node
-        .cluster
-        .propose_request(id, [0; 32], command, Duration::from_secs(1));
-    let committed = proposed.await.unwrap();
-    assert_eq!(committed.outcome, Outcome::Applied);
-    committed.revision
+    let proposal = node.api.node.propose(transaction).by(actor, None);
+    proposal.commit(Duration::from_secs(1)).await.unwrap()
 }
 
 /// Creates the automatic ban `auto-NUMBER`, which expires immediately, and returns its revision.

@@ -1,16 +1,15 @@
 //! Sessions, membership, `wait=enforced` and health checks.
 
-use std::sync::Arc;
-
-use argosy_cluster::{NodeId, PeerService};
+use argosy_cluster::NodeId;
 use argosy_events::Journal;
 use argosy_model::ids::SessionId;
+use argosy_node::enforcement::EnforcementReport;
 use argosy_session::{RegisteredSession, testing};
 use futures_util::FutureExt;
 use serde_json::json;
 
 use super::*;
-use crate::peers::{self, EnforcementReport, ListSessionsResponse};
+use crate::peers;
 
 fn session(node: &TestNode, id: u128) -> RegisteredSession {
     node.registry.register(SessionId(id), testing::new()).unwrap()
@@ -20,18 +19,18 @@ fn session(node: &TestNode, id: u128) -> RegisteredSession {
 async fn merges_recent_traffic_of_all_nodes_and_reports_session_rates() {
     let node = TestNode::new();
     let open = session(&node, 1);
-    let peer = peers::PeerHandler::new(node.registry.clone(), Arc::new(EnforcementReport::default));
+    let peer = node.cluster.peers.lock()[&NodeId(1)].clone();
     let traffic = argosy_events::counters::Traffic {
         bytes_in: 100,
         ..Default::default()
     };
     for minutes_ago in [70, 1, 0, 0] {
         open.session().bytes_in.fetch_add(100, Ordering::Relaxed);
-        let at = argosy_model::clock::UnixMillis(node.api.clock.now().0 - minutes_ago * 60_000);
-        peer.traffic
+        let at = argosy_model::clock::UnixMillis(node.api.node.clock.now().0 - minutes_ago * 60_000);
+        node.traffic
             .sample(&node.registry, traffic, at, std::time::Duration::from_secs(2));
     }
-    assert_eq!(peer.traffic.minutes().len(), 2);
+    assert_eq!(node.traffic.minutes().len(), 2);
     let get = async |path| node.request("GET", path, &[], "").await.body;
     assert_eq!(get("/api/v1/traffic").await["unreachable"], json!(["node-2"]));
     for id in [1, 2] {
@@ -82,15 +81,14 @@ async fn lists_and_closes_sessions_across_nodes() {
 async fn peer_session_list_supports_cursor_and_filter() {
     let node = TestNode::new();
     let _live = [1, 2, 3].map(|id| session(&node, id));
-    let local_peer = node.cluster.peers.lock()[&NodeId(1)].clone();
     for (request, expected) in [
         (json!({}), 3),
         (json!({ "after": format!("{:032x}", 2) }), 1),
         (json!({ "account": "bob" }), 0),
     ] {
-        let encoded = peers::encode(&request).unwrap();
-        let response = local_peer.call(NodeId(1), peers::SESSIONS, encoded).await.unwrap();
-        let response: ListSessionsResponse = peers::decode(peers::SESSIONS, &response).unwrap();
+        let parsed = serde_json::from_value(request.clone()).unwrap();
+        let response = node.api.node.call(NodeId(1), peers::SESSIONS, &parsed, Duration::ZERO);
+        let response = response.await.unwrap();
         assert_eq!((response.sessions.len(), response.count), (expected, 3), "{request}");
     }
 }
@@ -244,7 +242,7 @@ async fn removal_is_journaled_after_client_disconnects() {
     let folder = tempfile::tempdir().unwrap();
     let mut node = TestNode::new();
     let journal = Journal::open(folder.path(), "node-1", node.clock.clone()).unwrap();
-    node.api_mut().journal = journal.clone();
+    node.api_mut().node.journal = journal.clone();
     let is_journaled = || {
         journal.flush();
         let mut files = std::fs::read_dir(folder.path()).unwrap();

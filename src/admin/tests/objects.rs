@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+use argosy_cluster::RequestId;
 use argosy_events::Journal;
 use argosy_model::catalog::{AdminRole, Precondition};
 use serde_json::{Value, json};
@@ -392,13 +393,13 @@ async fn unknown_outcome_is_not_journaled_as_rejection() {
     let folder = tempfile::tempdir().unwrap();
     let mut node = TestNode::new();
     let journal = Journal::open(folder.path(), "node-1", node.clock.clone()).unwrap();
-    node.api_mut().journal = journal;
+    node.api_mut().node.journal = journal;
     node.cluster.lose_outcomes.store(true, Ordering::SeqCst);
     let put = node
         .request("PUT", "/api/v1/accounts/alice", &[], &spec(&json!({})))
         .await;
     assert_problem(&put, 504, "outcome-unknown", "outcome of the change is unknown");
-    node.api.journal.flush();
+    node.api.node.journal.flush();
     let file = std::fs::read_dir(folder.path()).unwrap().next().unwrap().unwrap();
     let events = std::fs::read_to_string(file.path()).unwrap();
     assert!(

@@ -132,7 +132,7 @@ async fn concurrent_patches_journal_only_final_rejections() {
     let mut node = TestNode::new();
     let folder = tempfile::tempdir().unwrap();
     let journal = argosy_events::Journal::open(folder.path(), "node-1", node.clock.clone()).unwrap();
-    node.api_mut().journal = journal.clone();
+    node.api_mut().node.journal = journal.clone();
     node.put("accounts/alice", json!({})).await;
     // Each of twenty concurrent patches applies to the result of the previous one.
     let statuses = futures_util::future::join_all((1..=20).map(|number| {

@@ -6,58 +6,20 @@ use argosy_auth::provider::{
     DirectoryEntry, LoginAttempt, LoginCredential, PendingSignOn, Provider, ProviderError, ProviderFuture,
     ProviderMonitor, Providers, Trace,
 };
-use argosy_auth::totp::{TotpChange, TotpError, TotpSecret, TotpStore};
+use argosy_auth::totp::TotpSecret;
+use argosy_auth::{Authenticator, AuthenticatorDeps};
 use argosy_events::metrics::Metrics;
 use argosy_events::{Journal, ReasonCode};
 use argosy_model::catalog::{AdminRole, Administrator, Denial, Rejection};
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::identity::ExternalIdentity;
-use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use zeroize::Zeroizing;
 
 use super::*;
 use crate::security::session;
-use crate::testing::FakeCluster;
 
 const PASSWORD: &str = "correct horse";
-
-struct Store(Arc<FakeCluster>, Clock);
-
-impl TotpStore for Store {
-    fn seal(&self, context: &[u8], secret: &[u8]) -> Result<Vec<u8>, TotpError> {
-        Ok(self.0.seal(context, secret).unwrap())
-    }
-
-    fn unseal<'a>(
-        &'a self,
-        context: &'a [u8],
-        sealed: &'a [u8],
-    ) -> BoxFuture<'a, Result<Zeroizing<Vec<u8>>, TotpError>> {
-        Box::pin(async move { Ok(self.0.unseal(context, sealed).await.unwrap()) })
-    }
-
-    fn commit(&self, change: TotpChange) -> BoxFuture<'_, Result<(), TotpError>> {
-        let (node, user) = ("node-1".to_owned(), None);
-        Box::pin(async move {
-            let outcome = apply(&self.0, Actor::Root { node, user }, self.1.now(), change.transaction).await;
-            assert_eq!(outcome, Outcome::Applied);
-            Ok(())
-        })
-    }
-}
-
-async fn apply(cluster: &FakeCluster, actor: Actor, at: UnixMillis, transaction: Transaction) -> Outcome {
-    let (id, from) = (RequestId(argosy_crypto::random().unwrap()), None);
-    let command = Command {
-        actor,
-        from,
-        at,
-        transaction,
-    };
-    let proposed = cluster.propose_request(id, [0; 32], command, Duration::from_secs(1));
-    proposed.await.unwrap().outcome
-}
 
 /// Knows every name. A name that starts with `alias-` stands for the rest.
 #[derive(Default)]
@@ -121,21 +83,23 @@ struct Fixture {
 impl Fixture {
     async fn new(mut settings: Value) -> Self {
         let (mut node, journal) = (TestNode::new(), tempfile::tempdir().unwrap());
-        node.api_mut().journal = Journal::open(journal.path(), "node-1", node.clock.clone()).unwrap();
-        let (authenticator, metrics) = (&node.api.authenticator, Metrics::default());
-        let store = Store(node.cluster.clone(), node.clock.clone());
-        authenticator.set_totp_store(Arc::new(store), Journal::default(), &metrics);
+        node.api_mut().node.journal = Journal::open(journal.path(), "node-1", node.clock.clone()).unwrap();
         let directory = Arc::new(Directory::default());
         *directory.groups.lock() = Some(vec!["admins".to_owned()]);
         let (shared, clock) = (directory.clone(), node.clock.clone());
-        authenticator.set_providers(Providers::new(
+        let providers = Providers::new(
             Arc::new(move |object| {
                 let provider: Arc<dyn Provider> =
                     Arc::new(FakeProvider(object.name.clone(), shared.clone(), clock.clone()));
                 Box::pin(async move { Ok(provider) })
             }),
-            ProviderMonitor::new(&metrics, drop),
-        ));
+            ProviderMonitor::new(&Metrics::default(), drop),
+        );
+        let deps = AuthenticatorDeps {
+            providers,
+            ..AuthenticatorDeps::standalone(node.cluster.handle(node.clock.clone()))
+        };
+        node.api_mut().authenticator = Authenticator::new(deps).unwrap();
         settings["login_delay"] = "0s".into();
         node.put("settings/cluster", settings).await;
         node.put("administrators/first", json!({ "role": "owner" })).await;
@@ -190,7 +154,7 @@ impl Fixture {
     }
 
     fn last_event(&self, name: &str) -> Value {
-        self.node.api.journal.flush();
+        self.node.api.node.journal.flush();
         let file = std::fs::read_dir(self.journal.path()).unwrap().next().unwrap().unwrap();
         let text = std::fs::read_to_string(file.path()).unwrap();
         assert!(!text.contains(PASSWORD) && !text.contains("argosy_session_"), "{text}");
@@ -279,7 +243,8 @@ async fn viewer_changes_only_own_password() {
             puts: vec![(Name::parse(name).unwrap(), spec.into())],
             ..Transaction::default()
         };
-        match apply(&node.cluster, actor.clone(), node.clock.now(), transaction).await {
+        let proposal = node.api.node.propose(transaction).by(actor.clone(), None);
+        match proposal.submit(Duration::from_secs(1)).await.unwrap().outcome {
             Outcome::Rejected(Rejection::Forbidden(denial)) => denial,
             other => panic!("{other:?}"),
         }

@@ -111,23 +111,17 @@ async fn operator_may_pause_but_not_edit() {
     // The catalog itself must reject anything else, whichever route proposes it.
     let mut edited = paused.spec.clone();
     (edited.paused, edited.parallel) = (false, 1);
-    let command = Command {
-        actor: Actor::Administrator {
-            name: Name::parse("olga").unwrap(),
-            token: Name::parse("olga").unwrap(),
-            secret_hash: view.api_tokens.get("olga").unwrap().spec.secret_hash,
-        },
-        from: None,
-        at: node.clock.now(),
-        transaction: Transaction {
-            puts: vec![(paused.name.clone(), edited.into())],
-            ..Transaction::default()
-        },
+    let actor = Actor::Administrator {
+        name: Name::parse("olga").unwrap(),
+        token: Name::parse("olga").unwrap(),
+        secret_hash: view.api_tokens.get("olga").unwrap().spec.secret_hash,
     };
-    let proposed = node
-        .cluster
-        .propose_request(RequestId([1; 16]), [0; 32], command, Duration::from_secs(1));
-    let outcome = proposed.await.unwrap().outcome;
+    let transaction = Transaction {
+        puts: vec![(paused.name.clone(), edited.into())],
+        ..Transaction::default()
+    };
+    let proposal = node.api.node.propose(transaction).by(actor, None);
+    let outcome = proposal.submit(Duration::from_secs(1)).await.unwrap().outcome;
     assert!(
         matches!(
             outcome,

@@ -36,7 +36,7 @@ impl Authenticator {
         }
         let chain: Result<Vec<_>, _> = chain.iter().map(|der| Certificate::parse(der)).collect();
         let chain = chain.map_err(AuthError::InvalidCertificate)?;
-        let view = (self.inner.views)();
+        let view = self.inner.node.view();
         let Some(object) = view.services.get(service) else {
             return Err(AuthError::ServiceRemoved);
         };
@@ -45,7 +45,7 @@ impl Authenticator {
             .iter()
             .flat_map(|(name, authority)| authority.certificates.iter().map(move |anchor| (*name, anchor)));
         let certificate = ClientCertificate::from_chain(&chain, anchors)?;
-        let now = self.inner.clock.now();
+        let now = self.inner.node.clock.now();
         check_trusted(&view, service, &certificate, now)?;
         let authorities = authorities.iter().map(|(_, authority)| *authority);
         check_crl_freshness(authorities, &certificate, now)?;
@@ -65,7 +65,7 @@ impl Authenticator {
         client_ip: IpAddr,
     ) -> Result<Principal, AuthError> {
         self.check_key_lockout(username, client_ip)?;
-        let view = (self.inner.views)();
+        let view = self.inner.node.view();
         let context = self.auth_context(&view, service, client_ip);
         self.check_staleness()?;
         authenticate_key_credential(&context, username, Credential::ClientCertificate(certificate.clone()))
@@ -94,7 +94,7 @@ impl Authenticator {
     ///
     /// This can happen if the connection was opened before the service started to require certificates.
     pub fn check_required_certificate(&self, principal: &Principal, service: &Name) -> Result<(), AuthError> {
-        let view = (self.inner.views)();
+        let view = self.inner.node.view();
         let required = view.services.get(service).is_some_and(|service| {
             service.spec.kind.is_tls() && service.spec.tls.client_certificates == ClientCertificates::Required
         });
@@ -110,8 +110,8 @@ impl Authenticator {
         certificate: &ClientCertificate,
         service: &Name,
     ) -> Result<(), AuthError> {
-        let view = (self.inner.views)();
-        check_trusted(&view, service, certificate, self.inner.clock.now())
+        let view = self.inner.node.view();
+        check_trusted(&view, service, certificate, self.inner.node.clock.now())
     }
 }
 

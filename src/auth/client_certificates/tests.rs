@@ -11,7 +11,7 @@ use argosy_model::x509::{RevocationList, name};
 use rcgen::{CertificateParams, SanType, SerialNumber, date_time_ymd};
 
 use super::*;
-use crate::hash_password;
+use crate::{AuthenticatorDeps, hash_password};
 
 const CLIENT_IP: &str = "192.0.2.1";
 
@@ -293,7 +293,7 @@ fn anchor_is_trusted_by_name_and_key_until_revoked() {
 fn authenticator(view: View) -> Authenticator {
     let view = Arc::new(view);
     let views: ViewSource = Arc::new(move || view.clone());
-    Authenticator::new(views, Clock::fixed(now())).unwrap()
+    Authenticator::new(AuthenticatorDeps::with_views(views, Clock::fixed(now()))).unwrap()
 }
 
 /// Presents a certificate to `ftps`, logs in as `username`, and returns the authenticated account name.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use argosy_model::catalog::{IdentityProvider, Object};
 
 use super::{LoginClient, check_name, is_directory};
-use crate::provider::{ExternalIdentity, LoginCredential, Provider, ProviderError, Trace};
+use crate::provider::{ExternalIdentity, LoginCredential, Provider, Trace};
 use crate::{AuthError, Authenticator};
 
 /// The outcome of [`Authenticator::test_provider`].
@@ -29,9 +29,7 @@ impl Authenticator {
         let trace = Trace::recording();
         let failed = |error| AuthError::Provider(provider.name.clone(), error);
         let test = async {
-            let providers = self.inner.providers.get();
-            let providers = providers.ok_or_else(|| failed(ProviderError::unavailable("the node is starting")))?;
-            let provider = Arc::new(providers.new_client(provider));
+            let provider = Arc::new(self.inner.providers.new_client(provider));
             let Some(username) = username else {
                 return provider.check(&trace).await.map(|()| None).map_err(failed);
             };
@@ -46,7 +44,7 @@ impl Authenticator {
                 trace.step(format_args!("the {noun} was accepted"));
             }
             if identity.is_none() {
-                let view = (self.inner.views)();
+                let view = self.inner.node.view();
                 check_name(&view, username, is_directory(&provider))?;
                 identity = Some(provider.look_up(username, &trace).await.map_err(failed)?.identity);
             }

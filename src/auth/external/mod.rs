@@ -24,17 +24,18 @@ use russh::keys::PublicKey;
 use tokio::time::{Instant, sleep_until};
 use zeroize::Zeroizing;
 
-pub use self::diagnose::ProviderTest;
 use crate::limits::{
     KEY_ANSWER_TTL, MAX_PASSWORD_BYTES, MAX_REFUSAL_PADDING, MIN_PASSWORD_REFUSAL, PROVIDER_RETRY_DELAY,
 };
 use crate::lockout::throttle::{AuthMethod, Lockout};
 use crate::provider::{
     DirectoryEntry, ExternalIdentity, LoginAttempt, LoginCredential, Provider, ProviderClient, ProviderError,
-    Providers, ReasonCode, Trace,
+    ReasonCode, Trace,
 };
 use crate::totp::TotpUser;
 use crate::{AuthError, Authenticator, PasswordOutcome};
+
+pub use self::diagnose::ProviderTest;
 
 /// Is called with `true` when a login starts to wait for an identity provider, and with `false` afterwards.
 pub type WaitHook = Arc<dyn Fn(bool) + Send + Sync>;
@@ -81,16 +82,11 @@ impl Drop for Waiting<'_> {
 pub type ProviderChain = Vec<Arc<ProviderClient>>;
 
 impl Authenticator {
-    /// Enables logins through identity providers. Only the first call has an effect.
-    pub fn set_providers(&self, providers: Providers) {
-        let _ = self.inner.providers.set(providers);
-    }
-
     /// Returns this node's client for the provider `name`, unless the provider is disabled or does not exist.
     pub fn provider(&self, name: &Name) -> Option<Arc<ProviderClient>> {
-        let view = (self.inner.views)();
+        let view = self.inner.node.view();
         let provider = view.identity_providers.get(name).filter(|object| object.spec.enabled)?;
-        Some(self.inner.providers.get()?.client(provider))
+        Some(self.inner.providers.client(provider))
     }
 
     /// Returns the clients for those of `providers` that are enabled and verify credentials.
@@ -101,13 +97,12 @@ impl Authenticator {
         let usable = providers
             .into_iter()
             .filter(|provider| provider.spec.enabled && !matches!(provider.spec.source, ProviderSource::Oidc(_)));
-        let clients = usable.filter_map(|provider| Some(self.inner.providers.get()?.client(provider)));
-        clients.collect()
+        usable.map(|provider| self.inner.providers.client(provider)).collect()
     }
 
     /// Returns the chain of the client's service, and whether `username` is checked locally instead.
     fn route(&self, username: &str, client: &LoginClient) -> (ProviderChain, bool) {
-        let view = (self.inner.views)();
+        let view = self.inner.node.view();
         let providers = view
             .services
             .get(&client.service)
@@ -168,7 +163,7 @@ impl Authenticator {
             let result = if is_local {
                 self.authenticate_key(username, key, &client.service, client.peer.ip())
             } else {
-                let view = (self.inner.views)();
+                let view = self.inner.node.view();
                 let context = self.auth_context(&view, &client.service, client.peer.ip());
                 let (key, fingerprint) = (keys::validate(key, context.accepts_dsa())?, keys::fingerprint(key));
                 let credential = Credential::Key {
@@ -248,7 +243,7 @@ impl Authenticator {
             let name = this.lockout_name(&chain, &attempt);
             // An attacker with only the password must not be able to reset the count of wrong codes.
             let is_enrolled = asked.as_ref().is_ok_and(|identity| {
-                let view = (this.inner.views)();
+                let view = this.inner.node.view();
                 let users = [false, true].map(|is_administrator| TotpUser::external(identity, is_administrator));
                 users.iter().any(|user| user.enrollment(&view).is_some())
             });
@@ -298,7 +293,7 @@ impl Authenticator {
         service: &Name,
         client_ip: IpAddr,
     ) -> Result<Principal, AuthError> {
-        let view = (self.inner.views)();
+        let view = self.inner.node.view();
         TotpUser::external(&identity, false).check_spelling(&view)?;
         let principal = Principal::external(identity, credential);
         let account = self
@@ -372,7 +367,7 @@ impl Authenticator {
         has_session: bool,
         trace: &Trace,
     ) -> Result<ExternalIdentity, AuthError> {
-        let view = (self.inner.views)();
+        let view = self.inner.node.view();
         check_name(&view, &attempt.username, false)?;
         match &attempt.credential {
             LoginCredential::Password(password) if password.is_empty() => return Err(AuthError::EmptyPassword),
@@ -479,12 +474,12 @@ impl Authenticator {
             return Err(error);
         }
         let result = call.await;
-        provider.cache(key, self.inner.clock.now(), &result);
+        provider.cache(key, self.inner.node.clock.now(), &result);
         result
     }
 
     fn is_within(&self, time: UnixMillis, period: Duration) -> bool {
-        Duration::from_millis(self.inner.clock.now().0.abs_diff(time.0)) < period
+        Duration::from_millis(self.inner.node.clock.now().0.abs_diff(time.0)) < period
     }
 }
 

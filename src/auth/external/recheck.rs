@@ -84,9 +84,8 @@ impl Authenticator {
             }
         };
         let probe = async {
-            while let Some(providers) = self.inner.providers.get() {
-                let view = (self.inner.views)();
-                providers.probe(&view).await;
+            loop {
+                self.inner.providers.probe(&self.inner.node.view()).await;
                 tokio::time::sleep(PROVIDER_PROBE_INTERVAL).await;
             }
         };

@@ -15,9 +15,9 @@ use parking_lot::Mutex;
 
 use super::*;
 use crate::limits::MAX_PROVIDER_CALLS;
-use crate::provider::{ProviderFactory, ProviderFuture, ProviderMonitor};
+use crate::provider::{ProviderFactory, ProviderFuture, ProviderMonitor, Providers};
 use crate::tests::{NOW, with_password};
-use crate::{AuthProgress, MissingMethod};
+use crate::{AuthProgress, AuthenticatorDeps, MissingMethod};
 
 const PASSWORD: &str = "secret";
 
@@ -146,8 +146,11 @@ impl Fixture {
             let fake: Arc<dyn Provider> = fakes.iter().find(|fake| fake.name == provider.name).unwrap().clone();
             Box::pin(async { Ok(fake) })
         });
-        let authenticator = Authenticator::new(views, clock.clone()).unwrap();
-        authenticator.set_providers(Providers::new(factory, monitor.clone()));
+        let deps = AuthenticatorDeps {
+            providers: Providers::new(factory, monitor.clone()),
+            ..AuthenticatorDeps::with_views(views, clock.clone())
+        };
+        let authenticator = Authenticator::new(deps).unwrap();
         Self {
             view,
             clock,
@@ -299,7 +302,7 @@ async fn outage_is_not_counted_and_does_not_fall_through() {
     assert_eq!(fixture.monitor.warnings().len(), 1);
     *fixture.corp.health.lock() = Health::Up;
     let view = fixture.view.lock().clone();
-    fixture.authenticator.inner.providers.get().unwrap().probe(&view).await;
+    fixture.authenticator.inner.providers.probe(&view).await;
     assert!(fixture.monitor.warnings().is_empty());
     assert!(matches!(
         fixture.events.lock()[..],

@@ -2,5 +2,6 @@
 
 pub mod backoff;
 pub mod bans;
+pub mod leader;
 mod slots;
 pub mod throttle;

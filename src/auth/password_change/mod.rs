@@ -1,7 +1,7 @@
 //! Self-service password changes: verifies the old password, enforces the policy and writes the new hash to the
 //! catalog.
 //!
-//! The protocol servers prompt the client, and the server implements the catalog write.
+//! The protocol servers prompt the client.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -93,7 +93,7 @@ pub enum AccountWriteError {
     Unknown(String),
 }
 
-/// Writes self-service changes to the catalog. Implemented by the server and by tests.
+/// Writes self-service changes to the catalog. Implemented by the node and by tests.
 pub trait AccountWriter: Send + Sync {
     /// Proposes the change and resolves once it is committed and applied on this node.
     fn write(&self, change: CredentialChange) -> BoxFuture<'_, Result<(), AccountWriteError>>;
@@ -146,9 +146,8 @@ impl Authenticator {
                 return Err(PasswordChangeError::Policy(vec![violation.to_owned()]));
             }
             let unavailable = |reason: &str| PasswordChangeError::Unavailable(reason.to_owned());
-            let writer = self.inner.account_writer.get();
-            let writer = writer.ok_or_else(|| unavailable("password changes are not available on this node"))?;
-            let view = (self.inner.views)();
+            let writer = &self.inner.account_writer;
+            let view = self.inner.node.view();
             let account = view
                 .account(principal.account.as_str())
                 .ok_or_else(|| unavailable("the account was deleted concurrently"))?;
@@ -159,7 +158,7 @@ impl Authenticator {
             let must_change = account
                 .spec
                 .password_state
-                .requires_change(policy.max_age, self.inner.clock.now());
+                .requires_change(policy.max_age, self.inner.node.clock.now());
             if account.spec.locked_credentials.contains(&CredentialKind::Password) && !must_change {
                 let violation = "cannot be set: only an administrator can change this account's password";
                 return Err(PasswordChangeError::Policy(vec![violation.to_owned()]));
@@ -185,7 +184,7 @@ impl Authenticator {
             let credential = Credential::Password {
                 hash_digest: password::digest(&hash.0),
             };
-            let now = self.inner.clock.now();
+            let now = self.inner.node.clock.now();
             let spec = Account {
                 password_state: account
                     .spec

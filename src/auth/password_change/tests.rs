@@ -46,8 +46,7 @@ fn setup(account: Account, fails: bool) -> (Fixture, Arc<FakeWriter>) {
         fails,
         requests: Mutex::default(),
     });
-    fixture.authenticator.set_account_writer(writer.clone());
-    (fixture, writer)
+    (fixture.with_writer(writer.clone()), writer)
 }
 
 fn must_change(password: &str) -> Account {
@@ -289,21 +288,17 @@ async fn wrong_password_or_unavailable_cluster_changes_nothing() {
         Err(PasswordChangeError::Unavailable(_))
     ));
     assert!(fixture.verify("a secret").await.is_ok());
-    let without_writer = Fixture::new(with_password("a secret"));
+    let without_quorum = Fixture::new(with_password("a secret"));
     assert!(matches!(
-        without_writer.change("a secret", "another secret").await,
+        without_quorum.change("a secret", "another secret").await,
         Err(PasswordChangeError::Unavailable(_))
     ));
 }
 
 #[tokio::test]
 async fn stale_node_rejects_logins() {
-    let age = Arc::new(Mutex::new(Duration::ZERO));
     let fixture = Fixture::new(with_password("a secret"));
-    let source = age.clone();
-    fixture
-        .authenticator
-        .set_leader_contact_age(Arc::new(move || *source.lock()));
+    let age = &fixture.cluster.leader_contact_age;
     let limit = |seconds: Option<u64>| {
         fixture.set_settings(Settings {
             login_delay: TimeSpan::millis(0),

@@ -121,7 +121,7 @@ impl Authenticator {
         }
         self.check_key_lockout(name.as_str(), client_ip)?;
         self.check_staleness()?;
-        let view = (self.inner.views)();
+        let view = self.inner.node.view();
         let context = self.auth_context(&view, service, client_ip);
         let account = view.account(name.as_str());
         let account = account.ok_or(AuthError::UnknownAccount)?;
@@ -148,7 +148,7 @@ impl Authenticator {
         node: &str,
         new: NewToken,
     ) -> Result<Zeroizing<String>, SelfServiceError> {
-        let now = self.inner.clock.now();
+        let now = self.inner.node.clock.now();
         check_expiry_in_future(new.expires_at, now)?;
         let secret = new_secret(session.account()).map_err(|error| SelfServiceError::Unavailable(error.to_string()))?;
         let description = ChangeDescription {
@@ -223,8 +223,8 @@ impl Authenticator {
     }
 
     pub(super) fn parse_new_key(&self, new: NewKey) -> Result<AuthorizedKey, SelfServiceError> {
-        check_expiry_in_future(new.expires_at, self.inner.clock.now())?;
-        let view = (self.inner.views)();
+        check_expiry_in_future(new.expires_at, self.inner.node.clock.now())?;
+        let view = self.inner.node.view();
         let legacy_dsa = view.services.values().any(|service| service.spec.ssh.legacy_dsa);
         let (key, line_comment) = keys::parse_user_key(&new.line, legacy_dsa)
             .map_err(|reason| SelfServiceError::Invalid(format!("The key was rejected: {reason}")))?;
@@ -285,10 +285,9 @@ impl Authenticator {
             let message = "A temporary credential cannot be used to change the account";
             return Err(SelfServiceError::Forbidden(message.to_owned()));
         }
-        let writer = self.inner.account_writer.get();
-        let writer = writer.ok_or_else(|| unavailable("Account changes are not available on this node"))?;
+        let writer = &self.inner.account_writer;
         for _ in 0..MAX_SELF_SERVICE_ATTEMPTS {
-            let view = (self.inner.views)();
+            let view = self.inner.node.view();
             let session_expired = |_| SelfServiceError::Forbidden("Your session has expired. Sign in again".to_owned());
             self.validate_new_session(session, node).map_err(session_expired)?;
             let account: Option<Arc<Object<Account>>> = view.accounts.get(session.account());
@@ -342,7 +341,7 @@ impl Authenticator {
         if !self
             .inner
             .self_service_counts
-            .try_count(account, self.inner.clock.now())
+            .try_count(account, self.inner.node.clock.now())
         {
             let message =
                 format!("You have reached the limit of {MAX_SELF_SERVICE_CHANGES} changes per hour. Try again later");

@@ -67,9 +67,8 @@ impl Harness {
             conflicts: 0.into(),
             written: parking_lot::Mutex::default(),
         });
-        fixture.authenticator.set_account_writer(writer.clone());
         Self {
-            fixture,
+            fixture: fixture.with_writer(writer.clone()),
             writer,
             registry: Arc::default(),
             next_session_id: std::cell::Cell::new(0),
@@ -326,6 +325,6 @@ async fn changes_are_rate_limited() {
         Err(SelfServiceError::RateLimited(_))
     ));
     let later = UnixMillis(NOW.0 + SELF_SERVICE_WINDOW_MILLIS);
-    harness.fixture.authenticator.inner.clock.set(later);
+    harness.fixture.authenticator.inner.node.clock.set(later);
     harness.create_token("laptop", None).await.unwrap();
 }

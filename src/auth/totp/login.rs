@@ -150,7 +150,7 @@ impl Authenticator {
         service: &Name,
         peer: SocketAddr,
     ) -> Result<(), AuthError> {
-        let view = (self.inner.views)();
+        let view = self.inner.node.view();
         let context = self.auth_context(&view, service, peer.ip());
         // A principal without an account is refused elsewhere, with a better reason.
         let Ok(account) = principal.effective_account(&view) else {
@@ -162,7 +162,7 @@ impl Authenticator {
     /// Records the correct password of a local account as a successful login, unless the account is enrolled.
     /// Otherwise an attacker with the password could reset the count of wrong codes.
     pub(crate) fn record_correct_password(&self, username: &str, client_ip: IpAddr) {
-        if !is_enrolled(&(self.inner.views)(), None, username) {
+        if !is_enrolled(&self.inner.node.view(), None, username) {
             self.inner.throttle.record_success(username, client_ip);
         }
     }
@@ -184,7 +184,7 @@ impl Authenticator {
     }
 
     fn appends_code(&self, username: &str, service: &Name, peer: SocketAddr) -> bool {
-        let view = (self.inner.views)();
+        let view = self.inner.node.view();
         if let Some(account) = view.account(username) {
             let policy = self.auth_context(&view, service, peer.ip()).policy(&account.spec);
             return policy != Policy::Exempt && is_enrolled(&view, None, username);
@@ -259,7 +259,7 @@ impl Authenticator {
         let (this, user) = (self.clone(), TotpUser::of(&principal));
         let task = spawn(async move {
             let (_slot, throttle) = (slot, &this.inner.throttle);
-            let result = this.second_factors()?.verify(&user, &code, peer).await;
+            let result = this.second_factors().verify(&user, &code, peer).await;
             match result {
                 Ok(_) => throttle.record_success(&name, client_ip),
                 // Unlike a password, a repeated code counts again, because it is a new guess in each time step.
@@ -286,7 +286,7 @@ impl Authenticator {
         let name = user.owner.object_name().ok_or(TotpError::UnsupportedName)?;
         let counted = self.count_self_service_change(&name);
         counted.map_err(|error| TotpError::Unavailable(error.to_string()))?;
-        self.second_factors()?.enroll(&user, secret, code, peer).await
+        self.second_factors().enroll(&user, secret, code, peer).await
     }
 }
 

@@ -10,27 +10,26 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use argosy_cluster::NodeError;
 use argosy_crypto::RandomError;
-use argosy_events::metrics::{CounterVec, Metrics};
-use argosy_events::{Event, Journal};
+use argosy_events::Event;
+use argosy_events::metrics::CounterVec;
 use argosy_model::catalog::tables::totp_usage::TotpOp;
 use argosy_model::catalog::{
-    Kind, Object, ObjectKey, OperationalOp, Precondition, Rejection, Secret, Totp, TotpAlgorithm, TotpId, TotpOwner,
-    Transaction, View, ViewSource, Violation,
+    Actor, Kind, Object, ObjectKey, OperationalOp, Precondition, Rejection, Secret, Totp, TotpAlgorithm, TotpId,
+    TotpOwner, Transaction, View, Violation,
 };
-use argosy_model::clock::Clock;
 use argosy_model::ids::Name;
+use argosy_node::{CommitError, NodeHandle};
 use argosy_util::task::spawn;
-use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use zeroize::Zeroizing;
-
-pub use codes::{InvalidSecret, RecoveryCodes, TotpSecret, split_suffix};
 
 use crate::Authenticator;
 use crate::bounded_map::BoundedMap;
 use crate::limits::{MAX_REMEMBERED_CODES, TOTP_CHANGE_TIMEOUT, TOTP_USE_TIMEOUT};
+
+pub use codes::{InvalidSecret, RecoveryCodes, TotpSecret, split_suffix};
 
 /// A user who can have a second factor.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -108,6 +107,12 @@ impl From<RandomError> for TotpError {
     }
 }
 
+impl From<NodeError> for TotpError {
+    fn from(error: NodeError) -> Self {
+        Self::Unavailable(error.to_string())
+    }
+}
+
 impl From<Rejection> for TotpError {
     fn from(rejection: Rejection) -> Self {
         match rejection {
@@ -117,75 +122,38 @@ impl From<Rejection> for TotpError {
     }
 }
 
-/// A change that a node makes on behalf of the owner of an enrollment.
-pub struct TotpChange {
-    /// The name of the `totp` object.
-    pub name: Name,
-    /// The client's address.
-    pub peer: SocketAddr,
-    /// The change.
-    pub transaction: Transaction,
-    /// How long to wait for the outcome.
-    pub timeout: Duration,
-}
-
-/// The cluster operations that second factors need. Implemented by the server and by tests.
-pub trait TotpStore: Send + Sync {
-    /// Encrypts a secret with the cluster's data key.
-    fn seal(&self, context: &[u8], secret: &[u8]) -> Result<Vec<u8>, TotpError>;
-
-    /// Decrypts the result of [`seal`](Self::seal).
-    fn unseal<'a>(
-        &'a self,
-        context: &'a [u8],
-        sealed: &'a [u8],
-    ) -> BoxFuture<'a, Result<Zeroizing<Vec<u8>>, TotpError>>;
-
-    /// Commits a change and applies it on this node. Fails with [`TotpError::NoQuorum`] after the timeout, or at once
-    /// if the node knows that there is no quorum.
-    fn commit(&self, change: TotpChange) -> BoxFuture<'_, Result<(), TotpError>>;
-}
-
 /// Verifies codes and changes enrollments. It authorizes nothing and does not limit guesses; callers do both.
 pub struct SecondFactors {
-    views: ViewSource,
-    clock: Clock,
-    store: Arc<dyn TotpStore>,
-    journal: Journal,
+    node: NodeHandle,
     checks: CounterVec<1>,
     /// The last time step that this node has accepted for each enrollment, which decides while there is no quorum.
     used: Mutex<BoundedMap<Name, (TotpId, u64)>>,
 }
 
 impl Authenticator {
-    /// Enables second factors. Only the first call has an effect.
-    pub fn set_totp_store(&self, store: Arc<dyn TotpStore>, journal: Journal, metrics: &Metrics) {
-        let _ = self.inner.second_factors.set(SecondFactors {
-            views: self.inner.views.clone(),
-            clock: self.inner.clock.clone(),
-            store,
-            journal,
-            checks: metrics.counter_vec(
+    /// Returns the node's second factors.
+    pub fn second_factors(&self) -> &SecondFactors {
+        &self.inner.second_factors
+    }
+}
+
+impl SecondFactors {
+    pub(super) fn new(node: &NodeHandle) -> Self {
+        Self {
+            node: node.clone(),
+            checks: node.metrics.counter_vec(
                 "argosy_totp_checks_total",
                 "Checks of one-time codes and recovery codes, by result: accepted, accepted-without-quorum, recovered, wrong, used or failed.",
                 ["result"],
             ),
             used: Mutex::new(BoundedMap::new(MAX_REMEMBERED_CODES)),
-        });
+        }
     }
 
-    /// Returns the node's second factors.
-    pub fn second_factors(&self) -> Result<&SecondFactors, TotpError> {
-        let factors = self.inner.second_factors.get();
-        factors.ok_or_else(|| TotpError::Unavailable("this node has not finished starting".to_owned()))
-    }
-}
-
-impl SecondFactors {
     /// Verifies and uses up a one-time code or a recovery code. Returns the ID of the enrollment; a session should
     /// end when the user's [enrollment](TotpUser::enrollment) no longer has it.
     pub async fn verify(&self, user: &TotpUser, code: &str, peer: SocketAddr) -> Result<TotpId, TotpError> {
-        let totp = user.enrollment(&(self.views)()).cloned();
+        let totp = user.enrollment(&self.node.view()).cloned();
         let totp = totp.ok_or(TotpError::NotEnrolled)?;
         let result = self.use_code(user, &totp, code.trim(), peer).await;
         let label = match &result {
@@ -207,32 +175,32 @@ impl SecondFactors {
         peer: SocketAddr,
     ) -> Result<&'static str, TotpError> {
         let (name, id) = (&totp.name, totp.spec.id);
-        let usage = (self.views)().operational.totp.get(name).cloned().unwrap_or_default();
+        let usage = self.node.view().operational.totp.get(name).cloned().unwrap_or_default();
         if let Some(hash) = codes::recovery_hash(code) {
             if !usage.recovery_codes.contains(&hash) {
                 return Err(TotpError::WrongCode);
             }
             let transaction = usage_change(name, id, [TotpOp::UseRecoveryCode(hash)]);
-            self.commit(name, peer, transaction, TOTP_CHANGE_TIMEOUT).await?;
-            self.journal.record(Event::RecoveryCodeUsed {
+            commit(&self.node, name, peer, transaction, TOTP_CHANGE_TIMEOUT).await?;
+            self.node.journal.record(Event::RecoveryCodeUsed {
                 owner: name.clone(),
                 account: account_of(user),
                 peer,
-                remaining: user.recovery_codes_left(&(self.views)()),
+                remaining: user.recovery_codes_left(&self.node.view()),
             });
             return Ok("recovered");
         }
         let context = Secret::context(Kind::Totp, name);
-        let plaintext = self.store.unseal(&context, &totp.spec.secret.sealed).await?;
+        let plaintext = self.node.unseal(&context, &totp.spec.secret.sealed).await?;
         let secret = TotpSecret::parse(&String::from_utf8_lossy(&plaintext));
         let secret = secret.map_err(|error| TotpError::Unavailable(format!("the stored secret {error}")))?;
-        let step = secret.step_of(totp.spec.algorithm, code, self.clock.now());
+        let step = secret.step_of(totp.spec.algorithm, code, self.node.clock.now());
         let step = step.ok_or(TotpError::WrongCode)?;
         if step <= usage.last_step || !self.use_step_locally(name, id, step) {
             return Err(TotpError::CodeUsed);
         }
         let transaction = usage_change(name, id, [TotpOp::UseStep(step)]);
-        match self.commit(name, peer, transaction, TOTP_USE_TIMEOUT).await {
+        match commit(&self.node, name, peer, transaction, TOTP_USE_TIMEOUT).await {
             Ok(()) => Ok("accepted"),
             Err(TotpError::NoQuorum) => Ok("accepted-without-quorum"),
             Err(error) => Err(error),
@@ -269,16 +237,16 @@ impl SecondFactors {
         code: &str,
         peer: SocketAddr,
     ) -> Result<RecoveryCodes, TotpError> {
-        let view = (self.views)();
+        let view = self.node.view();
         let name = user.object_name(&view).ok_or(TotpError::UnsupportedName)?;
         if user.enrollment(&view).map(|totp| totp.spec.id) != current {
             return Err(TotpError::AlreadyEnrolled);
         }
-        let step = secret.step_of(TotpAlgorithm::Sha1, code.trim(), self.clock.now());
+        let step = secret.step_of(TotpAlgorithm::Sha1, code.trim(), self.node.clock.now());
         let step = step.ok_or(TotpError::WrongCode)?;
         let context = Secret::context(Kind::Totp, &name);
         let spec = Totp {
-            secret: Secret::new(self.store.seal(&context, secret.to_base32().as_bytes())?),
+            secret: Secret::new(self.node.seal(&context, secret.to_base32().as_bytes())?),
             algorithm: TotpAlgorithm::Sha1,
             subject: user.subject.clone(),
             id: secret.id(),
@@ -303,7 +271,7 @@ impl SecondFactors {
         id: TotpId,
         peer: SocketAddr,
     ) -> Result<RecoveryCodes, TotpError> {
-        let name = user.object_name(&(self.views)()).ok_or(TotpError::NotEnrolled)?;
+        let name = user.object_name(&self.node.view()).ok_or(TotpError::NotEnrolled)?;
         let codes = RecoveryCodes::generate()?;
         let transaction = usage_change(&name, id, [TotpOp::SetRecoveryCodes(codes.hashes())]);
         self.change(user, name, peer, transaction, "recovery-codes-replaced")
@@ -313,7 +281,7 @@ impl SecondFactors {
 
     /// Removes the enrollment `id`.
     pub async fn remove(&self, user: &TotpUser, id: TotpId, peer: SocketAddr) -> Result<(), TotpError> {
-        let totp = user.enrollment(&(self.views)()).cloned();
+        let totp = user.enrollment(&self.node.view()).cloned();
         let totp = totp.filter(|totp| totp.spec.id == id).ok_or(TotpError::Replaced)?;
         let transaction = Transaction {
             expected: vec![(key(&totp.name), Precondition::Revision(totp.revision))],
@@ -337,32 +305,41 @@ impl SecondFactors {
             peer,
             change,
         };
-        let change = TotpChange {
-            name,
-            peer,
-            transaction,
-            timeout: TOTP_CHANGE_TIMEOUT,
-        };
-        let (store, journal) = (self.store.clone(), self.journal.clone());
+        let node = self.node.clone();
         // Run in a separate task, so that the event is recorded even if the client disconnects.
-        let task = spawn(async move { store.commit(change).await.map(|()| journal.record(event)) });
+        let task = spawn(async move {
+            let committed = commit(&node, &name, peer, transaction, TOTP_CHANGE_TIMEOUT).await;
+            committed.map(|()| node.journal.record(event))
+        });
         task.await.map_err(|error| TotpError::Unavailable(error.to_string()))?
     }
+}
 
-    async fn commit(
-        &self,
-        name: &Name,
-        peer: SocketAddr,
-        transaction: Transaction,
-        timeout: Duration,
-    ) -> Result<(), TotpError> {
-        let change = TotpChange {
-            name: name.clone(),
-            peer,
-            transaction,
-            timeout,
-        };
-        self.store.commit(change).await
+/// Commits a change to the enrollment `name` on behalf of its owner. The history names `OWNER@NODE` as the actor.
+///
+/// Fails with [`TotpError::NoQuorum`] after the timeout, or at once if the node knows that there is no quorum.
+async fn commit(
+    node: &NodeHandle,
+    name: &Name,
+    peer: SocketAddr,
+    transaction: Transaction,
+    timeout: Duration,
+) -> Result<(), TotpError> {
+    if !node.status().quorum {
+        return Err(TotpError::NoQuorum);
+    }
+    let owner = Actor::Root {
+        node: node.name.clone(),
+        user: Some(name.to_string()),
+    };
+    let proposal = node.propose(transaction).by(owner, Some(peer.ip()));
+    match proposal.commit(timeout).await {
+        Ok(_) => Ok(()),
+        Err(CommitError::Rejected(rejection)) => Err(rejection.into()),
+        Err(error) => {
+            tracing::debug!(%error, "failed to commit a change to a second factor");
+            Err(TotpError::NoQuorum)
+        }
     }
 }
 

@@ -1,65 +1,26 @@
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 
-use argosy_model::catalog::testing::LocalCatalog;
-use argosy_model::catalog::{
-    Account, Actor, Catalog, Command, Group, MfaProtocol, MfaRule, Outcome, Service, Settings, Spec,
-};
-use argosy_model::clock::UnixMillis;
+use argosy_model::catalog::{Account, Group, MfaProtocol, MfaRule, Service, Settings, Spec};
+use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::units::TimeSpan;
+use argosy_node::ClusterHandle;
+use argosy_node::testing::FakeCluster;
 use argosy_session::{Credential, Principal};
+use futures_util::FutureExt;
 
 use super::*;
 use crate::tests::with_password;
-use crate::{AuthError, password};
+use crate::{AuthError, AuthenticatorDeps, password};
 
 const START: UnixMillis = UnixMillis(1_800_000_000_000);
 
-/// A catalog that several nodes share. Sealing keeps the plaintext.
-#[derive(Default)]
-struct Store {
-    catalog: Mutex<LocalCatalog>,
-    has_no_quorum: AtomicBool,
-}
-
-impl TotpStore for Store {
-    fn seal(&self, _: &[u8], secret: &[u8]) -> Result<Vec<u8>, TotpError> {
-        Ok(secret.to_vec())
-    }
-
-    fn unseal<'a>(&'a self, _: &'a [u8], sealed: &'a [u8]) -> BoxFuture<'a, Result<Zeroizing<Vec<u8>>, TotpError>> {
-        Box::pin(async move { Ok(Zeroizing::new(sealed.to_vec())) })
-    }
-
-    fn commit(&self, change: TotpChange) -> BoxFuture<'_, Result<(), TotpError>> {
-        Box::pin(async move {
-            if self.has_no_quorum.load(Ordering::Relaxed) {
-                return Err(TotpError::NoQuorum);
-            }
-            let (node, user) = ("test".to_owned(), None);
-            let command = Command {
-                actor: Actor::Root { node, user },
-                from: None,
-                at: START,
-                transaction: change.transaction.clone(),
-            };
-            let mut catalog = self.catalog.lock();
-            if let Outcome::Rejected(rejection) = Catalog::dry_run(&catalog.view(), &command.encode()) {
-                return Err(rejection.into());
-            }
-            catalog.apply(START, change.transaction);
-            Ok(())
-        })
-    }
-}
-
 /// Two nodes, and the enrolled account `alice`.
 struct Fixture {
-    store: Arc<Store>,
+    store: Store,
     clock: Clock,
     nodes: [Authenticator; 2],
     secret: TotpSecret,
     recovery: RecoveryCodes,
-    _journal_dir: tempfile::TempDir,
 }
 
 fn name(text: &str) -> Name {
@@ -74,35 +35,41 @@ fn alice() -> TotpUser {
     TotpUser::account(None, name("alice"))
 }
 
+/// A catalog that several nodes share.
+struct Store(Arc<FakeCluster>);
+
 impl Store {
+    fn apply(&self, transaction: Transaction) {
+        let node = self.0.handle(Clock::fixed(START));
+        node.propose(transaction)
+            .commit(TOTP_CHANGE_TIMEOUT)
+            .now_or_never()
+            .unwrap()
+            .unwrap();
+    }
+
     fn put(&self, object: &str, spec: impl Into<Spec>) {
         let transaction = Transaction {
             puts: vec![(name(object), spec.into())],
             ..Transaction::default()
         };
-        self.catalog.lock().apply(START, transaction);
+        self.apply(transaction);
     }
 
     fn view(&self) -> Arc<View> {
-        self.catalog.lock().view()
+        self.0.view()
     }
 }
 
 impl Fixture {
     async fn new(account: Account) -> Self {
-        let (store, clock) = (Arc::new(Store::default()), Clock::fixed(START));
+        let (store, clock) = (Store(FakeCluster::new()), Clock::fixed(START));
         store.put("staff", Group::default());
         store.put("alice", account);
-        let journal_dir = tempfile::tempdir().unwrap();
-        let journal = Journal::open(journal_dir.path(), "n", clock.clone()).unwrap();
-        let nodes = [(); 2].map(|()| {
-            let source = store.clone();
-            let node = Authenticator::new(Arc::new(move || source.view()), clock.clone()).unwrap();
-            node.set_totp_store(store.clone(), journal.clone(), &Metrics::default());
-            node
-        });
+        let nodes = [(); 2].map(|()| store.0.handle(clock.clone()));
+        let nodes = nodes.map(|node| Authenticator::new(AuthenticatorDeps::standalone(node)).unwrap());
         let (secret, user) = (TotpSecret::parse("GEZDGNBVGY3TQOJQGEZDGNBVGY3TQOJQ").unwrap(), alice());
-        let factors = nodes[0].second_factors().unwrap();
+        let factors = nodes[0].second_factors();
         let unconfirmed = factors.enroll(&user, &secret, "000000", peer()).await;
         assert_eq!(unconfirmed.err(), Some(TotpError::WrongCode));
         let enrolled = factors.enroll(&user, &secret, &secret.code_at(START), peer()).await;
@@ -112,7 +79,6 @@ impl Fixture {
             recovery: enrolled.unwrap(),
             nodes,
             secret,
-            _journal_dir: journal_dir,
         }
     }
 
@@ -121,7 +87,7 @@ impl Fixture {
     }
 
     async fn verify(&self, node: usize, code: &str) -> Result<(), TotpError> {
-        let factors = self.nodes[node].second_factors().unwrap();
+        let factors = self.nodes[node].second_factors();
         factors.verify(&alice(), code, peer()).await.map(drop)
     }
 }
@@ -161,7 +127,7 @@ async fn accepts_each_code_once() {
     assert_eq!(fixture.verify(0, &recovery[0].to_uppercase()).await, Ok(()));
     assert_eq!(fixture.verify(1, &recovery[0]).await, wrong);
 
-    fixture.store.has_no_quorum.store(true, Ordering::Relaxed);
+    fixture.store.0.quorum.store(false, Ordering::Relaxed);
     for (node, step, expected) in [(0, 3, &used), (0, 4, &Ok(())), (0, 4, &used), (1, 4, &Ok(()))] {
         assert_eq!(&fixture.verify(node, &fixture.code(step)).await, expected, "{step}");
     }
@@ -179,7 +145,7 @@ async fn enrollment_ends_with_its_owner_and_is_restored_without_recovery_codes()
         deletes: vec![alice().owner.parent()],
         ..Transaction::default()
     };
-    store.catalog.lock().apply(START, transaction);
+    store.apply(transaction);
     store.put("alice", Account::default());
     assert_eq!(fixture.verify(0, &fixture.code(1)).await, Err(TotpError::NotEnrolled));
     let subject = Some("first".to_owned());

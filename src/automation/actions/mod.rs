@@ -20,11 +20,13 @@ use argosy_model::catalog::actions::ActionSpec;
 use argosy_model::catalog::{FieldError, Kind, Secret, View, ViewSource};
 use argosy_model::clock::Clock;
 use argosy_model::ids::Name;
+use argosy_node::NodeHandle;
 use futures_util::future::BoxFuture;
 use zeroize::Zeroizing;
 
-pub use self::output::DEFAULT_OUTPUT_DIR;
 use crate::script::ScriptPolicy;
+
+pub use self::output::DEFAULT_OUTPUT_DIR;
 
 /// Advice for TLS errors, by a part of their message. The clients of the actions wrap them in different types.
 const TLS_HINTS: [(&str, &str); 3] = [
@@ -242,6 +244,17 @@ impl ActionContext {
             unsealer: Arc::new(|_, sealed| Box::pin(async { Ok(Zeroizing::new(sealed)) })),
         }
     }
+}
+
+/// Returns the function with which actions decrypt their secrets.
+pub fn unsealer(node: NodeHandle) -> Unsealer {
+    Arc::new(move |context, sealed| {
+        let node = node.clone();
+        Box::pin(async move {
+            let plaintext = node.unseal(&context, &sealed).await;
+            plaintext.map_err(|error| DeliveryError::temporary(format_args!("failed to decrypt a secret: {error}")))
+        })
+    })
 }
 
 #[cfg(test)]

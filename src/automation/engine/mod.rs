@@ -4,6 +4,7 @@
 //! [`Engine`] saves the tasks' progress to a local file and commits it to Raft, and neither delays a delivery. There are
 //! no leases: if two nodes deliver one journal for a while, the target receives duplicates.
 
+mod host;
 mod limits;
 mod probe;
 mod queue;
@@ -31,6 +32,7 @@ use tokio::task::{AbortHandle, JoinError, JoinSet};
 use tokio::time::{Instant, sleep, timeout};
 use tracing::Instrument;
 
+pub use self::host::HANDLERS;
 pub use self::status::{Failure, HandlerReport, NodeReport};
 use self::worker::Worker;
 use crate::actions::{self, Action, ActionContext, DeliveryError, LocalPolicy, Unsealer};

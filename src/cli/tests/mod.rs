@@ -14,7 +14,6 @@ use std::ffi::OsString;
 use std::path::Path;
 use std::sync::Arc;
 
-use argosy_admin::cluster_handle::ClusterHandle;
 use argosy_admin::serve;
 use argosy_admin::testing::TestNode;
 use argosy_cluster::NodeId;
@@ -23,6 +22,7 @@ use argosy_events::Journal;
 use argosy_model::ids::Name;
 use argosy_model::units::ByteSize;
 use argosy_net::{Listener, ListenerContext};
+use argosy_node::ClusterHandle;
 use clap::CommandFactory;
 use tokio::sync::watch;
 

@@ -113,3 +113,15 @@ impl std::fmt::Display for Actor {
         }
     }
 }
+
+impl Transaction {
+    /// Returns a transaction that replaces the object `name` with `spec`, unless it has changed since `revision`.
+    pub fn update(name: Name, revision: u64, spec: Spec) -> Self {
+        let kind = spec.kind();
+        Self {
+            puts: vec![(name.clone(), spec)],
+            expected: vec![(ObjectKey { kind, name }, Precondition::Revision(revision))],
+            ..Self::default()
+        }
+    }
+}

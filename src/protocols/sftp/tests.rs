@@ -6,6 +6,7 @@ use argosy_events::Journal;
 use argosy_model::catalog::View;
 use argosy_model::ids::SessionId;
 use argosy_session::{Registry, testing};
+use argosy_vfs::VfsHooks;
 
 use super::*;
 
@@ -43,7 +44,13 @@ fn channel<O: ReplySink>(sink: O) -> SftpChannel<O> {
     let (view, clock) = (Arc::new(View::default()), Clock::system());
     let flow = FlowControl::new(Arc::default());
     SftpChannel {
-        vfs: Vfs::new(Arc::new(move || view.clone()), clock.clone(), Journal::default(), 1),
+        vfs: Vfs::new(
+            Arc::new(move || view.clone()),
+            clock.clone(),
+            Journal::default(),
+            1,
+            VfsHooks::default(),
+        ),
         session: registered.session().clone(),
         clock,
         inbox: Inbox::new(flow.clone()),

@@ -5,43 +5,29 @@
 
 use std::collections::BTreeMap;
 
-use argosy_cluster::{Cluster, ClusterStatus, Member, NodeHealth, NodeId};
-use argosy_events::{Event, Journal};
-use argosy_model::catalog::Catalog;
-use argosy_vfs::Vfs;
-use tokio::sync::watch;
+use argosy_cluster::{ClusterStatus, Member, NodeHealth, NodeId};
+use argosy_events::Event;
 use tokio::time::Instant;
 
+use crate::components::Components;
 use crate::limits;
-use crate::reconcile::EnforcementStatus;
-use crate::storage_probe::StorageProbes;
 
-/// Polls the cluster status every [`limits::CLUSTER_EVENT_POLL_INTERVAL`] until `stop` is set.
+/// Polls the cluster status every [`limits::CLUSTER_EVENT_POLL_INTERVAL`].
 ///
 /// The baseline is the membership at the time the first revision is enforced. Changes made while this node was down are
 /// in the other nodes' journals.
 ///
-/// Also publishes the problems of this node's replica and storages in `problems`, for the report that other members request.
-pub async fn record(
-    cluster: Cluster<Catalog>,
-    vfs: Vfs,
-    probes: StorageProbes,
-    journal: Journal,
-    mut enforced: watch::Receiver<EnforcementStatus>,
-    problems: watch::Sender<Vec<String>>,
-    mut stop: watch::Receiver<bool>,
-) {
-    tokio::select! {
-        _ = enforced.wait_for(|enforced| enforced.revision > 0) => {}
-        _ = stop.wait_for(|stop| *stop) => return,
-    }
-    let mut tracker = StatusTracker::new(Instant::now(), &cluster.status());
+/// Also publishes the problems of this node's replica and storages, for the report that other members request.
+pub async fn record(mut cx: Components) {
+    let _ = cx.enforced.wait_for(|enforced| enforced.revision > 0).await;
+    let Components { node, vfs, probes, .. } = &cx;
+    let mut tracker = StatusTracker::new(Instant::now(), &node.status());
     loop {
-        let status = cluster.status();
+        let status = node.status();
         let mut current = replica_problems(&status.health);
         for storage in vfs.unhealthy_storages() {
             // The outage of a partner's server is not a problem of this node, unless the storage is required.
-            let view = cluster.view();
+            let view = node.view();
             let spec = view.storages.get(&storage).map(|storage| &storage.spec);
             if spec.is_some_and(|spec| spec.required || spec.remote().is_none()) {
                 let cause = probes.problem(&storage);
@@ -49,14 +35,11 @@ pub async fn record(
                 current.push(format!("storage/{storage}: unhealthy: {cause}"));
             }
         }
-        problems.send_replace(current);
+        cx.replica_problems.send_replace(current);
         for event in tracker.update(Instant::now(), &status) {
-            journal.record(event);
+            node.journal.record(event);
         }
-        tokio::select! {
-            () = tokio::time::sleep(limits::CLUSTER_EVENT_POLL_INTERVAL) => {}
-            _ = stop.wait_for(|stop| *stop) => return,
-        }
+        tokio::time::sleep(limits::CLUSTER_EVENT_POLL_INTERVAL).await;
     }
 }
 

@@ -1,18 +1,18 @@
 //! Waits at startup until the local state is current, so that access revoked while this node was down is not granted. A
 //! node that finds no leader serves from its local state.
 
-use argosy_cluster::{Cluster, ClusterStatus};
-use argosy_model::catalog::Catalog;
+use argosy_cluster::ClusterStatus;
+use argosy_node::NodeHandle;
 
 use crate::limits;
 
 /// Waits until the node has caught up with the leader or has given up finding one.
-pub async fn wait(cluster: &Cluster<Catalog>) {
-    while tokio::time::timeout(limits::INITIAL_SYNC_TIMEOUT, catch_up(cluster))
+pub async fn wait(node: &NodeHandle) {
+    while tokio::time::timeout(limits::INITIAL_SYNC_TIMEOUT, catch_up(node))
         .await
         .is_err()
     {
-        let status = cluster.status();
+        let status = node.status();
         let (revision, committed) = (status.applied, status.committed);
         if !is_behind(&status) {
             tracing::warn!(
@@ -30,8 +30,8 @@ pub async fn wait(cluster: &Cluster<Catalog>) {
     }
 }
 
-async fn catch_up(cluster: &Cluster<Catalog>) {
-    while let Err(error) = cluster.linearize(limits::INITIAL_SYNC_TIMEOUT).await {
+async fn catch_up(node: &NodeHandle) {
+    while let Err(error) = node.linearize(limits::INITIAL_SYNC_TIMEOUT).await {
         tracing::debug!(%error, "waiting for the current state");
         tokio::time::sleep(limits::INITIAL_SYNC_RETRY_DELAY).await;
     }

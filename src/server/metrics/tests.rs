@@ -7,9 +7,9 @@ use argosy_events::metrics::Metrics;
 use argosy_model::catalog::Service;
 use argosy_model::catalog::testing::object;
 use argosy_model::clock::{Clock, UnixMillis};
+use argosy_node::clock_skew::Clocks;
 
 use super::*;
-use crate::cluster::clock_skew::Clocks;
 
 #[test]
 fn scrape_reports_state_and_counters() {
@@ -70,7 +70,7 @@ fn scrape_reports_state_and_counters() {
         sessions(samples, &view, [("ftp", &ftp); 2].into_iter());
         storages(samples, names.iter(), |name| name.as_str() == "disk");
         clocks.report_metrics(samples);
-        crate::accounts::bans::report_metrics(samples, &View::default(), UnixMillis(0));
+        argosy_auth::lockout::leader::report_metrics(samples, &View::default(), UnixMillis(0));
     });
     let text = metrics.render();
     for line in [

@@ -6,10 +6,6 @@ use std::time::Duration;
 pub const PASS_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a pass waits for keys whose data key has not reached this node. They are retried in the next pass.
 pub const UNSEAL_TIMEOUT: Duration = Duration::from_secs(2);
-/// Numbers of remaining days at which an expiry warning is emitted. Zero means on expiry.
-pub const EXPIRY_WARNING_DAYS: [u32; 4] = [30, 7, 1, 0];
-/// Interval between expiry checks while the view does not change.
-pub const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum time that connections get to drain when the node stops.
 pub const MAX_SHUTDOWN_DRAIN: Duration = Duration::from_secs(10);
 /// Minimum time between the starts of two passes, so that a burst of changes is enforced in one pass. The first change

@@ -5,7 +5,6 @@
 //! enforces changes that it skipped by installing a snapshot.
 
 pub mod bans;
-pub mod expiry;
 pub mod host_keys;
 pub mod limits;
 pub mod ports;
@@ -15,6 +14,7 @@ pub mod tls;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
+use argosy_certificates::expiry::ExpiryMonitor;
 use argosy_model::catalog::{View, ViewSource};
 use argosy_model::ids::Name;
 use tokio::sync::watch;
@@ -54,7 +54,7 @@ pub struct Reconciler {
     /// Journals the start and end of bans.
     pub bans: bans::BanTracker,
     /// Warns about expiring certificates.
-    pub expiries: expiry::ExpiryMonitor,
+    pub expiries: ExpiryMonitor,
     /// Publishes the result of each pass.
     pub enforced: watch::Sender<EnforcementStatus>,
 }

@@ -2,6 +2,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use argosy_certificates::expiry::ExpiryMonitor;
 use argosy_events::Journal;
 use argosy_events::metrics::Metrics;
 use argosy_model::catalog::testing::object;
@@ -9,6 +10,7 @@ use argosy_model::catalog::{Account, PasswordHash, Service, ServiceKind};
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::ids::{Name, SessionId};
 use argosy_net::RemainingConnections;
+use argosy_node::supervisor::{RestartPolicy, Supervisor};
 use argosy_session::{CloseReason, Credential, NewSession, Principal, RegisteredSession, Registry, testing};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -18,7 +20,6 @@ use super::*;
 use crate::reconcile::host_keys::HostKeyCache;
 use crate::reconcile::ports::{OpenPort, OpenPortError, Opener, PortKeys, PortReconciler};
 use crate::reconcile::sessions::SessionReconciler;
-use crate::supervisor::{RestartPolicy, Supervisor};
 use crate::workers::start_reconcilers;
 
 /// Timeout for events that are expected to happen.
@@ -119,7 +120,7 @@ impl Fixture {
             ports: PortReconciler::new(opener, Journal::default(), node, "127.0.0.1".parse().unwrap()),
             drain: watch::channel(crate::drain::DrainMode::Serving).1,
             bans: super::bans::BanTracker::new(Journal::default(), Clock::system()),
-            expiries: super::expiry::ExpiryMonitor::new(Journal::default(), Clock::system()),
+            expiries: ExpiryMonitor::new(Journal::default(), Clock::system()),
             enforced: enforced_tx,
         };
         let supervisor = Supervisor::new(RestartPolicy::default(), &Metrics::default());

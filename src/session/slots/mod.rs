@@ -8,11 +8,11 @@
 //! leader responds within [`REQUEST_TIMEOUT`]. The slots of a crashed or partitioned node expire after [`SLOT_TTL`]
 //! without an update, so an isolated node ends up counting only its own sessions.
 //!
-//! The server transports requests and updates between nodes.
+//! [`peers`](crate::peers) transports requests and updates between nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use argosy_model::identity::AccountId;
@@ -31,6 +31,8 @@ use super::{Registry, Session};
 pub enum LeaderError {
     #[error("no leader is known")]
     NoLeader,
+    #[error("this node is not the leader")]
+    NotLeader,
     #[error("the leader did not respond in time")]
     Timeout,
     #[error("the request to the leader failed: {0}")]
@@ -111,7 +113,8 @@ pub struct SlotTable {
     /// within [`SLOT_TTL`].
     sequence: AtomicU64,
     changed: Notify,
-    leader: OnceLock<Arc<dyn LeaderClient>>,
+    /// Without one, only the registry's local count limits sessions.
+    leader: Option<Arc<dyn LeaderClient>>,
 }
 
 impl std::fmt::Debug for SlotTable {
@@ -121,11 +124,6 @@ impl std::fmt::Debug for SlotTable {
 }
 
 impl SlotTable {
-    /// Connects the table to the cluster. Until this is called, only the registry's local count limits sessions.
-    pub fn set_leader_client(&self, leader: Arc<dyn LeaderClient>) {
-        let _ = self.leader.set(leader);
-    }
-
     /// Grants the requested slot to `node` if the account's limit allows it. Returns `true` if it was granted.
     pub fn try_grant(&self, node: u64, request: &SlotRequest, now: Instant) -> bool {
         let mut states = self.states();
@@ -174,7 +172,7 @@ impl SlotTable {
     }
 
     fn announce(&self, slot: SessionSlot, is_held: bool) {
-        let Some(leader) = self.leader.get() else {
+        let Some(leader) = &self.leader else {
             return;
         };
         let update = SlotUpdate {
@@ -229,6 +227,18 @@ impl Session {
 }
 
 impl Registry {
+    /// Creates a registry that counts the sessions of accounts across the cluster.
+    pub fn new(leader: Arc<dyn LeaderClient>) -> Self {
+        let slots = SlotTable {
+            leader: Some(leader),
+            ..SlotTable::default()
+        };
+        Self {
+            slots,
+            ..Self::default()
+        }
+    }
+
     /// Returns the table of the slots of all nodes.
     pub fn slots(&self) -> &SlotTable {
         &self.slots
@@ -237,7 +247,7 @@ impl Registry {
     /// Acquires a slot for a newly registered session whose account has the limit `max`. Returns `false` if none is
     /// free.
     pub async fn acquire_slot(&self, session: &Session, max: u32) -> bool {
-        let Some(leader) = self.slots.leader.get() else {
+        let Some(leader) = &self.slots.leader else {
             return true;
         };
         // Set this first, so that the release is announced whatever the response is, even if the client disconnects
@@ -281,7 +291,7 @@ impl Registry {
     /// Returns the updates to broadcast: the changes since the last call and, with `include_all`, every slot that this
     /// node holds.
     pub fn take_slot_updates(&self, include_all: bool) -> Vec<SlotUpdate> {
-        let Some(leader) = self.slots.leader.get() else {
+        let Some(leader) = &self.slots.leader else {
             return Vec::new();
         };
         // Take the number before listing the sessions, so that a concurrent release gets a higher one.

@@ -9,7 +9,7 @@ struct Cluster {
     leader: Mutex<Option<usize>>,
 }
 
-struct Member(Arc<Cluster>, usize);
+struct Member(std::sync::Weak<Cluster>, usize);
 
 impl LeaderClient for Member {
     fn node_id(&self) -> u64 {
@@ -17,7 +17,7 @@ impl LeaderClient for Member {
     }
 
     fn request_slot(&self, request: SlotRequest) -> BoxFuture<'static, Result<bool, LeaderError>> {
-        let (cluster, node) = (self.0.clone(), self.node_id());
+        let (cluster, node) = (self.0.upgrade().unwrap(), self.node_id());
         Box::pin(async move {
             // Simulate latency, so that concurrent requests interleave.
             tokio::task::yield_now().await;
@@ -31,15 +31,13 @@ impl LeaderClient for Member {
 }
 
 fn cluster() -> Arc<Cluster> {
-    let nodes = (0..3).map(|_| Arc::new(Registry::default()));
-    let cluster = Arc::new(Cluster {
-        nodes: nodes.collect(),
-        leader: Mutex::new(Some(0)),
-    });
-    for (index, node) in cluster.nodes.iter().enumerate() {
-        node.slots().set_leader_client(Arc::new(Member(cluster.clone(), index)));
-    }
-    cluster
+    Arc::new_cyclic(|cluster| {
+        let nodes = (0..3).map(|index| Arc::new(Registry::new(Arc::new(Member(cluster.clone(), index)))));
+        Cluster {
+            nodes: nodes.collect(),
+            leader: Mutex::new(Some(0)),
+        }
+    })
 }
 
 impl Cluster {

@@ -16,8 +16,7 @@ use argosy_remote::testing::http::{DavProgram, DavServer};
 use argosy_remote::testing::sftp::Sshd;
 use argosy_storage::object::{MemoryBudget, ObjectContext, Unseal};
 use argosy_storage::testing::{self, Flavor, ObjectServer};
-use argosy_vfs::{ScanRequest, ScanVerdict, Scanner, Vfs};
-use bytes::Bytes;
+use argosy_vfs::{ScanRequest, ScanVerdict, Scanner, Vfs, VfsHooks};
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde_json::{Value, json};
@@ -25,6 +24,7 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::copy::Content;
+use bytes::Bytes;
 
 const MIB: usize = 1024 * 1024;
 
@@ -100,26 +100,29 @@ impl Fixture {
         view.scanners.insert(scanner.name.clone(), scanner);
         let (view, folder) = (Arc::new(view), tempfile::tempdir().unwrap());
         let journal = Journal::open(&folder.path().join("events"), "n", Clock::system()).unwrap();
-        let vfs = Vfs::new(Arc::new(move || view.clone()), Clock::system(), journal, 1);
         let unseal = || -> Unseal { Arc::new(|_, secret| Box::pin(async move { Some(secret.sealed.into()) })) };
-        vfs.set_object_context(Box::new(move |_| ObjectContext {
-            unseal: unseal(),
-            budget: MemoryBudget::new(64 << 20),
-            observer: Arc::new(|_, _, _| {}),
-        }));
-        vfs.set_remote_factory(Box::new(move |storage, environment| {
-            let context = RemoteContext {
-                unseal: unseal(),
-                steps: Arc::new(|_| {}),
-                requests: Arc::new(|_, _, _| {}),
-                connections: Default::default(),
-            };
-            factory::backend(storage, environment, context)
-        }));
-        vfs.set_scanner(Arc::new(WordScanner));
         let arrivals = Arc::new(Mutex::new(Vec::new()));
         let announced = arrivals.clone();
-        vfs.on_arrival(Box::new(move |_, path| announced.lock().push(path.clone())));
+        let hooks = VfsHooks {
+            leader_contact_age: None,
+            object_context: Some(Box::new(move |_| ObjectContext {
+                unseal: unseal(),
+                budget: MemoryBudget::new(64 << 20),
+                observer: Arc::new(|_, _, _| {}),
+            })),
+            remote_factory: Some(Box::new(move |storage, environment| {
+                let context = RemoteContext {
+                    unseal: unseal(),
+                    steps: Arc::new(|_| {}),
+                    requests: Arc::new(|_, _, _| {}),
+                    connections: Default::default(),
+                };
+                factory::backend(storage, environment, context)
+            })),
+            scanner: Some(Arc::new(WordScanner)),
+            arrival_hook: Some(Box::new(move |_, path| announced.lock().push(path.clone()))),
+        };
+        let vfs = Vfs::new(Arc::new(move || view.clone()), Clock::system(), journal, 1, hooks);
         Self {
             run: Arc::new(EndpointContext::new(
                 "cluster/t",

@@ -11,7 +11,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use argosy_admin::transfers::FileState;
+use argosy_api::transfers::FileState;
 use argosy_delivery::{Hold, Record, Stage};
 use argosy_model::catalog::{MAX_BATCH_FILES, NameTemplate, Pattern};
 use argosy_model::clock::UnixMillis;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
-use argosy_admin::transfers::{
+use argosy_api::transfers::{
     ActiveFile, DeadlineReport, FileAction, FilePage, FileState, MAX_ACTIVE_FILES, MAX_FILES, PlannedFile,
     RecordedFile, TransferCommand, TransferError, TransferPlan, TransferReply, TransferReport,
 };

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use argosy_admin::transfers::FileState;
+use argosy_api::transfers::FileState;
 use argosy_delivery::{Hold, Record, Stage};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;

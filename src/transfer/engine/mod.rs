@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use argosy_admin::transfers::{FileState, RunSummary};
+use argosy_api::transfers::{FileState, RunSummary};
 use argosy_events::{Event, TransferredFile};
 use argosy_model::catalog::{Transfer, TransferRetry, View, ViewSource};
 use argosy_model::clock::{Clock, UnixMillis};

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
-use argosy_admin::transfers::{FileAction, FileState};
+use argosy_api::transfers::{FileAction, FileState};
 use argosy_delivery::Record;
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;

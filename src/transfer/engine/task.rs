@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use argosy_admin::transfers::{FileAction, FileState};
+use argosy_api::transfers::{FileAction, FileState};
 use argosy_delivery::{FaultKind, Fenced, Hold, Outcome, Record, Records, Source};
 use argosy_events::{Event, EventOutcome, TransferredFile};
 use argosy_model::catalog::AfterDelivery;

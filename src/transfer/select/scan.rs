@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
-use argosy_admin::transfers::{MAX_NOTED_FILES, NotedFile};
+use argosy_api::transfers::{MAX_NOTED_FILES, NotedFile};
 use argosy_model::catalog::FileOrder;
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;

@@ -4,6 +4,7 @@
 //! limited by the quotas of its own mounts, and a transfer by all.
 
 mod accounting;
+pub mod background;
 mod file;
 mod paths;
 

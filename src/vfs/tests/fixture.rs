@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use rustix::io::Errno;
 use tempfile::TempDir;
 
-use crate::{Attributes, Listing, OpenFile, OpenOptions, Vfs, VfsError};
+use crate::{Attributes, Listing, OpenFile, OpenOptions, Vfs, VfsError, VfsHooks};
 
 /// A simulated cluster with the storage `disk` in a temporary folder and the accounts `alice` and `bob`.
 pub(super) struct Fixture {
@@ -165,7 +165,13 @@ impl Fixture {
     pub(super) fn node_with(&self, id: u64, journal: Journal, faults: Faults) -> Vfs {
         let view = self.view.clone();
         let source = Arc::new(move || view.lock().clone());
-        Vfs::with_faults(source, self.clock.clone(), journal, id, faults)
+        Vfs::with_faults(source, self.clock.clone(), journal, id, VfsHooks::default(), faults)
+    }
+
+    pub(super) fn node_with_hooks(&self, hooks: VfsHooks) -> Vfs {
+        let view = self.view.clone();
+        let source = Arc::new(move || view.lock().clone());
+        Vfs::new(source, self.clock.clone(), Journal::default(), 1, hooks)
     }
 
     /// Returns a node on which `point` fails with `errno`.

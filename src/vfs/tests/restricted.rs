@@ -14,7 +14,7 @@ use futures_util::FutureExt;
 use parking_lot::Mutex;
 
 use super::fixture::{Fixture, User, account, grant, mount, name, path, reading, resuming, writing};
-use crate::{AttributeChange, OpenFile, OpenOptions, VfsError};
+use crate::{AttributeChange, OpenFile, OpenOptions, VfsError, VfsHooks};
 
 fn set_restrictions(fixture: &Fixture, restrictions: Restrictions) {
     let mut spec = account("/alice");
@@ -341,12 +341,13 @@ async fn throttled_write_fails_when_session_closes() {
 #[tokio::test]
 async fn stale_node_rejects_operations() {
     let fixture = Fixture::new();
-    let alice = User::alice(&fixture);
     let age = std::sync::Arc::new(Mutex::new(Duration::ZERO));
     let source = age.clone();
-    alice
-        .vfs
-        .enforce_max_staleness(std::sync::Arc::new(move || *source.lock()));
+    let vfs = fixture.node_with_hooks(VfsHooks {
+        leader_contact_age: Some(std::sync::Arc::new(move || *source.lock())),
+        ..VfsHooks::default()
+    });
+    let alice = User::new(&fixture, &vfs, "alice");
     let settings = Settings {
         max_staleness: Some(TimeSpan::secs(60)),
         ..Settings::default()

@@ -12,7 +12,7 @@ use futures_util::stream;
 use parking_lot::Mutex;
 
 use super::fixture::{Fixture, User, name, path};
-use crate::{TemporaryState, VfsError};
+use crate::{TemporaryState, VfsError, VfsHooks};
 
 #[tokio::test]
 async fn job_creates_complete_files_follows_no_link_and_is_named_in_events() {
@@ -73,9 +73,12 @@ async fn transfer_is_counted_and_announced_and_its_temporary_files_survive_clean
         let track = QuotaOp::Track(QuotaLabel { limit, account: None });
         (view.operational.quotas).apply(&folder, &track, view.revision, fixture.clock.now());
     });
-    let (vfs, arrivals) = (fixture.node(1), Arc::new(Mutex::new(Vec::new())));
+    let arrivals = Arc::new(Mutex::new(Vec::new()));
     let announced = arrivals.clone();
-    vfs.on_arrival(Box::new(move |_, path| announced.lock().push(path.to_string())));
+    let vfs = fixture.node_with_hooks(VfsHooks {
+        arrival_hook: Some(Box::new(move |_, path| announced.lock().push(path.to_string()))),
+        ..VfsHooks::default()
+    });
     let alice = User::new(&fixture, &vfs, "alice");
     alice.upload("/f.filepart", b"1").await.unwrap();
     alice.rename("/f.filepart", "/f", false).await.unwrap();

@@ -295,7 +295,7 @@ async fn change(
     let (authenticator, peer) = (&connection.service.node.authenticator, connection.peer);
     let mut principal = authenticator.verify_code(principal, code, peer).await?;
     let id = principal.second_factor.take().ok_or(TotpError::CodeRequired)?;
-    let (factors, user) = (authenticator.second_factors()?, TotpUser::of(&principal));
+    let (factors, user) = (authenticator.second_factors(), TotpUser::of(&principal));
     if !removes {
         let codes = factors.replace_recovery_codes(&user, id, peer).await?;
         return Ok(recovery_codes_page(connection, &codes, "/account"));

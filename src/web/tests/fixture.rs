@@ -6,10 +6,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use argosy_auth::provider::{ProviderError, ProviderMonitor, Providers};
-use argosy_auth::{AccountWriteError, AccountWriter, Authenticator, CredentialChange};
+use argosy_auth::links::AccountMail;
+use argosy_auth::{AccountWriteError, AccountWriter, Authenticator, AuthenticatorDeps, CredentialChange};
 use argosy_events::Journal;
-use argosy_events::metrics::Metrics;
 use argosy_model::catalog::testing::object;
 use argosy_model::catalog::{
     Account, Grant, GrantScope, Mount, Object, Operations, Service, ServiceKind, Settings, Storage, Throttle, View,
@@ -22,7 +21,7 @@ use argosy_model::units::ByteSize;
 use argosy_net::{Listener, ListenerContext, TlsSource};
 use argosy_service::ServiceContext;
 use argosy_session::Registry;
-use argosy_vfs::Vfs;
+use argosy_vfs::{Vfs, VfsHooks};
 use base64::Engine;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -39,7 +38,8 @@ pub(super) struct Fixture {
     pub(super) registry: Arc<Registry>,
     /// Counts events without writing them anywhere.
     pub(super) journal: Journal,
-    pub(super) authenticator: Authenticator,
+    /// Receives each message. Sending never finishes, so a response that waited for it would never arrive.
+    pub(super) outbox: Mutex<Option<tokio::sync::mpsc::Receiver<AccountMail>>>,
     listener: Option<Listener>,
     address: std::net::SocketAddr,
     view: Arc<Mutex<Arc<View>>>,
@@ -141,14 +141,24 @@ impl Fixture {
         };
         let (registry, journal, clock) = (Arc::new(Registry::default()), Journal::default(), Clock::system());
         let lock_service = argosy_service::locks::testing::InMemory::new(clock.clone());
+        let (sender, outbox) = tokio::sync::mpsc::channel(100);
+        let mut deps = AuthenticatorDeps {
+            account_writer: Arc::new(ViewAccountWriter(view.clone())),
+            mailer: Box::new(move |mail| {
+                assert!(sender.try_send(mail).is_ok());
+                Box::pin(std::future::pending())
+            }),
+            ..AuthenticatorDeps::with_views(views.clone(), clock.clone())
+        };
+        deps.node.journal = journal.clone();
         let node = ServiceContext {
             name: "node-1".to_owned(),
             views: views.clone(),
             registry: registry.clone(),
-            vfs: Vfs::new(views.clone(), clock.clone(), journal.clone(), 1),
+            vfs: Vfs::new(views.clone(), clock.clone(), journal.clone(), 1, VfsHooks::default()),
             journal: journal.clone(),
             clock: clock.clone(),
-            authenticator: Authenticator::new(views, clock).unwrap(),
+            authenticator: Authenticator::new(deps).unwrap(),
             secret: Arc::new(|_| Some(zeroize::Zeroizing::new([7; 32]))),
             locks: lock_service.clone(),
             sign_outs: lock_service,
@@ -156,13 +166,6 @@ impl Fixture {
                 registry.clone(),
             )),
         };
-        node.authenticator
-            .set_account_writer(Arc::new(ViewAccountWriter(view.clone())));
-        node.authenticator.set_providers(Providers::new(
-            Arc::new(|_| Box::pin(async { Err(ProviderError::Unsupported) })),
-            ProviderMonitor::new(&Metrics::default(), drop),
-        ));
-        let authenticator = node.authenticator.clone();
         let tls: TlsSource = Arc::new(|| Err(argosy_net::tls::TlsConfigError::NoCertificate));
         let sweeper = Arc::new(crate::Sweeper::default());
         let service = HttpService::new(name("web"), node, tls, &sweeper).unwrap();
@@ -179,7 +182,7 @@ impl Fixture {
             folder,
             registry,
             journal,
-            authenticator,
+            outbox: Mutex::new(Some(outbox)),
             address: listener.local_addr(),
             listener: Some(listener),
             view,

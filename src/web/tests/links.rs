@@ -1,43 +1,21 @@
 //! Tests of password reset links and invitations. The system tests add a real SMTP server, a cluster and a second factor.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_auth::limits::{MAX_RESET_LINKS_PER_ACCOUNT, MAX_RESET_REQUESTS_PER_ADDRESS};
-use argosy_auth::links::{AccountMail, PATH, ResetBackend, new_invitation_token};
-use argosy_auth::reason::Reason;
+use argosy_auth::links::{AccountMail, PATH, new_invitation_token};
 use argosy_model::catalog::testing::object;
 use argosy_model::catalog::{Account, CredentialKind, Invitation, RequiredAuth, Settings};
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::ids::Name;
-use futures_util::future::BoxFuture;
 use tokio::sync::mpsc;
-use zeroize::Zeroizing;
 
 use super::fixture::{Fixture, TestResponse};
 use super::pages::{SAME_ORIGIN, get, post_form, sign_in};
 
 const NEW_PASSWORD: &str = "new=correct+horse&confirmation=correct+horse";
 
-/// Hands over each message and never finishes sending it, so a response that waited for it would never arrive.
-struct Outbox(mpsc::Sender<AccountMail>);
-
-impl ResetBackend for Outbox {
-    fn key(&self) -> Option<Zeroizing<[u8; 32]>> {
-        Some(Zeroizing::new([3; 32]))
-    }
-
-    fn send(&self, mail: AccountMail) -> BoxFuture<'_, Result<(), Reason>> {
-        assert!(self.0.try_send(mail).is_ok());
-        Box::pin(std::future::pending())
-    }
-}
-
 fn enable_reset(fixture: &Fixture) -> mpsc::Receiver<AccountMail> {
-    let (sender, receiver) = mpsc::channel(100);
-    fixture
-        .authenticator
-        .set_reset_backend(Arc::new(Outbox(sender)), fixture.journal.clone());
     let mut settings = Settings {
         public_host: Some("mft.example.org".to_owned()),
         ..Settings::default()
@@ -46,7 +24,7 @@ fn enable_reset(fixture: &Fixture) -> mpsc::Receiver<AccountMail> {
     let settings = object("cluster", settings);
     fixture.change_view(|view| view.settings.insert(settings.name.clone(), settings));
     fixture.change_alice(|alice| alice.email = Some("alice@example.org".to_owned()));
-    receiver
+    fixture.outbox.lock().take().unwrap()
 }
 
 async fn request(fixture: &Fixture, name: &str) -> TestResponse {

@@ -20,8 +20,8 @@ fn key(kind: Kind, name: &str) -> ObjectKey {
 }
 
 fn build_one(node: &TestNode, kind: Kind, name: &str, spec: Value) -> Result<ParsedSpec, Problem> {
-    let view = node.cluster.view();
-    let context = ParseContext::new(&view, &*node.cluster, UnixMillis(0));
+    let view = node.api.node.view();
+    let context = ParseContext::new(&view, &node.api.node, UnixMillis(0));
     build(&key(kind, name), spec, "spec", &context)
 }
 
@@ -491,8 +491,8 @@ fn settings_must_be_named_cluster() {
 #[test]
 fn rejects_too_many_passwords_before_hashing() {
     let node = TestNode::new();
-    let view = node.cluster.view();
-    let context = ParseContext::new(&view, &*node.cluster, UnixMillis(0));
+    let view = node.api.node.view();
+    let context = ParseContext::new(&view, &node.api.node, UnixMillis(0));
     context.hashes.set(limits::MAX_HASHES_PER_CHANGE);
     let spec = json!({ "password": "long enough" });
     let problem = build(&key(Kind::Account, "a"), spec, "spec", &context).err().unwrap();

@@ -23,7 +23,7 @@ fn rejects_password_that_contains_own_name() {
             json!({"password": "long enough for Alice", "role": "viewer"}),
         ),
     ] {
-        let context = ParseContext::new(&view, &*node.cluster, UnixMillis(5));
+        let context = ParseContext::new(&view, &node.api.node, UnixMillis(5));
         let build_as = |name| build(&ObjectKey { kind, ..key(name) }, spec.clone(), "spec", &context).map(drop);
         let rejected = build_as("alice").unwrap_err();
         assert!(rejected.detail.contains("must not contain the"), "{}", rejected.detail);
@@ -35,7 +35,7 @@ fn rejects_password_that_contains_own_name() {
 fn enforces_password_policy_and_lists_all_violations() {
     let node = TestNode::new();
     let build_in = |view: &View, spec: Value| {
-        let context = ParseContext::new(view, &*node.cluster, UnixMillis(5));
+        let context = ParseContext::new(view, &node.api.node, UnixMillis(5));
         build(&key("alice"), spec, "spec", &context).map(|built| built.spec)
     };
     let object = |name: &str, spec: Spec| {

@@ -7,12 +7,13 @@ use std::sync::Arc;
 use argosy_api::limits::LINK_LIFETIME;
 use argosy_events::{Event, ReasonCode};
 use argosy_model::catalog::{
-    Actor, AdminSession, AdminUser, Command, EphemeralOp, Outcome, Rejection, RevokedSession, Transaction, Violation,
+    Actor, AdminSession, AdminUser, EphemeralOp, Rejection, RevokedSession, Transaction, Violation,
 };
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_net::sealed::{self, SealError};
 use argosy_net::tls::SharedSecret;
+use argosy_node::{CommitError, local_user};
 use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
@@ -21,15 +22,14 @@ use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use super::{admit, commit, internal, start, text_fields};
+use super::{admit, commit_problem, internal, start, text_fields};
 use crate::AdminApi;
 use crate::changes::propose;
-use crate::limits::USED_LINK_RETENTION;
+use crate::limits::{self, USED_LINK_RETENTION};
 use crate::openapi::OperationDoc;
 use crate::problem::{Problem, ProblemKind};
 use crate::routes::Route;
 use crate::security::authn::{self, Caller, LoginFailure, Origin};
-use crate::security::local_user;
 
 const PURPOSE: &str = "administrator link";
 const METHOD: &str = "link";
@@ -66,7 +66,7 @@ impl Link {
         if let Actor::Session(session) = &self.issuer {
             return Ok(AdminSession::clone(session));
         }
-        let (view, started_at) = (api.cluster.view(), api.clock.now());
+        let (view, started_at) = (api.node.view(), api.node.clock.now());
         let end = UnixMillis(
             started_at
                 .0
@@ -93,12 +93,12 @@ async fn create(State(api): State<Arc<AdminApi>>, Extension(caller): Extension<C
     let link = Link::new(
         argosy_crypto::random().map_err(internal)?,
         caller.actor.clone(),
-        api.clock.now(),
+        api.node.clock.now(),
     );
     let sealed = link.seal(&api.secret);
     let sealed = sealed.map_err(|error| Problem::new(ProblemKind::Unavailable, error.to_string()));
     let request = caller.audit(&sealed);
-    api.journal.record(Event::AdminLinkCreated { request });
+    api.node.journal.record(Event::AdminLinkCreated { request });
     let body = json!({ "link": sealed?, "expires_at": link.expires_at });
     Ok(propose::json_response(StatusCode::OK, &body))
 }
@@ -109,14 +109,16 @@ pub(super) async fn sign_in(api: Arc<AdminApi>, origin: Origin, sealed: String) 
     let link = sealed::open::<Link>(&api.secret, PURPOSE, &sealed);
     let (code, reason) = match &link {
         None => (ReasonCode::InvalidToken, "the link is invalid"),
-        Some(link) if link.expires_at <= api.clock.now() => (ReasonCode::CredentialExpired, "the link has expired"),
+        Some(link) if link.expires_at <= api.node.clock.now() => {
+            (ReasonCode::CredentialExpired, "the link has expired")
+        }
         Some(link) => {
             let session = link.session(&api)?;
             if !use_up(&api, origin, link, &session).await? {
                 (ReasonCode::Revoked, "the link has already been used")
             } else if let Ok((caller, body)) = start(&api, origin, session) {
                 api.access_log
-                    .record_sign_in(&api.journal, &caller, METHOD, api.clock.now());
+                    .record_sign_in(&api.node.journal, &caller, METHOD, api.node.clock.now());
                 return Ok(propose::json_response(StatusCode::OK, &body));
             } else {
                 (
@@ -135,25 +137,22 @@ pub(super) async fn sign_in(api: Arc<AdminApi>, origin: Origin, sealed: String) 
 /// Marks the link as used on all nodes. Returns `false` if it already was.
 async fn use_up(api: &AdminApi, origin: Origin, link: &Link, session: &AdminSession) -> Result<bool, Problem> {
     let (id, account) = (u128::from_be_bytes(link.id), session.owner());
-    if api.cluster.view().ephemeral.is_signed_out(id) {
+    if api.node.view().ephemeral.is_signed_out(id) {
         return Ok(false);
     }
-    let allowed = api.cluster.view().ephemeral.check_sign_out_limit(&account);
+    let allowed = api.node.view().ephemeral.check_sign_out_limit(&account);
     allowed.map_err(|rejection| Problem::from_rejection(&rejection))?;
     let until = UnixMillis(link.expires_at.0.saturating_add(USED_LINK_RETENTION.signed_millis()));
     let revoked = RevokedSession { account, until };
-    let command = Command {
-        actor: local_user::node_actor(&api.node),
-        from: origin.address(),
-        at: api.clock.now_lower_bound(),
-        transaction: Transaction {
-            ephemeral_ops: vec![EphemeralOp::UseLink { link: id, revoked }],
-            ..Transaction::default()
-        },
+    let transaction = Transaction {
+        ephemeral_ops: vec![EphemeralOp::UseLink { link: id, revoked }],
+        ..Transaction::default()
     };
-    match commit(api, command).await? {
-        Outcome::Applied => Ok(true),
-        Outcome::Rejected(Rejection::Invalid(Violation::LinkUsed)) => Ok(false),
-        Outcome::Rejected(rejection) => Err(Problem::from_rejection(&rejection)),
+    let actor = local_user::node_actor(&api.node.name);
+    let proposal = api.node.propose(transaction).by(actor, origin.address());
+    match proposal.at_lower_bound().commit(limits::PROPOSE_DEADLINE).await {
+        Ok(_) => Ok(true),
+        Err(CommitError::Rejected(Rejection::Invalid(Violation::LinkUsed))) => Ok(false),
+        Err(error) => Err(commit_problem(error)),
     }
 }

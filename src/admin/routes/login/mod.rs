@@ -14,10 +14,10 @@ use argosy_auth::AuthError;
 use argosy_auth::administrators::AdminCredential;
 use argosy_auth::reason::Reason;
 use argosy_auth::totp::TotpError;
-use argosy_cluster::RequestId;
 use argosy_events::{Event, ReasonCode};
-use argosy_model::catalog::{Actor, AdminRole, AdminSession, Command, Outcome};
+use argosy_model::catalog::{Actor, AdminRole, AdminSession};
 use argosy_model::clock::UnixMillis;
+use argosy_node::CommitError;
 use axum::Extension;
 use axum::body::Body;
 use axum::extract::State;
@@ -136,7 +136,7 @@ async fn login(
                 _ => rejected,
             }
         })?;
-        let (started_at, lifetime) = (api.clock.now(), api.cluster.view().settings().admin_session_lifetime);
+        let (started_at, lifetime) = (api.node.clock.now(), api.node.view().settings().admin_session_lifetime);
         let session = AdminSession {
             id,
             user,
@@ -145,7 +145,8 @@ async fn login(
             expires_at: UnixMillis(started_at.0.saturating_add(lifetime.signed_millis())),
         };
         let (caller, body) = start(&api, origin, session)?;
-        api.access_log.record_sign_in(&api.journal, &caller, method, started_at);
+        api.access_log
+            .record_sign_in(&api.node.journal, &caller, method, started_at);
         Ok(propose::json_response(StatusCode::OK, &body))
     };
     propose::run_to_completion(task).await
@@ -153,7 +154,7 @@ async fn login(
 
 /// Returns the caller of a new or changed session, and the response body with its token.
 fn start(api: &AdminApi, origin: Origin, session: AdminSession) -> Result<(Caller, Value), Problem> {
-    let role = session.role(&api.cluster.view(), api.clock.now());
+    let role = session.role(&api.node.view(), api.node.clock.now());
     let caller = Caller {
         role: role.map_err(|_| session::ended())?,
         actor: Actor::Session(Box::new(session.clone())),
@@ -174,14 +175,14 @@ async fn logout(
         return Err(no_session());
     };
     let session = session::open(&api, &token).await;
-    let is_open = |session: &AdminSession| api.clock.now() < session.expires_at;
+    let is_open = |session: &AdminSession| api.node.clock.now() < session.expires_at;
     let session = session.filter(is_open).ok_or_else(session::ended)?;
-    if !session.is_signed_out(&api.cluster.view()) {
+    if !session.is_signed_out(&api.node.view()) {
         let task = async move {
             let result = revoke(&api, &session, origin).await;
             let (actor, role) = (Actor::Session(Box::new(session)), AdminRole::Viewer);
             let request = Caller { actor, role, origin }.audit(&result);
-            api.journal.record(Event::AdminLogout { request });
+            api.node.journal.record(Event::AdminLogout { request });
             result
         };
         propose::run_to_completion(task).await?;
@@ -190,36 +191,24 @@ async fn logout(
 }
 
 async fn revoke(api: &AdminApi, session: &AdminSession, origin: Origin) -> Result<(), Problem> {
-    let allowed = api.cluster.view().ephemeral.check_sign_out_limit(&session.owner());
+    let allowed = api.node.view().ephemeral.check_sign_out_limit(&session.owner());
     allowed.map_err(|rejection| Problem::from_rejection(&rejection))?;
-    let command = Command {
-        actor: Actor::Session(Box::new(session.clone())),
-        from: origin.address(),
-        // The command also removes the revocations that have expired by this time.
-        at: api.clock.now_lower_bound(),
-        transaction: session.sign_out(),
-    };
-    match commit(api, command).await? {
-        Outcome::Applied => Ok(()),
-        Outcome::Rejected(rejection) => Err(Problem::from_rejection(&rejection)),
-    }
+    let actor = Actor::Session(Box::new(session.clone()));
+    let proposal = api.node.propose(session.sign_out()).by(actor, origin.address());
+    let committed = proposal.at_lower_bound().commit(limits::PROPOSE_DEADLINE).await;
+    committed.map(drop).map_err(commit_problem)
 }
 
-/// Proposes a command that changes no object, and waits until this node has applied it.
-async fn commit(api: &AdminApi, command: Command) -> Result<Outcome, Problem> {
-    let id = RequestId(argosy_crypto::random().map_err(internal)?);
-    let proposed = api
-        .cluster
-        .propose_request(id, [0; 32], command, limits::PROPOSE_DEADLINE);
-    let committed = proposed.await.map_err(|error| Problem::from_propose(&error))?;
-    if committed.outcome == Outcome::Applied {
-        wait_applied(api, committed.revision).await?;
+fn commit_problem(error: CommitError) -> Problem {
+    match error {
+        CommitError::Rejected(rejection) => Problem::from_rejection(&rejection),
+        CommitError::Propose(error) => Problem::from_propose(&error),
+        CommitError::NotApplied(error) => Problem::new(ProblemKind::OutcomeUnknown, error.to_string()),
     }
-    Ok(committed.outcome)
 }
 
 async fn wait_applied(api: &AdminApi, revision: u64) -> Result<(), Problem> {
-    let applied = api.cluster.applied(revision, limits::PROPOSE_DEADLINE).await;
+    let applied = api.node.applied(revision, limits::PROPOSE_DEADLINE).await;
     applied.map_err(|error| Problem::new(ProblemKind::OutcomeUnknown, error.to_string()))
 }
 

@@ -96,7 +96,7 @@ pub(super) struct Grant {
 /// Opens a grant, unless it is forged, has expired or belongs to another verifier.
 pub(super) fn redeem(api: &AdminApi, grant: &str, verifier: &str) -> Option<Grant> {
     let grant: Grant = sealed::open(&api.secret, GRANT_PURPOSE, grant)?;
-    (api.clock.now() < grant.expires_at && argosy_crypto::sha256(verifier.as_bytes()) == grant.challenge)
+    (api.node.clock.now() < grant.expires_at && argosy_crypto::sha256(verifier.as_bytes()) == grant.challenge)
         .then_some(grant)
 }
 
@@ -115,7 +115,7 @@ fn redirect(url: String, cookie: String) -> Response {
 }
 
 async fn list_providers(State(api): State<Arc<AdminApi>>) -> Response {
-    let view = api.cluster.view();
+    let view = api.node.view();
     let providers = view
         .identity_providers
         .iter()
@@ -140,7 +140,7 @@ async fn begin(
     let host = headers.get(header::HOST).and_then(|host| host.to_str().ok());
     let host = uri.authority().map(http::uri::Authority::as_str).or(host);
     let host = host.ok_or_else(|| Problem::new(ProblemKind::Malformed, "the request has no `Host` header"))?;
-    let provider = api.cluster.view().identity_providers.get(&request.provider).cloned();
+    let provider = api.node.view().identity_providers.get(&request.provider).cloned();
     let begun = if provider.is_some_and(|provider| has_administrators(&provider.spec)) {
         let callback = format!("https://{host}{CALLBACK_PATH}");
         api.authenticator.begin_sign_on(&request.provider, &callback).await
@@ -149,7 +149,7 @@ async fn begin(
     };
     match begun {
         Ok((url, pending)) => {
-            let state = cookie(&api).set(&(&request, pending), api.clock.now());
+            let state = cookie(&api).set(&(&request, pending), api.node.clock.now());
             let state = state.map_err(|error| Problem::new(ProblemKind::Unavailable, error.to_string()))?;
             Ok(redirect(url, state))
         }
@@ -167,7 +167,8 @@ async fn callback(
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
     admit(&api, origin, METHOD).await?;
-    let Some((request, pending)) = cookie(&api).get::<(SignOnRequest, PendingSignOn)>(&headers, api.clock.now()) else {
+    let Some((request, pending)) = cookie(&api).get::<(SignOnRequest, PendingSignOn)>(&headers, api.node.clock.now())
+    else {
         let reason = "this browser has no sign-on in progress: it has expired, or began under another host name";
         LoginFailure::new(METHOD, ReasonCode::InvalidToken, reason).record(&api, origin);
         return Err(Problem::new(ProblemKind::Malformed, reason));
@@ -190,7 +191,13 @@ async fn callback(
                 identity,
                 session: argosy_crypto::random().map_err(internal)?,
                 challenge: request.challenge,
-                expires_at: UnixMillis(api.clock.now().0.saturating_add(limits::GRANT_LIFETIME.signed_millis())),
+                expires_at: UnixMillis(
+                    api.node
+                        .clock
+                        .now()
+                        .0
+                        .saturating_add(limits::GRANT_LIFETIME.signed_millis()),
+                ),
             };
             session::seal(&api, GRANT_PURPOSE, &grant)?
         }

@@ -70,7 +70,7 @@ pub(super) fn caller_schema() -> Value {
 }
 
 pub(super) fn describe(api: &AdminApi, caller: &Caller) -> Value {
-    let (view, session) = (api.cluster.view(), session_of(caller).ok());
+    let (view, session) = (api.node.view(), session_of(caller).ok());
     let source = session.as_ref().map(|session| match session.user {
         AdminUser::Local { .. } => "local",
         AdminUser::External(_) => "provider",
@@ -85,8 +85,8 @@ pub(super) fn describe(api: &AdminApi, caller: &Caller) -> Value {
         "source": source,
         "has_password": session.as_ref().is_some_and(|session| session.user.has_password(&view)),
         "has_totp": session.is_some_and(|session| session.totp.is_some()),
-        "node": api.node,
-        "quorum": api.cluster.status().quorum,
+        "node": api.node.name,
+        "quorum": api.node.status().quorum,
     })
 }
 
@@ -138,7 +138,7 @@ async fn change_password(
         Problem::invalid("password", "was not accepted as the current password")
     })?;
     // The session is bound to the administrator's revision, so the catalog rejects this after a concurrent change.
-    let current = api.cluster.view().administrators.get(&name).cloned();
+    let current = api.node.view().administrators.get(&name).cloned();
     let spec = Administrator {
         password: Some(hash),
         ..current.ok_or_else(session::ended)?.spec.clone()
@@ -157,7 +157,7 @@ async fn change_password(
 /// Returns the caller's session if it is recent, so that a session that is stolen later cannot replace the factor.
 fn recent_session(api: &AdminApi, caller: &Caller) -> Result<AdminSession, Problem> {
     let session = personal_session(caller)?;
-    if api.clock.now().0.saturating_sub(session.started_at.0) > ENROLLMENT_WINDOW.signed_millis() {
+    if api.node.clock.now().0.saturating_sub(session.started_at.0) > ENROLLMENT_WINDOW.signed_millis() {
         let detail = format!("a second factor can be enrolled only within {ENROLLMENT_WINDOW} of signing in");
         return Err(Problem::new(ProblemKind::Forbidden, detail));
     }
@@ -188,7 +188,7 @@ async fn enroll(
     let (enrollment, code): (String, String) = (fields.require("enrollment")?, fields.require("code")?);
     let password = session
         .user
-        .has_password(&api.cluster.view())
+        .has_password(&api.node.view())
         .then(|| fields.require::<String>("password"));
     let password = Zeroizing::new(password.transpose()?.unwrap_or_default());
     let current_code = session.totp.map(|_| fields.require("current_code")).transpose()?;
@@ -198,9 +198,9 @@ async fn enroll(
     let (_, secret) = offer.ok_or_else(|| Problem::invalid("enrollment", "was not generated for this session"))?;
     let peer = admit(&api, caller.origin, "session").await?;
     // The node commits the enrollment in its own name, so the catalog does not authorize the session again.
-    let linearized = api.cluster.linearize(crate::limits::READ_DEADLINE).await;
+    let linearized = api.node.linearize(crate::limits::READ_DEADLINE).await;
     linearized.map_err(|_| to_problem(TotpError::NoQuorum))?;
-    let role = session.role(&api.cluster.view(), api.clock.now());
+    let role = session.role(&api.node.view(), api.node.clock.now());
     role.map_err(|_| session::ended())?;
     let verified = api
         .authenticator
@@ -210,7 +210,7 @@ async fn enroll(
         let detail = "the password or the current code was not accepted; each code works once, so wait for the next";
         Problem::new(ProblemKind::Invalid, detail)
     })?;
-    let factors = api.authenticator.second_factors().map_err(to_problem)?;
+    let factors = api.authenticator.second_factors();
     let user = TotpUser::from(&session.user);
     let codes = factors.replace(&user, session.totp, &secret, &code, peer).await;
     let codes = codes.map_err(to_problem)?;

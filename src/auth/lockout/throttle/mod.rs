@@ -61,23 +61,6 @@ pub trait FailureReporter: Send + Sync + 'static {
     fn report(&self, report: FailureReport) -> BoxFuture<'static, Result<FailureTotals, LeaderError>>;
 }
 
-/// The reporter for a standalone node, which never has a leader.
-#[derive(Debug)]
-pub struct Standalone;
-
-impl FailureReporter for Standalone {
-    fn leader_status(&self) -> LeaderStatus {
-        LeaderStatus {
-            has_leader: false,
-            voters: 1,
-        }
-    }
-
-    fn report(&self, _report: FailureReport) -> BoxFuture<'static, Result<FailureTotals, LeaderError>> {
-        Box::pin(async { Err(LeaderError::NoLeader) })
-    }
-}
-
 /// The reason why a login attempt is blocked, and the stage at which it is rejected.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Lockout {

@@ -4,6 +4,7 @@ use argosy_model::ids::Name;
 use futures_util::FutureExt;
 
 use super::*;
+use crate::testing::Standalone;
 
 const CLIENT_IP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(192, 0, 2, 1));
 const OTHER_IP: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(198, 51, 100, 1));

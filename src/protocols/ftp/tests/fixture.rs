@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use argosy_auth::Authenticator;
+use argosy_auth::{Authenticator, AuthenticatorDeps};
 use argosy_events::Journal;
 use argosy_model::catalog::testing::object;
 use argosy_model::catalog::{Account, Authority, Mount, Service, ServiceKind, Storage, View, ViewSource};
@@ -117,7 +117,7 @@ impl Fixture {
             vfs: Vfs::with_slow_disk(views.clone(), clock.clone(), journal.clone(), is_full, sync),
             journal: journal.clone(),
             clock: clock.clone(),
-            authenticator: Authenticator::new(views, clock).unwrap(),
+            authenticator: Authenticator::new(AuthenticatorDeps::with_views(views, clock)).unwrap(),
             secret: Arc::new(|_| Some(zeroize::Zeroizing::new([7; 32]))),
             locks: locks.clone(),
             sign_outs: locks,

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use argosy_auth::{Authenticator, HostIdentity};
+use argosy_auth::{Authenticator, AuthenticatorDeps, HostIdentity};
 use argosy_crypto::host_key::{HostKeyAlgorithm, KeyPair, generate_host_key};
 use argosy_events::Journal;
 use argosy_model::catalog::testing::object;
@@ -113,7 +113,7 @@ impl Fixture {
             vfs: Vfs::with_full_disk(views.clone(), clock.clone(), journal.clone(), is_full),
             journal: journal.clone(),
             clock: clock.clone(),
-            authenticator: Authenticator::new(views, clock).unwrap(),
+            authenticator: Authenticator::new(AuthenticatorDeps::with_views(views, clock)).unwrap(),
             secret: Arc::new(|_| Some(zeroize::Zeroizing::new([7; 32]))),
             locks: locks.clone(),
             sign_outs: locks,

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use super::host_keys::{LoadKeyError, UnsealFn};
 use super::limits;
-use crate::admin_tls::CustomIdentity;
+use crate::admin::tls::CustomIdentity;
 
 /// The TLS configuration of each service that uses TLS, or the error from building it.
 type ConfigsByService = BTreeMap<Name, Result<Arc<rustls::ServerConfig>, TlsConfigError>>;

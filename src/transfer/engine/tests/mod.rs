@@ -7,7 +7,7 @@ mod server;
 use std::collections::BTreeMap;
 use std::fs;
 
-use argosy_admin::transfers::{FileAction, FileState, RecordedFile, TransferCommand, TransferReply};
+use argosy_api::transfers::{FileAction, FileState, RecordedFile, TransferCommand, TransferReply};
 use argosy_automation::scan::Scanners;
 use argosy_automation::script::ScriptPolicy;
 use argosy_events::Journal;
@@ -15,6 +15,7 @@ use argosy_events::metrics::Metrics;
 use argosy_model::catalog::testing::object;
 use argosy_model::catalog::{Object, Storage};
 use argosy_storage::posix::Faults;
+use argosy_vfs::VfsHooks;
 use async_trait::async_trait;
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -182,10 +183,13 @@ impl Fixture {
             unsealer: Arc::new(|_, sealed| Box::pin(async { Ok(sealed.into()) })),
             record: record.clone(),
         });
-        let vfs = Vfs::new(views.clone(), clock.clone(), Journal::default(), 1);
-        vfs.set_remote_factory(Box::new(move |storage, environment| {
-            by_name[&storage.name].backend(&storage.spec, environment)
-        }));
+        let hooks = VfsHooks {
+            remote_factory: Some(Box::new(move |storage, environment| {
+                by_name[&storage.name].backend(&storage.spec, environment)
+            })),
+            ..VfsHooks::default()
+        };
+        let vfs = Vfs::new(views.clone(), clock.clone(), Journal::default(), 1, hooks);
         let node = Arc::new(TransferNode {
             cluster: "test".to_owned(),
             vfs,

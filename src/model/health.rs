@@ -1,0 +1,104 @@
+//! The state of a node and its storages, as operators see it.
+
+use std::fmt::Display;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// A request to change or report the drain state of a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum DrainRequest {
+    /// Changes nothing.
+    Query,
+    /// Drains the node and lets its uploads and downloads finish.
+    Drain,
+    /// Drains the node and closes all its client connections now.
+    Force,
+    /// Returns the node to service.
+    Undrain,
+}
+
+/// The drain state of a node.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DrainProgress {
+    /// Whether the node is drained.
+    pub drained: bool,
+    /// The number of remaining client connections, or `None` while the node accepts new ones.
+    pub connections: Option<usize>,
+}
+
+/// Readiness of the node to accept clients.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Readiness {
+    /// Reasons why the node is not ready; empty if it is ready.
+    pub reasons: Vec<String>,
+}
+
+/// The result of a node's latest probe of a storage.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct StorageReport {
+    /// What the probe found.
+    pub state: StorageState,
+    /// The details, unless the storage is healthy or pending.
+    pub reason: Option<String>,
+}
+
+/// The state of a storage on one node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum StorageState {
+    /// The storage has not been probed since it was created or changed.
+    Pending,
+    /// The storage passed the probe.
+    Healthy,
+    /// The storage works, but has no space for uploads.
+    Full,
+    /// The storage is missing or does not respond.
+    Unreachable,
+    /// The storage can be read but not written.
+    Unwritable,
+    /// The other nodes do not see the files that this node writes.
+    NotShared,
+}
+
+impl StorageState {
+    /// Returns the name used in the API and in metrics.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Pending => "pending",
+            Self::Healthy => "healthy",
+            Self::Full => "full",
+            Self::Unreachable => "unreachable",
+            Self::Unwritable => "unwritable",
+            Self::NotShared => "not-shared",
+        }
+    }
+
+    /// Returns whether the node cannot use the storage. A full storage still serves downloads and deletions.
+    pub fn is_failure(self) -> bool {
+        matches!(self, Self::Unreachable | Self::Unwritable | Self::NotShared)
+    }
+}
+
+/// A problem or a warning, with the object that it is about.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Finding {
+    /// One line for the operator.
+    pub message: String,
+    /// `node/NAME`, `job/KIND/NAME` or `KIND/NAME`; `None` if it is about the whole cluster.
+    pub subject: Option<String>,
+}
+
+impl Finding {
+    /// Creates a finding about a resource, a `node` or a `job`.
+    pub fn about(kind: impl Display, name: impl Display, message: String) -> Self {
+        let subject = Some(format!("{kind}/{name}"));
+        Self { message, subject }
+    }
+
+    /// Creates a finding about the whole cluster.
+    pub fn general(message: String) -> Self {
+        Self { message, subject: None }
+    }
+}

@@ -1,0 +1,73 @@
+//! Starts the admin API, and gives it access to the components that it does not depend on.
+
+mod account_files;
+mod ports;
+mod storage_test;
+pub mod tls;
+
+use std::sync::Arc;
+
+use argosy_admin::peers::{COMMAND_ROUTE, COMMAND_TIMEOUT, DRAIN, REPORTS_ROUTE};
+use argosy_admin::traffic::TrafficSampler;
+use argosy_admin::{AdminApi, AdminApiDeps, AuditDeps, NodeHealth};
+use argosy_api::transfers::TransferError;
+use argosy_auth::lockout::bans::BanIndex;
+use argosy_node::peers::PeerRouter;
+use argosy_node::supervisor::StopSignal;
+
+use crate::components::Components;
+use crate::{object_stores, services};
+
+pub use self::ports::open;
+
+/// Starts to sample the traffic, and returns the routes on which the admin API of any member queries this node.
+pub fn peer_routes(cx: &Components, stop: StopSignal) -> PeerRouter {
+    let (mut router, traffic) = (PeerRouter::default(), Arc::<TrafficSampler>::default());
+    argosy_admin::peers::add_routes(&mut router, &cx.registry, &traffic);
+    router.add(DRAIN, &cx.drain, |drain, _, request| async move {
+        Ok(drain.handle(request).await?)
+    });
+    router.add(
+        REPORTS_ROUTE,
+        &cx.transfers,
+        |runs, _, ()| async move { Ok(runs.reports()) },
+    );
+    router.add(COMMAND_ROUTE, &cx.transfers, |runs, _, (name, command)| async move {
+        let result = tokio::time::timeout(COMMAND_TIMEOUT, runs.execute(name, command)).await;
+        Ok(result.unwrap_or(Err(TransferError::TimedOut)))
+    });
+    cx.workers(stop).spawn("traffic", move |cx| {
+        traffic.clone().run(cx.registry, cx.node.journal, cx.node.clock)
+    });
+    router
+}
+
+/// Creates the API, and records changes for its watches until `stop` is set.
+pub fn start(cx: &Components, stop: StopSignal) -> Arc<AdminApi> {
+    let (probed, warning) = (cx.clone(), cx.clone());
+    let (metrics, supervisor) = (cx.node.metrics.clone(), cx.supervisor.clone());
+    let api = AdminApi::new(AdminApiDeps {
+        node: cx.node.clone(),
+        audit: Some(AuditDeps {
+            index: cx.index.clone(),
+        }),
+        registry: cx.registry.clone(),
+        handlers: Some(cx.handlers.clone()),
+        scanners: cx.scanners.clone(),
+        files: Some(Arc::new(account_files::VfsFiles(cx.vfs.clone()))),
+        storage_tester: storage_test::tester(cx.vfs.clone(), object_stores::unsealer(&cx.node)),
+        authenticator: cx.authenticator.clone(),
+        secret: services::shared_secret(&cx.node),
+        health: NodeHealth {
+            ready: Arc::new(move || probed.drain.on_probe(probed.readiness())),
+            metrics: Arc::new(move || metrics.render()),
+            workers: Arc::new(move || serde_json::json!(supervisor.status())),
+            warnings: Arc::new(move || warning.warnings()),
+        },
+        banned: services::ban_check(&cx.node, BanIndex::administrator_ban),
+    });
+    let recorder = api.change_recorder.clone();
+    cx.workers(stop)
+        .spawn("watch-follower", move |_| recorder.clone().run());
+    api
+}

@@ -1,0 +1,324 @@
+//! The steps of `argosy storage test`.
+
+use std::sync::Arc;
+
+use argosy_admin::routes::storage::{StorageTester, TestReport, TestRequest};
+use argosy_model::catalog::{Object, RemoteSettings, Storage, StorageBackend};
+use argosy_model::clock::Clock;
+use argosy_model::path::VirtualPath;
+use argosy_net::dial::DialStep;
+use argosy_remote::client::{Client, Connector, Observer, RemoteError, Step, WriteMode};
+use argosy_storage::FileType;
+use argosy_storage::object::Unseal;
+use argosy_vfs::{ProbeError, Vfs, VfsError};
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use crate::limits::{MAX_STORAGE_TEST_ENTRIES, MAX_STORAGE_TEST_STEPS, STORAGE_TEST_TIMEOUT};
+
+/// The content of the file that a test writes to a remote server.
+const CONTENT: &[u8] = b"This file tests the connection from Argosy, and can be deleted.\n";
+
+#[derive(Debug, thiserror::Error)]
+enum TestError {
+    #[error(transparent)]
+    Connect(RemoteError),
+    #[error("failed to {0}: {1}")]
+    Remote(&'static str, RemoteError),
+    #[error(transparent)]
+    Probe(#[from] ProbeError),
+    #[error(transparent)]
+    Storage(#[from] VfsError),
+    #[error("the test file is missing or has changed after it was written")]
+    Mismatch,
+    #[error("{0}")]
+    Quirk(&'static str),
+    #[error("the next step did not finish within the test's limit of {} seconds", STORAGE_TEST_TIMEOUT.as_secs())]
+    TimedOut,
+}
+
+/// One test in progress. Clones share the report.
+#[derive(Clone, Default)]
+struct Test(Arc<Mutex<TestReport>>);
+
+/// Returns the function with which the admin API tests a storage.
+pub fn tester(vfs: Vfs, unseal: Unseal) -> StorageTester {
+    Arc::new(move |storage, request: TestRequest| {
+        let (vfs, unseal, test) = (vfs.clone(), unseal.clone(), Test::default());
+        Box::pin(async move {
+            test.step(format!("testing {}", storage.spec.location()));
+            let run = async {
+                match storage.spec.remote() {
+                    Some(settings) => {
+                        let connector = argosy_remote::factory::connector(storage.clone(), unseal);
+                        test.remote(&*connector, &storage.spec, settings, &request).await
+                    }
+                    None => test.own(&vfs, &storage, request.write).await,
+                }
+            };
+            let result = tokio::time::timeout(STORAGE_TEST_TIMEOUT, run).await;
+            let mut report = std::mem::take(&mut *test.0.lock());
+            if let Err(error) = result.unwrap_or(Err(TestError::TimedOut)) {
+                if matches!(error, TestError::Connect(RemoteError::LoginRefused(_))) {
+                    report.refused_public_key = storage.spec.sftp().and_then(|sftp| sftp.public_key.clone());
+                }
+                report.error = Some(error.to_string());
+            }
+            report
+        })
+    })
+}
+
+fn failed_to(action: &'static str) -> impl Fn(RemoteError) -> TestError {
+    move |error| TestError::Remote(action, error)
+}
+
+impl Test {
+    fn step(&self, text: impl Into<String>) {
+        let mut report = self.0.lock();
+        if report.steps.len() < MAX_STORAGE_TEST_STEPS {
+            report.steps.push(text.into());
+        }
+    }
+
+    /// Tests a folder or a bucket.
+    async fn own(&self, vfs: &Vfs, storage: &Arc<Object<Storage>>, write: bool) -> Result<(), TestError> {
+        let probe = vfs.probe_target(storage);
+        probe.check().await?;
+        self.step("the storage responds");
+        let mut folder = vfs.for_job("storage-test", storage).list(&VirtualPath::root()).await?;
+        self.listed(folder.next(MAX_STORAGE_TEST_ENTRIES).await?.len());
+        if write {
+            let marker = probe.create_marker().await?;
+            self.step("wrote a test file");
+            let found = probe.has_marker(marker).await;
+            probe.remove_marker(marker).await?;
+            found?.then_some(()).ok_or(TestError::Mismatch)?;
+            self.step("found and removed it");
+        }
+        Ok(())
+    }
+
+    fn listed(&self, entries: usize) {
+        self.step(match entries {
+            0 => "listed the root folder, which is empty",
+            _ => "listed the root folder, which has entries",
+        });
+    }
+
+    /// Tests a remote server on a new connection, so that neither an open connection nor the pause after a refused
+    /// login hides its present state.
+    async fn remote(
+        &self,
+        connector: &dyn Connector,
+        storage: &Storage,
+        settings: &RemoteSettings,
+        request: &TestRequest,
+    ) -> Result<(), TestError> {
+        let test = self.clone();
+        let observer: Observer = Arc::new(move |step| test.observe(step));
+        let client = connector.connect(&observer).await.map_err(TestError::Connect)?;
+        let root = if settings.root.is_empty() { "." } else { &settings.root };
+        if matches!(storage.backend, StorageBackend::Http(_)) {
+            self.step("plain HTTP has no listings");
+        } else {
+            let list = async {
+                let (mut listing, mut entries) = (client.list(root.as_bytes()).await?, Vec::new());
+                while entries.len() < MAX_STORAGE_TEST_ENTRIES {
+                    match listing.next().await? {
+                        batch if batch.is_empty() => break,
+                        batch => entries.extend(batch),
+                    }
+                }
+                Ok(entries
+                    .iter()
+                    .filter(|entry| !matches!(&*entry.name, b"." | b".."))
+                    .count())
+            };
+            self.listed(list.await.map_err(failed_to("list the root folder"))?);
+        }
+        if !request.write {
+            return Ok(());
+        }
+        // An unfinished listing can make a connection unusable.
+        let client = match client.is_usable() {
+            true => client,
+            false => connector.connect(&observer).await.map_err(TestError::Connect)?,
+        };
+        let name = format!(".argosy-test-{:08x}.tmp", argosy_storage::names::random_bits()?);
+        let name = match request.folder.is_root() {
+            true => name,
+            false => format!("{}/{name}", request.folder.to_string().trim_start_matches('/')),
+        };
+        let mut has_dot_names = true;
+        let mut path = match settings.root.as_str() {
+            "" => name,
+            root => format!("{}/{name}", root.trim_end_matches('/')),
+        };
+        let writer = client.write(path.as_bytes(), WriteMode::Replace).await;
+        let writer = match writer {
+            Err(error @ (RemoteError::Failed(_) | RemoteError::Denied(_))) => {
+                path = path.replace(".argosy-test", "argosy-test");
+                let writer = client
+                    .write(path.as_bytes(), WriteMode::Replace)
+                    .await
+                    .map_err(|_| error);
+                has_dot_names = false;
+                writer
+            }
+            writer => writer,
+        };
+        let mut writer = writer.map_err(failed_to("create a file"))?;
+        let used = async {
+            let written = writer.write(Bytes::from_static(CONTENT)).await;
+            written.and(writer.finish().await).map_err(failed_to("write a file"))?;
+            self.step(format!("wrote {path}"));
+            if !has_dot_names && settings.rename {
+                return Err(TestError::Quirk(
+                    "the server refuses names that start with a dot; use `--rename false`, or give each transfer another `--temporary-name`",
+                ));
+            }
+            self.use_file(&*client, storage, settings, &mut path).await?;
+            self.read_file(&*client, settings, &path).await
+        };
+        let used = used.await;
+        if matches!(used, Ok(false)) {
+            return Ok(());
+        }
+        let removed = client.remove(path.as_bytes()).await;
+        self.step(match removed {
+            Ok(()) => "removed it".to_owned(),
+            Err(_) => format!("{path} may remain on the server"),
+        });
+        used.and(removed.map_err(failed_to("remove the file")))
+    }
+
+    /// Tries the operations that can be turned off. `path` follows the file.
+    async fn use_file(
+        &self,
+        client: &dyn Client,
+        storage: &Storage,
+        settings: &RemoteSettings,
+        path: &mut String,
+    ) -> Result<(), TestError> {
+        if settings.stat {
+            self.query_file(client, storage, settings, path).await?;
+        }
+        if settings.setstat {
+            let now = Clock::system().now();
+            self.step(match client.set_times(path.as_bytes(), now, now).await {
+                Ok(()) => "set its time".to_owned(),
+                Err(error) => format!("could not set its time (see `--setstat false`): {error}"),
+            });
+        }
+        if settings.rename {
+            let renamed = format!("{path}.renamed");
+            match client.rename(path.as_bytes(), renamed.as_bytes(), false).await {
+                Ok(()) => {
+                    *path = renamed;
+                    self.step("renamed it");
+                }
+                Err(error @ RemoteError::Unsupported(_)) if matches!(storage.backend, StorageBackend::Http(_)) => {
+                    self.step(error.to_string());
+                }
+                Err(error) => return Err(TestError::Remote("rename the file (see `--rename false`)", error)),
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that lookups can be relied on.
+    async fn query_file(
+        &self,
+        client: &dyn Client,
+        storage: &Storage,
+        settings: &RemoteSettings,
+        path: &str,
+    ) -> Result<(), TestError> {
+        let query = async |path: &str| match client.stat(path.as_bytes()).await {
+            Err(RemoteError::NotFound) => Ok(None),
+            found => found.map(Some).map_err(failed_to("query a file (see `--stat false`)")),
+        };
+        let gone = || {
+            TestError::Quirk(
+                "the file was gone after its upload; if the server collects each upload, give transfers `--temporary-name none`",
+            )
+        };
+        let (found, again) = (
+            query(path).await?.ok_or_else(gone)?,
+            query(path).await?.ok_or_else(gone)?,
+        );
+        let is_http = matches!(storage.backend, StorageBackend::Http(_));
+        let folder = path
+            .rsplit_once('/')
+            .map_or(".", |(folder, _)| if folder.is_empty() { "/" } else { folder });
+        let problem = if found.file_type != FileType::File {
+            return Err(TestError::Mismatch);
+        } else if found.size != Some(CONTENT.len() as u64) && !storage.ignores_sizes() {
+            "the server reports no size or a wrong one; use `--ignore-sizes true`"
+        } else if found.modified != again.modified && !settings.ignore_times {
+            "each lookup reports a different time; use `--ignore-times true`"
+        } else if !is_http
+            && client
+                .stat(folder.as_bytes())
+                .await
+                .is_ok_and(|found| found.file_type == FileType::File)
+        {
+            "the server reports a folder as a file; use `--stat false`"
+        } else if query(&format!("{path}.missing")).await?.is_some() {
+            "the server reports a file that does not exist; use `--stat false`"
+        } else {
+            self.step("queried its size");
+            return Ok(());
+        };
+        Err(TestError::Quirk(problem))
+    }
+
+    /// Downloads the file, if the login may. Returns whether it is still there.
+    async fn read_file(&self, client: &dyn Client, settings: &RemoteSettings, path: &str) -> Result<bool, TestError> {
+        let read = async {
+            let (mut reader, mut content) = (client.read(path.as_bytes(), 0).await?, Vec::new());
+            while content.len() <= CONTENT.len()
+                && let Some(data) = reader.next().await?
+            {
+                content.extend(data);
+            }
+            Ok::<_, RemoteError>(content)
+        };
+        match read.await {
+            Ok(content) if content == CONTENT => self.step("read it back"),
+            Ok(_) => return Err(TestError::Mismatch),
+            Err(error) => self.step(format!("could not read it back, which only pulls need: {error}")),
+        }
+        let is_gone = settings.stat && client.stat(path.as_bytes()).await == Err(RemoteError::NotFound);
+        if is_gone {
+            self.step("the server deleted it after the download (see `--read-once true`)");
+        }
+        Ok(!is_gone)
+    }
+
+    fn observe(&self, step: Step) {
+        self.step(match step {
+            Step::Dial(DialStep::Resolved(addresses)) => {
+                let addresses: Vec<_> = addresses.iter().map(|address| address.ip().to_string()).collect();
+                format!("resolved the name to {}", addresses.join(", "))
+            }
+            Step::Dial(DialStep::Connected(address)) => format!("connected to {address}"),
+            Step::Dial(DialStep::Proxied) => "the proxy connected to the server".to_owned(),
+            Step::HostKey {
+                algorithm,
+                fingerprint,
+                trusted,
+            } => {
+                self.0.lock().unpinned_host_key = (!trusted).then(|| fingerprint.clone());
+                let state = if trusted { "pinned" } else { "not pinned" };
+                format!("the host key {algorithm} {fingerprint} is {state}")
+            }
+            Step::Tls { version, fingerprint } => {
+                format!("verified the certificate with the SHA-256 {fingerprint} ({version})")
+            }
+            Step::Banner(text) => format!("the server sent the banner: {text}"),
+            Step::LoggedIn(method) => format!("logged in ({method})"),
+        });
+    }
+}

@@ -1,0 +1,177 @@
+//! Constructs the components of a node and connects them to each other.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use argosy_audit::AuditIndex;
+use argosy_audit::replication::Replication;
+use argosy_auth::provider::{ProviderFactory, ProviderMonitor, Providers};
+use argosy_auth::{Authenticator, AuthenticatorDeps};
+use argosy_automation::LocalPolicy;
+use argosy_automation::actions::unsealer;
+use argosy_automation::engine::{Engine, EngineDeps};
+use argosy_automation::scan::Scanners;
+use argosy_automation::script::ScriptPolicy;
+use argosy_backup::BackupTimes;
+use argosy_events::{Journal, JournalStore};
+use argosy_node::NodeHandle;
+use argosy_node::clock_skew::Clocks;
+use argosy_node::supervisor::{RestartPolicy, Supervisor};
+use argosy_service::lock_service::LockService;
+use argosy_session::Registry;
+use argosy_storage::object::MemoryBudget;
+use argosy_transfer::job::{ArrivalForwarder, TransferDeps, TransferJob, Transfers};
+use argosy_vfs::storage_probe::StorageProbes;
+use argosy_vfs::{Vfs, VfsHooks};
+use tokio::sync::watch;
+
+use crate::cluster::data_dirs;
+use crate::config::NodeConfig;
+use crate::drain::NodeDrain;
+use crate::reconcile::EnforcementStatus;
+use crate::scanning::NodeScanner;
+use crate::{StartError, mail, object_stores};
+
+/// The parts of a node that exist before its cluster starts.
+pub struct LocalState {
+    pub clocks: Clocks,
+    pub journals: JournalStore,
+    pub drain: Arc<NodeDrain>,
+    pub enforced: watch::Receiver<EnforcementStatus>,
+}
+
+/// The components of a running node. Clones share them.
+#[derive(Clone)]
+pub struct Components {
+    pub node: NodeHandle,
+    pub clocks: Clocks,
+    pub drain: Arc<NodeDrain>,
+    pub enforced: watch::Receiver<EnforcementStatus>,
+    pub supervisor: Supervisor,
+    pub data_dirs: Vec<PathBuf>,
+    pub replica_problems: watch::Sender<Vec<String>>,
+    pub replication: Arc<Replication>,
+    pub index: Arc<AuditIndex>,
+    pub registry: Arc<Registry>,
+    pub authenticator: Authenticator,
+    pub provider_monitor: Arc<ProviderMonitor>,
+    pub locks: Arc<LockService>,
+    pub vfs: Vfs,
+    pub probes: StorageProbes,
+    pub object_store_memory: MemoryBudget,
+    pub scanners: Arc<Scanners>,
+    pub handlers: Arc<Engine>,
+    pub transfers: Transfers,
+    pub transfer_job: TransferJob,
+    pub arrivals: Arc<ArrivalForwarder>,
+    pub backup_times: BackupTimes,
+}
+
+impl Components {
+    /// Constructs the components. None of their workers runs yet.
+    pub fn new(config: &NodeConfig, node: NodeHandle, local: LocalState) -> Result<Self, StartError> {
+        let (metrics, data_dirs) = (&node.metrics, data_dirs::of_this_node(config));
+        let replication = Replication::new(&node, local.journals.clone(), config.audit_dir());
+        let handlers = engine(config, &node.journal, &local.journals, &local.clocks);
+        let index = AuditIndex::new(&config.audit_dir(), local.journals, replication.completeness(), metrics);
+
+        let scanners = Scanners::new(script_policy(config), metrics);
+        let object_store_memory = MemoryBudget::new(node.view().settings().object_store_memory.0);
+        let (arrivals, cluster) = (Arc::<ArrivalForwarder>::default(), node.cluster.clone());
+        let hooks = VfsHooks {
+            leader_contact_age: Some(Arc::new(move || cluster.leader_contact_age())),
+            scanner: Some(Arc::new(NodeScanner {
+                scanners: scanners.clone(),
+                unsealer: unsealer(node.clone()),
+            })),
+            arrival_hook: Some(arrivals.hook(node.clone())),
+            ..object_stores::hooks(&node, &object_store_memory)
+        };
+        let id = node.id().0;
+        let vfs = Vfs::new(node.views(), node.clock.clone(), node.journal.clone(), id, hooks);
+        vfs.set_data_dirs(id, data_dirs.clone());
+
+        let transfers = Transfers::default();
+        let deps = TransferDeps {
+            node: &node,
+            data_dir: &config.data_dir,
+            vfs: vfs.clone(),
+            scanners: scanners.clone(),
+            scripts: script_policy(config),
+            index: index.clone(),
+        };
+        let transfer_job = TransferJob::new(transfers.clone(), deps).map_err(StartError::TransferSpool)?;
+
+        let journal = node.journal.clone();
+        let provider_monitor = ProviderMonitor::new(metrics, move |event| journal.record(event));
+        let authenticator = Authenticator::new(AuthenticatorDeps {
+            node: node.clone(),
+            providers: Providers::new(provider_factory(node.clone()), provider_monitor.clone()),
+            mailer: mail::mailer(node.clone()),
+            leader: Arc::new(node.clone()),
+            account_writer: Arc::new(node.clone()),
+        })?;
+        Ok(Self {
+            clocks: local.clocks,
+            drain: local.drain,
+            enforced: local.enforced,
+            supervisor: Supervisor::new(RestartPolicy::default(), metrics),
+            data_dirs,
+            replica_problems: watch::Sender::default(),
+            replication,
+            index,
+            registry: Arc::new(Registry::new(Arc::new(node.clone()))),
+            authenticator,
+            provider_monitor,
+            locks: LockService::new(node.clone()),
+            vfs,
+            probes: StorageProbes::default(),
+            object_store_memory,
+            scanners,
+            handlers,
+            transfers,
+            transfer_job,
+            arrivals,
+            backup_times: BackupTimes::default(),
+            node,
+        })
+    }
+}
+
+/// Returns the function that builds a provider's client from its spec.
+fn provider_factory(node: NodeHandle) -> ProviderFactory {
+    Arc::new(move |provider| {
+        let node = node.clone();
+        Box::pin(async move { argosy_identity::build(&provider, &node).await })
+    })
+}
+
+/// Creates the engine of this node's event handlers.
+fn engine(config: &NodeConfig, journal: &Journal, journals: &JournalStore, clocks: &Clocks) -> Arc<Engine> {
+    Engine::new(EngineDeps {
+        node: config.name.clone(),
+        journal: journal.clone(),
+        journals: journals.clone(),
+        cluster_clock: clocks.cluster.clone(),
+        system_clock: clocks.system.clone(),
+        local: Arc::new(LocalPolicy {
+            data_dir: config.data_dir.clone(),
+            output_dir: config.output_dir(),
+            scripts: script_policy(config),
+        }),
+        progress_file: config.data_dir.join("event-handlers.json"),
+    })
+}
+
+/// Returns what scripts may do on this node.
+fn script_policy(config: &NodeConfig) -> ScriptPolicy {
+    let mut denied = data_dirs::of_this_node(config);
+    denied.extend(config.passphrase_file.clone());
+    denied.extend(std::env::var_os("CREDENTIALS_DIRECTORY").map(Into::into));
+    ScriptPolicy {
+        enabled: config.enable_scripts,
+        folders: config.script_folders.clone(),
+        // Scripts have another working directory.
+        denied: denied.iter().flat_map(std::path::absolute).collect(),
+    }
+}

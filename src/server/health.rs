@@ -1,0 +1,98 @@
+//! Combines the state of the components into the node's report, its readiness and its metrics.
+
+use argosy_events::metrics::Samples;
+use argosy_model::health::{Finding, Readiness};
+use argosy_node::enforcement::EnforcementReport;
+
+use crate::components::Components;
+use crate::{metrics, ready};
+
+impl Components {
+    /// Returns the report that this node sends to other members.
+    pub fn report(&self) -> EnforcementReport {
+        let mut advice = self.replica_problems.borrow().clone();
+        advice.extend(self.clocks.skew_warning());
+        advice.extend(self.supervisor.failures());
+        advice.extend(ready::journal_problem(&self.node.journal));
+        advice.extend(self.replication.problems());
+        let warnings = [self.provider_monitor.warnings(), self.scanners.warnings()].concat();
+        let (storages_revision, storages) = self.probes.reports();
+        let sessions = self.registry.count();
+        let enforced = self.enforced.borrow();
+        EnforcementReport {
+            revision: enforced.revision,
+            failures: enforced.failures.clone(),
+            listening: enforced.listening.clone(),
+            advice,
+            warnings,
+            data_dirs: self.data_dirs.iter().map(|dir| dir.display().to_string()).collect(),
+            storages,
+            storages_revision: Some(storages_revision),
+            drained: self.drain.is_drained(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            sessions,
+            clock_offset_seconds: self.clocks.offset_millis() / 1000,
+        }
+    }
+
+    /// Returns the readiness of the node, regardless of a drain or a shutdown.
+    pub fn readiness(&self) -> Readiness {
+        let node = &self.node;
+        let mut reasons: Vec<_> = node.status().health.not_ready.into_iter().collect();
+        let (view, age) = (node.view(), || node.leader_contact_age());
+        reasons.extend(ready::not_ready_reasons(
+            &view,
+            &self.enforced.borrow(),
+            &node.name,
+            age,
+        ));
+        reasons.extend(self.supervisor.not_ready_reasons());
+        reasons.extend(self.probes.not_ready_reasons());
+        reasons.extend(ready::journal_refusal(&view, &node.journal));
+        Readiness { reasons }
+    }
+
+    /// Returns the warnings that are the same on every node.
+    pub fn warnings(&self) -> Vec<Finding> {
+        let (view, now) = (self.node.view(), self.node.clock.now());
+        let certificates = argosy_certificates::expiry::warnings(&view, now);
+        [certificates, self.backup_times.warnings(&view, now)].concat()
+    }
+
+    /// Registers the metrics that are read from the node's state at each scrape.
+    pub fn register_metrics(&self) {
+        let (registry, this) = (&self.node.metrics, self.clone());
+        metrics::process::register(registry);
+        self.drain.register_metrics(registry);
+        self.transfers.register_metrics(registry);
+        registry.on_scrape("node", move |samples| this.report_metrics(samples));
+    }
+
+    fn report_metrics(&self, samples: &mut Samples) {
+        let (view, now, unhealthy) = (self.node.view(), self.node.clock.now(), self.vfs.unhealthy_storages());
+        metrics::build(samples);
+        metrics::cluster(samples, &self.node.status());
+        metrics::enforcement(samples, &self.enforced.borrow());
+        metrics::ready(samples, self.readiness().reasons.is_empty());
+        samples.gauge(
+            "argosy_node_vote_only",
+            "1 if every service is disabled on this node, so that it is never ready.",
+            &[],
+            ready::is_vote_only(&view, &self.node.name),
+        );
+        let sessions = self.registry.list();
+        let sessions = sessions.iter().map(|session| (session.protocol(), &session.service));
+        metrics::sessions(samples, &view, sessions);
+        metrics::storages(samples, view.storages.keys(), |name| unhealthy.contains(name));
+        argosy_auth::lockout::leader::report_metrics(samples, &view, now);
+        argosy_certificates::metrics::report_metrics(samples, &view);
+        argosy_node::jobs::report_metrics(samples, &view);
+        argosy_vfs::quota::background::report_metrics(samples, &view, &self.vfs);
+        self.clocks.report_metrics(samples);
+        self.probes.report_metrics(samples);
+        self.provider_monitor.report_metrics(samples, &view);
+        self.backup_times.report_metrics(samples, &view, now);
+        self.handlers.report_metrics(samples, &view);
+        self.scanners.report_metrics(samples, &view);
+    }
+}

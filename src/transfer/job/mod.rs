@@ -1,0 +1,217 @@
+//! Runs each transfer as a job, and connects it to the admin API and to the other nodes.
+
+mod arrivals;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+use std::sync::{Arc, Weak};
+
+use argosy_api::transfers::{TransferCommand, TransferError, TransferReply, TransferReport};
+use argosy_audit::AuditIndex;
+use argosy_automation::actions::unsealer;
+use argosy_automation::scan::Scanners;
+use argosy_automation::script::ScriptPolicy;
+use argosy_events::Event;
+use argosy_events::metrics::{Metrics, Samples};
+use argosy_model::catalog::{Transfer, View};
+use argosy_model::ids::Name;
+use argosy_node::NodeHandle;
+use argosy_node::jobs::{Job, JobError, Lease};
+use argosy_node::peers::PeerRouter;
+use argosy_vfs::Vfs;
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+
+use crate::engine::{StateStore, TransferNode, TransferRun};
+use crate::schedule::StateError;
+use crate::steps::{Pipeline, PipelineParts};
+
+pub use self::arrivals::ArrivalForwarder;
+
+/// The transfers that run on this node.
+#[derive(Clone, Default)]
+pub struct Transfers(Arc<Mutex<BTreeMap<Name, Weak<Registration>>>>);
+
+/// A run for as long as its job lasts. Requests in progress can hold the run itself for longer.
+struct Registration(Arc<TransferRun>);
+
+impl Transfers {
+    /// Receives the arrivals that other members forward.
+    pub fn add_route(&self, router: &mut PeerRouter) {
+        router.add(arrivals::ROUTE, self, |transfers, _, (name, paths)| async move {
+            transfers.get(&name).ok_or(TransferError::NotRunning)?.announce(paths);
+            Ok(())
+        });
+    }
+
+    /// Registers the metrics of the transfers.
+    pub fn register_metrics(&self, metrics: &Metrics) {
+        let transfers = self.clone();
+        metrics.on_scrape("transfers", move |samples| {
+            for (name, report) in transfers.reports() {
+                report_metrics(samples, name.as_str(), &report);
+            }
+        });
+    }
+
+    fn get(&self, name: &Name) -> Option<Arc<TransferRun>> {
+        Some(self.0.lock().get(name)?.upgrade()?.0.clone())
+    }
+}
+
+fn report_metrics(samples: &mut Samples, transfer: &str, report: &TransferReport) {
+    let states = [
+        ("pending", report.pending),
+        ("waiting", report.waiting),
+        ("ignored", report.ignored),
+        ("retrying", report.retrying),
+        ("failed", report.failed),
+        ("in-doubt", report.in_doubt),
+    ];
+    for (state, count) in states {
+        samples.gauge(
+            "argosy_transfer_files",
+            "Files of a transfer that are pending, waiting, ignored, retrying, failed or in-doubt. Reported by the node that runs it.",
+            &[("transfer", transfer), ("state", state)],
+            count as f64,
+        );
+    }
+    samples.gauge(
+        "argosy_transfer_blocked",
+        "1 if a transfer cannot work, for example because a storage is unavailable.",
+        &[("transfer", transfer)],
+        report.error.is_some(),
+    );
+    samples.gauge(
+        "argosy_transfer_deadlines_missed",
+        "Deadlines of a transfer that were missed and whose files have not arrived since.",
+        &[("transfer", transfer)],
+        report
+            .deadlines
+            .iter()
+            .filter(|deadline| deadline.missed.is_some())
+            .count() as f64,
+    );
+    samples.counter(
+        "argosy_transfer_completed_files_total",
+        "Source files that a transfer has completed since this node took it over.",
+        &[("transfer", transfer)],
+        report.completed as f64,
+    );
+    samples.counter(
+        "argosy_transfer_completed_bytes_total",
+        "Size of the source files that a transfer has completed since this node took it over.",
+        &[("transfer", transfer)],
+        report.completed_bytes as f64,
+    );
+}
+
+impl Transfers {
+    /// Reports on every transfer whose lease this node holds, including paused ones. Does not block.
+    pub fn reports(&self) -> BTreeMap<Name, TransferReport> {
+        let runs = self.0.lock().clone().into_iter();
+        runs.filter_map(|(name, run)| Some((name, run.upgrade()?.0.report())))
+            .collect()
+    }
+
+    /// Carries out `command`.
+    pub fn execute(
+        &self,
+        transfer: Name,
+        command: TransferCommand,
+    ) -> BoxFuture<'_, Result<TransferReply, TransferError>> {
+        Box::pin(async move {
+            self.get(&transfer)
+                .ok_or(TransferError::NotRunning)?
+                .execute(command)
+                .await
+        })
+    }
+}
+
+/// The job of each transfer.
+#[derive(Clone)]
+pub struct TransferJob {
+    transfers: Transfers,
+    node: Arc<TransferNode>,
+}
+
+/// What transfers need from the node.
+pub struct TransferDeps<'a> {
+    /// This node.
+    pub node: &'a NodeHandle,
+    /// The node's data directory.
+    pub data_dir: &'a Path,
+    /// The storages.
+    pub vfs: Vfs,
+    /// The clients of the scanners.
+    pub scanners: Arc<Scanners>,
+    /// What scripts may do.
+    pub scripts: ScriptPolicy,
+    /// The audit log, which names the senders of files.
+    pub index: Arc<AuditIndex>,
+}
+
+impl TransferJob {
+    /// Empties the spool folder, and returns the kind of job whose runs appear in `transfers`.
+    pub fn new(transfers: Transfers, deps: TransferDeps<'_>) -> io::Result<Self> {
+        let (node, journal) = (deps.node, deps.node.journal.clone());
+        let record: Arc<dyn Fn(Event) + Send + Sync> = Arc::new(move |event| journal.record(event));
+        let spool_dir = deps.data_dir.join("transfer-spool");
+        let pipeline = Pipeline::new(PipelineParts {
+            spool_dir: spool_dir.clone(),
+            scanners: deps.scanners,
+            scripts: deps.scripts,
+            unsealer: unsealer(node.clone()),
+            record: record.clone(),
+        })?;
+        let node = Arc::new(TransferNode {
+            cluster: node.status().cluster,
+            revisions: node.revisions(),
+            views: node.views(),
+            vfs: deps.vfs,
+            clock: node.clock.clone(),
+            pipeline,
+            spool_dir,
+            undelivered_dir: deps.data_dir.join("transfer-undelivered"),
+            record,
+            senders: Arc::new(arrivals::AuditSenders(deps.index)),
+        });
+        Ok(Self { transfers, node })
+    }
+}
+
+impl Job for TransferJob {
+    fn kind(&self) -> &'static str {
+        Transfer::JOB_KIND
+    }
+
+    fn instances(&self, view: &View) -> Vec<Name> {
+        view.transfers.keys().cloned().collect()
+    }
+
+    fn run(&self, name: Name, lease: Lease) -> BoxFuture<'static, Result<(), JobError>> {
+        let (run, work) = TransferRun::new(self.node.clone(), name.clone(), lease.token(), Box::new(lease));
+        let registration = Arc::new(Registration(run));
+        let mut runs = self.transfers.0.lock();
+        runs.retain(|_, run| run.strong_count() > 0);
+        runs.insert(name, Arc::downgrade(&registration));
+        Box::pin(async move {
+            let _registration = registration;
+            work.await
+        })
+    }
+}
+
+#[async_trait::async_trait]
+impl StateStore for Lease {
+    async fn list(&self, prefix: &str, from: &str, limit: usize) -> Result<Vec<(String, Vec<u8>)>, StateError> {
+        Ok(Lease::list(self, prefix, from, limit).await?)
+    }
+
+    async fn store(&self, changes: Vec<(String, Option<String>)>) -> Result<(), StateError> {
+        self.store_all(changes).await?;
+        Ok(())
+    }
+}
