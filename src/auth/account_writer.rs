@@ -1,6 +1,6 @@
 //! Writes an account's changes to its own passwords, keys and tokens to the catalog, with the account as the actor.
 //!
-//! The caller has already verified the credentials and the policy. The state machine checks again which fields an account
+//! The caller has verified the credentials and the policy. The state machine checks again which fields an account
 //! may change.
 
 use argosy_events::{Event, ReasonCode, Requester};

@@ -1,6 +1,6 @@
 //! The handle through which a component reaches its node and the cluster, and the means to run background work.
 //!
-//! Components get a [`NodeHandle`] when they are constructed. With it they read the view, [propose](NodeHandle::propose)
+//! Components get a [`NodeHandle`] when they are constructed. With it they read the view, propose
 //! changes, seal secrets and [call](NodeHandle::call) other members.
 
 pub mod clock_skew;

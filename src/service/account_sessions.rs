@@ -68,7 +68,7 @@ impl AccountSessions for NodeHandle {
                 match response.result {
                     Ok(sessions) => list.sessions.extend(sessions),
                     Err(error) => {
-                        tracing::debug!(node = response.member.name, %error, "failed to list the sessions of an account");
+                        tracing::debug!(node = response.member.name, %error, "failed to list an account's sessions");
                         list.unresponsive_nodes.push(response.member.name);
                     }
                 }

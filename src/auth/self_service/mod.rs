@@ -1,6 +1,6 @@
 //! Self-service management of an account's SSH keys and tokens, and token authentication.
 //!
-//! The protocol servers handle the requests, and the server implements the catalog write. Password changes are in
+//! The protocol servers handle the requests, and `account_writer` commits the changes. Password changes are in
 //! `password_change`.
 //!
 //! # Tokens

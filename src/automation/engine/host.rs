@@ -31,7 +31,6 @@ const POLL_TIMEOUT: Duration = Duration::from_millis(1500);
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a starting node waits for the current cursors, so that it does not repeat what the leader has delivered.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
-
 /// Delay between the attempts to catch up.
 const CATCH_UP_RETRY_DELAY: Duration = Duration::from_millis(50);
 
@@ -44,7 +43,7 @@ impl Engine {
         router.add(HANDLERS, self, |engine, _, ()| async move { Ok(engine.report()) });
     }
 
-    /// Delivers events as a member of the cluster. After `stop`, finishes the deliveries in progress and saves the cursors.
+    /// Delivers events on `node`. After `stop`, finishes the deliveries in progress and saves the cursors.
     pub fn run_on(self: Arc<Self>, node: NodeHandle, stop: StopSignal) -> BoxFuture<'static, Result<(), JoinError>> {
         Box::pin(run(self, node, stop))
     }

@@ -2,7 +2,7 @@
 //! cause a ban.
 //!
 //! Each node counts its own failures and reports every one to the leader, which sums them and decides on bans (see
-//! `totals`). The server implements the transport and creates the bans. Without a leader, each node enforces its share
+//! `totals`). `leader` implements the transport and creates the bans. Without a leader, each node enforces its share
 //! of the limit.
 
 mod ipv6_prefix;
