@@ -1,86 +1,60 @@
 //! Calls to the admin API in the name of the signed-in administrator.
 
-use axum::body::{Body, to_bytes};
-use axum::response::Response;
-use http::{Method, Request, StatusCode, header};
-use serde_json::Value;
+use argosy_api::operation::{Declaration, Request};
+use argosy_api::options::{Wait, WriteOptions};
+use argosy_api::{Operation, Problem};
+use axum::body::{Body, Bytes, to_bytes};
+use futures_util::future::BoxFuture;
+use http::header;
 use tower::ServiceExt;
 
-use crate::context::Context;
-use crate::error::{Error, Result};
-use crate::fields::url;
+use crate::prelude::*;
 
 /// Maximum size of a response that is read into memory, in bytes.
 const MAX_RESPONSE_BYTES: usize = 32 * 1024 * 1024;
+/// The query parameter of a read that needs no quorum.
+const LOCAL: &str = "consistency=local";
 
 impl Context {
-    /// Sends a GET request. `path` follows `/api/v1`. Without a quorum, the response is this node's own state.
-    pub async fn get(&self, path: &str) -> Result<Value> {
-        let local = url(path, &[("consistency", "local")]);
-        if !self.quorum {
-            // Routes that never need a quorum reject the parameter.
-            match self.call(Method::GET, &local, &[], None).await {
-                Err(error) if matches!(error.code(), "malformed" | "invalid") => {}
-                result => return result,
+    /// Calls an operation. Without a quorum, a read returns this node's own state.
+    pub async fn call<O: Operation>(&self, operation: O) -> Result<O::Response> {
+        let body = self.exchange(O::declaration(), operation.to_request()).await?;
+        O::decode_response(&body).map_err(Error::internal)
+    }
+
+    fn exchange(&self, declaration: &Declaration, mut request: Request) -> BoxFuture<'_, Result<Bytes>> {
+        let can_fall_back = declaration.accepts("consistency") && !request.target.contains(LOCAL);
+        Box::pin(async move {
+            if self.quorum || !can_fall_back {
+                match self.send(&request).await {
+                    Err(error) if can_fall_back && error.members.alternative.as_deref() == Some(LOCAL) => {}
+                    response => return read_body(response?).await,
+                }
             }
-        }
-        match self.call(Method::GET, path, &[], None).await {
-            Err(error) if error.problem["alternative"] == "consistency=local" => {
-                self.call(Method::GET, &local, &[], None).await
-            }
-            result => result,
-        }
+            request.target = url(&request.target, &[("consistency", "local")]);
+            read_body(self.send(&request).await?).await
+        })
     }
 
-    /// Sends a POST request with a JSON body.
-    pub async fn post(&self, path: &str, body: &Value) -> Result<Value> {
-        self.call(Method::POST, path, &[], Some(body)).await
-    }
-
-    /// Sends any request and parses the response. An empty response is `null`.
-    pub async fn call(
-        &self,
-        method: Method,
-        path: &str,
-        headers: &[(&str, &str)],
-        body: Option<&Value>,
-    ) -> Result<Value> {
-        read_json(self.send(method, path, headers, body).await?).await
-    }
-
-    /// Sends any request and returns the response unread, for streams and other formats than JSON.
+    /// Sends a request and returns the response unread, for streams.
     ///
     /// # Errors
     /// Returns the API's problem if the status is 400 or higher.
-    pub async fn send(
-        &self,
-        method: Method,
-        path: &str,
-        headers: &[(&str, &str)],
-        body: Option<&Value>,
-    ) -> Result<Response> {
-        let mut request = Request::builder().method(&method).uri(format!("/api/v1{path}"));
+    pub async fn send(&self, request: &Request) -> Result<Response> {
+        let mut builder = http::Request::builder().method(request.method).uri(&request.target);
         if let Some(token) = &self.token {
-            request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
+            builder = builder.header(header::AUTHORIZATION, format!("Bearer {token}"));
         }
-        for (name, value) in headers {
-            request = request.header(*name, *value);
+        for (name, value) in &request.headers {
+            builder = builder.header(name, value);
         }
-        if body.is_some()
-            && !headers
-                .iter()
-                .any(|(name, _)| name.eq_ignore_ascii_case("content-type"))
-        {
-            let is_patch = method == Method::PATCH;
-            let media_type = if is_patch {
-                "application/merge-patch+json"
-            } else {
-                "application/json"
-            };
-            request = request.header(header::CONTENT_TYPE, media_type);
-        }
-        let body = body.map_or_else(Body::empty, |body| body.to_string().into());
-        let mut request = request.body(body).map_err(Error::invalid)?;
+        let request = match &request.body {
+            Some(body) => builder
+                .header(header::CONTENT_TYPE, "application/json")
+                .body(body.to_string().into()),
+            None => builder.body(Body::empty()),
+        };
+        let mut request = request.map_err(Error::invalid)?;
         // They hold the client's address, for bans and the audit log, and the connection's request limiter.
         *request.extensions_mut() = self.extensions.clone();
         let Ok(response) = self.api.clone().oneshot(request).await;
@@ -88,17 +62,69 @@ impl Context {
         if status < StatusCode::BAD_REQUEST {
             return Ok(response);
         }
-        Err(match read_json(response).await {
-            Ok(problem) if problem.is_object() => Error { status, problem },
-            _ => Error::new(status, "the admin API rejected the request"),
-        })
+        let problem = Problem::decode(&read_body(response).await.unwrap_or_default());
+        Err(problem.map_or_else(|| Error::new(status, "the admin API rejected the request"), Error::from))
+    }
+
+    /// Selects the page that the query's field `after` names.
+    pub fn paging(&self, limit: usize) -> Paging {
+        Paging {
+            limit: Some(limit),
+            after: self.query.optional("after"),
+        }
     }
 }
 
-async fn read_json(response: Response) -> Result<Value> {
-    let bytes = to_bytes(response.into_body(), MAX_RESPONSE_BYTES).await;
-    match bytes.map_err(Error::internal)? {
-        bytes if bytes.is_empty() => Ok(Value::Null),
-        bytes => serde_json::from_slice(&bytes).map_err(Error::internal),
+/// Selects the first `limit` entries of a list.
+pub fn first(limit: usize) -> Paging {
+    Paging {
+        limit: Some(limit),
+        after: None,
+    }
+}
+
+/// Returns the options of a change that is reviewed first. Once it is saved, the response has the state of every node.
+pub fn write_options(dry_run: bool) -> WriteOptions {
+    WriteOptions {
+        wait: (!dry_run).then_some(Wait::Enforced),
+        timeout: None,
+    }
+}
+
+async fn read_body(response: Response) -> Result<Bytes> {
+    to_bytes(response.into_body(), MAX_RESPONSE_BYTES)
+        .await
+        .map_err(Error::internal)
+}
+
+#[cfg(test)]
+mod tests {
+    use argosy_api::status::GetStatus;
+    use argosy_model::catalog::Storage;
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn reads_fall_back_to_the_local_state_and_errors_keep_their_hint() {
+        let api = Router::new().fallback(async |uri: http::Uri| {
+            if uri.query() == Some(LOCAL) {
+                let spec = json!({ "type": "sftp", "host": "partner", "password_set": true });
+                let object = json!({ "kind": "storage", "name": "a", "revision": 1, "spec": spec });
+                return (StatusCode::OK, object.to_string());
+            }
+            let problem = Problem::new(ProblemCode::NotConfirmed, "no quorum").with_hint("retry");
+            let problem = problem.with_alternative(LOCAL).to_json();
+            (StatusCode::SERVICE_UNAVAILABLE, problem.to_string())
+        });
+        let mut ctx = Context::new(api, &http::Request::new(()).into_parts().0);
+        for quorum in [true, false] {
+            ctx.quorum = quorum;
+            let storage = ctx.read::<Storage>("a").now_or_never().unwrap().unwrap();
+            assert_eq!(storage.spec.sftp().unwrap().host, "partner");
+            let error = ctx.call(GetStatus {}).now_or_never().unwrap().unwrap_err();
+            assert_eq!(error.code, Some(ProblemCode::NotConfirmed));
+            assert_eq!(error.to_string(), "no quorum; retry");
+        }
     }
 }

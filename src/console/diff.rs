@@ -2,19 +2,20 @@
 
 use std::collections::BTreeSet;
 
+use argosy_api::changes::{self, Action};
 use argosy_util::text::visible;
 
+use crate::form::compact_spec;
 use crate::form::draft::plain_text;
 use crate::form::layout::field_label;
-use crate::html::label;
+use crate::html::{ValueExt, label};
 use crate::prelude::*;
 
 /// The effect of a change on one object.
 #[derive(Template)]
 #[template(path = "review/diff.html")]
 pub struct ObjectDiff {
-    /// `create`, `update`, `delete` or `unchanged`.
-    pub action: String,
+    action: Action,
     /// The changed fields.
     pub fields: Vec<FieldDiff>,
     warnings: Vec<String>,
@@ -43,28 +44,21 @@ impl FieldDiff {
 impl ObjectDiff {
     /// Reads one entry of a plan or revision. The API lists no fields for a created or deleted object, so they are
     /// taken from `spec`, which may contain secrets or be null.
-    pub fn new(ctx: &Context, change: &Value, spec: &Value) -> Self {
-        let (action, mut fields) = (change.text("action"), Vec::new());
-        if let ("create" | "delete", Some(kind)) = (action.as_str(), Kind::parse(&change.text("kind"))) {
-            let spec = ctx.compact_spec(kind, spec);
-            match action.as_str() {
-                "create" => compare("", &Value::Null, &spec, &mut fields),
-                _ => compare("", &spec, &Value::Null, &mut fields),
-            }
+    pub fn new(change: &changes::ObjectDiff, spec: &Value) -> Self {
+        let (action, mut fields) = (change.action, Vec::new());
+        match action {
+            Action::Create => compare("", &Value::Null, &compact_spec(change.kind, spec), &mut fields),
+            Action::Delete => compare("", &compact_spec(change.kind, spec), &Value::Null, &mut fields),
+            Action::Update | Action::Unchanged => {}
         }
-        for field in change.items("fields") {
-            let path = field.text("field");
-            compare(
-                path.trim_start_matches("spec."),
-                &field["before"],
-                &field["after"],
-                &mut fields,
-            );
+        for field in &change.fields {
+            let path = field.field.trim_start_matches("spec.");
+            compare(path, &field.before, &field.after, &mut fields);
         }
-        for path in change.items("secrets_changed").iter().map(|path| path.text("")) {
+        for path in change.secrets_changed.iter().cloned() {
             let flag = format!("{path}_set");
             let is_removed =
-                action == "delete" || fields.iter().any(|field| field.path == flag && field.after != "true");
+                action == Action::Delete || fields.iter().any(|field| field.path == flag && field.after != "true");
             let (before, after) = if is_removed {
                 ("(secret)", "")
             } else {
@@ -76,14 +70,10 @@ impl ObjectDiff {
         fields.retain(|field| !field.path.ends_with("_set"));
         Self {
             action,
-            warnings: change
-                .items("warnings")
-                .iter()
-                .map(|warning| warning.text(""))
-                .collect(),
+            warnings: change.warnings.clone(),
             fields,
-            kind: label(change.text("kind")),
-            name: change.text("name"),
+            kind: label(change.kind),
+            name: change.name.to_string(),
         }
     }
 }

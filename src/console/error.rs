@@ -1,29 +1,37 @@
 //! The failure of a page, which `serve` renders as an error page.
 
+use argosy_api::problem::Members;
+use argosy_api::{Problem, ProblemCode};
+use argosy_model::ids::NameError;
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
-use serde_json::{Value, json};
-
-use crate::html::ValueExt;
 
 /// The result of a page or of a call to the API.
 pub type Result<T = Response> = std::result::Result<T, Error>;
 
-/// A problem document of the admin API (RFC 9457), or a failure of the console in the same form.
+/// A problem of the admin API, or a failure of the console.
 #[derive(Debug, Clone, thiserror::Error)]
-#[error("{}", self.problem.text("detail"))]
+#[error("{message}")]
 pub struct Error {
     /// The HTTP status.
     pub status: StatusCode,
-    /// The document, with `detail` and members such as `field`.
-    pub problem: Value,
+    /// The code of a problem of the API.
+    pub code: Option<ProblemCode>,
+    /// What failed, followed by the hint.
+    pub message: String,
+    /// The field or object that the problem is about.
+    pub members: Box<Members>,
 }
 
 impl Error {
     /// Creates an error. `detail` says what failed and what to do.
     pub fn new(status: StatusCode, detail: impl ToString) -> Self {
-        let problem = json!({ "title": status.canonical_reason(), "detail": detail.to_string() });
-        Self { status, problem }
+        Self {
+            status,
+            code: None,
+            message: detail.to_string(),
+            members: Box::default(),
+        }
     }
 
     /// Reports invalid input.
@@ -41,10 +49,44 @@ impl Error {
         Self::new(StatusCode::INTERNAL_SERVER_ERROR, error)
     }
 
-    /// Returns the API's code for the problem, such as `precondition-failed`, or an empty string.
-    pub fn code(&self) -> &str {
-        let urn = self.problem["type"].as_str().unwrap_or_default();
-        urn.trim_start_matches("urn:argosy:problem:")
+    /// Reports a field of a query that cannot be passed to the API.
+    pub fn invalid_filter(name: &str) -> Self {
+        Problem::malformed(format!("`{name}` has an unknown value")).into()
+    }
+
+    /// Returns the heading of the error page.
+    pub fn title(&self) -> &'static str {
+        self.code
+            .map(ProblemCode::title)
+            .or(self.status.canonical_reason())
+            .unwrap_or_default()
+    }
+
+    /// Returns the dotted path of the rejected field within its object, or an empty string. For the API's
+    /// `objects[0].spec.mounts[1].path`, that is `spec.mounts.1.path`.
+    pub fn field(&self) -> String {
+        let field = self.members.field.as_deref().unwrap_or_default();
+        match field.split_once("].") {
+            Some((_, relative)) => relative.replace('[', ".").replace(']', ""),
+            None => field.to_owned(),
+        }
+    }
+}
+
+impl From<Problem> for Error {
+    fn from(problem: Problem) -> Self {
+        Self {
+            status: StatusCode::from_u16(problem.code.status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR),
+            code: Some(problem.code),
+            message: problem.to_string(),
+            members: problem.members,
+        }
+    }
+}
+
+impl From<NameError> for Error {
+    fn from(error: NameError) -> Self {
+        Problem::malformed(error).with_field("name").into()
     }
 }
 

@@ -1,6 +1,9 @@
 //! The fields of queries and forms (`application/x-www-form-urlencoded`).
 
 use argosy_util::percent::encode;
+use serde::de::DeserializeOwned;
+
+use crate::error::{Error, Result};
 
 /// The decoded names and values of a query or form, in their original order.
 #[derive(Clone, Default)]
@@ -16,6 +19,21 @@ impl Fields {
     pub fn get(&self, name: &str) -> &str {
         let field = self.0.iter().find(|(key, _)| key == name);
         field.map_or("", |(_, value)| value)
+    }
+
+    /// Returns the first value of `name`, unless it is empty.
+    pub fn optional(&self, name: &str) -> Option<String> {
+        self.has(name).then(|| self.get(name).to_owned())
+    }
+
+    /// Returns the first value of `name` without surrounding whitespace, unless that leaves nothing.
+    pub fn trimmed(&self, name: &str) -> Option<String> {
+        Some(self.get(name).trim().to_owned()).filter(|value| !value.is_empty())
+    }
+
+    /// Returns the variant of an enum that the field `name` names, unless the field is empty.
+    pub fn choice<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>> {
+        serde_json::from_value(self.trimmed(name).into()).map_err(|_| Error::invalid_filter(name))
     }
 
     /// Returns whether the field `name` has this value.

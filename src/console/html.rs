@@ -8,6 +8,7 @@ use argosy_util::text::{format_size, plural};
 use askama::Template;
 use axum::response::{Html, IntoResponse};
 use jiff::Timestamp;
+use serde::Serialize;
 use serde_json::Value;
 
 use crate::error::{Error, Result};
@@ -17,7 +18,12 @@ pub fn render(page: &impl Template) -> Result {
     Ok(Html(page.render().map_err(Error::internal)?).into_response())
 }
 
-/// Lenient access to the API's responses. A path is a list of keys or indexes with dots: `spec.mounts.0.path`.
+/// Returns a value as the API writes it, without quotes. `None` is empty, and the items of a list are separated by commas.
+pub fn text(value: impl Serialize) -> String {
+    serde_json::to_value(value).unwrap_or_default().text("")
+}
+
+/// Lenient access to schemas and to the specs of any kind. A path is a list of keys or indexes with dots: `spec.mounts.0.path`.
 pub trait ValueExt {
     /// Returns the value at `path`, or `null`. An empty path is the value itself.
     fn at(&self, path: &str) -> &Value;
@@ -35,11 +41,6 @@ pub trait ValueExt {
     /// Returns the items of a list, or none.
     fn items(&self, path: &str) -> &[Value] {
         self.at(path).as_array().map_or(&[], Vec::as_slice)
-    }
-
-    /// Returns an unsigned integer, or 0.
-    fn number(&self, path: &str) -> u64 {
-        self.at(path).as_u64().unwrap_or_default()
     }
 
     /// Returns whether the value is `true`.

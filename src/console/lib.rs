@@ -13,6 +13,7 @@ mod fields;
 mod form;
 mod html;
 mod navigation;
+mod objects;
 mod pages;
 mod review;
 mod serve;
@@ -21,18 +22,23 @@ pub use serve::router;
 
 /// The names that most pages need.
 mod prelude {
+    pub use argosy_api::ProblemCode;
+    pub use argosy_api::objects::{Object, ObjectPage};
+    pub use argosy_api::options::Paging;
     pub use argosy_model::catalog::{AdminRole, Kind};
+    pub use argosy_util::percent::encode;
     pub use askama::Template;
     pub use axum::Router;
     pub use axum::extract::Path;
     pub use axum::response::{IntoResponse, Response};
     pub use axum::routing::{get, post};
-    pub use http::{Method, StatusCode};
+    pub use http::StatusCode;
     pub use serde_json::{Value, json};
 
+    pub use crate::api::first;
     pub use crate::context::Context;
     pub use crate::error::{Error, Result};
     pub use crate::fields::{Fields, url};
-    pub use crate::html::{ValueExt, render};
-    pub use argosy_util::percent::encode;
+    pub use crate::html::render;
+    pub use crate::objects::Typed;
 }

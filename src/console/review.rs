@@ -3,14 +3,23 @@
 //! The dialog is placed inside the form, and its button submits the form again with the field `confirm`. So no node
 //! keeps state between the two requests, and no response contains the secrets in the form.
 
+use argosy_api::Problem;
+use argosy_api::changes::{
+    Action, Apply, ApplyDocument, Changed, CompareRevisions, ComparisonQuery, DesiredObject, Enforcement, Expected,
+    HistoryEntry, Plan, Planned,
+};
+use argosy_api::options::DryRun;
+use argosy_model::catalog::ObjectKey;
+use argosy_model::ids::Name;
 use argosy_model::schema::variant;
 use argosy_util::crypto::sha256;
+use argosy_util::text::plural;
 
+use crate::api::write_options;
 use crate::diff::ObjectDiff;
+use crate::form::{form_schema, to_yaml};
 use crate::prelude::*;
 
-/// The query of a write whose response has the state of every node.
-pub const WAIT: &str = "wait=enforced";
 /// Maximum number of objects whose diff a dialog shows.
 const MAX_SHOWN_OBJECTS: usize = 50;
 
@@ -20,9 +29,9 @@ pub struct Change {
     pub notice: &'static str,
     title: String,
     done: String,
-    objects: Vec<Value>,
-    deletes: Vec<Value>,
-    expected: Vec<Value>,
+    document: ApplyDocument,
+    /// The first invalid name, which [`submit`] reports like an objection of the API.
+    invalid_name: Option<Problem>,
 }
 
 impl Change {
@@ -32,26 +41,40 @@ impl Change {
             notice: "",
             title: title.to_string(),
             done: done.to_string(),
-            objects: Vec::new(),
-            deletes: Vec::new(),
-            expected: Vec::new(),
+            document: ApplyDocument::default(),
+            invalid_name: None,
         }
     }
 
     /// Writes an object, provided that it still has `revision`. With 0, it must not exist.
     pub fn put(&mut self, kind: Kind, name: &str, spec: Value, revision: u64) {
-        let mut object = json!({ "kind": kind, "name": name });
-        object["spec"] = spec;
-        self.objects.push(object);
-        self.expected
-            .push(json!({ "kind": kind, "name": name, "revision": revision }));
+        if let Some(name) = self.expect_revision(kind, name, revision) {
+            self.document.objects.push(DesiredObject { kind, name, spec });
+        }
     }
 
     /// Deletes an object, provided that it still has `revision`.
     pub fn delete(&mut self, kind: Kind, name: &str, revision: u64) {
-        self.deletes.push(json!({ "kind": kind, "name": name }));
-        self.expected
-            .push(json!({ "kind": kind, "name": name, "revision": revision }));
+        if let Some(name) = self.expect_revision(kind, name, revision) {
+            self.document.deletes.push(ObjectKey { kind, name });
+        }
+    }
+
+    /// Adds the precondition for an object, and returns its name if that is valid.
+    fn expect_revision(&mut self, kind: Kind, name: &str, revision: u64) -> Option<Name> {
+        let name = Name::parse(name).inspect_err(|error| {
+            let problem = Problem::invalid("name", format!("is not acceptable: {error}"));
+            self.invalid_name.get_or_insert(problem);
+        });
+        let name = name.ok()?;
+        self.document.expected.push(Expected {
+            kind,
+            name: name.clone(),
+            revision: Some(revision),
+            absent: false,
+            present: false,
+        });
+        Some(name)
     }
 }
 
@@ -60,7 +83,7 @@ pub enum Step {
     /// Nothing was saved. The dialog shows the diff or a concurrent edit.
     Dialog(Response),
     /// The change was saved, and this is the API's response.
-    Applied(Value),
+    Applied(Changed<Planned>),
 }
 
 /// The dialog that asks for confirmation.
@@ -81,38 +104,36 @@ pub struct Review {
 }
 
 impl Review {
-    /// Describes the `changes` of a plan. `objects` have the specs of those that are created.
-    pub fn new(ctx: &Context, changes: &[Value], objects: &[Value]) -> Self {
+    /// Describes a plan. `objects` have the specs of those that are created.
+    pub fn new(plan: &Plan, objects: &[DesiredObject]) -> Self {
         let mut review = Self::default();
-        for change in changes.iter().filter(|change| change["action"] != "unchanged") {
+        for change in plan.changes.iter().filter(|change| change.action != Action::Unchanged) {
             review.count += 1;
-            let Some(kind) = Kind::parse(&change.text("kind")).filter(|_| review.count <= MAX_SHOWN_OBJECTS) else {
+            if review.count > MAX_SHOWN_OBJECTS {
                 continue;
-            };
-            let spec = find(objects, change).at("spec");
-            let mut diff = ObjectDiff::new(ctx, change, spec);
+            }
+            let (kind, name) = (change.kind, &change.name);
+            let object = objects
+                .iter()
+                .find(|object| object.kind == kind && object.name == *name);
+            let spec = object.map_or(&Value::Null, |object| &object.spec);
+            let mut diff = ObjectDiff::new(change, spec);
             // Computed fields, such as a generated key, get other values when the change is saved.
-            let schema = ctx.form_schema(kind, spec);
+            let schema = form_schema(kind, spec);
             diff.fields
                 .retain(|field| variant(&schema, spec)["properties"][&field.path]["readOnly"] != true);
             // Settings that were never saved have their defaults.
-            if kind.metadata().singleton.is_some() && diff.action == "create" && diff.fields.is_empty() {
+            if kind.metadata().singleton.is_some() && change.action == Action::Create && diff.fields.is_empty() {
                 review.count -= 1;
                 continue;
             }
             if !spec.is_null() {
-                review.yaml += &format!("---\n{}", ctx.to_yaml(kind, &change.text("name"), spec));
+                review.yaml += &format!("---\n{}", to_yaml(kind, name.as_str(), spec));
             }
             review.diffs.push(diff);
         }
         review
     }
-}
-
-/// Returns the entry of `objects` that has the kind and name of `key`, or null.
-fn find<'a>(objects: &'a [Value], key: &Value) -> &'a Value {
-    let is_same = |object: &&Value| object["kind"] == key["kind"] && object["name"] == key["name"];
-    objects.iter().find(is_same).unwrap_or(&Value::Null)
 }
 
 /// Returns the value with which a form confirms a change that was reviewed in `state`, which must contain no secret. If
@@ -132,30 +153,43 @@ pub async fn respond(ctx: &Context, change: &Change) -> Result {
 /// Saves `change` if the form confirms it, and otherwise returns the dialog with its diff.
 ///
 /// # Errors
-/// Returns the API's objection. Its `field` is `name` or a dotted path such as `spec.mounts.0.path`.
+/// Returns the API's objection. Its [`Error::field`] is `name` or a dotted path such as `spec.mounts.0.path`.
 pub async fn submit(ctx: &Context, change: &Change) -> Result<Step> {
-    let body = json!({ "objects": change.objects, "deletes": change.deletes, "expected": change.expected });
-    let confirmation = confirmation(&body["expected"]);
-    let is_confirmed = ctx.form.get("confirm") == confirmation;
-    let path = format!("/apply?{}", if is_confirmed { WAIT } else { "dry_run=true" });
-    let error = match ctx.post(&path, &body).await {
-        Ok(reply) if is_confirmed => return Ok(Step::Applied(reply)),
+    if let Some(problem) = &change.invalid_name {
+        return Err(problem.clone().into());
+    }
+    let document = &change.document;
+    let confirmation = confirmation(&json!(document.expected));
+    let dry_run = ctx.form.get("confirm") != confirmation;
+    let apply = Apply {
+        write: write_options(dry_run),
+        dry_run: DryRun { dry_run },
+        idempotency: Default::default(),
+        document: document.clone(),
+    };
+    let error = match ctx.call(apply).await {
+        Ok(reply) if !dry_run => return Ok(Step::Applied(reply)),
         Ok(reply) => {
             let review = Review {
                 title: change.title.clone(),
                 notice: change.notice,
-                verb: if change.objects.is_empty() { "Delete" } else { "Save" },
+                verb: if document.objects.is_empty() { "Delete" } else { "Save" },
                 confirmation,
-                ..Review::new(ctx, reply.items("plan.changes"), &change.objects)
+                ..Review::new(&reply.details.plan.unwrap_or_default(), &document.objects)
             };
             return render(&review).map(Step::Dialog);
         }
         Err(error) => error,
     };
-    let expected = find(&change.expected, &error.problem["object"]);
-    let is_singleton = Kind::parse(&expected.text("kind")).is_some_and(|kind| kind.metadata().singleton.is_some());
-    match error.code() {
-        "precondition-failed" | "not-found" if expected.number("revision") > 0 || is_singleton => {
+    let expected = error.members.object.as_ref().and_then(|key| {
+        document
+            .expected
+            .iter()
+            .find(|expected| expected.kind == key.kind && expected.name == key.name)
+    });
+    let existing = expected.filter(|object| object.revision > Some(0) || object.kind.metadata().singleton.is_some());
+    match (error.code, existing) {
+        (Some(ProblemCode::PreconditionFailed | ProblemCode::NotFound), Some(expected)) => {
             conflict(ctx, expected).await.map(Step::Dialog)
         }
         _ => Err(relative_to_object(error)),
@@ -168,42 +202,33 @@ pub async fn submit(ctx: &Context, change: &Change) -> Result<Step> {
     source = r#"<p hidden data-invalid-input="{{ input }}">{{ reason }}</p>"#,
     ext = "html"
 )]
-pub struct InvalidInput {
-    /// The ID of the input.
-    pub input: String,
-    /// What is wrong with its value.
-    pub reason: String,
+struct InvalidInput<'a> {
+    input: &'a str,
+    reason: String,
 }
 
 /// Shows `error` at the input that caused it. `inputs` pairs the start of a field's path with the ID of its input.
 pub fn reject(error: Error, inputs: &[(&str, &str)]) -> Result {
-    let field = error.problem.text("field");
-    let Some((_, input)) = inputs.iter().find(|(path, _)| field.starts_with(path)) else {
-        return Err(error);
-    };
-    render(&InvalidInput {
-        input: (*input).to_owned(),
-        reason: crate::html::capitalize(error.to_string().replace(&format!("`{field}`"), "this")),
-    })
+    let field = error.field();
+    match inputs.iter().find(|(path, _)| field.starts_with(path)) {
+        Some((_, input)) => reject_input(&error, input),
+        None => Err(error),
+    }
 }
 
-/// Rewrites a field such as `objects[0].spec.mounts[1].path` as `spec.mounts.1.path`, and keeps it as `full_field`.
+/// Shows `error` at the input with the ID `input`.
+pub fn reject_input(error: &Error, input: &str) -> Result {
+    let reason = crate::html::capitalize(error.message.replace(&format!("`{}`", error.field()), "this"));
+    render(&InvalidInput { input, reason })
+}
+
+/// Rewords an objection to a transaction as one to the form of an object.
 fn relative_to_object(mut error: Error) -> Error {
-    let field = error.problem.text("field");
-    if let Some((_, relative)) = field.split_once("].") {
-        let relative = relative.replace('[', ".").replace(']', "");
-        error.problem["detail"] = error.to_string().replace(&field, &relative).into();
-        error.problem["field"] = relative.into();
-        error.problem["full_field"] = field.as_str().into();
-    } else if error.problem.flag("exists") {
-        let object = &error.problem["object"];
-        let detail = format!(
-            "{} `{}` already exists; choose another name",
-            object.text("kind"),
-            object.text("name")
-        );
-        error.problem["detail"] = detail.into();
-        error.problem["field"] = "name".into();
+    if let (Some(true), Some(object)) = (error.members.exists, &error.members.object) {
+        error.message = format!("{} `{}` already exists; choose another name", object.kind, object.name);
+        error.members.field = Some("name".to_owned());
+    } else if let Some(field) = &error.members.field {
+        error.message = error.message.replace(field, &error.field());
     }
     error
 }
@@ -211,34 +236,34 @@ fn relative_to_object(mut error: Error) -> Error {
 #[derive(Template)]
 #[template(path = "review/conflict.html")]
 struct Conflict {
-    /// The newest entry of the object's history, or null.
-    latest: Value,
+    /// The newest entry of the object's history.
+    latest: Option<HistoryEntry>,
     diff: Option<ObjectDiff>,
     /// The URL that moves a generated form to the current revision, or an empty string.
     rebase_url: String,
 }
 
 /// Shows what has happened to an object since the `expected` revision.
-async fn conflict(ctx: &Context, expected: &Value) -> Result {
-    let (kind, name, from) = (expected.text("kind"), expected.text("name"), expected.text("revision"));
-    let history = ctx
-        .get(&url("/history", &[("kind", &kind), ("name", &name), ("limit", "1")]))
-        .await?;
+async fn conflict(ctx: &Context, expected: &Expected) -> Result {
+    let latest = ctx.last_change(expected.kind, expected.name.as_str()).await?;
+    let latest = latest.filter(|entry| entry.name == expected.name);
+    let query = ComparisonQuery {
+        kind: expected.kind,
+        name: expected.name.clone(),
+        from: expected.revision.unwrap_or_default(),
+        to: None,
+    };
     // The history may no longer reach back to that revision.
-    let diff = ctx
-        .get(&url(
-            "/history/diff",
-            &[("kind", &kind), ("name", &name), ("from", &from)],
-        ))
-        .await;
-    let latest = find(history.items("entries"), expected).clone();
+    let comparison = ctx.call(CompareRevisions { query }).await.ok();
+    let can_rebase = ctx.form.has("base") && latest.as_ref().is_none_or(|entry| entry.action != Action::Delete);
     render(&Conflict {
-        rebase_url: match ctx.form.has("base") && latest["action"] != "delete" {
-            true => format!("{}?rebase=1", ctx.uri.path()),
-            false => String::new(),
+        rebase_url: if can_rebase {
+            format!("{}?rebase=1", ctx.uri.path())
+        } else {
+            String::new()
         },
         latest,
-        diff: diff.ok().map(|diff| ObjectDiff::new(ctx, &diff, &Value::Null)),
+        diff: comparison.map(|comparison| ObjectDiff::new(&comparison.diff, &Value::Null)),
     })
 }
 
@@ -246,33 +271,32 @@ async fn conflict(ctx: &Context, expected: &Value) -> Result {
 #[template(path = "review/applied.html")]
 struct Applied<'a> {
     done: &'a str,
-    reply: &'a Value,
-    /// The name and state of each node that has not applied the change.
-    lagging: Vec<(&'a String, &'a Value)>,
+    reply: &'a Changed<Planned>,
 }
 
 /// Responds with the dialog that reports a saved change and shows new tokens.
-pub fn applied(change: &Change, reply: &Value) -> Result {
-    let lagging = nodes(reply).filter(|(_, node)| node["state"] != "enforced").collect();
-    render(&Applied {
-        done: &change.done,
-        reply,
-        lagging,
-    })
+pub fn applied(change: &Change, reply: &Changed<Planned>) -> Result {
+    let done = &change.done;
+    render(&Applied { done, reply })
 }
 
-/// Summarizes the response to a write with [`WAIT`]: `Applied on 3 of 3 nodes`.
-pub fn enforcement(reply: &Value) -> String {
-    let (enforced, all) = (
-        nodes(reply).filter(|(_, node)| node["state"] == "enforced").count(),
-        nodes(reply).count(),
-    );
+/// Summarizes a saved change: `Applied on 3 of 3 nodes`.
+pub fn enforcement(reply: &Changed<Planned>) -> String {
+    let all = reply.enforced.len();
     format!(
-        "Applied on {enforced} of {all} {}",
-        if all == 1 { "node" } else { "nodes" }
+        "Applied on {} of {}",
+        all - lagging(reply).len(),
+        plural(all as u64, "node")
     )
 }
 
-fn nodes(reply: &Value) -> impl Iterator<Item = (&String, &Value)> {
-    reply["enforced"].as_object().into_iter().flatten()
+/// Returns the name, state and reason of each node that has not applied a change.
+fn lagging(reply: &Changed<Planned>) -> Vec<(&String, &str, &String)> {
+    let nodes = reply.enforced.iter().filter_map(|(name, state)| match state {
+        Enforcement::Enforced => None,
+        Enforcement::Pending(reason) => Some((name, "pending", reason)),
+        Enforcement::Failed(reason) => Some((name, "failed", reason)),
+        Enforcement::Unreachable(reason) => Some((name, "unreachable", reason)),
+    });
+    nodes.collect()
 }

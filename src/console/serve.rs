@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use argosy_api::login::WhoAmI;
 use axum::body::{Body, to_bytes};
 use axum::extract::Request;
 use http::request::Parts;
-use http::{HeaderValue, header};
+use http::{HeaderValue, Method, header};
 use tower::ServiceExt;
 
 use crate::prelude::*;
@@ -40,13 +41,10 @@ const SECURITY_HEADERS: [(&str, &str); 6] = [
 ];
 
 /// Returns a router that serves the console at `/` and under `/console`, and passes all other requests to `api`.
-/// `input_schema` returns the schema of a spec in a request to the API, from which the forms are generated.
-pub fn router(api: Router, input_schema: fn(Kind) -> &'static Value) -> Router {
+pub fn router(api: Router) -> Router {
     let pages = pages::routes().fallback(async || Error::not_found());
     // A fallback adds no path parameters to the request's extensions, which the API's router would take for its own.
-    Router::new()
-        .fallback(move |request: Request| dispatch(api.clone(), pages.clone(), request))
-        .layer(axum::Extension(crate::form::InputSchemas(input_schema)))
+    Router::new().fallback(move |request: Request| dispatch(api.clone(), pages.clone(), request))
 }
 
 async fn dispatch(api: Router, pages: Router, request: Request) -> Response {
@@ -87,15 +85,14 @@ async fn run(ctx: &mut Context, pages: Router, mut parts: Parts, body: Body) -> 
     }
     let is_public = is_within(path, SIGN_IN) || path == SIGN_OUT;
     if !is_public {
-        let caller = match ctx.get("/whoami").await {
+        let caller = match ctx.call(WhoAmI {}).await {
             Err(error) if error.status == StatusCode::UNAUTHORIZED => return Ok(to_sign_in(ctx, is_read)),
             caller => caller?,
         };
-        if caller.flag("must_enroll_totp") && path != ENROLL {
+        if caller.must_enroll_totp && path != ENROLL {
             return Ok(ctx.redirect(ENROLL, ""));
         }
-        ctx.role = serde_json::from_value(caller["role"].clone()).map_err(Error::internal)?;
-        (ctx.actor, ctx.node, ctx.quorum) = (caller.text("actor"), caller.text("node"), caller.flag("quorum"));
+        (ctx.actor, ctx.role, ctx.node, ctx.quorum) = (caller.actor, caller.role, caller.node, caller.quorum);
     }
     if !is_read {
         ctx.form = read_form(

@@ -4,39 +4,33 @@ pub mod draft;
 pub mod layout;
 pub mod widgets;
 
+use argosy_api::kinds::input_schema;
 use argosy_model::schema::{omit_defaults, retain};
 
 use crate::prelude::*;
 
-/// Returns the schema of a spec in a request, which differs from the stored form in its credentials.
-#[derive(Clone, Copy)]
-pub struct InputSchemas(pub fn(Kind) -> &'static Value);
+/// Returns the schema of the form for `spec`. See [`layout::schema`].
+pub fn form_schema(kind: Kind, spec: &Value) -> Value {
+    layout::schema(kind, input_schema(kind), spec)
+}
 
-impl Context {
-    /// Returns the schema of the form for `spec`. See [`layout::schema`].
-    pub fn form_schema(&self, kind: Kind, spec: &Value) -> Value {
-        let schemas = self.extensions.get::<InputSchemas>();
-        layout::schema(kind, schemas.map_or(kind.schema(), |schemas| schemas.0(kind)), spec)
-    }
+/// Returns `spec` without secrets, computed fields and default values.
+pub fn compact_spec(kind: Kind, spec: &Value) -> Value {
+    let (schema, mut spec) = (form_schema(kind, spec), spec.clone());
+    // A PEM bundle can contain a private key although its field is not a secret.
+    let has_key = |value: &Value| value.as_str().is_some_and(|text| text.contains("PRIVATE KEY"));
+    retain(&schema, &mut spec, &|field, value| {
+        field.is_some_and(|field| field["x-secret"] != true && field["x-hidden"] != true) && !has_key(value)
+    });
+    omit_defaults(&schema, &mut spec);
+    retain(&schema, &mut spec, &|field, value| {
+        *value != json!({}) || field.is_some_and(|field| field["default"].is_null())
+    });
+    spec
+}
 
-    /// Returns `spec` without secrets, computed fields and default values.
-    pub fn compact_spec(&self, kind: Kind, spec: &Value) -> Value {
-        let (schema, mut spec) = (self.form_schema(kind, spec), spec.clone());
-        // A PEM bundle can contain a private key although its field is not a secret.
-        let has_key = |value: &Value| value.as_str().is_some_and(|text| text.contains("PRIVATE KEY"));
-        retain(&schema, &mut spec, &|field, value| {
-            field.is_some_and(|field| field["x-secret"] != true && field["x-hidden"] != true) && !has_key(value)
-        });
-        omit_defaults(&schema, &mut spec);
-        retain(&schema, &mut spec, &|field, value| {
-            *value != json!({}) || field.is_some_and(|field| field["default"].is_null())
-        });
-        spec
-    }
-
-    /// Returns an object without its secrets, as a document for `argosy apply`.
-    pub fn to_yaml(&self, kind: Kind, name: &str, spec: &Value) -> String {
-        let object = json!({ "kind": kind, "name": name, "spec": self.compact_spec(kind, spec) });
-        serde_yaml_ng::to_string(&object).unwrap_or_default()
-    }
+/// Returns an object without its secrets, as a document for `argosy apply`.
+pub fn to_yaml(kind: Kind, name: &str, spec: &Value) -> String {
+    let object = json!({ "kind": kind, "name": name, "spec": compact_spec(kind, spec) });
+    serde_yaml_ng::to_string(&object).unwrap_or_default()
 }

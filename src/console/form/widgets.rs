@@ -4,7 +4,7 @@ use argosy_model::schema::{properties, variant};
 
 use super::draft::{self, Control, alternative_name, alternatives, has_switch, plain_text, shown_text};
 use super::layout::{field_label, noun};
-use crate::html::{capitalize, label};
+use crate::html::{ValueExt, capitalize, label};
 use crate::prelude::*;
 
 /// The secrets that span several lines.
@@ -134,7 +134,7 @@ impl<'a> Builder<'a> {
         // Nested widgets come first, so the most specific one takes the error.
         if let Some(error) = self.error.take_if(|error| concerns(error, &widget)) {
             let detail = error.to_string();
-            let field = format!("`{}` ", error.problem.text("field"));
+            let field = format!("`{}` ", error.field());
             widget.error = match detail.strip_prefix(&field) {
                 Some(reason) if field == format!("`{path}` ") && path != "spec" => format!("{} {reason}", widget.label),
                 _ => capitalize(detail.replace("`spec.", "`").replace("`spec`", "The form")),
@@ -235,11 +235,11 @@ impl<'a> Builder<'a> {
 
 /// Returns whether `error` is about the value of `widget` or a part of it.
 fn concerns(error: &Error, widget: &Widget<'_>) -> bool {
-    let (field, missing) = (error.problem.text("field"), &error.problem["refers_to"]);
+    let (field, missing) = (error.field(), error.members.refers_to.as_ref());
     let is_within = field
         .strip_prefix(&widget.path)
         .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'));
-    let is_missing = |kind: Kind| missing["kind"] == kind.as_str() && missing["name"] == widget.text.as_str();
+    let is_missing = |kind: Kind| missing.is_some_and(|key| key.kind == kind && key.name.as_str() == widget.text);
     is_within || widget.picker.is_some_and(is_missing) || (widget.path == "spec" && field != "name")
 }
 

@@ -1,11 +1,13 @@
 //! The access check, and the explanation of failed logins.
 
-use std::net::SocketAddr;
-
+use argosy_api::accounts::{AccessQuery, AccessReport, CheckAccess};
+use argosy_api::audit::{EventFilter, Order};
+use argosy_model::access::Explanation;
 use argosy_model::catalog::Operation;
 use jiff::Timestamp;
 
-use super::accounts::account_path;
+use super::accounts::account_url;
+use super::activity::{self, EventRow};
 use super::resources::form_url;
 use crate::prelude::*;
 
@@ -38,30 +40,34 @@ fn operation_label(operation: Operation) -> &'static str {
 }
 
 /// Returns the URL of the form for the object that has the deciding rule.
-fn object_url(decision: &Value) -> String {
-    let kind = Kind::parse(&decision.text("object.kind")).unwrap_or(Kind::Account);
-    form_url(kind, &decision.text("object.name"))
+fn object_url(decision: &Explanation) -> String {
+    form_url(decision.object.kind, decision.object.name.as_str())
 }
 
 /// Returns whether the services do not all decide by the same rule.
-fn services_differ(decision: &Value) -> bool {
-    decision
-        .items("services")
+fn services_differ(report: &AccessReport) -> bool {
+    report
+        .services
         .iter()
-        .any(|row| row["rule"] != decision["rule"])
+        .any(|row| row.decision.rule != report.decision.rule)
 }
 
 /// Returns the rule of a decision for display.
-fn rule(decision: &Value) -> String {
-    crate::html::capitalize(decision.text("rule").replace('`', "\""))
+fn rule(decision: &Explanation) -> String {
+    crate::html::capitalize(decision.rule.replace('`', "\""))
 }
 
 /// Separates an error in the form's input, which is shown next to the form, from other failures.
-fn input_error(result: Result<Value>) -> Result<(Value, String)> {
-    match result {
-        Err(error) if matches!(error.status.as_u16(), 400 | 404 | 422) => Ok((Value::Null, error.to_string())),
-        result => Ok((result?, String::new())),
+fn input_error(error: Error) -> Result<String> {
+    match error.status.as_u16() {
+        400 | 404 | 422 => Ok(error.message),
+        _ => Err(error),
     }
+}
+
+async fn check_access(ctx: &Context, account: &str, query: AccessQuery) -> Result<AccessReport> {
+    let name = account.parse()?;
+    ctx.call(CheckAccess { name, query }).await
 }
 
 #[derive(Template)]
@@ -70,21 +76,24 @@ struct CheckPage<'a> {
     ctx: &'a Context,
     /// The name and label of each operation, and whether it is selected.
     operations: Vec<(&'static str, &'static str, bool)>,
-    decision: Value,
+    report: Option<AccessReport>,
     error: String,
 }
 
 async fn check(ctx: Context) -> Result {
-    let (decision, error) = match ctx.query.get("account").trim() {
-        "" => Default::default(),
-        account => {
-            let query = ["path", "operation", "address"].map(|name| (name, ctx.query.get(name).trim()));
-            input_error(
-                ctx.get(&url(&format!("{}/access", account_path(account)), &query))
-                    .await,
-            )?
-        }
+    let query = AccessQuery {
+        path: ctx.query.trimmed("path"),
+        operation: ctx.query.trimmed("operation"),
+        address: ctx.query.trimmed("address"),
+        service: None,
     };
+    let (mut report, mut error) = (None, String::new());
+    if let Some(account) = ctx.query.trimmed("account") {
+        match check_access(&ctx, &account, query).await {
+            Ok(checked) => report = Some(checked),
+            Err(failure) => error = input_error(failure)?,
+        }
+    }
     let option = |operation: Operation| {
         let name = operation.as_str();
         (name, operation_label(operation), name == ctx.query.get("operation"))
@@ -93,7 +102,7 @@ async fn check(ctx: Context) -> Result {
     render(&CheckPage {
         ctx: &ctx,
         operations,
-        decision,
+        report,
         error,
     })
 }
@@ -103,11 +112,11 @@ async fn check(ctx: Context) -> Result {
 struct LoginsPage<'a> {
     ctx: &'a Context,
     /// Newest first.
-    attempts: Vec<Value>,
-    /// The newest attempt that failed, or `null`.
-    failure: Value,
-    /// The result of a check of the same login now, or `null`.
-    now: Value,
+    attempts: &'a [EventRow<'a>],
+    /// The newest attempt that failed.
+    failure: Option<&'a EventRow<'a>>,
+    /// The result of a check of the same login now.
+    now: Option<AccessReport>,
     /// Whether the events of some node are missing.
     is_incomplete: bool,
     is_search: bool,
@@ -115,62 +124,57 @@ struct LoginsPage<'a> {
 }
 
 async fn logins(ctx: Context) -> Result {
-    let (account, address) = (ctx.query.get("account").trim(), ctx.query.get("address").trim());
+    let (account, address) = (ctx.query.trimmed("account"), ctx.query.trimmed("address"));
+    let is_search = account.is_some() || address.is_some();
     let searches = [
-        (!account.is_empty() || !address.is_empty()).then_some(("login-failed,login-accepted", account)),
-        (!address.is_empty()).then_some((CONNECTION_EVENTS, "")),
+        is_search.then(|| ("login-failed,login-accepted", account.clone())),
+        address.is_some().then_some((CONNECTION_EVENTS, None)),
     ];
-    let mut page = LoginsPage {
-        ctx: &ctx,
-        attempts: Vec::new(),
-        failure: Value::Null,
-        now: Value::Null,
-        is_incomplete: false,
-        is_search: searches[0].is_some(),
-        error: String::new(),
-    };
-    let limit = MAX_ATTEMPTS.to_string();
+    let (mut records, mut is_incomplete, mut error) = (Vec::new(), false, String::new());
     for (types, account) in searches.into_iter().flatten() {
-        let query = [
-            ("type", types),
-            ("account", account),
-            ("address", address),
-            ("limit", &limit),
-        ];
-        let found;
-        (found, page.error) = input_error(ctx.get(&url("/events", &query)).await)?;
-        page.attempts.extend_from_slice(found.items("events"));
-        page.is_incomplete |= !found.items("missing").is_empty();
+        let filter = EventFilter {
+            types: vec![types.to_owned()],
+            account: Vec::from_iter(account),
+            address: address.clone(),
+            ..EventFilter::default()
+        };
+        match activity::find(&ctx, filter, Order::Newest, first(MAX_ATTEMPTS)).await {
+            Ok(found) => {
+                records.extend(activity::records(&found)?);
+                is_incomplete |= !found.missing.is_empty();
+            }
+            Err(failure) => error = input_error(failure)?,
+        }
     }
-    page.attempts
-        .sort_by_key(|event| std::cmp::Reverse(event.text("time").parse::<Timestamp>().ok()));
-    page.attempts.truncate(MAX_ATTEMPTS);
-    if let Some(failure) = page.attempts.iter().find(|event| event["outcome"] != "success") {
-        let name = failure["account"].as_str().unwrap_or(account);
-        let query = [
-            ("address", client_address(failure)),
-            ("service", failure.text("service")),
-        ];
-        let query = query.each_ref().map(|(name, value)| (*name, value.as_str()));
+    let mut attempts: Vec<_> = records.iter().map(EventRow::new).collect();
+    attempts.sort_by_key(|row| std::cmp::Reverse(row.event.time.parse::<Timestamp>().ok()));
+    attempts.truncate(MAX_ATTEMPTS);
+    let (failure, mut now) = (attempts.iter().find(|row| !row.is_success()), None);
+    if let Some(failure) = failure
+        && let Some(name) = failure.event.account.as_deref().or(account.as_deref())
+    {
+        let query = AccessQuery {
+            address: Some(failure.address()).filter(|address| !address.is_empty()),
+            service: failure.event.service.as_ref().and_then(|service| service.parse().ok()),
+            ..AccessQuery::default()
+        };
         // Unknown and external users cannot be checked.
-        page.now = ctx
-            .get(&url(&format!("{}/access", account_path(name)), &query))
-            .await
-            .unwrap_or_default();
-        page.failure = failure.clone();
+        now = check_access(&ctx, name, query).await.ok();
     }
-    render(&page)
-}
-
-fn client_address(event: &Value) -> String {
-    let peer = event.text("peer").parse::<SocketAddr>();
-    peer.map(|peer| peer.ip().to_canonical().to_string())
-        .unwrap_or_default()
+    render(&LoginsPage {
+        ctx: &ctx,
+        attempts: &attempts,
+        failure,
+        now,
+        is_incomplete,
+        is_search,
+        error,
+    })
 }
 
 /// Says what to do about a failed login.
-fn advice(event: &Value) -> &'static str {
-    match event["reason_code"].as_str().unwrap_or_default() {
+fn advice(reason_code: &str) -> &'static str {
+    match reason_code {
         "unknown-account" | "invalid-name" => "Ask the user to check the user name, including its case.",
         "wrong-password" => "Ask the user to check the password, or generate a new one on the account's page.",
         "unknown-key" => "Compare the offered key with the account's keys. The client may be using another key file.",

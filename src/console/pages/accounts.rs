@@ -1,10 +1,15 @@
 //! The list of accounts with its bulk actions, and the page of one account.
 
+use argosy_api::objects::ObjectStatus;
+use argosy_api::usage::{ListShares, RevokeShare, ShareFilter, SharePage};
+use argosy_model::catalog::{Account, GrantScope, Mount, Operations};
+use argosy_util::text::plural;
 use futures_util::future::try_join_all;
 use jiff::Timestamp;
 
 use super::partners::{self, Handover};
 use super::resources::form_url;
+use crate::objects;
 use crate::prelude::*;
 use crate::review::{self, Change, Step};
 
@@ -13,7 +18,7 @@ const PAGE_SIZE: usize = 50;
 /// Maximum number of requests for one page of a search by name. Each scans a limited number of accounts.
 const MAX_NAME_SCANS: usize = 5;
 /// Maximum number of groups that the list offers.
-const MAX_GROUPS: &str = "100";
+const MAX_GROUPS: usize = 100;
 
 /// Returns the routes.
 pub fn routes() -> Router {
@@ -23,19 +28,35 @@ pub fn routes() -> Router {
         .route("/console/accounts/{name}/shares/{id}/revoke", post(revoke_share))
 }
 
-/// Returns the path of an account in the API. Its page has the same path below `/console`.
-pub fn account_path(name: impl std::fmt::Display) -> String {
-    format!("/accounts/{}", encode(name))
+/// Returns the URL of an account's page.
+pub fn account_url(name: impl ToString) -> String {
+    crate::navigation::object_url(Kind::Account, &name.to_string())
+}
+
+/// Returns the last day on which an account had a session.
+fn last_login(account: &Object) -> Option<&str> {
+    match &account.status {
+        Some(ObjectStatus::Account { last_login }) => last_login.as_deref(),
+        _ => None,
+    }
+}
+
+/// Returns the path, glob or regular expression of a grant.
+fn scope(scope: &GrantScope) -> String {
+    match scope {
+        GrantScope::Below(path) => crate::html::text(path),
+        GrantScope::Matching(pattern) => pattern.source().to_owned(),
+    }
 }
 
 /// Returns the label and the tone of an account's state.
-fn state(account: &Value) -> (&'static str, &'static str) {
-    let expiry = account.text("spec.expires_at").parse::<Timestamp>();
-    if !account.flag("spec.enabled") {
+fn state(account: &Typed<Account>) -> (&'static str, &'static str) {
+    let expiry = account.spec.expires_at;
+    if !account.spec.enabled {
         ("Disabled", "")
-    } else if expiry.is_ok_and(|expiry| expiry <= Timestamp::now()) {
+    } else if expiry.is_some_and(|expiry| expiry.to_timestamp() <= Timestamp::now()) {
         ("Expired", "danger")
-    } else if account.at("spec.invitation_expires_at").is_string() {
+    } else if account.spec.computed.invitation_expires_at.is_some() {
         ("Invited", "info")
     } else {
         ("Active", "ok")
@@ -43,17 +64,12 @@ fn state(account: &Value) -> (&'static str, &'static str) {
 }
 
 /// Lists the kinds of credentials that an account has.
-fn credentials(account: &Value) -> String {
-    let counted = |field: &str, noun: &str| match account.items(field).len() {
-        0 => None,
-        1 => Some(format!("1 {noun}")),
-        count => Some(format!("{count} {noun}s")),
-    };
-    let password = account.flag("spec.password_set").then(|| "Password".to_owned());
+fn credentials(account: &Typed<Account>) -> String {
+    let counted = |count: usize, noun| (count > 0).then(|| plural(count as u64, noun));
     let kinds = [
-        password,
-        counted("spec.keys", "key"),
-        counted("spec.certificates", "certificate"),
+        account.spec.computed.password_set.then(|| "Password".to_owned()),
+        counted(account.spec.computed.keys.len(), "key"),
+        counted(account.spec.certificates.len(), "certificate"),
     ];
     let kinds: Vec<_> = kinds.into_iter().flatten().collect();
     if kinds.is_empty() {
@@ -67,48 +83,33 @@ fn credentials(account: &Value) -> String {
 #[template(path = "accounts/list.html")]
 struct ListPage<'a> {
     ctx: &'a Context,
-    accounts: Vec<Value>,
-    groups: Value,
-    next: String,
+    accounts: Vec<Typed<Account>>,
+    groups: Vec<Object>,
+    next: Option<String>,
     is_filtered: bool,
 }
 
 async fn list(ctx: Context) -> Result {
-    let (text, group, enabled) = (
-        ctx.query.get("q").trim(),
-        ctx.query.get("group"),
-        ctx.query.get("enabled"),
-    );
-    let pattern = format!("*{text}*");
-    let (search, scans) = match ctx.query.get("in") {
-        field @ ("description" | "email") if !text.is_empty() => ((field, text), 1),
-        _ if text.is_empty() => (("name", ""), 1),
-        _ => (("name", pattern.as_str()), MAX_NAME_SCANS),
-    };
-    let (mut accounts, mut next) = (Vec::new(), ctx.query.get("after").to_owned());
-    for _ in 0..scans {
-        let limit = (PAGE_SIZE - accounts.len()).to_string();
-        let query = [
-            search,
-            ("group", group),
-            ("enabled", enabled),
-            ("after", &next),
-            ("limit", &limit),
-        ];
-        let page = ctx.get(&url("/accounts", &query)).await?;
-        accounts.extend_from_slice(page.items("objects"));
-        next = page.text("next");
-        if next.is_empty() || accounts.len() >= PAGE_SIZE {
-            break;
-        }
+    let mut list = objects::list(Kind::Account, ctx.paging(PAGE_SIZE));
+    for name in ["group", "enabled"] {
+        list.filters
+            .extend(ctx.query.optional(name).map(|value| (name.to_owned(), value)));
     }
-    let groups = ctx.get(&url("/groups", &[("limit", MAX_GROUPS)])).await?;
-    let is_filtered = [text, group, enabled, ctx.query.get("after")] != [""; 4];
+    let text = ctx.query.trimmed("q");
+    let is_filtered = text.is_some() || !list.filters.is_empty() || list.page.after.is_some();
+    let page = match (ctx.query.get("in"), text) {
+        (_, None) => ctx.call(list).await?,
+        (field @ ("description" | "email"), Some(text)) => {
+            list.filters.insert(field.to_owned(), text);
+            ctx.call(list).await?
+        }
+        (_, Some(text)) => ctx.search(list, &text, MAX_NAME_SCANS).await?,
+    };
     render(&ListPage {
         ctx: &ctx,
-        accounts,
-        groups,
-        next,
+        accounts: Typed::all(page.objects)?,
+        groups: ctx.objects(Kind::Group, MAX_GROUPS).await?,
+        next: page.next,
         is_filtered,
     })
 }
@@ -127,8 +128,7 @@ async fn change_selected(ctx: Context) -> Result {
     };
     let action = Action::parse(&ctx.form)?;
     let mut change = Change::new(action.title(&subject), "/console/accounts");
-    let paths: Vec<_> = selected.iter().map(|(name, _)| account_path(name)).collect();
-    let accounts = try_join_all(paths.iter().map(|path| ctx.get(path))).await?;
+    let accounts = try_join_all(selected.iter().map(|(name, _)| ctx.read(name))).await?;
     for (account, (_, revision)) in accounts.iter().zip(&selected) {
         action.add_to(&mut change, account, *revision);
     }
@@ -175,27 +175,27 @@ impl Action {
     }
 
     /// Adds the action on `account` to `change`. `revision` is the one that the administrator has seen.
-    fn add_to(&self, change: &mut Change, account: &Value, revision: u64) {
-        let (name, mut spec) = (account.text("name"), account["spec"].clone());
-        let with = |field: &str, item: &str| -> Value {
-            let (mut items, item) = (account["spec"].items(field).to_vec(), json!(item));
-            if !items.contains(&item) {
-                items.push(item);
+    fn add_to(&self, change: &mut Change, account: &Typed<Account>, revision: u64) {
+        let (name, mut spec) = (account.name.as_str(), account.object.spec.clone());
+        let add = |list: &mut Value, item: &str| {
+            if let Value::Array(items) = list
+                && !items.contains(&json!(item))
+            {
+                items.push(json!(item));
             }
-            items.into()
         };
         match self {
-            Self::Delete => return change.delete(Kind::Account, &name, revision),
+            Self::Delete => return change.delete(Kind::Account, name, revision),
             Self::Enable(enabled) => spec["enabled"] = json!(enabled),
-            Self::JoinGroup(group) => spec["groups"] = with("groups", group),
-            Self::AddKey(key) => spec["keys"] = with("keys", key),
+            Self::JoinGroup(group) => add(&mut spec["groups"], group),
+            Self::AddKey(key) => add(&mut spec["keys"], key),
             Self::RemoveKey(fingerprint) => {
-                let keys = account.items("spec.keys").iter();
-                spec["keys"] = keys.filter(|key| key["fingerprint"] != *fingerprint).cloned().collect();
+                let keys = account.spec.computed.keys.iter();
+                spec["keys"] = json!(Vec::from_iter(keys.filter(|key| key.fingerprint != *fingerprint)));
             }
             Self::SetPassword(password) => spec["password"] = json!(password),
         }
-        change.put(Kind::Account, &name, spec, revision);
+        change.put(Kind::Account, name, spec, revision);
     }
 }
 
@@ -206,66 +206,51 @@ struct AccountPage<'a> {
     name: String,
     /// The URL of this page.
     href: String,
-    account: Value,
+    account: &'a Typed<Account>,
     /// The home and the account's other mounts.
-    mounts: Vec<Value>,
-    /// A page of its share links, or `null` if the role may not see them.
-    shares: Value,
+    mounts: Vec<&'a Mount>,
+    /// A page of its share links, if the role may see them.
+    shares: Option<SharePage>,
 }
 
 async fn show(ctx: Context, Path(name): Path<String>) -> Result {
-    let account = ctx.get(&account_path(&name)).await?;
-    let mut mounts = account.items("spec.mounts").to_vec();
-    if account.at("spec.home").is_object() {
-        mounts.insert(0, account.at("spec.home").clone());
-        mounts[0]["path"] = json!("/");
+    let account = ctx.read::<Account>(&name).await?;
+    let mut shares = None;
+    if ctx.is_auditor() {
+        let account = Some(account.name.clone());
+        let (filter, page) = (ShareFilter { account }, ctx.paging(PAGE_SIZE));
+        shares = Some(ctx.call(ListShares { filter, page }).await?);
     }
-    let query = [
-        ("account", name.as_str()),
-        ("after", ctx.query.get("after")),
-        ("limit", &PAGE_SIZE.to_string()),
-    ];
-    let shares = match ctx.is_auditor() {
-        true => ctx.get(&url("/shares", &query)).await?,
-        false => Value::Null,
-    };
-    let href = format!("/console{}", account_path(&name));
     render(&AccountPage {
         ctx: &ctx,
+        href: account_url(&name),
         name,
-        href,
-        account,
-        mounts,
+        account: &account,
+        mounts: account.spec.home.iter().chain(&account.spec.mounts).collect(),
         shares,
     })
 }
 
 async fn revoke_share(ctx: Context, Path((name, id)): Path<(String, String)>) -> Result {
-    ctx.call(Method::DELETE, &format!("/shares/{}", encode(id)), &[], None)
-        .await?;
-    Ok(ctx.redirect(&format!("/console{}", account_path(name)), "Revoked the link"))
+    ctx.call(RevokeShare { name: id }).await?;
+    Ok(ctx.redirect(&account_url(&name), "Revoked the link"))
 }
 
 async fn change_one(ctx: Context, Path(name): Path<String>) -> Result {
     let action = match ctx.form.get("action") {
         "invite" => {
-            let invitation = partners::invite(&ctx, &name).await?;
-            return partners::hand_over(
-                &ctx,
-                &name,
-                Handover {
-                    invitation,
-                    ..Handover::default()
-                },
-            )
-            .await;
+            let handover = Handover {
+                invitation: Some(partners::invite(&ctx, &name).await?),
+                ..Handover::default()
+            };
+            return partners::hand_over(&ctx, &name, handover).await;
         }
         "generate-password" => Action::SetPassword(Some(partners::generate_password(&ctx).await?)),
         _ => Action::parse(&ctx.form)?,
     };
     let done = match action {
         Action::Delete => "/console/accounts".to_owned(),
-        _ => format!("/console{}", account_path(&name)),
+        _ => account_url(&name),
     };
     let mut change = Change::new(action.title(&name), done);
     let revision = ctx
@@ -273,7 +258,7 @@ async fn change_one(ctx: Context, Path(name): Path<String>) -> Result {
         .get("revision")
         .parse()
         .map_err(|_| Error::invalid("reload the page and try again"))?;
-    action.add_to(&mut change, &ctx.get(&account_path(&name)).await?, revision);
+    action.add_to(&mut change, &ctx.read(&name).await?, revision);
     let Action::SetPassword(password @ Some(_)) = action else {
         let response = review::respond(&ctx, &change).await;
         return response.or_else(|error| review::reject(error, &[("spec.keys", "key")]));
@@ -281,17 +266,12 @@ async fn change_one(ctx: Context, Path(name): Path<String>) -> Result {
     match review::submit(&ctx, &change).await? {
         Step::Dialog(response) => Ok(response),
         Step::Applied(reply) => {
-            let result = format!("Changed the password. {}.", review::enforcement(&reply));
-            partners::hand_over(
-                &ctx,
-                &name,
-                Handover {
-                    result,
-                    password,
-                    ..Handover::default()
-                },
-            )
-            .await
+            let handover = Handover {
+                result: format!("Changed the password. {}.", review::enforcement(&reply)),
+                password,
+                ..Handover::default()
+            };
+            partners::hand_over(&ctx, &name, handover).await
         }
     }
 }

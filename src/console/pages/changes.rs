@@ -1,15 +1,22 @@
 //! The history of the configuration, with the diff of each change and a way to undo it.
 
+use argosy_api::changes::{
+    GetRevision, HistoryEntry, HistoryFilter, HistoryPage, ListHistory, ObjectChange, RevisionPage, Rollback,
+    RollbackTarget,
+};
+use argosy_api::limits::MAX_PAGE_SIZE;
+use argosy_api::objects::NamePattern;
+use argosy_api::options::DryRun;
+use argosy_model::catalog::ObjectKey;
 use argosy_model::catalog::limits::MAX_TRANSACTION_STEPS;
 
+use crate::api::write_options;
 use crate::diff::ObjectDiff;
 use crate::form::layout::field_label;
 use crate::prelude::*;
 use crate::review::{self, Change, Review};
 
-const PAGE_SIZE: &str = "50";
-/// The largest page that the API returns.
-const MAX_PAGE_SIZE: usize = 5_000;
+const PAGE_SIZE: usize = 50;
 
 /// Returns the routes.
 pub fn routes() -> Router {
@@ -22,20 +29,29 @@ pub fn routes() -> Router {
 #[template(path = "changes/list.html")]
 struct ListPage<'a> {
     ctx: &'a Context,
-    history: Value,
+    history: HistoryPage,
 }
 
 /// Returns the labels of the fields that an entry of the history changed.
-fn changed_fields(entry: &Value) -> String {
-    let label = |path: &Value| field_label(path.text("").split('.').next().unwrap_or_default());
-    let mut labels: Vec<_> = entry.items("changed_fields").iter().map(label).collect();
+fn changed_fields(entry: &HistoryEntry) -> String {
+    let label = |path: &String| field_label(path.split('.').next().unwrap_or_default());
+    let mut labels: Vec<_> = entry.changed_fields.iter().map(label).collect();
     labels.dedup();
     labels.join(", ")
 }
 
 async fn list(ctx: Context) -> Result {
-    let filters = ["kind", "name", "actor", "after"].map(|name| (name, ctx.query.get(name).trim()));
-    let history = ctx.get(&url(&format!("/history?limit={PAGE_SIZE}"), &filters)).await?;
+    let (kind, name, actor) = (
+        ctx.query.choice("kind")?,
+        ctx.query.trimmed("name"),
+        ctx.query.trimmed("actor"),
+    );
+    let list = ListHistory {
+        filter: HistoryFilter { kind, actor },
+        pattern: NamePattern { name },
+        page: ctx.paging(PAGE_SIZE),
+    };
+    let history = ctx.call(list).await?;
     render(&ListPage { ctx: &ctx, history })
 }
 
@@ -43,24 +59,23 @@ async fn list(ctx: Context) -> Result {
 #[template(path = "changes/change.html")]
 struct ChangePage<'a> {
     ctx: &'a Context,
-    change: &'a Value,
+    change: &'a RevisionPage,
     diffs: Vec<ObjectDiff>,
     can_undo: bool,
 }
 
 async fn show(ctx: Context, Path(revision): Path<u64>) -> Result {
-    let query = [("limit", PAGE_SIZE), ("after", ctx.query.get("after"))];
-    let change = ctx.get(&url(&format!("/history/{revision}"), &query)).await?;
-    let diff = |object: &Value| {
-        let side = if object["after"].is_null() { "before" } else { "after" };
-        ObjectDiff::new(&ctx, object, &object[side]["spec"])
+    let page = ctx.paging(PAGE_SIZE);
+    let change = ctx.call(GetRevision { revision, page }).await?;
+    let diff = |object: &ObjectChange| {
+        let side = object.after.as_ref().or(object.before.as_ref());
+        ObjectDiff::new(&object.diff, side.map_or(&Value::Null, |side| &side.spec))
     };
-    let objects = change.items("objects");
-    let mut kinds = objects.iter().filter_map(|object| Kind::parse(&object.text("kind")));
+    let mut kinds = change.objects.iter().map(|object| object.diff.kind);
     render(&ChangePage {
         ctx: &ctx,
         change: &change,
-        diffs: objects.iter().map(diff).collect(),
+        diffs: change.objects.iter().map(diff).collect(),
         can_undo: kinds.all(|kind| ctx.can_write(kind) && kind.metadata().is_declarative),
     })
 }
@@ -70,33 +85,45 @@ async fn undo(ctx: Context, Path(revision): Path<u64>) -> Result {
     let (is_everything, with_credentials) = (ctx.form.get("scope") == "everything", ctx.form.has("with_credentials"));
     let mut objects = Vec::new();
     if !is_everything {
-        let limit = MAX_TRANSACTION_STEPS.min(MAX_PAGE_SIZE);
-        let change = ctx.get(&format!("/history/{revision}?limit={limit}")).await?;
-        if !change["next"].is_null() {
+        let page = first(MAX_TRANSACTION_STEPS.min(MAX_PAGE_SIZE));
+        let change = ctx.call(GetRevision { revision, page }).await?;
+        if change.next.is_some() {
             return Err(Error::invalid(
                 "this change has too many objects to undo them separately; roll back everything",
             ));
         }
-        let key = |object: &Value| json!({ "kind": object["kind"], "name": object["name"] });
-        objects.extend(change.items("objects").iter().map(key));
+        objects.extend(change.objects.into_iter().map(|object| ObjectKey {
+            kind: object.diff.kind,
+            name: object.diff.name,
+        }));
     }
-    let request = |revision| json!({ "revision": revision, "objects": objects, "with_credentials": with_credentials });
-    let rollback = request(revision.saturating_sub(1));
-    let planned = ctx.post("/rollback?dry_run=true", &rollback).await?;
-    let (changes, confirmation) = (planned.items("plan.changes"), review::confirmation(&planned["plan"]));
+    let rollback = |revision, dry_run| Rollback {
+        write: write_options(dry_run),
+        dry_run: DryRun { dry_run },
+        idempotency: Default::default(),
+        target: RollbackTarget {
+            revision,
+            objects: objects.clone(),
+            with_credentials,
+        },
+    };
+    let previous = revision.saturating_sub(1);
+    let planned = ctx.call(rollback(previous, true)).await?;
+    let plan = planned.details.plan.unwrap_or_default();
+    let (changes, confirmation) = (&plan.changes, review::confirmation(&json!(plan)));
     let title = format!("Undo change {revision}");
     if !changes.is_empty() && ctx.form.get("confirm") == confirmation {
-        let reply = ctx.post(&format!("/rollback?{}", review::WAIT), &rollback).await?;
+        let reply = ctx.call(rollback(previous, false)).await?;
         return review::applied(&Change::new(title, "/console/changes"), &reply);
     }
-    let later = ctx.post("/rollback?dry_run=true", &request(revision)).await;
-    let mut review = Review::new(&ctx, changes, &[]);
+    let later = ctx.call(rollback(revision, true)).await;
+    let mut review = Review::new(&plan, &[]);
     review.notice = match changes.is_empty() {
         true if with_credentials => "",
         true => {
             "The change has already been undone, or it concerns credentials. To undo that, also restore credentials."
         }
-        false if later.is_ok_and(|later| later.items("plan.changes").is_empty()) => "",
+        false if later.is_ok_and(|later| later.details.plan.unwrap_or_default().changes.is_empty()) => "",
         false => "This also undoes later changes. They are included below.",
     };
     (review.title, review.verb, review.confirmation) = (title, "Undo", confirmation);

@@ -1,8 +1,15 @@
 //! The nodes of the cluster: their state, and adding, draining, promoting and removing them.
 
+use argosy_api::cluster::{
+    CreateJoinToken, DemoteNode, DrainNode, DrainOptions, DrainStatus, GetDrain, NewJoinToken, PromoteNode, RemoveNode,
+    UndrainNode,
+};
+use argosy_api::status::{ClusterState, GetStatus, NodeReport, NodeState, NodeStatus, Status};
+use argosy_model::ids::Name;
 use argosy_model::units::TimeSpan;
 use futures_util::future::join_all;
 
+use crate::navigation::object_url;
 use crate::prelude::*;
 
 const PAGE: &str = "/console/cluster";
@@ -25,34 +32,34 @@ pub struct Health {
 }
 
 impl Health {
-    /// Summarizes the response of `/status`.
-    pub fn new(status: &Value) -> Self {
-        let nodes = status.items("nodes");
-        let reachable = nodes.iter().filter(|node| node["state"] != "unreachable").count();
-        let tolerance = match status.number("failure_tolerance") {
+    /// Summarizes a status.
+    pub fn new(status: &Status) -> Self {
+        let nodes = &status.nodes;
+        let reachable = nodes.iter().filter(|node| node.state != NodeState::Unreachable).count();
+        let tolerance = match status.failure_tolerance {
             0 if nodes.len() == 1 => "single node".to_owned(),
             0 => "cannot lose a voting node".to_owned(),
             1 => "can lose 1 node".to_owned(),
             count => format!("can lose {count} nodes"),
         };
-        let (tone, headline) = match status.text("state").as_str() {
-            "healthy" => ("ok", format!("Healthy, {tolerance}")),
-            "degraded" => ("warning", format!("Degraded, {tolerance}")),
-            _ => ("danger", "No quorum".to_owned()),
+        let (tone, headline) = match status.state {
+            ClusterState::Healthy => ("ok", format!("Healthy, {tolerance}")),
+            ClusterState::Degraded => ("warning", format!("Degraded, {tolerance}")),
+            ClusterState::NoQuorum => ("danger", "No quorum".to_owned()),
         };
         let counts = format!("{reachable} of {} nodes reachable.", nodes.len());
-        let detail = match status["leader"].as_str() {
+        let detail = match &status.leader {
             Some(_) if nodes.len() == 1 => "With three nodes, the service survives the loss of one.".to_owned(),
             Some(leader) => format!("{counts} The leader is {leader}."),
-            None => format!("{counts} Changes need {} voters.", status.number("voters") / 2 + 1),
+            None => format!("{counts} Changes need {} voters.", status.voters / 2 + 1),
         };
         Self { tone, headline, detail }
     }
 }
 
 /// Returns the CSS class for the state of a node, service or storage.
-pub fn tone(state: impl AsRef<str>) -> &'static str {
-    match state.as_ref() {
+pub fn tone(state: impl ToString) -> &'static str {
+    match state.to_string().as_str() {
         "healthy" | "listening" => "ok",
         "drained" | "pending" | "full" => "warning",
         "disabled" | "unknown" => "",
@@ -70,10 +77,10 @@ struct ClusterPage<'a> {
 
 /// What the page shows of one node.
 struct Card<'a> {
-    node: &'a Value,
+    node: &'a NodeStatus,
     is_local: bool,
-    /// The progress of the drain, or `null` if the node is not drained.
-    drain: Value,
+    /// The progress of the drain, if the node is drained.
+    drain: Option<DrainStatus>,
     actions: Vec<Action>,
 }
 
@@ -97,17 +104,17 @@ struct Badge {
 }
 
 impl<'a> Card<'a> {
-    async fn load(ctx: &Context, status: &Value, node: &'a Value) -> Self {
+    async fn load(ctx: &Context, status: &Status, node: &'a NodeStatus) -> Self {
         let mut card = Self {
             node,
-            is_local: node["id"] == status["node"]["id"],
-            drain: Value::Null,
+            is_local: node.member.id == status.node.id,
+            drain: None,
             actions: Vec::new(),
         };
-        if node.flag("drained") {
+        if node.drained == Some(true) {
             // The node may have stopped since it reported its status.
-            let progress = ctx.get(&format!("/nodes/{}/drain", node.number("id"))).await;
-            card.drain = progress.unwrap_or_default();
+            let id = node.member.id.to_string();
+            card.drain = ctx.call(GetDrain { id }).await.ok();
         }
         if ctx.role >= AdminRole::Owner {
             card.add_actions(status);
@@ -116,9 +123,9 @@ impl<'a> Card<'a> {
         card
     }
 
-    fn add_actions(&mut self, status: &Value) {
-        let (node, name, voters) = (self.node, self.node.text("name"), status.number("voters"));
-        let is_reachable = node["state"] != "unreachable";
+    fn add_actions(&mut self, status: &Status) {
+        let (node, name, voters) = (self.node, &self.node.member.name, status.voters);
+        let is_reachable = node.state != NodeState::Unreachable;
         let mut add = |name, label, is_dangerous, question| {
             self.actions.push(Action {
                 name,
@@ -127,17 +134,17 @@ impl<'a> Card<'a> {
                 question,
             })
         };
-        if node.flag("drained") {
+        if node.drained == Some(true) {
             let question = format!("Return {name} to service? It opens its ports and accepts clients again.");
             add("undrain", "Undrain", false, question);
-            if self.drain["connections"] != 0 {
+            if self.drain.as_ref().is_none_or(|drain| drain.connections != Some(0)) {
                 let question =
                     format!("Close all client connections of {name} now? Their uploads and downloads will fail.");
                 add("force", "Close connections", true, question);
             }
         } else if is_reachable {
-            let mut others = status.items("nodes").iter().filter(|other| other["id"] != node["id"]);
-            let consequence = match others.any(|other| other["drained"] == false) {
+            let mut others = status.nodes.iter().filter(|other| other.member.id != node.member.id);
+            let consequence = match others.any(|other| other.drained == Some(false)) {
                 true => "Leadership and jobs move to other nodes.",
                 false => "No other node is in service, so no client will be able to connect.",
             };
@@ -147,11 +154,11 @@ impl<'a> Card<'a> {
             );
             add("drain", "Drain", false, question);
         }
-        let quorum = |voters: u64| format!("Changes will then need {} of {voters} voters.", voters / 2 + 1);
-        if node.flag("voter") && voters > 1 {
+        let quorum = |voters: usize| format!("Changes will then need {} of {voters} voters.", voters / 2 + 1);
+        if node.member.voter && voters > 1 {
             let question = format!("Make {name} a learner? It still serves clients, but does not vote.");
             add("demote", "Demote", false, format!("{question} {}", quorum(voters - 1)));
-        } else if !node.flag("voter") && is_reachable {
+        } else if !node.member.voter && is_reachable {
             let question = format!("Make {name} a voter? It can then become the leader.");
             add(
                 "promote",
@@ -164,51 +171,59 @@ impl<'a> Card<'a> {
             let question = format!(
                 "Remove {name} permanently? It stops serving clients, and can return only as a new node. {} \
                  All administrators, including you, and all users of the web client are signed out.",
-                quorum(voters.saturating_sub(node.flag("voter").into()))
+                quorum(voters.saturating_sub(node.member.voter.into()))
             );
             add("remove", "Remove", true, question);
         }
     }
 
-    /// Returns the badges of the `services` or `storages`, and the number of those that are left out.
-    fn badges(&self, plural: &str) -> (Vec<Badge>, usize) {
-        let objects = self.node[plural].as_object().into_iter().flatten();
-        let badges = objects.map(|(name, object)| {
-            let state = object.text("state");
-            Badge {
-                href: format!("/console/resources/{plural}/{}", encode(name)),
-                text: match tone(&state) {
-                    "ok" => name.clone(),
+    fn is_draining(&self) -> bool {
+        self.drain.as_ref().is_some_and(|drain| !drain.waiting_for.is_empty())
+    }
+
+    /// Returns the badges of the services or storages, and the number of those that are left out.
+    fn badges(&self, kind: Kind) -> (Vec<Badge>, usize) {
+        let mut badges = Vec::new();
+        let mut add = |name: &Name, state: &str, detail: Option<&String>| {
+            badges.push(Badge {
+                href: object_url(kind, name.as_str()),
+                text: match tone(state) {
+                    "ok" => name.to_string(),
                     _ => format!("{name}: {}", state.replace('-', " ")),
                 },
-                tone: tone(&state),
-                tooltip: object["reason"]
-                    .as_str()
-                    .or(object["address"].as_str())
-                    .unwrap_or(&state)
-                    .to_owned(),
+                tone: tone(state),
+                tooltip: detail.map_or(state, String::as_str).to_owned(),
+            })
+        };
+        if kind == Kind::Service {
+            for (name, service) in &self.node.services {
+                let detail = service.reason.as_ref().or(service.address.as_ref());
+                add(name, &service.state.to_string(), detail);
             }
-        });
-        let mut badges: Vec<_> = badges.collect();
+        } else {
+            for (name, storage) in &self.node.storages {
+                add(name, &storage.state, storage.reason.as_ref());
+            }
+        }
         badges.sort_by_key(|badge| (badge.tone != "danger", badge.tone != "warning"));
         let omitted = badges.len().saturating_sub(MAX_BADGES);
         badges.truncate(MAX_BADGES);
         (badges, omitted)
     }
+}
 
-    fn clock(&self) -> String {
-        let offset = self.node["clock_offset_seconds"].as_i64().unwrap_or_default();
-        match offset {
-            -60..=60 => "Within 1 minute".to_owned(),
-            ..-60 => format!("{} behind", TimeSpan::mins(offset.unsigned_abs() / 60)),
-            _ => format!("{} ahead", TimeSpan::mins(offset.unsigned_abs() / 60)),
-        }
+fn clock(report: &NodeReport) -> String {
+    let offset = report.clock_offset_seconds;
+    match offset {
+        -60..=60 => "Within 1 minute".to_owned(),
+        ..-60 => format!("{} behind", TimeSpan::mins(offset.unsigned_abs() / 60)),
+        _ => format!("{} ahead", TimeSpan::mins(offset.unsigned_abs() / 60)),
     }
 }
 
 async fn cluster(ctx: Context) -> Result {
-    let status = ctx.get("/status").await?;
-    let cards = join_all(status.items("nodes").iter().map(|node| Card::load(&ctx, &status, node))).await;
+    let status = ctx.call(GetStatus {}).await?;
+    let cards = join_all(status.nodes.iter().map(|node| Card::load(&ctx, &status, node))).await;
     let health = Health::new(&status);
     render(&ClusterPage {
         ctx: &ctx,
@@ -218,31 +233,39 @@ async fn cluster(ctx: Context) -> Result {
 }
 
 async fn act(ctx: Context, Path((id, action)): Path<(u64, String)>) -> Result {
-    let (method, suffix, outcome) = match action.as_str() {
-        "drain" => (Method::POST, "/drain", "is draining"),
-        "force" => (Method::POST, "/drain?force=true", "is closing its connections"),
-        "undrain" => (Method::POST, "/undrain", "is back in service"),
-        "promote" => (Method::POST, "/promote", "is now a voter"),
-        "demote" => (Method::POST, "/demote", "is now a learner"),
+    let id = id.to_string();
+    let (name, outcome) = match action.as_str() {
+        "drain" | "force" => {
+            let force = action == "force";
+            let options = DrainOptions { force };
+            let outcome = if force {
+                "is closing its connections"
+            } else {
+                "is draining"
+            };
+            (ctx.call(DrainNode { id, options }).await?.name, outcome)
+        }
+        "undrain" => (ctx.call(UndrainNode { id }).await?.name, "is back in service"),
+        "promote" => (ctx.call(PromoteNode { id }).await?.name, "is now a voter"),
+        "demote" => (ctx.call(DemoteNode { id }).await?.name, "is now a learner"),
         "remove" => (
-            Method::DELETE,
-            "",
+            ctx.call(RemoveNode { id }).await?.name,
             "was removed. Stop it and delete its data directory.",
         ),
         _ => return Err(Error::not_found()),
     };
-    let node = ctx.call(method, &format!("/nodes/{id}{suffix}"), &[], None).await?;
-    Ok(ctx.redirect(PAGE, &format!("{} {outcome}", node.text("name"))))
+    Ok(ctx.redirect(PAGE, &format!("{name} {outcome}")))
 }
 
 #[derive(Template)]
 #[template(path = "cluster/add.html")]
 struct AddPage<'a> {
     ctx: &'a Context,
-    token: Value,
+    token: NewJoinToken,
 }
 
 async fn add(ctx: Context) -> Result {
-    let token = ctx.post("/join-tokens", &json!({})).await?;
+    let options = Default::default();
+    let token = ctx.call(CreateJoinToken { options }).await?;
     render(&AddPage { ctx: &ctx, token })
 }

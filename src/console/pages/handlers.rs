@@ -1,10 +1,20 @@
 //! The pages that show and control event handlers.
 
+use argosy_api::handlers::{
+    DeadLetter, DiscardDeadLetters, HandlerState, HandlerStatus, HandlerTest, LetterSelection, ListDeadLetters,
+    ListHandlerStatus, RetryDeadLetters, TestHandler,
+};
+use argosy_model::catalog::EventHandler;
+use argosy_model::catalog::actions::ActionSpec;
 use argosy_util::text::plural;
 
-use super::transfers::list_with_status;
+use super::activity::EventRow;
+use crate::navigation::object_url;
+use crate::objects;
 use crate::prelude::*;
 
+/// Number of handlers on a page.
+const PAGE_SIZE: usize = 50;
 /// Number of dead letters that are shown.
 const MAX_DEAD_LETTERS: usize = 100;
 
@@ -20,13 +30,39 @@ pub fn routes() -> Router {
 #[template(path = "handlers/list.html")]
 struct ListPage<'a> {
     ctx: &'a Context,
-    page: Value,
+    handlers: Vec<Typed<EventHandler>>,
+    statuses: Vec<HandlerStatus>,
+    next: Option<String>,
+}
+
+impl ListPage<'_> {
+    /// Returns the status of `handler`, unless it has just been deleted.
+    fn status(&self, handler: &Object) -> Option<&HandlerStatus> {
+        self.statuses.iter().find(|status| status.name == handler.name)
+    }
 }
 
 async fn list(ctx: Context) -> Result {
-    let statuses = ctx.get("/event-handler-status").await?;
-    let page = list_with_status(&ctx, Kind::EventHandler, statuses.items("handlers")).await?;
-    render(&ListPage { ctx: &ctx, page })
+    let page = ctx
+        .call(objects::list(Kind::EventHandler, ctx.paging(PAGE_SIZE)))
+        .await?;
+    render(&ListPage {
+        ctx: &ctx,
+        statuses: ctx.call(ListHandlerStatus {}).await?.handlers,
+        handlers: Typed::all(page.objects)?,
+        next: page.next,
+    })
+}
+
+fn action_label(action: &ActionSpec) -> &'static str {
+    match action {
+        ActionSpec::Webhook(_) => "Webhook",
+        ActionSpec::Email(_) => "Email",
+        ActionSpec::Syslog(_) => "Syslog",
+        ActionSpec::Database(_) => "Database",
+        ActionSpec::File(_) => "File",
+        ActionSpec::Script(_) => "Script",
+    }
 }
 
 #[derive(Template)]
@@ -35,59 +71,63 @@ struct HandlerPage<'a> {
     ctx: &'a Context,
     /// The page's URL, below which the actions are.
     base: String,
-    handler: Value,
-    status: &'a Value,
-    letters: Vec<&'a Value>,
+    handler: Typed<EventHandler>,
+    status: &'a HandlerStatus,
+    letters: Vec<DeadLetter>,
 }
 
 async fn show(ctx: Context, Path(name): Path<String>) -> Result {
-    let path = format!("/event-handlers/{}", encode(&name));
-    let handler = ctx.get(&path).await?;
-    let statuses = ctx.get("/event-handler-status").await?;
-    let status = statuses.items("handlers").iter().find(|status| status["name"] == name);
-    let status = status.unwrap_or(&Value::Null);
+    let handler = ctx.read::<EventHandler>(&name).await?;
+    let statuses = ctx.call(ListHandlerStatus {}).await?.handlers;
+    let status = statuses.iter().find(|status| status.name == handler.name);
+    let status = status.ok_or_else(Error::not_found)?;
+    let mut letters = Vec::new();
     // Reading dead letters is recorded as an event, so the periodic refresh leaves them out.
-    let letters = match ctx.is_auditor() && !ctx.is_script() && status.number("dead_letters") > 0 {
-        true => ctx.get(&format!("{path}/dead-letters")).await?,
-        false => Value::Null,
-    };
+    if ctx.is_auditor() && !ctx.is_script() && status.dead_letters > 0 {
+        let (name, read) = (handler.name.clone(), Default::default());
+        letters = ctx.call(ListDeadLetters { name, read }).await?.dead_letters;
+        letters.truncate(MAX_DEAD_LETTERS);
+    }
     render(&HandlerPage {
         ctx: &ctx,
-        base: format!("/console/handlers/{}", encode(&name)),
+        base: object_url(Kind::EventHandler, &name),
         handler,
         status,
-        letters: letters.items("dead_letters").iter().take(MAX_DEAD_LETTERS).collect(),
+        letters,
     })
 }
 
 #[derive(Template)]
 #[template(path = "handlers/test.html")]
 struct TestNotice {
-    report: Value,
+    report: HandlerTest,
 }
 
 async fn act(ctx: Context, Path((name, action)): Path<(String, String)>) -> Result {
-    let path = format!("/event-handlers/{}", encode(&name));
     let toast = match action.as_str() {
         "test" => {
-            let report = ctx.call(Method::POST, &format!("{path}/test"), &[], None).await?;
+            let report = ctx.call(TestHandler { name: name.parse()? }).await?;
             return render(&TestNotice { report });
         }
         "enable" | "disable" => {
-            let patch = json!({ "spec": { "enabled": action == "enable" } });
-            ctx.call(Method::PATCH, &path, &[], Some(&patch)).await?;
+            let spec = json!({ "enabled": action == "enable" });
+            ctx.patch(Kind::EventHandler, &name, spec, None).await?;
             format!("The handler is {action}d")
         }
         "retry" | "discard" => {
-            let selection = json!({ "ids": ctx.form.all("id"), "all": ctx.form.has("all") });
-            let count = ctx
-                .post(&format!("{path}/dead-letters/{action}"), &selection)
-                .await?
-                .number("count");
-            let outcome = if action == "retry" { "Retrying" } else { "Discarded" };
-            format!("{outcome} {}", plural(count, "dead letter"))
+            let selection = LetterSelection {
+                ids: ctx.form.all("id").into_iter().map(str::to_owned).collect(),
+                all: ctx.form.has("all"),
+            };
+            let name = name.parse()?;
+            let (outcome, changed) = if action == "retry" {
+                ("Retrying", ctx.call(RetryDeadLetters { name, selection }).await?)
+            } else {
+                ("Discarded", ctx.call(DiscardDeadLetters { name, selection }).await?)
+            };
+            format!("{outcome} {}", plural(changed.count, "dead letter"))
         }
         _ => return Err(Error::not_found()),
     };
-    Ok(ctx.redirect(&format!("/console/handlers/{}", encode(&name)), &toast))
+    Ok(ctx.redirect(&object_url(Kind::EventHandler, &name), &toast))
 }

@@ -1,19 +1,24 @@
 //! The new-partner wizard, and the connection sheet that it ends with.
 
-use argosy_model::catalog::SETTINGS_NAME;
+use argosy_api::accounts::{
+    CreateFolders, CreateInvitation, EndpointQuery, Endpoints, Folders, ListEndpoints, NewInvitation,
+};
+use argosy_model::catalog::{Account, GrantScope, Operations, SETTINGS_NAME, Settings, Storage};
+use argosy_model::endpoints::{Endpoint, Fingerprint};
+use argosy_model::path::VirtualPath;
 use argosy_util::crypto::fill_random;
 use http::uri::Authority;
 
-use super::accounts::account_path;
+use super::accounts::account_url;
 use crate::prelude::*;
 use crate::review::{self, Change, Step};
 
 /// Maximum number of storages that the wizard offers.
-const MAX_STORAGES: &str = "200";
+const MAX_STORAGES: usize = 200;
 /// The characters of a generated password. None resembles another, and their number divides 256.
 const PASSWORD_ALPHABET: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
 /// The length of a generated password, unless the policy requires more.
-const PASSWORD_CHARS: u64 = 24;
+const PASSWORD_CHARS: u32 = 24;
 
 /// Clients such as WinSCP upload under a temporary name and then set the modification time.
 const UPLOAD: &[&str] = &["list", "write", "rename"];
@@ -70,8 +75,8 @@ pub fn routes() -> Router {
 }
 
 /// Returns the settings object.
-pub async fn settings(ctx: &Context) -> Result<Value> {
-    ctx.get(&format!("/settings/{SETTINGS_NAME}")).await
+pub async fn settings(ctx: &Context) -> Result<Typed<Settings>> {
+    ctx.read(SETTINGS_NAME).await
 }
 
 /// Returns the name or address by which the browser reached this node.
@@ -94,11 +99,10 @@ struct WizardPage<'a> {
 }
 
 async fn form(ctx: Context) -> Result {
-    let page = ctx.get(&url("/storages", &[("limit", MAX_STORAGES)])).await?;
-    let mut storages: Vec<_> = page.items("objects").iter().collect();
-    storages.sort_by_key(|storage| (storage.flag("spec.read_only"), !storage.flag("spec.required")));
-    let storages = storages.iter().map(|storage| storage.text("name")).collect();
-    let can_invite = settings(&ctx).await?.at("spec.public_host").is_string();
+    let mut storages = Typed::<Storage>::all(ctx.objects(Kind::Storage, MAX_STORAGES).await?)?;
+    storages.sort_by_key(|storage| (storage.spec.read_only, !storage.spec.required));
+    let storages = storages.iter().map(|storage| storage.name.to_string()).collect();
+    let can_invite = settings(&ctx).await?.spec.public_host.is_some();
     render(&WizardPage {
         ctx: &ctx,
         layouts: LAYOUTS,
@@ -108,11 +112,11 @@ async fn form(ctx: Context) -> Result {
 }
 
 async fn create(ctx: Context) -> Result {
-    let field = |name: &str| Some(ctx.form.get(name).trim()).filter(|value| !value.is_empty());
-    let name = field("name").ok_or_else(|| Error::invalid("enter a user name"))?;
+    let field = |name| ctx.form.trimmed(name);
+    let name = &field("name").ok_or_else(|| Error::invalid("enter a user name"))?;
     let layout = LAYOUTS.iter().find(|layout| layout.id == ctx.form.get("layout"));
     let layout = layout.ok_or_else(|| Error::invalid("choose a template"))?;
-    let folder = field("folder").map_or_else(|| format!("/partners/{name}"), str::to_owned);
+    let folder = field("folder").unwrap_or_else(|| format!("/partners/{name}"));
     let grants: Value = layout
         .folders
         .iter()
@@ -143,10 +147,7 @@ async fn create(ctx: Context) -> Result {
     let mut change = Change::new(format!("Create the partner {name}"), "/console/accounts");
     change.put(Kind::Account, name, spec, 0);
     // The review reports a name that is invalid.
-    let history = ctx
-        .get(&url("/history", &[("kind", "account"), ("name", name), ("limit", "1")]))
-        .await;
-    if history.is_ok_and(|history| !history.items("entries").is_empty()) {
+    if let Ok(Some(_)) = ctx.last_change(Kind::Account, name).await {
         change.notice = "An account with this name was deleted, but its files were not. If it had the same folder, the \
             new partner gets access to them.";
     }
@@ -157,42 +158,46 @@ async fn create(ctx: Context) -> Result {
     };
     // The account exists now, so a later failure must not hide its password.
     handover.result = format!("Created the account. {}.", review::enforcement(&reply));
-    let paths: Vec<_> = layout.folders.iter().map(|(path, _)| *path).collect();
     // A folder that is only read may be on a read-only storage.
     if (layout.id != "read-only" || field("folder").is_none())
-        && let Err(error) = ctx
-            .post(&format!("{}/folders", account_path(name)), &json!({ "paths": paths }))
-            .await
+        && let Err(error) = create_folders(&ctx, name, layout).await
     {
         handover.problems.push(format!("The folders are missing: {error}"));
     }
     if ctx.form.get("credential") == "invitation" {
         match invite(&ctx, name).await {
-            Ok(invitation) => handover.invitation = invitation,
+            Ok(invitation) => handover.invitation = Some(invitation),
             Err(error) => handover.problems.push(format!("No invitation was created: {error}")),
         }
     }
     hand_over(&ctx, name, handover).await
 }
 
+async fn create_folders(ctx: &Context, name: &str, layout: &Layout) -> Result<Folders> {
+    let mut paths = Vec::new();
+    for (path, _) in layout.folders {
+        paths.push(VirtualPath::parse(path.as_bytes()).map_err(Error::internal)?);
+    }
+    let (name, folders) = (name.parse()?, Folders { paths });
+    ctx.call(CreateFolders { name, folders }).await
+}
+
 /// Returns a random password that satisfies the cluster's policy.
 pub async fn generate_password(ctx: &Context) -> Result<String> {
     let settings = settings(ctx).await?;
-    let policy = settings.at("spec.passwords");
+    let policy = &settings.spec.passwords;
     // The policy estimates somewhat less than the five bits that a character has.
-    let length = PASSWORD_CHARS
-        .max(policy.number("min_length"))
-        .max(policy.number("min_entropy") / 3);
+    let length = PASSWORD_CHARS.max(policy.min_length).max(policy.min_entropy / 3);
     let mut bytes = vec![0; usize::try_from(length).map_err(Error::internal)?];
     fill_random(&mut bytes).map_err(Error::internal)?;
     let character = |byte: u8| char::from(PASSWORD_ALPHABET[usize::from(byte) % PASSWORD_ALPHABET.len()]);
     Ok(bytes.into_iter().map(character).collect())
 }
 
-/// Invites the owner of an account to choose a password, and returns the API's response.
-pub async fn invite(ctx: &Context, name: &str) -> Result<Value> {
-    ctx.post(&format!("{}/invitation", account_path(name)), &json!({}))
-        .await
+/// Invites the owner of an account to choose a password.
+pub async fn invite(ctx: &Context, name: &str) -> Result<NewInvitation> {
+    let (name, write, options) = (name.parse()?, Default::default(), Default::default());
+    Ok(ctx.call(CreateInvitation { name, write, options }).await?.details)
 }
 
 /// What a connection sheet shows only once, right after a change.
@@ -204,8 +209,8 @@ pub struct Handover {
     pub problems: Vec<String>,
     /// The generated password.
     pub password: Option<String>,
-    /// The response to [`invite`], or `null`.
-    pub invitation: Value,
+    /// The response to [`invite`].
+    pub invitation: Option<NewInvitation>,
 }
 
 #[derive(Template)]
@@ -213,19 +218,23 @@ pub struct Handover {
 struct ConnectionPage<'a> {
     ctx: &'a Context,
     name: &'a str,
-    account: Value,
-    endpoints: Value,
+    account: Option<Typed<Account>>,
+    addresses: Option<Endpoints>,
     handover: Handover,
 }
 
 impl ConnectionPage<'_> {
+    fn endpoints(&self) -> &[Endpoint] {
+        self.addresses.as_ref().map_or(&[], |addresses| &addresses.endpoints)
+    }
+
     /// Returns the sheet for pasting into a message, without any secret.
     fn plain_text(&self) -> String {
         let mut lines = vec![format!("User name: {}", self.name)];
-        for endpoint in self.endpoints.items("endpoints") {
-            lines.push(format!("\n{}: {}", endpoint.text("protocol"), endpoint.text("url")));
-            let line = |fingerprint: &Value| format!("  {}: {}", fingerprint.text("label"), fingerprint.text("value"));
-            lines.extend(endpoint.items("fingerprints").iter().map(line));
+        for endpoint in self.endpoints() {
+            lines.push(format!("\n{}: {}", endpoint.protocol, endpoint.url));
+            let line = |fingerprint: &Fingerprint| format!("  {}: {}", fingerprint.label, fingerprint.value);
+            lines.extend(endpoint.fingerprints.iter().map(line));
         }
         lines.join("\n")
     }
@@ -237,25 +246,28 @@ async fn connection(ctx: Context, Path(name): Path<String>) -> Result {
 
 /// Renders the connection sheet of an account. If a script sent the request, the sheet replaces the whole page.
 pub async fn hand_over(ctx: &Context, name: &str, mut handover: Handover) -> Result {
-    let path = account_path(name);
-    let endpoints = url(&format!("{path}/endpoints"), &[("host", &browser_host(ctx))]);
-    let (account, endpoints) = match tokio::try_join!(ctx.get(&path), ctx.get(&endpoints)) {
+    let host = Some(browser_host(ctx)).filter(|host| !host.is_empty());
+    let endpoints = ListEndpoints {
+        name: name.parse()?,
+        query: EndpointQuery { host },
+    };
+    let (account, addresses) = match tokio::try_join!(ctx.read(name), ctx.call(endpoints)) {
         Err(error) if !handover.result.is_empty() => {
             handover
                 .problems
                 .push(format!("The addresses are unavailable: {error}"));
-            Default::default()
+            (None, None)
         }
-        read => read?,
+        read => Some(read?).unzip(),
     };
     let page = render(&ConnectionPage {
         ctx,
         name,
         account,
-        endpoints,
+        addresses,
         handover,
     })?;
-    let location = format!("/console{path}/connection");
+    let location = format!("{}/connection", account_url(name));
     let headers = [("argosy-replace", "#main"), ("argosy-location", location.as_str())];
     Ok((ctx.is_script().then_some(headers), page).into_response())
 }

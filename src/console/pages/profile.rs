@@ -1,5 +1,9 @@
 //! The administrator's own session, password and second factor.
 
+use argosy_api::login::{
+    CallerInfo, ChangeOwnPassword, ConfirmTotp, OfferTotp, PasswordChange, SessionSource, TotpConfirmation, TotpOffer,
+    WhoAmI,
+};
 use qrcode::QrCode;
 use qrcode::render::svg;
 
@@ -21,12 +25,12 @@ pub fn routes() -> Router {
 #[template(path = "sign_in/profile.html")]
 struct ProfilePage<'a> {
     ctx: &'a Context,
-    caller: Value,
+    user: CallerInfo,
 }
 
 async fn show(ctx: Context) -> Result {
-    let caller = ctx.get("/whoami").await?;
-    render(&ProfilePage { ctx: &ctx, caller })
+    let user = ctx.call(WhoAmI {}).await?;
+    render(&ProfilePage { ctx: &ctx, user })
 }
 
 async fn change_password(ctx: Context) -> Result {
@@ -34,13 +38,16 @@ async fn change_password(ctx: Context) -> Result {
     if field("new_password") != field("repeated") {
         return Err(Error::invalid("the new passwords differ; type them again"));
     }
-    let change = json!({ "password": field("password"), "new_password": field("new_password") });
-    let session = ctx.post("/whoami/password", &change).await.map_err(reword)?;
+    let passwords = PasswordChange {
+        password: field("password").to_owned(),
+        new_password: field("new_password").to_owned(),
+    };
+    let session = ctx.call(ChangeOwnPassword { passwords }).await.map_err(reword)?;
     let response = ctx.redirect(
         PROFILE,
         "Your password was changed, and your other sessions have ended.",
     );
-    Ok(cookie::SESSION.set(response, &session.text("token")))
+    Ok(cookie::SESSION.set(response, &session.token))
 }
 
 /// Replaces the API's field names with words.
@@ -57,8 +64,8 @@ fn reword(error: Error) -> Error {
 }
 
 enum Enrollment {
-    /// A new secret with the `caller`, and its QR code as a `data:` URL.
-    Offered(Value, String),
+    /// A new secret with its QR code as a `data:` URL, and the caller.
+    Offered(TotpOffer, String, CallerInfo),
     /// The recovery codes, one per line.
     Confirmed(String),
     /// The sign-in was too long ago.
@@ -74,12 +81,12 @@ struct EnrollPage<'a> {
 
 async fn offer_secret(ctx: Context) -> Result {
     // The API stores nothing until the secret is confirmed.
-    let state = match ctx.call(Method::POST, "/whoami/totp", &[], None).await {
-        Ok(mut offer) => {
-            offer["caller"] = ctx.get("/whoami").await?;
-            let code = QrCode::new(offer.text("uri")).map_err(Error::internal)?;
+    let state = match ctx.call(OfferTotp {}).await {
+        Ok(offer) => {
+            let user = ctx.call(WhoAmI {}).await?;
+            let code = QrCode::new(&offer.uri).map_err(Error::internal)?;
             let image = code.render::<svg::Color>().build();
-            Enrollment::Offered(offer, format!("data:image/svg+xml,{}", encode(image)))
+            Enrollment::Offered(offer, format!("data:image/svg+xml,{}", encode(image)), user)
         }
         Err(error) => Enrollment::Refused(error),
     };
@@ -87,15 +94,14 @@ async fn offer_secret(ctx: Context) -> Result {
 }
 
 async fn enroll(ctx: Context) -> Result {
-    let mut proof = json!({ "enrollment": ctx.form.get("enrollment"), "code": ctx.form.get("code").trim() });
-    for field in ["password", "current_code"]
-        .into_iter()
-        .filter(|field| !ctx.form.get(field).is_empty())
-    {
-        proof[field] = ctx.form.get(field).into();
-    }
-    let session = ctx.post("/whoami/totp/confirm", &proof).await.map_err(reword)?;
-    let state = Enrollment::Confirmed(session.text("recovery_codes").replace(", ", "\n"));
+    let confirmation = TotpConfirmation {
+        enrollment: ctx.form.get("enrollment").to_owned(),
+        code: ctx.form.get("code").trim().to_owned(),
+        password: ctx.form.optional("password"),
+        current_code: ctx.form.optional("current_code"),
+    };
+    let session = ctx.call(ConfirmTotp { confirmation }).await.map_err(reword)?;
+    let state = Enrollment::Confirmed(session.recovery_codes.join("\n"));
     let page = render(&EnrollPage { ctx: &ctx, state })?;
-    Ok(cookie::SESSION.set(page, &session.text("token")))
+    Ok(cookie::SESSION.set(page, &session.token))
 }

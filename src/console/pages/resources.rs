@@ -2,13 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use argosy_api::status::{GetStatus, NodeStatus};
 use argosy_model::schema::{properties, variant};
 
 use crate::form::draft::{self, Submission};
 use crate::form::layout::{self, noun};
 use crate::form::widgets::{Builder, Widget};
-use crate::html::{capitalize, label};
+use crate::form::{form_schema, to_yaml};
+use crate::html::{ValueExt, capitalize, label};
 use crate::navigation::list_url;
+use crate::objects;
 use crate::prelude::*;
 use crate::review::{self, Change};
 
@@ -62,40 +65,20 @@ fn parse_kind(plural: &str) -> Result<Kind> {
         .ok_or_else(Error::not_found)
 }
 
-/// Returns up to `limit` objects whose name contains `text`, and the cursor of the next page or an empty string.
-async fn search(ctx: &Context, kind: Kind, text: &str, after: &str, limit: usize) -> Result<(Vec<Value>, String)> {
-    let (path, pattern) = (format!("/{}", kind.metadata().plural), format!("*{}*", text.trim()));
-    let (mut objects, mut after) = (Vec::new(), after.to_owned());
-    for _ in 0..MAX_SEARCH_REQUESTS {
-        let remaining = (limit - objects.len()).to_string();
-        let page = ctx
-            .get(&url(
-                &path,
-                &[("name", &pattern), ("after", &after), ("limit", &remaining)],
-            ))
-            .await?;
-        objects.extend_from_slice(page.items("objects"));
-        after = page.text("next");
-        if after.is_empty() || objects.len() >= limit {
-            break;
-        }
-    }
-    Ok((objects, after))
-}
-
 #[derive(Template)]
 #[template(
-    source = r#"{% for object in objects %}<option value="{{ object.text("name") }}"></option>{% endfor %}"#,
+    source = r#"{% for object in objects %}<option value="{{ object.name }}"></option>{% endfor %}"#,
     ext = "html"
 )]
 struct Options {
-    objects: Vec<Value>,
+    objects: Vec<Object>,
 }
 
 /// Suggests names for a picker. The query has one field, under the name of the picker.
 async fn options(ctx: Context, Path(plural): Path<String>) -> Result {
     let text = ctx.query.0.first().map_or("", |(_, text)| text);
-    let (objects, _) = search(&ctx, parse_kind(&plural)?, text, "", MAX_OPTIONS).await?;
+    let list = objects::list(parse_kind(&plural)?, first(MAX_OPTIONS));
+    let objects = ctx.search(list, text.trim(), MAX_SEARCH_REQUESTS).await?.objects;
     render(&Options { objects })
 }
 
@@ -106,10 +89,10 @@ struct ListPage<'a> {
     kind: Kind,
     /// The heading and path of each column between the name and the time of the last change.
     columns: Vec<(String, &'static str)>,
-    objects: Vec<Value>,
-    next: String,
+    objects: Vec<Object>,
+    next: Option<String>,
     /// The status of each node, if nodes report the state of this kind.
-    nodes: &'a [Value],
+    nodes: Vec<NodeStatus>,
 }
 
 impl ListPage<'_> {
@@ -125,18 +108,21 @@ impl ListPage<'_> {
     }
 
     /// Returns each state that `object` has on some node, with the names of those nodes.
-    fn states(&self, object: &Value) -> BTreeMap<String, Vec<String>> {
+    fn states(&self, object: &Object) -> BTreeMap<String, Vec<String>> {
         let mut states = BTreeMap::<_, Vec<_>>::new();
-        for node in self.nodes {
-            let state = node[self.kind.metadata().plural][object.text("name")]["state"].as_str();
-            let state = state.unwrap_or("unknown").to_owned();
-            states.entry(state).or_default().push(node.text("name"));
+        for node in &self.nodes {
+            let state = match self.kind {
+                Kind::Service => node.services.get(&object.name).map(|service| service.state.to_string()),
+                _ => node.storages.get(&object.name).map(|storage| storage.state.clone()),
+            };
+            let state = state.unwrap_or_else(|| "unknown".to_owned());
+            states.entry(state).or_default().push(node.member.name.clone());
         }
         states
     }
 
-    fn link(&self, object: &Value) -> String {
-        object_url(self.kind, &object.text("name"))
+    fn link(&self, object: &Object) -> String {
+        object_url(self.kind, object.name.as_str())
     }
 }
 
@@ -145,7 +131,8 @@ async fn list(ctx: Context, Path(plural): Path<String>) -> Result {
     if let Some(name) = kind.metadata().singleton {
         return edit(ctx, Path((plural, name.to_owned()))).await;
     }
-    let (objects, next) = search(&ctx, kind, ctx.query.get("q"), ctx.query.get("after"), PAGE_SIZE).await?;
+    let (list, text) = (objects::list(kind, ctx.paging(PAGE_SIZE)), ctx.query.get("q").trim());
+    let ObjectPage { objects, next, .. } = ctx.search(list, text, MAX_SEARCH_REQUESTS).await?;
     // The other columns of the CLI are computed there.
     let mut columns = kind.metadata().columns.to_vec();
     columns.retain(|(_, path)| path.starts_with("spec."));
@@ -156,12 +143,12 @@ async fn list(ctx: Context, Path(plural): Path<String>) -> Result {
     });
     let heading = |(heading, path): (&str, _)| (label(heading.to_lowercase().replace(' ', "_")), path);
     let columns = columns.into_iter().map(heading).collect();
-    let status = match kind {
-        Kind::Storage | Kind::Service => ctx.get("/status").await?,
-        _ => Value::Null,
+    let nodes = match kind {
+        Kind::Storage | Kind::Service => ctx.call(GetStatus {}).await?.nodes,
+        _ => Vec::new(),
     };
     render(&ListPage {
-        nodes: status.items("nodes"),
+        nodes,
         ctx: &ctx,
         kind,
         columns,
@@ -170,9 +157,9 @@ async fn list(ctx: Context, Path(plural): Path<String>) -> Result {
     })
 }
 
-/// Returns the first value of `object` at one of the space-separated `paths`, as text for a table.
-fn cell(object: &Value, paths: &str) -> String {
-    let mut values = paths.split(' ').map(|path| object.at(path));
+/// Returns the first value of `spec` at one of the space-separated `paths`, as text for a table.
+fn cell(spec: &Value, paths: &str) -> String {
+    let mut values = paths.split(' ').map(|path| spec.at(path.trim_start_matches("spec.")));
     match values.find(|value| !value.is_null()).unwrap_or(&Value::Null) {
         Value::Bool(flag) => if *flag { "Yes" } else { "No" }.to_owned(),
         Value::Array(items) if items.iter().any(Value::is_object) => items.len().to_string(),
@@ -212,12 +199,10 @@ impl FormState {
     /// Moves the edit to the current revision of the object.
     async fn rebase(&mut self, ctx: &Context) -> Result<()> {
         let base: Value = serde_json::from_str(&self.base).map_err(Error::invalid)?;
-        let current = ctx
-            .get(&format!("/{}/{}", self.kind.metadata().plural, encode(&self.name)))
-            .await?;
-        let theirs = unedited_draft(ctx, self.kind, &current["spec"]);
+        let current = ctx.object(self.kind, &self.name).await?;
+        let theirs = unedited_draft(self.kind, &current.spec);
         self.draft = draft::merge(&base, &self.draft, &theirs);
-        (self.revision, self.base) = (current.number("revision"), theirs.to_string());
+        (self.revision, self.base) = (current.revision, theirs.to_string());
         Ok(())
     }
 
@@ -228,7 +213,7 @@ impl FormState {
             exists: self.exists(),
             error,
         };
-        let widget = builder.build(&ctx.form_schema(self.kind, &self.draft), &self.draft);
+        let widget = builder.build(&form_schema(self.kind, &self.draft), &self.draft);
         let name_error = builder
             .error
             .map(|error| capitalize(error.to_string().replace('`', "")))
@@ -250,8 +235,8 @@ impl FormState {
     }
 }
 
-fn unedited_draft(ctx: &Context, kind: Kind, spec: &Value) -> Value {
-    Submission::default().apply(&ctx.form_schema(kind, spec), spec)
+fn unedited_draft(kind: Kind, spec: &Value) -> Value {
+    Submission::default().apply(&form_schema(kind, spec), spec)
 }
 
 /// Returns the field `back` if it names a page of the console.
@@ -265,12 +250,12 @@ fn back(fields: &Fields) -> String {
 
 #[derive(Template)]
 #[template(path = "resources/object.html")]
-struct ObjectPage<'a> {
+struct FormPage<'a> {
     ctx: &'a Context,
     kind: Kind,
     state: &'a FormState,
-    /// The stored object, or null.
-    object: &'a Value,
+    /// The stored object, unless it is new.
+    object: Option<&'a Object>,
     form: String,
     yaml: String,
     /// The URLs of the list, the object's own page and its form.
@@ -286,21 +271,21 @@ async fn create(ctx: Context, Path(plural): Path<String>) -> Result {
     if !kind.metadata().is_declarative || kind.metadata().singleton.is_some() {
         return Ok(ctx.redirect(&list_url(kind), ""));
     }
-    show(&ctx, kind, &Value::Null)
+    show(&ctx, kind, None)
 }
 
 async fn edit(ctx: Context, Path((plural, name)): Path<(String, String)>) -> Result {
     let kind = parse_kind(&plural)?;
-    show(&ctx, kind, &ctx.get(&format!("/{plural}/{}", encode(name))).await?)
+    show(&ctx, kind, Some(&ctx.object(kind, &name).await?))
 }
 
-/// Renders the form for `object`, or for a new one if that is null, with the values that the query gives.
-fn show(ctx: &Context, kind: Kind, object: &Value) -> Result {
+/// Renders the form for `object`, or for a new one, with the values that the query gives.
+fn show(ctx: &Context, kind: Kind, object: Option<&Object>) -> Result {
     let (name, spec) = match object {
-        Value::Null => (ctx.query.get("name").to_owned(), layout::initial_spec(kind)),
-        _ => (object.text("name"), object["spec"].clone()),
+        None => (ctx.query.get("name").to_owned(), layout::initial_spec(kind)),
+        Some(object) => (object.name.to_string(), object.spec.clone()),
     };
-    let schema = ctx.form_schema(kind, &spec);
+    let schema = form_schema(kind, &spec);
     let prefilled = ctx
         .query
         .0
@@ -311,9 +296,9 @@ fn show(ctx: &Context, kind: Kind, object: &Value) -> Result {
     let state = FormState {
         kind,
         name,
-        revision: object.number("revision"),
+        revision: object.map_or(0, |object| object.revision),
         back: back(&ctx.query),
-        base: unedited_draft(ctx, kind, &spec).to_string(),
+        base: unedited_draft(kind, &spec).to_string(),
         draft,
     };
     let computed =
@@ -323,13 +308,13 @@ fn show(ctx: &Context, kind: Kind, object: &Value) -> Result {
         _ => (layout::field_label(name), cell(&spec, name)),
     };
     let facts = computed.map(fact).filter(|(_, text)| !text.is_empty()).collect();
-    render(&ObjectPage {
+    render(&FormPage {
         ctx,
         kind,
         state: &state,
         object,
         form: state.render(ctx, None)?,
-        yaml: ctx.to_yaml(kind, &state.name, &spec),
+        yaml: to_yaml(kind, &state.name, &spec),
         list_url: list_url(kind),
         object_url: object_url(kind, &state.name),
         form_url: form_url(kind, &state.name),
@@ -352,7 +337,7 @@ async fn submit(ctx: Context, Path(plural): Path<String>) -> Result {
         return Err(Error::new(StatusCode::PAYLOAD_TOO_LARGE, detail));
     }
     let submission: Submission = ctx.form.0.iter().chain(&ctx.query.0).cloned().collect();
-    let schema = ctx.form_schema(kind, &shown);
+    let schema = form_schema(kind, &shown);
     let mut state = FormState {
         kind,
         name: ctx.form.get("name").trim().to_owned(),

@@ -2,6 +2,7 @@
 
 use crate::html::label;
 use crate::navigation::object_url;
+use crate::objects::list_local;
 use crate::prelude::*;
 
 /// Maximum number of objects of one kind in the results.
@@ -62,10 +63,12 @@ async fn search(ctx: Context) -> Result {
         .into_iter()
         .filter(|kind| !text.is_empty() && kind.metadata().singleton.is_none())
     {
-        matches.extend(find_names(&ctx, kind, &text).await?.into_iter().map(|name| Match {
-            href: object_url(kind, &name),
+        let list = list_local(kind, first(MAX_OBJECTS));
+        let found = ctx.search(list, &text, MAX_REQUESTS).await?;
+        matches.extend(found.objects.iter().map(|object| Match {
+            name: object.name.to_string(),
             category: label(kind.metadata().name),
-            name,
+            href: object_url(kind, object.name.as_str()),
         }));
     }
     matches.sort_by_key(|found| !found.name.eq_ignore_ascii_case(&text));
@@ -73,24 +76,4 @@ async fn search(ctx: Context) -> Result {
         text: ctx.query.get("q"),
         matches,
     })
-}
-
-/// Returns the first names of `kind` that contain `text`.
-async fn find_names(ctx: &Context, kind: Kind, text: &str) -> Result<Vec<String>> {
-    let (path, pattern) = (
-        format!("/{}?consistency=local", kind.metadata().plural),
-        format!("*{text}*"),
-    );
-    let (mut names, mut after) = (Vec::new(), String::new());
-    for _ in 0..MAX_REQUESTS {
-        let limit = (MAX_OBJECTS - names.len()).to_string();
-        let path = url(&path, &[("name", &pattern), ("limit", &limit), ("after", &after)]);
-        let page = ctx.call(Method::GET, &path, &[], None).await?;
-        names.extend(page.items("objects").iter().map(|object| object.text("name")));
-        after = page.text("next");
-        if after.is_empty() || names.len() >= MAX_OBJECTS {
-            break;
-        }
-    }
-    Ok(names)
 }

@@ -2,13 +2,16 @@
 
 use std::net::SocketAddr;
 
+use argosy_api::cluster::{ListNodes, NodePage};
+use argosy_api::usage::{CloseSession, ListSessions, Session, SessionFilter, SessionPage};
 use jiff::{SignedDuration, Timestamp};
 
+use crate::objects::list_local;
 use crate::prelude::*;
 use crate::review;
 
 const PAGE: &str = "/console/sessions";
-const PAGE_SIZE: &str = "50";
+const PAGE_SIZE: usize = 50;
 
 /// Returns the routes of the sessions page.
 pub fn routes() -> Router {
@@ -22,18 +25,28 @@ pub fn routes() -> Router {
 #[template(path = "sessions/list.html")]
 struct ListPage<'a> {
     ctx: &'a Context,
-    page: Value,
-    nodes: Value,
-    services: Value,
+    page: SessionPage,
+    nodes: NodePage,
+    services: ObjectPage,
 }
 
 async fn list(ctx: Context) -> Result {
-    let filters = ["account", "service", "node", "after"].map(|name| (name, ctx.query.get(name).trim()));
-    let sessions = url(&url("/sessions", &filters), &[("limit", PAGE_SIZE)]);
+    let filter = SessionFilter {
+        account: ctx.query.trimmed("account"),
+        service: ctx.query.trimmed("service"),
+        node: ctx.query.trimmed("node"),
+        ..SessionFilter::default()
+    };
     let (page, nodes, services) = tokio::try_join!(
-        ctx.get(&sessions),
-        ctx.get("/nodes"),
-        ctx.call(Method::GET, "/services?consistency=local", &[], None)
+        ctx.call(ListSessions {
+            filter,
+            page: ctx.paging(PAGE_SIZE)
+        }),
+        ctx.call(ListNodes {
+            pattern: Default::default(),
+            page: Paging::default()
+        }),
+        ctx.call(list_local(Kind::Service, Paging::default()))
     )?;
     render(&ListPage {
         ctx: &ctx,
@@ -44,15 +57,14 @@ async fn list(ctx: Context) -> Result {
 }
 
 /// Returns the IP address of a session's client.
-fn address(session: &Value) -> String {
-    let peer = session.text("peer");
+fn address(session: &Session) -> String {
+    let peer = session.peer.clone();
     peer.parse::<SocketAddr>()
         .map_or(peer, |peer| peer.ip().to_canonical().to_string())
 }
 
 async fn close(ctx: Context, Path(id): Path<String>) -> Result {
-    let path = format!("/sessions/{}/close", encode(id));
-    let toast = match ctx.call(Method::POST, &path, &[], None).await {
+    let toast = match ctx.call(CloseSession { id }).await {
         Err(error) if error.status == StatusCode::NOT_FOUND => "The session had already ended",
         closed => closed.map(|_| "Disconnected the session")?,
     };

@@ -1,11 +1,15 @@
 //! The steps that make a new cluster useful: storage, protocols, the first account and the next node.
 
+use argosy_api::status::{GetStatus, Status};
+use argosy_model::catalog::{SETTINGS_NAME, Service, Settings};
+
 use super::partners::{browser_host, settings};
+use crate::html::text;
 use crate::prelude::*;
 use crate::review::{self, Change};
 
 /// Maximum number of storages and services that the page reads.
-const MAX_OBJECTS: &str = "100";
+const MAX_OBJECTS: usize = 100;
 /// The services that the page offers: the kind, which is also the name, a label and the suggested port.
 const PROTOCOLS: [(&str, &str, u16); 2] = [("https", "Web client and WebDAV", 8444), ("ftps", "FTPS", 2121)];
 const HERE: &str = "/console/setup";
@@ -22,11 +26,11 @@ pub fn routes() -> Router {
 #[template(path = "setup/index.html")]
 struct SetupPage<'a> {
     ctx: &'a Context,
-    storages: Value,
-    services: Value,
-    accounts: Value,
-    status: Value,
-    settings: Value,
+    storages: Vec<Object>,
+    services: Vec<Typed<Service>>,
+    accounts: Vec<Object>,
+    status: Status,
+    settings: Typed<Settings>,
     /// The public host, or a guess.
     host: String,
     /// The [`PROTOCOLS`] that no service offers.
@@ -34,25 +38,17 @@ struct SetupPage<'a> {
 }
 
 async fn show(ctx: Context) -> Result {
-    let [storages, services] = ["/storages", "/services"].map(|path| url(path, &[("limit", MAX_OBJECTS)]));
     let (storages, services, accounts, status, settings) = tokio::try_join!(
-        ctx.get(&storages),
-        ctx.get(&services),
-        ctx.get("/accounts?limit=1"),
-        ctx.get("/status"),
+        ctx.objects(Kind::Storage, MAX_OBJECTS),
+        ctx.objects(Kind::Service, MAX_OBJECTS),
+        ctx.objects(Kind::Account, 1),
+        ctx.call(GetStatus {}),
         settings(&ctx)
     )?;
-    let host = settings
-        .at("spec.public_host")
-        .as_str()
-        .map_or_else(|| browser_host(&ctx), str::to_owned);
+    let services = Typed::<Service>::all(services)?;
+    let host = settings.spec.public_host.clone().unwrap_or_else(|| browser_host(&ctx));
     let mut protocols = Vec::from(PROTOCOLS);
-    protocols.retain(|(kind, ..)| {
-        !services
-            .items("objects")
-            .iter()
-            .any(|service| service["spec"]["kind"] == *kind)
-    });
+    protocols.retain(|(kind, ..)| services.iter().all(|service| text(service.spec.kind) != *kind));
     render(&SetupPage {
         ctx: &ctx,
         storages,
@@ -80,16 +76,12 @@ async fn create_storage(ctx: Context) -> Result {
 /// Sets the public host, and creates the chosen services with a self-signed certificate for it.
 async fn create_services(ctx: Context) -> Result {
     let (host, mut change) = (ctx.form.get("host").trim(), Change::new("Set up protocols", HERE));
-    let mut settings = settings(&ctx).await?;
-    if settings.text("spec.public_host") != host {
-        settings["spec"]["public_host"] = json!(host);
+    let settings = settings(&ctx).await?;
+    if settings.spec.public_host.as_deref().unwrap_or_default() != host {
+        let mut spec = settings.object.spec;
+        spec["public_host"] = json!(host);
         let revision = ctx.form.get("revision").parse().unwrap_or_default();
-        change.put(
-            Kind::Settings,
-            &settings.text("name"),
-            settings["spec"].clone(),
-            revision,
-        );
+        change.put(Kind::Settings, SETTINGS_NAME, spec, revision);
     }
     let kinds = PROTOCOLS.map(|(kind, ..)| kind);
     let chosen: Vec<_> = kinds.into_iter().filter(|kind| ctx.form.has(kind)).collect();

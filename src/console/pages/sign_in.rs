@@ -1,5 +1,7 @@
 //! Signing in by password, single sign-on or one-time link, and signing out.
 
+use argosy_api::Operation;
+use argosy_api::login::{BeginSignOn, ListLoginProviders, Login, LoginCredentials, LoginProvider, Logout, SignOn};
 use argosy_util::crypto::{random, sha256};
 
 use crate::cookie;
@@ -34,7 +36,7 @@ enum Step {
 struct SignInPage<'a> {
     ctx: &'a Context,
     step: Step,
-    providers: Value,
+    providers: Vec<LoginProvider>,
     needs_code: bool,
     error: &'a str,
 }
@@ -44,7 +46,7 @@ async fn form(ctx: &Context, step: Step, error: &str) -> Result {
         ctx,
         needs_code: matches!(step, Step::Grant(_)) || ctx.form.has("code"),
         step,
-        providers: ctx.get("/login/providers").await?,
+        providers: ctx.call(ListLoginProviders {}).await?.providers,
         error,
     })
 }
@@ -54,31 +56,31 @@ async fn submit(ctx: Context) -> Result {
     if ctx.form.has("grant") {
         return redeem(&ctx, field("grant")).await;
     }
-    let (credential, step) = match ctx.form.has("username") {
-        true => (
-            json!({ "username": field("username"), "password": field("password") }),
-            Step::Password,
-        ),
-        false => (json!({ "link": field("link") }), Step::Link),
+    let mut credentials = LoginCredentials::default();
+    let step = if ctx.form.has("username") {
+        credentials.username = Some(field("username").to_owned());
+        credentials.password = Some(field("password").to_owned());
+        Step::Password
+    } else {
+        credentials.link = Some(field("link").to_owned());
+        Step::Link
     };
-    log_in(&ctx, credential, step, ctx.query.get("next")).await
+    log_in(&ctx, credentials, step, ctx.query.get("next")).await
 }
 
 /// Starts a session and continues at `next`, or shows the form again.
-async fn log_in(ctx: &Context, mut credential: Value, step: Step, next: &str) -> Result {
-    if ctx.form.has("code") {
-        credential["code"] = ctx.form.get("code").trim().into();
-    }
-    let error = match ctx.post("/login", &credential).await {
+async fn log_in(ctx: &Context, mut credentials: LoginCredentials, step: Step, next: &str) -> Result {
+    credentials.code = ctx.form.optional("code").map(|code| code.trim().to_owned());
+    let error = match ctx.call(Login { credentials }).await {
         Ok(session) => {
             let response = cookie::SIGN_ON.set(ctx.redirect(local_target(next), ""), "");
-            return Ok(cookie::SESSION.set(response, &session.text("token")));
+            return Ok(cookie::SESSION.set(response, &session.token));
         }
         Err(error) => error,
     };
-    let message = match (error.code(), &step) {
-        ("code-required", _) => {
-            let (providers, needs_code, error) = (Value::Null, true, "");
+    let message = match (error.code, &step) {
+        (Some(ProblemCode::CodeRequired), _) => {
+            let (providers, needs_code, error) = (Vec::new(), true, "");
             return render(&SignInPage {
                 ctx,
                 step,
@@ -87,8 +89,10 @@ async fn log_in(ctx: &Context, mut credential: Value, step: Step, next: &str) ->
                 error,
             });
         }
-        ("sign-in-failed", Step::Password) => "The name, password or code is wrong.".to_owned(),
-        ("sign-in-failed", Step::Grant(_)) => "The code is wrong, or the sign-on has expired.".to_owned(),
+        (Some(ProblemCode::SignInFailed), Step::Password) => "The name, password or code is wrong.".to_owned(),
+        (Some(ProblemCode::SignInFailed), Step::Grant(_)) => {
+            "The code is wrong, or the sign-on has expired.".to_owned()
+        }
         _ => crate::html::capitalize(&error),
     };
     Ok((error.status, form(ctx, step, &message).await).into_response())
@@ -105,10 +109,12 @@ async fn begin_sign_on(ctx: Context, Path(provider): Path<String>) -> Result {
     let verifier = random::<32>().map_err(Error::internal)?;
     let verifier = hex::encode(verifier);
     let challenge = hex::encode(sha256(verifier.as_bytes()));
-    let location = url(
-        "/api/v1/login/sso",
-        &[("provider", &provider), ("challenge", &challenge)],
-    );
+    let sign_on = SignOn {
+        provider: provider.parse()?,
+        port: None,
+        challenge,
+    };
+    let location = BeginSignOn { sign_on }.to_request().target;
     let state = format!("{verifier} {}", local_target(ctx.query.get("next")));
     Ok(cookie::SIGN_ON.set(ctx.redirect(&location, ""), &state))
 }
@@ -123,12 +129,16 @@ async fn redeem(ctx: &Context, grant: &str) -> Result {
         let message = "The single sign-on failed. An administrator finds the reason in the event admin-login-failed.";
         return Ok((StatusCode::UNAUTHORIZED, form(ctx, Step::Password, message).await).into_response());
     };
-    let credential = json!({ "grant": grant, "verifier": verifier });
-    log_in(ctx, credential, Step::Grant(grant.to_owned()), next).await
+    let credentials = LoginCredentials {
+        grant: Some(grant.to_owned()),
+        verifier: Some(verifier.to_owned()),
+        ..LoginCredentials::default()
+    };
+    log_in(ctx, credentials, Step::Grant(grant.to_owned()), next).await
 }
 
 async fn sign_out(ctx: Context) -> Response {
-    let toast = match ctx.call(Method::POST, "/logout", &[], None).await {
+    let toast = match ctx.call(Logout {}).await {
         Err(error) if ctx.token.is_some() && error.status != StatusCode::UNAUTHORIZED => {
             format!("This browser is signed out, but the session could not be revoked: {error}")
         }

@@ -1,5 +1,9 @@
 //! The connection test of a storage, and pinning the host key that it shows.
 
+use argosy_api::diagnostics::{StorageTest, StorageTestOptions, TestStorage};
+use argosy_model::catalog::{Storage, Transfer};
+use argosy_model::path::VirtualPath;
+
 use crate::prelude::*;
 
 /// Returns the routes.
@@ -11,35 +15,42 @@ pub fn routes() -> Router {
 #[template(path = "transfers/storage_test.html")]
 struct TestPage<'a> {
     ctx: &'a Context,
-    storage: Value,
-    /// `null` until a test has run.
-    report: Value,
-    /// The transfer that the query names, or `null`.
-    transfer: Value,
+    storage: Typed<Storage>,
+    /// `None` until a test has run.
+    test: Option<StorageTest>,
+    /// The transfer that the query names.
+    transfer: Option<Typed<Transfer>>,
 }
 
 impl<'a> TestPage<'a> {
     /// Returns the folder of this storage that the transfer uses, or else its root.
-    fn folder(&self) -> String {
-        let mut places = self
-            .transfer
-            .items("spec.destinations")
-            .iter()
-            .chain([self.transfer.at("spec.source")]);
-        let is_remote = !self.storage.at("spec.max_connections").is_null();
-        let place = places.find(|place| is_remote && place["storage"] == self.storage["name"]);
-        place.map_or_else(|| "/".to_owned(), |place| place.text("path"))
+    fn folder(&self) -> VirtualPath {
+        let (Some(transfer), Some(_)) = (&self.transfer, self.storage.spec.remote()) else {
+            return VirtualPath::root();
+        };
+        let destinations = transfer.spec.destinations.iter().map(|to| (&to.storage, &to.path));
+        let mut places = destinations.chain([(&transfer.spec.source.storage, &transfer.spec.source.path)]);
+        let place = places.find(|(storage, _)| **storage == self.storage.name);
+        place.map_or_else(VirtualPath::root, |(_, path)| path.clone())
+    }
+
+    fn has_passed(&self) -> bool {
+        self.test.as_ref().is_some_and(|test| test.report.error.is_none())
+    }
+
+    fn has_pinned_key(&self) -> bool {
+        self.storage.spec.sftp().is_some_and(|sftp| !sftp.host_keys.is_empty())
     }
 
     async fn load(ctx: &'a Context, name: &str) -> Result<Self> {
         let transfer = match ctx.query.get("transfer") {
-            "" => Value::Null,
-            transfer => ctx.get(&format!("/transfers/{}", encode(transfer))).await?,
+            "" => None,
+            transfer => Some(ctx.read(transfer).await?),
         };
         Ok(Self {
             ctx,
-            storage: ctx.get(&format!("/storages/{}", encode(name))).await?,
-            report: Value::Null,
+            storage: ctx.read(name).await?,
+            test: None,
             transfer,
         })
     }
@@ -51,16 +62,18 @@ async fn show(ctx: Context, Path(name): Path<String>) -> Result {
 
 /// Runs a test, after pinning the host key `pin` if the form has one.
 async fn test(ctx: Context, Path(name): Path<String>) -> Result {
-    let path = format!("/storages/{}", encode(&name));
     if ctx.form.has("pin") {
         // The key is that of the server which was tested, so the storage must not have changed since.
-        let revision = format!("\"{}\"", ctx.form.get("revision"));
-        let patch = json!({ "spec": { "host_keys": [ctx.form.get("pin")] } });
-        ctx.call(Method::PATCH, &path, &[("if-match", &revision)], Some(&patch))
-            .await?;
+        let revision = Some(ctx.form.get("revision"));
+        let spec = json!({ "host_keys": [ctx.form.get("pin")] });
+        ctx.patch(Kind::Storage, &name, spec, revision).await?;
     }
     let mut page = TestPage::load(&ctx, &name).await?;
-    let request = json!({ "write": ctx.form.has("write"), "folder": page.folder() });
-    page.report = ctx.post(&format!("{path}/test"), &request).await?;
+    let options = StorageTestOptions {
+        write: ctx.form.has("write"),
+        folder: page.folder(),
+    };
+    let name = page.storage.name.clone();
+    page.test = Some(ctx.call(TestStorage { name, options }).await?);
     render(&page)
 }

@@ -35,7 +35,7 @@ pub fn open(
     };
     let tls: TlsSource = Arc::new(move || tls.server_config());
     let service = AdminService::new(
-        argosy_console::router(admin.router(), argosy_api::kinds::input_schema),
+        argosy_console::router(admin.router()),
         tls,
         config.admin_proxy_networks.clone(),
     );

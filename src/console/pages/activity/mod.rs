@@ -2,20 +2,24 @@
 
 mod timeline;
 
-use argosy_events::{EVENT_NAMES, csv, summary};
+use argosy_api::Operation;
+use argosy_api::audit::{EventFilter, EventOrder, EventPage, FollowEvents, Order, SearchEvents};
+use argosy_api::options::Resume;
+use argosy_events::{EVENT_NAMES, Outcome, csv, summary};
 use argosy_util::text::sanitize;
 use axum::body::Body;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::header;
 use jiff::Timestamp;
+use serde::Deserialize;
 
-use crate::html::label;
+use crate::html::{label, text};
 use crate::prelude::*;
 
 /// Number of events on a page.
-const PAGE_SIZE: &str = "50";
+const PAGE_SIZE: usize = 50;
 /// Number of events that an export holds in memory.
-const EXPORT_PAGE_SIZE: &str = "1000";
+const EXPORT_PAGE_SIZE: usize = 1000;
 /// Lengths at which a word is searched for as part of a file name. The index and the size of a glob set the bounds.
 const NAME_PART_BYTES: std::ops::RangeInclusive<usize> = 3..=254;
 /// Maximum number of events that the live view renders from one batch; the newest are kept.
@@ -65,70 +69,81 @@ pub fn routes() -> Router {
 /// One event as a line that expands to all its fields.
 #[derive(Template)]
 #[template(path = "activity/event.html")]
-struct EventRow<'a> {
-    event: &'a Value,
+pub struct EventRow<'a> {
+    /// The fields that events have in common.
+    pub event: argosy_events::Fields<'a>,
+    /// All fields, including those that depend on the type of the event.
+    pub record: &'a Value,
 }
 
 impl<'a> EventRow<'a> {
-    fn new(event: &'a Value) -> Self {
-        Self { event }
+    /// Reads one of the [`records`] of a search.
+    pub fn new(record: &'a Value) -> Self {
+        let event = Deserialize::deserialize(record).unwrap_or_default();
+        Self { event, record }
+    }
+
+    /// Returns whether the outcome is `success`.
+    pub fn is_success(&self) -> bool {
+        self.event.outcome == Outcome::Success.as_str()
     }
 
     fn title(&self) -> String {
-        match self.event["event"] == "drain-requested" && self.event["action"] == "undrain" {
-            true => "Undrain requested".to_owned(),
-            false => label(self.event.text("event")),
+        if self.event.event == "drain-requested" && self.record["action"] == "undrain" {
+            return "Undrain requested".to_owned();
         }
+        label(&self.event.event)
     }
 
     fn user(&self) -> String {
-        let user = summary::user(self.event);
+        let user = summary::user(self.record);
         // The account only owns the link, which anybody may have used.
-        match self.event["share"].is_string() && self.event["protocol"].is_string() {
-            true => format!("a share link of {user}"),
-            false => user,
+        if self.record["share"].is_string() && self.event.protocol.is_some() {
+            return format!("a share link of {user}");
         }
+        user
     }
 
-    fn address(&self) -> String {
-        summary::address(self.event)
+    /// Returns the client's IP address, or an empty string.
+    pub fn address(&self) -> String {
+        summary::address(self.record)
     }
 
     fn tone(&self) -> &'static str {
-        match self.event.text("severity").as_str() {
+        match &*self.event.severity {
             "error" | "critical" => "danger",
-            "info" if self.event["outcome"] == "success" => "",
+            "info" if self.is_success() => "",
             _ => "warning",
         }
     }
 
     fn details(&self) -> String {
-        let fields = match self.event.text("event").as_str() {
+        let fields = match &*self.event.event {
             "login-accepted" => ["protocol", "credential", "reason"],
             "login-failed" | "session-ended" => ["protocol", "method", "reason"],
             "admin-login" | "admin-login-failed" => ["method", "role", "reason"],
             "connection-rejected" => ["protocol", "service", "reason"],
-            _ => return summary::details(self.event),
+            _ => return summary::details(self.record),
         };
-        let mut parts = Vec::from(fields.map(|field| self.event.text(field)));
+        let mut parts = Vec::from(fields.map(|field| text(&self.record[field])));
         parts.retain(|part| !part.is_empty());
         parts.join(", ")
     }
 
     fn fields(&self) -> Vec<(&'a str, String)> {
-        let fields = self.event.as_object().into_iter().flatten();
+        let fields = self.record.as_object().into_iter().flatten();
         fields
             .filter(|(name, value)| !value.is_null() && !["number", "prev_hash", "hash"].contains(&name.as_str()))
-            .map(|(name, value)| (name.as_str(), value.text("")))
+            .map(|(name, value)| (name.as_str(), text(value)))
             .collect()
     }
 
     /// Returns the label and URL of each related search.
     fn searches(&self) -> Vec<(&'static str, String)> {
         let related = [
-            ("Same session", "session", self.event.text("session")),
-            ("Same account", "account", self.event.text("account")),
-            ("Same transfer", "transfer", self.event.text("transfer")),
+            ("Same session", "session", text(&self.event.session)),
+            ("Same account", "account", text(&self.event.account)),
+            ("Same transfer", "transfer", text(&self.event.transfer)),
             ("Same address", "address", self.address()),
         ];
         let related = related.into_iter().filter(|(_, _, value)| !value.is_empty());
@@ -138,7 +153,7 @@ impl<'a> EventRow<'a> {
     }
 
     fn timeline(&self) -> Option<String> {
-        timeline::subject(self.event).map(|_| url("/console/activity/file", &[("event", &self.event.text("id"))]))
+        timeline::subject(self).map(|_| url("/console/activity/file", &[("event", &self.event.id)]))
     }
 }
 
@@ -151,25 +166,58 @@ fn filters(ctx: &Context) -> Vec<(&str, &str)> {
         .collect()
 }
 
-/// Returns the API's `route` with the page's filters. A `path` that is a plain word matches any part of a file name.
-fn api_url(ctx: &Context, route: &str) -> String {
-    filters(ctx).into_iter().fold(route.to_owned(), |route, (name, value)| {
-        let is_part =
-            name == "path" && NAME_PART_BYTES.contains(&value.len()) && !value.contains(['/', '*', '?', '[', '{', '}']);
-        let value = if is_part {
-            format!("*{value}*")
-        } else {
-            value.to_owned()
-        };
-        url(&route, &[(name, &value)])
-    })
+/// Returns the page's filters for the API. A `path` that is a plain word matches any part of a file name.
+fn event_filter(query: &Fields) -> EventFilter {
+    let all = |name| {
+        let values = query.all(name).into_iter().filter(|value| !value.is_empty());
+        values.map(str::to_owned).collect()
+    };
+    let path = query.optional("path").map(|path| {
+        let is_part = NAME_PART_BYTES.contains(&path.len()) && !path.contains(['/', '*', '?', '[', '{', '}']);
+        if is_part { format!("*{path}*") } else { path }
+    });
+    EventFilter {
+        since: query.optional("since"),
+        until: query.optional("until"),
+        types: all("type"),
+        exclude_type: Vec::new(),
+        outcome: all("outcome"),
+        severity: all("severity"),
+        account: all("account"),
+        provider: all("provider"),
+        actor: all("actor"),
+        transfer: all("transfer"),
+        address: query.optional("address"),
+        path,
+        sha256: all("sha256"),
+        node: all("node"),
+        session: all("session"),
+        id: query.optional("id"),
+    }
 }
 
-/// Returns [`api_url`] for the list of events. Every search records an `audit-read`, which would soon fill that list.
-fn list_url(ctx: &Context, route: &str) -> String {
-    let is_wanted = ["type", "actor", "id"].iter().any(|name| ctx.query.has(name));
-    let excluded = if is_wanted { "" } else { "audit-read" };
-    url(&api_url(ctx, route), &[("exclude_type", excluded)])
+/// Returns [`event_filter`] for the list of events. Every search records an `audit-read`, which would soon fill that list.
+fn list_filter(query: &Fields) -> EventFilter {
+    let mut filter = event_filter(query);
+    if filter.types.is_empty() && filter.actor.is_empty() && filter.id.is_none() {
+        filter.exclude_type.push("audit-read".to_owned());
+    }
+    filter
+}
+
+/// Searches the events of all nodes.
+pub async fn find(ctx: &Context, filter: EventFilter, order: Order, page: Paging) -> Result<EventPage> {
+    let order = EventOrder { order };
+    Box::pin(ctx.call(SearchEvents { filter, order, page })).await
+}
+
+/// Parses the records that a search has found.
+pub fn records(page: &EventPage) -> Result<Vec<Value>> {
+    let records = page
+        .events
+        .iter()
+        .map(|record| record.get().parse().map_err(Error::internal));
+    records.collect()
 }
 
 #[derive(Template)]
@@ -177,7 +225,8 @@ fn list_url(ctx: &Context, route: &str) -> String {
 struct SearchPage<'a> {
     ctx: &'a Context,
     /// The API's response.
-    found: Value,
+    found: EventPage,
+    records: Vec<Value>,
     /// Why the filters are invalid.
     error: Option<Error>,
     /// The time before the search, from which the live view continues.
@@ -186,7 +235,7 @@ struct SearchPage<'a> {
 
 impl SearchPage<'_> {
     fn rows(&self) -> Vec<EventRow<'_>> {
-        self.found.items("events").iter().map(EventRow::new).collect()
+        self.records.iter().map(EventRow::new).collect()
     }
 
     /// Returns the URL of `page` with the current filters, apart from those that `changes` replace.
@@ -251,14 +300,14 @@ impl SearchPage<'_> {
 
 async fn search(ctx: Context) -> Result {
     let started = Timestamp::now();
-    let page = [("limit", PAGE_SIZE), ("after", ctx.query.get("after"))];
-    let (found, error) = match ctx.get(&url(&list_url(&ctx, "/events"), &page)).await {
+    let (found, error) = match find(&ctx, list_filter(&ctx.query), Order::Newest, ctx.paging(PAGE_SIZE)).await {
         Ok(found) => (found, None),
-        Err(error) if error.code() == "malformed" => (Value::Null, Some(error)),
+        Err(error) if error.code == Some(ProblemCode::Malformed) => (EventPage::default(), Some(error)),
         Err(error) => return Err(error),
     };
     render(&SearchPage {
         ctx: &ctx,
+        records: records(&found)?,
         found,
         error,
         started,
@@ -268,10 +317,9 @@ async fn search(ctx: Context) -> Result {
 /// Passes on the API's server-sent events, with each record replaced by its HTML.
 async fn follow(ctx: Context) -> Result {
     let last_id = ctx.headers.get("last-event-id").and_then(|id| id.to_str().ok());
-    let headers = Vec::from_iter(last_id.map(|id| ("last-event-id", id)));
-    let response = ctx
-        .send(Method::GET, &list_url(&ctx, "/events/follow"), &headers, None)
-        .await?;
+    let last_event_id = last_id.map(str::to_owned);
+    let (filter, resume) = (list_filter(&ctx.query), Resume { last_event_id });
+    let response = ctx.send(&FollowEvents { filter, resume }.to_request()).await?;
     // Within the process, a frame always consists of whole events.
     let frames = response.into_body().into_data_stream();
     let frames = frames.map_ok(|frame| render_frame(&String::from_utf8_lossy(&frame)));
@@ -301,12 +349,12 @@ fn render_frame(frame: &str) -> String {
 /// Streams all matching events as CSV. A failure after the first page aborts the download, so that it cannot pass for
 /// a complete one.
 async fn export(ctx: Context) -> Result {
-    let (first, next) = export_page(&ctx, "").await?;
+    let (first, next) = export_page(&ctx, None).await?;
     let rest = stream::try_unfold((ctx, next), |(ctx, after)| async move {
-        if after.is_empty() {
+        if after.is_none() {
             return Ok::<_, Error>(None);
         }
-        let (rows, next) = export_page(&ctx, &after).await?;
+        let (rows, next) = export_page(&ctx, after).await?;
         Ok(Some((rows, (ctx, next))))
     });
     let rows = stream::iter([Ok(format!("{}\r\n{first}", csv::header()))]).chain(rest);
@@ -320,11 +368,12 @@ async fn export(ctx: Context) -> Result {
     Ok((headers, Body::from_stream(rows)).into_response())
 }
 
-/// Returns the rows of one page, and the cursor of the next, which is empty at the end.
-async fn export_page(ctx: &Context, after: &str) -> Result<(String, String)> {
-    let query = [("limit", EXPORT_PAGE_SIZE), ("after", after)];
-    let page = ctx.get(&url(&api_url(ctx, "/events"), &query)).await?;
-    let events = page.items("events").iter().filter_map(Value::as_object);
+/// Returns the rows of one page, and the cursor of the next.
+async fn export_page(ctx: &Context, after: Option<String>) -> Result<(String, Option<String>)> {
+    let limit = Some(EXPORT_PAGE_SIZE);
+    let page = find(ctx, event_filter(&ctx.query), Order::Newest, Paging { limit, after }).await?;
+    let records = records(&page)?;
+    let events = records.iter().filter_map(Value::as_object);
     let rows = events.map(|event| sanitize(&csv::row(event.clone())) + "\r\n");
-    Ok((rows.collect(), page.text("next")))
+    Ok((rows.collect(), page.next))
 }

@@ -6,13 +6,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::EventRow;
+use argosy_api::audit::{EventFilter, Order};
+
+use super::{EventRow, find, records};
 use crate::prelude::*;
 
 /// Maximum number of locations in a timeline.
 const MAX_LOCATIONS: usize = 20;
 /// Maximum number of events that are read at a location, in each direction of time.
-const MAX_EVENTS: &str = "200";
+const MAX_EVENTS: usize = 200;
 
 /// A path in a storage.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -21,50 +23,49 @@ pub struct Location {
     path: String,
 }
 
-impl Location {
-    /// `path` is relative to the storage unless the event is about an account, whose own paths differ.
-    fn read(event: &Value, [storage, storage_path, path]: [&str; 3]) -> Option<Self> {
-        let path = event[path].as_str().filter(|_| event["account"].is_null());
-        Some(Self {
-            storage: event[storage].as_str()?.to_owned(),
-            path: event[storage_path].as_str().or(path)?.to_owned(),
-        })
+/// Returns the location of the file that an event is about.
+pub fn subject(row: &EventRow<'_>) -> Option<Location> {
+    let event = &row.event;
+    // `path` is relative to the storage unless the event is about an account, whose own paths differ.
+    let path = event.path.as_ref().filter(|_| event.account.is_none());
+    let location = Location {
+        storage: event.storage.as_ref()?.to_string(),
+        path: event.storage_path.as_ref().or(path)?.to_string(),
+    };
+    (!event.event.starts_with("folder-")).then_some(location)
+}
+
+fn succeeded(row: &EventRow<'_>, names: &[&str]) -> bool {
+    row.is_success() && names.contains(&&*row.event.event)
+}
+
+/// Returns the location at which an event put a new file.
+fn created(row: &EventRow<'_>) -> Option<Location> {
+    if succeeded(row, &["renamed", "transfer-delivered", "transfer-completed"]) {
+        let target = row.event.target.as_ref().filter(|_| row.event.account.is_none());
+        return Some(Location {
+            storage: row.record["target_storage"].as_str()?.to_owned(),
+            path: row.event.target_storage_path.as_ref().or(target)?.to_string(),
+        });
     }
+    subject(row).filter(|_| succeeded(row, &["file-uploaded", "job-file-created"]))
 }
 
-/// Returns the location of the file that `event` is about.
-pub fn subject(event: &Value) -> Option<Location> {
-    let location = Location::read(event, ["storage", "storage_path", "path"]);
-    location.filter(|_| !event.text("event").starts_with("folder-"))
-}
-
-fn succeeded(event: &Value, names: &[&str]) -> bool {
-    event["outcome"] == "success" && names.iter().any(|name| event["event"] == *name)
-}
-
-/// Returns the location at which `event` put a new file.
-fn created(event: &Value) -> Option<Location> {
-    if succeeded(event, &["renamed", "transfer-delivered", "transfer-completed"]) {
-        return Location::read(event, ["target_storage", "target_storage_path", "target"]);
-    }
-    subject(event).filter(|_| succeeded(event, &["file-uploaded", "job-file-created"]))
-}
-
-/// Returns the location from which `event` removed a file.
-fn removed(event: &Value) -> Option<Location> {
+/// Returns the location from which an event removed a file.
+fn removed(row: &EventRow<'_>) -> Option<Location> {
     let names = ["renamed", "file-deleted", "job-file-deleted", "transfer-completed"];
-    subject(event).filter(|_| succeeded(event, &names) && event["action"] != "kept")
+    subject(row).filter(|_| succeeded(row, &names) && row.record["action"] != "kept")
 }
 
 /// Returns those of `events`, which are in order of time, that are about the file that `anchor` found at `location`.
-fn same_file<'a>(events: &'a [Value], location: &Location, anchor: &Value) -> Vec<&'a Value> {
+fn same_file<'a>(events: &'a [EventRow<'a>], location: &Location, anchor: &EventRow<'_>) -> Vec<&'a EventRow<'a>> {
     let is_here = |other: Option<Location>| other.as_ref() == Some(location);
     let events: Vec<_> = events
         .iter()
         .filter(|event| is_here(subject(event)) || is_here(created(event)))
         .collect();
     let mut files = events.chunk_by(|earlier, later| !is_here(removed(earlier)) && !is_here(created(later)));
-    let file = files.find(|file| file.iter().any(|event| event["id"] == anchor["id"]));
+    let file = files.find(|file| file.iter().any(|row| row.event.id == anchor.event.id));
     file.unwrap_or_default().to_vec()
 }
 
@@ -84,51 +85,48 @@ impl TimelinePage<'_> {
     }
 
     fn downloaded_by(&self) -> String {
-        let downloads = self
-            .rows
-            .iter()
-            .filter(|row| succeeded(row.event, &["file-downloaded"]));
+        let downloads = self.rows.iter().filter(|row| succeeded(row, &["file-downloaded"]));
         Vec::from_iter(downloads.map(EventRow::user).collect::<BTreeSet<_>>()).join(", ")
     }
 }
 
 /// Shows the timeline of the file that the event with the ID `event` is about.
 pub async fn show(ctx: Context) -> Result {
-    let found = ctx
-        .get(&format!("/events?id={}", encode(ctx.query.get("event"))))
-        .await?;
-    let first = found.at("events.0");
+    let filter = EventFilter {
+        id: Some(ctx.query.get("event").to_owned()),
+        ..EventFilter::default()
+    };
+    let found = find(&ctx, filter, Order::Newest, Paging::default()).await?;
+    let record = records(&found)?.into_iter().next().unwrap_or_default();
     let unknown = "this event is not about a file, or has expired; search for the file in Activity";
-    let start = subject(first).ok_or_else(|| Error::new(StatusCode::NOT_FOUND, unknown))?;
-    let (mut pending, mut seen) = (vec![(start.clone(), first.clone())], BTreeSet::from([start.clone()]));
+    let start = subject(&EventRow::new(&record)).ok_or_else(|| Error::new(StatusCode::NOT_FOUND, unknown))?;
+    let (mut pending, mut seen) = (vec![(start.clone(), record)], BTreeSet::from([start.clone()]));
     let (mut events, mut is_partial) = (BTreeMap::new(), false);
     while let Some((location, anchor)) = pending.pop() {
-        let (search, time) = (
-            url("/events", &[("path", &location.path), ("limit", MAX_EVENTS)]),
-            anchor.text("time"),
-        );
-        let before = ctx.get(&url(&search, &[("until", &time)])).await?;
-        let after = ctx.get(&url(&search, &[("since", &time), ("order", "oldest")])).await?;
-        let nearby: Vec<_> = before
-            .items("events")
-            .iter()
-            .rev()
-            .chain(after.items("events"))
-            .cloned()
-            .collect();
+        let anchor = EventRow::new(&anchor);
+        let time = Some(anchor.event.time.to_string());
+        let between = |since, until| EventFilter {
+            path: Some(location.path.clone()),
+            since,
+            until,
+            ..EventFilter::default()
+        };
+        let before = find(&ctx, between(None, time.clone()), Order::Newest, first(MAX_EVENTS)).await?;
+        let after = find(&ctx, between(time, None), Order::Oldest, first(MAX_EVENTS)).await?;
+        let (earlier, later) = (records(&before)?, records(&after)?);
+        let nearby: Vec<_> = earlier.iter().rev().chain(&later).map(EventRow::new).collect();
         let file = same_file(&nearby, &location, &anchor);
         let has_start = file.first().and_then(|event| created(event)).as_ref() == Some(&location);
         let has_end = file.last().and_then(|event| removed(event)).as_ref() == Some(&location);
-        is_partial |= (before["next"].is_string() && !has_start)
-            || (after["next"].is_string() && !has_end)
-            || !after.items("missing").is_empty();
+        is_partial |=
+            (before.next.is_some() && !has_start) || (after.next.is_some() && !has_end) || !after.missing.is_empty();
         for event in file {
             for other in [subject(event), created(event)].into_iter().flatten() {
                 if seen.insert(other.clone()) && seen.len() <= MAX_LOCATIONS {
-                    pending.push((other, event.clone()));
+                    pending.push((other, event.record.clone()));
                 }
             }
-            events.insert(order(event), event.clone());
+            events.insert(order(event), event.record.clone());
         }
     }
     render(&TimelinePage {
@@ -140,9 +138,9 @@ pub async fn show(ctx: Context) -> Result {
 }
 
 /// Returns a key that sorts by time, and then by the sequence number at the end of the ID.
-fn order(event: &Value) -> (Option<jiff::Timestamp>, usize, String) {
-    let id = event.text("id");
-    (event.text("time").parse().ok(), id.len(), id)
+fn order(row: &EventRow<'_>) -> (Option<jiff::Timestamp>, usize, String) {
+    let id = row.event.id.to_string();
+    (row.event.time.parse().ok(), id.len(), id)
 }
 
 #[cfg(test)]
@@ -162,7 +160,7 @@ mod tests {
             json!({ "event": "transfer-delivered", "path": "/a", "target_storage": "t", "target": "/a" }),
         ];
         let complete = |(id, fields): (usize, &Value)| {
-            let mut event = json!({ "id": id, "storage": "s", "outcome": "success" });
+            let mut event = json!({ "id": id.to_string(), "storage": "s", "outcome": "success" });
             event
                 .as_object_mut()
                 .unwrap()
@@ -170,11 +168,12 @@ mod tests {
             event
         };
         let events: Vec<_> = events.iter().enumerate().map(complete).collect();
+        let events: Vec<_> = events.iter().map(EventRow::new).collect();
         let location = subject(&events[0]).unwrap();
         for (anchor, expected) in [(1, &[0, 1, 3][..]), (4, &[4, 5]), (5, &[4, 5]), (7, &[7]), (6, &[])] {
             let file = same_file(&events, &location, &events[anchor]);
             assert_eq!(
-                Vec::from_iter(file.iter().map(|event| event.number("id"))),
+                Vec::from_iter(file.iter().map(|row| row.event.id.parse::<u64>().unwrap())),
                 expected,
                 "{anchor}"
             );

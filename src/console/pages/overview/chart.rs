@@ -1,8 +1,8 @@
 //! Stacked bar charts with one bar for each minute.
 
-use serde_json::Value;
+use argosy_api::usage::TrafficMinute;
 
-use crate::html::{ValueExt, size};
+use crate::html::size;
 
 /// Height of the tallest bar, in the units of the `viewBox` in `overview/page.html`.
 const HEIGHT: f64 = 100.0;
@@ -10,7 +10,17 @@ const HEIGHT: f64 = 100.0;
 const MIN_HEIGHT: f64 = 1.5;
 
 /// A field of the API's minutes, with its label and CSS class.
-type Series = (&'static str, &'static str, &'static str);
+type Series = (fn(&TrafficMinute) -> u64, &'static str, &'static str);
+
+const BYTES: &[Series] = &[
+    (|minute| minute.bytes_in, "Received", "first"),
+    (|minute| minute.bytes_out, "Sent", "second"),
+];
+const SESSIONS: &[Series] = &[(|minute| minute.sessions as u64, "Open", "first")];
+const FAILURES: &[Series] = &[
+    (|minute| minute.failed_files, "Files", "danger"),
+    (|minute| minute.failed_logins, "Logins", "warning"),
+];
 
 /// A chart with its headline.
 pub struct Chart {
@@ -33,30 +43,19 @@ pub struct Bar {
 }
 
 /// Returns the charts of throughput, sessions and failures. `sessions` are open now.
-pub fn all(minutes: &[Value], sessions: u64) -> [Chart; 3] {
+pub fn all(minutes: &[TrafficMinute], sessions: u64) -> [Chart; 3] {
     let count = |value: u64| value.to_string();
-    let bytes = &[("bytes_in", "Received", "first"), ("bytes_out", "Sent", "second")];
-    let failures = &[
-        ("failed_files", "Files", "danger"),
-        ("failed_logins", "Logins", "warning"),
-    ];
     [
-        Chart::new("Throughput", "/console/activity", bytes, minutes, size),
+        Chart::new("Throughput", "/console/activity", BYTES, minutes, size),
         Chart {
             figure: count(sessions),
             caption: "open now",
-            ..Chart::new(
-                "Sessions",
-                "/console/sessions",
-                &[("sessions", "Open", "first")],
-                minutes,
-                count,
-            )
+            ..Chart::new("Sessions", "/console/sessions", SESSIONS, minutes, count)
         },
         Chart::new(
             "Failures",
             "/console/activity?severity=warning",
-            failures,
+            FAILURES,
             minutes,
             count,
         ),
@@ -68,16 +67,16 @@ impl Chart {
         title: &'static str,
         href: &'static str,
         series: &'static [Series],
-        minutes: &[Value],
+        minutes: &[TrafficMinute],
         format: fn(u64) -> String,
     ) -> Self {
-        let sum = |minute: &Value| series.iter().map(|(field, ..)| minute.number(field)).sum::<u64>();
+        let sum = |minute: &TrafficMinute| series.iter().map(|(field, ..)| field(minute)).sum::<u64>();
         let peak = minutes.iter().map(sum).max().unwrap_or_default();
-        let bar = |minute: &Value| {
-            let mut tooltip = format!("{} UTC", minute.text("start").get(11..16).unwrap_or_default());
+        let bar = |minute: &TrafficMinute| {
+            let mut tooltip = minute.start.to_timestamp().strftime("%H:%M UTC").to_string();
             let (mut top, mut segments) = (HEIGHT, Vec::new());
             for (field, label, class) in series {
-                let value = minute.number(field);
+                let value = field(minute);
                 tooltip.push_str(&format!("\n{label}: {}", format(value)));
                 if value > 0 {
                     let height = (HEIGHT * value as f64 / peak as f64).max(MIN_HEIGHT);
@@ -101,13 +100,20 @@ impl Chart {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use argosy_model::clock::UnixMillis;
 
     use super::*;
 
     #[test]
     fn stacks_series_and_scales_to_the_peak() {
-        let minutes = [json!({ "bytes_in": 750, "bytes_out": 250 }), json!({ "bytes_out": 1 })];
+        let minutes = [(750, 250), (0, 1)].map(|(bytes_in, bytes_out)| TrafficMinute {
+            start: UnixMillis(0),
+            bytes_in,
+            bytes_out,
+            sessions: 0,
+            failed_logins: 0,
+            failed_files: 0,
+        });
         let [throughput, _, failures] = all(&minutes, 0);
         assert_eq!(throughput.figure, size(1001));
         assert_eq!(

@@ -5,6 +5,10 @@ mod chart;
 use std::collections::BTreeMap;
 
 use self::chart::Chart;
+use crate::objects::list_local;
+use argosy_api::status::{GetStatus, NodeState, NodeStatus, Severity};
+use argosy_api::usage::GetTraffic;
+
 use super::cluster::Health;
 use crate::prelude::*;
 
@@ -21,7 +25,7 @@ pub fn routes() -> Router {
 struct OverviewPage<'a> {
     ctx: &'a Context,
     health: Health,
-    status: Value,
+    nodes: &'a [NodeStatus],
     /// Whether the cluster has nothing that moves files yet.
     is_empty: bool,
     attention: Vec<Attention>,
@@ -50,46 +54,49 @@ impl Attention {
 }
 
 async fn overview(ctx: Context) -> Result {
-    let (status, traffic) = tokio::try_join!(ctx.get("/status"), ctx.get("/traffic"))?;
+    let (status, traffic) = tokio::try_join!(ctx.call(GetStatus {}), ctx.call(GetTraffic {}))?;
     let mut is_empty = true;
-    for plural in ["accounts", "identity-providers", "transfers"] {
-        is_empty = is_empty && !has_any(&ctx, plural).await?;
+    for kind in [Kind::Account, Kind::IdentityProvider, Kind::Transfer] {
+        is_empty = is_empty && !has_any(&ctx, kind).await?;
     }
-    let findings = status.items("findings").iter().map(|finding| Attention {
-        is_problem: finding["severity"] == "problem",
-        // A message about a node begins with its name.
-        message: match finding.text("subject").starts_with("node/") {
-            true => finding.text("message"),
-            false => crate::html::capitalize(finding.text("message")),
-        },
-        href: link(&finding.text("subject")),
+    let findings = status.findings.iter().map(|finding| {
+        let subject = finding.subject.as_deref().unwrap_or_default();
+        Attention {
+            is_problem: finding.severity == Severity::Problem,
+            // A message about a node begins with its name.
+            message: if subject.starts_with("node/") {
+                finding.message.clone()
+            } else {
+                crate::html::capitalize(&finding.message)
+            },
+            href: link(subject),
+        }
     });
-    let mut attention: Vec<_> = findings.chain(storage_warnings(&status)).collect();
-    if !is_empty && !has_any(&ctx, "backup-schedules").await? {
+    let mut attention: Vec<_> = findings.chain(storage_warnings(&status.nodes)).collect();
+    if !is_empty && !has_any(&ctx, Kind::BackupSchedule).await? {
         let message = "No backups of the configuration are scheduled".to_owned();
         let href = "/console/resources/backup-schedules".to_owned();
         attention.push(Attention::warning(message, href));
     }
     let omitted = attention.len().saturating_sub(MAX_ATTENTION_ITEMS);
     attention.truncate(MAX_ATTENTION_ITEMS);
-    let sessions = status.items("nodes").iter().map(|node| node.number("sessions")).sum();
+    let reports = status.nodes.iter().flat_map(|node| &node.report);
+    let sessions = reports.map(|report| report.sessions as u64).sum();
     render(&OverviewPage {
         ctx: &ctx,
         health: Health::new(&status),
         is_empty,
         attention,
         omitted,
-        charts: chart::all(traffic.items("minutes"), sessions),
-        unreachable: traffic.text("unreachable"),
-        status,
+        charts: chart::all(&traffic.minutes, sessions),
+        unreachable: traffic.unreachable.join(", "),
+        nodes: &status.nodes,
     })
 }
 
 /// Returns whether this node knows an object of a kind. It does not wait for a leader.
-async fn has_any(ctx: &Context, plural: &str) -> Result<bool> {
-    let path = format!("/{plural}?limit=1&consistency=local");
-    let page = ctx.call(Method::GET, &path, &[], None).await?;
-    Ok(!page.items("objects").is_empty())
+async fn has_any(ctx: &Context, kind: Kind) -> Result<bool> {
+    Ok(!ctx.call(list_local(kind, first(1))).await?.objects.is_empty())
 }
 
 /// Returns the page for the subject of a finding.
@@ -100,22 +107,25 @@ fn link(subject: &str) -> String {
         ("job", Some(job)) => job,
         _ => (kind, name),
     };
-    match Kind::ALL.into_iter().find(|known| known.to_string() == kind) {
+    match Kind::parse(kind) {
         Some(kind) => crate::navigation::object_url(kind, name),
         None => "/console/cluster".to_owned(),
     }
 }
 
 /// Returns the storages that are full, or whose failure is not a problem of a node, such as a partner's server.
-fn storage_warnings(status: &Value) -> Vec<Attention> {
+fn storage_warnings(nodes: &[NodeStatus]) -> Vec<Attention> {
     let mut affected = BTreeMap::<_, Vec<_>>::new();
-    for node in status.items("nodes") {
-        for (name, storage) in node["storages"].as_object().into_iter().flatten() {
-            let (state, prefix) = (storage.text("state"), format!("storage/{name}: "));
-            let mut failures = node.items("failures").iter();
-            let is_problem = failures.any(|failure| failure.text("").starts_with(&prefix));
+    for node in nodes {
+        for (name, storage) in &node.storages {
+            let (state, prefix) = (&storage.state, format!("storage/{name}: "));
+            let mut failures = node.report.iter().flat_map(|report| &report.failures);
+            let is_problem = failures.any(|failure| failure.starts_with(&prefix));
             if !is_problem && !matches!(state.as_str(), "healthy" | "pending" | "unknown") {
-                affected.entry((name, state)).or_default().push(node.text("name"));
+                affected
+                    .entry((name, state))
+                    .or_default()
+                    .push(node.member.name.as_str());
             }
         }
     }
@@ -149,9 +159,15 @@ mod tests {
         let node = |name| {
             let storages =
                 json!({ "a": { "state": "full" }, "b": { "state": "unreachable" }, "c": { "state": "healthy" } });
-            json!({ "name": name, "storages": storages, "failures": ["storage/b: unhealthy"] })
+            let node = json!({
+                "id": 1, "name": name, "peer_address": "", "fingerprint": "", "voter": true, "permanent_learner": false,
+                "leader": false, "state": "unhealthy", "role": "voter", "services": {}, "storages": storages,
+                "version": "", "sessions": 0, "enforced": 0, "lag": 0, "clock_offset_seconds": 0,
+                "failures": ["storage/b: unhealthy"],
+            });
+            serde_json::from_value(node).unwrap()
         };
-        let warnings = storage_warnings(&json!({ "nodes": [node("n1"), node("n2")] }));
+        let warnings = storage_warnings(&[node("n1"), node("n2")]);
         let messages: Vec<_> = warnings.iter().map(|warning| warning.message.as_str()).collect();
         assert_eq!(messages, ["Storage a is full on n1, n2"]);
     }

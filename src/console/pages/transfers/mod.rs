@@ -2,8 +2,18 @@
 
 mod new;
 
+use argosy_api::options::DryRun;
+use argosy_api::transfers::{
+    FileFilter, FilePage, FileSelection, FileState, ForgetFiles, GetTransferStatus, ListTransferFiles,
+    ListTransferStatus, PauseTransfer, ResumeTransfer, RetryFiles, Run, RunTransfer, SkipFiles, TransferPlan,
+    TransferReport, TransferStatus,
+};
+use argosy_model::catalog::Transfer;
+use argosy_model::ids::Name;
+use argosy_model::path::VirtualPath;
 use argosy_util::text::{plural, visible};
 
+use crate::objects;
 use crate::prelude::*;
 
 /// Number of transfers or files on a page.
@@ -44,27 +54,30 @@ pub fn tone(state: impl ToString) -> &'static str {
     }
 }
 
-/// Returns a page of the objects of `kind`, each with its entry in the list `statuses` as `status`.
-pub async fn list_with_status(ctx: &Context, kind: Kind, statuses: &[Value]) -> Result<Value> {
-    let path = format!("/{}?limit={PAGE_SIZE}", kind.metadata().plural);
-    let mut page = ctx.get(&url(&path, &[("after", ctx.query.get("after"))])).await?;
-    for object in page["objects"].as_array_mut().into_iter().flatten() {
-        object["status"] = json!(statuses.iter().find(|status| status["name"] == object["name"]));
-    }
-    Ok(page)
-}
-
 #[derive(Template)]
 #[template(path = "transfers/list.html")]
 struct ListPage<'a> {
     ctx: &'a Context,
-    page: Value,
+    transfers: Vec<Typed<Transfer>>,
+    statuses: Vec<TransferStatus>,
+    next: Option<String>,
+}
+
+impl ListPage<'_> {
+    /// Returns the status of `transfer`, unless it has just been deleted.
+    fn status(&self, transfer: &Object) -> Option<&TransferStatus> {
+        self.statuses.iter().find(|status| status.name == transfer.name)
+    }
 }
 
 async fn list(ctx: Context) -> Result {
-    let statuses = ctx.get("/transfer-status").await?;
-    let page = list_with_status(&ctx, Kind::Transfer, statuses.items("transfers")).await?;
-    render(&ListPage { ctx: &ctx, page })
+    let page = ctx.call(objects::list(Kind::Transfer, ctx.paging(PAGE_SIZE))).await?;
+    render(&ListPage {
+        ctx: &ctx,
+        statuses: ctx.call(ListTransferStatus {}).await?.transfers,
+        transfers: Typed::all(page.objects)?,
+        next: page.next,
+    })
 }
 
 #[derive(Template)]
@@ -73,79 +86,103 @@ struct TransferPage<'a> {
     ctx: &'a Context,
     /// The URL below which the actions are.
     base: String,
-    transfer: Value,
-    status: Value,
-    /// A page of the recorded files.
-    files: Result<Value>,
+    transfer: Typed<Transfer>,
+    status: TransferStatus,
+    /// The report in `status`, or an empty one.
+    report: TransferReport,
+    /// A page of the recorded files, if they can be listed.
+    files: Option<Result<FilePage>>,
 }
 
 impl TransferPage<'_> {
+    /// Formats a count of the report. It is empty while no node reports.
+    fn count(&self, count: &u64) -> String {
+        self.status
+            .report
+            .as_ref()
+            .map_or_else(String::new, |_| count.to_string())
+    }
+
     fn trigger(&self) -> String {
-        let trigger = self.transfer.at("spec.trigger");
-        let scans = format!("a scan every {}", trigger.text("interval"));
-        match trigger["cron"].as_str() {
-            Some(cron) => format!("On the schedule {cron} ({})", self.transfer.text("spec.time_zone")),
-            None if trigger.flag("manual") => "Only on request".to_owned(),
-            None if trigger.flag("on_arrival") => format!("As files arrive, and with {scans}"),
+        let trigger = &self.transfer.spec.trigger;
+        let scans = format!("a scan every {}", trigger.interval);
+        match &trigger.cron {
+            Some(cron) => format!("On the schedule {cron} ({})", self.transfer.spec.time_zone),
+            None if trigger.manual => "Only on request".to_owned(),
+            None if trigger.on_arrival => format!("As files arrive, and with {scans}"),
             None => format!("With {scans}"),
         }
     }
 }
 
 async fn show(ctx: Context, Path(name): Path<String>) -> Result {
-    let path = format!("/transfers/{}", encode(&name));
-    let transfer = ctx.get(&path).await?;
-    let status = ctx.get(&format!("{path}/status")).await?;
-    let query = [("state", ctx.query.get("state")), ("after", ctx.query.get("after"))];
+    let transfer = ctx.read::<Transfer>(&name).await?;
+    let name = &transfer.name;
+    let status = ctx.call(GetTransferStatus { name: name.clone() }).await?;
+    let mut files = None;
     // The API would wait for a node to take the transfer over.
-    let files = match ctx.is_auditor() && ctx.quorum && status["pending"].is_u64() {
-        true => ctx.get(&url(&format!("{path}/files?limit={PAGE_SIZE}"), &query)).await,
-        false => Ok(Value::Null),
-    };
-    let base = format!("/console{path}");
+    if ctx.is_auditor() && ctx.quorum && status.report.is_some() {
+        files = Some(list_files(&ctx, name.clone()).await);
+    }
     render(&TransferPage {
         ctx: &ctx,
-        base,
+        base: format!("/console/transfers/{}", encode(name)),
         transfer,
+        report: status.report.clone().unwrap_or_default(),
         status,
         files,
     })
 }
 
+async fn list_files(ctx: &Context, name: Name) -> Result<FilePage> {
+    let state = ctx.query.choice("state")?;
+    let (filter, page) = (FileFilter { state }, ctx.paging(PAGE_SIZE));
+    ctx.call(ListTransferFiles { name, filter, page }).await
+}
+
 #[derive(Template)]
 #[template(path = "transfers/plan.html")]
 struct PlanCard {
-    plan: Value,
+    plan: TransferPlan,
 }
 
 async fn act(ctx: Context, Path((name, action)): Path<(String, String)>) -> Result {
-    let path = |rest: &str| format!("/transfers/{}/{rest}", encode(&name));
+    let (location, subject, name) = (href(&name), visible(&name), name.parse()?);
     let outcome = match action.as_str() {
-        "dry-run" => {
-            let plan = ctx.call(Method::POST, &path("run?dry_run=true"), &[], None).await?;
-            return render(&PlanCard { plan });
+        "run" | "dry-run" => {
+            let dry_run = DryRun {
+                dry_run: action == "dry-run",
+            };
+            match ctx.call(RunTransfer { name, dry_run }).await? {
+                Run::Plan(plan) => return render(&PlanCard { plan }),
+                Run::Started { .. } => "Started",
+            }
         }
-        "run" => "Started",
-        "pause" => "Paused",
-        "resume" => "Resumed",
-        "retry" => "Retrying",
-        "skip" => "Skipped",
-        "forget" => "Forgot",
+        "pause" => ctx.call(PauseTransfer { name }).await.map(|_| "Paused")?,
+        "resume" => ctx.call(ResumeTransfer { name }).await.map(|_| "Resumed")?,
+        _ => return Ok(ctx.redirect(&location, &change_files(&ctx, name, &action).await?)),
+    };
+    Ok(ctx.redirect(&location, &format!("{outcome} {subject}")))
+}
+
+/// Applies `action` to the files that the form selects, and returns the toast.
+async fn change_files(ctx: &Context, name: Name, action: &str) -> Result<String> {
+    // A path is JSON, because it may have line breaks or bytes that are not UTF-8.
+    let paths: serde_json::Result<_> = ctx
+        .form
+        .all("path")
+        .into_iter()
+        .map(serde_json::from_str::<VirtualPath>)
+        .collect();
+    let selection = FileSelection {
+        paths: paths.map_err(Error::invalid)?,
+        all: ctx.form.has("all"),
+    };
+    let (outcome, changed) = match action {
+        "retry" => ("Retrying", ctx.call(RetryFiles { name, selection }).await?),
+        "skip" => ("Skipped", ctx.call(SkipFiles { name, selection }).await?),
+        "forget" => ("Forgot", ctx.call(ForgetFiles { name, selection }).await?),
         _ => return Err(Error::not_found()),
     };
-    let subject = if matches!(action.as_str(), "run" | "pause" | "resume") {
-        ctx.call(Method::POST, &path(&action), &[], None).await?;
-        visible(&name)
-    } else {
-        // A path is JSON, because it may have line breaks or bytes that are not UTF-8.
-        let paths = ctx.form.all("path").into_iter().map(serde_json::from_str::<Value>);
-        let paths = paths.collect::<serde_json::Result<Vec<_>>>().map_err(Error::invalid)?;
-        let selection = json!({ "paths": paths, "all": ctx.form.has("all") });
-        let count = ctx
-            .post(&path(&format!("files/{action}")), &selection)
-            .await?
-            .number("count");
-        plural(count, "file")
-    };
-    Ok(ctx.redirect(&href(&name), &format!("{outcome} {subject}")))
+    Ok(format!("{outcome} {}", plural(changed.count, "file")))
 }

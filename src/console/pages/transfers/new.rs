@@ -1,5 +1,7 @@
 //! The guided form for a transfer with a partner. It also creates the partner's storage and an alert by e-mail.
 
+use argosy_model::catalog::Storage;
+
 use crate::prelude::*;
 use crate::review;
 
@@ -24,8 +26,8 @@ const ALERT_BODY: &str = "{{ time }}: {{ event }} on {{ node }}\n\
 #[template(path = "transfers/new.html")]
 struct NewPage<'a> {
     ctx: &'a Context,
-    storages: Value,
-    mail_servers: Value,
+    storages: Vec<Typed<Storage>>,
+    mail_servers: Vec<Object>,
 }
 
 /// Shows the form.
@@ -33,12 +35,10 @@ pub async fn show(ctx: Context) -> Result {
     if ctx.role < Kind::Transfer.metadata().write_role {
         return Err(Error::new(StatusCode::FORBIDDEN, "only an owner can create a transfer"));
     }
-    let storages = ctx.get(&format!("/storages?limit={MAX_CHOICES}")).await?;
-    let mail_servers = ctx.get(&format!("/smtp-servers?limit={MAX_CHOICES}")).await?;
     render(&NewPage {
         ctx: &ctx,
-        storages,
-        mail_servers,
+        storages: Typed::all(ctx.objects(Kind::Storage, MAX_CHOICES).await?)?,
+        mail_servers: ctx.objects(Kind::SmtpServer, MAX_CHOICES).await?,
     })
 }
 
@@ -92,18 +92,18 @@ pub async fn create(ctx: Context) -> Result {
         }
         Ok(review::Step::Applied(reply)) => review::applied(&change, &reply),
         Err(error) => match locate(form, &error) {
-            Some((input, reason)) => render(&review::InvalidInput { input, reason }),
+            Some(input) => review::reject_input(&error, &input),
             None => Err(error),
         },
     }
 }
 
-/// Returns the ID of the input that the API rejected, and the reason.
-fn locate(form: &Fields, error: &Error) -> Option<(String, String)> {
-    let field = error.problem.text("field");
-    let is_partner = is_new_server(form) && error.problem.text("full_field").starts_with("objects[1]");
-    let input = match field.split('.').collect::<Vec<_>>()[..] {
-        ["name"] if error.problem["object"]["kind"] != "smtp-server" => "name".to_owned(),
+/// Returns the ID of the input that the API rejected.
+fn locate(form: &Fields, error: &Error) -> Option<String> {
+    let is_partner = is_new_server(form) && error.members.field.as_ref()?.starts_with("objects[1]");
+    let kind = error.members.object.as_ref().map(|object| object.kind);
+    let input = match error.field().split('.').collect::<Vec<_>>()[..] {
+        ["name"] if kind != Some(Kind::SmtpServer) => "name".to_owned(),
         ["spec", "source", "include", ..] => "include".to_owned(),
         ["spec", "action", "to", ..] => "to".to_owned(),
         ["spec", name @ ("host" | "port" | "username" | "password" | "from")] => {
@@ -111,10 +111,7 @@ fn locate(form: &Fields, error: &Error) -> Option<(String, String)> {
         }
         _ => return None,
     };
-    Some((
-        input,
-        crate::html::capitalize(error.to_string().replace(&format!("`{field}`"), "this")),
-    ))
+    Some(input)
 }
 
 fn is_new_server(form: &Fields) -> bool {
