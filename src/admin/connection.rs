@@ -56,7 +56,7 @@ pub async fn serve<S>(
         request.extensions_mut().insert(limiter.clone());
         let router = router.clone();
         limiter.clone().serve(request, move |request| async move {
-            if let Ok(id) = crate::request::query::request_id(request.headers()) {
+            if let Ok(id) = crate::request::options::request_id(request.headers()) {
                 span::record_request_id(&hex::encode(id.0));
             }
             let (request, unread) = body_drain::track(request);

@@ -25,6 +25,7 @@ mod tests;
 
 use std::sync::Arc;
 
+use argosy_api::Problem;
 use argosy_audit::AuditIndex;
 use argosy_automation::engine::Engine;
 use argosy_automation::scan::Scanners;
@@ -32,14 +33,14 @@ use argosy_model::health::{Finding, Readiness};
 use argosy_net::BanCheck;
 use argosy_net::tls::SharedSecret;
 use argosy_node::NodeHandle;
+use argosy_node::supervisor::WorkerStatus;
 use argosy_session::Registry;
 use tokio::sync::Semaphore;
 
 use self::changes::watch::{ChangeLog, ChangeRecorder};
 use self::metrics_cache::MetricsCache;
-use self::problem::{Problem, ProblemKind};
 use self::routes::access::AccountFiles;
-use self::routes::storage::StorageTester;
+use self::routes::diagnostics::StorageTester;
 use self::security::token_throttle::TokenThrottle;
 
 /// Callbacks that report the node's health.
@@ -49,8 +50,8 @@ pub struct NodeHealth {
     pub ready: Arc<dyn Fn() -> Readiness + Send + Sync>,
     /// Renders the metrics for `/metrics` in the Prometheus text format.
     pub metrics: Arc<dyn Fn() -> String + Send + Sync>,
-    /// Returns the status of the background workers for `/api/v1/status`, as a JSON array.
-    pub workers: Arc<dyn Fn() -> serde_json::Value + Send + Sync>,
+    /// Returns the status of the background workers for `/api/v1/status`.
+    pub workers: Arc<dyn Fn() -> Vec<WorkerStatus> + Send + Sync>,
     /// Returns further warnings for `/api/v1/status` that are the same on every node, such as expiring certificates.
     pub warnings: Arc<dyn Fn() -> Vec<Finding> + Send + Sync>,
 }
@@ -141,7 +142,7 @@ impl AdminApi {
     ///
     /// A request without a [`security::authn::Origin`] extension is rejected.
     pub fn router(self: &Arc<Self>) -> axum::Router {
-        routes::router(self.clone())
+        request::dispatch::router(self.clone(), routes::all())
     }
 
     /// Returns the reason if `origin` is currently banned. The local socket is never banned.
@@ -150,7 +151,7 @@ impl AdminApi {
     }
 
     pub(crate) fn audit(&self) -> Result<&AuditDeps, Problem> {
-        let missing = || Problem::new(ProblemKind::NodeOperationFailed, "this node has no audit log");
+        let missing = || Problem::failed("this node has no audit log");
         self.audit.as_ref().ok_or_else(missing)
     }
 

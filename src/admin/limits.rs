@@ -25,8 +25,7 @@ pub const PROPOSE_DEADLINE: Duration = Duration::from_secs(10);
 pub const READ_DEADLINE: Duration = Duration::from_secs(2);
 /// Default time for which clients can rely on the previous cluster CA after a rotation.
 pub const DEFAULT_CA_OVERLAP: Duration = Duration::from_secs(30 * 86_400);
-/// Maximum time for which clients can rely on the previous cluster CA after a rotation.
-pub const MAX_CA_OVERLAP: Duration = Duration::from_secs(365 * 86_400);
+
 /// Time limit for resolving the symbolic links in the root of a new storage.
 pub const RESOLVE_ROOT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time limit for a call to another node.
@@ -77,14 +76,12 @@ pub const DRAIN_DEADLINE: Duration = Duration::from_secs(5);
 
 /// Number of objects per page if no `limit` is given.
 pub const DEFAULT_PAGE_SIZE: usize = 1_000;
-/// Maximum number of objects per page.
-pub const MAX_PAGE_SIZE: usize = 5_000;
+
 /// Time allowed for creating one of them.
 pub const FOLDER_DEADLINE: Duration = Duration::from_secs(10);
 /// Maximum number of objects scanned for one page. A selective filter can therefore produce short pages.
 pub const MAX_SCANNED_OBJECTS: usize = 20_000;
-/// Maximum length of a name pattern or filter value, in bytes.
-pub const MAX_FILTER_BYTES: usize = 256;
+
 /// Maximum attempts for a PATCH without `If-Match` when the object is changed concurrently.
 pub const MAX_PATCH_ATTEMPTS: u32 = 8;
 /// Maximum attempts for a PUT without `If-Match` when this node's view is stale or the object is changed concurrently.
@@ -148,8 +145,6 @@ pub const MAX_HASHES_PER_CHANGE: usize = 100;
 /// Maximum number of changes whose passwords are hashed concurrently.
 pub const MAX_CONCURRENT_HASHES: usize = 2;
 
-/// Maximum size of the body of a sign-in or of a change to one's own credentials, in bytes.
-pub const MAX_SIGN_IN_BODY_BYTES: usize = 16 * 1024;
 /// Time for redeeming the grant of a single sign-on, which includes typing a code.
 pub const GRANT_LIFETIME: TimeSpan = TimeSpan::mins(3);
 /// Time after its expiry for which a used link is remembered, so that a node whose clock is behind rejects it too.
@@ -160,8 +155,7 @@ pub const ENROLLMENT_WINDOW: TimeSpan = TimeSpan::mins(15);
 pub const MIN_PASSWORD_BYTES: usize = 8;
 /// Maximum length of a password, in bytes.
 pub const MAX_PASSWORD_BYTES: usize = 1024;
-/// Maximum lifetime of a join token, in seconds.
-pub const MAX_JOIN_TOKEN_SECONDS: u64 = 7 * 24 * 3_600;
+
 /// Default lifetime of a join token, in seconds.
 pub const DEFAULT_JOIN_TOKEN_SECONDS: u64 = 3_600;
 

@@ -5,7 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use argosy_api::options::Paging;
 use argosy_api::transfers::{TransferCommand, TransferError, TransferReply, TransferReport};
+use argosy_api::usage;
+use argosy_api::usage::{SessionFilter, SessionPage};
 use argosy_model::health::{DrainProgress, DrainRequest};
 use argosy_model::ids::{Name, SessionId};
 use argosy_node::peers::{PeerRoute, PeerRouter};
@@ -16,7 +19,7 @@ use super::limits;
 use super::traffic::{Minutes, TrafficSampler};
 
 /// Lists sessions.
-pub const SESSIONS: PeerRoute<ListSessionsRequest, ListSessionsResponse> = PeerRoute::new("sessions");
+pub const SESSIONS: PeerRoute<ListSessionsRequest, SessionPage> = PeerRoute::new("sessions");
 /// Closes a session, and returns whether the member had it.
 pub const CLOSE_SESSION: PeerRoute<SessionId, bool> = PeerRoute::new("close-session");
 /// Reports the traffic of the last hour.
@@ -31,65 +34,22 @@ pub const COMMAND_ROUTE: PeerRoute<(Name, TransferCommand), Result<TransferReply
 /// Time after which a member abandons a [`TransferCommand`].
 pub const COMMAND_TIMEOUT: Duration = Duration::from_secs(25);
 
-/// Request for [`SESSIONS`]. A session must match every filter that is set.
+/// Request for [`SESSIONS`].
 #[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
 pub struct ListSessionsRequest {
-    /// Filter by account name.
-    pub account: Option<String>,
-    /// Filter by identity provider.
-    pub provider: Option<String>,
-    /// Filter by service name.
-    pub service: Option<String>,
-    /// Filter by protocol.
-    pub protocol: Option<String>,
-    /// Pagination cursor; only sessions with a greater ID match.
-    pub after: Option<String>,
-    /// Maximum number of sessions to return.
-    pub limit: Option<usize>,
+    /// A session must match every filter that is set, except `node`.
+    pub filter: SessionFilter,
+    /// The page, in the order of session IDs.
+    pub page: Paging,
 }
 
-impl ListSessionsRequest {
-    /// Returns whether `row` matches the request.
-    pub fn matches(&self, row: &SessionRow) -> bool {
-        let field_matches =
-            |filter: &Option<String>, value: &str| filter.as_deref().is_none_or(|filter| filter == value);
-        field_matches(&self.account, &row.account)
-            && (self.provider.is_none() || self.provider == row.provider)
-            && field_matches(&self.service, &row.service)
-            && field_matches(&self.protocol, &row.protocol)
-            && self.after.as_deref().is_none_or(|after| row.id.as_str() > after)
-    }
-}
-
-/// Response to [`SESSIONS`].
-#[derive(Debug, Default, Serialize, Deserialize)]
-pub struct ListSessionsResponse {
-    /// The matching sessions, ordered by ID; at most [`limits::MAX_LISTED_SESSIONS`].
-    pub sessions: Vec<SessionRow>,
-    /// Total number of sessions on the node, ignoring the filters.
-    pub count: usize,
-}
-
-/// A session as it is reported between nodes and by the API.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the fields are documented on `Session`")]
-pub struct SessionRow {
-    pub id: String,
-    pub account: String,
-    pub provider: Option<String>,
-    pub service: String,
-    pub protocol: String,
-    pub peer: String,
-    /// Start time in RFC 3339 format.
-    pub started_at: String,
-    pub bytes_in: u64,
-    pub bytes_out: u64,
-    /// Bytes per second over the last few seconds.
-    pub rate_in: u64,
-    pub rate_out: u64,
-    /// `password`, or the fingerprint of a key.
-    pub credential: String,
+fn matches(ListSessionsRequest { filter, page }: &ListSessionsRequest, row: &usage::Session) -> bool {
+    let equals = |filter: &Option<String>, value: &str| filter.as_deref().is_none_or(|filter| filter == value);
+    equals(&filter.account, &row.account)
+        && (filter.provider.is_none() || filter.provider == row.provider)
+        && equals(&filter.service, &row.service)
+        && equals(&filter.protocol, &row.protocol)
+        && page.after.as_ref().is_none_or(|after| row.id > *after)
 }
 
 /// Serves [`SESSIONS`], [`CLOSE_SESSION`] and [`TRAFFIC`].
@@ -98,10 +58,15 @@ pub fn add_routes(router: &mut PeerRouter, registry: &Arc<Registry>, traffic: &A
     router.add(SESSIONS, &state, |(registry, traffic), _, request| async move {
         let live = registry.list();
         let rows = live.iter().map(|session| session_row(session, &traffic));
-        let limit = request.limit.unwrap_or(usize::MAX).min(limits::MAX_LISTED_SESSIONS);
-        Ok(ListSessionsResponse {
+        let limit = request
+            .page
+            .limit
+            .unwrap_or(usize::MAX)
+            .min(limits::MAX_LISTED_SESSIONS);
+        Ok(SessionPage {
             count: live.len(),
-            sessions: rows.filter(|row| request.matches(row)).take(limit).collect(),
+            sessions: rows.filter(|row| matches(&request, row)).take(limit).collect(),
+            ..SessionPage::default()
         })
     });
     router.add(CLOSE_SESSION, registry, |registry, _, id| async move {
@@ -110,16 +75,18 @@ pub fn add_routes(router: &mut PeerRouter, registry: &Arc<Registry>, traffic: &A
     router.add(TRAFFIC, traffic, |traffic, _, ()| async move { Ok(traffic.minutes()) });
 }
 
-fn session_row(session: &Session, traffic: &TrafficSampler) -> SessionRow {
+fn session_row(session: &Session, traffic: &TrafficSampler) -> usage::Session {
     let (rate_in, rate_out) = traffic.rates(session.id);
-    SessionRow {
+    usage::Session {
+        // The node that merges the lists sets it.
+        node: String::new(),
         id: session.id.to_string(),
         account: session.account().to_string(),
         provider: session.provider().map(ToString::to_string),
         service: session.service.to_string(),
         protocol: session.protocol().to_owned(),
         peer: session.peer.to_string(),
-        started_at: session.started_at.to_rfc3339(),
+        started_at: session.started_at,
         bytes_in: session.bytes_in.load(Ordering::Relaxed),
         bytes_out: session.bytes_out.load(Ordering::Relaxed),
         rate_in,

@@ -100,7 +100,7 @@ impl TestNode {
             health: NodeHealth {
                 ready: Arc::new(move || readiness.lock().clone()),
                 metrics: Arc::new(|| "argosy_up 1\n".to_owned()),
-                workers: Arc::new(|| serde_json::json!([])),
+                workers: Arc::new(Vec::new),
                 warnings: Arc::new(Vec::new),
             },
             banned: Arc::new(move |address| {

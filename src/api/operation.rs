@@ -96,6 +96,15 @@ pub struct Request {
 }
 
 impl Declaration {
+    /// Returns the kinds for which the operation exists, or one `None` if its path has no kind.
+    pub fn kinds(&self) -> Vec<Option<Kind>> {
+        if !self.path.contains("{kind}") {
+            return vec![None];
+        }
+        let exists = |kind: &Kind| kind.metadata().is_declarative || !matches!(self.method, "PUT" | "PATCH");
+        Kind::ALL.into_iter().filter(exists).map(Some).collect()
+    }
+
     /// Returns the path for `kind`, with the other parameters unresolved.
     pub fn path_for(&self, kind: Option<Kind>) -> String {
         self.path

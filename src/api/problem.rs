@@ -56,6 +56,7 @@ codes! {
     RequestReused = 422 "Request ID reused for a different change",
     TooManyFailures = 429 "Too many failed authentication attempts",
     TooManyWatchers = 429 "Too many open watches",
+    TooManyConnections = 503 "Too many connections",
     TooManySearches = 429 "Too many concurrent searches",
     Internal = 500 "Internal server error",
     Unavailable = 503 "Cluster unavailable; nothing was changed",

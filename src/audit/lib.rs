@@ -6,5 +6,6 @@ pub mod replication;
 pub mod retention;
 mod search;
 
-pub use completeness::{CompletenessSource, EXPIRY_FILE_NAME, MissingEvents, expired_until};
+use argosy_api::audit::MissingEvents;
+pub use completeness::{CompletenessSource, EXPIRY_FILE_NAME, expired_until};
 pub use search::{AuditIndex, Cursor, FollowCursor, Follower, IndexError, Page, Search, SearchError};

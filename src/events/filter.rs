@@ -59,38 +59,6 @@ pub struct Filter {
 }
 
 impl Filter {
-    /// The name and description of each parameter that [`parse`](Self::parse) accepts.
-    pub const PARAMETERS: [(&str, &str); 16] = [
-        (
-            "since",
-            "The earliest time: RFC 3339, a date in UTC, or a duration before now such as `7d`.",
-        ),
-        (
-            "until",
-            "The end of the period, in the same forms. A date includes that day.",
-        ),
-        ("type", "Event names, separated by commas."),
-        ("exclude_type", "Names of events to leave out, separated by commas."),
-        (
-            "outcome",
-            "`success`, `denied`, `error` or `aborted`, separated by commas.",
-        ),
-        (
-            "severity",
-            "The lowest severity: `info`, `warning`, `error` or `critical`.",
-        ),
-        ("account", "The name of an account."),
-        ("provider", "The name of an identity provider."),
-        ("actor", "The name of an administrator."),
-        ("transfer", "The name of a transfer."),
-        ("address", "The client's IP address, or a network that contains it."),
-        ("path", "A path, a folder, a file name or a glob."),
-        ("sha256", "The SHA-256 of a file, in hexadecimal."),
-        ("node", "The node that recorded the event."),
-        ("session", "The ID of a session."),
-        ("id", "The ID of an event."),
-    ];
-
     /// Returns whether the period includes events that have expired, the newest of them at `expired_until`. A period
     /// without a start begins at `retained_from`, unless it ends before that.
     pub fn reaches_expired(&self, expired_until: UnixMillis, retained_from: UnixMillis) -> bool {

@@ -63,14 +63,8 @@ impl fmt::Display for WorkerState {
     }
 }
 
-impl Serialize for WorkerState {
-    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(self)
-    }
-}
-
 /// The status of one worker.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone)]
 pub struct WorkerStatus {
     /// Unique name, also the `worker` label of the metrics.
     pub name: &'static str,

@@ -2,88 +2,55 @@
 
 use std::collections::BTreeSet;
 
+use argosy_api::changes::{Action, FieldDiff, ObjectDiff};
 use argosy_model::catalog::{ObjectKey, Spec};
 use serde_json::{Value, json};
 
 use crate::{dto, limits};
 
-/// The effect of a change on one object.
-#[derive(Debug, Clone, PartialEq)]
-pub struct ObjectDiff {
-    /// Key of the object.
-    pub key: ObjectKey,
-    /// `create`, `update`, `delete` or `unchanged`.
-    pub action: &'static str,
-    /// The changed fields, each as `{"field", "before", "after"}`. Empty unless the action is `update`.
-    pub fields: Vec<Value>,
-    /// The changed secrets, by their field names in a request.
-    pub secrets: Vec<String>,
-    /// Consequences that the fields do not show, each as a clause.
-    pub warnings: Vec<&'static str>,
+/// Compares two specs. `None` means that the object does not exist.
+pub fn between(key: ObjectKey, before: Option<&Spec>, after: Option<&Spec>) -> ObjectDiff {
+    let mut fields = Vec::new();
+    if let (Some(before), Some(after)) = (before, after) {
+        compare(
+            "spec",
+            &dto::spec_to_json(before),
+            &dto::spec_to_json(after),
+            &mut fields,
+        );
+    }
+    let warnings = after.map(|after| warnings(before, after)).unwrap_or_default();
+    ObjectDiff {
+        kind: key.kind,
+        name: key.name,
+        action: match (before, after) {
+            (None, Some(_)) => Action::Create,
+            (Some(_), None) => Action::Delete,
+            _ if before != after => Action::Update,
+            _ => Action::Unchanged,
+        },
+        fields,
+        secrets_changed: secrets_changed(before, after),
+        warnings: warnings.into_iter().map(str::to_owned).collect(),
+    }
 }
 
-impl ObjectDiff {
-    /// Compares two specs. `None` means that the object does not exist.
-    pub fn between(key: ObjectKey, before: Option<&Spec>, after: Option<&Spec>) -> Self {
-        let mut fields = Vec::new();
-        if let (Some(before), Some(after)) = (before, after) {
-            compare(
-                "spec",
-                &dto::spec_to_json(before),
-                &dto::spec_to_json(after),
-                &mut fields,
-            );
-        }
-        let warnings = after.map(|after| warnings(before, after)).unwrap_or_default();
-        let secrets = secrets_changed(before, after);
-        let action = match (before, after) {
-            (None, Some(_)) => "create",
-            (Some(_), None) => "delete",
-            (Some(before), Some(after)) if before != after => "update",
-            _ => "unchanged",
-        };
-        Self {
-            key,
-            action,
-            fields,
-            secrets,
-            warnings,
-        }
-    }
-
-    /// Returns the paths of the changed fields and secrets, without the fields that only describe a changed secret.
-    pub fn field_names(&self) -> Vec<String> {
-        let describes_secret = |path: &str| {
-            let suffix = self
-                .secrets
-                .iter()
-                .find_map(|secret| path.strip_prefix(secret.as_str()));
-            matches!(suffix, Some("_set" | "_changed_at"))
-        };
-        let fields = self.fields.iter();
-        let paths = fields.filter_map(|field| field["field"].as_str()?.strip_prefix("spec."));
-        let paths = paths.filter(|path| !describes_secret(path)).map(str::to_owned);
-        paths.chain(self.secrets.iter().cloned()).collect()
-    }
-
-    /// Returns the JSON form used in responses.
-    pub fn to_json(&self) -> Value {
-        let mut value = json!({ "kind": self.key.kind.as_str(), "name": self.key.name, "action": self.action });
-        if !self.fields.is_empty() {
-            value["fields"] = self.fields.clone().into();
-        }
-        if !self.warnings.is_empty() {
-            value["warnings"] = json!(self.warnings);
-        }
-        if !self.secrets.is_empty() {
-            value["secrets_changed"] = json!(self.secrets);
-        }
-        value
-    }
+/// Returns the paths of the changed fields and secrets, without the fields that only describe a changed secret.
+pub fn field_names(diff: &ObjectDiff) -> Vec<String> {
+    let secrets = || diff.secrets_changed.iter().map(String::as_str);
+    let describes_secret = |path: &str| {
+        matches!(
+            secrets().find_map(|secret| path.strip_prefix(secret)),
+            Some("_set" | "_changed_at")
+        )
+    };
+    let paths = diff.fields.iter().filter_map(|field| field.field.strip_prefix("spec."));
+    let paths = paths.filter(|path| !describes_secret(path));
+    paths.chain(secrets()).map(str::to_owned).collect()
 }
 
 /// Returns the fields of a new object that differ from their defaults, in the form of [`ObjectDiff::fields`].
-pub(super) fn initial_fields(spec: &Spec) -> Vec<Value> {
+pub(super) fn initial_fields(spec: &Spec) -> Vec<FieldDiff> {
     let (mut value, mut fields) = (dto::spec_to_json(spec), Vec::new());
     argosy_model::schema::omit_defaults(spec.kind().schema(), &mut value);
     compare("spec", &json!({}), &value, &mut fields);
@@ -191,12 +158,16 @@ fn lacks_grants(spec: &Spec) -> bool {
     other_sources == 0 && home.as_ref().is_some_and(|home| home.grants.is_empty())
 }
 
-fn compare(path: &str, before: &Value, after: &Value, changes: &mut Vec<Value>) {
+fn compare(path: &str, before: &Value, after: &Value, changes: &mut Vec<FieldDiff>) {
     if before == after || changes.len() >= limits::MAX_DIFF_FIELDS {
         return;
     }
     let (Value::Object(old), Value::Object(new)) = (before, after) else {
-        changes.push(json!({ "field": path, "before": before, "after": after }));
+        changes.push(FieldDiff {
+            field: path.to_owned(),
+            before: before.clone(),
+            after: after.clone(),
+        });
         return;
     };
     let names: BTreeSet<_> = old.keys().chain(new.keys()).collect();

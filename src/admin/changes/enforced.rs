@@ -2,17 +2,16 @@
 //!
 //! A timeout affects only the reported member states, never the HTTP status, because the change is already committed.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use argosy_api::changes::Enforcement;
 use argosy_cluster::NodeId;
 use argosy_model::catalog::{Kind, Spec, Transaction, View};
 use argosy_model::health::StorageState;
 use argosy_node::enforcement::{ENFORCED, EnforcedRequest, EnforcementReport};
 use argosy_node::peers::CallError;
 use futures_util::future::join_all;
-use serde_json::{Map, Value, json};
 use tokio::time::Instant;
 
 use crate::{AdminApi, limits};
@@ -47,56 +46,34 @@ pub fn affected_objects(view: &View, transaction: &Transaction) -> BTreeSet<Stri
     objects.iter().map(|(kind, name)| format!("{kind}/{name}")).collect()
 }
 
-/// The enforcement state of one member.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum MemberState {
-    /// The member has swapped its view, closed sessions and tried to open its ports.
-    Enforced,
-    /// The member has not reached the revision yet, or is still probing a storage.
-    Pending(String),
-    /// The member tried to enforce the revision, but a step failed.
-    Failed(String),
-    /// The member did not respond.
-    Unreachable(String),
-}
-
-impl MemberState {
-    fn to_json(&self) -> Value {
-        match self {
-            Self::Enforced => json!({ "state": "enforced" }),
-            Self::Pending(reason) => json!({ "state": "pending", "reason": reason }),
-            Self::Failed(reason) => json!({ "state": "failed", "reason": reason }),
-            Self::Unreachable(reason) => json!({ "state": "unreachable", "reason": reason }),
-        }
-    }
-}
-
 /// Waits until every member has enforced `target`, for at most `timeout`. Returns their states, keyed by node name.
-pub async fn wait_for_members(api: &Arc<AdminApi>, target: &EnforcementTarget, timeout: Duration) -> Value {
+pub async fn wait_for_members(
+    api: &AdminApi,
+    target: &EnforcementTarget,
+    timeout: Duration,
+) -> BTreeMap<String, Enforcement> {
     let expires_at = Instant::now() + timeout;
-    let members = api.node.status().members;
-    let states = join_all(members.into_iter().map(|(id, member)| async move {
-        let state = member_state(api, id, target, expires_at).await;
-        (member.name, state.to_json())
-    }));
-    Value::Object(states.await.into_iter().collect::<Map<_, _>>())
+    let members = api.node.status().members.into_iter();
+    let states =
+        members.map(|(id, member)| async move { (member.name, member_state(api, id, target, expires_at).await) });
+    join_all(states).await.into_iter().collect()
 }
 
-async fn member_state(api: &AdminApi, node: NodeId, target: &EnforcementTarget, expires_at: Instant) -> MemberState {
+async fn member_state(api: &AdminApi, node: NodeId, target: &EnforcementTarget, expires_at: Instant) -> Enforcement {
     loop {
         let remaining = expires_at.saturating_duration_since(Instant::now());
         let state = query_member(api, node, target, remaining).await;
         let remaining = expires_at.saturating_duration_since(Instant::now());
         match state {
-            MemberState::Enforced | MemberState::Failed(_) => return state,
+            Enforcement::Enforced | Enforcement::Failed(_) => return state,
             _ if remaining.is_zero() => return state,
-            MemberState::Pending(_) => tokio::time::sleep(limits::ENFORCED_POLL_INTERVAL.min(remaining)).await,
-            MemberState::Unreachable(_) => tokio::time::sleep(limits::RETRY_DELAY.min(remaining)).await,
+            Enforcement::Pending(_) => tokio::time::sleep(limits::ENFORCED_POLL_INTERVAL.min(remaining)).await,
+            Enforcement::Unreachable(_) => tokio::time::sleep(limits::RETRY_DELAY.min(remaining)).await,
         }
     }
 }
 
-async fn query_member(api: &AdminApi, node: NodeId, target: &EnforcementTarget, remaining: Duration) -> MemberState {
+async fn query_member(api: &AdminApi, node: NodeId, target: &EnforcementTarget, remaining: Duration) -> Enforcement {
     let revision = target.revision;
     // The member waits for only half of the deadline, so that it responds before the call times out.
     let deadline = limits::PEER_DEADLINE.min(remaining.max(limits::RETRY_DELAY));
@@ -106,15 +83,15 @@ async fn query_member(api: &AdminApi, node: NodeId, target: &EnforcementTarget, 
     };
     match api.node.call(node, ENFORCED, &request, deadline).await {
         Ok(report) => evaluate(&report, target),
-        Err(CallError::Rejected(reason)) => MemberState::Failed(reason),
-        Err(CallError::Unreachable(reason)) => MemberState::Unreachable(reason),
-        Err(error @ CallError::Message(..)) => MemberState::Failed(error.to_string()),
+        Err(CallError::Rejected(reason)) => Enforcement::Failed(reason),
+        Err(CallError::Unreachable(reason)) => Enforcement::Unreachable(reason),
+        Err(error @ CallError::Message(..)) => Enforcement::Failed(error.to_string()),
     }
 }
 
-fn evaluate(report: &EnforcementReport, target: &EnforcementTarget) -> MemberState {
+fn evaluate(report: &EnforcementReport, target: &EnforcementTarget) -> Enforcement {
     if report.revision < target.revision {
-        return MemberState::Pending(format!("has only enforced revision {}", report.revision));
+        return Enforcement::Pending(format!("has only enforced revision {}", report.revision));
     }
     let failures = report
         .failures
@@ -128,14 +105,14 @@ fn evaluate(report: &EnforcementReport, target: &EnforcementTarget) -> MemberSta
         let is_behind = report.storages_revision.is_some_and(|probed| probed < target.revision);
         let storage = report.storages.get(name);
         if is_behind || storage.is_some_and(|storage| storage.state == StorageState::Pending) {
-            return MemberState::Pending(format!("{object}: the probe has not finished"));
+            return Enforcement::Pending(format!("{object}: the probe has not finished"));
         }
         let failed = storage.filter(|storage| storage.state.is_failure());
         let reason = failed.and_then(|storage| storage.reason.as_ref());
         failures.extend(reason.map(|reason| format!("{object}: {reason}")));
     }
     match failures.is_empty() {
-        true => MemberState::Enforced,
-        false => MemberState::Failed(failures.join("; ")),
+        true => Enforcement::Enforced,
+        false => Enforcement::Failed(failures.join("; ")),
     }
 }

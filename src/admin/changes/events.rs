@@ -1,5 +1,6 @@
 //! Records the outcome of a proposed change in the journal, with the fields that it changed.
 
+use argosy_api::Problem;
 use argosy_cluster::{Committed, ProposeError};
 use argosy_events::{Event, Requester};
 use argosy_model::catalog::history::Record;
@@ -8,11 +9,10 @@ use argosy_model::catalog::tables::shares::ShareOp;
 use argosy_model::catalog::{Kind, OperationalOp, Outcome, Transaction};
 use serde_json::{Value, json};
 
-use super::diff::ObjectDiff;
 use super::history;
-use crate::problem::Problem;
+use crate::changes::diff;
 use crate::security::authn::Caller;
-use crate::{AdminApi, limits};
+use crate::{AdminApi, limits, problem};
 
 pub(super) async fn record_outcome(
     api: &AdminApi,
@@ -22,19 +22,19 @@ pub(super) async fn record_outcome(
 ) {
     let rejected = |problem: Problem| Event::ChangeRejected {
         requester: caller.requester(),
-        code: problem.kind.reason_code(),
-        reason: problem.detail,
+        code: problem::reason_code(&problem),
+        reason: problem.to_string(),
     };
     let event = match result {
         Ok(Committed { revision, outcome }) => match outcome {
             Outcome::Applied => catalog_changed(api, caller.requester(), transaction, *revision).await,
-            Outcome::Rejected(rejection) => rejected(Problem::from_rejection(rejection)),
+            Outcome::Rejected(rejection) => rejected(problem::from_rejection(rejection)),
         },
         Err(error @ ProposeError::OutcomeUnknown { .. }) => Event::ChangeOutcomeUnknown {
             requester: caller.requester(),
             reason: error.to_string(),
         },
-        Err(error) => rejected(Problem::from_propose(error)),
+        Err(error) => rejected(problem::from_propose(error)),
     };
     api.node.journal.record(event);
 }
@@ -105,14 +105,20 @@ fn list_objects(api: &AdminApi, transaction: &Transaction, revision: u64) -> Vec
 /// Describes the change to one object. It contains only what a viewer can read.
 fn describe(record: &Record) -> Value {
     let [before, after] = [&record.before, &record.after].map(|object| object.as_ref().map(|object| &object.spec));
-    let mut diff = ObjectDiff::between(record.key.clone(), before, after);
+    let mut change = diff::between(record.key.clone(), before, after);
     if let (None, Some(created)) = (before, after) {
-        diff.fields = super::diff::initial_fields(created);
+        change.fields = diff::initial_fields(created);
     }
-    for field in &mut diff.fields {
+    let mut change = json!(change);
+    for field in change
+        .get_mut("fields")
+        .and_then(Value::as_array_mut)
+        .into_iter()
+        .flatten()
+    {
         if field.to_string().len() > limits::MAX_EVENT_VALUES_BYTES {
             *field = json!({ "field": field["field"] });
         }
     }
-    diff.to_json()
+    change
 }

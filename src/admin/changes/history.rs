@@ -4,13 +4,13 @@
 
 use std::collections::BTreeMap;
 
+use argosy_api::{Problem, ProblemCode};
 use argosy_cluster::RowQuery;
 use argosy_model::catalog::codec::decode_record;
 use argosy_model::catalog::history::{ROW_PREFIX, Record, parse_row_key, row_key};
 use argosy_model::catalog::{Object, ObjectKey, Spec};
 
-use crate::problem::{Problem, ProblemKind};
-use crate::{AdminApi, limits};
+use crate::{AdminApi, limits, problem};
 
 /// A record with its index within its revision.
 pub type IndexedRecord = (u32, Record);
@@ -30,8 +30,8 @@ pub async fn read(
         limit,
         reverse,
     };
-    let rows = api.node.rows(query).await.map_err(|error| Problem::from_read(&error))?;
-    let decoded = tokio::task::spawn_blocking(move || {
+    let rows = api.node.rows(query).await.map_err(|error| problem::from_read(&error))?;
+    let decoded = argosy_util::task::blocking(move || {
         rows.into_iter()
             .filter_map(|row| Some((parse_row_key(&row.key)?.1, decode_record(&row.value))))
             .map(|(index, record)| Ok((index, record?)))
@@ -39,8 +39,8 @@ pub async fn read(
     });
     decoded
         .await
-        .map_err(|_| Problem::new(ProblemKind::Internal, "the node is shutting down"))?
-        .map_err(|error| Problem::new(ProblemKind::Internal, format!("failed to read the history: {error}")))
+        .map_err(|_| Problem::internal("the node is shutting down"))?
+        .map_err(|error| Problem::internal(format!("failed to read the history: {error}")))
 }
 
 /// Returns the oldest retained revision, or `None` if the history is empty.
@@ -95,7 +95,7 @@ pub async fn revision_records(api: &AdminApi, revision: u64) -> Result<Vec<Index
             "revision {revision} changed no object, or only a revocation list or a user's own credentials that have \
              since been replaced{ban_note}"
         );
-        return Err(Problem::new(ProblemKind::NotFound, detail));
+        return Err(Problem::new(ProblemCode::NotFound, detail));
     }
     Ok(records)
 }
@@ -105,13 +105,13 @@ pub async fn ensure_retained(api: &AdminApi, revision: u64) -> Result<(), Proble
     let newest = api.node.view().revision;
     if revision > newest {
         let detail = format!("revision {revision} does not exist yet; the newest is {newest}");
-        return Err(Problem::new(ProblemKind::NotFound, detail).with("newest", newest));
+        return Err(Problem::new(ProblemCode::NotFound, detail).with_newest(newest));
     }
     match oldest_revision(api).await? {
         Some(oldest) if revision < oldest => {
             let detail =
                 format!("revision {revision} is no longer in the history; the oldest retained revision is {oldest}");
-            Err(Problem::new(ProblemKind::Gone, detail).with("oldest", oldest))
+            Err(Problem::new(ProblemCode::Gone, detail).with_oldest(oldest))
         }
         _ => Ok(()),
     }
@@ -164,11 +164,11 @@ pub async fn changed_since(api: &AdminApi, revision: u64, only: &[ObjectKey]) ->
                 });
             if changes.len() > argosy_model::catalog::limits::MAX_TRANSACTION_STEPS {
                 let detail = format!(
-                    "more than {} objects were changed after revision {revision}; select specific objects, or \
-                         roll back in several steps",
+                    "more than {} objects were changed after revision {revision}",
                     argosy_model::catalog::limits::MAX_TRANSACTION_STEPS
                 );
-                return Err(Problem::new(ProblemKind::TooLarge, detail));
+                return Err(Problem::new(ProblemCode::TooLarge, detail)
+                    .with_hint("select specific objects, or roll back in several steps"));
             }
         }
     }

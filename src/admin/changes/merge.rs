@@ -1,11 +1,12 @@
 //! Applies a JSON merge patch (RFC 7396) to a spec in response form, producing the spec to put.
 
+use argosy_api::Problem;
 use argosy_api::kinds::schema::restore_nulls;
 use argosy_model::schema::{properties, tag, variant};
+use argosy_util::text::truncate;
 use serde_json::{Map, Value};
 
-use crate::dto::fields::type_of;
-use crate::problem::Problem;
+use crate::dto::validate::type_of;
 
 /// The read-only fields that a response has in addition to `spec`.
 const ENVELOPE: [&str; 5] = ["kind", "name", "revision", "changed_by", "changed_at"];
@@ -27,7 +28,7 @@ pub fn extract_patch(body: Value, schema: &Value) -> Result<Map<String, Value>, 
         }
     };
     if let Some(name) = body.keys().next() {
-        let truncated: String = name.chars().take(64).collect();
+        let truncated: String = truncate(name, 64);
         let reason = if ENVELOPE.contains(&name.as_str()) {
             "is read-only because the cluster sets it; omit it, and put the fields to change in `spec`"
         } else {
@@ -83,6 +84,9 @@ fn merge(target: Value, patch: &Value) -> Value {
     }
     Value::Object(target)
 }
+
+/// The media types accepted for a patch.
+pub const MEDIA_TYPES: [&str; 2] = ["application/merge-patch+json", "application/json"];
 
 #[cfg(test)]
 mod tests {

@@ -1,5 +1,6 @@
 //! Proposes, plans, compares, reverts and watches changes to the catalog.
 
+pub mod build;
 pub mod diff;
 pub mod enforced;
 mod events;

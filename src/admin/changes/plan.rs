@@ -4,46 +4,32 @@
 
 use std::collections::BTreeMap;
 
+use argosy_api::Problem;
+use argosy_api::changes::{Action, Changed, Plan, Planned};
 use argosy_model::catalog::{ObjectKey, Outcome, Transaction, View};
-use axum::response::Response;
-use http::StatusCode;
-use serde_json::{Value, json};
 
-use super::diff::ObjectDiff;
 use super::propose;
 use crate::AdminApi;
-use crate::problem::Problem;
+use crate::changes::diff;
 use crate::security::authn::Caller;
 
 /// Returns the effect that `transaction` would have on each object that it puts or deletes.
-pub fn differences(view: &View, transaction: &Transaction) -> Vec<ObjectDiff> {
-    let mut after = BTreeMap::new();
-    for key in &transaction.deletes {
-        after.insert(key.clone(), None);
-    }
+pub fn of(view: &View, transaction: &Transaction) -> Plan {
+    let mut after: BTreeMap<_, _> = transaction.deletes.iter().map(|key| (key.clone(), None)).collect();
     for (name, spec) in &transaction.puts {
-        let key = ObjectKey {
-            kind: spec.kind(),
-            name: name.clone(),
-        };
-        after.insert(key, Some(spec));
+        let (kind, name) = (spec.kind(), name.clone());
+        after.insert(ObjectKey { kind, name }, Some(spec));
     }
-    after
-        .into_iter()
-        .map(|(key, after)| {
-            let before = view.object(&key).map(|object| object.spec);
-            ObjectDiff::between(key, before.as_ref(), after)
-        })
-        .collect()
-}
-
-/// Returns the plan as JSON, with a count of each action.
-pub fn to_json(plan: &[ObjectDiff]) -> Value {
-    let mut counts = BTreeMap::from([("create", 0), ("update", 0), ("delete", 0), ("unchanged", 0)]);
-    for difference in plan {
-        *counts.entry(difference.action).or_default() += 1;
+    let mut plan = Plan::default();
+    plan.counts
+        .extend([Action::Create, Action::Update, Action::Delete, Action::Unchanged].map(|action| (action, 0)));
+    for (key, after) in after {
+        let before = view.object(&key).map(|object| object.spec);
+        let change = diff::between(key, before.as_ref(), after);
+        *plan.counts.entry(change.action).or_default() += 1;
+        plan.changes.push(change);
     }
-    json!({ "changes": plan.iter().map(ObjectDiff::to_json).collect::<Vec<_>>(), "counts": counts })
+    plan
 }
 
 /// Responds with the plan of `transaction` without applying it. A rejection produces the same problem as a real change.
@@ -52,17 +38,22 @@ pub async fn dry_run(
     caller: &Caller,
     view: &View,
     transaction: Transaction,
-) -> Result<Response, Problem> {
-    let plan = to_json(&differences(view, &transaction));
+) -> Result<Changed<Planned>, Problem> {
+    let plan = of(view, &transaction);
     if let Err(problem) = propose::check_safety(api, caller, &transaction).await {
-        return Err(problem.with("plan", plan));
+        return Err(problem.with_plan(plan));
     }
     let proposal = api.node.propose(transaction.clone());
     match proposal.by(caller.actor.clone(), caller.origin.address()).dry_run(view) {
-        Outcome::Rejected(rejection) => Err(propose::rejection_to_problem(&rejection, &transaction).with("plan", plan)),
-        Outcome::Applied => {
-            let body = json!({ "dry_run": true, "revision": view.revision, "plan": plan });
-            Ok(propose::json_response(StatusCode::OK, &body))
-        }
+        Outcome::Rejected(rejection) => Err(propose::rejection_to_problem(&rejection, &transaction).with_plan(plan)),
+        Outcome::Applied => Ok(Changed {
+            revision: view.revision,
+            details: Planned {
+                dry_run: true,
+                plan: Some(plan),
+                skipped: None,
+            },
+            ..Changed::default()
+        }),
     }
 }

@@ -3,21 +3,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use argosy_api::changes::{Changed, NewSecret};
+use argosy_api::{Problem, ProblemCode};
 use argosy_cluster::{Committed, RequestId};
-use argosy_model::catalog::rules::{self, ProposalError};
+use argosy_model::catalog::rules::ProposalError;
+use argosy_model::catalog::tables::operational::OperationalOp;
 use argosy_model::catalog::{
-    Kind, ObjectKey, Outcome, Precondition, Rejection, Transaction, View, codec, feature_level,
+    Kind, ObjectKey, Outcome, Precondition, Rejection, Transaction, View, codec, feature_level, rules,
 };
-use axum::response::{IntoResponse, Response};
-use http::{HeaderValue, StatusCode, header};
-use serde_json::{Map, Value, json};
+use argosy_util::crypto::{random, sha256};
+use futures_util::FutureExt;
 use zeroize::Zeroizing;
 
-use super::enforced::{self, EnforcementTarget};
-use crate::problem::{Problem, ProblemKind};
-use crate::request::etag;
+use super::enforced;
+use super::enforced::EnforcementTarget;
 use crate::security::authn::Caller;
-use crate::{AdminApi, dto, limits};
+use crate::{AdminApi, dto, limits, problem};
 
 /// Identifies a request and its content, so that a retry can be recognized.
 #[derive(Debug, Clone, Copy)]
@@ -46,7 +47,7 @@ impl RequestFingerprint {
         // A field name can be disguised with JSON `\u` escapes.
         let has_secret_field = dto::secret_field_names().iter().any(|name| contains(name.as_bytes()));
         if !contains(b"password") && !has_secret_field && !contains(b"\\u") {
-            let body_hash = argosy_crypto::sha256(&text);
+            let body_hash = sha256(&text);
             return Ok(Self {
                 id,
                 original_id: id,
@@ -54,8 +55,8 @@ impl RequestFingerprint {
             });
         }
         let permit = api.hash_permits.clone().acquire_owned().await;
-        let permit = permit.map_err(|_| Problem::new(ProblemKind::Internal, "the node is shutting down"))?;
-        let hashed = tokio::task::spawn_blocking(move || {
+        let permit = permit.map_err(|_| Problem::internal("the node is shutting down"))?;
+        let hashed = argosy_util::task::blocking(move || {
             let _permit = permit;
             argosy_crypto::slow_hash(&text, &id.0).map_err(|error| format!("failed to hash the request: {error}"))
         });
@@ -65,8 +66,8 @@ impl RequestFingerprint {
                 original_id: id,
                 body_hash,
             }),
-            Ok(Err(reason)) => Err(Problem::new(ProblemKind::Internal, reason)),
-            Err(_) => Err(Problem::new(ProblemKind::Internal, "failed to hash the request")),
+            Ok(Err(reason)) => Err(Problem::internal(reason)),
+            Err(_) => Err(Problem::internal("failed to hash the request")),
         }
     }
 
@@ -82,7 +83,7 @@ impl RequestFingerprint {
         let mut text = self.original_id.0.to_vec();
         text.extend(attempt.to_be_bytes());
         let mut id = [0; 16];
-        id.copy_from_slice(&argosy_crypto::sha256(&text)[..16]);
+        id.copy_from_slice(&sha256(&text)[..16]);
         Self {
             id: RequestId(id),
             ..self
@@ -99,13 +100,13 @@ pub struct Change {
     /// How long to wait for every member to enforce the change, if at all.
     pub wait: Option<Duration>,
     /// Secrets generated for the change, which the response reveals once.
-    pub secrets: Vec<NewSecret>,
+    pub secrets: Vec<GeneratedSecret>,
     /// Whether the caller retries after a conflicting change. If so, that rejection is not recorded in the journal.
     pub will_retry: bool,
 }
 
 /// A secret generated for an object.
-pub struct NewSecret {
+pub struct GeneratedSecret {
     /// Key of the object, which is an API token.
     pub key: ObjectKey,
     /// The secret in plaintext.
@@ -118,24 +119,10 @@ pub struct NewSecret {
 /// # Errors
 /// A rejection or an unknown outcome is returned as a problem that includes the request ID.
 pub async fn commit(api: &Arc<AdminApi>, caller: &Caller, transaction: Transaction) -> Result<u64, Problem> {
-    let id = argosy_crypto::random().map(RequestId);
-    let id = id.map_err(|error| Problem::new(ProblemKind::Internal, error.to_string()))?;
+    let id = random().map(RequestId);
+    let id = id.map_err(Problem::internal)?;
     let request = RequestFingerprint::new(api, id, caller, &[]).await?;
     propose(api, caller, transaction, request, false).await
-}
-
-/// Runs an operation other than a catalog change in its own task, so that it completes and records its event even if
-/// the client disconnects.
-pub async fn run_to_completion<T: Send + 'static>(
-    work: impl Future<Output = Result<T, Problem>> + Send + 'static,
-) -> Result<T, Problem> {
-    tokio::spawn(work).await.unwrap_or_else(|_| {
-        let problem = Problem::new(
-            ProblemKind::OutcomeUnknown,
-            "it is not known whether the operation completed",
-        );
-        Err(problem.with("outcome", "unknown"))
-    })
 }
 
 /// Rejects a transaction that would harm the cluster or lock out the caller. Runs before the catalog validates it.
@@ -143,12 +130,13 @@ pub async fn check_safety(api: &AdminApi, caller: &Caller, transaction: &Transac
     check_feature_level(api, transaction)?;
     let (view, now) = (api.node.view(), api.node.clock.now());
     rules::check_proposal(&view, transaction, caller.origin.address(), now).map_err(|error| {
-        let problem = Problem::new(ProblemKind::Invalid, error.to_string());
+        let problem = Problem::from_error(ProblemCode::Invalid, &error);
         match error {
-            ProposalError::UnusableSshService { service, .. } => {
-                problem.with("object", json!({ "kind": Kind::Service, "name": service }))
-            }
-            ProposalError::TotpOwnerCase { .. } => problem.with("field", "name"),
+            ProposalError::UnusableSshService { service, .. } => problem.with_object(ObjectKey {
+                kind: Kind::Service,
+                name: service,
+            }),
+            ProposalError::TotpOwnerCase { .. } => problem.with_field("name"),
             ProposalError::SelfBan { .. } => problem,
         }
     })?;
@@ -161,9 +149,8 @@ fn check_feature_level(api: &AdminApi, transaction: &Transaction) -> Result<(), 
     if level >= feature_level::NEWEST || level >= codec::feature_level(transaction) {
         return Ok(());
     }
-    let detail =
-        "nodes of an older release could not read this change and would stop; retry once every node runs this release";
-    Err(Problem::new(ProblemKind::Unavailable, detail))
+    let detail = "nodes of an older release could not read this change and would stop";
+    Err(Problem::new(ProblemCode::Unavailable, detail).with_hint("retry once every node runs this release"))
 }
 
 async fn propose(
@@ -175,9 +162,9 @@ async fn propose(
 ) -> Result<u64, Problem> {
     check_safety(api, caller, &transaction)
         .await
-        .map_err(|problem| problem.with("request", request.original_id.to_string()))?;
+        .map_err(|problem| problem.with_request(request.original_id.to_string()))?;
     let (api, caller) = (api.clone(), caller.clone());
-    let task = tokio::spawn(async move {
+    let task = argosy_util::task::spawn(async move {
         let result = api
             .node
             .propose(transaction.clone())
@@ -198,65 +185,68 @@ async fn propose(
                 outcome: Outcome::Rejected(rejection),
                 ..
             }) => Err(rejection_to_problem(&rejection, &transaction)),
-            Err(error) => Err(Problem::from_propose(&error)),
+            Err(error) => Err(problem::from_propose(&error)),
         }
     });
     let result = task.await.unwrap_or_else(|_| {
         let problem = Problem::new(
-            ProblemKind::OutcomeUnknown,
-            format!(
-                "it is not known whether the change was applied; retry with request ID {}",
-                request.original_id
-            ),
+            ProblemCode::OutcomeUnknown,
+            "it is not known whether the change was applied",
         );
-        Err(problem.with("outcome", "unknown"))
+        Err(problem.with_hint(format!("retry with request ID {}", request.original_id)))
     });
-    result.map_err(|problem| problem.with("request", request.original_id.to_string()))
+    result.map_err(|problem| problem.with_request(request.original_id.to_string()))
 }
 
-/// Proposes a change like [`commit`], and responds with the revision, any new secrets and, if requested, the
-/// enforcement state of each member.
-pub async fn commit_and_respond(api: &Arc<AdminApi>, caller: &Caller, change: Change) -> Result<Response, Problem> {
-    commit_and_respond_with(api, caller, change, Map::new()).await
+/// Proposes a change like [`commit`], and returns the revision, any new secrets and, if requested, the enforcement state
+/// of each member.
+pub async fn commit_and_respond(api: &Arc<AdminApi>, caller: &Caller, change: Change) -> Result<Changed, Problem> {
+    let warnings = warnings(&api.node.view(), &change.transaction);
+    let waited_for = change.wait.map(|wait| (wait, change.transaction.clone()));
+    let revision = propose(api, caller, change.transaction, change.request, change.will_retry)
+        .boxed()
+        .await?;
+    let view = api.node.view();
+    let mut changed = Changed {
+        revision,
+        request: Some(change.request.original_id.to_string()),
+        warnings,
+        secrets: change.secrets.iter().map(|new| reveal(new, &view)).collect(),
+        ..Changed::default()
+    };
+    if let Some((wait, transaction)) = waited_for {
+        let objects = enforced::affected_objects(&view, &transaction);
+        changed.enforced = enforced::wait_for_members(api, &EnforcementTarget { revision, objects }, wait).await;
+    }
+    Ok(changed)
 }
 
-/// Like [`commit_and_respond`], but adds the members of `body` to the response.
-pub async fn commit_and_respond_with(
+/// Like [`commit`], for changes to operational state.
+pub async fn commit_operations(
     api: &Arc<AdminApi>,
     caller: &Caller,
-    change: Change,
-    mut body: Map<String, Value>,
-) -> Result<Response, Problem> {
-    let warnings = warnings(&api.node.view(), &change.transaction);
-    if !warnings.is_empty() {
-        body.insert("warnings".to_owned(), warnings.into());
+    operational: Vec<OperationalOp>,
+) -> Result<u64, Problem> {
+    commit(
+        api,
+        caller,
+        Transaction {
+            operational,
+            ..Transaction::default()
+        },
+    )
+    .await
+}
+
+/// A repeated request generates a second secret that is never stored, so null is returned in its place.
+fn reveal(new: &GeneratedSecret, view: &View) -> NewSecret {
+    let row = view.api_tokens.get(&new.key.name);
+    let is_stored = row.is_some_and(|row| row.spec.secret_hash == sha256(new.secret.as_bytes()));
+    NewSecret {
+        kind: new.key.kind,
+        name: new.key.name.clone(),
+        secret: is_stored.then(|| new.secret.to_string()),
     }
-    let waited_for = change.wait.map(|wait| (wait, change.transaction.clone()));
-    let revision = propose(api, caller, change.transaction, change.request, change.will_retry).await?;
-    body.insert("revision".to_owned(), revision.into());
-    body.insert("request".to_owned(), change.request.original_id.to_string().into());
-    if !change.secrets.is_empty() {
-        let view = api.node.view();
-        let secrets: Vec<_> = change.secrets.iter().map(|new| secret_to_json(new, &view)).collect();
-        body.insert("secrets".to_owned(), secrets.into());
-    }
-    if let Some((wait, transaction)) = waited_for {
-        let objects = enforced::affected_objects(&api.node.view(), &transaction);
-        let target = EnforcementTarget { revision, objects };
-        body.insert(
-            "enforced".to_owned(),
-            enforced::wait_for_members(api, &target, wait).await,
-        );
-    }
-    let mut response = json_response(StatusCode::OK, &Value::Object(body));
-    let headers = response.headers_mut();
-    if let Ok(tag) = HeaderValue::from_str(&etag::from_revision(revision)) {
-        headers.insert(header::ETAG, tag);
-    }
-    if let Ok(request) = HeaderValue::from_str(&change.request.original_id.to_string()) {
-        headers.insert("x-request-id", request);
-    }
-    Ok(response)
 }
 
 /// Returns the first warnings about a transaction, each with its object.
@@ -272,27 +262,9 @@ fn warnings(view: &View, transaction: &Transaction) -> Vec<String> {
     warnings.take(limits::MAX_WARNINGS).collect()
 }
 
-/// Returns the JSON for a new secret. A repeated request generates a second secret that is never stored, so null is
-/// returned in its place.
-fn secret_to_json(new: &NewSecret, view: &View) -> Value {
-    let row = view.api_tokens.get(&new.key.name);
-    let is_stored = row.is_some_and(|row| row.spec.secret_hash == argosy_crypto::sha256(new.secret.as_bytes()));
-    json!({
-        "kind": new.key.kind.as_str(),
-        "name": new.key.name,
-        "secret": is_stored.then(|| new.secret.as_str()),
-    })
-}
-
-/// Builds a JSON response.
-pub fn json_response(status: StatusCode, body: &Value) -> Response {
-    let headers = [(header::CONTENT_TYPE, HeaderValue::from_static("application/json"))];
-    (status, headers, format!("{body}\n")).into_response()
-}
-
 /// Converts the rejection of `transaction` to a problem.
 pub fn rejection_to_problem(rejection: &Rejection, transaction: &Transaction) -> Problem {
-    let mut problem = Problem::from_rejection(rejection);
+    let mut problem = problem::from_rejection(rejection);
     if let Rejection::PreconditionFailed {
         key,
         current: Some(revision),
@@ -302,7 +274,8 @@ pub fn rejection_to_problem(rejection: &Rejection, transaction: &Transaction) ->
             |row: &(argosy_model::catalog::ObjectKey, Precondition)| row.0 == *key && row.1 == Precondition::Absent;
         if transaction.expected.iter().any(absent) {
             problem.detail = format!("{key} already exists at revision {revision}");
-            return problem.with("exists", true);
+            problem.hint = None;
+            return problem.with_exists(true);
         }
     }
     problem

@@ -1,18 +1,18 @@
 //! Retries a change to one object when it conflicts with a concurrent change.
 //!
-//! `routes::object` and `routes::patch` rebuild the change for each attempt.
+//! The caller rebuilds the change for each attempt.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use argosy_api::changes::Changed;
+use argosy_api::{Problem, ProblemCode};
 use argosy_model::catalog::{ObjectKey, Precondition, Transaction};
-use axum::response::Response;
-use serde_json::{Map, Value};
 
-use super::propose::{self, Change, NewSecret, RequestFingerprint};
+use super::propose;
+use super::propose::{Change, GeneratedSecret, RequestFingerprint};
 use crate::AdminApi;
-use crate::problem::{Problem, ProblemKind};
-use crate::routes::object::{DesiredSpec, build_from_local_view};
+use crate::changes::build::{DesiredSpec, build_from_local_view};
 use crate::security::authn::Caller;
 
 /// The retry state of one request.
@@ -52,7 +52,7 @@ impl Retries {
         key: &ObjectKey,
         desired: DesiredSpec,
         precondition: Option<Precondition>,
-    ) -> Option<Result<Response, Problem>> {
+    ) -> Option<Result<Changed, Problem>> {
         let (spec, expected) = build_from_local_view(api, caller, key, desired, precondition)?;
         let transaction = Transaction {
             expected: vec![(key.clone(), expected)],
@@ -69,20 +69,8 @@ impl Retries {
         api: &Arc<AdminApi>,
         caller: &Caller,
         transaction: Transaction,
-        secrets: Vec<NewSecret>,
-    ) -> Option<Result<Response, Problem>> {
-        self.attempt_with(api, caller, transaction, secrets, Map::new()).await
-    }
-
-    /// Like [`Self::attempt`], but adds the members of `extra` to the response.
-    pub async fn attempt_with(
-        &mut self,
-        api: &Arc<AdminApi>,
-        caller: &Caller,
-        transaction: Transaction,
-        secrets: Vec<NewSecret>,
-        extra: Map<String, Value>,
-    ) -> Option<Result<Response, Problem>> {
+        secrets: Vec<GeneratedSecret>,
+    ) -> Option<Result<Changed, Problem>> {
         let request = self.request.for_attempt(self.attempts);
         self.attempts += 1;
         let will_retry = self.attempts < self.max_attempts;
@@ -96,8 +84,8 @@ impl Retries {
         // `NotFound` means that the object was deleted after the view was taken, or that this node has not applied the
         // deletion yet.
         let is_stale =
-            |problem: &Problem| matches!(problem.kind, ProblemKind::PreconditionFailed | ProblemKind::NotFound);
-        match propose::commit_and_respond_with(api, caller, change, extra).await {
+            |problem: &Problem| matches!(problem.code, ProblemCode::PreconditionFailed | ProblemCode::NotFound);
+        match propose::commit_and_respond(api, caller, change).await {
             Err(problem) if will_retry && is_stale(&problem) => None,
             result => Some(result),
         }

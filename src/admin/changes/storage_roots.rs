@@ -5,11 +5,11 @@
 
 use std::path::{Path, PathBuf};
 
-use argosy_model::catalog::{Kind, Spec, Transaction};
+use argosy_api::{Problem, ProblemCode};
+use argosy_model::catalog::{Kind, ObjectKey, Spec, Transaction};
+use argosy_model::ids::Name;
 use argosy_node::peers::MemberResponse;
-use serde_json::json;
 
-use crate::problem::{Problem, ProblemKind};
 use crate::{AdminApi, limits};
 
 /// Checks that no new storage root contains, or is inside, the data directory of a reachable member, or is in
@@ -36,8 +36,11 @@ pub(super) async fn check(api: &AdminApi, transaction: &Transaction) -> Result<(
         let resolved = resolve(root).await;
         let roots = || resolved.as_deref().into_iter().chain([Path::new(root)]);
         let reject = |detail: String| {
-            let object = json!({ "kind": Kind::Storage.as_str(), "name": name });
-            Problem::new(ProblemKind::Invalid, detail).with("object", object)
+            let object = ObjectKey {
+                kind: Kind::Storage,
+                name: Name::clone(name),
+            };
+            Problem::from_error(ProblemCode::Invalid, &detail).with_object(object)
         };
         if roots().any(|root| root.starts_with("/proc")) {
             return Err(reject(format!(
@@ -62,7 +65,7 @@ pub(super) async fn check(api: &AdminApi, transaction: &Transaction) -> Result<(
 /// Resolves the symbolic links in `root`. Returns `None` if it does not exist on this node or its file system hangs.
 async fn resolve(root: &str) -> Option<PathBuf> {
     let root = root.to_owned();
-    let resolving = tokio::task::spawn_blocking(move || std::fs::canonicalize(root).ok());
+    let resolving = argosy_util::task::blocking(move || std::fs::canonicalize(root).ok());
     let resolved = tokio::time::timeout(limits::RESOLVE_ROOT_TIMEOUT, resolving).await;
     resolved.ok()?.ok()?
 }

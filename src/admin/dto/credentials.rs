@@ -1,6 +1,7 @@
 //! Request fields that carry credentials, shared by the extensions of several kinds.
 
 use argosy_api::kinds::{Plaintext, Update};
+use argosy_api::{Problem, ProblemCode};
 use argosy_auth::password::digest;
 use argosy_auth::password_formats::imported_algorithm;
 use argosy_model::catalog::PasswordHash;
@@ -8,7 +9,6 @@ use zeroize::Zeroizing;
 
 use super::{Export, Request};
 use crate::limits;
-use crate::problem::{Problem, ProblemKind};
 
 /// The password change that a request specifies.
 pub(super) enum Password {
@@ -28,7 +28,7 @@ impl Request<'_> {
             "`{}.{field}` imports {description}, which only an owner may do",
             self.path
         );
-        Err(Problem::new(ProblemKind::Forbidden, detail))
+        Err(Problem::new(ProblemCode::Forbidden, detail))
     }
 
     /// Interprets the fields `password` and `password_hash`.
@@ -86,7 +86,7 @@ impl Request<'_> {
             Password::Replace(hash) => Ok(hash),
             Password::New(text) => {
                 self.context.count_expensive()?;
-                argosy_auth::hash_password(&text).map(Some).map_err(internal)
+                argosy_auth::hash_password(&text).map(Some).map_err(Problem::internal)
             }
         }
     }
@@ -103,9 +103,4 @@ impl Export {
             (None, false) => {}
         }
     }
-}
-
-/// Reports a failure of cryptography or of the random number generator.
-pub(super) fn internal(error: impl ToString) -> Problem {
-    Problem::new(ProblemKind::Internal, error.to_string())
 }

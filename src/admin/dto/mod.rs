@@ -4,16 +4,16 @@
 //! cryptography (hashing a password, generating a key) or whose output has computed fields adds an [`Extension`].
 
 mod credentials;
-pub mod fields;
 mod kinds;
 mod secrets;
-mod validate;
+pub(crate) mod validate;
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
 
 use argosy_api::kinds::{Extended, input_fields, input_schema};
+use argosy_api::{Problem, ProblemCode, objects};
 use argosy_model::catalog::{FieldError, Kind, Object, ObjectKey, Registered, Secret, Spec, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
@@ -23,11 +23,9 @@ use serde::Serialize;
 use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
 
-use super::limits;
-use super::problem::{Problem, ProblemKind};
-use super::request::list_query::{FilterType, ListQuery, Page};
-
 pub use self::secrets::{MovedSecret, moved_secret};
+use super::limits;
+use super::request::list_query::{FilterType, ListQuery, Page};
 
 /// The context needed to parse a spec.
 pub struct ParseContext<'a> {
@@ -72,18 +70,17 @@ impl<'a> ParseContext<'a> {
         self.hashes.set(self.hashes.get() + 1);
         if self.hashes.get() > limits::MAX_HASHES_PER_CHANGE {
             let detail = format!(
-                "one change may contain at most {} passwords to hash and keys to generate; split it into \
-                     smaller changes",
+                "one change may contain at most {} passwords to hash and keys to generate",
                 limits::MAX_HASHES_PER_CHANGE
             );
-            return Err(Problem::new(ProblemKind::TooLarge, detail));
+            return Err(Problem::new(ProblemCode::TooLarge, detail).with_hint("split it into smaller changes"));
         }
         Ok(())
     }
 
     fn reject_if_quick(&self) -> Result<(), Problem> {
         match self.quick {
-            true => Err(Problem::new(ProblemKind::Internal, "this spec needs the slow path")),
+            true => Err(Problem::internal("this spec needs the slow path")),
             false => Ok(()),
         }
     }
@@ -94,7 +91,7 @@ impl<'a> ParseContext<'a> {
         let sealed = self.node.seal(&Secret::context(key.kind, &key.name), plaintext);
         sealed.map(Secret::new).map_err(|error| {
             let detail = format!("failed to encrypt a secret of {key}; nothing was changed: {error}");
-            Problem::new(ProblemKind::NodeOperationFailed, detail)
+            Problem::failed(detail)
         })
     }
 }
@@ -149,7 +146,7 @@ impl Request<'_> {
     /// Like [`parse_spec`](Self::parse_spec), for an extension that knows the type.
     fn parse<T: Registered>(&mut self) -> Result<T, Problem> {
         let spec = T::from_spec(&self.parse_spec()?).cloned();
-        spec.ok_or_else(|| Problem::new(ProblemKind::Internal, "an extension was used for the wrong kind"))
+        spec.ok_or_else(|| Problem::internal("an extension was used for the wrong kind"))
     }
 
     fn malformed(&self, path: &serde_path_to_error::Path, error: &serde_json::Error) -> Problem {
@@ -440,20 +437,16 @@ pub fn spec_to_json(spec: &Spec) -> Value {
 }
 
 /// Returns an object in response form.
-pub fn to_json(object: &Object<Spec>) -> Value {
-    json!({
-        "kind": object.spec.kind(),
-        "name": object.name,
-        "revision": object.revision,
-        "changed_by": object.changed_by,
-        "changed_at": object.changed_at,
-        "spec": spec_to_json(&object.spec),
-    })
-}
-
-/// Returns the object `key` in response form, if it exists.
-pub fn object_to_json(view: &View, key: &ObjectKey) -> Option<Value> {
-    view.object(key).as_ref().map(to_json)
+pub fn describe(object: &Object<Spec>) -> objects::Object {
+    objects::Object {
+        kind: object.spec.kind(),
+        name: object.name.clone(),
+        revision: object.revision,
+        changed_by: Some(object.changed_by.to_string()),
+        changed_at: Some(object.changed_at),
+        spec: spec_to_json(&object.spec),
+        status: None,
+    }
 }
 
 /// Returns a spec in the form of a request, without the fields that have their default value.
@@ -533,7 +526,7 @@ pub fn page(view: &View, kind: Kind, selection: &ListQuery) -> Page {
         last = Some(name);
         if selection.matches_name(name) {
             page.objects
-                .extend(objects.object(name).filter(matches).as_ref().map(to_json));
+                .extend(objects.object(name).filter(matches).as_ref().map(describe));
         }
     }
     page

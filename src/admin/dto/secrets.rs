@@ -1,5 +1,6 @@
 //! Seals the [`Secret`] fields of a request, and hides them in a response.
 
+use argosy_api::Problem;
 use argosy_api::kinds::schema::is_secret;
 use argosy_model::catalog::{Secret, Spec};
 use argosy_model::schema::{for_each_node, is_required, member, omit_defaults, properties, retain, variant};
@@ -7,7 +8,6 @@ use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
 use super::join;
-use crate::problem::Problem;
 
 /// Encrypts a plaintext.
 type Seal<'a> = &'a dyn Fn(&[u8]) -> Result<Secret, Problem>;

@@ -5,6 +5,7 @@
 use std::fmt::Display;
 use std::str::FromStr;
 
+use argosy_api::Problem;
 use argosy_api::kinds::schema::keeps_null;
 use argosy_model::catalog::fields::pattern::{Scope, Syntax};
 use argosy_model::catalog::{Network, Pattern};
@@ -13,12 +14,11 @@ use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_model::schema::{is_required, member, properties, tag, type_name, variant};
 use argosy_model::units::{ByteSize, TimeSpan};
+use argosy_util::text::truncate;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use super::fields::type_of;
 use super::join;
-use crate::problem::Problem;
 
 /// Validates `value`, and removes its read-only fields and the nulls that stand for "use the default".
 pub(super) fn check(schema: &Value, value: &mut Value, path: &str) -> Result<(), Problem> {
@@ -27,6 +27,9 @@ pub(super) fn check(schema: &Value, value: &mut Value, path: &str) -> Result<(),
 
 /// `verbatim` is true inside a field whose strings may contain any character.
 fn check_value(declared: &Value, value: &mut Value, path: &str, verbatim: bool) -> Result<(), Problem> {
+    if declared.get("type").is_none() && declared.get("anyOf").is_none() {
+        return Ok(());
+    }
     let schema = variant(declared, value);
     let verbatim = verbatim || declared["x-verbatim"] == true || schema["x-secret"] == true;
     if let Some(variants) = schema["anyOf"].as_array() {
@@ -76,8 +79,11 @@ fn check_value(declared: &Value, value: &mut Value, path: &str, verbatim: bool) 
 }
 
 fn check_object(schema: &Value, fields: &mut Map<String, Value>, path: &str, verbatim: bool) -> Result<(), Problem> {
-    let field_path = |name: &str| join(path, &name.chars().take(64).collect::<String>());
+    let field_path = |name: &str| join(path, &truncate(name, 64));
     check_count(fields.len(), "entries", &Value::Null, &schema["maxProperties"], path)?;
+    for name in strings(&schema["x-ignored"]) {
+        fields.remove(name);
+    }
     if let Some(unknown) = fields.keys().find(|name| member(schema, name).is_none()) {
         let known = quoted(properties(schema).map(|(name, _)| name.as_str()));
         let reason = format!("is not a known field; expected one of {known}");
@@ -260,4 +266,21 @@ fn strings(list: &Value) -> impl Iterator<Item = &str> {
 
 fn quoted<'a>(names: impl Iterator<Item = &'a str>) -> String {
     names.map(|name| format!("`{name}`")).collect::<Vec<_>>().join(", ")
+}
+
+/// Like [`check`], but strings may contain any character.
+pub fn check_verbatim(schema: &Value, value: &mut Value, path: &str) -> Result<(), Problem> {
+    check_value(schema, value, path, true)
+}
+
+/// Describes the type of a JSON value for an error message, without revealing the value.
+pub fn type_of(value: &Value) -> &'static str {
+    match value {
+        Value::Null => "null",
+        Value::Bool(_) => "a boolean",
+        Value::Number(_) => "a number",
+        Value::String(_) => "a string",
+        Value::Array(_) => "a list",
+        Value::Object(_) => "an object",
+    }
 }

@@ -2,10 +2,9 @@
 //!
 //! Write preconditions are only parsed here. They are evaluated when the change is applied.
 
+use argosy_api::{Problem, ProblemCode};
 use argosy_model::catalog::Precondition;
 use http::{HeaderMap, HeaderName, header};
-
-use crate::problem::{Problem, ProblemKind};
 
 /// Returns the ETag of an object that was last changed at `revision`.
 pub fn from_revision(revision: u64) -> String {
@@ -32,9 +31,10 @@ pub fn parse_precondition(headers: &HeaderMap) -> Result<Option<Precondition>, P
             Some(revision) => Ok(Some(Precondition::Revision(revision))),
             None if tag.contains(',') => Err(malformed("If-Match must contain exactly one ETag")),
             None => Err(Problem::new(
-                ProblemKind::PreconditionFailed,
-                "If-Match is not an ETag of this object; read the object again and send its ETag",
-            )),
+                ProblemCode::PreconditionFailed,
+                "If-Match is not an ETag of this object",
+            )
+            .with_hint("read the object again and send its ETag")),
         },
     }
 }
@@ -70,7 +70,7 @@ fn single_header<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Option
 }
 
 fn malformed(detail: &str) -> Problem {
-    Problem::new(ProblemKind::Malformed, detail)
+    Problem::malformed(detail)
 }
 
 #[cfg(test)]
@@ -88,7 +88,7 @@ mod tests {
     #[test]
     fn parses_write_preconditions_strictly() {
         let check = |pairs: &[(HeaderName, &str)], expected: Result<Option<Precondition>, u16>| {
-            let found = super::parse_precondition(&headers(pairs)).map_err(|problem| problem.kind.status().as_u16());
+            let found = super::parse_precondition(&headers(pairs)).map_err(|problem| problem.code.status());
             assert_eq!(found, expected, "{pairs:?}");
         };
         let (if_match, if_none_match) = (header::IF_MATCH, header::IF_NONE_MATCH);

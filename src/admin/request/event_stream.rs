@@ -2,9 +2,9 @@
 
 use std::fmt::Display;
 
+use argosy_api::Problem;
 use argosy_model::catalog::apply::actor_role;
 use argosy_model::catalog::{Actor, AdminRole};
-use axum::Extension;
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
@@ -12,7 +12,6 @@ use http::{HeaderValue, header};
 use tokio::sync::mpsc;
 
 use crate::connection::ShutdownSignal;
-use crate::problem::{Problem, ProblemKind};
 use crate::security::authn::Caller;
 use crate::security::session;
 use crate::{AdminApi, limits};
@@ -21,7 +20,7 @@ use crate::{AdminApi, limits};
 pub(crate) fn open() -> Result<(Response, mpsc::Sender<Bytes>, mpsc::OwnedPermit<Bytes>), Problem> {
     let (frames, receiver) = mpsc::channel(limits::MAX_WATCH_FRAMES);
     let end_slot = frames.clone().try_reserve_owned();
-    let end_slot = end_slot.map_err(|_| Problem::new(ProblemKind::Internal, "failed to start the stream"))?;
+    let end_slot = end_slot.map_err(|_| Problem::internal("failed to start the stream"))?;
     let body = futures_util::stream::unfold(receiver, async |mut receiver| {
         let frame: Bytes = receiver.recv().await?;
         Some((Ok::<_, std::convert::Infallible>(frame), receiver))
@@ -35,14 +34,13 @@ pub(crate) fn open() -> Result<(Response, mpsc::Sender<Bytes>, mpsc::OwnedPermit
 }
 
 /// Resolves when the node shuts down. A dropped sender is not a shutdown signal.
-pub(crate) async fn shutdown(signal: Option<Extension<ShutdownSignal>>) {
-    let is_stopping = match signal {
-        Some(Extension(ShutdownSignal(mut stop))) => stop.wait_for(|stop| *stop).await.is_ok(),
-        None => false,
-    };
-    if !is_stopping {
-        std::future::pending::<()>().await;
+pub(crate) async fn shutdown(signal: Option<ShutdownSignal>) {
+    if let Some(ShutdownSignal(mut stop)) = signal
+        && stop.wait_for(|stop| *stop).await.is_ok()
+    {
+        return;
     }
+    std::future::pending().await
 }
 
 /// Returns the reason if `caller` has been banned or no longer has the role `required`.

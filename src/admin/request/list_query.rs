@@ -2,12 +2,13 @@
 //!
 //! The filters of each kind are defined in `dto`.
 
+use argosy_api::limits::MAX_FILTER_BYTES;
+use argosy_api::objects::{ListObjects, NamePattern};
+use argosy_api::{Problem, objects};
 use argosy_model::ids::Name;
-use serde_json::Value;
 
-use super::query::{Consistency, ReadQuery};
-use crate::limits;
-use crate::problem::{Problem, ProblemKind};
+use crate::request::options;
+use crate::request::options::page_size;
 
 /// The type of value that a filter accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,14 +66,14 @@ impl<T> Filter<T> {
 }
 
 /// The parsed query of a list request.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ListQuery {
     /// The maximum number of objects per page.
     pub limit: usize,
     /// The page starts after this name.
     pub after: Option<Name>,
     /// The pattern that names must match.
-    pub name: Option<Glob>,
+    pub name: Glob,
     /// Filter names and their validated values.
     pub filters: Vec<(String, String)>,
 }
@@ -81,7 +82,7 @@ pub struct ListQuery {
 #[derive(Debug, Default)]
 pub struct Page {
     /// The objects on the page.
-    pub objects: Vec<Value>,
+    pub objects: Vec<objects::Object>,
     /// The `after` value for the next page, if there may be one. An empty page can have a next page, because a request
     /// scans at most [`limits::MAX_SCANNED_OBJECTS`] objects.
     pub next: Option<Name>,
@@ -90,7 +91,7 @@ pub struct Page {
 impl ListQuery {
     /// Returns `true` if `name` matches the name pattern, or if there is no pattern.
     pub fn matches_name(&self, name: &str) -> bool {
-        self.name.as_ref().is_none_or(|pattern| pattern.matches(name))
+        self.name.matches(name)
     }
 
     /// Returns `true` if the object matches the name pattern and all filters.
@@ -108,99 +109,51 @@ impl ListQuery {
     }
 
     /// Parses the query of a list that has the `supported` filters.
-    pub fn parse(
-        pairs: Vec<(String, String)>,
-        supported: &[(&'static str, FilterType)],
-    ) -> Result<(Self, ReadQuery), Problem> {
-        let malformed = |detail: String| Err(Problem::new(ProblemKind::Malformed, detail));
-        let mut query = Self {
-            limit: limits::DEFAULT_PAGE_SIZE,
-            ..Self::default()
-        };
-        let mut read_query = ReadQuery::default();
-        let mut seen = std::collections::BTreeSet::new();
-        for (parameter, value) in pairs {
-            if !seen.insert(parameter.clone()) {
-                return malformed(format!("duplicate query parameter `{}`", truncate(&parameter)));
-            }
-            match parameter.as_str() {
-                "limit" => query.limit = parse_limit(&value)?,
-                "after" => match Name::parse(&value) {
-                    Ok(name) => query.after = Some(name),
-                    Err(error) => return malformed(format!("`after`: {error}")),
-                },
-                "name" => query.name = Some(Glob::parse(&value)?),
-                "consistency" => read_query.consistency = Consistency::parse(&value)?,
-                "min_revision" => match value.parse() {
-                    Ok(revision) => read_query.min_revision = Some(revision),
-                    Err(_) => return malformed("`min_revision` must be a revision number".to_owned()),
-                },
-                other => {
-                    let Some((name, value_type)) = supported.iter().find(|(name, _)| *name == other) else {
-                        let filters: Vec<_> = supported.iter().map(|(name, _)| *name).collect();
-                        let detail = format!(
-                            "invalid query: unknown field `{}`; expected one of limit, after, name, \
-                                 consistency, min_revision, {}",
-                            truncate(other),
-                            filters.join(", ")
-                        );
-                        return malformed(detail);
-                    };
-                    validate_filter_value(name, *value_type, &value)?;
-                    query.filters.push((parameter, value));
-                }
-            }
+    pub fn parse(request: &ListObjects, supported: &[(&'static str, FilterType)]) -> Result<Self, Problem> {
+        for (parameter, value) in &request.filters {
+            let Some((name, value_type)) = supported.iter().find(|(name, _)| name == parameter) else {
+                let mut known = vec!["limit", "after", "name", "consistency", "min_revision"];
+                known.extend(supported.iter().map(|(name, _)| *name));
+                return Err(super::extract::unknown_parameter(parameter, &known));
+            };
+            validate_filter_value(name, *value_type, value)?;
         }
-        Ok((query, read_query))
+        Ok(Self {
+            limit: page_size(&request.page),
+            after: options::cursor(&request.page, |text| Name::parse(text).ok())?,
+            name: request.pattern.clone().into(),
+            filters: request.filters.clone().into_iter().collect(),
+        })
     }
 }
 
-/// Parses the `limit` parameter (the page size).
-pub fn parse_limit(value: &str) -> Result<usize, Problem> {
-    let limit = value
-        .parse()
-        .ok()
-        .filter(|limit| (1..=limits::MAX_PAGE_SIZE).contains(limit));
-    limit.ok_or_else(|| {
-        let detail = format!("`limit` must be from 1 to {}", limits::MAX_PAGE_SIZE);
-        Problem::new(ProblemKind::Malformed, detail)
-    })
-}
-
 fn validate_filter_value(name: &str, value_type: FilterType, value: &str) -> Result<(), Problem> {
-    let malformed = |detail: String| Err(Problem::new(ProblemKind::Malformed, detail));
+    let malformed = |detail: String| Err(Problem::malformed(detail));
     match value_type {
         FilterType::Bool if !["true", "false"].contains(&value) => malformed(format!("`{name}` must be true or false")),
         FilterType::Enum(choices) if !choices.contains(&value) => {
             malformed(format!("`{name}` must be one of {}", choices.join(", ")))
         }
-        _ if value.len() > limits::MAX_FILTER_BYTES => malformed(format!(
+        _ if value.len() > MAX_FILTER_BYTES => malformed(format!(
             "`{name}` is {} bytes long; the limit is {}",
             value.len(),
-            limits::MAX_FILTER_BYTES
+            MAX_FILTER_BYTES
         )),
         _ => Ok(()),
     }
-}
-
-fn truncate(text: &str) -> String {
-    text.chars().take(64).collect()
 }
 
 /// A name pattern. `*` matches any sequence of characters, `?` matches one character, and anything else is literal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Glob(Vec<char>);
 
-impl Glob {
-    /// Parses a pattern of at most [`limits::MAX_FILTER_BYTES`] bytes.
-    pub fn parse(text: &str) -> Result<Self, Problem> {
-        if text.is_empty() || text.len() > limits::MAX_FILTER_BYTES {
-            let detail = format!("`name` must be from 1 to {} bytes long", limits::MAX_FILTER_BYTES);
-            return Err(Problem::new(ProblemKind::Malformed, detail));
-        }
-        Ok(Self(text.chars().collect()))
+impl From<NamePattern> for Glob {
+    fn from(pattern: NamePattern) -> Self {
+        Self(pattern.name.as_deref().unwrap_or("*").chars().collect())
     }
+}
 
+impl Glob {
     /// Returns `true` if the pattern matches all of `text`. The worst-case time is O(pattern length × text length).
     pub fn matches(&self, text: &str) -> bool {
         let text: Vec<char> = text.chars().collect();
@@ -254,18 +207,16 @@ mod tests {
             ("Alice", "alice", false),
         ] {
             assert_eq!(
-                Glob::parse(pattern).unwrap().matches(text),
+                Glob(pattern.chars().collect()).matches(text),
                 expected,
                 "{pattern} {text}"
             );
         }
-        assert!(Glob::parse("").is_err());
-        assert!(Glob::parse(&"*".repeat(limits::MAX_FILTER_BYTES + 1)).is_err());
     }
 
     #[test]
     fn glob_with_many_stars_is_not_exponential() {
-        let pattern = Glob::parse(&"*a".repeat(100)).unwrap();
+        let pattern = Glob("*a".repeat(100).chars().collect());
         let text = format!("{}b", "a".repeat(128));
         // Use the fastest run, because a busy machine can delay any of them.
         let times = (0..20).map(|_| {
@@ -274,36 +225,5 @@ mod tests {
             started.elapsed()
         });
         assert!(times.min().unwrap().as_millis() < 100);
-    }
-
-    #[test]
-    fn parses_list_query_strictly() {
-        let supported = [("enabled", FilterType::Bool), ("role", FilterType::Enum(&["owner"]))];
-        let check = |query: &[(&str, &str)], expected: Result<usize, &str>| {
-            let pairs = query
-                .iter()
-                .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-            match (ListQuery::parse(pairs.collect(), &supported), expected) {
-                (Ok((query, _)), Ok(filters)) => assert_eq!(query.filters.len(), filters, "{query:?}"),
-                (Err(problem), Err(fragment)) => {
-                    assert!(problem.detail.contains(fragment), "{query:?}: {}", problem.detail)
-                }
-                (found, expected) => panic!("{query:?}: {found:?}, expected {expected:?}"),
-            }
-        };
-        check(&[], Ok(0));
-        check(&[("enabled", "true"), ("role", "owner"), ("name", "a*")], Ok(2));
-        check(&[("enabled", "yes")], Err("true or false"));
-        check(&[("role", "god")], Err("one of owner"));
-        check(
-            &[("enabled", "true"), ("enabled", "true")],
-            Err("duplicate query parameter"),
-        );
-        check(&[("wat", "1")], Err("unknown field `wat`"));
-        check(&[("limit", "0")], Err("from 1 to"));
-        check(&[("limit", "5001")], Err("from 1 to"));
-        check(&[("after", "../x")], Err("after"));
-        check(&[("min_revision", "-1")], Err("min_revision"));
-        check(&[("consistency", "some")], Err("linearizable"));
     }
 }

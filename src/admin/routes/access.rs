@@ -3,28 +3,17 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use argosy_api::accounts::{AccessReport, CheckAccess, CreateFolders, Folders, ServiceAccess};
+use argosy_api::{Problem, ProblemCode};
 use argosy_events::Event;
 use argosy_model::access::{Access, Explanation};
-use argosy_model::catalog::{Account, AdminRole, Kind, Object, ObjectKey, Operation, Storage, View};
+use argosy_model::catalog::{Kind, Object, ObjectKey, Operation, Storage};
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
-use axum::Extension;
-use axum::body::Body;
-use axum::extract::State;
-use axum::response::Response;
-use axum::routing::{get, post};
 use futures_util::future::BoxFuture;
-use http::StatusCode;
-use serde::Deserialize;
-use serde_json::json;
 
-use super::Route;
-use crate::changes::propose;
-use crate::dto::fields::FieldReader;
-use crate::openapi::{OperationDoc, array_schema, object_schema, type_schema};
-use crate::problem::{Problem, ProblemKind};
-use crate::request::query::{PathSegment, QueryParams, ReadQuery, parse_json, read_body, read_view};
-use crate::security::authn::Caller;
+use crate::request::dispatch::{Call, Route, route};
+use crate::request::options::{current_view, find_account};
 use crate::{AdminApi, limits};
 
 /// This node's access to the files of accounts.
@@ -36,65 +25,18 @@ pub trait AccountFiles: Send + Sync {
     fn create_folder(&self, storage: Arc<Object<Storage>>, path: VirtualPath) -> BoxFuture<'_, std::io::Result<()>>;
 }
 
-/// Returns the routes.
-pub fn routes() -> Vec<Route> {
-    let text = || type_schema("string");
-    let decision = [
-        ("allowed", type_schema("boolean")),
-        ("rule", text()),
-        ("object", object_schema(&[("kind", text()), ("name", text())])),
-    ];
-    let service = object_schema(&[&decision[..], &[("service", text())]].concat());
-    let details = [("services", array_schema(service)), ("notes", array_schema(text()))];
-    let operation = json!({ "type": "string", "enum": Operation::ALL.map(Operation::as_str), "default": "list" });
-    let summary = "Check whether an account may log in and perform an operation, as this node would decide";
-    let check_doc = OperationDoc::new(summary, object_schema(&[&decision[..], &details].concat()))
-        .query(
-            "path",
-            text(),
-            "The path as the account sees it. Omit it to check only the login.",
-        )
-        .query("operation", operation, "The operation on `path`.")
-        .query(
-            "address",
-            text(),
-            "The client's IP address. The default is any allowed one.",
-        )
-        .query("service", text(), "The service. The default is every enabled one.");
-    let paths = || object_schema(&[("paths", array_schema(text()))]);
-    let create_doc = OperationDoc::new("Create folders at paths as an account sees them", paths()).body(paths());
-    vec![
-        Route::new("GET", "/api/v1/accounts/{name}/access", get(check), check_doc),
-        Route::new("POST", "/api/v1/accounts/{name}/folders", post(create), create_doc),
-    ]
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct CheckQuery {
-    path: Option<String>,
-    operation: Option<String>,
-    address: Option<String>,
-    service: Option<Name>,
-}
-
-fn find_account(view: &View, name: &Name) -> Result<Arc<Object<Account>>, Problem> {
-    let missing = || Problem::new(ProblemKind::NotFound, format!("account `{name}` does not exist"));
-    view.account(name.as_str()).ok_or_else(missing)
+pub(super) fn routes() -> Vec<Route> {
+    vec![route(check), route(create)]
 }
 
 fn files(api: &AdminApi) -> Result<&dyn AccountFiles, Problem> {
-    let missing = || Problem::new(ProblemKind::NodeOperationFailed, "this node serves no files");
+    let missing = || Problem::failed("this node serves no files");
     api.files.as_deref().ok_or_else(missing)
 }
 
-async fn check(
-    State(api): State<Arc<AdminApi>>,
-    segment: PathSegment,
-    QueryParams(query): QueryParams<CheckQuery>,
-) -> Result<Response, Problem> {
+async fn check(Call { api, .. }: Call, CheckAccess { name, query }: CheckAccess) -> Result<AccessReport, Problem> {
     let view = api.node.view();
-    let account = find_account(&view, &segment.name()?)?;
+    let account = find_account(&view, &name)?;
     let path = query
         .path
         .map(|path| VirtualPath::resolve(&VirtualPath::root(), path.as_bytes()));
@@ -137,12 +79,19 @@ async fn check(
                 .password_refusal
                 .map(|error| format!("passwords are refused: {error}")),
         );
-        results.push((&service.name, explanation));
+        results.push(ServiceAccess {
+            service: service.name.clone(),
+            decision: explanation,
+        });
     }
-    let Some((_, overall)) = results.iter().find(|(_, result)| result.allowed).or(results.first()) else {
+    let Some(overall) = results
+        .iter()
+        .find(|result| result.decision.allowed)
+        .or(results.first())
+    else {
         return Err(match query.service {
             Some(_) => Problem::invalid("service", "does not exist"),
-            None => Problem::new(ProblemKind::Invalid, "no service is enabled; create or enable one"),
+            None => Problem::new(ProblemCode::Invalid, "no service is enabled").with_hint("create or enable one"),
         });
     };
     let spec = &account.spec;
@@ -150,46 +99,27 @@ async fn check(
         notes.push("the account has no password and no key".to_owned());
     }
     notes.dedup();
-    let rows = results.iter().map(|(service, result)| {
-        let mut row = json!(result);
-        row["service"] = json!(service);
-        row
-    });
-    let mut body = json!(overall);
-    body["services"] = rows.collect();
-    body["notes"] = json!(notes);
-    Ok(propose::json_response(StatusCode::OK, &body))
+    Ok(AccessReport {
+        decision: overall.decision.clone(),
+        services: results,
+        notes,
+    })
 }
 
-async fn create(
-    State(api): State<Arc<AdminApi>>,
-    Extension(caller): Extension<Caller>,
-    segment: PathSegment,
-    body: Body,
-) -> Result<Response, Problem> {
-    caller.confirm_role(&api, AdminRole::Operator).await?;
-    let mut fields = FieldReader::new(parse_json(&read_body(body).await?)?, "")?;
-    let paths: Vec<VirtualPath> = fields.require("paths")?;
-    fields.finish()?;
-    if paths.len() > argosy_api::limits::MAX_CREATED_FOLDERS {
-        let reason = format!("may have at most {} entries", argosy_api::limits::MAX_CREATED_FOLDERS);
-        return Err(Problem::invalid("paths", reason));
-    }
-    let (view, name) = (read_view(&api, &ReadQuery::default()).await?, segment.name()?);
+async fn create(call: Call, CreateFolders { name, folders }: CreateFolders) -> Result<Folders, Problem> {
+    call.confirm_role().await?;
+    let view = current_view(&call).await?;
     let access = Access::new(view.clone(), find_account(&view, &name)?);
-    propose::run_to_completion(async move {
-        for path in &paths {
-            let result = create_folder(&api, &access, path).await;
-            api.node.journal.record(Event::AccountFolderCreated {
-                request: caller.audit(&result),
-                owner: name.clone(),
-                path: path.clone(),
-            });
-            result?;
-        }
-        Ok(propose::json_response(StatusCode::OK, &json!({ "paths": paths })))
-    })
-    .await
+    for path in &folders.paths {
+        let result = create_folder(&call, &access, path).await;
+        call.node.journal.record(Event::AccountFolderCreated {
+            request: call.caller.audit(&result),
+            owner: name.clone(),
+            path: path.clone(),
+        });
+        result?;
+    }
+    Ok(folders)
 }
 
 async fn create_folder(api: &AdminApi, access: &Access, path: &VirtualPath) -> Result<(), Problem> {
@@ -207,7 +137,7 @@ async fn create_folder(api: &AdminApi, access: &Access, path: &VirtualPath) -> R
     let (storage, folder) = located.ok_or_else(outside)?;
     let created = tokio::time::timeout(limits::FOLDER_DEADLINE, files(api)?.create_folder(storage, folder)).await;
     created.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(|error| {
-        let detail = format!("failed to create {path}: {error}; check the storage");
-        Problem::new(ProblemKind::NodeOperationFailed, detail)
+        let detail = format!("failed to create {path}: {error}");
+        Problem::failed(detail).with_hint("check the storage")
     })
 }

@@ -11,77 +11,65 @@
 
 use std::collections::BTreeSet;
 
-use argosy_api::kinds::schema;
+use argosy_api::changes::{Apply, Changed, DesiredObject, Expected, Planned};
+use argosy_api::{Problem, ProblemCode};
 use argosy_model::catalog::limits::MAX_TRANSACTION_STEPS;
-use argosy_model::catalog::{Kind, ObjectKey, Precondition, Transaction, View};
-use argosy_model::ids::Name;
-use axum::response::Response;
-use axum::routing::post;
-use serde_json::Value;
+use argosy_model::catalog::{ObjectKey, Precondition, Transaction, View};
 
-use super::Route;
-use super::object::{DesiredSpec, add_puts, build, ignore_read_only_fields};
-use crate::changes::plan;
-use crate::changes::propose::{self, Change};
-use crate::dto::fields::FieldReader;
-use crate::openapi::{self, DocExt, OperationDoc, schema_ref};
-use crate::problem::{Problem, ProblemKind};
-use crate::request::query::{PlanQuery, QueryParams, WriteRequest};
+use crate::changes::build::{DesiredSpec, add_puts, build};
+use crate::changes::propose::Change;
+use crate::changes::{plan, propose};
+use crate::request::dispatch::{Call, Route, change_route};
+use crate::request::options;
 
-/// Returns the apply route.
-pub fn routes() -> Vec<Route> {
-    let object = || openapi::object_schema(&[("kind", schema_ref("Kind")), ("name", schema::name())]);
-    let mut put = object();
-    put["properties"]["spec"] = openapi::type_schema("object");
-    put["required"] = serde_json::json!(["kind", "name", "spec"]);
-    let mut expected = object();
-    for (name, schema) in [("revision", "integer"), ("absent", "boolean"), ("present", "boolean")] {
-        expected["properties"][name] = openapi::type_schema(schema);
-    }
-    let lists = [("objects", put), ("deletes", object()), ("expected", expected)];
-    let lists = lists.map(|(name, items)| (name.to_owned(), schema::nullable(openapi::array_schema(items))));
-    let mut body = schema::object(lists.into_iter().collect());
-    for field in ["revision", "omitted", "next"] {
-        body["properties"][field] =
-            serde_json::json!({ "description": "Accepted so that an export can be applied; ignored" });
-    }
-    let doc = OperationDoc::new("Apply several changes atomically", openapi::type_schema("object"))
-        .with_dry_run()
-        .body(body);
-    vec![Route::new("POST", "/api/v1/apply", post(apply), doc)]
+pub(super) fn routes() -> Vec<Route> {
+    vec![change_route(apply)]
 }
 
-async fn apply(QueryParams(options): QueryParams<PlanQuery>, write: WriteRequest) -> Result<Response, Problem> {
-    let parsed = write.read("apply", &options.to_write_query()).await?;
-    let (api, caller) = (parsed.api, parsed.caller);
-    let request = ApplyRequest::parse(parsed.body)?;
-    let keys = request.objects.iter().map(|object| &object.0).chain(&request.deletes);
-    for key in keys {
-        caller.require_role(key.kind.metadata().write_role)?;
-    }
-    // Accept expired certificates and CRLs, because the objects may come from an old export.
-    let built = build(&api, &caller, request.objects, true).await?;
-    let with_precondition = request.expected.iter().map(|(key, _)| key.clone()).collect();
+async fn apply(call: Call, operation: Apply) -> Result<Changed<Planned>, Problem> {
+    let (document, wait) = (operation.document, options::wait(&operation.write)?);
+    let request = call.fingerprint("apply").await?;
+    let expected = document.expected.into_iter().enumerate().map(parse_precondition);
     let mut transaction = Transaction {
-        expected: request.expected,
-        puts: Vec::new(),
-        deletes: request.deletes,
+        expected: expected.collect::<Result<_, _>>()?,
+        deletes: document.deletes,
         ..Transaction::default()
     };
+    let mut objects = Vec::new();
+    for (index, DesiredObject { kind, name, spec }) in document.objects.into_iter().enumerate() {
+        objects.push((
+            ObjectKey { kind, name },
+            DesiredSpec::Full(spec),
+            format!("objects[{index}].spec"),
+        ));
+    }
+    let keys: Vec<_> = objects
+        .iter()
+        .map(|object| &object.0)
+        .chain(&transaction.deletes)
+        .collect();
+    check_steps(&keys)?;
+    for key in keys {
+        call.caller.require_role(key.kind.metadata().write_role)?;
+    }
+    // Accept expired certificates and CRLs, because the objects may come from an old export.
+    let built = build(&call, &call.caller, objects, true).await?;
+    let with_precondition = transaction.expected.iter().map(|(key, _)| key.clone()).collect();
     let secrets = add_puts(&mut transaction, built);
-    let view = api.node.view();
-    if options.dry_run {
-        return plan::dry_run(&api, &caller, &view, transaction).await;
+    let view = call.node.view();
+    if operation.dry_run.dry_run {
+        return plan::dry_run(&call, &call.caller, &view, transaction).await;
     }
     skip_unchanged(&mut transaction, &view, &with_precondition);
     let change = Change {
         transaction,
-        request: parsed.request,
-        wait: parsed.wait,
+        request,
+        wait,
         secrets,
         will_retry: false,
     };
-    propose::commit_and_respond(&api, &caller, change).await
+    let changed = propose::commit_and_respond(&call, &call.caller, change).await?;
+    Ok(changed.with(Planned::default()))
 }
 
 /// Replaces each put that would change nothing with a precondition on the object's current revision.
@@ -106,102 +94,37 @@ fn skip_unchanged(transaction: &mut Transaction, view: &View, with_precondition:
     });
 }
 
-/// The body of an apply request. The specs have not been parsed yet.
-struct ApplyRequest {
-    objects: Vec<(ObjectKey, DesiredSpec, String)>,
-    deletes: Vec<ObjectKey>,
-    expected: Vec<(ObjectKey, Precondition)>,
-}
-
-impl ApplyRequest {
-    fn parse(body: Value) -> Result<Self, Problem> {
-        let mut fields = FieldReader::new(body, "")?;
-        let request = Self {
-            objects: fields.list("objects", MAX_TRANSACTION_STEPS, |value, path| {
-                let mut fields = FieldReader::new(value, path)?;
-                let key = read_key(&mut fields)?;
-                ignore_read_only_fields(&mut fields);
-                let spec_path = fields.field_path("spec");
-                let spec = fields
-                    .take_raw("spec")
-                    .ok_or_else(|| Problem::invalid(&spec_path, "is missing"))?;
-                fields.finish()?;
-                Ok((key, DesiredSpec::Full(spec), spec_path))
-            })?,
-            deletes: fields.list("deletes", MAX_TRANSACTION_STEPS, |value, path| {
-                let mut fields = FieldReader::new(value, path)?;
-                let key = read_key(&mut fields)?;
-                fields.finish()?;
-                Ok(key)
-            })?,
-            expected: fields.list("expected", MAX_TRANSACTION_STEPS, parse_precondition)?,
-        };
-        // Ignore the other fields of an export.
-        for field in ["revision", "omitted", "next"] {
-            fields.ignore(field);
-        }
-        fields.finish()?;
-        request.validate()
+fn check_steps(keys: &[&ObjectKey]) -> Result<(), Problem> {
+    let (steps, mut seen) = (keys.len(), BTreeSet::new());
+    if steps > MAX_TRANSACTION_STEPS {
+        let detail = format!("the change has {steps} steps, but the limit is {MAX_TRANSACTION_STEPS}");
+        return Err(Problem::new(ProblemCode::TooLarge, detail).with_hint("split it into smaller changes"));
     }
-
-    fn validate(self) -> Result<Self, Problem> {
-        let steps = self.objects.len() + self.deletes.len();
-        if steps > MAX_TRANSACTION_STEPS {
-            let detail = format!(
-                "the change has {steps} steps, but the limit is {MAX_TRANSACTION_STEPS}; split it into smaller \
-                 changes"
-            );
-            return Err(Problem::new(ProblemKind::TooLarge, detail));
-        }
-        if steps == 0 {
-            return Err(Problem::invalid(
-                "objects",
-                "and `deletes` are both empty, so there is nothing to do",
-            ));
-        }
-        let mut seen = BTreeSet::new();
-        for key in self.objects.iter().map(|object| &object.0).chain(&self.deletes) {
-            if !seen.insert(key) {
-                let detail = format!("{key} appears twice in one change");
-                return Err(Problem::new(ProblemKind::Invalid, detail));
-            }
-        }
-        Ok(self)
+    if steps == 0 {
+        return Err(Problem::invalid(
+            "objects",
+            "and `deletes` are both empty, so there is nothing to do",
+        ));
+    }
+    match keys.iter().find(|key| !seen.insert(**key)) {
+        Some(key) => Err(Problem::new(
+            ProblemCode::Invalid,
+            format!("{key} appears twice in one change"),
+        )),
+        None => Ok(()),
     }
 }
 
-/// Reads an object key from the fields `kind` and `name`.
-pub fn read_key(fields: &mut FieldReader) -> Result<ObjectKey, Problem> {
-    Ok(ObjectKey {
-        kind: fields.require("kind")?,
-        name: fields.require("name")?,
-    })
-}
-
-/// Parses an object key from a kind and a name.
-pub fn parse_key(kind: &str, name: &str) -> Option<ObjectKey> {
-    let kind = Kind::parse(kind)?;
-    let name = Name::parse(name).ok()?;
-    Some(ObjectKey { kind, name })
-}
-
-fn parse_precondition(value: Value, path: &str) -> Result<(ObjectKey, Precondition), Problem> {
-    let mut fields = FieldReader::new(value, path)?;
-    let key = read_key(&mut fields)?;
-    let revision: Option<u64> = fields.take("revision")?;
-    let absent = fields.take("absent")?.unwrap_or(false);
-    let present = fields.take("present")?.unwrap_or(false);
-    fields.finish()?;
-    let expected = match (revision, absent, present) {
+fn parse_precondition((index, expected): (usize, Expected)) -> Result<(ObjectKey, Precondition), Problem> {
+    let precondition = match (expected.revision, expected.absent, expected.present) {
         (Some(0), false, false) | (None, true, false) => Precondition::Absent,
         (Some(revision), false, false) => Precondition::Revision(revision),
         (None, false, true) => Precondition::Present,
         _ => {
-            return Err(Problem::invalid(
-                path,
-                "must have exactly one of `revision`, `\"absent\": true` and `\"present\": true`",
-            ));
+            let reason = "must have exactly one of `revision`, `\"absent\": true` and `\"present\": true`";
+            return Err(Problem::invalid(&format!("expected[{index}]"), reason));
         }
     };
-    Ok((key, expected))
+    let Expected { kind, name, .. } = expected;
+    Ok((ObjectKey { kind, name }, precondition))
 }

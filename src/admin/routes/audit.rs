@@ -3,35 +3,29 @@
 //! All files, including this node's, are read through the peer routes in [`argosy_audit::inventory`].
 
 use std::collections::BTreeMap;
-use std::io::{self, Cursor};
+use std::io;
+use std::io::Cursor;
 use std::sync::Arc;
 use std::time::Duration;
 
-use argosy_audit::inventory::{self, INVENTORY_ROUTE, Inventory, READ_ROUTE, ReadRequest, WAIT_ROUTE};
+use argosy_api::audit::{AuditStatus, CopyStatus, ExportAudit, GetAuditStatus, JournalStatus, VerifyAudit};
+use argosy_api::{Operation, Problem};
+use argosy_audit::inventory;
+use argosy_audit::inventory::{INVENTORY_ROUTE, Inventory, READ_ROUTE, ReadRequest, WAIT_ROUTE};
 use argosy_cluster::NodeId;
 use argosy_events::verify::files::ChunkReader;
 use argosy_events::verify::{JournalCopy, Report};
 use argosy_events::{AuditWarning, Event, JournalId};
 use argosy_model::catalog::tables::checkpoints::CommittedJournals;
 use argosy_node::peers::MemberResponse;
-use axum::Extension;
 use axum::body::Body;
-use axum::extract::State;
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
-use http::{StatusCode, header};
-use serde::Deserialize;
-use serde_json::{Value, json};
+use http::header;
 use tokio::sync::Semaphore;
 
-use super::Route;
-use crate::changes::propose;
-use crate::openapi::{OperationDoc, array_schema, object_schema, type_schema};
-use crate::problem::{Problem, ProblemKind};
-use crate::request::query::QueryParams;
-use crate::security::authn::Caller;
+use crate::request::dispatch::{Call, Route, raw_route, route};
 use crate::{AdminApi, limits};
 
 const EXPORT_MEDIA_TYPE: &str = "application/octet-stream";
@@ -45,41 +39,8 @@ const COLLECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Verifications run one at a time, because each reads the whole audit log of every node.
 static VERIFICATION: Semaphore = Semaphore::const_new(1);
 
-/// Returns the routes of the audit log.
-pub fn routes() -> Vec<Route> {
-    let (text, number) = (|| type_schema("string"), || type_schema("integer"));
-    let copy = object_schema(&[
-        ("node", text()),
-        ("first", number()),
-        ("last", number()),
-        ("bytes", number()),
-    ]);
-    let journal = object_schema(&[
-        ("id", text()),
-        ("writer", json!({ "type": ["string", "null"] })),
-        ("last", number()),
-        ("expired", number()),
-        ("checkpoint", json!({ "type": ["integer", "null"] })),
-        ("copies", array_schema(copy)),
-    ]);
-    let status_doc = object_schema(&[("journals", array_schema(journal)), ("problems", array_schema(text()))]);
-    let status_doc = OperationDoc::new("Show which part of each journal every node has", status_doc);
-    let verify_doc = OperationDoc::new(
-        "Verify the copies of the journals on all reachable nodes; line feeds are sent until the result is ready",
-        argosy_model::schema::of::<Report>(),
-    );
-    let pattern = json!({ "type": "string", "pattern": "^[A-Za-z0-9][A-Za-z0-9._-]{0,62}-[0-9a-f]{12}$" });
-    let verify_doc = verify_doc.query("journal", pattern, "Verify only this journal.");
-    let export_doc = OperationDoc::with_media_type(
-        "Download this node's copy of the audit log: a manifest on one line, then the files that it lists",
-        EXPORT_MEDIA_TYPE,
-        json!({ "type": "string", "format": "binary" }),
-    );
-    vec![
-        Route::new("GET", "/api/v1/audit/status", get(status), status_doc),
-        Route::new("GET", "/api/v1/audit/verify", get(verify), verify_doc),
-        Route::new("GET", "/api/v1/audit/export", get(export), export_doc),
-    ]
+pub(super) fn routes() -> Vec<Route> {
+    vec![route(status), raw_route(verify), raw_route(export)]
 }
 
 /// Gives this node a moment to receive the last records of `node`, which is about to be removed.
@@ -132,44 +93,41 @@ impl Inventories {
     }
 }
 
-async fn status(State(api): State<Arc<AdminApi>>) -> Response {
-    let committed = api.node.view().operational.journals.clone();
-    let inventories = Inventories::collect(&api, false).await;
+async fn status(call: Call, _: GetAuditStatus) -> Result<AuditStatus, Problem> {
+    let committed = call.node.view().operational.journals.clone();
+    let inventories = Inventories::collect(&call, false).await;
     let describe = |(id, last): (JournalId, u64)| {
         let copies = inventories.nodes.iter().map(|(_, node, inventory)| {
             let copy = inventory.copies.get(&id).cloned().unwrap_or_default();
-            json!({ "node": node, "first": copy.first, "last": copy.head.sequence, "bytes": copy.bytes })
+            CopyStatus {
+                node: node.clone(),
+                first: copy.first,
+                last: copy.head.sequence,
+                bytes: copy.bytes,
+            }
         });
         let writer = inventories.nodes.iter().find(|(.., inventory)| inventory.local == id);
         let state = committed.get(&id);
-        json!({
-            "id": id,
-            "writer": writer.map(|(_, node, _)| node),
-            "last": last,
-            "expired": state.expired,
-            "checkpoint": state.checkpoints.last().map(|checkpoint| checkpoint.sequence),
-            "copies": copies.collect::<Vec<_>>(),
-        })
+        JournalStatus {
+            id: id.to_string(),
+            writer: writer.map(|(_, node, _)| node.clone()),
+            last,
+            expired: state.expired,
+            checkpoint: state.checkpoints.last().map(|checkpoint| checkpoint.sequence),
+            copies: copies.collect(),
+        }
     };
-    let journals: Vec<Value> = inventories.ends(&committed).into_iter().map(describe).collect();
+    let journals = inventories.ends(&committed).into_iter().map(describe).collect();
     let mut problems = inventories.unreachable;
     for (_, node, inventory) in &inventories.nodes {
         problems.extend(inventory.problems.iter().map(|problem| format!("{node}: {problem}")));
     }
-    propose::json_response(StatusCode::OK, &json!({ "journals": journals, "problems": problems }))
+    Ok(AuditStatus { journals, problems })
 }
 
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct VerifyQuery {
-    journal: Option<JournalId>,
-}
-
-async fn verify(
-    State(api): State<Arc<AdminApi>>,
-    Extension(caller): Extension<Caller>,
-    QueryParams(VerifyQuery { journal }): QueryParams<VerifyQuery>,
-) -> Response {
+async fn verify(Call { api, caller, .. }: Call, VerifyAudit { query }: VerifyAudit) -> Result<Response, Problem> {
+    let journal = query.journal.as_deref().map(str::parse::<JournalId>);
+    let journal = journal.transpose().map_err(Problem::malformed)?;
     api.node.journal.record(Event::AuditRead {
         request: caller.audit(&Ok::<_, Problem>(())),
         operation: "verify",
@@ -178,11 +136,14 @@ async fn verify(
     let chunks = stream::unfold(Some(Box::pin(verify_cluster(api, journal))), |work| async {
         let mut work = work?;
         Some(match tokio::time::timeout(HEARTBEAT_INTERVAL, &mut work).await {
-            Ok(report) => (report.and_then(|report| Ok(serde_json::to_vec(&report)?)), None),
+            Ok(report) => (
+                report.and_then(|report| Ok(VerifyAudit::encode_response(&report)?.into_bytes())),
+                None,
+            ),
             Err(_) => (Ok(b"\n".to_vec()), Some(work)),
         })
     });
-    ([(header::CONTENT_TYPE, "application/json")], Body::from_stream(chunks)).into_response()
+    Ok(([(header::CONTENT_TYPE, "application/json")], Body::from_stream(chunks)).into_response())
 }
 
 /// Verifies the copies on all reachable members. Dropping the future ends the verification.
@@ -236,7 +197,7 @@ async fn verify_cluster(api: Arc<AdminApi>, only: Option<JournalId>) -> io::Resu
         }
         report
     };
-    let report = tokio::task::spawn_blocking(work).await?;
+    let report = argosy_util::task::blocking(work).await?;
     drop(alive);
     let findings = report.finding_count();
     if findings > 0 {
@@ -257,8 +218,8 @@ async fn read_chunk(api: &AdminApi, node: NodeId, request: ReadRequest) -> io::R
     response.map_err(io::Error::other)
 }
 
-async fn export(State(api): State<Arc<AdminApi>>, Extension(caller): Extension<Caller>) -> Result<Response, Problem> {
-    let internal = |error: io::Error| Problem::new(ProblemKind::Internal, format!("cannot list the journals: {error}"));
+async fn export(Call { api, caller, .. }: Call, _: ExportAudit) -> Result<Response, Problem> {
+    let internal = |error: io::Error| Problem::internal(format!("cannot list the journals: {error}"));
     let committed = api.node.view().operational.journals.clone();
     let inventory = inventory_of(&api, api.node.id(), true, READ_TIMEOUT).await;
     let inventory = inventory.map_err(internal);

@@ -3,153 +3,68 @@
 //! The node itself stores the state, so it must be reachable, but no quorum is needed. Requests return at once, and the
 //! caller polls for progress.
 
-use std::sync::Arc;
-
+use argosy_api::cluster::{DrainNode, DrainStatus, GetDrain, UndrainNode};
+use argosy_api::{Problem, ProblemCode};
 use argosy_cluster::NodeId;
 use argosy_events::Event;
-use argosy_model::catalog::AdminRole;
 use argosy_model::health::{DrainProgress, DrainRequest};
 use argosy_node::peers::CallError;
-use axum::Extension;
-use axum::extract::State;
-use axum::response::Response;
-use axum::routing::{get, post};
-use http::StatusCode;
-use serde::Deserialize;
-use serde_json::json;
 
-use super::Route;
-use super::node::{resolve_node, truncate};
-use super::status::member_name;
-use crate::changes::propose;
-use crate::openapi::{OperationDoc, array_schema, object_schema, type_schema};
+use super::node::{Target, member_name, resolve_node, target_name};
 use crate::peers::DRAIN;
-use crate::problem::{Problem, ProblemKind};
-use crate::request::query::{PathSegment, QueryParams};
-use crate::security::authn::Caller;
+use crate::request::dispatch::{Call, Route, route};
 use crate::{AdminApi, limits};
 
-/// Returns the drain routes.
-pub fn routes() -> Vec<Route> {
-    let flag = || type_schema("boolean");
-    let doc = |summary| {
-        let state = object_schema(&[
-            ("name", type_schema("string")),
-            ("drained", flag()),
-            ("complete", flag()),
-            ("connections", json!({ "type": ["integer", "null"] })),
-            ("leases", type_schema("integer")),
-            ("leader", flag()),
-            ("waiting_for", array_schema(type_schema("string"))),
-            ("warnings", array_schema(type_schema("string"))),
-        ]);
-        OperationDoc::new(summary, state)
-    };
-    let force = "Close the ports and all client connections now, even if uploads and downloads fail.";
-    let drain_doc = doc("Start draining a node").query("force", flag(), force);
-    vec![
-        Route::new(
-            "GET",
-            "/api/v1/nodes/{id}/drain",
-            get(progress),
-            doc("Get the progress of a drain"),
-        ),
-        Route::new("POST", "/api/v1/nodes/{id}/drain", post(drain), drain_doc),
-        Route::new(
-            "POST",
-            "/api/v1/nodes/{id}/undrain",
-            post(undrain),
-            doc("Return a drained node to service"),
-        ),
-    ]
+pub(super) fn routes() -> Vec<Route> {
+    vec![route(progress), route(drain), route(undrain)]
 }
 
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct DrainQuery {
-    #[serde(default)]
-    force: bool,
+async fn progress(call: Call, GetDrain { id }: GetDrain) -> Result<DrainStatus, Problem> {
+    let (id, progress) = send(&call, &id, DrainRequest::Query).await?;
+    Ok(describe(&call, id, progress).await)
 }
 
-async fn progress(State(api): State<Arc<AdminApi>>, segment: PathSegment) -> Result<Response, Problem> {
-    let id = resolve_node(&api, &segment)?;
-    let progress = send(&api, id, DrainRequest::Query).await?;
-    Ok(respond(&api, id, progress).await)
-}
-
-async fn drain(
-    State(api): State<Arc<AdminApi>>,
-    Extension(caller): Extension<Caller>,
-    segment: PathSegment,
-    QueryParams(query): QueryParams<DrainQuery>,
-) -> Result<Response, Problem> {
-    match query.force {
-        true => change(api, caller, segment, DrainRequest::Force, "force").await,
-        false => change(api, caller, segment, DrainRequest::Drain, "drain").await,
+async fn drain(call: Call, DrainNode { id, options }: DrainNode) -> Result<DrainStatus, Problem> {
+    if options.force {
+        change(&call, &id, DrainRequest::Force, "force").await
+    } else {
+        change(&call, &id, DrainRequest::Drain, "drain").await
     }
 }
 
-async fn undrain(
-    State(api): State<Arc<AdminApi>>,
-    Extension(caller): Extension<Caller>,
-    segment: PathSegment,
-) -> Result<Response, Problem> {
-    change(api, caller, segment, DrainRequest::Undrain, "undrain").await
+async fn undrain(call: Call, UndrainNode { id }: UndrainNode) -> Result<DrainStatus, Problem> {
+    change(&call, &id, DrainRequest::Undrain, "undrain").await
 }
 
 /// Carries out `request`, and records it in the journal as `action`.
-async fn change(
-    api: Arc<AdminApi>,
-    caller: Caller,
-    segment: PathSegment,
-    request: DrainRequest,
-    action: &'static str,
-) -> Result<Response, Problem> {
-    let task_api = api.clone();
-    let task = async move {
-        let result = authorize_and_send(&task_api, &caller, &segment, request).await;
-        let target = result.as_ref().map(|(id, _)| member_name(&task_api.node.status(), *id));
-        task_api.node.journal.record(Event::DrainRequested {
-            request: caller.audit(&result),
-            target: target.unwrap_or_else(|_| truncate(&segment)),
-            action,
-        });
-        result
-    };
-    let (id, progress) = propose::run_to_completion(task).await?;
-    Ok(respond(&api, id, progress).await)
-}
-
-async fn authorize_and_send(
-    api: &AdminApi,
-    caller: &Caller,
-    segment: &PathSegment,
-    request: DrainRequest,
-) -> Result<(NodeId, DrainProgress), Problem> {
-    match caller.confirm_role(api, AdminRole::Owner).await {
+async fn change(call: &Call, id: &str, request: DrainRequest, action: &'static str) -> Result<DrainStatus, Problem> {
+    let result = match call.confirm_role().await {
+        Err(problem) if request != DrainRequest::Undrain || problem.code != ProblemCode::NotConfirmed => Err(problem),
         // A standby is needed most when there is no quorum. The caller is an owner according to this node's view.
-        Err(problem) if request == DrainRequest::Undrain && problem.kind == ProblemKind::NotConfirmed => {}
-        confirmed => confirmed?,
-    }
-    let id = resolve_node(api, segment)?;
-    Ok((id, send(api, id, request).await?))
+        _ => send(call, id, request).await,
+    };
+    call.node.journal.record(Event::DrainRequested {
+        request: call.caller.audit(&result),
+        target: target_name(call, id),
+        action,
+    });
+    let (id, progress) = result?;
+    Ok(describe(call, id, progress).await)
 }
 
-async fn send(api: &AdminApi, id: NodeId, request: DrainRequest) -> Result<DrainProgress, Problem> {
-    let name = member_name(&api.node.status(), id);
-    let detail = match api.node.call(id, DRAIN, &request, limits::NODE_DRAIN_DEADLINE).await {
-        Ok(progress) => return Ok(progress),
-        Err(error @ CallError::Message(..)) => return Err(Problem::new(ProblemKind::Internal, error.to_string())),
-        Err(CallError::Rejected(reason)) => format!("{name}: {reason}"),
-        Err(CallError::Unreachable(reason)) => {
-            format!("{name} is unreachable: {reason}; retry when it is running, because it stores its own drain state")
-        }
-    };
-    Err(Problem::new(ProblemKind::NodeOperationFailed, detail))
+async fn send(api: &AdminApi, id: &str, request: DrainRequest) -> Result<(NodeId, DrainProgress), Problem> {
+    let Target { id, name } = resolve_node(api, id)?;
+    match api.node.call(id, DRAIN, &request, limits::NODE_DRAIN_DEADLINE).await {
+        Ok(progress) => Ok((id, progress)),
+        Err(error @ CallError::Message(..)) => Err(Problem::internal(error)),
+        Err(CallError::Rejected(reason)) => Err(Problem::failed(format!("{name}: {reason}"))),
+        Err(CallError::Unreachable(reason)) => Err(Problem::failed(format!("{name} is unreachable: {reason}"))
+            .with_hint("retry when it is running, because it stores its own drain state")),
+    }
 }
 
 /// Describes what node `id` must still give up. Leadership and leases count only if another node can take them.
-async fn respond(api: &AdminApi, id: NodeId, progress: DrainProgress) -> Response {
+async fn describe(api: &AdminApi, id: NodeId, progress: DrainProgress) -> DrainStatus {
     let reports = api.node.member_reports(limits::PEER_DEADLINE).await;
     let (mut other_voter, mut other_server) = (false, false);
     for other in reports.iter().filter(|other| other.id != id) {
@@ -187,15 +102,14 @@ async fn respond(api: &AdminApi, id: NodeId, progress: DrainProgress) -> Respons
                 .push("no other node accepts clients; the service is unavailable until a node is undrained".to_owned());
         }
     }
-    let body = json!({
-        "name": member_name(&status, id),
-        "drained": progress.drained,
-        "complete": progress.drained && waiting_for.is_empty(),
-        "connections": progress.connections,
-        "leases": leases,
-        "leader": leader,
-        "waiting_for": waiting_for,
-        "warnings": warnings,
-    });
-    propose::json_response(StatusCode::OK, &body)
+    DrainStatus {
+        name: member_name(&status, id),
+        drained: progress.drained,
+        complete: progress.drained && waiting_for.is_empty(),
+        connections: progress.connections,
+        leases,
+        leader,
+        waiting_for,
+        warnings,
+    }
 }

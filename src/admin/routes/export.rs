@@ -3,95 +3,44 @@
 //! Credentials are included only if an owner requests them, and are then in plaintext so that the target cluster can seal
 //! them with its own key. Private keys of certificates are never included. `omitted` lists what is missing.
 
-use std::sync::Arc;
-
+use argosy_api::Problem;
+use argosy_api::changes::{DesiredObject, Export, ExportPage, Omission};
+use argosy_api::limits::MAX_PAGE_SIZE;
 use argosy_events::Event;
 use argosy_model::catalog::{AdminRole, Kind, Object, ObjectKey, Secret, Spec};
-use axum::Extension;
-use axum::extract::State;
-use axum::response::Response;
-use axum::routing::get;
-use http::StatusCode;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use argosy_model::ids::Name;
+use serde_json::Value;
 
-use super::Route;
-use super::apply::parse_key;
-use crate::changes::propose;
-use crate::openapi::{DocExt, OperationDoc, array_schema, object_schema, type_schema};
-use crate::problem::{Problem, ProblemKind};
-use crate::request::list_query;
-use crate::request::query::{self, Consistency, QueryParams, ReadQuery};
-use crate::security::authn::Caller;
-use crate::{AdminApi, dto, limits};
+use crate::request::dispatch::{Call, Route, route};
+use crate::request::options;
+use crate::request::options::read_view;
+use crate::{AdminApi, dto};
 
-/// Returns the export route.
-pub fn routes() -> Vec<Route> {
-    let page = object_schema(&[
-        ("revision", type_schema("integer")),
-        ("objects", array_schema(type_schema("object"))),
-        ("omitted", array_schema(type_schema("object"))),
-        ("next", json!({ "type": ["string", "null"] })),
-    ]);
-    let doc = OperationDoc::new("Export the catalog as a document that can be applied", page)
-        .with_consistency()
-        .with_pagination(type_schema("string"))
-        .query(
-            "with_credentials",
-            type_schema("boolean"),
-            "Include password hashes and keys. Requires the owner role.",
-        );
-    vec![Route::new("GET", "/api/v1/export", get(export), doc)]
+pub(super) fn routes() -> Vec<Route> {
+    vec![route(export)]
 }
 
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct ExportQuery {
-    #[serde(default)]
-    with_credentials: bool,
-    limit: Option<String>,
-    after: Option<String>,
-    #[serde(default)]
-    consistency: Consistency,
-    min_revision: Option<u64>,
-}
-
-async fn export(
-    State(api): State<Arc<AdminApi>>,
-    Extension(caller): Extension<Caller>,
-    QueryParams(query): QueryParams<ExportQuery>,
-) -> Result<Response, Problem> {
-    if !query.with_credentials {
-        return Ok(propose::json_response(
-            StatusCode::OK,
-            &export_page(&api, &query).await?,
-        ));
+async fn export(call: Call, request: Export) -> Result<ExportPage, Problem> {
+    if !request.options.with_credentials {
+        return export_page(&call, &request).await;
     }
-    caller.require_role(AdminRole::Owner)?;
-    let page = match caller.confirm_role(&api, AdminRole::Owner).await {
-        Ok(()) => export_page(&api, &query).await,
+    call.caller.require_role(AdminRole::Owner)?;
+    let page = match call.caller.confirm_role(&call, AdminRole::Owner).await {
+        Ok(()) => export_page(&call, &request).await,
         Err(problem) => Err(problem),
     };
-    let exported = page.as_ref().ok();
-    api.node.journal.record(Event::CredentialsExported {
-        request: caller.audit(&page),
-        revision: exported.and_then(|page| page["revision"].as_u64()),
-        object_count: exported.and_then(|page| page["objects"].as_array()).map_or(0, Vec::len),
+    call.node.journal.record(Event::CredentialsExported {
+        request: call.caller.audit(&page),
+        revision: page.as_ref().ok().map(|page| page.revision),
+        object_count: page.as_ref().map_or(0, |page| page.objects.len()),
     });
-    Ok(propose::json_response(StatusCode::OK, &page?))
+    page
 }
 
-async fn export_page(api: &AdminApi, query: &ExportQuery) -> Result<Value, Problem> {
-    let limit = query
-        .limit
-        .as_deref()
-        .map_or(Ok(limits::MAX_PAGE_SIZE), list_query::parse_limit)?;
-    let after = query.after.as_deref().map(parse_cursor).transpose()?;
-    let read = ReadQuery {
-        consistency: query.consistency,
-        min_revision: query.min_revision,
-    };
-    let view = query::read_view(api, &read).await?;
+async fn export_page(api: &AdminApi, request: &Export) -> Result<ExportPage, Problem> {
+    let limit = request.page.limit.unwrap_or(MAX_PAGE_SIZE);
+    let after = options::cursor(&request.page, parse_cursor)?;
+    let view = read_view(api, &request.read).await?;
     let kinds = Kind::export_order()
         .iter()
         .copied()
@@ -113,34 +62,39 @@ async fn export_page(api: &AdminApi, query: &ExportQuery) -> Result<Value, Probl
                 next = last;
                 break 'kinds;
             }
-            let export = dto::export(&object.spec, query.with_credentials);
+            let export = dto::export(&object.spec, request.options.with_credentials);
             let name = &object.name;
-            omitted.extend(
-                export
-                    .omitted
-                    .iter()
-                    .map(|description| json!({ "kind": kind, "name": name, "description": description })),
-            );
+            omitted.extend(export.omitted.iter().map(|description| Omission {
+                kind,
+                name: name.clone(),
+                description: description.to_string(),
+            }));
             if let Some(mut spec) = export.spec {
                 unseal(api, &object, &mut spec).await?;
-                objects.push(json!({ "kind": kind, "name": name, "spec": spec }));
+                objects.push(DesiredObject {
+                    kind,
+                    name: name.clone(),
+                    spec,
+                });
             }
             last = Some(format!("{kind}/{name}"));
             cursor = Some(object.name);
         }
     }
-    Ok(json!({ "revision": view.revision, "objects": objects, "omitted": omitted, "next": next }))
+    Ok(ExportPage {
+        revision: view.revision,
+        objects,
+        omitted,
+        next,
+    })
 }
 
 /// Parses a pagination cursor of the form `KIND/NAME`.
-fn parse_cursor(text: &str) -> Result<ObjectKey, Problem> {
-    let parts = text.split_once('/');
-    let key = parts.and_then(|(kind, name)| parse_key(kind, name));
-    key.ok_or_else(|| {
-        Problem::new(
-            ProblemKind::Malformed,
-            "`after` must be the `next` value of a previous page",
-        )
+fn parse_cursor(text: &str) -> Option<ObjectKey> {
+    let (kind, name) = text.split_once('/')?;
+    Some(ObjectKey {
+        kind: Kind::parse(kind)?,
+        name: Name::parse(name).ok()?,
     })
 }
 
@@ -151,7 +105,7 @@ async fn unseal(api: &AdminApi, object: &Object<Spec>, spec: &mut Value) -> Resu
         let plaintext = api.node.unseal(&Secret::context(kind, name), &secret.sealed).await;
         let plaintext = plaintext.map_err(|error| {
             let detail = format!("failed to decrypt a secret of {kind} `{name}`: {error}");
-            Problem::new(ProblemKind::NodeOperationFailed, detail)
+            Problem::failed(detail)
         })?;
         if let Some(field) = spec.pointer_mut(&pointer) {
             *field = String::from_utf8_lossy(&plaintext).into();

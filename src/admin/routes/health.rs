@@ -1,79 +1,62 @@
 //! `/health/live`, `/health/ready`, `/health/cluster` and `/metrics`: unauthenticated endpoints for load balancers and
 //! metrics scrapers.
 
-use std::sync::Arc;
+use std::sync::LazyLock;
 
-use axum::extract::State;
+use argosy_api::Problem;
+use argosy_api::status::{
+    ClusterHealth, GetClusterHealth, GetLiveness, GetMetrics, GetOpenApi, GetReadiness, Liveness, Readiness,
+};
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
 use http::{StatusCode, header};
-use serde_json::json;
 
-use super::Route;
-use crate::AdminApi;
-use crate::changes::propose;
-use crate::openapi::{OperationDoc, array_schema, object_schema, type_schema};
+use crate::request::dispatch::{Call, Route, raw_route, respond, route};
+use crate::security::authn::Origin;
 
-/// Returns the health and metrics routes.
-pub fn routes() -> Vec<Route> {
-    let flag = || type_schema("boolean");
-    let live = OperationDoc::new("Check that the node is running", object_schema(&[("live", flag())]));
-    let ready = object_schema(&[("ready", flag()), ("reasons", array_schema(type_schema("string")))]);
-    let ready = OperationDoc::new("Check that the node is ready for clients", ready.clone()).response(
-        "503",
-        "Not ready",
-        Some(ready),
-    );
-    let cluster = object_schema(&[
-        ("quorum", flag()),
-        ("role", type_schema("string")),
-        ("leader_known", flag()),
-        ("applied", type_schema("integer")),
-        ("members", type_schema("integer")),
-    ]);
-    let cluster = OperationDoc::new("Check that the cluster can accept changes", cluster.clone()).response(
-        "503",
-        "No quorum",
-        Some(cluster),
-    );
-    let metrics = "text/plain; version=0.0.4; charset=utf-8";
-    let metrics = OperationDoc::with_media_type("Get Prometheus metrics", metrics, type_schema("string"));
+pub(super) fn routes() -> Vec<Route> {
     vec![
-        Route::new("GET", "/health/live", get(self::live), live),
-        Route::new("GET", "/health/ready", get(self::ready), ready),
-        Route::new("GET", "/health/cluster", get(self::cluster), cluster),
-        Route::new("GET", "/metrics", get(self::metrics), metrics),
+        route(live),
+        raw_route(ready),
+        raw_route(cluster),
+        raw_route(metrics),
+        raw_route(openapi),
     ]
 }
 
-async fn live() -> Response {
-    propose::json_response(StatusCode::OK, &json!({ "live": true }))
+async fn live(_: Call<Origin>, _: GetLiveness) -> Result<Liveness, Problem> {
+    Ok(Liveness { live: true })
 }
 
 /// Readiness does not depend on a quorum. If it did, a load balancer would remove the surviving nodes when the quorum
 /// is lost.
-async fn ready(State(api): State<Arc<AdminApi>>) -> Response {
-    let reasons = (api.health.ready)().reasons;
+async fn ready(call: Call<Origin>, _: GetReadiness) -> Result<Response, Problem> {
+    let reasons = (call.health.ready)().reasons;
     let ready = reasons.is_empty();
-    propose::json_response(status_code(ready), &json!({ "ready": ready, "reasons": reasons }))
+    let response = respond::<GetReadiness>(&Readiness { ready, reasons })?;
+    Ok((status_code(ready), response).into_response())
 }
 
-async fn cluster(State(api): State<Arc<AdminApi>>) -> Response {
-    let cluster_status = api.node.status();
-    let body = json!({
-        "quorum": cluster_status.quorum,
-        "role": cluster_status.role,
-        "leader_known": cluster_status.leader.is_some(),
-        "applied": cluster_status.applied,
-        "members": cluster_status.members.len(),
-    });
-    propose::json_response(status_code(cluster_status.quorum), &body)
+async fn cluster(call: Call<Origin>, _: GetClusterHealth) -> Result<Response, Problem> {
+    let status = call.node.status();
+    let response = respond::<GetClusterHealth>(&ClusterHealth {
+        quorum: status.quorum,
+        role: status.role.to_owned(),
+        leader_known: status.leader.is_some(),
+        applied: status.applied,
+        members: status.members.len(),
+    })?;
+    Ok((status_code(status.quorum), response).into_response())
 }
 
-async fn metrics(State(api): State<Arc<AdminApi>>) -> Response {
+async fn metrics(call: Call<Origin>, _: GetMetrics) -> Result<Response, Problem> {
     let content_type = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
-    let text = api.metrics_cache.get_or_render(|| (api.health.metrics)()).await;
-    (content_type, text).into_response()
+    let text = call.metrics_cache.get_or_render(|| (call.health.metrics)()).await;
+    Ok((content_type, text).into_response())
+}
+
+async fn openapi(_: Call, _: GetOpenApi) -> Result<Response, Problem> {
+    static TEXT: LazyLock<String> = LazyLock::new(|| crate::openapi::document().to_string());
+    Ok(([(header::CONTENT_TYPE, "application/json")], TEXT.as_str()).into_response())
 }
 
 fn status_code(healthy: bool) -> StatusCode {

@@ -5,214 +5,183 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use argosy_cluster::{NodeError, NodeId};
+use argosy_api::cluster::{
+    DemoteNode, Leader, ListNodes, Member, Membership, NodePage, PromoteNode, RemoveNode, RemovedNode,
+    TransferLeadership,
+};
+use argosy_api::{Problem, ProblemCode};
+use argosy_cluster::{ClusterStatus, NodeError, NodeId};
 use argosy_events::Event;
-use argosy_model::catalog::{AdminRole, Object, Spec};
+use argosy_model::catalog::{Object, Spec};
 use argosy_node::reseal;
-use axum::Extension;
-use axum::extract::State;
-use axum::response::Response;
-use axum::routing::{delete, get, post};
-use http::StatusCode;
-use serde::Deserialize;
-use serde_json::{Map, Value, json};
+use argosy_util::text::truncate;
 
-use super::status::{member_name, member_to_json};
-use super::{Route, join_token};
+use super::join_token;
 use crate::changes::propose;
-use crate::openapi::{DocExt, OperationDoc, array_schema, object_schema, type_schema};
-use crate::problem::{Problem, ProblemKind};
-use crate::request::list_query::{self, Glob};
-use crate::request::query::{PathSegment, QueryParams};
+use crate::request::dispatch::{Call, Route, route};
+use crate::request::list_query::Glob;
+use crate::request::options;
+use crate::request::options::{cut_page, page_size};
 use crate::security::authn::Caller;
 use crate::{AdminApi, limits};
 
-/// Returns the membership routes.
-pub fn routes() -> Vec<Route> {
-    let text = || type_schema("string");
-    let nodes = OperationDoc::new(
-        "List cluster members",
-        object_schema(&[
-            ("nodes", array_schema(type_schema("object"))),
-            ("next", json!({ "type": ["string", "null"] })),
-        ]),
-    );
-    let name = json!({ "type": "string", "minLength": 1, "maxLength": limits::MAX_FILTER_BYTES });
-    let nodes = nodes
-        .query(
-            "name",
-            name,
-            "Return only nodes whose name matches this pattern, which may contain `*` and `?`.",
-        )
-        .with_pagination(text());
-    let removed = object_schema(&[
-        ("removed", type_schema("integer")),
-        ("name", text()),
-        ("resealed", type_schema("object")),
-    ]);
-    let removed = OperationDoc::new("Remove a node permanently", removed);
-    let transfer = OperationDoc::new("Transfer leadership to a node", object_schema(&[("leader", text())]));
-    let role = || object_schema(&[("name", text()), ("voter", type_schema("boolean"))]);
-    let promoted = OperationDoc::new("Make a learner a voter", role());
-    let demoted = OperationDoc::new("Make a node a permanent learner", role());
+pub(super) fn routes() -> Vec<Route> {
     vec![
-        Route::new("POST", "/api/v1/nodes/{id}/promote", post(set_voter::<true>), promoted),
-        Route::new("POST", "/api/v1/nodes/{id}/demote", post(set_voter::<false>), demoted),
-        Route::new("GET", "/api/v1/nodes", get(self::list_nodes), nodes),
-        Route::new("DELETE", "/api/v1/nodes/{id}", delete(self::remove), removed),
-        Route::new(
-            "POST",
-            "/api/v1/nodes/{id}/transfer-leader",
-            post(self::transfer_leader),
-            transfer,
-        ),
+        route(list_nodes),
+        route(remove),
+        route(transfer_leader),
+        route(|call, PromoteNode { id }| set_voter(call, id, true)),
+        route(|call, DemoteNode { id }| set_voter(call, id, false)),
     ]
 }
 
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct NodeQuery {
-    name: Option<String>,
-    limit: Option<String>,
-    after: Option<u64>,
+async fn list_nodes(call: Call, ListNodes { pattern, page }: ListNodes) -> Result<NodePage, Problem> {
+    let (after, name) = (options::cursor(&page, |text| text.parse().ok())?, Glob::from(pattern));
+    let status = call.node.status();
+    let members = status
+        .members
+        .iter()
+        .filter(|(id, member)| Some(id.0) > after && name.matches(&member.name));
+    let mut nodes = members
+        .map(|(id, member)| describe_member(&status, *id, member))
+        .collect();
+    let next = cut_page(&mut nodes, page_size(&page)).map(|last| last.id.to_string());
+    Ok(NodePage { nodes, next })
 }
 
-async fn list_nodes(
-    State(api): State<Arc<AdminApi>>,
-    QueryParams(query): QueryParams<NodeQuery>,
-) -> Result<Response, Problem> {
-    let limit = query
-        .limit
-        .as_deref()
-        .map_or(Ok(limits::DEFAULT_PAGE_SIZE), list_query::parse_limit)?;
-    let name = query.name.as_deref().map(Glob::parse).transpose()?;
-    let status = api.node.status();
-    let members = status.members.iter().filter(|(id, member)| {
-        let is_after_cursor = query.after.is_none_or(|after| id.0 > after);
-        is_after_cursor && name.as_ref().is_none_or(|pattern| pattern.matches(&member.name))
-    });
-    let mut members: Vec<_> = members.take(limit + 1).collect();
-    let next = (members.len() > limit).then(|| {
-        members.truncate(limit);
-        members.last().map(|(id, _)| id.0.to_string())
-    });
-    let nodes: Vec<_> = members
-        .into_iter()
-        .map(|(id, node)| member_to_json(&status, *id, node))
-        .collect();
-    Ok(propose::json_response(
-        StatusCode::OK,
-        &json!({ "nodes": nodes, "next": next.flatten() }),
-    ))
+pub(super) fn describe_member(status: &ClusterStatus, id: NodeId, member: &argosy_cluster::Member) -> Member {
+    Member {
+        id: id.0,
+        name: member.name.clone(),
+        peer_address: member.peer_address.to_string(),
+        fingerprint: hex::encode(member.fingerprint),
+        voter: member.voter,
+        permanent_learner: member.permanent_learner,
+        leader: status.leader == Some(id),
+        replicated: status.replicated.get(&id).copied(),
+    }
+}
+
+/// Returns a member's name, or `node ID` if the node is not a member.
+pub(super) fn member_name(status: &ClusterStatus, id: NodeId) -> String {
+    status
+        .members
+        .get(&id)
+        .map_or_else(|| format!("node {id}"), |member| member.name.clone())
+}
+
+/// The node that a request is about.
+pub(super) struct Target {
+    pub id: NodeId,
+    pub name: String,
 }
 
 /// Resolves a node ID or name to a member, or to a node whose removal was interrupted.
-pub(super) fn resolve_node(api: &AdminApi, segment: &PathSegment) -> Result<NodeId, Problem> {
-    find_node(&api.node.known_nodes(), segment)
+pub(super) fn resolve_node(api: &AdminApi, id_or_name: &str) -> Result<Target, Problem> {
+    let mut known = api.node.known_nodes();
+    let id = find_node(&known, id_or_name)?;
+    let name = known.remove(&id).unwrap_or_default();
+    Ok(Target { id, name })
+}
+
+/// Confirms the caller's role, and then resolves a node.
+pub(super) async fn confirm_target(call: &Call, id_or_name: &str) -> Result<Target, Problem> {
+    call.confirm_role().await?;
+    resolve_node(call, id_or_name)
+}
+
+/// Names the target of a request for an event, even if there is no such node.
+pub(super) fn target_name(api: &AdminApi, id_or_name: &str) -> String {
+    resolve_node(api, id_or_name).map_or_else(|_| truncate(id_or_name, 128), |target| target.name)
 }
 
 /// Finds a node by ID or name. Fails if `segment` is one node's ID and another node's name, because removing the wrong
 /// node cannot be undone.
-fn find_node(known: &BTreeMap<NodeId, String>, segment: &PathSegment) -> Result<NodeId, Problem> {
-    let by_id = segment.0.parse().map(NodeId).ok().filter(|id| known.contains_key(id));
-    let by_name = known.iter().find(|(_, name)| **name == segment.0).map(|(id, _)| *id);
+fn find_node(known: &BTreeMap<NodeId, String>, segment: &str) -> Result<NodeId, Problem> {
+    let by_id = segment.parse().map(NodeId).ok().filter(|id| known.contains_key(id));
+    let by_name = known.iter().find(|(_, name)| **name == segment).map(|(id, _)| *id);
     let error = |kind, reason: &str| {
         let listed: Vec<_> = known.iter().map(|(id, name)| format!("{id} ({name})")).collect();
-        let detail = format!("{reason} {}; known nodes: {}", truncate(segment), listed.join(", "));
+        let detail = format!(
+            "{reason} {}; known nodes: {}",
+            truncate(segment, 128),
+            listed.join(", ")
+        );
         Err(Problem::new(kind, detail))
     };
     match (by_id, by_name) {
         (Some(number), Some(name)) if number != name => error(
-            ProblemKind::Invalid,
+            ProblemCode::Invalid,
             "nothing was done: one node's ID and another node's name are both",
         ),
         (Some(id), _) | (None, Some(id)) => Ok(id),
-        (None, None) => error(ProblemKind::NotFound, "unknown node"),
+        (None, None) => error(ProblemCode::NotFound, "unknown node"),
     }
 }
 
-/// Truncates a path segment for use in messages and events.
-pub(super) fn truncate(segment: &PathSegment) -> String {
-    segment.0.chars().take(128).collect()
-}
-
-fn operation_failed(error: &NodeError) -> Problem {
-    Problem::new(ProblemKind::NodeOperationFailed, error.to_string())
-}
-
-async fn remove(
-    State(api): State<Arc<AdminApi>>,
-    Extension(caller): Extension<Caller>,
-    segment: PathSegment,
-) -> Result<Response, Problem> {
-    let (task_api, task_caller) = (api.clone(), caller.clone());
-    let task = async move {
-        let removed = remove_node(&task_api, &task_caller, &segment).await;
-        let target = match &removed {
-            Ok((_, name)) => name.clone(),
-            Err(_) => truncate(&segment),
-        };
-        task_api.node.journal.record(Event::NodeRemoved {
-            request: task_caller.audit(&removed),
-            target,
-        });
-        removed
-    };
-    let (id, name) = propose::run_to_completion(task).await?;
-    // The removed node may hold the old data key, so nothing may stay sealed with it.
-    let mut body = json!({ "removed": id, "name": name });
-    // Catch up first, because this node's view may be stale and still use an old data key.
-    match api.node.linearize(limits::PROPOSE_DEADLINE).await {
+async fn remove(call: Call, RemoveNode { id }: RemoveNode) -> Result<RemovedNode, Problem> {
+    let (target, result) = (target_name(&call, &id), remove_node(&call, &id).await);
+    let request = call.caller.audit(&result);
+    call.node.journal.record(Event::NodeRemoved { request, target });
+    let Target { id, name } = result?;
+    // The removed node may hold the old data key, so nothing may stay sealed with it. Catch up first, because this
+    // node's view may be stale and still use an old data key.
+    let (resealed, unconfirmed) = match call.node.linearize(limits::PROPOSE_DEADLINE).await {
         Ok(_) => {
-            if let Err(problem) = join_token::revoke_issued_on(&api, &caller, &name).await {
-                tracing::error!(node = %name, error = %problem.detail, "failed to revoke a removed node's join tokens");
+            if let Err(error) = join_token::revoke_issued_on(&call, &call.caller, &name).await {
+                tracing::error!(node = %name, %error, "failed to revoke a removed node's join tokens");
             }
-            body["resealed"] = reseal_all(&api, &caller).await;
+            (reseal_all(&call, &call.caller).await, None)
         }
         Err(error) => {
             let state = format!("failed: cannot confirm which secrets must be resealed: {error}");
             tracing::error!(node = %name, reason = %state, "failed to reseal secrets");
-            let view = api.node.view();
-            let objects = reseal::objects_with_secrets(&view);
-            let failed = objects
-                .iter()
-                .map(|object| (reseal_label(object), Value::from(state.clone())));
-            body["resealed"] = failed.collect::<Map<_, _>>().into();
-            body["unconfirmed"] = state.into();
+            let objects = reseal::objects_with_secrets(&call.node.view());
+            let failed = objects.iter().map(|object| (reseal_label(object), state.clone()));
+            (failed.collect(), Some(state))
         }
-    }
-    Ok(propose::json_response(StatusCode::OK, &body))
+    };
+    Ok(RemovedNode {
+        removed: id.0,
+        name,
+        resealed,
+        unconfirmed,
+    })
 }
 
-/// Removes the node that `segment` identifies, and returns its ID and name.
-async fn remove_node(api: &AdminApi, caller: &Caller, segment: &PathSegment) -> Result<(NodeId, String), Problem> {
-    caller.confirm_role(api, AdminRole::Owner).await?;
-    let id = resolve_node(api, segment)?;
-    if id == api.node.id() {
-        let detail = "a node cannot remove itself, so nothing was done; send the request to another member";
-        return Err(Problem::new(ProblemKind::Invalid, detail));
+/// Removes a node from the membership.
+async fn remove_node(call: &Call, id_or_name: &str) -> Result<Target, Problem> {
+    let Target { id, name } = confirm_target(call, id_or_name).await?;
+    if id == call.node.id() {
+        let problem = Problem::new(ProblemCode::Invalid, "a node cannot remove itself, so nothing was done");
+        return Err(problem.with_hint("send the request to another member"));
     }
-    let name = api.node.known_nodes().remove(&id).unwrap_or_else(|| truncate(segment));
     // Wait for a live leader. If there is none, the removal has not started.
-    let confirm_leader = || api.node.linearize(limits::PROPOSE_DEADLINE);
+    let confirm_leader = || call.node.linearize(limits::PROPOSE_DEADLINE);
     confirm_leader().await.map_err(|error| {
         let detail = format!("cannot remove node `{name}`: {}; nothing was changed", error.reason);
-        Problem::new(ProblemKind::Unavailable, detail)
+        Problem::new(ProblemCode::Unavailable, detail)
     })?;
-    super::audit::collect_journal(api, id).await;
-    let Err(error) = api.node.remove_node(id).await else {
-        return Ok((id, name));
+    super::audit::collect_journal(call, id).await;
+    let Err(error) = call.node.remove_node(id).await else {
+        return Ok(Target { id, name });
     };
     // A removal has several steps, and the leader can fail between them or before it responds.
-    if confirm_leader().await.is_ok() && api.node.status().members.contains_key(&id) {
-        return Err(operation_failed(&error));
-    }
-    Err(Problem::new(ProblemKind::OutcomeUnknown, error.to_string()).with("outcome", "unknown"))
+    let has_failed = confirm_leader().await.is_ok() && call.node.status().members.contains_key(&id);
+    Err(if has_failed {
+        operation_failed(error)
+    } else {
+        Problem::new(ProblemCode::OutcomeUnknown, error)
+    })
+}
+
+fn operation_failed(error: NodeError) -> Problem {
+    Problem::from_error(ProblemCode::NodeOperationFailed, &error)
 }
 
 /// Reseals every secret with the newest data key, and returns the result for each object.
-async fn reseal_all(api: &Arc<AdminApi>, caller: &Caller) -> Value {
-    let mut results = Map::new();
+async fn reseal_all(api: &Arc<AdminApi>, caller: &Caller) -> BTreeMap<String, String> {
+    let mut results = BTreeMap::new();
     for object in reseal::stale_objects(&api.node.view(), api.node.data_key_id()) {
         let label = reseal_label(&object);
         let result = match reseal_one(api, caller, &object).await {
@@ -220,13 +189,13 @@ async fn reseal_all(api: &Arc<AdminApi>, caller: &Caller) -> Value {
             // The leader reseals in the background too, and may have been faster.
             Err(_) if is_resealed(api, &object).await => "resealed".to_owned(),
             Err(problem) => {
-                tracing::error!(object = label, error = %problem.detail, "failed to reseal secrets");
-                format!("failed: {}", problem.detail)
+                tracing::error!(object = label, error = %problem, "failed to reseal secrets");
+                format!("failed: {}", problem)
             }
         };
-        results.insert(label, result.into());
+        results.insert(label, result);
     }
-    Value::Object(results)
+    results
 }
 
 /// Returns whether the cluster confirms that `object` no longer uses an old data key.
@@ -243,66 +212,42 @@ fn reseal_label(object: &Object<Spec>) -> String {
 
 async fn reseal_one(api: &Arc<AdminApi>, caller: &Caller, object: &Object<Spec>) -> Result<(), Problem> {
     let transaction = reseal::transaction(&api.node, object).await;
-    let transaction = transaction.map_err(|error| Problem::new(ProblemKind::NodeOperationFailed, error.to_string()))?;
+    let transaction = transaction.map_err(Problem::failed)?;
     propose::commit(api, caller, transaction).await.map(|_| ())
 }
 
-async fn transfer_leader(
-    State(api): State<Arc<AdminApi>>,
-    Extension(caller): Extension<Caller>,
-    segment: PathSegment,
-) -> Result<Response, Problem> {
-    let task = async move {
-        let result = transfer_leadership(&api, &caller, &segment).await;
-        api.node.journal.record(Event::LeadershipTransferred {
-            request: caller.audit(&result),
-            target: result.as_ref().map_or_else(|_| truncate(&segment), String::clone),
-        });
-        result
+async fn transfer_leader(call: Call, TransferLeadership { id }: TransferLeadership) -> Result<Leader, Problem> {
+    let transfer = async {
+        let Target { id, name } = confirm_target(&call, &id).await?;
+        call.node
+            .transfer_leadership(Some(id))
+            .await
+            .map_err(operation_failed)?;
+        Ok(Leader { leader: name })
     };
-    let leader = propose::run_to_completion(task).await?;
-    Ok(propose::json_response(StatusCode::OK, &json!({ "leader": leader })))
+    let (target, result) = (target_name(&call, &id), transfer.await);
+    let request = call.caller.audit(&result);
+    call.node
+        .journal
+        .record(Event::LeadershipTransferred { request, target });
+    result
 }
 
-/// Transfers leadership to the node that `segment` identifies, and returns its name.
-async fn transfer_leadership(api: &AdminApi, caller: &Caller, segment: &PathSegment) -> Result<String, Problem> {
-    caller.confirm_role(api, AdminRole::Owner).await?;
-    let id = resolve_node(api, segment)?;
-    let result = api.node.transfer_leadership(Some(id)).await;
-    result.map_err(|error| operation_failed(&error))?;
-    Ok(member_name(&api.node.status(), id))
-}
-
-async fn set_voter<const VOTER: bool>(
-    State(api): State<Arc<AdminApi>>,
-    Extension(caller): Extension<Caller>,
-    segment: PathSegment,
-) -> Result<Response, Problem> {
-    let task = async move {
-        let result = change_role(&api, &caller, &segment, VOTER).await;
-        api.node.journal.record(Event::NodeRoleRequested {
-            request: caller.audit(&result),
-            target: result.as_ref().map_or_else(|_| truncate(&segment), String::clone),
-            role: if VOTER { "voter" } else { "learner" },
-        });
-        result
+async fn set_voter(call: Call, id: String, voter: bool) -> Result<Membership, Problem> {
+    let change = async {
+        let Target { id, name } = confirm_target(&call, &id).await?;
+        call.node.set_voter(id, voter).await.map_err(operation_failed)?;
+        // Catch up, so that the caller's next request sees the new role. The change is committed even if this fails.
+        let _ = call.node.linearize(limits::READ_DEADLINE).await;
+        Ok(Membership { name, voter })
     };
-    let name = propose::run_to_completion(task).await?;
-    Ok(propose::json_response(
-        StatusCode::OK,
-        &json!({ "name": name, "voter": VOTER }),
-    ))
-}
-
-/// Promotes or demotes the node that `segment` identifies, and returns its name.
-async fn change_role(api: &AdminApi, caller: &Caller, segment: &PathSegment, voter: bool) -> Result<String, Problem> {
-    caller.confirm_role(api, AdminRole::Owner).await?;
-    let id = resolve_node(api, segment)?;
-    let result = api.node.set_voter(id, voter).await;
-    result.map_err(|error| operation_failed(&error))?;
-    // Catch up, so that the caller's next request sees the new role. The change is committed even if this fails.
-    let _ = api.node.linearize(limits::READ_DEADLINE).await;
-    Ok(member_name(&api.node.status(), id))
+    let result = change.await;
+    call.node.journal.record(Event::NodeRoleRequested {
+        request: call.caller.audit(&result),
+        target: target_name(&call, &id),
+        role: if voter { "voter" } else { "learner" },
+    });
+    result
 }
 
 #[cfg(test)]
@@ -313,16 +258,16 @@ mod tests {
     fn finds_node_by_id_or_name_unless_ambiguous() {
         let known = [(1, "1"), (4, "2"), (5, "4"), (6, "berlin")];
         let known = BTreeMap::from(known.map(|(id, name)| (NodeId(id), name.to_owned())));
-        let check = |segment: &str, expected: Result<u64, ProblemKind>| {
-            let found = find_node(&known, &PathSegment(segment.to_owned()));
-            let found = found.map(|id| id.0).map_err(|problem| problem.kind);
+        let check = |segment: &str, expected: Result<u64, ProblemCode>| {
+            let found = find_node(&known, segment);
+            let found = found.map(|id| id.0).map_err(|problem| problem.code);
             assert_eq!(found, expected, "{segment}");
         };
         check("1", Ok(1));
         check("2", Ok(4));
         check("5", Ok(5));
         check("berlin", Ok(6));
-        check("4", Err(ProblemKind::Invalid));
-        check("3", Err(ProblemKind::NotFound));
+        check("4", Err(ProblemCode::Invalid));
+        check("3", Err(ProblemCode::NotFound));
     }
 }

@@ -6,106 +6,65 @@
 //!
 //! `changes::rollback` defines which fields are restored and which are skipped.
 
-use argosy_api::kinds::schema;
+use argosy_api::changes::{Changed, Planned, Rollback, RollbackTarget, SkippedFields};
+use argosy_api::{Problem, ProblemCode};
 use argosy_cluster::NodeError;
-use argosy_model::catalog::limits::MAX_TRANSACTION_STEPS;
-use argosy_model::catalog::{Account, Kind, Registered};
-use argosy_model::catalog::{Object, ObjectKey, Precondition, Secret, Spec, Transaction};
-use axum::response::Response;
-use axum::routing::post;
-use http::StatusCode;
-use serde_json::{Map, Value, json};
+use argosy_model::catalog::{Account, Kind, Object, ObjectKey, Precondition, Registered, Secret, Spec, Transaction};
 
-use super::Route;
-use super::apply::read_key;
-use crate::changes::history::{self, ChangedObjects};
+use crate::changes::history::ChangedObjects;
 use crate::changes::retry::Retries;
 use crate::changes::rollback::target;
-use crate::changes::{plan, propose};
-use crate::dto::fields::FieldReader;
+use crate::changes::{history, plan};
 use crate::dto::{MovedSecret, moved_secret};
-use crate::openapi::{self, DocExt, OperationDoc, schema_ref, type_schema};
-use crate::problem::{Problem, ProblemKind};
-use crate::request::query::{PlanQuery, QueryParams, WriteRequest};
+use crate::request::dispatch::{Call, Route, change_route};
+use crate::request::options;
+use crate::request::options::current_view;
 use crate::{AdminApi, limits};
 
-/// Returns the rollback route.
-pub fn routes() -> Vec<Route> {
-    let object = openapi::object_schema(&[("kind", schema_ref("Kind")), ("name", schema::name())]);
-    let mut body = schema::object(Map::from_iter([
-        ("revision".to_owned(), json!({ "type": "integer", "minimum": 0 })),
-        ("objects".to_owned(), schema::nullable(openapi::array_schema(object))),
-        ("with_credentials".to_owned(), json!({ "type": ["boolean", "null"] })),
-    ]));
-    body["required"] = json!(["revision"]);
-    let doc = OperationDoc::new("Roll objects back to a revision", type_schema("object"));
-    let doc = doc.with_dry_run().body(body);
-    vec![Route::new("POST", "/api/v1/rollback", post(rollback), doc)]
+pub(super) fn routes() -> Vec<Route> {
+    vec![change_route(rollback)]
 }
 
-struct RollbackRequest {
-    revision: u64,
-    objects: Vec<ObjectKey>,
-    with_credentials: bool,
-}
-
-impl RollbackRequest {
-    fn parse(body: Value) -> Result<Self, Problem> {
-        let mut fields = FieldReader::new(body, "")?;
-        let request = Self {
-            revision: fields.require("revision")?,
-            objects: fields.list("objects", MAX_TRANSACTION_STEPS, |value, path| {
-                let mut fields = FieldReader::new(value, path)?;
-                let key = read_key(&mut fields)?;
-                fields.finish()?;
-                Ok(key)
-            })?,
-            with_credentials: fields.take("with_credentials")?.unwrap_or(false),
-        };
-        fields.finish()?;
-        Ok(request)
+/// Extends the hint of a reference error, which may be caused by credentials that were excluded from the rollback.
+fn add_hint(target: &RollbackTarget, mut problem: Problem) -> Problem {
+    if !target.with_credentials && matches!(problem.code, ProblemCode::InUse | ProblemCode::MissingReference) {
+        *problem.hint.get_or_insert_default() += ", or also roll back credentials (`with_credentials`, --with-credentials), or select only the \
+             objects that can be rolled back (`objects`, --object)";
     }
-
-    /// Adds a hint to a reference error, which may be caused by credentials that were excluded from the rollback.
-    fn add_hint(&self, mut problem: Problem) -> Problem {
-        if !self.with_credentials && matches!(problem.kind, ProblemKind::InUse | ProblemKind::MissingReference) {
-            problem.detail += ", or also roll back credentials (`with_credentials`, --with-credentials), or select only the \
-                 objects that can be rolled back (`objects`, --object)";
-        }
-        problem
-    }
+    problem
 }
 
-async fn rollback(QueryParams(options): QueryParams<PlanQuery>, write: WriteRequest) -> Result<Response, Problem> {
-    let parsed = write.read("rollback", &options.to_write_query()).await?;
-    let (api, caller) = (parsed.api, parsed.caller);
-    let request = RollbackRequest::parse(parsed.body)?;
-    let mut retries = Retries::new(parsed.request, parsed.wait, None, limits::MAX_PATCH_ATTEMPTS);
+async fn rollback(call: Call, request: Rollback) -> Result<Changed<Planned>, Problem> {
+    let (target, wait) = (&request.target, options::wait(&request.write)?);
+    let fingerprint = call.fingerprint("rollback").await?;
+    let mut retries = Retries::new(fingerprint, wait, None, limits::MAX_PATCH_ATTEMPTS);
     loop {
-        let read = api.node.linearize(limits::READ_DEADLINE).await;
-        read.map_err(|error| Problem::from_read(&error))?;
-        let changes = history::changed_since(&api, request.revision, &request.objects).await?;
-        let (transaction, skipped) = build_transaction(&api, changes, &request).await?;
+        current_view(&call).await?;
+        let changes = history::changed_since(&call, target.revision, &target.objects).await?;
+        let (transaction, skipped) = build_transaction(&call, changes, target).await?;
         let puts = transaction.puts.iter().map(|(_, spec)| spec.kind());
         for kind in puts.chain(transaction.deletes.iter().map(|key| key.kind)) {
-            caller.require_role(kind.metadata().write_role)?;
+            call.caller.require_role(kind.metadata().write_role)?;
         }
-        let view = api.node.view();
-        if options.dry_run {
-            let planned = plan::dry_run(&api, &caller, &view, transaction).await;
-            return planned.map_err(|problem| request.add_hint(problem));
+        let view = call.node.view();
+        if request.dry_run.dry_run {
+            let planned = plan::dry_run(&call, &call.caller, &view, transaction).await;
+            return planned.map_err(|problem| add_hint(target, problem));
         }
-        let plan = plan::to_json(&plan::differences(&view, &transaction));
+        let details = Planned {
+            dry_run: false,
+            plan: Some(plan::of(&view, &transaction)),
+            skipped: Some(skipped),
+        };
         if transaction.puts.is_empty() && transaction.deletes.is_empty() {
-            let body = json!({ "revision": view.revision, "plan": plan, "skipped": skipped });
-            return Ok(propose::json_response(StatusCode::OK, &body));
+            return Ok(Changed {
+                revision: view.revision,
+                details,
+                ..Changed::default()
+            });
         }
-        let extra_fields = Map::from_iter([("plan".to_owned(), plan), ("skipped".to_owned(), skipped)]);
-        let response = retries
-            .attempt_with(&api, &caller, transaction, Vec::new(), extra_fields)
-            .await;
-        if let Some(response) = response {
-            return response.map_err(|problem| request.add_hint(problem));
+        if let Some(result) = retries.attempt(&call, &call.caller, transaction, Vec::new()).await {
+            return Ok(result.map_err(|problem| add_hint(target, problem))?.with(details));
         }
     }
 }
@@ -114,8 +73,8 @@ async fn rollback(QueryParams(options): QueryParams<PlanQuery>, write: WriteRequ
 async fn build_transaction(
     api: &AdminApi,
     changes: ChangedObjects,
-    request: &RollbackRequest,
-) -> Result<(Transaction, Value), Problem> {
+    request: &RollbackTarget,
+) -> Result<(Transaction, Vec<SkippedFields>), Problem> {
     let with_credentials = request.with_credentials;
     let mut transaction = Transaction::default();
     let mut skipped = Vec::new();
@@ -135,9 +94,10 @@ async fn build_transaction(
         if with_credentials && is_pruned && matches!(key.kind, Kind::Account | Kind::Totp) {
             let detail = format!(
                 "the history no longer has the credentials of {key} at that revision, because its user has changed \
-                 them often; set them directly, or roll back only the other objects"
+            them often"
             );
-            return Err(Problem::new(ProblemKind::Gone, detail));
+            return Err(Problem::new(ProblemCode::Gone, detail)
+                .with_hint("set them directly, or roll back only the other objects"));
         }
         let spec_of = |object: &Option<Object<Spec>>| object.as_ref().map(|object| object.spec.clone());
         let (original_spec, current_spec) = (spec_of(&original), spec_of(&current));
@@ -155,7 +115,11 @@ async fn build_transaction(
             _ => {}
         }
         if !restored.skipped.is_empty() {
-            skipped.push(json!({ "kind": key.kind.as_str(), "name": key.name, "fields": restored.skipped }));
+            skipped.push(SkippedFields {
+                kind: key.kind,
+                name: key.name.clone(),
+                fields: restored.skipped,
+            });
         }
         if restored.spec == current_spec {
             continue;
@@ -170,7 +134,7 @@ async fn build_transaction(
             None => transaction.deletes.push(key),
         }
     }
-    Ok((transaction, skipped.into()))
+    Ok((transaction, skipped))
 }
 
 /// Checks that the secrets in `spec` can still be decrypted. They may be sealed with a data key that no longer exists.
@@ -179,10 +143,8 @@ async fn check_secrets(api: &AdminApi, key: &ObjectKey, spec: &Spec) -> Result<(
     for (_, secret) in spec.secrets() {
         let unsealed = api.node.unseal(&context, &secret.sealed).await;
         unsealed.map_err(|error: NodeError| {
-            let detail = format!(
-                "{key} of that revision can no longer be decrypted ({error}); roll back only the other objects"
-            );
-            Problem::new(ProblemKind::Gone, detail)
+            let detail = format!("{key} of that revision can no longer be decrypted ({error})");
+            Problem::new(ProblemCode::Gone, detail).with_hint("roll back only the other objects")
         })?;
     }
     Ok(())
@@ -193,9 +155,7 @@ fn check_endpoint(key: &ObjectKey, current: &Spec, restored: &Spec) -> Result<()
     let Some(MovedSecret { secret, endpoint }) = moved_secret(current, restored) else {
         return Ok(());
     };
-    let detail = format!(
-        "{key} would use its current `{secret}` with the earlier `{endpoint}`; also roll back credentials \
-         (`with_credentials`, --with-credentials), or set both fields directly"
-    );
-    Err(Problem::new(ProblemKind::Invalid, detail))
+    let detail = format!("{key} would use its current `{secret}` with the earlier `{endpoint}`");
+    Err(Problem::new(ProblemCode::Invalid, detail)
+        .with_hint("also roll back credentials (`with_credentials`, --with-credentials), or set both fields directly"))
 }

@@ -3,99 +3,56 @@
 use std::ops::Bound;
 use std::sync::Arc;
 
+use argosy_api::options::Revision;
+use argosy_api::usage::{ListShares, RevokeShare, SharePage};
+use argosy_api::{Problem, ProblemCode};
 use argosy_events::{Event, Requester};
-use argosy_model::catalog::tables::shares::{Share, ShareOp, ShareSummary};
-use argosy_model::catalog::{OperationalOp, Transaction};
+use argosy_model::catalog::OperationalOp;
+use argosy_model::catalog::tables::shares::{Share, ShareOp};
 use argosy_model::ids::Name;
-use axum::Extension;
-use axum::extract::State;
-use axum::response::Response;
-use axum::routing::{delete, get};
-use http::StatusCode;
-use serde::Deserialize;
-use serde_json::json;
 
-use super::Route;
 use crate::changes::propose;
-use crate::openapi::{DocExt, OperationDoc, array_schema, object_schema, type_schema};
-use crate::problem::{Problem, ProblemKind};
-use crate::request::list_query;
-use crate::request::query::{PathSegment, QueryParams};
-use crate::security::authn::Caller;
-use crate::{AdminApi, limits};
+use crate::request::dispatch::{Call, Route, route};
+use crate::request::options;
+use crate::request::options::page_size;
 
-/// Returns the routes.
-pub fn routes() -> Vec<Route> {
-    let page = object_schema(&[
-        ("shares", array_schema(ShareSummary::schema())),
-        ("next", json!({ "type": ["string", "null"] })),
-    ]);
-    let list_doc = OperationDoc::new("List the unexpired share links", page)
-        .query("account", type_schema("string"), "Only the links of this account.")
-        .with_pagination(type_schema("string"));
-    let revoked = object_schema(&[("revision", type_schema("integer"))]);
-    let revoke_doc = OperationDoc::new("Revoke a share link and end its uploads and downloads", revoked);
-    vec![
-        Route::new("GET", "/api/v1/shares", get(list), list_doc),
-        Route::new("DELETE", "/api/v1/shares/{name}", delete(revoke), revoke_doc),
-    ]
+pub(super) fn routes() -> Vec<Route> {
+    vec![route(list), route(revoke)]
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct ShareQuery {
-    account: Option<Name>,
-    limit: Option<String>,
-    after: Option<Name>,
-}
-
-async fn list(
-    State(api): State<Arc<AdminApi>>,
-    QueryParams(query): QueryParams<ShareQuery>,
-) -> Result<Response, Problem> {
-    let limit = query.limit.as_deref();
-    let limit = limit.map_or(Ok(limits::DEFAULT_PAGE_SIZE), list_query::parse_limit)?;
-    let (view, now) = (api.node.view(), api.node.clock.now());
+async fn list(call: Call, ListShares { filter, page }: ListShares) -> Result<SharePage, Problem> {
+    let (limit, after) = (page_size(&page), options::cursor(&page, |text| Name::parse(text).ok())?);
+    let (view, now) = (call.node.view(), call.node.clock.now());
     let shares = &view.operational.shares;
-    let from = query.after.clone().map_or(Bound::Unbounded, Bound::Excluded);
-    let selected: Box<dyn Iterator<Item = &Arc<Share>>> = match &query.account {
+    let from = after.clone().map_or(Bound::Unbounded, Bound::Excluded);
+    let selected: Box<dyn Iterator<Item = &Arc<Share>>> = match &filter.account {
         Some(account) => Box::new(
             shares
                 .of_account(account)
-                .filter(|share| Some(&share.id) > query.after.as_ref()),
+                .filter(|share| Some(&share.id) > after.as_ref()),
         ),
         None => Box::new(shares.all().range((from, Bound::Unbounded)).map(|(_, share)| share)),
     };
     let unexpired = selected.filter(|share| now < share.expires_at);
-    let page: Vec<_> = unexpired.take(limit).map(|share| share.summary(&view, now)).collect();
-    let body = json!({ "shares": page, "next": page.get(limit - 1).map(|last| &last.id) });
-    Ok(propose::json_response(StatusCode::OK, &body))
+    let shares: Vec<_> = unexpired.take(limit).map(|share| share.summary(&view, now)).collect();
+    let next = shares.get(limit - 1).map(|last| last.id.clone());
+    Ok(SharePage { shares, next })
 }
 
-async fn revoke(
-    State(api): State<Arc<AdminApi>>,
-    Extension(caller): Extension<Caller>,
-    PathSegment(id): PathSegment,
-) -> Result<Response, Problem> {
-    let share = api.node.view().operational.shares.all().get(id.as_str()).cloned();
-    let detail = "no share link has this ID; see `argosy share list`";
-    let share = share.ok_or_else(|| Problem::new(ProblemKind::NotFound, detail))?;
-    let revision = propose::run_to_completion(async move {
-        let transaction = Transaction {
-            operational: vec![OperationalOp::Share(ShareOp::Revoke(share.id.clone()))],
-            ..Transaction::default()
-        };
-        let revision = propose::commit(&api, &caller, transaction).await?;
-        api.node.journal.record(Event::ShareRevoked {
-            share: share.id.clone(),
-            requester: Requester {
-                account: Some(share.account.clone()),
-                ..caller.requester()
-            },
-            path: share.path.clone(),
-        });
-        Ok(revision)
+async fn revoke(call: Call, RevokeShare { name }: RevokeShare) -> Result<Revision, Problem> {
+    let share = call.node.view().operational.shares.all().get(name.as_str()).cloned();
+    let missing =
+        || Problem::new(ProblemCode::NotFound, "no share link has this ID").with_hint("see `argosy share list`");
+    let share = share.ok_or_else(missing)?;
+    let revoke = OperationalOp::Share(ShareOp::Revoke(share.id.clone()));
+    let revision = propose::commit_operations(&call, &call.caller, vec![revoke]).await?;
+    call.node.journal.record(Event::ShareRevoked {
+        share: share.id.clone(),
+        requester: Requester {
+            account: Some(share.account.clone()),
+            ..call.caller.requester()
+        },
+        path: share.path.clone(),
     });
-    let body = json!({ "revision": revision.await? });
-    Ok(propose::json_response(StatusCode::OK, &body))
+    Ok(Revision { revision })
 }

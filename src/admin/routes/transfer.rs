@@ -3,176 +3,79 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use argosy_api::kinds::schema::{Usage, publish};
+use argosy_api::options::{Count, Revision};
 use argosy_api::transfers::{
-    FileAction, FilePage, FileState, MAX_FILES, TransferCommand, TransferError, TransferPlan, TransferReply,
-    TransferReport,
+    FileAction, FilePage, FileSelection, ForgetFiles, GetTransferStatus, ListTransferFiles, ListTransferStatus,
+    MAX_FILES, PauseTransfer, ResumeTransfer, RetryFiles, Run, RunTransfer, SkipFiles, TransferCommand, TransferError,
+    TransferReply, TransferReport, TransferState, TransferStatus, TransferStatuses,
 };
+use argosy_api::{Problem, ProblemCode};
 use argosy_events::Event;
 use argosy_model::catalog::{AdminRole, Kind, Object, ObjectKey, Precondition, Transaction, Transfer, View};
 use argosy_model::health::Finding;
 use argosy_model::ids::Name;
-use argosy_model::path::VirtualPath;
 use argosy_node::peers::{CallError, MemberResponse};
-use axum::Extension;
-use axum::body::Body;
-use axum::extract::State;
-use axum::response::Response;
-use axum::routing::{get, post};
-use http::StatusCode;
-use schemars::JsonSchema;
-use serde::Deserialize;
-use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::Route;
 use crate::changes::propose;
-use crate::openapi::{DocExt, OperationDoc, array_schema, object_schema, type_schema};
 use crate::peers::{COMMAND_ROUTE, COMMAND_TIMEOUT, REPORTS_ROUTE};
-use crate::problem::{Problem, ProblemKind};
-use crate::request::list_query::parse_limit;
-use crate::request::query::{PathSegment, QueryParams, ReadQuery, parse_json, read_body, read_view};
-use crate::security::authn::Caller;
+use crate::request::dispatch::{Call, Route, route};
+use crate::request::options::{current_view, find, page_size};
 use crate::{AdminApi, limits};
 
-/// Returns the routes.
-pub fn routes() -> Vec<Route> {
-    fn schema<T: JsonSchema>() -> Value {
-        publish(&argosy_model::schema::of::<T>(), Usage::Response)
-    }
-    let mut one = schema::<TransferReport>();
-    let states = [
-        "idle",
-        "waiting",
-        "running",
-        "blocked",
-        "paused",
-        "starting",
-        "unassigned",
-        "unreachable",
-    ];
-    one["properties"]["state"] = json!({ "type": "string", "enum": states });
-    one["properties"]["name"] = type_schema("string");
-    one["properties"]["node"] = json!({ "type": ["string", "null"] });
-    one["required"] = json!(["name", "state", "node"]);
-    let all = object_schema(&[("transfers", array_schema(one.clone()))]);
-    let all = OperationDoc::new("Get the state of all transfers", all);
-    let one = OperationDoc::new(
-        "Get the state of a transfer; the lists of files are empty for a viewer",
-        one,
-    );
-    let started = object_schema(&[("requested_at", json!({ "type": "string", "format": "date-time" }))]);
-    let start = OperationDoc::new(
-        "Start a run of a transfer",
-        json!({ "anyOf": [started, schema::<TransferPlan>()] }),
-    );
-    let start = start.query("dry_run", type_schema("boolean"), "Only report what the run would do.");
-    let state = "Only files in this state. By default, all but `kept` and `skipped` ones.";
-    let files = OperationDoc::new("List the files that a transfer has a record of", schema::<FilePage>());
-    let files = files.query("state", schema::<FileState>(), state);
-    let path = |rest: &str| format!("/api/v1/transfers/{{name}}/{rest}");
-    let mut routes = vec![
-        Route::new("GET", "/api/v1/transfer-status", get(status_of_all), all),
-        Route::new("GET", path("status"), get(status), one),
-        Route::new("POST", path("run"), post(run), start),
-        Route::new(
-            "GET",
-            path("files"),
-            get(list),
-            files.with_pagination(type_schema("string")),
-        ),
-    ];
-    for (verb, paused, summary) in [
-        ("pause", true, "Pause a transfer"),
-        ("resume", false, "Resume a transfer"),
-    ] {
-        let doc = OperationDoc::new(summary, object_schema(&[("revision", type_schema("integer"))]));
-        routes.push(Route::new(
-            "POST",
-            path(verb),
-            post(set_paused).layer(Extension(paused)),
-            doc,
-        ));
-    }
-    let selection = json!({
-        "type": "object",
-        "description": "Either `paths` in the source storage, or `all` with the value true, which omits files in doubt.",
-        "properties": { "paths": array_schema(type_schema("string")), "all": type_schema("boolean") },
-    });
-    for (action, summary) in [
-        (FileAction::Retry, "Send files again that have failed or are in doubt"),
-        (FileAction::Skip, "Give up files that have failed or are in doubt"),
-        (
-            FileAction::Forget,
-            "Forget kept or skipped files, so that they are delivered again",
-        ),
-    ] {
-        let doc = OperationDoc::new(summary, object_schema(&[("count", type_schema("integer"))]));
-        let (path, handler) = (
-            path(&format!("files/{}", action.as_str())),
-            post(change).layer(Extension(action)),
-        );
-        routes.push(Route::new("POST", path, handler, doc.body(selection.clone())));
-    }
-    routes
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        route(status_of_all),
+        route(status),
+        route(run),
+        route(list),
+        route(|call, PauseTransfer { name }| set_paused(call, name, true)),
+        route(|call, ResumeTransfer { name }| set_paused(call, name, false)),
+        route(|call, RetryFiles { name, selection }| change(call, name, selection, FileAction::Retry)),
+        route(|call, SkipFiles { name, selection }| change(call, name, selection, FileAction::Skip)),
+        route(|call, ForgetFiles { name, selection }| change(call, name, selection, FileAction::Forget)),
+    ]
 }
 
-/// The state of a transfer in the cluster.
-struct Status {
-    name: Name,
-    state: &'static str,
-    node: Option<String>,
-    report: Option<TransferReport>,
-    /// Why the transfer's job is failing.
-    job_error: Option<String>,
-}
-
-impl Status {
-    fn new(view: &View, transfer: &Object<Transfer>, nodes: &[MemberResponse<BTreeMap<Name, TransferReport>>]) -> Self {
-        let lease = view.operational.leases.get(&Transfer::job_id(&transfer.name));
-        let holder = nodes
-            .iter()
-            .find(|node| Some(node.id) == lease.and_then(|lease| lease.node));
-        let report = holder.and_then(|node| node.result.as_ref().ok()?.get(&transfer.name));
-        let job_error = lease.and_then(|lease| lease.error.clone());
-        let state = match (holder, report) {
-            _ if transfer.spec.paused || view.operational.pause.is_some() => "paused",
-            (None, _) => "unassigned",
-            (Some(node), _) if node.result.is_err() => "unreachable",
-            (_, None) if job_error.is_some() => "blocked",
-            (_, None) => "starting",
-            (_, Some(report)) if report.error.is_some() => "blocked",
-            (_, Some(report)) if report.busy => "running",
-            (_, Some(report)) if report.has_unfinished_files() => "waiting",
-            (_, Some(_)) => "idle",
-        };
-        Self {
-            name: transfer.name.clone(),
-            state,
-            node: holder.map(|node| node.member.name.clone()),
-            report: report.cloned(),
-            job_error,
-        }
+/// Describes a transfer to a caller with `role`.
+fn describe(
+    view: &View,
+    transfer: &Object<Transfer>,
+    nodes: &[MemberResponse<BTreeMap<Name, TransferReport>>],
+    role: AdminRole,
+) -> TransferStatus {
+    let lease = view.operational.leases.get(&Transfer::job_id(&transfer.name));
+    let holder = nodes
+        .iter()
+        .find(|node| Some(node.id) == lease.and_then(|lease| lease.node));
+    let mut report = holder.and_then(|node| node.result.as_ref().ok()?.get(&transfer.name).cloned());
+    let error = match &mut report {
+        Some(report) => report.error.take(),
+        None => lease.and_then(|lease| lease.error.clone()),
+    };
+    // Like the audit log, the names of files require the role `auditor`.
+    if let Some(report) = report.as_mut().filter(|_| role < AdminRole::Auditor) {
+        (report.active, report.waiting_files, report.ignored_files) = Default::default();
     }
-
-    /// Omits the counts while they are unknown.
-    fn to_json(&self, caller: &Caller) -> Value {
-        let mut fields = self
-            .report
-            .as_ref()
-            .map_or_else(|| json!({ "error": self.job_error }), |report| json!(report));
-        // Like the audit log, the names of files require the role `auditor`.
-        if caller.role < AdminRole::Auditor {
-            for list in ["active", "waiting_files", "ignored_files"] {
-                fields[list] = json!([]);
-            }
-        }
-        (fields["name"], fields["state"], fields["node"]) = (json!(self.name), json!(self.state), json!(self.node));
-        fields
+    TransferStatus {
+        name: transfer.name.clone(),
+        state: match (holder, &report) {
+            _ if transfer.spec.paused || view.operational.pause.is_some() => TransferState::Paused,
+            (None, _) => TransferState::Unassigned,
+            (Some(node), _) if node.result.is_err() => TransferState::Unreachable,
+            _ if error.is_some() => TransferState::Blocked,
+            (_, None) => TransferState::Starting,
+            (_, Some(report)) if report.busy => TransferState::Running,
+            (_, Some(report)) if report.has_unfinished_files() => TransferState::Waiting,
+            (_, Some(_)) => TransferState::Idle,
+        },
+        node: holder.map(|node| node.member.name.clone()),
+        error,
+        report,
     }
 }
 
-async fn statuses(api: &AdminApi) -> Vec<Status> {
+async fn statuses(api: &AdminApi, role: AdminRole) -> Vec<TransferStatus> {
     let view = api.node.view();
     if view.transfers.is_empty() {
         return Vec::new();
@@ -180,20 +83,19 @@ async fn statuses(api: &AdminApi) -> Vec<Status> {
     let nodes = api.node.call_all(REPORTS_ROUTE, &(), limits::PEER_DEADLINE).await;
     view.transfers
         .values()
-        .map(|transfer| Status::new(&view, transfer, &nodes))
+        .map(|transfer| describe(&view, transfer, &nodes, role))
         .collect()
 }
 
 /// Returns one line for each way in which a transfer needs attention.
 pub(super) async fn warnings(api: &AdminApi) -> Vec<Finding> {
     let mut warnings = Vec::new();
-    for Status {
-        name, report, state, ..
-    } in statuses(api).await
-    {
-        let Some(report) = report else { continue };
+    for status in statuses(api, AdminRole::Viewer).await {
+        let (name, Some(report)) = (status.name, status.report) else {
+            continue;
+        };
         let finding = |message| Finding::about(Kind::Transfer, &name, message);
-        let error = report.error.filter(|_| state == "blocked");
+        let error = status.error.filter(|_| status.state == TransferState::Blocked);
         warnings.extend(error.map(|error| finding(format!("transfer {name} is blocked: {error}"))));
         if report.failed + report.in_doubt > 0 {
             warnings.push(finding(format!(
@@ -209,56 +111,36 @@ pub(super) async fn warnings(api: &AdminApi) -> Vec<Finding> {
     warnings
 }
 
-fn respond(body: &Value) -> Response {
-    propose::json_response(StatusCode::OK, body)
+async fn status_of_all(call: Call, _: ListTransferStatus) -> Result<TransferStatuses, Problem> {
+    let transfers = statuses(&call, call.caller.role).await;
+    Ok(TransferStatuses { transfers })
 }
 
-async fn status_of_all(State(api): State<Arc<AdminApi>>, Extension(caller): Extension<Caller>) -> Response {
-    let transfers: Vec<_> = statuses(&api)
-        .await
-        .iter()
-        .map(|status| status.to_json(&caller))
-        .collect();
-    respond(&json!({ "transfers": transfers }))
-}
-
-async fn status(
-    State(api): State<Arc<AdminApi>>,
-    Extension(caller): Extension<Caller>,
-    segment: PathSegment,
-) -> Result<Response, Problem> {
+async fn status(call: Call, GetTransferStatus { name }: GetTransferStatus) -> Result<TransferStatus, Problem> {
     // The status is also wanted without a quorum, but a transfer that was just created must be found.
-    if !api.node.view().transfers.contains_key(&segment.name()?) {
-        let _ = api.node.linearize(limits::READ_DEADLINE).await;
+    if !call.node.view().transfers.contains_key(&name) {
+        let _ = call.node.linearize(limits::READ_DEADLINE).await;
     }
-    let view = api.node.view();
-    let transfer = find(&view, &segment)?;
-    let nodes = api.node.call_all(REPORTS_ROUTE, &(), limits::PEER_DEADLINE).await;
-    Ok(respond(&Status::new(&view, &transfer, &nodes).to_json(&caller)))
+    let view = call.node.view();
+    let transfer = find(&view.transfers, &name)?;
+    let nodes = call.node.call_all(REPORTS_ROUTE, &(), limits::PEER_DEADLINE).await;
+    Ok(describe(&view, &transfer, &nodes, call.caller.role))
 }
 
-fn find(view: &View, segment: &PathSegment) -> Result<Arc<Object<Transfer>>, Problem> {
-    let name = segment.name()?;
-    view.transfers.get(&name).cloned().ok_or_else(|| {
-        let problem = Problem::new(ProblemKind::NotFound, format!("transfer `{name}` does not exist"));
-        problem.with("object", json!({ "kind": Kind::Transfer, "name": name }))
-    })
-}
-
-async fn find_current(api: &AdminApi, segment: &PathSegment) -> Result<Arc<Object<Transfer>>, Problem> {
-    find(&*read_view(api, &ReadQuery::default()).await?, segment)
+async fn find_current(api: &AdminApi, name: &Name) -> Result<Arc<Object<Transfer>>, Problem> {
+    find(&current_view(api).await?.transfers, name)
 }
 
 /// Has the node that runs the transfer `name` carry out `command`. Waits for a lease that is being assigned or moved.
-async fn execute(api: &AdminApi, name: &Name, command: TransferCommand) -> Result<Value, Problem> {
+async fn execute(api: &AdminApi, name: &Name, command: TransferCommand) -> Result<TransferReply, Problem> {
     let is_change = matches!(command, TransferCommand::Change { .. });
     let request = (name.clone(), command);
     let deadline = Instant::now() + limits::TRANSFER_LEASE_DEADLINE;
     let result = loop {
         let view = api.node.view();
         if view.operational.pause.is_some() {
-            let detail = "all jobs are paused, including this transfer; run `argosy job resume`";
-            return Err(Problem::new(ProblemKind::PreconditionFailed, detail));
+            let detail = "all jobs are paused, including this transfer";
+            return Err(Problem::new(ProblemCode::PreconditionFailed, detail).with_hint("run `argosy job resume`"));
         }
         let mut result = Err(TransferError::NotRunning);
         if let Some(node) = view
@@ -271,12 +153,12 @@ async fn execute(api: &AdminApi, name: &Name, command: TransferCommand) -> Resul
             match api.node.call(node, COMMAND_ROUTE, &request, timeout).await {
                 Ok(reply) => result = reply,
                 Err(error @ CallError::Message(..)) => {
-                    return Err(Problem::new(ProblemKind::Internal, error.to_string()));
+                    return Err(Problem::internal(error));
                 }
                 // Repeating a retry could send a file again that is in doubt once more.
                 Err(error) if is_change => {
                     let detail = format!("the node that runs the transfer did not reply: {error}");
-                    return Err(Problem::new(ProblemKind::OutcomeUnknown, detail));
+                    return Err(Problem::new(ProblemCode::OutcomeUnknown, detail));
                 }
                 Err(_) => {}
             }
@@ -286,154 +168,109 @@ async fn execute(api: &AdminApi, name: &Name, command: TransferCommand) -> Resul
         }
         tokio::time::sleep(limits::RETRY_DELAY).await;
     };
-    let reply = result.map_err(|error| {
+    result.map_err(|error| {
         let kind = match error {
-            TransferError::NotRunning => ProblemKind::Unavailable,
-            TransferError::UnknownFile(..) => ProblemKind::NotFound,
-            TransferError::TimedOut if is_change => ProblemKind::OutcomeUnknown,
-            TransferError::TimedOut | TransferError::Failed(_) => ProblemKind::NodeOperationFailed,
+            TransferError::NotRunning => ProblemCode::Unavailable,
+            TransferError::UnknownFile(..) => ProblemCode::NotFound,
+            TransferError::TimedOut if is_change => ProblemCode::OutcomeUnknown,
+            TransferError::TimedOut | TransferError::Failed(_) => ProblemCode::NodeOperationFailed,
         };
-        Problem::new(kind, error.to_string())
-    })?;
-    Ok(match reply {
-        TransferReply::Started(time) => json!({ "requested_at": time }),
-        TransferReply::Plan(plan) => json!(plan),
-        TransferReply::Files(page) => json!(page),
-        TransferReply::Changed(count) => json!({ "count": count }),
+        Problem::from_error(kind, &error)
     })
 }
 
-/// Like [`execute`], and records the request as `action`, even if the client disconnects.
+/// Like [`execute`], and records the request as `action`.
 async fn execute_and_record(
-    api: Arc<AdminApi>,
-    caller: Caller,
-    name: Name,
+    call: &Call,
+    name: &Name,
     action: &'static str,
     command: TransferCommand,
-) -> Result<Response, Problem> {
+) -> Result<TransferReply, Problem> {
     let paths = match &command {
         TransferCommand::Change { paths, .. } if !paths.is_empty() => {
             paths.iter().map(|path| Some(path.to_string())).collect()
         }
         _ => vec![None],
     };
-    propose::run_to_completion(async move {
-        let result = execute(&api, &name, command).await;
-        for path in paths {
-            api.node.journal.record(Event::TransferRequested {
-                request: caller.audit(&result),
-                transfer: name.clone(),
-                action,
-                path,
-                count: result.as_ref().ok().and_then(|reply| reply["count"].as_u64()),
-            });
-        }
-        Ok(respond(&result?))
-    })
-    .await
-}
-
-#[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-struct RunQuery {
-    dry_run: bool,
-}
-
-async fn run(
-    State(api): State<Arc<AdminApi>>,
-    Extension(caller): Extension<Caller>,
-    segment: PathSegment,
-    QueryParams(query): QueryParams<RunQuery>,
-) -> Result<Response, Problem> {
-    caller.confirm_role(&api, AdminRole::Operator).await?;
-    let transfer = find_current(&api, &segment).await?;
-    let name = transfer.name.clone();
-    if query.dry_run {
-        return Ok(respond(&execute(&api, &name, TransferCommand::DryRun).await?));
+    let result = execute(call, name, command).await;
+    for path in paths {
+        call.node.journal.record(Event::TransferRequested {
+            request: call.caller.audit(&result),
+            transfer: name.clone(),
+            action,
+            path,
+            count: match result {
+                Ok(TransferReply::Changed(count)) => Some(count),
+                _ => None,
+            },
+        });
     }
-    if transfer.spec.paused {
-        let detail = format!("transfer `{name}` is paused; run `argosy transfer resume {name}`");
-        return Err(Problem::new(ProblemKind::PreconditionFailed, detail));
-    }
-    execute_and_record(api, caller, name, "run", TransferCommand::Run).await
+    result
 }
 
-async fn set_paused(
-    State(api): State<Arc<AdminApi>>,
-    Extension(caller): Extension<Caller>,
-    Extension(paused): Extension<bool>,
-    segment: PathSegment,
-) -> Result<Response, Problem> {
-    let transfer = find_current(&api, &segment).await?;
+fn wrong_reply() -> Problem {
+    Problem::internal("the node that runs the transfer sent the wrong type of reply")
+}
+
+async fn run(call: Call, RunTransfer { name, dry_run }: RunTransfer) -> Result<Run, Problem> {
+    call.confirm_role().await?;
+    let transfer = find_current(&call, &name).await?;
+    let reply = if dry_run.dry_run {
+        execute(&call, &name, TransferCommand::DryRun).await?
+    } else if transfer.spec.paused {
+        let problem = Problem::new(ProblemCode::PreconditionFailed, format!("transfer `{name}` is paused"));
+        return Err(problem.with_hint(format!("run `argosy transfer resume {name}`")));
+    } else {
+        execute_and_record(&call, &name, "run", TransferCommand::Run).await?
+    };
+    match reply {
+        TransferReply::Started(requested_at) => Ok(Run::Started { requested_at }),
+        TransferReply::Plan(plan) => Ok(Run::Plan(plan)),
+        _ => Err(wrong_reply()),
+    }
+}
+
+async fn set_paused(call: Call, name: Name, paused: bool) -> Result<Revision, Problem> {
+    let transfer = find_current(&call, &name).await?;
     let mut revision = transfer.revision;
     if transfer.spec.paused != paused {
-        let (kind, name, spec) = (Kind::Transfer, transfer.name.clone(), transfer.spec.clone());
+        let (kind, spec) = (Kind::Transfer, transfer.spec.clone());
         let transaction = Transaction {
             puts: vec![(name.clone(), Transfer { paused, ..spec }.into())],
             expected: vec![(ObjectKey { kind, name }, Precondition::Revision(revision))],
             ..Transaction::default()
         };
-        revision = propose::commit(&api, &caller, transaction).await?;
+        revision = propose::commit(&call, &call.caller, transaction).await?;
     }
-    Ok(respond(&json!({ "revision": revision })))
+    Ok(Revision { revision })
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct FileQuery {
-    state: Option<FileState>,
-    after: Option<String>,
-    limit: Option<String>,
-}
-
-async fn list(
-    State(api): State<Arc<AdminApi>>,
-    segment: PathSegment,
-    QueryParams(FileQuery { state, after, limit }): QueryParams<FileQuery>,
-) -> Result<Response, Problem> {
-    let limit = limit.as_deref().map_or(Ok(MAX_FILES), parse_limit)?.min(MAX_FILES);
-    let transfer = find_current(&api, &segment).await?;
-    let command = TransferCommand::List { state, after, limit };
-    Ok(respond(&execute(&api, &transfer.name, command).await?))
-}
-
-/// The files that a request applies to.
-#[derive(Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-struct Selection {
-    paths: Vec<VirtualPath>,
-    all: bool,
-}
-
-async fn change(
-    State(api): State<Arc<AdminApi>>,
-    Extension(caller): Extension<Caller>,
-    Extension(action): Extension<FileAction>,
-    segment: PathSegment,
-    body: Body,
-) -> Result<Response, Problem> {
-    let role = match action {
-        FileAction::Retry | FileAction::Skip => AdminRole::Operator,
-        FileAction::Forget => AdminRole::Owner,
+async fn list(call: Call, ListTransferFiles { name, filter, page }: ListTransferFiles) -> Result<FilePage, Problem> {
+    find_current(&call, &name).await?;
+    let command = TransferCommand::List {
+        state: filter.state,
+        limit: page_size(&page).min(MAX_FILES),
+        after: page.after,
     };
-    caller.confirm_role(&api, role).await?;
-    let selection = serde_json::from_value::<Selection>(parse_json(&read_body(body).await?)?).ok();
-    let is_valid =
-        |selection: &Selection| selection.all == selection.paths.is_empty() && selection.paths.len() <= MAX_FILES;
-    let Some(Selection { mut paths, .. }) = selection.filter(is_valid) else {
+    match execute(&call, &name, command).await? {
+        TransferReply::Files(page) => Ok(page),
+        _ => Err(wrong_reply()),
+    }
+}
+
+async fn change(call: Call, name: Name, selection: FileSelection, action: FileAction) -> Result<Count, Problem> {
+    call.confirm_role().await?;
+    let FileSelection { mut paths, all } = selection;
+    if all != paths.is_empty() || paths.len() > MAX_FILES {
         let reason =
             format!("must have either `paths`, a list of up to {MAX_FILES} paths, or `all` with the value true");
         return Err(Problem::invalid("", reason));
-    };
+    }
     paths.sort();
     paths.dedup();
-    let name = find_current(&api, &segment).await?.name.clone();
-    execute_and_record(
-        api,
-        caller,
-        name,
-        action.as_str(),
-        TransferCommand::Change { action, paths },
-    )
-    .await
+    find_current(&call, &name).await?;
+    match execute_and_record(&call, &name, action.as_str(), TransferCommand::Change { action, paths }).await? {
+        TransferReply::Changed(count) => Ok(Count { count }),
+        _ => Err(wrong_reply()),
+    }
 }

@@ -16,82 +16,47 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use argosy_api::objects::{Watch, WatchedChange};
+use argosy_api::options::{EndCode, ReadOptions, Revision, StreamEnd};
+use argosy_api::{Problem, ProblemCode};
 use argosy_model::catalog::{AdminRole, Kind};
-use axum::Extension;
-use axum::extract::State;
 use axum::response::Response;
-use axum::routing::get;
 use bytes::Bytes;
-use http::HeaderMap;
-use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::sync::{OwnedSemaphorePermit, mpsc};
 
-use super::Route;
 use crate::changes::history;
 use crate::changes::watch::{ChangeLog, LoggedChange, RevisionTooOldError};
 use crate::connection::ShutdownSignal;
-use crate::openapi::{OperationDoc, type_schema};
-use crate::problem::{Problem, ProblemKind};
-use crate::request::event_stream::{self, format_event};
-use crate::request::query::{self, QueryParams, ReadQuery};
+use crate::request::dispatch::{Call, Route, raw_route};
+use crate::request::event_stream;
+use crate::request::event_stream::format_event;
+use crate::request::options::read_view;
 use crate::security::authn::Caller;
 use crate::{AdminApi, dto, limits};
 
-/// Returns the watch route.
-pub fn routes() -> Vec<Route> {
-    let revision = || json!({ "type": "integer", "minimum": 0 });
-    let doc = OperationDoc::with_media_type(
-        "Watch changes as server-sent events",
-        "text/event-stream",
-        type_schema("string"),
-    )
-    .query(
-        "kinds",
-        type_schema("string"),
-        "A comma-separated list of kinds. The default is all kinds.",
-    )
-    .query(
-        "from",
-        revision(),
-        "Start after this revision. The default is the current revision.",
-    )
-    .header(
-        "Last-Event-ID",
-        revision(),
-        "Start after this revision. Takes precedence over `from`.",
-    );
-    vec![Route::new("GET", "/api/v1/watch", get(start_watch), doc)]
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct WatchQuery {
-    kinds: Option<String>,
-    from: Option<u64>,
+pub(super) fn routes() -> Vec<Route> {
+    vec![raw_route(start_watch)]
 }
 
 async fn start_watch(
-    State(api): State<Arc<AdminApi>>,
-    Extension(caller): Extension<Caller>,
-    shutdown: Option<Extension<ShutdownSignal>>,
-    QueryParams(query): QueryParams<WatchQuery>,
-    headers: HeaderMap,
+    Call { api, caller, head, .. }: Call,
+    Watch { query, resume }: Watch,
 ) -> Result<Response, Problem> {
     let kinds = parse_kinds(query.kinds.as_deref())?;
-    let from = last_event_id(&headers)?.or(query.from);
+    let last_id = resume.last_event_id.map(|id| id.parse()).transpose();
+    let from = last_id
+        .map_err(|_| Problem::malformed("Last-Event-ID must be a revision number"))?
+        .or(query.from);
     let permit = api.watch_permits.clone().try_acquire_owned().map_err(|_| {
-        let detail = format!(
-            "this node has reached its limit of {} watches; close one or use another node",
-            limits::MAX_WATCHERS
-        );
-        Problem::new(ProblemKind::TooManyWatchers, detail)
+        let detail = format!("this node has reached its limit of {} watches", limits::MAX_WATCHERS);
+        Problem::new(ProblemCode::TooManyWatchers, detail).with_hint("close one or use another node")
     })?;
-    let read = ReadQuery {
+    let read = ReadOptions {
         min_revision: from,
-        ..ReadQuery::default()
+        ..ReadOptions::default()
     };
-    let view = query::read_view(&api, &read).await?;
+    let view = read_view(&api, &read).await?;
     let changes = api.changes();
     let cursor = from.unwrap_or(view.revision);
     let backlog = match changes.since(cursor) {
@@ -107,7 +72,7 @@ async fn start_watch(
         frames,
         _permit: permit,
     };
-    tokio::spawn(watcher.run(changes, backlog, end_slot, shutdown));
+    argosy_util::task::spawn(watcher.run(changes, backlog, end_slot, head.extensions.get().cloned()));
     Ok(response)
 }
 
@@ -123,9 +88,9 @@ async fn read_backlog(
     // log.
     let until = api.node.view().revision;
     let changed_objects = history::changed_since(api, from, &[]).await;
-    let changed_objects = changed_objects.map_err(|problem| match problem.kind {
-        ProblemKind::Gone | ProblemKind::TooLarge => {
-            let oldest_retained = problem.fields.get("oldest").and_then(Value::as_u64);
+    let changed_objects = changed_objects.map_err(|problem| match problem.code {
+        ProblemCode::Gone | ProblemCode::TooLarge => {
+            let oldest_retained = problem.members.oldest;
             gone_error(
                 from,
                 oldest_retained.map_or(too_old, |oldest| RevisionTooOldError { oldest }),
@@ -153,11 +118,12 @@ async fn read_backlog(
 
 fn gone_error(from: u64, too_old: RevisionTooOldError) -> Problem {
     let detail = format!(
-        "this node no longer has the changes after revision {from}, only those after {}; list again and watch \
-             from the revision of the list",
+        "this node no longer has the changes after revision {from}, only those after {}",
         too_old.oldest
     );
-    Problem::new(ProblemKind::Gone, detail).with("oldest", too_old.oldest)
+    Problem::new(ProblemCode::Gone, detail)
+        .with_hint("list again and watch from the revision of the list")
+        .with_oldest(too_old.oldest)
 }
 
 fn parse_kinds(list: Option<&str>) -> Result<BTreeSet<Kind>, Problem> {
@@ -169,19 +135,10 @@ fn parse_kinds(list: Option<&str>) -> Result<BTreeSet<Kind>, Problem> {
             Kind::parse(name).ok_or_else(|| {
                 let known: Vec<_> = Kind::ALL.into_iter().map(Kind::as_str).collect();
                 let detail = format!("`kinds` contains an unknown kind; expected one of {}", known.join(", "));
-                Problem::new(ProblemKind::Malformed, detail)
+                Problem::malformed(detail)
             })
         })
         .collect()
-}
-
-fn last_event_id(headers: &HeaderMap) -> Result<Option<u64>, Problem> {
-    let Some(value) = headers.get("last-event-id") else {
-        return Ok(None);
-    };
-    let id = value.to_str().ok().and_then(|text| text.parse().ok());
-    let malformed = || Problem::new(ProblemKind::Malformed, "Last-Event-ID must be a revision number");
-    id.map(Some).ok_or_else(malformed)
 }
 
 /// The changes to send first, and the revision after which the change log takes over.
@@ -212,7 +169,7 @@ impl Watcher {
         changes: Arc<ChangeLog>,
         backlog: Option<Backlog>,
         end_slot: mpsc::OwnedPermit<Bytes>,
-        shutdown: Option<Extension<ShutdownSignal>>,
+        shutdown: Option<ShutdownSignal>,
     ) {
         let end = tokio::select! {
             end = self.stream_events(&changes, backlog) => end,
@@ -220,24 +177,29 @@ impl Watcher {
         };
         let (code, reason, advice) = match end {
             EndReason::Disconnected => return,
-            EndReason::Revoked(reason) => ("revoked", reason, "watch again with a valid token"),
+            EndReason::Revoked(reason) => (EndCode::Revoked, reason, "watch again with a valid token"),
             EndReason::SlowReader => (
-                "slow-reader",
+                EndCode::SlowReader,
                 format!("the client read nothing for {:?}", self.api.watch_timing.send_deadline),
                 "watch again from `revision`, and read faster",
             ),
             EndReason::Lagged => (
-                "lagged",
+                EndCode::Lagged,
                 "the client fell too far behind the change log".to_owned(),
                 "list again and watch from the revision of the list",
             ),
             EndReason::ShuttingDown => (
-                "shutting-down",
+                EndCode::ShuttingDown,
                 "the node is shutting down".to_owned(),
                 "watch on another node from `revision`",
             ),
         };
-        let data = json!({ "code": code, "reason": reason, "advice": advice, "revision": self.cursor });
+        let data = json!(StreamEnd {
+            code,
+            reason,
+            advice: advice.to_owned(),
+            revision: Some(self.cursor)
+        });
         end_slot.send(Bytes::from(format_event("end", None::<u64>, &data)));
     }
 
@@ -247,7 +209,7 @@ impl Watcher {
         let mut heartbeat = tokio::time::interval(self.api.watch_timing.heartbeat);
         heartbeat.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         heartbeat.reset();
-        let mut text = format_event("begin", Some(self.cursor), &json!({ "revision": self.cursor }));
+        let mut text = format_event("begin", Some(self.cursor), &json!(Revision { revision: self.cursor }));
         if let Some((changed, until)) = backlog {
             let sent = self.send(std::mem::take(&mut text)).await;
             let sent = match sent {
@@ -269,7 +231,7 @@ impl Watcher {
                         return EndReason::ShuttingDown;
                     }
                 }
-                _ = heartbeat.tick() => text = format_event("heartbeat", Some(self.cursor), &json!({ "revision": self.cursor })),
+                _ = heartbeat.tick() => text = format_event("heartbeat", Some(self.cursor), &json!(Revision { revision: self.cursor })),
                 () = self.frames.closed() => return EndReason::Disconnected,
             }
             if let Err(end) = self.check_authorized().await {
@@ -299,16 +261,16 @@ impl Watcher {
                 // Only the last event of a revision carries the ID, so that a client that resumes from it misses
                 // nothing.
                 let id = is_last_of_revision.then_some(*revision);
-                let mut data = json!({ "revision": revision, "kind": key.kind.as_str(), "name": key.name });
-                match dto::object_to_json(&view, key) {
-                    Some(object) => {
-                        data["revision"] = object["revision"].clone();
-                        data["created"] = (*created).into();
-                        data["object"] = object;
-                        text += &format_event("put", id, &data);
-                    }
-                    None => text += &format_event("delete", id, &data),
-                }
+                let object = view.object(key).as_ref().map(dto::describe);
+                let name = if object.is_some() { "put" } else { "delete" };
+                let change = WatchedChange {
+                    revision: object.as_ref().map_or(*revision, |object| object.revision),
+                    kind: key.kind,
+                    name: key.name.clone(),
+                    created: object.is_some().then_some(*created),
+                    object,
+                };
+                text += &format_event(name, id, &json!(change));
             }
             if is_last_of_revision {
                 complete_until = *revision;

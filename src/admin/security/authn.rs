@@ -6,6 +6,8 @@ use std::collections::HashMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use argosy_api::operation::Requirement;
+use argosy_api::{Problem, ProblemCode};
 use argosy_crypto::{TOKEN_PREFIX, sha256};
 use argosy_events::{AdminRequest, Event, EventOutcome, ReasonCode, Requester};
 use argosy_model::catalog::apply::actor_role;
@@ -16,13 +18,12 @@ use argosy_net::http::RequestLimiter;
 use argosy_node::local_user;
 use axum::extract::{MatchedPath, Request, State};
 use axum::middleware::Next;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use http::{HeaderMap, HeaderValue, header};
 
-use super::route_authz::{self, Requirement};
-use super::session::{self, SESSION_PREFIX};
-use crate::problem::{Problem, ProblemKind};
-use crate::{AdminApi, limits};
+use super::session::SESSION_PREFIX;
+use super::{route_authz, session};
+use crate::{AdminApi, limits, problem};
 
 /// The service name of the admin API in events and metrics.
 pub const SERVICE_NAME: &str = "admin";
@@ -81,7 +82,7 @@ impl Caller {
             requester: self.requester(),
             outcome: match result {
                 Ok(_) => EventOutcome::Success,
-                Err(problem) => EventOutcome::Failed(problem.kind.reason_code(), problem.detail.clone()),
+                Err(problem) => EventOutcome::Failed(problem::reason_code(&problem), problem.to_string()),
             },
         }
     }
@@ -128,14 +129,14 @@ impl Caller {
             return Ok(());
         }
         Err(Problem::new(
-            ProblemKind::Forbidden,
+            ProblemCode::Forbidden,
             format!(
                 "this operation requires the role {}, but {self} has the role {}",
                 role.as_str(),
                 self.role.as_str()
             ),
         )
-        .with("role_needed", role.as_str()))
+        .with_role_needed(role))
     }
 
     /// Like [`Self::require_role`], but checks against a linearizable view. Use it for operations outside the catalog,
@@ -147,13 +148,10 @@ impl Caller {
             return Ok(());
         }
         api.node.linearize(limits::READ_DEADLINE).await.map_err(|error| {
-            let detail = format!(
-                "nothing was done: cannot confirm that {self} is still authorized: {error}; try another node, \
-                     or use the local socket"
-            );
-            Problem::new(ProblemKind::NotConfirmed, detail)
+            let detail = format!("nothing was done: cannot confirm that {self} is still authorized: {error}");
+            Problem::new(ProblemCode::NotConfirmed, detail).with_hint("try another node, or use the local socket")
         })?;
-        let forbidden = |denial: Denial| Problem::new(ProblemKind::Forbidden, denial.to_string());
+        let forbidden = |denial: Denial| Problem::new(ProblemCode::Forbidden, denial);
         let current_role = actor_role(&api.node.view(), &self.actor, api.node.clock.now()).map_err(forbidden)?;
         let current = Self {
             role: current_role,
@@ -189,7 +187,7 @@ pub async fn guard(State(api): State<Arc<AdminApi>>, request: Request, next: Nex
             limiter.set_authenticated(caller);
         }
         match caller {
-            Err(problem) => problem.into_response(),
+            Err(problem) => problem::to_response(problem),
             Ok(caller) => run_as(&api, caller, requirement, request, next).await,
         }
     };
@@ -213,7 +211,7 @@ async fn run_as(
         .record_use(&api.node.journal, &caller, api.node.clock.now());
     let (method, uri) = (request.method().clone(), request.uri().clone());
     let response = match authorize(api, &caller, &request, requirement) {
-        Err(problem) => problem.into_response(),
+        Err(problem) => problem::to_response(problem),
         Ok(()) => {
             request.extensions_mut().insert(caller.clone());
             run_with_deadline(request, next).await
@@ -221,11 +219,11 @@ async fn run_as(
     };
     let problem = response.extensions().get::<Problem>();
     if let Some(problem) =
-        problem.filter(|problem| matches!(problem.kind, ProblemKind::Forbidden | ProblemKind::EnrollmentRequired))
+        problem.filter(|problem| matches!(problem.code, ProblemCode::Forbidden | ProblemCode::EnrollmentRequired))
     {
         let request = format!("{method} {}", uri.path());
         api.access_log
-            .record_denial(&api.node.journal, &caller, request, problem.detail.clone());
+            .record_denial(&api.node.journal, &caller, request, problem.to_string());
     }
     response
 }
@@ -238,20 +236,20 @@ fn authorize(
     request: &Request,
     requirement: Option<Option<Requirement>>,
 ) -> Result<(), Problem> {
-    let path = || request.uri().path().chars().take(200).collect::<String>();
+    let path = || argosy_util::text::truncate(request.uri().path(), 200);
     match requirement {
         None => Err(Problem::new(
-            ProblemKind::NotFound,
+            ProblemCode::NotFound,
             format!("no route matches {}", path()),
         )),
         Some(None) => {
             let detail = format!("method {} is not allowed for {}", request.method(), path());
-            Err(Problem::new(ProblemKind::MethodNotAllowed, detail))
+            Err(Problem::new(ProblemCode::MethodNotAllowed, detail))
         }
         Some(Some(Requirement::Public | Requirement::Authenticated)) => Ok(()),
         Some(Some(Requirement::Role(_))) if caller.must_enroll(&api.node.view()) => {
-            let detail = format!("{}; use `POST /api/v1/whoami/totp`", Denial::EnrollmentRequired);
-            Err(Problem::new(ProblemKind::EnrollmentRequired, detail))
+            let detail = format!("{}", Denial::EnrollmentRequired);
+            Err(Problem::new(ProblemCode::EnrollmentRequired, detail).with_hint("use `POST /api/v1/whoami/totp`"))
         }
         Some(Some(Requirement::Role(role))) => caller.require_role(role),
     }
@@ -260,12 +258,10 @@ fn authorize(
 async fn run_with_deadline(request: Request, next: Next) -> Response {
     match tokio::time::timeout(limits::REQUEST_DEADLINE, next.run(request)).await {
         Ok(response) => response,
-        Err(_) => Problem::new(
-            ProblemKind::OutcomeUnknown,
-            format!("the request timed out after {} s", limits::REQUEST_DEADLINE.as_secs()),
-        )
-        .with("outcome", "unknown")
-        .into_response(),
+        Err(_) => {
+            let detail = format!("the request timed out after {} s", limits::REQUEST_DEADLINE.as_secs());
+            problem::to_response(Problem::new(ProblemCode::OutcomeUnknown, detail))
+        }
     }
 }
 
@@ -304,8 +300,9 @@ pub(crate) async fn reject_banned(api: &AdminApi, origin: Origin, method: &'stat
         return Ok(());
     };
     throttle_failure(api, origin, LoginFailure::new(method, ReasonCode::Banned, &reason)).await?;
-    let detail = "this address is banned; connect from another address, or use the local socket on a node";
-    Err(Problem::new(ProblemKind::Banned, detail))
+    let detail = "this address is banned";
+    Err(Problem::new(ProblemCode::Banned, detail)
+        .with_hint("connect from another address, or use the local socket on a node"))
 }
 
 /// The reason for a failed authentication, which is recorded in the journal and is not sent to the client.
@@ -357,7 +354,7 @@ impl LoginFailure {
 /// Returns the same error for missing, malformed, unknown, expired and disabled credentials.
 fn unauthorized() -> Problem {
     Problem::new(
-        ProblemKind::Unauthorized,
+        ProblemCode::Unauthorized,
         "send a valid API token as `Authorization: Bearer argosy_...`",
     )
 }
@@ -371,10 +368,7 @@ pub(crate) async fn throttle_failure(api: &AdminApi, origin: Origin, failure: Lo
     if api.token_throttle.delay(peer.ip(), api.node.clock.now()).await {
         return Ok(());
     }
-    Err(Problem::new(
-        ProblemKind::TooManyFailures,
-        "too many rejected requests; try again later",
-    ))
+    Err(Problem::new(ProblemCode::TooManyFailures, "too many rejected requests").with_hint("try again later"))
 }
 
 #[derive(PartialEq, Eq)]

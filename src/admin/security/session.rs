@@ -1,5 +1,6 @@
 //! Session tokens. A token is a sealed [`AdminSession`], so every node accepts it without a quorum.
 
+use argosy_api::{Problem, ProblemCode};
 use argosy_auth::AuthError;
 use argosy_auth::reason::Reason;
 use argosy_events::ReasonCode;
@@ -8,7 +9,6 @@ use argosy_net::sealed;
 use serde::{Deserialize, Serialize};
 
 use super::authn::LoginFailure;
-use crate::problem::{Problem, ProblemKind};
 use crate::{AdminApi, limits};
 
 /// Prefix of a session token. It starts like an API token, so it is redacted and found by secret scanners like one.
@@ -25,7 +25,7 @@ struct SessionToken {
 /// Seals `value`, or says why that is impossible.
 pub(crate) fn seal(api: &AdminApi, purpose: &str, value: &impl Serialize) -> Result<String, Problem> {
     let sealed = sealed::seal(&api.secret, purpose, value);
-    sealed.map_err(|error| Problem::new(ProblemKind::Unavailable, error.to_string()))
+    sealed.map_err(|error| Problem::new(ProblemCode::Unavailable, error))
 }
 
 /// Returns the bearer token for `session`.
@@ -78,6 +78,6 @@ pub(crate) async fn recheck(api: &AdminApi, session: &mut AdminSession) -> Resul
 
 /// Returns the same error for every session that is not accepted.
 pub(crate) fn ended() -> Problem {
-    let detail = "the session has expired or was ended; use `POST /api/v1/login` to sign in again";
-    Problem::new(ProblemKind::SessionEnded, detail)
+    let detail = "the session has expired or was ended";
+    Problem::new(ProblemCode::SessionEnded, detail).with_hint("use `POST /api/v1/login` to sign in again")
 }

@@ -7,7 +7,6 @@ use argosy_model::catalog::Kind;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::routes;
 use crate::security::route_authz;
 
 #[tokio::test]
@@ -34,15 +33,15 @@ async fn rejects_missing_or_invalid_credentials() {
     ];
     let reference = remote_request(&node, "GET", "/api/v1/status", &[]).await;
     assert_problem(&reference, 401, "unauthorized", "valid API token");
-    for route in routes::all() {
-        let open = route.path.starts_with("/health/") || route.path == "/metrics";
-        let open = open || route.path.starts_with("/api/v1/login") || route.path == "/api/v1/logout";
-        let path = route.path.replace("{name}", "anna").replace("{id}", ID);
+    for (method, path, _) in route_authz::table() {
+        let open = path.starts_with("/health/") || path == "/metrics";
+        let open = open || path.starts_with("/api/v1/login") || path == "/api/v1/logout";
+        let path = path.replace("{name}", "anna").replace("{id}", ID);
         for headers in header_sets.iter().filter(|_| !open) {
             let headers: Vec<_> = headers.iter().map(String::as_str).collect();
-            let response = remote_request(&node, route.method, &path, &headers).await;
-            assert_eq!(response.status, 401, "{} {path} {headers:?}", route.method);
-            assert_eq!(response.body, reference.body, "{} {path} {headers:?}", route.method);
+            let response = remote_request(&node, method, &path, &headers).await;
+            assert_eq!(response.status, 401, "{} {path} {headers:?}", method);
+            assert_eq!(response.body, reference.body, "{} {path} {headers:?}", method);
             assert_eq!(response.headers["www-authenticate"], "Bearer realm=\"argosy\"");
         }
     }
@@ -65,9 +64,8 @@ async fn rejects_missing_or_invalid_credentials() {
 
 #[tokio::test]
 async fn roles_are_enforced_per_route_table() {
+    use argosy_api::operation::Requirement;
     use argosy_model::catalog::AdminRole;
-
-    use crate::security::route_authz::Requirement;
     let node = TestNode::new();
     for role in [
         AdminRole::Viewer,

@@ -98,3 +98,33 @@ async fn accounts_report_their_last_login() {
     let written_back = node.request("PUT", "/api/v1/accounts/alice", &[], &alice.text).await;
     assert_eq!(written_back.status, 200, "{}", written_back.text);
 }
+
+#[tokio::test]
+async fn queries_are_parsed_strictly() {
+    let node = TestNode::new();
+    let get = async |query: &str| {
+        node.request("GET", &format!("/api/v1/administrators?{query}"), &[], "")
+            .await
+    };
+    for query in ["", "enabled=true&role=owner&name=a*"] {
+        assert_eq!(get(query).await.status, 200, "{query}");
+    }
+    let long_name = format!("name={}", "*".repeat(argosy_api::limits::MAX_FILTER_BYTES + 1));
+    for (query, fragment) in [
+        ("enabled=yes", "true or false"),
+        ("role=god", "one of viewer"),
+        ("enabled=true&enabled=true", "duplicate query parameter"),
+        ("wat=1", "unknown field `wat`"),
+        ("limit=0", "from 1 to"),
+        ("limit=5001", "from 1 to"),
+        ("after=../x", "after"),
+        ("min_revision=-1", "min_revision"),
+        ("consistency=some", "linearizable"),
+        ("name=", "`name` is empty"),
+        (&long_name, "over the limit"),
+    ] {
+        assert_problem(&get(query).await, 400, "malformed", fragment);
+    }
+    let response = node.request("DELETE", "/api/v1/groups/a?wait=committed", &[], "").await;
+    assert_problem(&response, 400, "malformed", "`enforced`");
+}

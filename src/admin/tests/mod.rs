@@ -45,11 +45,9 @@ fn assert_problem(response: &TestResponse, status: u16, problem_type: &str, frag
         "{}",
         response.text
     );
-    assert!(
-        response.body["detail"].as_str().unwrap().contains(fragment),
-        "{}",
-        response.text
-    );
+    assert_eq!(response.body["code"], problem_type);
+    let problem = argosy_api::Problem::decode(response.text.as_bytes()).unwrap();
+    assert!(problem.to_string().contains(fragment), "{}", response.text);
 }
 
 /// Creates an administrator with an API token, and returns the token. Also creates the owner that must always exist.

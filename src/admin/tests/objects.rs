@@ -8,11 +8,10 @@ use argosy_model::catalog::{AdminRole, Precondition};
 use serde_json::{Value, json};
 
 use super::*;
+use crate::changes::build::add_puts;
 use crate::changes::propose::RequestFingerprint;
 use crate::changes::retry::Retries;
 use crate::dto::ParsedSpec;
-use crate::problem::ProblemKind;
-use crate::routes::object::add_puts;
 use crate::security::authn::Caller;
 
 #[tokio::test]
@@ -145,7 +144,7 @@ async fn retries_after_concurrent_delete() {
     let first = retries.attempt(&node.api, &caller, gone.clone(), Vec::new()).await;
     assert!(first.is_none());
     let last = retries.attempt(&node.api, &caller, gone, Vec::new()).await;
-    assert_eq!(last.unwrap().unwrap_err().kind, ProblemKind::NotFound);
+    assert_eq!(last.unwrap().err().unwrap().code, argosy_api::ProblemCode::NotFound);
 }
 
 #[test]

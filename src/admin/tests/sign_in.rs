@@ -13,6 +13,7 @@ use argosy_events::{Journal, ReasonCode};
 use argosy_model::catalog::{AdminRole, Administrator, Denial, Rejection};
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::identity::ExternalIdentity;
+use argosy_util::crypto::{random, sha256};
 use parking_lot::Mutex;
 use zeroize::Zeroizing;
 
@@ -334,7 +335,7 @@ async fn required_second_factor_is_enrolled_and_limits_guesses() {
     // Neither a client of a service nor the correct password alone affects the count.
     let (service, peer) = (Name::parse("sftp").unwrap(), "192.0.2.1".parse().unwrap());
     for name in ["anna", "Administrator/anna", "anna", "Administrator/anna"] {
-        let guess = Zeroizing::new(hex::encode(argosy_crypto::random::<8>().unwrap()));
+        let guess = Zeroizing::new(hex::encode(random::<8>().unwrap()));
         let authenticator = &fixture.node.api.authenticator;
         authenticator
             .verify_password(name, guess, &service, peer)
@@ -448,7 +449,7 @@ async fn external_administrator_follows_mappings_and_directory() {
 async fn sign_on_grant_needs_its_verifier() {
     let fixture = Fixture::new(json!({})).await;
     fixture.put_provider("corp", Some("viewer")).await;
-    let challenge = hex::encode(argosy_crypto::sha256(b"verifier"));
+    let challenge = hex::encode(sha256(b"verifier"));
     let get = async |path: &str, cookie: &str| {
         let request = http::Request::get(format!("/api/v1/login/{path}")).header("host", "admin:8443");
         fixture.send(request.header("cookie", cookie), &Value::Null).await

@@ -233,9 +233,8 @@ impl State {
 
 #[cfg(test)]
 mod tests {
-    use crate::inventory::Extent;
-
     use super::*;
+    use crate::inventory::Extent;
 
     fn journal(node: u64) -> JournalId {
         format!("n{node}-0123456789ab").parse().unwrap()

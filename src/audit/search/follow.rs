@@ -1,10 +1,9 @@
 //! Reads events as they reach this node's journals. This does not use the index.
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::io;
 use std::str::FromStr;
 use std::sync::Arc;
+use std::{fmt, io};
 
 use argosy_events::filter::{self, Filter, FilterError};
 use argosy_events::{JournalId, JournalStore, Record};

@@ -1,9 +1,8 @@
 //! Runs a search: finds candidates in the index, reads them from the journals and applies the filter.
 
-use std::fmt;
-use std::io;
 use std::str::FromStr;
 use std::time::Instant;
+use std::{fmt, io};
 
 use argosy_events::filter::{self, Filter, FilterError};
 use argosy_events::{JournalId, JournalStore, Record};

@@ -15,10 +15,9 @@ use argosy_auth::lockout::bans::BanIndex;
 use argosy_node::peers::PeerRouter;
 use argosy_node::supervisor::StopSignal;
 
+pub use self::ports::open;
 use crate::components::Components;
 use crate::{object_stores, services};
-
-pub use self::ports::open;
 
 /// Starts to sample the traffic, and returns the routes on which the admin API of any member queries this node.
 pub fn peer_routes(cx: &Components, stop: StopSignal) -> PeerRouter {
@@ -61,7 +60,7 @@ pub fn start(cx: &Components, stop: StopSignal) -> Arc<AdminApi> {
         health: NodeHealth {
             ready: Arc::new(move || probed.drain.on_probe(probed.readiness())),
             metrics: Arc::new(move || metrics.render()),
-            workers: Arc::new(move || serde_json::json!(supervisor.status())),
+            workers: Arc::new(move || supervisor.status()),
             warnings: Arc::new(move || warning.warnings()),
         },
         banned: services::ban_check(&cx.node, BanIndex::administrator_ban),

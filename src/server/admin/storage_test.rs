@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use argosy_admin::routes::storage::{StorageTester, TestReport, TestRequest};
+use argosy_admin::routes::diagnostics::StorageTester;
+use argosy_api::diagnostics::{StorageTest, StorageTestOptions};
 use argosy_model::catalog::{Object, RemoteSettings, Storage, StorageBackend};
 use argosy_model::clock::Clock;
 use argosy_model::path::VirtualPath;
@@ -39,11 +40,11 @@ enum TestError {
 
 /// One test in progress. Clones share the report.
 #[derive(Clone, Default)]
-struct Test(Arc<Mutex<TestReport>>);
+struct Test(Arc<Mutex<StorageTest>>);
 
 /// Returns the function with which the admin API tests a storage.
 pub fn tester(vfs: Vfs, unseal: Unseal) -> StorageTester {
-    Arc::new(move |storage, request: TestRequest| {
+    Arc::new(move |storage, request: StorageTestOptions| {
         let (vfs, unseal, test) = (vfs.clone(), unseal.clone(), Test::default());
         Box::pin(async move {
             test.step(format!("testing {}", storage.spec.location()));
@@ -57,14 +58,14 @@ pub fn tester(vfs: Vfs, unseal: Unseal) -> StorageTester {
                 }
             };
             let result = tokio::time::timeout(STORAGE_TEST_TIMEOUT, run).await;
-            let mut report = std::mem::take(&mut *test.0.lock());
+            let mut outcome = std::mem::take(&mut *test.0.lock());
             if let Err(error) = result.unwrap_or(Err(TestError::TimedOut)) {
                 if matches!(error, TestError::Connect(RemoteError::LoginRefused(_))) {
-                    report.refused_public_key = storage.spec.sftp().and_then(|sftp| sftp.public_key.clone());
+                    outcome.refused_public_key = storage.spec.sftp().and_then(|sftp| sftp.public_key.clone());
                 }
-                report.error = Some(error.to_string());
+                outcome.report.error = Some(error.to_string());
             }
-            report
+            outcome
         })
     })
 }
@@ -75,7 +76,7 @@ fn failed_to(action: &'static str) -> impl Fn(RemoteError) -> TestError {
 
 impl Test {
     fn step(&self, text: impl Into<String>) {
-        let mut report = self.0.lock();
+        let report = &mut self.0.lock().report;
         if report.steps.len() < MAX_STORAGE_TEST_STEPS {
             report.steps.push(text.into());
         }
@@ -113,7 +114,7 @@ impl Test {
         connector: &dyn Connector,
         storage: &Storage,
         settings: &RemoteSettings,
-        request: &TestRequest,
+        request: &StorageTestOptions,
     ) -> Result<(), TestError> {
         let test = self.clone();
         let observer: Observer = Arc::new(move |step| test.observe(step));

@@ -1,5 +1,6 @@
 //! Parses the credentials of an account: its password, SSH keys and tokens.
 
+use argosy_api::Problem;
 use argosy_api::kinds::account::{
     Input, KeyInput, KeyOutput, Output, PasswordHistory, ShortForm, TokenFields, TokenInput,
 };
@@ -13,7 +14,6 @@ use serde_json::json;
 
 use crate::dto::credentials::Password;
 use crate::dto::{Credential, CustomFilter, Export, Extension, Request};
-use crate::problem::Problem;
 use crate::request::list_query::FilterType;
 
 impl Extension for Account {

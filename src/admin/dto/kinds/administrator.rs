@@ -1,5 +1,6 @@
 //! Hashes the password of an administrator.
 
+use argosy_api::Problem;
 use argosy_api::kinds::administrator::{Input, Output};
 use argosy_auth::password_policy;
 use argosy_model::catalog::Administrator;
@@ -7,7 +8,6 @@ use argosy_model::catalog::Administrator;
 use crate::dto::credentials::Password;
 use crate::dto::{Credential, Export, Extension, Request};
 use crate::limits::MIN_PASSWORD_BYTES;
-use crate::problem::Problem;
 
 impl Extension for Administrator {
     fn build(input: Input, request: &mut Request<'_>) -> Result<Self, Problem> {

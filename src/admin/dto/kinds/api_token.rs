@@ -1,13 +1,12 @@
 //! Generates the secret of an API token. It is returned once, and only its hash is stored.
 
+use argosy_api::Problem;
 use argosy_api::kinds::api_token::Input;
 use argosy_api::kinds::{NoFields, TokenHash};
 use argosy_crypto::{new_token, sha256};
 use argosy_model::catalog::ApiToken;
 
-use crate::dto::credentials::internal;
 use crate::dto::{Credential, Export, Extension, Request};
-use crate::problem::Problem;
 
 impl Extension for ApiToken {
     fn build(input: Input, request: &mut Request<'_>) -> Result<Self, Problem> {
@@ -19,7 +18,12 @@ impl Extension for ApiToken {
                 request.uses_current = true;
                 current.spec.secret_hash
             }
-            (None, None) => sha256(request.secret.insert(new_token().map_err(internal)?).as_bytes()),
+            (None, None) => sha256(
+                request
+                    .secret
+                    .insert(new_token().map_err(Problem::internal)?)
+                    .as_bytes(),
+            ),
         };
         Ok(Self { secret_hash, ..spec })
     }

@@ -1,5 +1,6 @@
 //! Parses and verifies the keys, certificates and CRLs of a certificate authority.
 
+use argosy_api::Problem;
 use argosy_api::kinds::authority::{CertificateSummary, CrlSummary, Output, Pem};
 use argosy_crypto::certificates::limits::MAX_TOTAL_CRL_BYTES;
 use argosy_crypto::certificates::{chain, check_key_strength, pem};
@@ -11,7 +12,6 @@ use argosy_net::tls;
 use argosy_net::tls::crl::check_crl;
 
 use crate::dto::{Extension, Request};
-use crate::problem::Problem;
 
 impl Extension for Authority {
     fn build(input: Pem, request: &mut Request<'_>) -> Result<Self, Problem> {

@@ -2,11 +2,11 @@
 
 use std::net::IpAddr;
 
+use argosy_api::Problem;
 use argosy_api::kinds::NoFields;
 use argosy_model::catalog::{Ban, BanTarget};
 
 use crate::dto::{CustomFilter, Export, Extension, Request};
-use crate::problem::Problem;
 use crate::request::list_query::FilterType;
 
 impl Extension for Ban {

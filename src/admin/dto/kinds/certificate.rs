@@ -16,20 +16,21 @@
 //! `self_signed` and `acme` are stored, because a job renews these certificates. Repeating them changes nothing, unless
 //! the request also has `renew` or `new_key`.
 
+use argosy_api::Problem;
 use argosy_api::kinds::Plaintext;
 use argosy_api::kinds::certificate::{Input, Output};
-use argosy_crypto::certificates::issue::{self, CertificateSubject, GeneratedKey};
+use argosy_crypto::certificates;
+use argosy_crypto::certificates::issue::{CertificateSubject, GeneratedKey};
 use argosy_crypto::certificates::limits::PLACEHOLDER_DAYS;
-use argosy_crypto::certificates::{self, TlsKeyPair, chain, pem, pkcs12};
+use argosy_crypto::certificates::{TlsKeyPair, chain, issue, pem, pkcs12};
 use argosy_model::catalog::{Acme, Certificate, CertificateKey, IssuedCertificate, SelfSigned, SigningRequest};
-use argosy_model::x509::{self, KeyKind};
+use argosy_model::x509;
+use argosy_model::x509::KeyKind;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use zeroize::Zeroizing;
 
-use crate::dto::credentials::internal;
 use crate::dto::{Credential, CustomFilter, Export, Extension, Request};
-use crate::problem::Problem;
 use crate::request::list_query::FilterType;
 
 /// What a request asks of the key and chain of a self-signed or ACME certificate.
@@ -324,7 +325,7 @@ fn generate_key(
     let algorithm = algorithm.filter(|name| current.is_none() || issue::ALGORITHMS.contains(name));
     let key = issue::generate(algorithm.unwrap_or(issue::ALGORITHMS[0]));
     let key = key.map_err(|error| request.invalid("algorithm", error))?;
-    let pair = key.pair().map_err(internal)?;
+    let pair = key.pair().map_err(Problem::internal)?;
     Ok((key, pair))
 }
 

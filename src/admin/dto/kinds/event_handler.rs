@@ -1,10 +1,10 @@
 //! Checks the event names, templates and secrets of an event handler.
 
+use argosy_api::Problem;
 use argosy_api::kinds::NoFields;
 use argosy_model::catalog::{EventHandler, FieldError};
 
 use crate::dto::{Extension, Request};
-use crate::problem::Problem;
 
 impl Extension for EventHandler {
     fn build(_: NoFields, request: &mut Request<'_>) -> Result<Self, Problem> {

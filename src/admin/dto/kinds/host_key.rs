@@ -2,15 +2,14 @@
 //!
 //! A request that names neither another algorithm nor a private key keeps the current key pair.
 
+use argosy_api::Problem;
 use argosy_api::kinds::Update;
 use argosy_api::kinds::host_key::{Input, Output};
 use argosy_crypto::host_key::HostKeyAlgorithm;
 use argosy_crypto::keys::line_fingerprint;
 use argosy_model::catalog::HostKey;
 
-use crate::dto::credentials::internal;
 use crate::dto::{Credential, Export, Extension, Request};
-use crate::problem::Problem;
 
 impl Extension for HostKey {
     fn build(input: Input, request: &mut Request<'_>) -> Result<Self, Problem> {
@@ -32,7 +31,9 @@ impl Extension for HostKey {
             let pair = match (&input.private, algorithm) {
                 (Some(pem), _) => argosy_crypto::host_key::import_host_key(&pem.0)
                     .map_err(|error| request.invalid("private", error))?,
-                (None, Some(algorithm)) => argosy_crypto::host_key::generate_host_key(algorithm).map_err(internal)?,
+                (None, Some(algorithm)) => {
+                    argosy_crypto::host_key::generate_host_key(algorithm).map_err(Problem::internal)?
+                }
                 (None, None) => {
                     let known = HostKeyAlgorithm::NAMES.join("`, `");
                     return Err(request.invalid("algorithm", format!("must be one of `{known}`")));

@@ -2,16 +2,17 @@
 
 use argosy_api::kinds::NoFields;
 use argosy_api::kinds::join_token::Output;
+use argosy_api::{Problem, ProblemCode};
 use argosy_model::catalog::{Actor, JoinToken};
 
 use crate::dto::{Extension, Request};
-use crate::problem::{Problem, ProblemKind};
 
 impl Extension for JoinToken {
     fn build(_: NoFields, request: &mut Request<'_>) -> Result<Self, Problem> {
         let (key, kind) = (request.key, request.key.kind);
-        let detail = format!("{key} cannot be applied; create a new one with `argosy {kind} create`");
-        Err(Problem::new(ProblemKind::Invalid, detail))
+        let detail = format!("{key} cannot be applied");
+        Err(Problem::new(ProblemCode::Invalid, detail)
+            .with_hint(format!("create a new one with `argosy {kind} create`")))
     }
 
     fn output(&self) -> Output {

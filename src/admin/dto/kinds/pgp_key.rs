@@ -2,15 +2,14 @@
 //!
 //! Only another private key replaces a private key. Another copy of the same key adds its renewals and revocations.
 
+use argosy_api::Problem;
 use argosy_api::kinds::NoFields;
 use argosy_api::kinds::pgp_key::{Algorithm, Input};
 use argosy_model::catalog::PgpKey;
 use argosy_model::clock::UnixMillis;
 use argosy_steps::openpgp::{Key, KeyAlgorithm};
 
-use crate::dto::credentials::internal;
 use crate::dto::{Credential, Export, Extension, Request};
-use crate::problem::Problem;
 
 /// Maximum length of an armored key, in bytes.
 const MAX_KEY_BYTES: usize = 65_536;
@@ -52,7 +51,7 @@ impl Extension for PgpKey {
         let previous = current.and_then(|current| Key::from_public(&current.public).ok());
         let is_same_key = previous.is_some_and(|previous| key.merge(&previous));
         let private = match (
-            key.armored_private().map_err(internal)?,
+            key.armored_private().map_err(Problem::internal)?,
             current.and_then(|key| key.private.clone()),
         ) {
             (Some(armored), _) => Some(context.seal(request.key, armored.as_bytes())?),
@@ -62,7 +61,7 @@ impl Extension for PgpKey {
             }
             (None, kept) => kept,
         };
-        let public = key.armored_public().map_err(internal)?;
+        let public = key.armored_public().map_err(Problem::internal)?;
         if public.len() > MAX_KEY_BYTES {
             return Err(request.invalid("public", TOO_LARGE));
         }
@@ -104,5 +103,5 @@ fn generate(input: &Input, request: &Request<'_>) -> Result<Key, Problem> {
         Some(Algorithm::Rsa3072) => KeyAlgorithm::Rsa(3072),
         Some(Algorithm::Rsa4096) => KeyAlgorithm::Rsa(4096),
     };
-    Key::generate(user_id, algorithm, input.valid_for.map(|span| span.0)).map_err(internal)
+    Key::generate(user_id, algorithm, input.valid_for.map(|span| span.0)).map_err(Problem::internal)
 }

@@ -1,11 +1,11 @@
 //! Checks a service's algorithms against those that the SSH and TLS libraries support.
 
+use argosy_api::Problem;
 use argosy_api::kinds::NoFields;
 use argosy_model::catalog::Service;
 use argosy_model::x509::KeyKind;
 
 use crate::dto::{Extension, Request};
-use crate::problem::Problem;
 
 impl Extension for Service {
     fn build(_: NoFields, request: &mut Request<'_>) -> Result<Self, Problem> {

@@ -1,5 +1,6 @@
 //! Generates or imports the client key of an SFTP storage.
 
+use argosy_api::Problem;
 use argosy_api::kinds::NoFields;
 use argosy_api::kinds::storage::Input;
 use argosy_crypto::host_key::{HostKeyAlgorithm, KeyPair};
@@ -7,9 +8,7 @@ use argosy_model::catalog::{Storage, StorageBackend};
 use serde_json::Value;
 use zeroize::Zeroizing;
 
-use crate::dto::credentials::internal;
 use crate::dto::{Extension, Request};
-use crate::problem::Problem;
 
 impl Extension for Storage {
     const QUICK: bool = true;
@@ -62,7 +61,7 @@ fn new_key_pair(input: &Input, request: &mut Request<'_>, has_key: bool) -> Resu
             request.context.count_expensive()?;
             argosy_crypto::host_key::generate_host_key(algorithm)
                 .map(Some)
-                .map_err(internal)
+                .map_err(Problem::internal)
         }
         (None, _) => Ok(None),
     }

@@ -1,11 +1,11 @@
 //! Validates the name and the base32 secret of a second factor.
 
+use argosy_api::Problem;
 use argosy_api::kinds::NoFields;
 use argosy_auth::totp::TotpSecret;
 use argosy_model::catalog::{Totp, TotpOwner};
 
 use crate::dto::{Credential, Export, Extension, Request};
-use crate::problem::Problem;
 
 impl Extension for Totp {
     fn build(_: NoFields, request: &mut Request<'_>) -> Result<Self, Problem> {

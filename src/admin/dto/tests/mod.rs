@@ -56,7 +56,7 @@ fn identity_provider_accepts_only_the_fields_of_its_type() {
         (json!({ "type": "http", "url": url, "timeout": "1h" }), "spec.timeout"),
     ] {
         let problem = build_one(&node, Kind::IdentityProvider, "a", spec).err().unwrap();
-        assert_eq!(problem.fields["field"], field, "{}", problem.detail);
+        assert_eq!(problem.to_json()["field"], field, "{}", problem.detail);
     }
     let minimal = json!({ "type": "http", "url": url, "tls": {}, "home": { "storage": "s", "folder": "/{username}" } });
     let built = build_one(&node, Kind::IdentityProvider, "a", minimal.clone()).unwrap();
@@ -210,10 +210,10 @@ fn invalid_spec_reports_field_and_reason() {
         let Err(problem) = build_one(&node, kind, "cluster", spec.clone()) else {
             panic!("{} {spec} was accepted", kind.as_str());
         };
-        assert_eq!(problem.kind.status().as_u16(), 422, "{spec}");
-        assert_eq!(problem.fields["field"], field, "{spec}: {}", problem.detail);
-        assert!(problem.detail.contains(fragment), "{spec}: {}", problem.detail);
-        assert!(!problem.detail.contains("hunter2"), "{}", problem.detail);
+        assert_eq!(problem.code.status(), 422, "{spec}");
+        assert_eq!(problem.to_json()["field"], field, "{spec}: {}", problem.detail);
+        assert!(problem.to_string().contains(fragment), "{spec}: {}", problem.detail);
+        assert!(!problem.to_string().contains("hunter2"), "{}", problem.detail);
     };
     let line = public_key();
     let account = |spec: Value, field: &str, fragment: &str| check(Kind::Account, spec, field, fragment);
@@ -485,7 +485,7 @@ fn settings_must_be_named_cluster() {
     let problem = build_one(&TestNode::new(), Kind::Settings, "other", json!({}))
         .err()
         .unwrap();
-    assert!(problem.detail.contains("must be `cluster`"), "{}", problem.detail);
+    assert!(problem.to_string().contains("must be `cluster`"), "{}", problem.detail);
 }
 
 #[test]
@@ -496,7 +496,7 @@ fn rejects_too_many_passwords_before_hashing() {
     context.hashes.set(limits::MAX_HASHES_PER_CHANGE);
     let spec = json!({ "password": "long enough" });
     let problem = build(&key(Kind::Account, "a"), spec, "spec", &context).err().unwrap();
-    assert_eq!(problem.kind, ProblemKind::TooLarge);
+    assert_eq!(problem.code, ProblemCode::TooLarge);
 }
 
 #[test]
@@ -623,7 +623,7 @@ fn crl_url_must_be_http_or_https() {
         &format!("https://crl.example.org/{}", "x".repeat(4096)),
     ] {
         assert_eq!(
-            check(url).unwrap_err().fields["field"],
+            check(url).unwrap_err().to_json()["field"],
             "spec.revocation_source.url",
             "{url}"
         );

@@ -26,7 +26,11 @@ fn rejects_password_that_contains_own_name() {
         let context = ParseContext::new(&view, &node.api.node, UnixMillis(5));
         let build_as = |name| build(&ObjectKey { kind, ..key(name) }, spec.clone(), "spec", &context).map(drop);
         let rejected = build_as("alice").unwrap_err();
-        assert!(rejected.detail.contains("must not contain the"), "{}", rejected.detail);
+        assert!(
+            rejected.to_string().contains("must not contain the"),
+            "{}",
+            rejected.detail
+        );
         build_as("bob").unwrap();
     }
 }
@@ -58,9 +62,9 @@ fn enforces_password_policy_and_lists_all_violations() {
     let mut view = object("cluster", settings);
     let rejected = build_in(&view, json!({"password": "password1"})).unwrap_err();
     for word in ["9 characters", "at least 12", "bits of entropy", "at least 40"] {
-        assert!(rejected.detail.contains(word), "{word}: {}", rejected.detail);
+        assert!(rejected.to_string().contains(word), "{word}: {}", rejected.detail);
     }
-    assert!(!rejected.detail.contains("password1"), "{}", rejected.detail);
+    assert!(!rejected.to_string().contains("password1"), "{}", rejected.detail);
 
     let mut set = |password: &str, must_change: bool| -> Result<Account, Problem> {
         let built = build_in(

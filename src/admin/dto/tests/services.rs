@@ -83,8 +83,8 @@ fn trims_portal_name() {
 fn invalid_section_reports_field_and_reason() {
     let check = |kind: &str, section: &str, value: Value, field: &str, reason: &str| {
         let problem = service(kind, section, &value).unwrap_err();
-        assert_eq!(problem.fields["field"], format!("spec.{section}{field}"), "{value}");
-        assert!(problem.detail.contains(reason), "{value}: {}", problem.detail);
+        assert_eq!(problem.to_json()["field"], format!("spec.{section}{field}"), "{value}");
+        assert!(problem.to_string().contains(reason), "{value}: {}", problem.detail);
     };
     let ssh = |value, field, reason| check("sftp", "ssh", value, field, reason);
     ssh(json!([]), "", "object");

@@ -59,7 +59,12 @@ fn remote_storage_names_the_invalid_field() {
         ),
     ] {
         let problem = build_one(&node, Kind::Storage, "s", spec).err().unwrap();
-        assert_eq!(problem.fields["field"], format!("spec.{field}"), "{}", problem.detail);
+        assert_eq!(
+            problem.to_json()["field"],
+            format!("spec.{field}"),
+            "{}",
+            problem.detail
+        );
     }
 }
 

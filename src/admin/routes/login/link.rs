@@ -5,39 +5,34 @@
 use std::sync::Arc;
 
 use argosy_api::limits::LINK_LIFETIME;
+use argosy_api::login::{CreateLink, NewLink, NewSession};
+use argosy_api::{Problem, ProblemCode};
 use argosy_events::{Event, ReasonCode};
 use argosy_model::catalog::{
     Actor, AdminSession, AdminUser, EphemeralOp, Rejection, RevokedSession, Transaction, Violation,
 };
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
-use argosy_net::sealed::{self, SealError};
+use argosy_net::sealed;
+use argosy_net::sealed::SealError;
 use argosy_net::tls::SharedSecret;
 use argosy_node::{CommitError, local_user};
-use axum::Extension;
-use axum::extract::State;
-use axum::response::Response;
-use axum::routing::post;
-use http::StatusCode;
+use argosy_util::crypto::random;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 
-use super::{admit, commit_problem, internal, start, text_fields};
-use crate::AdminApi;
-use crate::changes::propose;
-use crate::limits::{self, USED_LINK_RETENTION};
-use crate::openapi::OperationDoc;
-use crate::problem::{Problem, ProblemKind};
+use super::{admit, commit_problem, start};
+use crate::limits::USED_LINK_RETENTION;
+use crate::request::dispatch::{Call, route};
 use crate::routes::Route;
-use crate::security::authn::{self, Caller, LoginFailure, Origin};
+use crate::security::authn;
+use crate::security::authn::{LoginFailure, Origin};
+use crate::{AdminApi, limits, problem};
 
 const PURPOSE: &str = "administrator link";
 const METHOD: &str = "link";
 
 pub(super) fn routes() -> Vec<Route> {
-    let summary = "Create a one-time `link` that signs in with the caller's rights";
-    let doc = OperationDoc::new(summary, text_fields(&["link", "expires_at"]));
-    vec![Route::new("POST", "/api/v1/whoami/link", post(create), doc)]
+    vec![route(create)]
 }
 
 /// The content of a one-time link.
@@ -52,7 +47,7 @@ pub struct Link {
 impl Link {
     /// Creates a link at the time `now`. `id` must be random.
     pub fn new(id: [u8; 16], issuer: Actor, now: UnixMillis) -> Self {
-        let expires_at = UnixMillis(now.0.saturating_add(LINK_LIFETIME.signed_millis()));
+        let expires_at = now + LINK_LIFETIME.0;
         Self { id, issuer, expires_at }
     }
 
@@ -67,19 +62,15 @@ impl Link {
             return Ok(AdminSession::clone(session));
         }
         let (view, started_at) = (api.node.view(), api.node.clock.now());
-        let end = UnixMillis(
-            started_at
-                .0
-                .saturating_add(view.settings().admin_session_lifetime.signed_millis()),
-        );
+        let end = started_at + view.settings().admin_session_lifetime.0;
         let token_expiry = match &self.issuer {
             Actor::Administrator { token, .. } => view.api_tokens.get(token).and_then(|token| token.spec.expires_at),
             _ => None,
         };
         Ok(AdminSession {
-            id: argosy_crypto::random().map_err(internal)?,
+            id: random().map_err(Problem::internal)?,
             user: AdminUser::Link {
-                name: Name::parse(&self.issuer.to_string()).map_err(internal)?,
+                name: Name::parse(&self.issuer.to_string()).map_err(Problem::internal)?,
                 issuer: Box::new(self.issuer.clone()),
             },
             totp: None,
@@ -89,22 +80,21 @@ impl Link {
     }
 }
 
-async fn create(State(api): State<Arc<AdminApi>>, Extension(caller): Extension<Caller>) -> Result<Response, Problem> {
-    let link = Link::new(
-        argosy_crypto::random().map_err(internal)?,
-        caller.actor.clone(),
-        api.node.clock.now(),
-    );
+async fn create(Call { api, caller, .. }: Call, _: CreateLink) -> Result<NewLink, Problem> {
+    let id = random().map_err(Problem::internal)?;
+    let link = Link::new(id, caller.actor.clone(), api.node.clock.now());
     let sealed = link.seal(&api.secret);
-    let sealed = sealed.map_err(|error| Problem::new(ProblemKind::Unavailable, error.to_string()));
+    let sealed = sealed.map_err(|error| Problem::new(ProblemCode::Unavailable, error));
     let request = caller.audit(&sealed);
     api.node.journal.record(Event::AdminLinkCreated { request });
-    let body = json!({ "link": sealed?, "expires_at": link.expires_at });
-    Ok(propose::json_response(StatusCode::OK, &body))
+    Ok(NewLink {
+        link: sealed?,
+        expires_at: link.expires_at,
+    })
 }
 
 /// Uses up a link and starts its session.
-pub(super) async fn sign_in(api: Arc<AdminApi>, origin: Origin, sealed: String) -> Result<Response, Problem> {
+pub(super) async fn sign_in(api: Arc<AdminApi>, origin: Origin, sealed: String) -> Result<NewSession, Problem> {
     admit(&api, origin, METHOD).await?;
     let link = sealed::open::<Link>(&api.secret, PURPOSE, &sealed);
     let (code, reason) = match &link {
@@ -119,7 +109,7 @@ pub(super) async fn sign_in(api: Arc<AdminApi>, origin: Origin, sealed: String) 
             } else if let Ok((caller, body)) = start(&api, origin, session) {
                 api.access_log
                     .record_sign_in(&api.node.journal, &caller, METHOD, api.node.clock.now());
-                return Ok(propose::json_response(StatusCode::OK, &body));
+                return Ok(body);
             } else {
                 (
                     ReasonCode::Revoked,
@@ -130,8 +120,8 @@ pub(super) async fn sign_in(api: Arc<AdminApi>, origin: Origin, sealed: String) 
     };
     let issuer = link.map(|link| link.issuer.to_string()).unwrap_or_default();
     authn::throttle_failure(&api, origin, LoginFailure::new(METHOD, code, reason).by(&issuer)).await?;
-    let detail = "this link is invalid, has expired or has been used; run `argosy console` for a new one";
-    Err(Problem::new(ProblemKind::SignInFailed, detail))
+    let detail = "this link is invalid, has expired or has been used";
+    Err(Problem::new(ProblemCode::SignInFailed, detail).with_hint("run `argosy console` for a new one"))
 }
 
 /// Marks the link as used on all nodes. Returns `false` if it already was.
@@ -141,8 +131,8 @@ async fn use_up(api: &AdminApi, origin: Origin, link: &Link, session: &AdminSess
         return Ok(false);
     }
     let allowed = api.node.view().ephemeral.check_sign_out_limit(&account);
-    allowed.map_err(|rejection| Problem::from_rejection(&rejection))?;
-    let until = UnixMillis(link.expires_at.0.saturating_add(USED_LINK_RETENTION.signed_millis()));
+    allowed.map_err(|rejection| problem::from_rejection(&rejection))?;
+    let until = link.expires_at + USED_LINK_RETENTION.0;
     let revoked = RevokedSession { account, until };
     let transaction = Transaction {
         ephemeral_ops: vec![EphemeralOp::UseLink { link: id, revoked }],

@@ -1,0 +1,185 @@
+//! Builds the objects of a change from the JSON of a request.
+
+use std::sync::Arc;
+
+use argosy_api::{Problem, ProblemCode, objects};
+use argosy_model::catalog::{AdminRole, Kind, ObjectKey, Precondition, Spec, Transaction, View};
+use serde_json::{Map, Value, json};
+
+use crate::changes::merge;
+use crate::changes::propose::GeneratedSecret;
+use crate::dto::{ParseContext, ParsedSpec};
+use crate::security::authn::Caller;
+use crate::{AdminApi, dto, limits};
+
+/// Returns an object in response form. A singleton that was never written has its defaults, at revision 0.
+pub fn current_object(view: &View, key: &ObjectKey) -> Result<objects::Object, Problem> {
+    let default_singleton = || {
+        key.kind
+            .metadata()
+            .singleton
+            .filter(|name| *name == key.name.as_str())?;
+        Some(objects::Object {
+            kind: key.kind,
+            name: key.name.clone(),
+            revision: 0,
+            changed_by: None,
+            changed_at: None,
+            spec: dto::spec_to_json(&key.kind.deserialize_spec(&json!({})).ok()?),
+            status: None,
+        })
+    };
+    let object = view.object(key).as_ref().map(dto::describe).or_else(default_singleton);
+    object.ok_or_else(|| Problem::not_found(key.kind, &key.name))
+}
+
+/// Builds an object from its JSON and this node's local view, without a quorum read. Returns `None` if that is not
+/// possible, such as when the object involves a password, a key or another object.
+///
+/// The returned precondition pins the object's current state. If the object is changed concurrently or this node is
+/// behind, the change is rejected and the caller rebuilds it from a confirmed view.
+pub fn build_from_local_view(
+    api: &AdminApi,
+    caller: &Caller,
+    key: &ObjectKey,
+    desired: DesiredSpec,
+    precondition: Option<Precondition>,
+) -> Option<(Spec, Precondition)> {
+    if !dto::supports_quick(key.kind) {
+        return None;
+    }
+    let view = api.node.view();
+    let expected_state = view
+        .revision_of(key)
+        .map_or(Precondition::Absent, Precondition::Revision);
+    match precondition {
+        None => {}
+        Some(Precondition::Present) if expected_state != Precondition::Absent => {}
+        Some(requested) if requested == expected_state => {}
+        Some(_) => return None,
+    }
+    let context = ParseContext {
+        owner: caller.role >= AdminRole::Owner,
+        quick: true,
+        ..ParseContext::new(&view, &api.node, api.node.clock.now())
+    };
+    let spec = desired.resolve(&view, key).ok()?;
+    let built = dto::build(key, spec, "spec", &context).ok()?;
+    built.secret.is_none().then_some((built.spec, expected_state))
+}
+
+/// Adds the built objects to `transaction`, and returns the secrets that were generated for them.
+pub fn add_puts(
+    transaction: &mut Transaction,
+    built: Vec<(ObjectKey, ParsedSpec, Option<u64>)>,
+) -> Vec<GeneratedSecret> {
+    let mut secrets = Vec::new();
+    for (key, built, current_revision) in built {
+        if built.uses_current {
+            // The spec reuses the current password (or its absence), so that must still be current when the change is
+            // applied.
+            let expected_state = current_revision.map_or(Precondition::Absent, Precondition::Revision);
+            transaction.expected.push((key.clone(), expected_state));
+        }
+        transaction.puts.push((key.name.clone(), built.spec));
+        secrets.extend(built.secret.map(|secret| GeneratedSecret { key, secret }));
+    }
+    secrets
+}
+
+/// The requested state of an object.
+#[derive(Clone)]
+pub enum DesiredSpec {
+    /// A complete spec.
+    Full(Value),
+    /// A merge patch of the current spec.
+    Patch(Map<String, Value>),
+}
+
+impl DesiredSpec {
+    /// Returns `true` for a service that accepts DSA user keys. Accounts in the same change may then have DSA keys.
+    fn accepts_dsa(&self, kind: Kind) -> bool {
+        match self {
+            Self::Full(spec) => kind == Kind::Service && spec["ssh"]["legacy_dsa"] == true,
+            Self::Patch(_) => false,
+        }
+    }
+
+    fn resolve(self, view: &View, key: &ObjectKey) -> Result<Value, Problem> {
+        match self {
+            Self::Full(spec) => Ok(spec),
+            Self::Patch(patch) => {
+                let current = current_object(view, key)?;
+                if let Some(home) = patch.get("home") {
+                    check_home_patch(&current.spec["home"], home)?;
+                }
+                Ok(merge::apply(
+                    &current.spec,
+                    patch,
+                    argosy_api::kinds::input_schema(key.kind),
+                ))
+            }
+        }
+    }
+}
+
+/// Rejects a patch that would carry a home at the root of one storage over to the root of another, which may hold the
+/// files of other accounts.
+fn check_home_patch(current: &Value, patch: &Value) -> Result<(), Problem> {
+    let changes_storage = patch["storage"].is_string() && patch["storage"] != current["storage"];
+    if changes_storage && current["folder"] == "/" && patch.get("folder").is_none() {
+        let reason =
+            "is needed, because the home would otherwise be the entire new storage; give `/` if that is intended";
+        return Err(Problem::invalid("spec.home.folder", reason));
+    }
+    Ok(())
+}
+
+/// Builds objects from JSON against a confirmed view, on a blocking thread. Each is returned with the revision of the
+/// current object, if there is one.
+///
+/// With `allow_expired`, expired certificates and CRLs are accepted (see [`ParseContext::valid_at`]).
+pub async fn build(
+    api: &Arc<AdminApi>,
+    caller: &Caller,
+    objects: Vec<(ObjectKey, DesiredSpec, String)>,
+    allow_expired: bool,
+) -> Result<Vec<(ObjectKey, ParsedSpec, Option<u64>)>, Problem> {
+    api.node.linearize(limits::READ_DEADLINE).await.map_err(|error| {
+        Problem::new(
+            ProblemCode::Unavailable,
+            format!("the change was rejected and nothing was changed: {error}"),
+        )
+    })?;
+    let permit = api
+        .hash_permits
+        .clone()
+        .acquire_owned()
+        .await
+        .map_err(Problem::internal)?;
+    let worker = api.clone();
+    let owner = caller.role >= AdminRole::Owner;
+    let built = argosy_util::task::blocking(move || {
+        let _permit = permit;
+        let view: Arc<View> = worker.node.view();
+        let now = worker.node.clock.now();
+        let context = ParseContext {
+            owner,
+            valid_at: (!allow_expired).then_some(now),
+            legacy_dsa: objects.iter().any(|(key, desired, _)| desired.accepts_dsa(key.kind)),
+            ..ParseContext::new(&view, &worker.node, now)
+        };
+        objects
+            .into_iter()
+            .map(|(key, desired, path)| {
+                let spec = desired.resolve(&view, &key)?;
+                let built = dto::build(&key, spec, &path, &context)?;
+                let current_revision = view.revision_of(&key);
+                Ok((key, built, current_revision))
+            })
+            .collect()
+    });
+    built
+        .await
+        .map_err(|_| Problem::internal("failed to parse an object"))?
+}

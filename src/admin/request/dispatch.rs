@@ -1,0 +1,214 @@
+//! Passes requests to the handlers of their operations, and turns the results into responses.
+
+use std::ops::Deref;
+use std::sync::Arc;
+
+use argosy_api::changes::Changed;
+use argosy_api::operation::{Declaration, Requirement};
+use argosy_api::{Operation, Problem, ProblemCode};
+use argosy_model::catalog::Kind;
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{MethodFilter, on};
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use http::request::Parts;
+use http::{HeaderValue, header};
+use serde_json::Value;
+
+use super::extract;
+use crate::changes::propose::RequestFingerprint;
+use crate::request::{etag, options};
+use crate::security::authn::{Caller, guard};
+use crate::{AdminApi, problem};
+
+/// The context of an authorized request. It dereferences to the API.
+///
+/// `C` is [`Origin`](crate::security::authn::Origin) for a public operation, which has no [`Caller`].
+pub struct Call<C = Caller> {
+    /// The API that received the request.
+    pub api: Arc<AdminApi>,
+    /// Who sent the request.
+    pub caller: C,
+    /// The URI, headers and extensions of the request.
+    pub head: Parts,
+    /// The body as it was sent.
+    pub body: Bytes,
+    requirement: Requirement,
+}
+
+impl<C> Deref for Call<C> {
+    type Target = Arc<AdminApi>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.api
+    }
+}
+
+impl Call {
+    /// Confirms the role that the operation declares; see [`Caller::confirm_role`].
+    pub async fn confirm_role(&self) -> Result<(), Problem> {
+        match self.requirement {
+            Requirement::Role(role) => self.caller.confirm_role(self, role).await,
+            Requirement::Public | Requirement::Authenticated => Ok(()),
+        }
+    }
+
+    /// Computes the fingerprint of a write from its request ID, preconditions and body. `operation` names the method
+    /// and the object.
+    pub async fn fingerprint(&self, operation: &str) -> Result<RequestFingerprint, Problem> {
+        let headers = &self.head.headers;
+        let precondition = |name| headers.get(name).map_or(&b""[..], HeaderValue::as_bytes);
+        let parts = [
+            operation.as_bytes(),
+            precondition(header::IF_MATCH),
+            precondition(header::IF_NONE_MATCH),
+            &self.body,
+        ];
+        RequestFingerprint::new(self, options::request_id(headers)?, &self.caller, &parts).await
+    }
+}
+
+impl Call<()> {
+    fn with_caller<C: Clone + Send + Sync + 'static>(self) -> Result<Call<C>, Problem> {
+        let caller = self.head.extensions.get::<C>().cloned();
+        Ok(Call {
+            api: self.api,
+            caller: caller.ok_or_else(|| Problem::internal("the request has no caller"))?,
+            head: self.head,
+            body: self.body,
+            requirement: self.requirement,
+        })
+    }
+}
+
+type Reply = BoxFuture<'static, Result<Response, Problem>>;
+
+/// The handler of an operation.
+pub struct Route {
+    /// The operation.
+    pub declaration: &'static Declaration,
+    handler: Box<dyn Fn(Call<()>, Vec<Value>) -> Reply + Send + Sync>,
+    runs_to_completion: bool,
+}
+
+/// An `async fn(Call<C>, O) -> Result<R, Problem>`.
+pub trait Handler<C, O, R> {
+    /// Creates the route that passes the result to `respond`.
+    fn into_route(self, respond: fn(R) -> Result<Response, Problem>) -> Route;
+}
+
+impl<H, F, C, O, R> Handler<C, O, R> for H
+where
+    H: Fn(Call<C>, O) -> F + Copy + Send + Sync + 'static,
+    F: Future<Output = Result<R, Problem>> + Send,
+    C: Clone + Send + Sync + 'static,
+    O: Operation,
+    R: 'static,
+{
+    fn into_route(self, respond: fn(R) -> Result<Response, Problem>) -> Route {
+        Route {
+            declaration: O::declaration(),
+            handler: Box::new(move |call, parts| {
+                Box::pin(async move { respond(self(call.with_caller()?, O::from_parts(parts)?).await?) })
+            }),
+            runs_to_completion: false,
+        }
+    }
+}
+
+/// Serves an operation that responds with JSON. Unless it is a GET, it continues if the client disconnects.
+pub fn route<C, O: Operation>(handler: impl Handler<C, O, O::Response>) -> Route {
+    Route {
+        runs_to_completion: O::declaration().method != "GET",
+        ..handler.into_route(|body| respond::<O>(&body))
+    }
+}
+
+/// Serves an operation that changes the catalog. The response also has the revision and the request ID as headers.
+pub fn change_route<T, O: Operation<Response = Changed<T>>>(handler: impl Handler<Caller, O, Changed<T>>) -> Route {
+    handler.into_route(|changed| {
+        let response = respond::<O>(&changed)?;
+        let headers = changed.request.map(|request| {
+            [
+                ("etag", etag::from_revision(changed.revision)),
+                ("x-request-id", request),
+            ]
+        });
+        Ok((headers, response).into_response())
+    })
+}
+
+/// Serves an operation whose handler builds the response, because it is a stream or has its own status or headers.
+pub fn raw_route<C, O: Operation>(handler: impl Handler<C, O, Response>) -> Route {
+    handler.into_route(Ok)
+}
+
+/// Builds the JSON response of the operation `O`.
+pub fn respond<O: Operation>(body: &O::Response) -> Result<Response, Problem> {
+    json_response(O::encode_response(body))
+}
+
+fn json_response(body: serde_json::Result<String>) -> Result<Response, Problem> {
+    let body = body.map_err(Problem::internal)? + "\n";
+    Ok(([(header::CONTENT_TYPE, "application/json")], body).into_response())
+}
+
+/// Runs `work` in its own task, so that it completes and records its event even if the client disconnects.
+pub async fn run_to_completion<T: Send + 'static>(
+    work: impl Future<Output = Result<T, Problem>> + Send + 'static,
+) -> Result<T, Problem> {
+    let unknown = |_| {
+        Problem::new(
+            ProblemCode::OutcomeUnknown,
+            "it is not known whether the operation completed",
+        )
+    };
+    argosy_util::task::spawn(work).await.map_err(unknown)?
+}
+
+impl Route {
+    async fn serve(&self, api: Arc<AdminApi>, kind: Option<Kind>, request: Request) -> Result<Response, Problem> {
+        let (mut head, body) = request.into_parts();
+        let (parts, body) = extract::parts(self.declaration, kind, &mut head, body).await?;
+        let call = Call {
+            api,
+            caller: (),
+            head,
+            body,
+            requirement: (self.declaration.requirement)(kind),
+        };
+        let reply = (self.handler)(call, parts);
+        if self.runs_to_completion {
+            run_to_completion(reply).await
+        } else {
+            reply.await
+        }
+    }
+}
+
+/// Builds the router, with authentication and authorization in front of every route. `guard` also responds to
+/// unknown paths and methods.
+pub fn router(api: Arc<AdminApi>, routes: Vec<Route>) -> Router {
+    let mut router = Router::new();
+    for route in routes.into_iter().map(Arc::new) {
+        let method = route.declaration.method.parse::<http::Method>().ok();
+        let Some(method) = method.and_then(|method| MethodFilter::try_from(method).ok()) else {
+            continue;
+        };
+        for kind in route.declaration.kinds() {
+            let (path, route) = (route.declaration.path_for(kind), route.clone());
+            let handler = move |State(api), request| async move {
+                route
+                    .serve(api, kind, request)
+                    .await
+                    .unwrap_or_else(problem::to_response)
+            };
+            router = router.route(&path, on(method, handler));
+        }
+    }
+    router
+        .layer(axum::middleware::from_fn_with_state(api.clone(), guard))
+        .with_state(api)
+}

@@ -1,0 +1,202 @@
+//! Tests storages, scanners and identity providers from this node.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+
+use argosy_api::Problem;
+use argosy_api::diagnostics::{
+    MountAccess, ProviderTest, StorageTest, StorageTestOptions, TestLogin, TestProvider, TestReport, TestScanner,
+    TestStorage, UserAccess,
+};
+use argosy_auth::provider::{ExternalIdentity, LoginCredential, ProviderError};
+use argosy_auth::{AuthError, LoginClient};
+use argosy_automation::actions::unsealer;
+use argosy_automation::scan::ScanContext;
+use argosy_crypto::keys;
+use argosy_events::{AdminRequest, Event};
+use argosy_model::access::{Access, Decision};
+use argosy_model::catalog::{IdentityProvider, Object, Operation, Storage, View, inherit};
+use argosy_model::identity::NoAccount;
+use argosy_model::ids::Name;
+use futures_util::future::BoxFuture;
+use zeroize::Zeroizing;
+
+use crate::request::dispatch::{Call, Route, route};
+use crate::request::options::{current_view, find};
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![route(test_storage), route(test_scanner), route(test_provider)]
+}
+
+/// Tests a storage from this node, within a bounded time.
+pub type StorageTester =
+    Arc<dyn Fn(Arc<Object<Storage>>, StorageTestOptions) -> BoxFuture<'static, StorageTest> + Send + Sync>;
+
+/// Describes a test and its result for the event journal.
+fn audit(call: &Call, report: &TestReport) -> AdminRequest {
+    call.caller
+        .audit(&report.error.as_ref().map(Problem::failed).map_or(Ok(()), Err))
+}
+
+async fn test_storage(call: Call, TestStorage { name, options }: TestStorage) -> Result<StorageTest, Problem> {
+    call.confirm_role().await?;
+    let (storage, write) = (find(&current_view(&call).await?.storages, &name)?, options.write);
+    if write && storage.spec.read_only {
+        return Err(Problem::invalid("write", "cannot be used with a read-only storage"));
+    }
+    if !options.folder.is_root() && storage.spec.remote().is_none() {
+        return Err(Problem::invalid("folder", "can be used only with a remote storage"));
+    }
+    let mut test = (call.storage_tester)(storage, options).await;
+    test.report.node = call.node.name.clone();
+    call.node.journal.record(Event::StorageTested {
+        request: audit(&call, &test.report),
+        storage: name,
+        write,
+    });
+    Ok(test)
+}
+
+async fn test_scanner(call: Call, TestScanner { name }: TestScanner) -> Result<TestReport, Problem> {
+    call.confirm_role().await?;
+    let view = current_view(&call).await?;
+    let scanner = find(&view.scanners, &name)?;
+    let context = ScanContext {
+        view: &view,
+        scanner: &scanner,
+        unsealer: &unsealer(call.node.clone()),
+    };
+    let test = call.scanners.test(&context).await;
+    let report = TestReport {
+        node: call.node.name.clone(),
+        steps: test.steps,
+        error: test.error,
+    };
+    call.node.journal.record(Event::ScannerTested {
+        request: audit(&call, &report),
+        scanner: name,
+    });
+    Ok(report)
+}
+
+fn take_credentials(login: &mut TestLogin) -> Result<Vec<LoginCredential>, Problem> {
+    let password = login.password.take().map(Zeroizing::new);
+    let mut credentials = Vec::from_iter(password.map(LoginCredential::Password));
+    if let Some(text) = &login.key {
+        let parsed = keys::parse_user_key(text, true);
+        let (key, _) = parsed.map_err(|error| Problem::invalid("key", format_args!("is invalid: {error}")))?;
+        let fingerprint = argosy_crypto::keys::line_fingerprint(&key);
+        credentials.push(LoginCredential::SshKey { key, fingerprint });
+    }
+    if login.user.is_none() && !credentials.is_empty() {
+        return Err(Problem::invalid("user", "is required with a password or key"));
+    }
+    Ok(credentials)
+}
+
+async fn test_provider(call: Call, TestProvider { name, mut login }: TestProvider) -> Result<ProviderTest, Problem> {
+    call.confirm_role().await?;
+    let credentials = take_credentials(&mut login)?;
+    let view = current_view(&call).await?;
+    let (provider, user) = (find(&view.identity_providers, &name)?, login.user.as_deref());
+    let client = LoginClient {
+        service: services(&view, &name).first().unwrap_or(&name).clone(),
+        peer: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
+        protocol: "sftp",
+        on_wait: None,
+    };
+    let test = call
+        .authenticator
+        .test_provider(&provider, user, credentials, &client)
+        .await;
+    let result = test.result.and_then(|identity| {
+        let access = identity.map(|identity| describe_access(&view, &provider, &identity));
+        access.transpose().map_err(AuthError::ExternalUserRefused)
+    });
+    let report = TestReport {
+        node: call.node.name.clone(),
+        steps: test.steps,
+        error: result.as_ref().err().map(|error| explain(error, &provider.spec)),
+    };
+    call.node.journal.record(Event::ProviderTested {
+        request: audit(&call, &report),
+        provider: name,
+        account: argosy_auth::sanitize_for_log(user.unwrap_or_default()),
+    });
+    let access = result.ok().flatten();
+    Ok(ProviderTest { report, access })
+}
+
+fn explain(error: &AuthError, provider: &IdentityProvider) -> String {
+    match (error, provider.source.type_name()) {
+        (AuthError::Provider(_, ProviderError::Unsupported), "oidc") => {
+            "users of this provider sign in with a browser; test it without a user".to_owned()
+        }
+        (AuthError::Provider(_, ProviderError::Unsupported), _) => {
+            "this provider needs the user's password; add --password, or omit --user to test only the connection"
+                .to_owned()
+        }
+        (AuthError::UnknownAccount | AuthError::Provider(_, ProviderError::UnknownUser), source) => format!(
+            "the {} has no such user",
+            if source == "ldap" { "directory" } else { "service" }
+        ),
+        (AuthError::Provider(_, error), _) => error.to_string(),
+        (error, _) => error.to_string(),
+    }
+}
+
+/// Returns the services that use the provider.
+fn services(view: &View, provider: &Name) -> Vec<Name> {
+    let services = view
+        .services
+        .values()
+        .filter(|service| service.spec.uses_provider(provider));
+    services.map(|service| service.name.clone()).collect()
+}
+
+/// Describes what the user could do if the provider were enabled.
+fn describe_access(
+    view: &View,
+    provider: &Object<IdentityProvider>,
+    identity: &ExternalIdentity,
+) -> Result<UserAccess, NoAccount> {
+    let (mut view, mut provider) = (view.clone(), provider.clone());
+    provider.spec.enabled = true;
+    let admin_role = provider.spec.admin_role(identity);
+    view.identity_providers
+        .insert(provider.name.clone(), Arc::new(provider));
+    let (account, view) = (identity.account(&view)?, Arc::new(view));
+    let groups = inherit::groups(&view, &account.spec).unwrap_or_default();
+    let access = Access::new(view.clone(), account.clone());
+    let visible = access
+        .mounts()
+        .filter(|mount| access.mount_of(&mount.path) == Some(*mount));
+    let mounts = visible.map(|mount| {
+        let file = mount.path.join(b"file").unwrap_or_else(|_| mount.path.clone());
+        let allowed = Operation::ALL
+            .into_iter()
+            .filter(|operation| access.decide(*operation, &file) == Decision::Allow);
+        MountAccess {
+            path: mount.path.clone(),
+            storage: mount.storage.name().clone(),
+            folder: mount.folder.clone(),
+            permissions: allowed.map(|operation| operation.as_str().to_owned()).collect(),
+        }
+    });
+    Ok(UserAccess {
+        name: identity.username.clone(),
+        subject: identity.subject.clone(),
+        email: identity.email.clone(),
+        expires_at: identity.expires_at,
+        external_groups: identity.groups.clone(),
+        groups: groups.iter().map(|group| group.name.clone()).collect(),
+        admin_role,
+        services: services(&view, &identity.provider),
+        home: account
+            .spec
+            .home
+            .as_ref()
+            .map(|home| format!("{}:{}", home.storage.name(), home.folder)),
+        mounts: mounts.collect(),
+    })
+}
