@@ -1,7 +1,7 @@
 //! How an operation is declared, and how it maps to an HTTP request.
 
 use argosy_model::catalog::{AdminRole, Kind};
-use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use argosy_util::percent::encode;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -121,7 +121,6 @@ impl Declaration {
     }
 
     pub(crate) fn request(&self, values: Vec<Value>) -> Request {
-        let encode = |text: &str| utf8_percent_encode(text, NON_ALPHANUMERIC).to_string();
         let (mut target, mut query) = (self.path.to_owned(), Vec::new());
         let (mut headers, mut body) = (Vec::new(), None);
         for (part, value) in self.parts.iter().zip(values) {

@@ -154,9 +154,10 @@ impl Problem {
     /// Converts an error of a lower layer whose message has the form `WHAT` or `WHAT; ADVICE`.
     pub fn from_error(code: ProblemCode, error: &dyn Display) -> Self {
         let message = error.to_string();
-        match message.split_once("; ") {
-            Some((detail, hint)) => Self::new(code, detail).with_hint(hint),
-            None => Self::from_detail(code, message),
+        let (detail, hint) = split_hint(&message);
+        Self {
+            hint: hint.map(str::to_owned),
+            ..Self::new(code, detail)
         }
     }
 
@@ -220,3 +221,19 @@ impl Display for Problem {
 }
 
 impl std::error::Error for Problem {}
+
+/// Splits a message of the form `WHAT; ADVICE`. A name in backticks and the assurance that nothing was changed belong
+/// to the first part.
+pub fn split_hint(message: &str) -> (&str, Option<&str>) {
+    let mut is_quoted = false;
+    for (index, character) in message.char_indices() {
+        is_quoted ^= character == '`';
+        if !is_quoted
+            && let Some(hint) = message[index..].strip_prefix("; ")
+            && !hint.starts_with("nothing was")
+        {
+            return (&message[..index], Some(hint));
+        }
+    }
+    (message, None)
+}

@@ -157,36 +157,6 @@ pub fn schema_ref(name: &str) -> Value {
     json!({ "$ref": format!("#/components/schemas/{name}") })
 }
 
-/// Returns the schema of an object in which all of `fields` are required. Later versions may add fields.
-pub fn object_schema(fields: &[(&str, Value)]) -> Value {
-    let properties: Map<_, _> = fields
-        .iter()
-        .map(|(name, schema)| ((*name).to_owned(), schema.clone()))
-        .collect();
-    let required: Vec<_> = fields.iter().map(|(name, _)| *name).collect();
-    json!({ "type": "object", "properties": properties, "required": required })
-}
-
-/// Returns the schema of an array of `items`.
-pub fn array_schema(items: Value) -> Value {
-    json!({ "type": "array", "items": items })
-}
-
-/// Returns a schema that only specifies the JSON type.
-pub fn type_schema(json_type: &str) -> Value {
-    json!({ "type": json_type })
-}
-
-/// Returns the schema of a problem details object (RFC 9457) whose `type` member has the schema `types`.
-pub fn problem_schema(types: Value) -> Value {
-    object_schema(&[
-        ("type", types),
-        ("title", type_schema("string")),
-        ("status", json!({ "type": "integer", "minimum": 400, "maximum": 599 })),
-        ("detail", type_schema("string")),
-    ])
-}
-
 /// The OpenAPI document of one API.
 pub struct Document {
     /// The name of the API.

@@ -4,6 +4,7 @@
 
 use std::io;
 
+use argosy_api::problem::split_hint;
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue, StatusCode, header};
 use http_body_util::combinators::UnsyncBoxBody;
@@ -90,18 +91,6 @@ pub fn problem(status: StatusCode, code: &str, message: &str) -> Response {
         hint,
     };
     uncached(status, "application/problem+json", full_body(to_json(&problem)))
-}
-
-/// Splits a message at the first semicolon that is not part of a name in backticks.
-fn split_hint(message: &str) -> (&str, Option<&str>) {
-    let mut is_quoted = false;
-    for (index, character) in message.char_indices() {
-        is_quoted ^= character == '`';
-        if !is_quoted && let Some(hint) = message[index..].strip_prefix("; ") {
-            return (&message[..index], Some(hint));
-        }
-    }
-    (message, None)
 }
 
 /// Builds a [`problem`] to return as an error.

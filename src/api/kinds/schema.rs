@@ -145,11 +145,6 @@ pub fn restore_nulls(schema: &Value, patch: &Value, merged: &mut Value) {
     }
 }
 
-/// Returns the schema of an object with these fields and no others.
-pub fn object(fields: Map<String, Value>) -> Value {
-    json!({ "type": "object", "properties": fields, "additionalProperties": false })
-}
-
 /// Returns a schema that also accepts null.
 pub fn nullable(mut schema: Value) -> Value {
     let add = |list: &mut Vec<Value>, value: Value| {
@@ -167,11 +162,6 @@ pub fn nullable(mut schema: Value) -> Value {
         }
     }
     schema
-}
-
-/// Returns the schema of an object's name.
-pub fn name() -> Value {
-    json!({ "type": "string", "minLength": 1, "maxLength": MAX_NAME_BYTES })
 }
 
 /// Returns whether `schema` describes a secret.

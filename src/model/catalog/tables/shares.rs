@@ -7,7 +7,6 @@ use std::sync::Arc;
 use argosy_state_machine::{Change, CodecError};
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 
 use super::{Row, Table};
 use crate::catalog::limits::{
@@ -165,10 +164,12 @@ pub struct ShareSummary {
     /// The account that created the link.
     pub account: String,
     /// `download` or `upload`.
+    #[schemars(extend("enum" = ["download", "upload"]))]
     pub kind: String,
     /// The file or folder as the account sees it.
     pub path: String,
     /// `active`, `expired`, `used-up`, or `suspended` while the account is disabled, has expired or may not share.
+    #[schemars(extend("enum" = ["active", "expired", "used-up", "suspended"]))]
     pub state: String,
     /// Whether the link requires a password.
     pub has_password: bool,
@@ -182,29 +183,6 @@ pub struct ShareSummary {
     pub max_uses: Option<u32>,
     /// Maximum size of each uploaded file in bytes.
     pub max_file_size: Option<u64>,
-}
-
-impl ShareSummary {
-    /// Returns the JSON schema, for OpenAPI documents.
-    pub fn schema() -> Value {
-        let (text, count) = (|| type_schema("string"), || json!({ "type": ["integer", "null"] }));
-        object_schema(&[
-            ("id", text()),
-            ("account", text()),
-            ("kind", json!({ "type": "string", "enum": ["download", "upload"] })),
-            ("path", text()),
-            (
-                "state",
-                json!({ "type": "string", "enum": ["active", "expired", "used-up", "suspended"] }),
-            ),
-            ("has_password", type_schema("boolean")),
-            ("created_at", text()),
-            ("expires_at", text()),
-            ("uses", count()),
-            ("max_uses", count()),
-            ("max_file_size", count()),
-        ])
-    }
 }
 
 /// The effective [`Sharing`] settings of an account.
