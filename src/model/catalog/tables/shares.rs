@@ -17,7 +17,6 @@ use crate::catalog::{
 };
 use crate::clock::UnixMillis;
 use crate::ids::Name;
-use crate::openapi::{object_schema, type_schema};
 use crate::path::VirtualPath;
 use crate::units::TimeSpan;
 
