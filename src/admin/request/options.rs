@@ -10,7 +10,6 @@ use argosy_model::catalog::{Account, Kind, Object, ObjectMap, Registered, View};
 use argosy_model::ids::Name;
 use argosy_util::crypto::random;
 use http::HeaderMap;
-use http_body_util::BodyExt;
 
 use crate::{AdminApi, limits, problem};
 

@@ -1,8 +1,7 @@
 //! Derives the schemas of requests, responses and patches from the schema of a resource.
 
-use argosy_model::ids::MAX_NAME_BYTES;
 use argosy_model::schema::{for_each_node, is_required, properties};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 /// Returns the simplified schemas of a request and of a response, given a resource and its extension's fields.
 pub(super) fn combine(resource: &Value, extra_input: &Value, extra_output: &Value) -> (Value, Value) {
