@@ -2,12 +2,13 @@
 
 use std::net::IpAddr;
 
+use argosy_api::accounts::{AccessQuery, CheckAccess, ServiceAccess};
+use argosy_model::ids::Name;
 use clap::Subcommand;
 
-use super::client::percent_encode;
-use super::error::CliError;
-use super::output::{self, format_scalar};
-use super::{Context, Run, parse};
+use crate::error::CliError;
+use crate::output::one_line;
+use crate::{Context, Run, parse};
 
 /// Subcommands of `argosy access`.
 #[derive(Debug, Subcommand)]
@@ -18,8 +19,7 @@ pub enum AccessCommand {
     /// For the reason of a past failure, run `argosy events search --account NAME --type login-failed`.
     Check {
         /// The name of a local account
-        #[arg(value_parser = parse::name)]
-        account: String,
+        account: Name,
         /// The path as the account sees it. Omit it to check only the login
         #[arg(long)]
         path: Option<String>,
@@ -30,8 +30,8 @@ pub enum AccessCommand {
         #[arg(long, value_name = "IP")]
         address: Option<IpAddr>,
         /// The service [default: every enabled one]
-        #[arg(long, value_parser = parse::name)]
-        service: Option<String>,
+        #[arg(long)]
+        service: Option<Name>,
     },
 }
 
@@ -45,33 +45,20 @@ impl Run for AccessCommand {
             service,
         } = self;
         let address = address.map(|address| address.to_string());
-        let query = [
-            ("path", path),
-            ("operation", operation),
-            ("address", address),
-            ("service", service),
-        ];
-        let encode = |(name, value): (&str, Option<String>)| Some(format!("{name}={}", percent_encode(&value?)));
-        let query: Vec<_> = query.into_iter().filter_map(encode).collect();
-        let url = format!(
-            "/api/v1/accounts/{}/access?{}",
-            percent_encode(&account),
-            query.join("&")
-        );
-        let response = context.client.get(&url).await?.body;
-        let list = |field: &str| response[field].as_array().into_iter().flatten();
-        let services = list("services").map(|row| {
-            let verdict = if row["allowed"] == true { "allowed" } else { "denied" };
-            format!(
-                "{verdict} on {}: {}",
-                format_scalar(&row["service"]),
-                format_scalar(&row["rule"])
-            )
+        let query = AccessQuery {
+            path,
+            operation,
+            address,
+            service,
+        };
+        let report = context.call(CheckAccess { name: account, query }).await?;
+        let services = report.services.iter().map(|ServiceAccess { service, decision }| {
+            let verdict = if decision.allowed { "allowed" } else { "denied" };
+            format!("{verdict} on {service}: {}", one_line(&decision.rule))
         });
-        let notes = list("notes").map(|note| format!("note: {}", format_scalar(note)));
-        let lines: Vec<_> = services.chain(notes).collect();
-        output::print_message(context.format, &lines.join("\n"), &response)?;
-        match response["allowed"] == true {
+        let notes = report.notes.iter().map(|note| format!("note: {}", one_line(note)));
+        context.print(&Vec::from_iter(services.chain(notes)).join("\n"), &report.json)?;
+        match report.decision.allowed {
             true => Ok(()),
             false => Err(CliError::failed("access is denied")),
         }

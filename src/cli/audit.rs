@@ -2,30 +2,20 @@
 
 use std::path::{Path, PathBuf};
 
+use argosy_api::Operation;
+use argosy_api::audit::{CopyStatus, ExportAudit, GetAuditStatus, JournalStatus, VerifyAudit, VerifyQuery};
 use argosy_events::JournalId;
 use argosy_events::verify::Report;
 use argosy_events::verify::files::{self, FolderError, JOURNALS_FOLDER, MANIFEST_NAME, Manifest};
 use clap::Subcommand;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::client::Client;
-use super::client::target::GlobalArgs;
-use super::error::{CliError, Exit};
-use super::output::{self, Column, Format};
-use super::sys;
+use crate::client::Client;
 use crate::client::download::Download;
-use crate::client::endpoint::ApiRequest;
-
-const STATUS_COLUMNS: &[Column] = &[
-    ("JOURNAL", "journal"),
-    ("CHECKPOINT", "checkpoint"),
-    ("NODE", "node"),
-    ("ROLE", "role"),
-    ("FIRST", "first"),
-    ("LAST", "last"),
-    ("BEHIND", "behind"),
-    ("BYTES", "bytes"),
-];
+use crate::client::target::GlobalArgs;
+use crate::error::{CliError, Exit};
+use crate::output::{self, ColumnOf, Format};
+use crate::sys;
 
 /// Subcommands of `argosy audit`.
 #[derive(Debug, Subcommand)]
@@ -62,14 +52,14 @@ pub async fn run(global: &GlobalArgs, command: &AuditCommand) -> Result<(), CliE
             let report = match folders.is_empty() {
                 true => verify_online(&global.client()?, journal.as_ref()).await?,
                 false => files::verify_folders(folders, journal.as_ref()).map_err(|error| match error {
-                    FolderError::File(_) | FolderError::Empty(_) => CliError::usage(error.to_string()),
+                    FolderError::File(_) | FolderError::Empty(_) => CliError::from_error(Exit::Usage, &error),
                     FolderError::Read(..) => CliError::new(Exit::Partial, error.to_string()),
                     FolderError::Manifest(..) => CliError::other(error),
                 })?,
             };
             if let Some(journal) = journal.as_ref().filter(|_| report.journals == 0) {
-                let message = format!("journal {journal} was not found; run `argosy audit status` to see the IDs");
-                return Err(CliError::failed(message));
+                let message = format!("journal {journal} was not found");
+                return Err(CliError::failed(message).with_hint("run `argosy audit status` to see the IDs"));
             }
             print_report(global.output, &report, folders.is_empty())
         }
@@ -77,47 +67,34 @@ pub async fn run(global: &GlobalArgs, command: &AuditCommand) -> Result<(), CliE
     }
 }
 
-fn items(list: &Value) -> &[Value] {
-    list.as_array().map_or(&[], Vec::as_slice)
-}
-
 async fn status(client: &Client, format: Format) -> Result<(), CliError> {
-    let response = client.get("/api/v1/audit/status").await?.body;
-    let mut rows = Vec::new();
-    for journal in items(&response["journals"]) {
-        for copy in items(&journal["copies"]) {
-            let last = |value: &Value| value["last"].as_u64().max(journal["expired"].as_u64()).unwrap_or(0);
-            let mut row = copy.clone();
-            row["journal"] = journal["id"].clone();
-            row["checkpoint"] = journal["checkpoint"].clone();
-            row["role"] = json!(if copy["node"] == journal["writer"] {
-                "writer"
-            } else {
-                "replica"
-            });
-            row["behind"] = last(journal).saturating_sub(last(copy)).into();
-            rows.push(row);
-        }
-    }
-    output::print_rows(format, STATUS_COLUMNS, &rows, &response)?;
-    for problem in items(&response["problems"]) {
-        eprintln!("warning: {}", output::format_scalar(problem));
-    }
+    let status = client.call(GetAuditStatus {}).await?;
+    let columns: &[ColumnOf<(&JournalStatus, &CopyStatus)>] = &[
+        ("JOURNAL", |(journal, _)| json!(journal.id)),
+        ("CHECKPOINT", |(journal, _)| json!(journal.checkpoint)),
+        ("NODE", |(_, copy)| json!(copy.node)),
+        ("ROLE", |(journal, copy)| {
+            let is_writer = journal.writer.as_ref() == Some(&copy.node);
+            json!(if is_writer { "writer" } else { "replica" })
+        }),
+        ("FIRST", |(_, copy)| json!(copy.first)),
+        ("LAST", |(_, copy)| json!(copy.last)),
+        ("BEHIND", |(journal, copy)| {
+            json!(journal.last.saturating_sub(copy.last.max(journal.expired)))
+        }),
+        ("BYTES", |(_, copy)| json!(copy.bytes)),
+    ];
+    let journals = status.journals.iter();
+    let rows = journals.flat_map(|journal| journal.copies.iter().map(move |copy| (journal, copy)));
+    output::print_table(format, columns, &Vec::from_iter(rows), &status.json)?;
+    status.problems.iter().for_each(output::warn);
     Ok(())
 }
 
 async fn verify_online(client: &Client, journal: Option<&JournalId>) -> Result<Report, CliError> {
-    let query = journal.map(|id| format!("?journal={id}")).unwrap_or_default();
-    let mut download = Download::start(
-        client,
-        &ApiRequest {
-            method: http::Method::GET,
-            path: &format!("/api/v1/audit/verify{query}"),
-            headers: &[],
-            body: None,
-        },
-    )
-    .await?;
+    let journal = journal.map(ToString::to_string);
+    let query = VerifyQuery { journal };
+    let mut download = Download::start(client, &VerifyAudit { query }.to_request()).await?;
     download.read_json().await
 }
 
@@ -153,11 +130,13 @@ fn print_report(format: Format, report: &Report, is_online: bool) -> Result<(), 
     ));
     output::print_message(format, &lines.join("\n"), &json!(report))?;
     if report.finding_count() > 0 {
-        let message = match is_online {
-            true => "the audit log failed verification; see docs/concepts/audit-log.md#resolving-a-conflict",
-            false => "the files failed verification; check them against another export or a copy on a node",
-        };
-        Err(CliError::failed(message))
+        Err(if is_online {
+            CliError::failed("the audit log failed verification")
+                .with_hint("see docs/concepts/audit-log.md#resolving-a-conflict")
+        } else {
+            CliError::failed("the files failed verification")
+                .with_hint("check them against another export or a copy on a node")
+        })
     } else if !report.unchecked.is_empty() {
         Err(CliError::new(Exit::Partial, "the verification is incomplete"))
     } else {
@@ -167,19 +146,10 @@ fn print_report(format: Format, report: &Report, is_online: bool) -> Result<(), 
 
 async fn export(client: &Client, folder: &Path, format: Format) -> Result<(), CliError> {
     if folder.read_dir().is_ok_and(|mut entries| entries.next().is_some()) {
-        let message = format!("{} is not empty; choose another folder", folder.display());
-        return Err(CliError::usage(message));
+        let message = format!("{} is not empty", folder.display());
+        return Err(CliError::usage(message).with_hint("choose another folder"));
     }
-    let mut download = Download::start(
-        client,
-        &ApiRequest {
-            method: http::Method::GET,
-            path: "/api/v1/audit/export",
-            headers: &[],
-            body: None,
-        },
-    )
-    .await?;
+    let mut download = Download::start(client, &ExportAudit {}.to_request()).await?;
     let manifest: Manifest = download.read_json().await?;
     // The manifest comes first, so that an interrupted export fails verification.
     sys::create_private_dir(folder)?;

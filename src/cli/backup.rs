@@ -3,12 +3,13 @@
 use std::io::Seek;
 use std::path::PathBuf;
 
+use argosy_api::Operation;
+use argosy_api::changes::{BackupOptions, CreateBackup};
 use clap::Args;
 use zeroize::Zeroizing;
 
 use crate::client::Client;
 use crate::client::download::Download;
-use crate::client::endpoint::ApiRequest;
 use crate::error::CliError;
 use crate::resource::read::ReadArgs;
 use crate::sys::{AtomicFile, SysError};
@@ -30,9 +31,8 @@ impl BackupFileArgs {
     pub fn passphrase_text(&self, is_new: bool) -> Result<Zeroizing<String>, CliError> {
         match &self.backup_passphrase_file {
             Some(file) => input::read_secret_file(file).map(Zeroizing::new),
-            None if !confirm::is_interactive() => Err(CliError::usage(
-                "the backup's passphrase is required; pass it with --backup-passphrase-file",
-            )),
+            None if !confirm::is_interactive() => Err(CliError::usage("the backup's passphrase is required")
+                .with_hint("pass it with --backup-passphrase-file")),
             None if is_new => input::read_new_password(false, "the backup"),
             None => input::read_existing_password(false, "the backup"),
         }
@@ -53,14 +53,9 @@ impl CreateArgs {
     /// Downloads a backup. Returns the file at its start; it replaces an existing one only when it is committed.
     pub fn download(&self, client: &Client, passphrase: &str) -> Result<AtomicFile, CliError> {
         let mut file = AtomicFile::create(&self.backup.file, 0o600)?;
-        let body = serde_json::json!({ "passphrase": passphrase });
-        let path = format!("/api/v1/backups?{}", self.read.query().join("&"));
-        let request = ApiRequest {
-            method: http::Method::POST,
-            path: &path,
-            headers: &[],
-            body: Some(&body),
-        };
+        let passphrase = passphrase.to_owned();
+        let (read, options) = (self.read.options(), BackupOptions { passphrase });
+        let request = CreateBackup { read, options }.to_request();
         crate::block_on(async { Download::start(client, &request).await?.copy_to(&mut file).await })?;
         file.file
             .rewind()

@@ -1,8 +1,13 @@
 //! Command errors and their exit codes.
 
 use std::error::Error;
+use std::fmt::{self, Display};
 
-use serde_json::Value;
+use argosy_api::options::UnreachableNode;
+use argosy_api::problem::split_hint;
+use argosy_api::status::GetReadiness;
+use argosy_api::{Operation, Problem, ProblemCode};
+use argosy_model::catalog::Kind;
 
 /// The list of exit codes in `--help`.
 pub const EXIT_CODES: &str = "\
@@ -16,10 +21,6 @@ Exit codes:
   6  partial success: some nodes have not enforced the change yet or did not respond
   7  degraded (`status` only): the cluster has a quorum, but a node is down or unhealthy
   8  removed (`serve` only): the node is no longer a member of its cluster; do not restart it";
-
-/// The verbs that start the advice in an error message. The advice is printed on its own `hint:` line.
-const HINT_VERBS: &str =
-    "apply check choose create omit pass reload remove retry review run see select send set start stop use wait";
 
 /// The exit code of a command that did not succeed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,18 +45,17 @@ pub enum Exit {
 
 /// The error of a failed command.
 #[derive(Debug, thiserror::Error)]
-#[error("{message}")]
 pub struct CliError {
     /// The process exit code.
     pub exit: Exit,
-    /// What failed and why, optionally followed by a semicolon and advice that starts with one of the `HINT_VERBS`.
+    /// What failed and why.
     pub message: String,
+    /// What to do about it.
+    pub hint: Option<String>,
     /// The underlying cause.
     pub source: Option<Box<dyn Error + Send + Sync>>,
-    /// The HTTP status, if a node responded.
-    pub status: Option<u16>,
-    /// The type of the problem, if a node responded with one.
-    pub problem_type: Option<String>,
+    /// The code of the problem, if a node responded with one.
+    pub code: Option<ProblemCode>,
 }
 
 impl CliError {
@@ -65,14 +65,20 @@ impl CliError {
             exit,
             message: message.into(),
             source: None,
-            status: None,
-            problem_type: None,
+            hint: None,
+            code: None,
         }
     }
 
-    /// Returns whether a node responded with the problem `urn:argosy:problem:CODE`.
-    pub fn is_problem(&self, code: &str) -> bool {
-        self.problem_type.as_ref().and_then(|urn| urn.rsplit(':').next()) == Some(code)
+    /// Converts an error of another crate, whose first line has the form `WHAT` or `WHAT; ADVICE`.
+    pub fn from_error(exit: Exit, error: &dyn Display) -> Self {
+        let text = error.to_string();
+        let (line, details) = text.split_at(text.find('\n').unwrap_or(text.len()));
+        let (what, hint) = split_hint(line);
+        Self {
+            hint: hint.map(str::to_owned),
+            ..Self::new(exit, format!("{what}{details}"))
+        }
     }
 
     /// Creates an [`Exit::Failed`] error.
@@ -81,8 +87,8 @@ impl CliError {
     }
 
     /// Creates an [`Exit::Failed`] error with the message of another error.
-    pub fn other(error: impl std::fmt::Display) -> Self {
-        Self::failed(error.to_string())
+    pub fn other(error: impl Display) -> Self {
+        Self::from_error(Exit::Failed, &error)
     }
 
     /// Creates an [`Exit::Usage`] error.
@@ -93,6 +99,13 @@ impl CliError {
     /// Creates an [`Exit::Unavailable`] error, which tells the user that nothing was changed.
     pub fn unavailable(message: impl Into<String>) -> Self {
         Self::new(Exit::Unavailable, message)
+    }
+
+    /// Sets what to do about the error.
+    #[must_use]
+    pub fn with_hint(mut self, hint: impl Into<String>) -> Self {
+        self.hint = Some(hint.into());
+        self
     }
 
     /// Attaches the underlying cause.
@@ -106,106 +119,92 @@ impl CliError {
     #[must_use]
     pub fn rename(mut self, api_term: &str, term: &str) -> Self {
         self.message = self.message.replace(api_term, term);
+        self.hint = self.hint.map(|hint| hint.replace(api_term, term));
         self
     }
 
-    /// Converts a node's error response (RFC 9457 problem details).
-    pub fn from_problem(status: u16, problem: &Value) -> Self {
-        let text = |name: &str| problem.get(name).and_then(Value::as_str);
-        let mut message =
-            describe_problem(problem).unwrap_or_else(|| format!("the node responded with status {status}"));
-        for node in problem["unreachable"].as_array().into_iter().flatten() {
-            message.push_str(&format!(
-                "\n  {}: {}",
-                str_or_placeholder(&node["node"]),
-                str_or_placeholder(&node["reason"])
-            ));
-        }
-        let exit = match (status, text("outcome")) {
-            (_, Some("unknown")) | (504, _) => Exit::Unknown,
-            (409 | 412 | 428, _) => Exit::Precondition,
-            (408 | 429 | 502 | 503, _) => Exit::Unavailable,
+    /// Converts a node's error response, which is normally a problem (RFC 9457).
+    pub fn from_response(status: u16, body: &[u8]) -> Self {
+        let exit = match status {
+            504 => Exit::Unknown,
+            409 | 412 | 428 => Exit::Precondition,
+            408 | 429 | 502 | 503 => Exit::Unavailable,
             _ => Exit::Failed,
         };
+        match (Problem::decode(body), GetReadiness::decode_response(body)) {
+            (Some(problem), _) if problem.members.outcome.is_some() => Self::from_problem(Exit::Unknown, &problem),
+            (Some(problem), _) => Self::from_problem(exit, &problem),
+            (_, Ok(readiness)) => Self::new(exit, format!("the node is not ready: {}", readiness.reasons.join(", "))),
+            _ => Self::new(exit, format!("the node responded with status {status}")),
+        }
+    }
+
+    /// Converts a problem, with advice for the command line instead of the API.
+    fn from_problem(exit: Exit, problem: &Problem) -> Self {
+        let (members, mut message) = (&problem.members, problem.detail.clone());
+        let related = [&members.used_by, &members.refers_to, &members.object];
+        let related = related.into_iter().flatten().next().map(|key| (key.kind, &key.name));
+        let hint = match (problem.code, related) {
+            (ProblemCode::NotFound, Some((kind, _))) => format!("run `argosy {kind} list` to see the existing names"),
+            (ProblemCode::PreconditionFailed, Some((kind, name))) if members.exists == Some(true) => {
+                message = format!("{kind} `{name}` already exists");
+                format!("choose another name, or change it with `argosy {kind} set {name}`")
+            }
+            (ProblemCode::InUse, Some((Kind::Settings, _))) => {
+                "remove the reference first; `argosy settings show` shows it".to_owned()
+            }
+            (ProblemCode::InUse, Some((kind, name))) => {
+                format!("remove the reference first; `argosy {kind} show {name}` shows it")
+            }
+            (ProblemCode::MissingReference, Some((kind, name))) => {
+                format!("create it with `argosy {kind} create {name}`, or choose one from `argosy {kind} list`")
+            }
+            (ProblemCode::Unauthorized, _) => {
+                message = "the API token was rejected".to_owned();
+                "check ARGOSY_TOKEN, --token-file or the profile, and that the token has not expired (`argosy \
+                 api-token list` on a node)"
+                    .to_owned()
+            }
+            (ProblemCode::SessionEnded | ProblemCode::EnrollmentRequired, _) => "run `argosy login`".to_owned(),
+            (ProblemCode::Unavailable, _) if problem.hint.is_none() => {
+                "run `argosy status`; if there is no quorum, see docs/operations/quorum-loss.md".to_owned()
+            }
+            (ProblemCode::NotConfirmed, _) if members.alternative.is_some() => {
+                "use `list`, `show`, `export` or `backup create` with --local to read this node's copy, which may \
+                 be stale"
+                    .to_owned()
+            }
+            _ => problem.hint.clone().unwrap_or_default(),
+        };
+        for UnreachableNode { node, reason } in members.unreachable.iter().flatten() {
+            message += &format!("\n  {node}: {reason}");
+        }
         Self {
-            status: Some(status),
-            problem_type: text("type").map(str::to_owned),
+            code: Some(problem.code),
+            hint: Some(hint).filter(|hint| !hint.is_empty()),
             ..Self::new(exit, message)
         }
     }
 }
 
-/// Returns the message for a problem, with advice for the command line instead of the API.
-fn describe_problem(problem: &Value) -> Option<String> {
-    if let (Some(false), Some(reasons)) = (problem["ready"].as_bool(), problem["reasons"].as_array()) {
-        let reasons: Vec<_> = reasons.iter().filter_map(Value::as_str).collect();
-        return Some(format!("the node is not ready: {}", reasons.join(", ")));
+impl Display for CliError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)?;
+        self.hint.iter().try_for_each(|hint| write!(f, "; {hint}"))
     }
-    let detail = problem["detail"].as_str().or(problem["title"].as_str())?;
-    let (what, _) = split_hint(detail);
-    let key = |member: &str| Some((problem[member]["kind"].as_str()?, problem[member]["name"].as_str()?));
-    let code = problem["type"].as_str().and_then(|urn| urn.rsplit(':').next());
-    let related = key("used_by").or(key("refers_to")).or(key("object"));
-    Some(match (code.unwrap_or_default(), related) {
-        ("not-found", Some((kind, _))) => format!("{what}; run `argosy {kind} list` to see the existing names"),
-        ("precondition-failed", Some((kind, name))) if problem["exists"] == true => {
-            format!("{kind} `{name}` already exists; choose another name, or change it with `argosy {kind} set {name}`")
-        }
-        ("in-use", Some(("settings", _))) => {
-            format!("{what}; remove the reference first; `argosy settings show` shows it")
-        }
-        ("in-use", Some((kind, name))) => {
-            format!("{what}; remove the reference first; `argosy {kind} show {name}` shows it")
-        }
-        ("missing-reference", Some((kind, name))) => {
-            format!("{what}; create it with `argosy {kind} create {name}`, or choose one from `argosy {kind} list`")
-        }
-        ("unauthorized", _) => "the API token was rejected; check ARGOSY_TOKEN, --token-file or the profile, and that \
-                                the token has not expired (`argosy api-token list` on a node)"
-            .to_owned(),
-        ("session-ended" | "enrollment-required", _) => format!("{what}; run `argosy login`"),
-        ("unavailable", _) if what == detail => {
-            format!("{what}; run `argosy status`; if there is no quorum, see docs/operations/quorum-loss.md")
-        }
-        ("not-confirmed", _) if problem["alternative"] == "consistency=local" => {
-            format!(
-                "{what}; use `list`, `show`, `export` or `backup create` with --local to read this node's copy, which may be stale"
-            )
-        }
-        // The client adds the advice, because it knows whether the request can be retried.
-        ("outcome-unknown", _) => what.to_owned(),
-        _ => detail.to_owned(),
-    })
-}
-
-/// Splits one line of a message into what failed and the advice that follows it.
-pub fn split_hint(line: &str) -> (&str, Option<&str>) {
-    let is_advice = |text: &str| HINT_VERBS.split(' ').any(|verb| text.split(' ').next() == Some(verb));
-    let mut splits = line
-        .match_indices("; ")
-        .map(|(index, _)| (&line[..index], &line[index + 2..]));
-    let split = splits.find(|(_, rest)| is_advice(rest));
-    split.map_or((line, None), |(what, hint)| (what, Some(hint)))
-}
-
-fn str_or_placeholder(value: &Value) -> &str {
-    value.as_str().unwrap_or("?")
 }
 
 /// Formats an error, its causes and its hint, one per line, without control characters that could affect the terminal.
 pub fn format_chain(error: &(dyn Error + 'static)) -> String {
-    let message = error.to_string();
-    let (first_line, details) = message.split_at(message.find('\n').unwrap_or(message.len()));
-    let (what, hint) = split_hint(first_line);
-    let mut text = format!("error: {what}{details}");
-    let mut next = error.source();
-    while let Some(cause) = next {
-        if !message.contains(&cause.to_string()) {
-            text.push_str(&format!("\n  caused by: {cause}"));
+    let converted = CliError::other(error);
+    let CliError { message, hint, .. } = error.downcast_ref().unwrap_or(&converted);
+    let mut text = format!("error: {message}");
+    for cause in argosy_util::error::chain(error).skip(1) {
+        if !error.to_string().contains(&cause.to_string()) {
+            text += &format!("\n  caused by: {cause}");
         }
-        next = cause.source();
     }
-    text.extend(hint.map(|hint| format!("\n  hint: {hint}")));
+    text.extend(hint.iter().map(|hint| format!("\n  hint: {hint}")));
     super::output::sanitize(&text)
 }
 
@@ -217,30 +216,30 @@ mod tests {
 
     #[test]
     fn no_quorum_error_suggests_local_flag() {
-        let message = |problem: Value| CliError::from_problem(503, &problem).message;
-        let with_alternative = argosy_admin::problem::Problem::from_read(&argosy_cluster::ReadError {
-            reason: "no leader".to_owned(),
-        })
-        .to_json();
-        assert!(message(with_alternative).contains("--local"));
-        assert!(!message(json!({ "detail": "the cluster has no quorum" })).contains("--local"));
+        let text = |problem: Problem| format_chain(&convert(503, &problem.to_json()));
+        let problem = Problem::new(ProblemCode::NotConfirmed, "no leader");
+        assert!(text(problem.clone().with_alternative("consistency=local")).contains("--local"));
+        assert!(!text(problem).contains("--local"));
+    }
+
+    fn convert(status: u16, body: &serde_json::Value) -> CliError {
+        CliError::from_response(status, body.to_string().as_bytes())
     }
 
     #[test]
     fn prints_failure_once_and_hint_last() {
-        let exists = json!({ "type": "urn:argosy:problem:precondition-failed", "title": "Precondition failed",
+        let exists = json!({ "code": "precondition-failed", "title": "Precondition failed",
             "detail": "d", "exists": true, "object": { "kind": "account", "name": "bob" } });
         for (error, expected) in [
             (
-                CliError::from_problem(412, &exists),
+                convert(412, &exists),
                 "error: account `bob` already exists\n  hint: choose another name, or change it with `argosy account set bob`",
             ),
+            (convert(500, &json!({ "code": "internal", "detail": "d" })), "error: d"),
             (
-                CliError::from_problem(500, &json!({ "title": "t", "detail": "d" })),
-                "error: d",
-            ),
-            (
-                CliError::failed("a; b; check c; use d\n  e").with_source("f g"),
+                CliError::failed("a; b\n  e")
+                    .with_hint("check c; use d")
+                    .with_source("f g"),
                 "error: a; b\n  e\n  caused by: f g\n  hint: check c; use d",
             ),
         ] {
@@ -265,15 +264,15 @@ mod tests {
             (422, json!({}), Exit::Failed),
             (429, json!({}), Exit::Unavailable),
             (500, json!({}), Exit::Failed),
-            (500, json!({ "outcome": "unknown" }), Exit::Unknown),
+            (
+                500,
+                json!({ "code": "internal", "detail": "d", "outcome": "unknown" }),
+                Exit::Unknown,
+            ),
             (503, json!({}), Exit::Unavailable),
             (504, json!({ "detail": "d" }), Exit::Unknown),
         ] {
-            assert_eq!(
-                CliError::from_problem(status, &problem).exit,
-                exit,
-                "{status} {problem}"
-            );
+            assert_eq!(convert(status, &problem).exit, exit, "{status} {problem}");
         }
     }
 }

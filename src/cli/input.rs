@@ -6,9 +6,9 @@ use std::path::Path;
 use clap::Args;
 use zeroize::Zeroizing;
 
-use super::error::CliError;
-use super::limits::{MAX_FILE_BYTES, MAX_SECRET_BYTES};
-use super::resource::{Fields, ToPatch};
+use crate::error::CliError;
+use crate::limits::{MAX_FILE_BYTES, MAX_SECRET_BYTES};
+use crate::resource::{Fields, ToPatch};
 
 /// Flags that select the source of a password.
 #[derive(Debug, Default, Args)]
@@ -39,14 +39,6 @@ pub fn read_new_password(stdin: bool, label: &str) -> Result<Zeroizing<String>, 
     if stdin {
         return read_secret_line(std::io::stdin().lock(), "standard input");
     }
-    let read_hidden = |prompt: String| {
-        rpassword::prompt_password(prompt).map(Zeroizing::new).map_err(|error| {
-            CliError::usage(
-                "cannot prompt for a password without a terminal; pass it on standard input instead (see --help)",
-            )
-            .with_source(error)
-        })
-    };
     let first = read_hidden(format!("New password for {label}: "))?;
     let second = read_hidden("Confirm password: ".to_owned())?;
     if *first != *second {
@@ -60,12 +52,14 @@ pub fn read_existing_password(stdin: bool, label: &str) -> Result<Zeroizing<Stri
     if stdin {
         return read_line(std::io::stdin().lock(), "standard input");
     }
-    let password = rpassword::prompt_password(format!("Password for {label}: ")).map(Zeroizing::new);
-    password.map_err(|error| {
-        CliError::usage(
-            "cannot prompt for a password without a terminal; pass it on standard input instead (see --help)",
-        )
-        .with_source(error)
+    read_hidden(format!("Password for {label}: "))
+}
+
+fn read_hidden(prompt: String) -> Result<Zeroizing<String>, CliError> {
+    rpassword::prompt_password(prompt).map(Zeroizing::new).map_err(|error| {
+        CliError::usage("cannot prompt for a password without a terminal")
+            .with_hint("pass it on standard input instead (see --help)")
+            .with_source(error)
     })
 }
 
@@ -114,9 +108,7 @@ pub fn prompt_token(label: &str) -> Result<Option<Zeroizing<String>>, CliError> 
     let token = token.map_err(|error| CliError::usage("failed to prompt for the token").with_source(error))?;
     let token = Zeroizing::new(token.trim().to_owned());
     if token.is_empty() {
-        return Err(CliError::usage(
-            "no token was entered; create one with `argosy api-token create`",
-        ));
+        return Err(CliError::usage("no token was entered").with_hint("create one with `argosy api-token create`"));
     }
     Ok(Some(token))
 }
@@ -126,9 +118,9 @@ pub fn read_join_token(stdin: bool, file: Option<&Path>) -> Result<Zeroizing<Str
     match file {
         Some(file) => read_token_file(file),
         None if stdin => read_token_stdin(),
-        None => Err(CliError::usage(
-            "a join token is required; run `argosy join-token create` on an existing node and pass the token \
-                 with --token-stdin or --token-file FILE",
+        None => Err(CliError::usage("a join token is required").with_hint(
+            "run `argosy join-token create` on an existing node and pass the token with --token-stdin or \
+                 --token-file FILE",
         )),
     }
 }
@@ -193,7 +185,7 @@ pub fn read_pem(path: &Path, label: &str) -> Result<String, CliError> {
 /// Reads a file of SSH public keys, and returns the text of each key. A private key is never sent to the server.
 pub fn read_public_keys(path: &Path) -> Result<Vec<String>, CliError> {
     let keys = argosy_crypto::keys::split_public_keys(&Zeroizing::new(read_text(path)?));
-    let keys = keys.map_err(|error| CliError::failed(format!("cannot use {}: {error}", path.display())))?;
+    let keys = keys.map_err(|error| CliError::other(format!("cannot use {}: {error}", path.display())))?;
     if keys.is_empty() {
         return Err(CliError::failed(format!("{} contains no public key", path.display())));
     }

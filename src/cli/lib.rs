@@ -2,6 +2,15 @@
 //!
 //! `resource` derives the commands of every resource kind from its schema; `kinds` holds the hand-written additions.
 
+/// Returns the JSON name of a field of an API type, for code that adjusts the schema-driven form of an object. It does
+/// not compile if the type has no such field.
+macro_rules! field {
+    ($type:ty, $name:ident) => {{
+        let _ = std::mem::offset_of!($type, $name);
+        stringify!($name)
+    }};
+}
+
 mod access;
 mod audit;
 pub mod backup;
@@ -29,14 +38,15 @@ use std::error::Error;
 use std::ffi::OsString;
 use std::path::Path;
 
+use argosy_api::Operation;
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser, Subcommand};
 use futures_util::FutureExt;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use self::catalog::{apply, export, get, history, rollback, watch};
 use self::client::target::GlobalArgs;
-use self::client::{Client, login, profile};
+use self::client::{Client, Reply, login, profile};
 use self::cluster::{job, node, quota, session, share};
 use self::error::{CliError, EXIT_CODES};
 use self::output::Format;
@@ -187,6 +197,18 @@ struct Context {
     client: Client,
     /// The format selected with `--output`.
     format: Format,
+}
+
+impl Context {
+    /// Performs an operation.
+    fn call<O: Operation>(&self, operation: O) -> impl Future<Output = Result<Reply<O::Response>, CliError>> {
+        self.client.call(operation)
+    }
+
+    /// Prints `message` in the table format, or `document` as JSON or YAML.
+    fn print(&self, message: &str, document: &Value) -> Result<(), CliError> {
+        output::print_message(self.format, message, document)
+    }
 }
 
 /// A command that uses the admin API.

@@ -1,15 +1,15 @@
 //! `argosy openapi`: prints the OpenAPI description of the admin API.
 
-use super::Context;
-use super::error::CliError;
-use super::output::{self, Format};
+use argosy_api::status::GetOpenApi;
+
+use crate::Context;
+use crate::error::CliError;
+use crate::output::{self, Format};
 
 /// Fetches and prints the OpenAPI document.
 pub async fn run(context: &Context) -> Result<(), CliError> {
-    let document = context.client.get("/api/v1/openapi.json").await?.body;
-    let format = match context.format {
-        Format::Table => Format::Json,
-        format => format,
-    };
-    output::print_value(format, &document)
+    output::print_value(
+        context.format.or(Format::Json),
+        &context.call(GetOpenApi {}).await?.value,
+    )
 }

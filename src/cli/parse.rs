@@ -5,6 +5,8 @@ use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_model::units::TimeSpan;
+use clap::builder::{PossibleValuesParser, TypedValueParser, ValueParser};
+use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 /// The value that clears an optional field or empties a list.
@@ -81,14 +83,27 @@ pub fn timestamp(text: &str) -> Result<Value, ValueError> {
     if text == NONE {
         return Ok(Value::Null);
     }
-    let time = match text.parse::<TimeSpan>() {
-        Ok(from_now) => i64::try_from(from_now.0.as_millis())
-            .ok()
-            .map(|millis| UnixMillis(Clock::system().now().0.saturating_add(millis))),
-        Err(_) => UnixMillis::from_rfc3339(text).ok(),
-    };
-    let time = time.ok_or_else(|| ValueError::Timestamp(text.to_owned()))?;
-    Ok(time.to_rfc3339().into())
+    Ok(time(text)?.to_rfc3339().into())
+}
+
+/// Parses an RFC 3339 timestamp or a duration from now.
+pub fn time(text: &str) -> Result<UnixMillis, ValueError> {
+    match text.parse::<TimeSpan>() {
+        Ok(from_now) if i64::try_from(from_now.0.as_millis()).is_ok() => Ok(Clock::system().now() + from_now.0),
+        _ => UnixMillis::from_rfc3339(text).map_err(|_| ValueError::Timestamp(text.to_owned())),
+    }
+}
+
+/// Returns a parser for the variants of an enum of the API that have these names.
+pub fn one_of<T: DeserializeOwned + Clone + Send + Sync + 'static>(names: &'static [&'static str]) -> ValueParser {
+    PossibleValuesParser::new(names)
+        .try_map(|name| serde_json::from_value::<T>(name.into()))
+        .into()
+}
+
+/// Parses a virtual path whose leading `/` may be omitted.
+pub fn folder(text: &str) -> Result<VirtualPath, ValueError> {
+    VirtualPath::parse(text.as_bytes()).map_err(ValueError::invalid)
 }
 
 /// Combines the values of a repeatable flag: `None` if it was not given, and the empty list for `none` alone.

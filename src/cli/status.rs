@@ -1,55 +1,57 @@
 //! `argosy status`: shows the state of the cluster as reported by one node.
 
-use serde_json::Value;
+use argosy_api::status::{ClusterState, GetStatus, NodeState, NodeStatus, Status};
+use serde_json::{Value, json};
 
-use super::Context;
-use super::error::{CliError, Exit};
-use super::output::{self, Column, Format, describe, format_scalar};
+use crate::Context;
+use crate::error::{CliError, Exit};
+use crate::output::{self, ColumnOf, Format, describe, one_line};
 
-const COLUMNS: &[Column] = &[
-    ("ID", "id"),
-    ("NODE", "name"),
-    ("STATE", "state"),
-    ("ROLE", "role"),
-    ("PEER ADDRESS", "peer_address"),
-    ("ENFORCED REVISION", "enforced"),
+const COLUMNS: &[ColumnOf<NodeStatus>] = &[
+    ("ID", |node| json!(node.member.id)),
+    ("NODE", |node| json!(node.member.name)),
+    ("STATE", |node| json!(node.state)),
+    ("ROLE", |node| json!(node.role)),
+    ("PEER ADDRESS", |node| json!(node.member.peer_address)),
+    ("ENFORCED REVISION", |node| {
+        json!(node.report.as_ref().map(|report| report.enforced))
+    }),
 ];
 
 /// Fetches and prints the cluster status. Fails unless the cluster is healthy.
 pub async fn run(context: &Context) -> Result<(), CliError> {
-    let status = context.client.get("/api/v1/status").await?.body;
+    let status = context.call(GetStatus {}).await?;
     match context.format {
         Format::Table => print(&status)?,
-        format => output::print_value(format, &status)?,
+        format => output::print_value(format, &status.json)?,
     }
-    check(&status)
+    check(
+        status.state,
+        status.nodes.iter().map(|node| (&*node.member.name, node.state)),
+    )
 }
 
-fn print(status: &Value) -> Result<(), CliError> {
-    let text = |field: &str| format_scalar(&status[field]);
-    let node = format_scalar(&status["node"]["name"]);
-    let leader = status["leader"].as_str().unwrap_or("none");
+fn print(status: &Status) -> Result<(), CliError> {
+    let (node, leader) = (&status.node.name, status.leader.as_deref().unwrap_or("none"));
     let summary = [
-        ("State", text("state").replace('-', " ")),
-        ("Cluster", text("cluster")),
-        ("Leader", format!("{leader} (term {})", text("term"))),
+        ("State", status.state.to_string().replace('-', " ")),
+        ("Cluster", status.cluster.clone()),
+        ("Leader", format!("{leader} (term {})", status.term)),
         (
             "Failure tolerance",
-            format!("{} (voters: {})", text("failure_tolerance"), text("voters")),
+            format!("{} (voters: {})", status.failure_tolerance, status.voters),
         ),
         (
             "Revision",
-            format!("{} (committed: {})", text("applied"), text("committed")),
+            format!("{} (committed: {})", status.applied, status.committed),
         ),
-        ("Reported by", format!("{node} (version {})", text("version"))),
-        ("Sessions", format!("{} on {node}", text("sessions"))),
+        ("Reported by", format!("{node} (version {})", status.version)),
+        ("Sessions", format!("{} on {node}", status.sessions)),
     ];
     output::emit(&(describe::align(&summary, "") + "\n"))?;
-    let rows: Vec<_> = nodes(status).cloned().collect();
-    output::print_rows(Format::Table, COLUMNS, &rows, status)?;
-    for (heading, field) in [("Problems", "problems"), ("Warnings", "warnings")] {
-        let items = status[field].as_array().into_iter().flatten();
-        let lines: String = items.map(|item| format!("  {}\n", format_scalar(item))).collect();
+    output::print_table(Format::Table, COLUMNS, &status.nodes, &Value::Null)?;
+    for (heading, items) in [("Problems", &status.problems), ("Warnings", &status.warnings)] {
+        let lines: String = items.iter().map(|item| format!("  {}\n", one_line(item))).collect();
         if !lines.is_empty() {
             output::emit(&format!("\n{heading}:\n{lines}"))?;
         }
@@ -57,49 +59,40 @@ fn print(status: &Value) -> Result<(), CliError> {
     Ok(())
 }
 
-fn nodes(status: &Value) -> impl Iterator<Item = &Value> {
-    status["nodes"].as_array().into_iter().flatten()
-}
-
 /// Converts the state of the cluster to an exit code and a one-line summary.
-fn check(status: &Value) -> Result<(), CliError> {
-    let states = nodes(status).map(|node| (format_scalar(&node["name"]), node["state"].as_str().unwrap_or_default()));
-    let is_degraded = status["state"] == "degraded";
-    let states = states.filter(|(_, state)| *state == "unreachable" || (is_degraded && *state == "unhealthy"));
+fn check<'a>(cluster: ClusterState, nodes: impl Iterator<Item = (&'a str, NodeState)>) -> Result<(), CliError> {
+    let is_degraded = cluster == ClusterState::Degraded;
+    let states =
+        nodes.filter(|(_, state)| *state == NodeState::Unreachable || (is_degraded && *state == NodeState::Unhealthy));
     let causes: Vec<_> = states.map(|(name, state)| format!("{name} is {state}")).collect();
     let causes = match causes.is_empty() {
         true => String::new(),
         false => format!(": {}", causes.join(", ")),
     };
-    match status["state"].as_str() {
-        Some("no-quorum") => Err(CliError::unavailable(format!(
+    match cluster {
+        ClusterState::NoQuorum => Err(CliError::unavailable(format!(
             "the cluster has no quorum{causes}; changes are rejected, but uploads and downloads continue"
         ))),
-        Some("degraded") => Err(CliError::new(
+        ClusterState::Degraded => Err(CliError::new(
             Exit::Degraded,
             format!("the cluster is degraded{causes}"),
         )),
-        _ => Ok(()),
+        ClusterState::Healthy => Ok(()),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]
     fn summary_names_the_affected_nodes() {
-        let status = json!({
-            "state": "degraded",
-            "nodes": [
-                { "name": "n1", "state": "healthy" },
-                { "name": "n2", "state": "unhealthy" },
-                { "name": "n3", "state": "unreachable" },
-            ],
-        });
-        let error = check(&status).unwrap_err();
+        let nodes = [
+            ("n1", NodeState::Healthy),
+            ("n2", NodeState::Unhealthy),
+            ("n3", NodeState::Unreachable),
+        ];
+        let error = check(ClusterState::Degraded, nodes.into_iter()).unwrap_err();
         assert_eq!(error.exit, Exit::Degraded);
         assert_eq!(
             error.message,

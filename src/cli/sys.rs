@@ -5,9 +5,10 @@ use std::io::Write;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use argosy_util::crypto::{RandomError, random};
 use zeroize::Zeroizing;
 
-use super::error::CliError;
+use crate::error::CliError;
 
 /// A failed call to the operating system.
 #[derive(Debug, thiserror::Error)]
@@ -22,8 +23,8 @@ pub enum SysError {
     #[error("failed to write {}: {}", .0.display(), .1)]
     Write(PathBuf, std::io::Error),
     /// No random bytes were available.
-    #[error("the system's random number generator failed")]
-    Random,
+    #[error(transparent)]
+    Random(#[from] RandomError),
 }
 
 impl From<SysError> for CliError {
@@ -116,14 +117,7 @@ pub fn write_file(path: &Path, content: &[u8], mode: u32) -> Result<(), SysError
 
 /// Generates a random request ID, in hexadecimal.
 pub fn new_request_id() -> Result<String, SysError> {
-    random::<16>().map(hex::encode)
-}
-
-/// Returns `N` bytes from the system's random number generator.
-pub fn random<const N: usize>() -> Result<[u8; N], SysError> {
-    let mut bytes = [0; N];
-    aws_lc_rs::rand::fill(&mut bytes).map_err(|_| SysError::Random)?;
-    Ok(bytes)
+    Ok(hex::encode(random::<16>()?))
 }
 
 /// Generates a password that is easy to copy: 20 letters and digits, about 100 bits of entropy.

@@ -41,7 +41,7 @@ pub fn open(args: &BackupFileArgs) -> Result<(File, Passphrase), CliError> {
 
 /// Converts a failure to read the backup.
 pub fn read_error(args: &BackupFileArgs, error: &BackupError) -> CliError {
-    CliError::failed(format!("cannot use {}: {error}", args.file.display()))
+    CliError::other(format!("cannot use {}: {error}", args.file.display()))
 }
 
 /// Runs the command.

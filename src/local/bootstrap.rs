@@ -8,6 +8,8 @@ use std::future::Future;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
+use argosy_api::cluster::{CreateJoinToken, JoinTokenOptions};
+use argosy_api::status::GetClusterHealth;
 use argosy_cli::client::Client;
 use argosy_cli::client::endpoint::Endpoint;
 use argosy_cli::error::{self, CliError, Exit};
@@ -15,8 +17,6 @@ use argosy_cli::{SOCKET_NAME, input, sys};
 use argosy_cluster::Passphrase;
 use argosy_server::config;
 use clap::Parser;
-use http::Method;
-use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 use zeroize::Zeroizing;
 
@@ -64,8 +64,8 @@ impl Creation {
             "init" | "join" => &["join"],
             "join-learner" => &["join", "--learner"],
             _ => {
-                let message = format!("invalid ARGOSY_BOOTSTRAP `{mode}`; use `init`, `join` or `join-learner`");
-                return Err(CliError::usage(message));
+                let message = format!("invalid ARGOSY_BOOTSTRAP `{mode}`");
+                return Err(CliError::usage(message).with_hint("use `init`, `join` or `join-learner`"));
             }
         };
         let mut arguments: Vec<_> = ["argosy"].iter().chain(words).map(|word| (*word).to_owned()).collect();
@@ -143,9 +143,9 @@ fn join_token() -> Result<Zeroizing<String>, CliError> {
     match (variable("ARGOSY_JOIN_TOKEN_FILE"), shared_dir()) {
         (Some(file), _) => input::read_token_file(Path::new(&file)),
         (None, Some(dir)) => sys::runtime()?.block_on(until_signal(request_token(&dir))),
-        (None, None) => Err(CliError::usage(
-            "a join token is required; set ARGOSY_JOIN_TOKEN_FILE to a file with the output of `argosy join-token \
-             create`, or set ARGOSY_BOOTSTRAP_DIR",
+        (None, None) => Err(CliError::usage("a join token is required").with_hint(
+            "set ARGOSY_JOIN_TOKEN_FILE to a file with the output of `argosy join-token create`, or set \
+                 ARGOSY_BOOTSTRAP_DIR",
         )),
     }
 }
@@ -174,10 +174,8 @@ async fn request_token(dir: &Path) -> Result<Zeroizing<String>, CliError> {
     };
     if tokio::time::timeout(limits::BOOTSTRAP_TIMEOUT, answered).await.is_err() {
         let _ = std::fs::remove_file(request);
-        return Err(CliError::unavailable(
-            "no node has issued a join token; check that the other nodes run, have a quorum and have the same \
-             ARGOSY_BOOTSTRAP_DIR",
-        ));
+        return Err(CliError::unavailable("no node has issued a join token")
+            .with_hint("check that the other nodes run, have a quorum and have the same ARGOSY_BOOTSTRAP_DIR"));
     }
     let text = input::read_token_file(&token);
     let _ = std::fs::remove_file(token);
@@ -235,16 +233,14 @@ async fn answer_requests(dir: &Path, client: &Client) -> Result<(), CliError> {
             continue;
         }
         // Without a quorum, the request is left for later.
-        if client.get("/health/cluster").await.is_err() {
+        if client.call(GetClusterHealth {}).await.is_err() {
             break;
         }
         // Only one node succeeds in removing the request.
         if std::fs::remove_file(&request).is_ok() {
-            let body = json!({ "ttl": limits::BOOTSTRAP_TOKEN_TTL });
-            let response = client
-                .send(Method::POST, "/api/v1/join-tokens", &[], Some(&body))
-                .await?;
-            let token = response.body["token"].as_str().unwrap_or_default();
+            let ttl = Some(limits::BOOTSTRAP_TOKEN_TTL);
+            let options = JoinTokenOptions { ttl };
+            let token = client.call(CreateJoinToken { options }).await?.value.token;
             sys::write_file(&request.with_extension("token"), token.as_bytes(), 0o600)?;
         }
     }

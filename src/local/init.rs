@@ -42,11 +42,6 @@ const HOST_KEYS: [(&str, HostKeyAlgorithm); 3] = [
     ("rsa", HostKeyAlgorithm::Rsa3072),
 ];
 
-/// Error message for when the API token cannot be printed, for example because stdout is a file on a full disk. The
-/// token is not stored anywhere else.
-const TOKEN_LOST: &str = "the node was created, but its API token could not be printed; start the node and run `argosy api-token \
-     rotate first` on it to get a new token";
-
 /// Options of `argosy init`.
 #[derive(Debug, Clone, clap::Args)]
 pub struct InitArgs {
@@ -108,17 +103,16 @@ impl NewNodeArgs {
         let lock = lock_data_dir(data)?;
         if config::is_unfinished(data) {
             let file = data.join(config::FILE_NAME);
-            let message = format!("{} is missing; {}", file.display(), config::UNFINISHED_INIT_HINT);
-            return Err(CliError::new(Exit::Precondition, message));
+            let message = format!("{} is missing", file.display());
+            return Err(CliError::new(Exit::Precondition, message).with_hint(config::UNFINISHED_INIT_HINT));
         }
         if config.cluster_dir().exists() {
             let data = data.display();
-            let message = format!(
-                "{data} already contains a node; start it with `argosy serve --data {data}` or choose another \
-                     directory. If the node was removed from its cluster, it cannot rejoin: move the directory \
-                     away and try again"
-            );
-            return Err(CliError::new(Exit::Precondition, message));
+            let message = format!("{data} already contains a node");
+            return Err(CliError::new(Exit::Precondition, message).with_hint(format!(
+                "start it with `argosy serve --data {data}` or choose another directory. If the node was removed \
+                 from its cluster, it cannot rejoin: move the directory away and try again"
+            )));
         }
         Ok((config, lock))
     }
@@ -135,10 +129,12 @@ pub fn create_data_dir(data: &Path) -> Result<(), CliError> {
         return Ok(());
     }
     let data = data.display();
-    Err(CliError::failed(format!(
-        "cannot write to the data directory {data}: permission denied; choose another directory with --data or \
-         ARGOSY_DATA, or create this one with `sudo install -d -m 700 -o \"$USER\" {data}`"
-    )))
+    Err(
+        CliError::failed(format!("cannot write to the data directory {data}: permission denied")).with_hint(format!(
+            "choose another directory with --data or ARGOSY_DATA, or create this one with `sudo install -d \
+                 -m 700 -o \"$USER\" {data}`"
+        )),
+    )
 }
 
 /// Prevents other commands from creating a node in `data` until the returned file is dropped.
@@ -150,9 +146,8 @@ pub fn lock_data_dir(data: &Path) -> Result<File, CliError> {
         .map_err(|error| CliError::failed(format!("failed to open directory {path}")).with_source(error))?;
     match dir.try_lock() {
         Err(TryLockError::WouldBlock) => {
-            let message =
-                format!("another `argosy init` or `argosy join` is creating a node in {path}; wait for it to finish");
-            Err(CliError::new(Exit::Precondition, message))
+            let message = format!("another `argosy init` or `argosy join` is creating a node in {path}");
+            Err(CliError::new(Exit::Precondition, message).with_hint("wait for it to finish"))
         }
         // Not every file system can lock a directory. The cluster crate's own checks still apply in that case.
         Ok(()) | Err(TryLockError::Error(_)) => Ok(dir),
@@ -219,9 +214,11 @@ pub fn run(data: &Path, args: &InitArgs, passphrase: Option<Passphrase>, format:
         "authority": authority,
         "console": url,
     });
-    output::print_message(format, &message, &output_value).map_err(|error| CliError {
-        message: TOKEN_LOST.to_owned(),
-        ..error
+    // Standard output may be a file on a full disk, and the token is not stored anywhere else.
+    output::print_message(format, &message, &output_value).map_err(|error| {
+        CliError::failed("the node was created, but its API token could not be printed")
+            .with_hint("start the node and run `argosy api-token rotate first` on it to get a new token")
+            .with_source(error)
     })
 }
 
@@ -296,7 +293,7 @@ async fn propose_initial_objects(
     };
     let token = ApiToken {
         administrator: admin.clone().into(),
-        secret_hash: argosy_crypto::sha256(secret.as_bytes()),
+        secret_hash: argosy_util::crypto::sha256(secret.as_bytes()),
         expires_at: None,
     };
     let issuer = Actor::Administrator {
@@ -306,7 +303,7 @@ async fn propose_initial_objects(
     };
     let keys = cluster.clone();
     let cluster_secret: SharedSecret = Arc::new(move |context| keys.derive(context));
-    let link = Link::new(argosy_crypto::random().map_err(CliError::other)?, issuer, now);
+    let link = Link::new(argosy_util::crypto::random().map_err(CliError::other)?, issuer, now);
     let credentials = Credentials {
         token: secret.to_string(),
         link: link.seal(&cluster_secret).map_err(CliError::other)?,
@@ -326,7 +323,7 @@ async fn propose_initial_objects(
             ..Transaction::default()
         },
     };
-    let request = RequestId(sys::random()?);
+    let request = RequestId(argosy_util::crypto::random().map_err(CliError::other)?);
     match cluster.propose(request, command.encode(), INITIAL_COMMIT_TIMEOUT).await {
         Ok(committed) => match committed.outcome {
             Outcome::Applied => Ok(credentials),
@@ -373,7 +370,7 @@ mod tests {
         // The error must not advise removing the node that is still being created.
         std::fs::create_dir(config.cluster_dir()).unwrap();
         assert!(
-            prepare_error().message.contains("wait for it to finish"),
+            prepare_error().hint.unwrap().contains("wait for it to finish"),
             "{}",
             prepare_error().message
         );

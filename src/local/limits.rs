@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
+use argosy_model::units::TimeSpan;
+
 /// Interval at which nodes look for requests and tokens in the bootstrap directory.
 pub const BOOTSTRAP_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a new node waits for a join token in the bootstrap directory.
 pub const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(120);
 /// Lifetime of a join token in the bootstrap directory.
-pub const BOOTSTRAP_TOKEN_TTL: &str = "5m";
+pub const BOOTSTRAP_TOKEN_TTL: TimeSpan = TimeSpan::mins(5);
 /// Maximum number of key files that an import reads for one account.
 pub const MAX_IMPORTED_KEY_FILES: usize = 1_000;
 /// Maximum nesting of `Include` in an imported `sshd_config`.

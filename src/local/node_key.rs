@@ -62,7 +62,7 @@ pub fn run(data: &Path, command: &NodeKeyCommand, format: Format) -> Result<(), 
         current_passphrase.as_ref(),
         new_passphrase.as_ref(),
     )
-    .map_err(|error| CliError::failed(error.to_string()))?;
+    .map_err(CliError::other)?;
     let name = &config.name;
     let message = match new_passphrase {
         Some(_) => format!(

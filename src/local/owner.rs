@@ -22,10 +22,9 @@ pub fn switch_to_owner(data: &Path) -> Result<(), CliError> {
     }
     switch_to(uid, Gid::from_raw(metadata.gid())).map_err(|error| {
         let data = data.display();
-        CliError::failed(format!(
-            "cannot switch to UID {uid}, which owns {data}; run the command as that user"
-        ))
-        .with_source(error)
+        CliError::failed(format!("cannot switch to UID {uid}, which owns {data}"))
+            .with_hint("run the command as that user")
+            .with_source(error)
     })
 }
 

@@ -89,7 +89,7 @@ pub fn recover(data: &Path, args: &RecoverArgs, format: Format) -> Result<(), Cl
         .block_on(node.check_recoverable())
         .map_err(|error| match error {
             RecoverError::Node(_) | RecoverError::Unsynchronized => CliError::other(error),
-            _ => CliError::new(Exit::Precondition, error.to_string()),
+            _ => CliError::from_error(Exit::Precondition, &error),
         })?;
     for name in running {
         eprintln!("warning: node `{name}` is still running; it will stop when the recovered node rejects it");
@@ -108,9 +108,8 @@ pub fn recover(data: &Path, args: &RecoverArgs, format: Format) -> Result<(), Cl
             cutoff.describe()
         );
         if !confirm::is_interactive() {
-            return Err(CliError::usage(
-                "the recovery needs confirmation; check that all other nodes are powered down, then pass --yes",
-            ));
+            return Err(CliError::usage("the recovery needs confirmation")
+                .with_hint("check that all other nodes are powered down, then pass --yes"));
         }
         confirm::prompt("Are all other nodes powered down?")?;
     }

@@ -71,7 +71,7 @@ pub fn run(data: &Path, unlock: &UnlockArgs) -> Result<(), Box<dyn Error>> {
                     Exit::Failed
                 };
                 node.stop_after_failure(&failure).await;
-                Err(CliError::new(exit, format!("the node stopped: {failure}")).into())
+                Err(CliError::from_error(exit, &format!("the node stopped: {failure}")).into())
             }
         }
     });

@@ -85,9 +85,10 @@ pub fn read_private_file(path: &Path) -> Result<Passphrase, CliError> {
     let mode = metadata.permissions().mode() & 0o777;
     if mode & 0o077 != 0 {
         return Err(CliError::failed(format!(
-            "passphrase file {0} is accessible to other users (mode {mode:o}); run `chmod 600 {0}`",
+            "passphrase file {} is accessible to other users (mode {mode:o})",
             path.display()
-        )));
+        ))
+        .with_hint(format!("run `chmod 600 {}`", path.display())));
     }
     read_file(path)
 }

@@ -42,14 +42,7 @@ fn search_failed(error: SearchError) -> Problem {
 }
 
 fn parse_filter(api: &AdminApi, filter: &EventFilter) -> Result<Filter, Problem> {
-    let filter = json!(filter);
-    let conditions = filter.as_object().into_iter().flatten().flat_map(|(name, value)| {
-        let values = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
-        values
-            .iter()
-            .filter_map(move |value| Some((name.as_str(), value.as_str()?)))
-    });
-    Filter::parse(conditions, api.node.clock.now()).map_err(invalid_filter)
+    filter.parse(api.node.clock.now()).map_err(invalid_filter)
 }
 
 /// Returns one page of a search, and records the search.

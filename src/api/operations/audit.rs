@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use argosy_events::filter::{Filter, FilterError};
 use argosy_events::verify::Report;
 use argosy_model::clock::UnixMillis;
 use schemars::JsonSchema;
@@ -67,6 +68,18 @@ pub struct EventFilter {
     pub session: Vec<String>,
     /// The ID of an event.
     pub id: Option<String>,
+}
+
+impl EventFilter {
+    /// Validates the conditions. Durations count back from `now`.
+    pub fn parse(&self, now: UnixMillis) -> Result<Filter, FilterError> {
+        let members = serde_json::json!(self);
+        let pairs = members.as_object().into_iter().flatten().flat_map(|(name, value)| {
+            let values = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
+            values.iter().filter_map(|value| Some((name.as_str(), value.as_str()?)))
+        });
+        Filter::parse(pairs, now)
+    }
 }
 
 /// The order of a search.

@@ -3,16 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
+use argosy_api::Operation;
+use argosy_api::accounts::{self, CreateFolders};
+use argosy_api::changes::{Apply, ApplyDocument, Changed, Planned};
 use argosy_api::limits::MAX_CREATED_FOLDERS;
+use argosy_api::options::DryRun;
 use argosy_model::catalog::limits::MAX_TRANSACTION_STEPS;
+use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use clap::Args;
-use http::Method;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::plan;
-use crate::client::percent_encode;
+use crate::client::Reply;
 use crate::confirm::ConfirmArgs;
 use crate::error::{CliError, Exit};
 use crate::limits::{BATCH_SIZE, MAX_MANIFEST_BYTES, MAX_NAMES_IN_SUMMARY, PRECONDITION_BATCH_SIZE};
@@ -37,9 +40,6 @@ pub struct ApplyArgs {
     change: ChangeArgs,
 }
 
-/// The API path for changing several objects atomically.
-pub const PATH: &str = "/api/v1/apply";
-
 /// The changes and preconditions in an `apply` file.
 #[derive(Debug, Default, PartialEq)]
 struct Manifest {
@@ -50,7 +50,7 @@ struct Manifest {
 }
 
 /// The folders to create after the objects, by the name of their account.
-type Folders = BTreeMap<String, Vec<VirtualPath>>;
+type Folders = BTreeMap<Name, Vec<VirtualPath>>;
 
 impl Run for ApplyArgs {
     async fn run(self, context: &Context) -> Result<(), CliError> {
@@ -61,8 +61,7 @@ impl Run for ApplyArgs {
             })?;
         let body = json!({ "objects": manifest.objects, "deletes": manifest.deletes, "expected": manifest.expected });
         if self.dry_run {
-            let planned = plan::fetch(context, PATH, &body).await;
-            return plan::print(context.format, &planned.map_err(|error| name_object(error, &body))?);
+            return edit::print_plan(context, &send(context, &body, None).await?);
         }
         if !manifest.deletes.is_empty() {
             let count = manifest.deletes.len();
@@ -74,11 +73,8 @@ impl Run for ApplyArgs {
         let applied = if self.batched && (manifest.objects.len() > BATCH_SIZE || steps > MAX_TRANSACTION_STEPS) {
             apply_in_batches(context, manifest, &self.change).await
         } else {
-            let path = edit::with_query(PATH, &self.change.query());
-            let headers = [self.change.request_id_header()?];
-            let response = context.client.send(Method::POST, &path, &headers, Some(&body)).await;
-            let response = response.map_err(|error| name_object(error, &body))?;
-            edit::print_result(context, &manifest.summary(), &response.body)
+            let changed = send(context, &body, Some(&self.change)).await?;
+            edit::print_result(context, &manifest.summary(), &changed)
         };
         if applied.as_ref().err().is_none_or(|error| error.exit == Exit::Partial) {
             create_folders(context, &folders).await?;
@@ -87,17 +83,35 @@ impl Run for ApplyArgs {
     }
 }
 
+/// Applies `body`, or makes a dry run if there is no `change`.
+async fn send(
+    context: &Context,
+    body: &Value,
+    change: Option<&ChangeArgs>,
+) -> Result<Reply<Changed<Planned>>, CliError> {
+    let dry_run = change.is_none();
+    let operation = Apply {
+        write: change.map(ChangeArgs::options).unwrap_or_default(),
+        dry_run: DryRun { dry_run },
+        idempotency: change.map(ChangeArgs::idempotency).transpose()?.unwrap_or_default(),
+        document: ApplyDocument::default(),
+    };
+    // The file's content is sent unparsed, so that the node reports every invalid or unknown field.
+    let mut request = operation.to_request();
+    request.body = Some(body.clone());
+    let changed = context.client.request(request, Apply::decode_response).await;
+    changed.map_err(|error| name_object(error, body))
+}
+
 async fn create_folders(context: &Context, folders: &Folders) -> Result<(), CliError> {
     for (account, paths) in folders {
-        let route = format!("/api/v1/accounts/{}/folders", percent_encode(account));
         for paths in paths.chunks(MAX_CREATED_FOLDERS) {
-            let body = json!({ "paths": paths });
-            if let Err(error) = context.client.send(Method::POST, &route, &[], Some(&body)).await {
-                let message = format!(
-                    "the objects were applied, but creating folders failed at account `{account}`; \
-                     apply the file again, without `expected`"
-                );
-                return Err(CliError::failed(message).with_source(error));
+            let (name, folders) = (account.clone(), accounts::Folders { paths: paths.to_vec() });
+            if let Err(error) = context.call(CreateFolders { name, folders }).await {
+                let message = format!("the objects were applied, but creating folders failed at account `{account}`");
+                return Err(CliError::failed(message)
+                    .with_hint("apply the file again, without `expected`")
+                    .with_source(error));
             }
         }
     }
@@ -118,7 +132,6 @@ async fn apply_in_batches(context: &Context, manifest: Manifest, change: &Change
         .iter()
         .map(|expected| (key_of(expected), expected))
         .collect();
-    let path = edit::with_query(PATH, &change.query());
     let empty: &[Value] = &[];
     // Administrators and API tokens come last, in their own batches, because they may replace the secret that this
     // command authenticates with. Their second factors follow them.
@@ -134,9 +147,7 @@ async fn apply_in_batches(context: &Context, manifest: Manifest, change: &Change
     // Checked first, so that an existing object does not leave the file partly applied.
     for expected in manifest.expected.chunks(PRECONDITION_BATCH_SIZE) {
         let body = json!({ "objects": batches.first(), "expected": expected });
-        plan::fetch(context, PATH, &body)
-            .await
-            .map_err(|error| name_object(error, &body))?;
+        send(context, &body, None).await?;
     }
     let puts = batches.iter().map(|batch| (batch.as_slice(), empty));
     let deletes = manifest.deletes.chunks(BATCH_SIZE).map(|batch| (empty, batch));
@@ -147,15 +158,13 @@ async fn apply_in_batches(context: &Context, manifest: Manifest, change: &Change
             .filter_map(|object| preconditions.get(&key_of(object)))
             .collect();
         let body = json!({ "objects": objects, "deletes": deletes, "expected": expected });
-        let headers = [change.request_id_header()?];
-        let response = context.client.send(Method::POST, &path, &headers, Some(&body)).await;
-        let response = response.map_err(|error| batch_error(name_object(error, &body)))?;
+        let changed = send(context, &body, Some(change)).await.map_err(batch_error)?;
         let summary = match deletes.len() {
             0 => format!("{} objects applied", objects.len()),
             count => format!("{count} objects deleted"),
         };
         output::emit(output::document_separator(context.format))?;
-        match edit::print_result(context, &summary, &response.body) {
+        match edit::print_result(context, &summary, &changed) {
             // The batch is committed, and a node that is down enforces it later, so continue with the next batch.
             Err(error) if error.exit == Exit::Partial => unenforced = Some(error),
             result => result?,
@@ -212,11 +221,8 @@ fn batch_error(error: CliError) -> CliError {
     if error.exit != Exit::Unknown {
         return error;
     }
-    let message = "the outcome of this batch is unknown; apply the same file again (earlier batches remain applied)";
-    CliError {
-        message: message.to_owned(),
-        ..error
-    }
+    let message = "the outcome of this batch is unknown".to_owned();
+    CliError { message, ..error }.with_hint("apply the same file again (earlier batches remain applied)")
 }
 
 /// Sorts objects so that each follows the groups and grant sets in the same list that it refers to.
@@ -379,7 +385,11 @@ mod tests {
 
     #[test]
     fn unknown_batch_outcome_suggests_reapplying_file() {
-        let message = |exit| batch_error(CliError::new(exit, "retry with --request-id 12")).message;
+        let message = |exit| {
+            batch_error(CliError::new(exit, "failed").with_hint("retry with --request-id 12"))
+                .hint
+                .unwrap()
+        };
         assert!(message(Exit::Unknown).contains("the same file"));
         assert!(
             message(Exit::Failed).contains("--request-id"),

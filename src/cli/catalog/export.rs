@@ -3,13 +3,14 @@
 use std::io::IsTerminal;
 use std::path::PathBuf;
 
+use argosy_api::changes::{Export, ExportOptions};
 use clap::Args;
 use serde_json::json;
 
 use crate::error::CliError;
-use crate::output::{self, Format};
-use crate::resource::read::{self, ReadArgs};
-use crate::{Context, Run, limits, sys};
+use crate::output::{self, Format, one_line};
+use crate::resource::read::ReadArgs;
+use crate::{Context, Run, sys};
 
 /// Arguments of `argosy export`.
 #[derive(Debug, Args)]
@@ -27,41 +28,36 @@ pub struct ExportArgs {
 impl Run for ExportArgs {
     async fn run(self, context: &Context) -> Result<(), CliError> {
         if self.with_credentials && self.file.is_none() && std::io::stdout().is_terminal() {
-            return Err(CliError::usage(
-                "cannot write credentials to a terminal; use --file or redirect the output",
-            ));
+            return Err(CliError::usage("cannot write credentials to a terminal")
+                .with_hint("use --file or redirect the output"));
         }
-        let mut query = self.read.query();
-        if self.with_credentials {
-            query.push("with_credentials=true".to_owned());
-        }
-        let mut omitted = Vec::new();
-        let mut objects = Vec::new();
-        let mut revision = None;
-        read::for_each_page(context, "/api/v1/export", query, limits::PAGE_SIZE, |page| {
-            objects.extend(page["objects"].as_array().cloned().unwrap_or_default());
-            omitted.extend(page["omitted"].as_array().cloned().unwrap_or_default());
-            // Pages are read sequentially, so every object is at least as recent as the first page's revision.
-            revision = revision.take().or_else(|| page["revision"].as_u64());
-            true
-        })
-        .await?;
-        let count = objects.len();
-        let document = json!({ "revision": revision, "objects": objects });
-        let format = match context.format {
-            Format::Table => Format::Yaml,
-            format => format,
+        let with_credentials = self.with_credentials;
+        let export = |page| Export {
+            read: self.read.options(),
+            page,
+            options: ExportOptions { with_credentials },
         };
-        let text = output::render(format, &document)?;
+        // Pages are read sequentially, so every object is at least as recent as the first page's revision.
+        let export = context.client.list(export).await?;
+        let document = json!({ "revision": export.revision, "objects": export.objects });
+        let text = output::render(context.format.or(Format::Yaml), &document)?;
         match &self.file {
             Some(path) => sys::write_file(path, text.as_bytes(), 0o600)?,
             None => output::emit(&text)?,
         }
-        for object in &omitted {
-            let cell = |field: &str| output::format_scalar(&object[field]);
-            eprintln!("omitted: {} `{}`: {}", cell("kind"), cell("name"), cell("description"));
+        for item in &export.omitted {
+            eprintln!(
+                "omitted: {} `{}`: {}",
+                item.kind,
+                item.name,
+                one_line(&item.description)
+            );
         }
-        eprintln!("exported {count} objects at revision {}", revision.unwrap_or_default());
+        eprintln!(
+            "exported {} objects at revision {}",
+            export.objects.len(),
+            export.revision
+        );
         Ok(())
     }
 }

@@ -1,24 +1,26 @@
 //! `argosy history` and `argosy diff`: list past changes and compare revisions of an object.
 
+use argosy_api::changes::{CompareRevisions, ComparisonQuery, HistoryEntry, HistoryFilter, ListHistory};
+use argosy_api::objects::NamePattern;
 use argosy_model::catalog::Kind;
+use argosy_model::ids::Name;
 use clap::Args;
-use serde_json::Value;
+use serde_json::json;
 
-use crate::client::percent_encode;
 use crate::error::CliError;
-use crate::output::{self, Column, Format, diff};
-use crate::resource::{edit, read};
-use crate::{Context, Run, limits, parse};
+use crate::output::{self, ColumnOf, Format, diff, format_time, one_line};
+use crate::resource::read;
+use crate::{Context, Run, parse};
 
-const COLUMNS: &[Column] = &[
-    ("REVISION", "revision"),
-    ("TIME", "at"),
-    ("ACTOR", "actor"),
-    ("FROM", "from"),
-    ("ACTION", "action"),
-    ("KIND", "kind"),
-    ("NAME", "name"),
-    ("CHANGED FIELDS", "changed_fields"),
+const COLUMNS: &[ColumnOf<HistoryEntry>] = &[
+    ("REVISION", |row| json!(row.revision)),
+    ("TIME", |row| json!(row.at)),
+    ("ACTOR", |row| json!(row.actor)),
+    ("FROM", |row| json!(row.from)),
+    ("ACTION", |row| json!(row.action)),
+    ("KIND", |row| json!(row.kind)),
+    ("NAME", |row| json!(row.name)),
+    ("CHANGED FIELDS", |row| json!(row.changed_fields)),
 ];
 
 /// Arguments of `argosy history`.
@@ -48,8 +50,7 @@ pub struct DiffArgs {
     #[arg(value_parser = parse::kind)]
     kind: Kind,
     /// Name of the object
-    #[arg(value_parser = parse::name)]
-    name: String,
+    name: Name,
     /// Revision to compare from
     from: u64,
     /// Revision to compare to [default: the current state]
@@ -61,56 +62,45 @@ impl Run for HistoryArgs {
         if let Some(revision) = self.revision {
             return show_revision(context, revision).await;
         }
-        let filters = [
-            ("kind", self.kind.map(|kind| kind.as_str().to_owned())),
-            ("name", self.name),
-            ("actor", self.actor),
-        ];
-        let query = filters.into_iter().filter_map(|(name, value)| {
-            let value = value?;
-            Some(format!("{name}={}", percent_encode(&value)))
-        });
+        let Self { kind, actor, name, .. } = self;
+        let (filter, pattern) = (HistoryFilter { kind, actor }, NamePattern { name });
+        let list = |page| ListHistory {
+            filter: filter.clone(),
+            pattern: pattern.clone(),
+            page,
+        };
         let limit = usize::try_from(self.limit).unwrap_or(usize::MAX);
-        let entries = read::fetch_first(context, "/api/v1/history", query.collect(), "entries", limit).await?;
-        output::print_rows(context.format, COLUMNS, &entries, &Value::Array(entries.clone()))
+        let mut entries = context.client.list_first(limit, list).await?.entries;
+        entries.truncate(limit);
+        output::print_table(context.format, COLUMNS, &entries, &json!(entries))
     }
 }
 
 /// Prints the changes made by one revision.
 async fn show_revision(context: &Context, revision: u64) -> Result<(), CliError> {
-    let path = format!("/api/v1/history/{revision}");
-    let (objects, mut response) =
-        read::fetch_pages_with_size(context, &path, Vec::new(), "objects", limits::HISTORY_PAGE_SIZE).await?;
-    response["objects"] = objects.as_slice().into();
+    let page = read::revision(context, revision).await?;
     if context.format != Format::Table {
-        return output::print_value(context.format, &response);
+        return output::print_value(context.format, &json!(page));
     }
-    let from = match &response["from"] {
-        Value::Null => "on the node itself".to_owned(),
-        from => format!("from {}", output::format_scalar(from)),
-    };
-    let mut text = format!(
-        "Revision {revision}, {}, by {} {from}\n\n",
-        output::format_scalar(&response["at"]),
-        output::format_scalar(&response["actor"]),
-    );
-    text.extend(objects.iter().map(diff::render_change));
+    let from = page
+        .from
+        .map_or("on the node itself".to_owned(), |from| format!("from {from}"));
+    let (at, actor) = (format_time(page.at), one_line(&page.actor));
+    let mut text = format!("Revision {revision}, {at}, by {actor} {from}\n\n");
+    for change in &page.objects {
+        text += &diff::render_change(&change.diff, change.after.as_ref().map(|object| &object.spec));
+    }
     output::emit(&text)
 }
 
 impl Run for DiffArgs {
     async fn run(self, context: &Context) -> Result<(), CliError> {
-        let mut query = vec![
-            format!("kind={}", self.kind.as_str()),
-            format!("name={}", percent_encode(&self.name)),
-            format!("from={}", self.from),
-        ];
-        query.extend(self.to.map(|to| format!("to={to}")));
-        let path = edit::with_query("/api/v1/history/diff", &query);
-        let response = context.client.get(&path).await?.body;
+        let Self { kind, name, from, to } = self;
+        let query = ComparisonQuery { kind, name, from, to };
+        let comparison = context.call(CompareRevisions { query }).await?;
         match context.format {
-            Format::Table => output::emit(&diff::render_change(&response)),
-            format => output::print_value(format, &response),
+            Format::Table => output::emit(&diff::render_change(&comparison.diff, None)),
+            format => output::print_value(format, &comparison.json),
         }
     }
 }

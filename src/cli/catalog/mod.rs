@@ -4,6 +4,5 @@ pub mod apply;
 pub mod export;
 pub mod get;
 pub mod history;
-mod plan;
 pub mod rollback;
 pub mod watch;

@@ -1,17 +1,15 @@
 //! `argosy rollback REVISION`: restores objects to their state at a revision, as a new change.
 
+use argosy_api::changes::{Planned, Rollback, RollbackTarget, SkippedFields};
+use argosy_api::options::{DryRun, Idempotency, WriteOptions};
+use argosy_model::catalog::ObjectKey;
 use clap::Args;
-use http::Method;
-use serde_json::{Value, json};
 
-use super::plan;
 use crate::error::CliError;
-use crate::output::{self, Format, diff};
+use crate::output::{self, Format, diff, one_line};
 use crate::parse::{self, ValueError};
 use crate::resource::edit::{self, ChangeArgs};
 use crate::{Context, Run, confirm};
-
-const PATH: &str = "/api/v1/rollback";
 
 /// Arguments of `argosy rollback`.
 #[derive(Debug, Args)]
@@ -20,7 +18,7 @@ pub struct RollbackArgs {
     revision: u64,
     /// Roll back only this object; can be repeated
     #[arg(long, value_name = "KIND/NAME", value_parser = parse_object_ref)]
-    object: Vec<Value>,
+    object: Vec<ObjectKey>,
     /// Also roll back passwords, keys, tokens, trusted CAs, bans and `enabled` flags
     #[arg(long)]
     with_credentials: bool,
@@ -34,42 +32,43 @@ pub struct RollbackArgs {
     change: ChangeArgs,
 }
 
-fn parse_object_ref(text: &str) -> Result<Value, ValueError> {
+fn parse_object_ref(text: &str) -> Result<ObjectKey, ValueError> {
     let (kind, name) = text
         .split_once('/')
         .ok_or(ValueError::Expected("KIND/NAME, such as account/alice"))?;
-    Ok(json!({ "kind": parse::kind(kind)?.as_str(), "name": parse::name(name)? }))
+    let (kind, name) = (parse::kind(kind)?, name.parse().map_err(ValueError::invalid)?);
+    Ok(ObjectKey { kind, name })
 }
 
 impl Run for RollbackArgs {
     async fn run(self, context: &Context) -> Result<(), CliError> {
-        let body = json!({
-            "revision": self.revision,
-            "objects": self.object,
-            "with_credentials": self.with_credentials,
-        });
+        let mut rollback = Rollback {
+            write: WriteOptions::default(),
+            dry_run: DryRun { dry_run: true },
+            idempotency: Idempotency::default(),
+            target: RollbackTarget {
+                revision: self.revision,
+                objects: self.object,
+                with_credentials: self.with_credentials,
+            },
+        };
         if self.dry_run {
-            return plan::print(context.format, &plan::fetch(context, PATH, &body).await?);
+            return edit::print_plan(context, &context.call(rollback).await?);
         }
         if !self.yes {
             if !confirm::is_interactive() {
-                let message = "cannot prompt for confirmation without a terminal; review the rollback with --dry-run, then \
-                     pass --yes";
-                return Err(CliError::usage(message));
+                let message = "cannot prompt for confirmation without a terminal";
+                return Err(CliError::usage(message).with_hint("review the rollback with --dry-run, then pass --yes"));
             }
-            let planned = plan::fetch(context, PATH, &body).await?;
-            confirm::prompt(&format!("{}Proceed?", diff::render_plan(&planned["plan"])))?;
+            let planned = context.call(rollback.clone()).await?;
+            confirm::prompt(&format!("{}Proceed?", diff::render_plan(&planned.details)))?;
         }
-        let path = edit::with_query(PATH, &self.change.query());
-        let headers = [self.change.request_id_header()?];
-        let response = context
-            .client
-            .send(Method::POST, &path, &headers, Some(&body))
-            .await?
-            .body;
+        rollback.dry_run = DryRun::default();
+        (rollback.write, rollback.idempotency) = (self.change.options(), self.change.idempotency()?);
+        let response = context.call(rollback).await?;
         if context.format == Format::Table {
-            output::emit(&diff::render_plan(&response["plan"]))?;
-            print_skipped(&response["skipped"], self.with_credentials)?;
+            output::emit(&diff::render_plan(&response.details))?;
+            print_skipped(&response.details, self.with_credentials)?;
         }
         edit::print_result(
             context,
@@ -80,21 +79,14 @@ impl Run for RollbackArgs {
 }
 
 /// Prints the fields that were not rolled back. Some are skipped even with `--with-credentials`.
-fn print_skipped(objects: &Value, with_credentials: bool) -> Result<(), CliError> {
+fn print_skipped(planned: &Planned, with_credentials: bool) -> Result<(), CliError> {
     let hint = match with_credentials {
         true => "",
         false => " (use --with-credentials to roll back these fields too)",
     };
     let mut text = String::new();
-    for object in objects.as_array().into_iter().flatten() {
-        let fields = object["fields"].as_array().into_iter().flatten();
-        let fields: Vec<_> = fields.map(output::format_scalar).collect();
-        text += &format!(
-            "{} `{}` keeps {}{hint}\n",
-            output::format_scalar(&object["kind"]),
-            output::format_scalar(&object["name"]),
-            fields.join(", ")
-        );
+    for SkippedFields { kind, name, fields } in planned.skipped.iter().flatten() {
+        text += &format!("{kind} `{name}` keeps {}{hint}\n", one_line(&fields.join(", ")));
     }
     output::emit(&text)
 }

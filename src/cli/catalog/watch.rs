@@ -2,13 +2,16 @@
 //!
 //! If the connection is lost, the watch resumes on the next server after the last revision received.
 
+use argosy_api::Operation;
+use argosy_api::objects::{Watch, WatchQuery, WatchedChange};
 use argosy_model::catalog::Kind;
 use clap::Args;
+use serde::Deserialize;
 use serde_json::Value;
 
-use crate::client::event_stream;
+use crate::client::{event_stream, unexpected_response};
 use crate::error::CliError;
-use crate::output::{self, Format};
+use crate::output::{self, Format, format_time, one_line};
 use crate::{Context, Run, parse};
 
 /// Arguments of `argosy watch`.
@@ -25,13 +28,14 @@ pub struct WatchArgs {
 impl Run for WatchArgs {
     async fn run(self, context: &Context) -> Result<(), CliError> {
         let kinds: Vec<_> = self.kind.iter().map(|kind| kind.as_str()).collect();
-        let mut query = Vec::from_iter(self.from.map(|from| format!("from={from}")));
-        if !kinds.is_empty() {
-            query.push(format!("kinds={}", kinds.join(",")));
-        }
+        let kinds = (!kinds.is_empty()).then(|| kinds.join(","));
+        let query = WatchQuery { kinds, from: self.from };
         event_stream::read(
             &context.client,
-            &format!("/api/v1/watch?{}", query.join("&")),
+            |resume| {
+                let query = query.clone();
+                Watch { query, resume }.to_request()
+            },
             |name, data| match name {
                 "begin" | "heartbeat" => Ok(true),
                 name => print_change(context.format, name, data).map(|()| true),
@@ -52,29 +56,28 @@ fn print_change(format: Format, name: &str, data: &Value) -> Result<(), CliError
             output::emit(output::document_separator(format))?;
             output::print_value(format, &document)
         }
-        Format::Table => output::emit(&format!("{}\n", format_change(name, data))),
+        Format::Table => output::emit(&format!("{}\n", format_change(name, data)?)),
     }
 }
 
-fn format_change(name: &str, data: &Value) -> String {
-    let text = |value: &Value| value.as_str().unwrap_or("?").to_owned();
-    let object = &data["object"];
-    let by = match object["changed_by"].as_str() {
-        Some(by) => format!(" by {by}, {}", output::format_scalar(&object["changed_at"])),
+fn format_change(event: &str, data: &Value) -> Result<String, CliError> {
+    let change = WatchedChange::deserialize(data).map_err(unexpected_response)?;
+    let by = match change
+        .object
+        .and_then(|object| object.changed_by.zip(object.changed_at))
+    {
+        Some((by, at)) => format!(" by {}, {}", one_line(&by), format_time(at)),
         None => String::new(),
     };
-    let action = match name {
+    let action = match event {
         "delete" => "deleted",
-        _ if data["created"] == true => "created",
+        _ if change.created == Some(true) => "created",
         _ => "updated",
     };
-    let line = format!(
+    Ok(format!(
         "{:>8}  {action} {} `{}`{by}",
-        data["revision"].as_u64().unwrap_or_default(),
-        text(&data["kind"]),
-        text(&data["name"]),
-    );
-    output::sanitize(&line).replace('\n', " ")
+        change.revision, change.kind, change.name
+    ))
 }
 
 #[cfg(test)]
@@ -85,13 +88,17 @@ mod tests {
 
     #[test]
     fn formats_change_as_one_sanitized_line() {
+        let format_change = |event, data: &Value| format_change(event, data).unwrap();
         let data = json!({
-            "revision": 12, "kind": "account", "name": "a\u{1b}",
-            "object": { "changed_by": "anna", "changed_at": "2027-01-31T12:00:00.000Z" },
+            "revision": 12, "kind": "account", "name": "a",
+            "object": {
+                "kind": "account", "name": "a", "revision": 12, "spec": {},
+                "changed_by": "anna\u{1b}", "changed_at": "2027-01-31T12:00:00.000Z",
+            },
         });
         assert_eq!(
             format_change("put", &data),
-            "      12  updated account `a\u{FFFD}` by anna, 2027-01-31 12:00:00 UTC"
+            "      12  updated account `a` by anna\u{FFFD}, 2027-01-31 12:00:00 UTC"
         );
         let created = json!({ "revision": 11, "kind": "account", "name": "a", "created": true });
         assert_eq!(format_change("put", &created), "      11  created account `a`");

@@ -2,13 +2,13 @@
 
 use std::path::Path;
 
+use argosy_api::operation::Request;
 use argosy_events::verify::files::MAX_MANIFEST_BYTES;
 use bytes::Bytes;
-use http_body_util::BodyExt;
 use hyper::body::Incoming;
 
 use super::Client;
-use super::endpoint::ApiRequest;
+use super::event_stream::{StreamError, next_chunk};
 use crate::error::CliError;
 use crate::{limits, sys};
 
@@ -20,8 +20,8 @@ pub struct Download {
 
 impl Download {
     /// Sends `request`, which must be safe to repeat.
-    pub async fn start(client: &Client, request: &ApiRequest<'_>) -> Result<Self, CliError> {
-        let response = tokio::time::timeout(limits::RESPONSE_TIMEOUT, client.open_stream(request)).await;
+    pub async fn start(client: &Client, request: &Request) -> Result<Self, CliError> {
+        let response = tokio::time::timeout(limits::RESPONSE_TIMEOUT, client.stream(request)).await;
         Ok(Self {
             body: response.map_err(|_| incomplete())??.into_body(),
             unread: Bytes::new(),
@@ -31,12 +31,11 @@ impl Download {
     /// Waits until there are unread bytes. Returns `false` at the end of the body.
     async fn fill(&mut self) -> Result<bool, CliError> {
         while self.unread.is_empty() {
-            let frame = tokio::time::timeout(limits::STREAM_IDLE_TIMEOUT, self.body.frame()).await;
-            let Some(frame) = frame.map_err(|_| incomplete())? else {
-                return Ok(false);
-            };
-            let frame = frame.map_err(|error| incomplete().with_source(error))?;
-            self.unread = frame.into_data().unwrap_or_default();
+            match next_chunk(&mut self.body).await {
+                Ok(chunk) => self.unread = chunk,
+                Err(StreamError::Closed) => return Ok(false),
+                Err(error) => return Err(incomplete().with_source(error)),
+            }
         }
         Ok(true)
     }
@@ -81,5 +80,5 @@ impl Download {
 
 /// Reports a download that has ended early.
 pub fn incomplete() -> CliError {
-    CliError::unavailable("the node did not send the whole response; check its log and try again")
+    CliError::unavailable("the node did not send the whole response").with_hint("check its log and try again")
 }

@@ -7,18 +7,20 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use argosy_api::Problem;
+use argosy_api::operation::Request;
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
-use http::{HeaderValue, Method, Request, Response};
+use http::{HeaderValue, Response};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use rustls_pki_types::ServerName;
-use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
 use zeroize::Zeroizing;
 
+use crate::client::Reply;
 use crate::error::CliError;
 use crate::limits;
 
@@ -45,25 +47,6 @@ pub struct RemoteConfig {
     pub tls: Arc<rustls::ClientConfig>,
     /// The API token. If empty, no `Authorization` header is sent.
     pub token: Zeroizing<String>,
-}
-
-/// An admin API request that can be sent to any endpoint.
-pub struct ApiRequest<'a> {
-    /// The method.
-    pub method: Method,
-    /// The path and query.
-    pub path: &'a str,
-    /// Additional headers, as name-value pairs.
-    pub headers: &'a [(&'static str, String)],
-    /// The body, sent as JSON.
-    pub body: Option<&'a Value>,
-}
-
-/// A successful admin API response.
-#[derive(Debug)]
-pub struct ApiResponse {
-    /// The JSON body, or null if the body was empty.
-    pub body: Value,
 }
 
 /// A failed exchange with one endpoint.
@@ -105,50 +88,41 @@ impl Endpoint {
     pub async fn send(
         &self,
         remote: Option<&RemoteConfig>,
-        request: &ApiRequest<'_>,
+        request: &Request,
         connect_timeout: Duration,
-    ) -> Result<ApiResponse, RequestError> {
-        let http_request = self.build_request(remote, request).map_err(RequestError::NotSent)?;
+    ) -> Result<Reply<Bytes>, RequestError> {
         let exchange = async {
-            let response = self.connect_and_send(remote, http_request, connect_timeout).await?;
-            read_json(response)
-                .await
-                .map_err(|error| RequestError::NoResponse(self.no_response_error(error)))
+            let response = self.stream(remote, request, connect_timeout).await?;
+            read_json(response).await.map_err(|error| self.no_response_error(error))
         };
-        let (status, body) = match tokio::time::timeout(limits::RESPONSE_TIMEOUT, exchange).await {
-            Ok(result) => result?,
-            Err(elapsed) => return Err(RequestError::NoResponse(self.no_response_error(elapsed.into()))),
-        };
-        if status < 400 {
-            return Ok(ApiResponse { body });
-        }
-        let decided = body["request"].is_string();
-        Err(RequestError::Rejected(CliError::from_problem(status, &body), decided))
+        let result = tokio::time::timeout(limits::RESPONSE_TIMEOUT, exchange).await;
+        result.map_err(|elapsed| self.no_response_error(elapsed.into()))?
     }
 
     /// Sends `request` and returns the response with its body unread, for streaming.
     pub async fn stream(
         &self,
         remote: Option<&RemoteConfig>,
-        request: &ApiRequest<'_>,
+        request: &Request,
+        connect_timeout: Duration,
     ) -> Result<Response<Incoming>, RequestError> {
         let http_request = self.build_request(remote, request).map_err(RequestError::NotSent)?;
-        let response = self
-            .connect_and_send(remote, http_request, limits::CONNECT_TIMEOUT)
-            .await?;
-        if response.status().as_u16() < 400 {
+        let response = self.connect_and_send(remote, http_request, connect_timeout).await?;
+        let status = response.status().as_u16();
+        if status < 400 {
             return Ok(response);
         }
-        let (status, body) = read_json(response)
+        let body = read_json(response)
             .await
-            .map_err(|error| RequestError::NoResponse(self.no_response_error(error)))?;
-        Err(RequestError::Rejected(CliError::from_problem(status, &body), false))
+            .map_err(|error| self.no_response_error(error))?;
+        let decided = Problem::decode(&body).is_some_and(|problem| problem.members.request.is_some());
+        Err(RequestError::Rejected(CliError::from_response(status, &body), decided))
     }
 
     async fn connect_and_send(
         &self,
         remote: Option<&RemoteConfig>,
-        http_request: Request<Full<Bytes>>,
+        http_request: http::Request<Full<Bytes>>,
         connect_timeout: Duration,
     ) -> Result<Response<Incoming>, RequestError> {
         match self {
@@ -175,12 +149,12 @@ impl Endpoint {
     async fn exchange<S>(
         &self,
         stream: S,
-        http_request: Request<Full<Bytes>>,
+        http_request: http::Request<Full<Bytes>>,
     ) -> Result<Response<Incoming>, RequestError>
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let no_response = |error: hyper::Error| RequestError::NoResponse(self.no_response_error(error.into()));
+        let no_response = |error: hyper::Error| self.no_response_error(error.into());
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
             .await
             .map_err(no_response)?;
@@ -192,18 +166,18 @@ impl Endpoint {
     fn build_request(
         &self,
         remote: Option<&RemoteConfig>,
-        request: &ApiRequest<'_>,
-    ) -> Result<Request<Full<Bytes>>, CliError> {
+        request: &Request,
+    ) -> Result<http::Request<Full<Bytes>>, CliError> {
         let host = match self {
             Self::Socket(_) => "localhost",
             Self::Server { authority, .. } => authority,
         };
-        let mut http_request = Request::builder()
-            .method(request.method.clone())
-            .uri(request.path)
+        let mut http_request = http::Request::builder()
+            .method(request.method)
+            .uri(&request.target)
             .header(HOST, host);
-        for (name, value) in request.headers {
-            http_request = http_request.header(*name, value);
+        for (name, value) in &request.headers {
+            http_request = http_request.header(name, value);
         }
         if let (Self::Server { .. }, Some(remote)) = (self, remote)
             && !remote.token.is_empty()
@@ -214,9 +188,8 @@ impl Endpoint {
             value.set_sensitive(true);
             http_request = http_request.header(AUTHORIZATION, value);
         }
-        let body = request.body.map(|body| Bytes::from(body.to_string()));
-        let has_content_type = request.headers.iter().any(|(name, _)| *name == "content-type");
-        if body.is_some() && !has_content_type {
+        let body = request.body.as_ref().map(|body| Bytes::from(body.to_string()));
+        if body.is_some() {
             http_request = http_request.header(CONTENT_TYPE, "application/json");
         }
         http_request
@@ -240,11 +213,13 @@ impl Endpoint {
             }
             _ => "check that the node is running and that this is its admin port",
         };
-        CliError::unavailable(format!("cannot connect to {self}; {hint}")).with_source(error)
+        CliError::unavailable(format!("cannot connect to {self}"))
+            .with_hint(hint)
+            .with_source(error)
     }
 
-    fn no_response_error(&self, error: BoxError) -> CliError {
-        CliError::unavailable(format!("no valid response from {self}")).with_source(error)
+    fn no_response_error(&self, error: BoxError) -> RequestError {
+        RequestError::NoResponse(CliError::unavailable(format!("no valid response from {self}")).with_source(error))
     }
 }
 
@@ -257,18 +232,11 @@ impl std::fmt::Display for Endpoint {
     }
 }
 
-async fn read_json(response: Response<Incoming>) -> Result<(u16, Value), BoxError> {
-    let status = response.status().as_u16();
-    let bytes = Limited::new(response.into_body(), limits::MAX_RESPONSE_BYTES)
-        .collect()
-        .await?
-        .to_bytes();
-    let body = if bytes.is_empty() {
-        Value::Null
-    } else {
-        serde_json::from_slice(&bytes)?
-    };
-    Ok((status, body))
+async fn read_json(response: Response<Incoming>) -> Result<Reply<Bytes>, BoxError> {
+    let body = Limited::new(response.into_body(), limits::MAX_RESPONSE_BYTES);
+    let value = body.collect().await?.to_bytes();
+    let json = serde_json::from_slice(if value.is_empty() { b"null" } else { &value })?;
+    Ok(Reply { value, json })
 }
 
 async fn with_timeout<T>(limit: Duration, future: impl Future<Output = std::io::Result<T>>) -> std::io::Result<T> {

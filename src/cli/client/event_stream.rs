@@ -2,12 +2,16 @@
 
 use std::time::{Duration, Instant};
 
+use argosy_api::operation::Request;
+use argosy_api::options::{EndCode, Resume, StreamEnd};
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
+use serde::Deserialize;
 use serde_json::Value;
 
 use super::Client;
+use crate::client::unexpected_response;
 use crate::error::{CliError, Exit};
 use crate::{limits, output};
 
@@ -62,21 +66,20 @@ impl EventParser {
     }
 }
 
-/// Passes the name and data of each event at `path` to `on_event`, until it returns false or the node ends the stream.
+/// Passes the name and data of each event of `request` to `on_event`, until it returns false or the node ends the stream.
 ///
 /// `on_interrupt` receives the reason and the last event ID before the stream resumes.
 pub async fn read(
     client: &Client,
-    path: &str,
+    request: impl Fn(Resume) -> Request,
     mut on_event: impl FnMut(&str, &Value) -> Result<bool, CliError>,
     on_interrupt: impl Fn(&str, &str),
 ) -> Result<(), CliError> {
     let mut last_id: Option<String> = None;
     let mut interrupted_at = Instant::now();
     loop {
-        let mut headers = vec![("accept", "text/event-stream".to_owned())];
-        headers.extend(last_id.clone().map(|id| ("last-event-id", id)));
-        match client.stream(path, &headers).await {
+        let last_event_id = last_id.clone();
+        match client.stream(&request(Resume { last_event_id })).await {
             Ok(response) => {
                 let Some(reason) = read_body(response.into_body(), &mut on_event, &mut last_id).await? else {
                     return Ok(());
@@ -101,19 +104,18 @@ async fn read_body(
 ) -> Result<Option<String>, CliError> {
     let mut parser = EventParser::default();
     loop {
-        let bytes = match next_chunk(&mut body, limits::STREAM_IDLE_TIMEOUT).await {
+        let bytes = match next_chunk(&mut body).await {
             Ok(bytes) => bytes,
             Err(reason) => return Ok(Some(reason.to_string())),
         };
         for event in parser.feed(&bytes)? {
             let data: Value = serde_json::from_str(&event.data).unwrap_or_default();
             if event.name == "end" {
-                let text = |field: &str| data[field].as_str().unwrap_or_default().to_owned();
-                if data["code"] == "shutting-down" {
-                    return Ok(Some(text("reason")));
+                let end = StreamEnd::deserialize(&data).map_err(unexpected_response)?;
+                if end.code == EndCode::ShuttingDown {
+                    return Ok(Some(end.reason));
                 }
-                let message = format!("the stream ended: {}; {}", text("reason"), text("advice"));
-                return Err(CliError::failed(message));
+                return Err(CliError::failed(format!("the stream ended: {}", end.reason)).with_hint(end.advice));
             }
             if !on_event(&event.name, &data)? {
                 return Ok(None);
@@ -125,7 +127,7 @@ async fn read_body(
 
 /// Why a stream delivered no more data.
 #[derive(Debug, thiserror::Error)]
-enum StreamError {
+pub(super) enum StreamError {
     #[error("no data received for {} s", .0.as_secs())]
     Timeout(Duration),
     #[error("the node closed the stream")]
@@ -134,18 +136,12 @@ enum StreamError {
     Http(hyper::Error),
 }
 
-async fn next_chunk(body: &mut Incoming, idle_timeout: Duration) -> Result<Bytes, StreamError> {
-    loop {
-        match tokio::time::timeout(idle_timeout, body.frame()).await {
-            Err(_) => return Err(StreamError::Timeout(idle_timeout)),
-            Ok(None) => return Err(StreamError::Closed),
-            Ok(Some(Err(error))) => return Err(StreamError::Http(error)),
-            Ok(Some(Ok(frame))) => {
-                if let Ok(bytes) = frame.into_data() {
-                    return Ok(bytes);
-                }
-            }
-        }
+/// Returns the next bytes of a body, which may be empty.
+pub(super) async fn next_chunk(body: &mut Incoming) -> Result<Bytes, StreamError> {
+    match tokio::time::timeout(limits::STREAM_IDLE_TIMEOUT, body.frame()).await {
+        Err(_) => Err(StreamError::Timeout(limits::STREAM_IDLE_TIMEOUT)),
+        Ok(None) => Err(StreamError::Closed),
+        Ok(Some(frame)) => Ok(frame.map_err(StreamError::Http)?.into_data().unwrap_or_default()),
     }
 }
 

@@ -7,6 +7,7 @@ pub mod download;
 pub mod endpoint;
 pub mod event_stream;
 pub mod login;
+pub(crate) mod pages;
 pub(crate) mod profile;
 mod profile_store;
 pub mod target;
@@ -14,16 +15,20 @@ pub mod trust;
 
 use std::time::{Duration, Instant};
 
+use argosy_api::Operation;
+use argosy_api::operation::Request;
+use bytes::Bytes;
+use futures_util::FutureExt;
 use http::{Method, Response};
 use hyper::body::Incoming;
 use serde_json::Value;
 
-use self::endpoint::{ApiRequest, ApiResponse, Endpoint, RemoteConfig, RequestError};
-use crate::error::{CliError, Exit, split_hint};
+use self::endpoint::{Endpoint, RemoteConfig, RequestError};
+use crate::error::{CliError, Exit};
 use crate::limits;
 
 /// The header with a change's request ID, which lets the cluster recognize retries.
-pub const REQUEST_ID_HEADER: &str = "idempotency-key";
+const REQUEST_ID_HEADER: &str = "idempotency-key";
 
 /// A client of the admin API.
 pub struct Client {
@@ -31,6 +36,23 @@ pub struct Client {
     remote: Option<RemoteConfig>,
     /// How long a change with an unknown outcome is retried.
     retry_timeout: Duration,
+}
+
+/// A successful response.
+#[derive(Debug)]
+pub struct Reply<T> {
+    /// The decoded body.
+    pub value: T,
+    /// The body for `--output`, with any fields that this version does not know.
+    pub json: Value,
+}
+
+impl<T> std::ops::Deref for Reply<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.value
+    }
 }
 
 /// The state of a request whose attempts have all failed so far.
@@ -57,33 +79,38 @@ impl Client {
         self.endpoints.first()
     }
 
-    /// Sends a GET request for `path`, which may include a query.
-    pub async fn get(&self, path: &str) -> Result<ApiResponse, CliError> {
-        self.send(Method::GET, path, &[], None).await
+    /// Performs an operation.
+    pub fn call<O: Operation>(&self, operation: O) -> impl Future<Output = Result<Reply<O::Response>, CliError>> {
+        self.request(operation.to_request(), O::decode_response)
+    }
+
+    /// Sends the request of an operation, and decodes the response.
+    pub async fn request<T>(
+        &self,
+        request: Request,
+        decode: fn(&[u8]) -> serde_json::Result<T>,
+    ) -> Result<Reply<T>, CliError> {
+        let Reply { value, json } = self.send(&request).boxed_local().await?;
+        match decode(&value) {
+            Ok(value) => Ok(Reply { value, json }),
+            Err(error) if request.method == Method::GET => Err(unexpected_response(error)),
+            Err(error) => Err(CliError {
+                exit: Exit::Unknown,
+                ..unexpected_response(error)
+            }),
+        }
     }
 
     /// Sends a request, failing over between endpoints. A change with a request ID is retried while its outcome is
     /// unknown.
-    pub async fn send(
-        &self,
-        method: Method,
-        path: &str,
-        headers: &[(&'static str, String)],
-        body: Option<&Value>,
-    ) -> Result<ApiResponse, CliError> {
-        let request = ApiRequest {
-            method,
-            path,
-            headers,
-            body,
-        };
-        let id = headers.iter().find(|(name, _)| *name == REQUEST_ID_HEADER);
+    async fn send(&self, request: &Request) -> Result<Reply<Bytes>, CliError> {
+        let id = request.headers.iter().find(|(name, _)| *name == REQUEST_ID_HEADER);
         let is_read = request.method == Method::GET;
         let started = Instant::now();
         let mut attempts = Attempts::default();
         loop {
             if let Some(result) = self
-                .try_endpoints(&request, is_read || id.is_some(), &mut attempts)
+                .try_endpoints(request, is_read || id.is_some(), &mut attempts)
                 .await
             {
                 return result;
@@ -99,10 +126,10 @@ impl Client {
     /// Tries each endpoint at most once. Returns `None` if there was no definitive response.
     async fn try_endpoints(
         &self,
-        request: &ApiRequest<'_>,
+        request: &Request,
         idempotent: bool,
         attempts: &mut Attempts,
-    ) -> Option<Result<ApiResponse, CliError>> {
+    ) -> Option<Result<Reply<Bytes>, CliError>> {
         let connect_timeout = match self.endpoints.len() {
             1 => limits::CONNECT_TIMEOUT,
             _ => limits::FAILOVER_CONNECT_TIMEOUT,
@@ -139,22 +166,14 @@ impl Client {
         None
     }
 
-    /// Opens a stream on the first endpoint that responds.
-    pub async fn stream(&self, path: &str, headers: &[(&'static str, String)]) -> Result<Response<Incoming>, CliError> {
-        let request = ApiRequest {
-            method: Method::GET,
-            path,
-            headers,
-            body: None,
-        };
-        self.open_stream(&request).await
-    }
-
-    /// Like [`stream`](Self::stream), for any request that is safe to repeat.
-    pub async fn open_stream(&self, request: &ApiRequest<'_>) -> Result<Response<Incoming>, CliError> {
+    /// Opens a stream on the first endpoint that responds. The request must be safe to repeat.
+    pub async fn stream(&self, request: &Request) -> Result<Response<Incoming>, CliError> {
         let mut attempts = Attempts::default();
         for endpoint in &self.endpoints {
-            match endpoint.stream(self.remote.as_ref(), request).await {
+            match endpoint
+                .stream(self.remote.as_ref(), request, limits::CONNECT_TIMEOUT)
+                .await
+            {
                 Ok(response) => return Ok(response),
                 Err(RequestError::Rejected(error, _)) if error.exit != Exit::Unavailable => return Err(error),
                 Err(
@@ -193,31 +212,26 @@ impl Attempts {
             ),
             None => "check the current state before retrying".to_owned(),
         };
-        let message = format!("the outcome of the request is unknown (last tried {endpoint}); {hint}{earlier}");
-        CliError {
-            status: last.status,
-            ..CliError::new(Exit::Unknown, message).with_source(message_with_cause(&last))
-        }
+        let message = format!("the outcome of the request is unknown (last tried {endpoint}){earlier}");
+        CliError::new(Exit::Unknown, message)
+            .with_hint(hint)
+            .with_source(message_with_cause(&last))
     }
 }
 
 fn message_with_cause(error: &CliError) -> String {
-    let (what, _) = split_hint(&error.message);
+    let what = &error.message;
     match &error.source {
         Some(source) => format!("{what}: {source}"),
         None => what.to_owned(),
     }
 }
 
-/// Percent-encodes `text` for use as one path segment or query value of a URL.
-pub fn percent_encode(text: &str) -> String {
-    text.bytes()
-        .map(|byte| match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'~' => char::from(byte).to_string(),
-            // `.` is encoded too, because `.` and `..` would be treated as dot segments.
-            _ => format!("%{byte:02X}"),
-        })
-        .collect()
+/// Reports a response that does not have the expected fields.
+pub(crate) fn unexpected_response(error: serde_json::Error) -> CliError {
+    CliError::failed("cannot read the node's response")
+        .with_hint("use the same version of `argosy` as the node")
+        .with_source(error)
 }
 
 #[cfg(test)]

@@ -2,12 +2,13 @@
 
 use std::path::PathBuf;
 
+use argosy_api::Operation;
+use argosy_api::status::{GetLiveness, GetStatus};
 use clap::{Args, Subcommand};
-use http::Method;
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
 
-use super::endpoint::{ApiRequest, RemoteConfig, RequestError};
+use super::endpoint::{RemoteConfig, RequestError};
 use super::profile_store::{Profile, ProfileStore};
 use super::target::{GlobalArgs, parse_endpoints};
 use super::trust::{self, Fingerprint, TrustAnchor, TrustSource};
@@ -149,8 +150,8 @@ async fn add(global: &GlobalArgs, store: &ProfileStore, args: AddArgs) -> Result
     let name = &args.name;
     let mut profiles = store.load()?;
     if profiles.profiles.contains_key(name) && !args.replace {
-        let message = format!("profile `{name}` already exists; use --replace to overwrite it");
-        return Err(CliError::new(Exit::Precondition, message));
+        let message = format!("profile `{name}` already exists");
+        return Err(CliError::new(Exit::Precondition, message).with_hint("use --replace to overwrite it"));
     }
     if global.server.is_empty() || global.data.is_some() || global.profile.is_some() {
         return Err(CliError::usage(
@@ -262,24 +263,19 @@ fn token_to_store(global: &GlobalArgs, args: &AddArgs) -> Result<Option<Zeroizin
     }
     let token = input::prompt_token(&format!("profile `{}`", args.name))?;
     token.map(Some).ok_or_else(|| {
-        CliError::usage(
-            "a profile requires a token; use --token-stdin, --token-file, --token-env or --token-command, or \
-             --no-token to sign in with `argosy login`",
+        CliError::usage("a profile requires a token").with_hint(
+            "use --token-stdin, --token-file, --token-env or --token-command, or --no-token to sign in with \
+                 `argosy login`",
         )
     })
 }
 
 /// Requests the status from each server. Succeeds if at least one responds and none rejects the request.
 async fn test_connection(servers: &[String], remote: &RemoteConfig) -> Result<(), CliError> {
-    let request = ApiRequest {
-        method: Method::GET,
-        path: if remote.token.is_empty() {
-            "/health/live"
-        } else {
-            "/api/v1/status"
-        },
-        headers: &[],
-        body: None,
+    let request = if remote.token.is_empty() {
+        GetLiveness {}.to_request()
+    } else {
+        GetStatus {}.to_request()
     };
     let (mut any_responded, mut last_error) = (false, None);
     for endpoint in parse_endpoints(servers)? {
@@ -300,12 +296,7 @@ async fn test_connection(servers: &[String], remote: &RemoteConfig) -> Result<()
 
 /// Returns the fingerprint of the CA that the servers present. Fails if they present different ones.
 async fn fetch_ca_fingerprint(servers: &[String]) -> Result<Fingerprint, CliError> {
-    let request = ApiRequest {
-        method: Method::GET,
-        path: "/health/live",
-        headers: &[],
-        body: None,
-    };
+    let request = GetLiveness {}.to_request();
     let mut found: Option<Fingerprint> = None;
     for endpoint in parse_endpoints(servers)? {
         let (tls, recorded) = trust::first_use_config()?;

@@ -71,7 +71,8 @@ impl ProfileStore {
         let env_path = |name: &str| get_env(name).filter(|value| !value.is_empty()).map(PathBuf::from);
         let dir = env_path("XDG_CONFIG_HOME").or_else(|| env_path("HOME").map(|home| home.join(".config")));
         let dir = dir.ok_or_else(|| {
-            CliError::usage("cannot locate profiles because neither HOME nor XDG_CONFIG_HOME is set; use --server")
+            CliError::usage("cannot locate profiles because neither HOME nor XDG_CONFIG_HOME is set")
+                .with_hint("use --server")
         })?;
         Ok(Self {
             dir: dir.join("argosy"),
@@ -136,7 +137,7 @@ impl ProfileStore {
                 [] => "create one with `argosy profile add`".to_owned(),
                 known => format!("available profiles: {}", known.join(", ")),
             };
-            CliError::usage(format!("profile `{name}` not found; {known}"))
+            CliError::usage(format!("profile `{name}` not found")).with_hint(known)
         })
     }
 
@@ -239,10 +240,8 @@ fn ensure_private(path: &Path) -> Result<(), CliError> {
         std::fs::metadata(path).map_err(|error| failed("failed to read its metadata".to_owned()).with_source(error))?;
     let (mode, euid) = (metadata.mode() & 0o777, rustix::process::geteuid().as_raw());
     if mode & 0o077 != 0 {
-        return Err(failed(format!(
-            "it is accessible by other users (mode {mode:04o}); run `chmod 600` on it, and rotate the token \
-                 if it may have been exposed"
-        )));
+        return Err(failed(format!("it is accessible by other users (mode {mode:04o})"))
+            .with_hint("run `chmod 600` on it, and rotate the token if it may have been exposed"));
     }
     if metadata.uid() != euid && metadata.uid() != 0 {
         return Err(failed(format!("it is owned by another user (UID {})", metadata.uid())));
@@ -285,8 +284,8 @@ mod tests {
             assert_eq!(std::fs::metadata(&path).unwrap().mode() & 0o777, 0o600);
             std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o644)).unwrap();
         }
-        assert!(store.load().unwrap_err().message.contains("chmod 600"));
-        assert!(store.token(&profile).unwrap_err().message.contains("chmod 600"));
+        assert!(store.load().unwrap_err().hint.unwrap().contains("chmod 600"));
+        assert!(store.token(&profile).unwrap_err().hint.unwrap().contains("chmod 600"));
         store.remove_files(&profile).unwrap();
         assert!(!dir.path().join(".config/argosy/prod.token").exists());
     }
@@ -343,6 +342,6 @@ mod tests {
                 .contains("ARGOSY_NO_SUCH_VARIABLE")
         );
         assert_eq!(store.token(&Profile::default()).unwrap(), None);
-        assert!(store.get("x").unwrap_err().message.contains("profile add"));
+        assert!(store.get("x").unwrap_err().hint.unwrap().contains("profile add"));
     }
 }

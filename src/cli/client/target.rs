@@ -57,9 +57,9 @@ impl GlobalArgs {
                 return Err(CliError::usage(message));
             }
             let trust = self.ca.as_ref().ok_or_else(|| {
-                CliError::usage(
-                    "--server requires --ca; pass the cluster's CA certificate (DATA/cluster/ca.crt on any \
-                         node) or the fingerprint (sha256:...) that `argosy init` printed, or `system` for a publicly trusted certificate",
+                CliError::usage("--server requires --ca").with_hint(
+                    "pass the cluster's CA certificate (DATA/cluster/ca.crt on any node) or the fingerprint \
+                 (sha256:...) that `argosy init` printed, or `system` for a publicly trusted certificate",
                 )
             })?;
             let token = self
@@ -92,7 +92,7 @@ impl GlobalArgs {
         let token = match self.token()? {
             Some(token) => token,
             None => store.token(profile)?.ok_or_else(|| {
-                CliError::usage(format!("profile `{name}` has no session or token; run `argosy login`"))
+                CliError::usage(format!("profile `{name}` has no session or token")).with_hint("run `argosy login`")
             })?,
         };
         remote_client(&profile.servers, &store.trust(profile)?, token)
@@ -131,10 +131,8 @@ impl GlobalArgs {
 
 fn prompt_required_token(label: &str) -> Result<Zeroizing<String>, CliError> {
     input::prompt_token(label)?.ok_or_else(|| {
-        CliError::usage(format!(
-            "an API token is required for {label}; set ARGOSY_TOKEN or use --token-file FILE; `argosy api-token \
-             create` on a node creates a token"
-        ))
+        CliError::usage(format!("an API token is required for {label}"))
+            .with_hint("set ARGOSY_TOKEN or use --token-file FILE; `argosy api-token create` on a node creates a token")
     })
 }
 

@@ -61,12 +61,21 @@ impl MockServers {
     }
 
     /// Sends a change to servers 1 and 2, optionally with a request ID.
-    async fn send_change(&self, id: Option<&str>) -> Result<ApiResponse, CliError> {
+    async fn send_change(&self, id: Option<&str>) -> Result<Reply<Bytes>, CliError> {
         let endpoints = vec![Endpoint::Socket(self.path(1)), Endpoint::Socket(self.path(2))];
-        let headers: Vec<_> = id.map(|id| (REQUEST_ID_HEADER, id.to_owned())).into_iter().collect();
+        let headers: Vec<_> = id
+            .map(|id| (REQUEST_ID_HEADER.to_owned(), id.to_owned()))
+            .into_iter()
+            .collect();
         let mut client = Client::new(endpoints, None);
         client.retry_timeout = self.retry_timeout;
-        client.send(Method::PUT, "/x", &headers, Some(&json!({}))).await
+        let request = Request {
+            method: "PUT",
+            target: "/x".to_owned(),
+            headers,
+            body: Some(json!({})),
+        };
+        client.send(&request).await
     }
 
     fn requests(&self) -> Vec<(usize, String)> {
@@ -82,9 +91,9 @@ fn request_to(number: usize, id: &str) -> (usize, String) {
 async fn fails_over_when_server_is_down_or_has_no_quorum() {
     let servers = MockServers::new();
     servers.start(2, &[MockResponse::Json(200, json!({ "revision": 7 }))]);
-    assert_eq!(servers.send_change(Some("a")).await.unwrap().body["revision"], 7);
+    assert_eq!(servers.send_change(Some("a")).await.unwrap().json["revision"], 7);
     servers.start(1, &[MockResponse::Json(503, json!({ "title": "no quorum" }))]);
-    assert_eq!(servers.send_change(None).await.unwrap().body["revision"], 7);
+    assert_eq!(servers.send_change(None).await.unwrap().json["revision"], 7);
     assert_eq!(
         servers.requests(),
         [request_to(2, "a"), request_to(1, "-"), request_to(2, "-")]
@@ -105,10 +114,13 @@ async fn retries_interrupted_change_only_with_request_id() {
 
 #[tokio::test]
 async fn outcome_stays_unknown_until_cluster_decides() {
-    let unknown = MockResponse::Json(504, json!({ "outcome": "unknown", "request": "a" }));
+    let unknown = MockResponse::Json(504, json!({ "code": "outcome-unknown", "detail": "d", "request": "a" }));
     // A rejection before the request reaches the cluster does not reveal the outcome of the first attempt.
-    let undecided = MockResponse::Json(401, json!({ "title": "unauthorized" }));
-    let decided = MockResponse::Json(412, json!({ "title": "stale", "request": "a" }));
+    let undecided = MockResponse::Json(401, json!({ "code": "unauthorized", "detail": "d" }));
+    let decided = MockResponse::Json(
+        412,
+        json!({ "code": "precondition-failed", "detail": "stale", "request": "a" }),
+    );
     let servers = MockServers::new();
     servers.start(1, std::slice::from_ref(&unknown));
     servers.start(2, &[undecided.clone(), decided]);
@@ -124,7 +136,7 @@ async fn outcome_stays_unknown_until_cluster_decides() {
     servers.start(2, &[undecided]);
     let error = servers.send_change(Some("abc")).await.unwrap_err();
     assert_eq!(error.exit, Exit::Unknown);
-    assert!(error.message.contains("--request-id abc"), "{error}");
+    assert!(error.hint.as_ref().unwrap().contains("--request-id abc"), "{error}");
 }
 
 #[tokio::test]
@@ -150,6 +162,7 @@ fn encodes_name_as_one_path_segment() {
         ("a/b?c#d", "a%2Fb%3Fc%23d"),
         ("Ü 1", "%C3%9C%201"),
     ] {
-        assert_eq!(percent_encode(text), expected);
+        let request = argosy_api::cluster::RemoveNode { id: text.to_owned() }.to_request();
+        assert_eq!(request.target, format!("/api/v1/nodes/{expected}"));
     }
 }

@@ -6,8 +6,11 @@ use std::sync::Arc;
 
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
-use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use rustls::{
+    CertificateError, ClientConfig, ConfigBuilder, DigitallySignedStruct, RootCertStore, SignatureScheme, WantsVerifier,
+};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
@@ -19,39 +22,25 @@ use crate::parse::ValueError;
 const CA_HINT: &str = "the CA certificate is DATA/cluster/ca.crt on any node";
 
 /// The SHA-256 hash of a DER certificate, displayed as `sha256:` and 64 hexadecimal digits.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Fingerprint([u8; 32]);
 
 impl Fingerprint {
     /// Computes the fingerprint of `certificate`.
     pub fn of(certificate: &CertificateDer<'_>) -> Self {
-        Self(argosy_crypto::sha256(certificate))
+        Self(argosy_util::crypto::sha256(certificate))
     }
 
     /// Parses `sha256:` followed by 64 hexadecimal digits, optionally separated by colons as in OpenSSL's output.
     pub fn parse(text: &str) -> Option<Self> {
-        let digits: String = text.strip_prefix("sha256:")?.chars().filter(|c| *c != ':').collect();
-        if digits.len() != 64 || !digits.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-            return None;
-        }
-        let mut bytes = [0; 32];
-        for (index, byte) in bytes.iter_mut().enumerate() {
-            *byte = u8::from_str_radix(&digits[2 * index..2 * index + 2], 16).ok()?;
-        }
-        Some(Self(bytes))
+        let digits = text.strip_prefix("sha256:")?.replace(':', "");
+        hex::FromHex::from_hex(digits).ok().map(Self)
     }
 }
 
 impl std::fmt::Display for Fingerprint {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("sha256:")?;
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
-    }
-}
-
-impl std::fmt::Debug for Fingerprint {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{self}")
+        write!(f, "sha256:{}", hex::encode(self.0))
     }
 }
 
@@ -100,10 +89,7 @@ impl TrustSource {
     pub fn read(&self) -> Result<TrustAnchor, CliError> {
         match self {
             Self::File(path) => {
-                let pem = input::read_bytes(path).map_err(|error| CliError {
-                    message: format!("{}; {CA_HINT}", error.message),
-                    ..error
-                })?;
+                let pem = input::read_bytes(path).map_err(|error| error.with_hint(CA_HINT))?;
                 Ok(TrustAnchor::Pem(path.clone(), pem))
             }
             Self::System => Ok(TrustAnchor::System),
@@ -115,21 +101,19 @@ impl TrustSource {
 impl TrustAnchor {
     /// Builds a TLS configuration that trusts only this anchor.
     pub fn client_config(&self) -> Result<Arc<ClientConfig>, CliError> {
-        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let failed = |error: rustls::Error| CliError::failed("failed to configure TLS").with_source(error);
-        let builder = ClientConfig::builder_with_provider(provider.clone())
-            .with_safe_default_protocol_versions()
-            .map_err(failed)?;
-        let builder = match self {
-            Self::Pem(path, pem) => builder.with_root_certificates(parse_roots(path, pem)?),
-            Self::System => builder.with_root_certificates(system_roots()?),
-            Self::Pin(pin) => {
-                let verifier = Arc::new(PinnedVerifier::new(*pin, provider));
-                builder.dangerous().with_custom_certificate_verifier(verifier)
-            }
+        let roots = match self {
+            Self::Pem(path, pem) => parse_roots(path, pem)?,
+            Self::System => system_roots()?,
+            Self::Pin(pin) => return PinnedVerifier::new(VerifyMode::Pin(*pin)).into_config(),
         };
-        Ok(Arc::new(builder.with_no_client_auth()))
+        Ok(Arc::new(builder()?.with_root_certificates(roots).with_no_client_auth()))
     }
+}
+
+fn builder() -> Result<ConfigBuilder<ClientConfig, WantsVerifier>, CliError> {
+    ClientConfig::builder_with_provider(Arc::new(default_provider()))
+        .with_safe_default_protocol_versions()
+        .map_err(|error| CliError::failed("failed to configure TLS").with_source(error))
 }
 
 /// Loads the CAs of the operating system, or those in `SSL_CERT_FILE` and `SSL_CERT_DIR` if they are set.
@@ -147,7 +131,7 @@ fn system_roots() -> Result<RootCertStore, CliError> {
 fn parse_roots(path: &Path, pem: &[u8]) -> Result<RootCertStore, CliError> {
     let failed = |reason: String| {
         let path = path.display();
-        CliError::failed(format!("invalid CA file {path}: {reason}; {CA_HINT}"))
+        CliError::failed(format!("invalid CA file {path}: {reason}")).with_hint(CA_HINT)
     };
     let mut roots = RootCertStore::empty();
     for certificate in CertificateDer::pem_slice_iter(pem) {
@@ -166,19 +150,8 @@ fn parse_roots(path: &Path, pem: &[u8]) -> Result<RootCertStore, CliError> {
 /// sent it, otherwise the server's own.
 pub fn first_use_config() -> Result<(Arc<ClientConfig>, Arc<std::sync::OnceLock<Fingerprint>>), CliError> {
     let recorded = Arc::new(std::sync::OnceLock::new());
-    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let verifier = PinnedVerifier {
-        mode: VerifyMode::Record(recorded.clone()),
-        algorithms: provider.signature_verification_algorithms,
-        provider: provider.clone(),
-    };
-    let config = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .map_err(|error| CliError::failed("failed to configure TLS").with_source(error))?
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(verifier))
-        .with_no_client_auth();
-    Ok((Arc::new(config), recorded))
+    let verifier = PinnedVerifier::new(VerifyMode::Record(recorded.clone()));
+    Ok((verifier.into_config()?, recorded))
 }
 
 #[derive(Debug)]
@@ -196,12 +169,18 @@ struct PinnedVerifier {
 }
 
 impl PinnedVerifier {
-    fn new(pin: Fingerprint, provider: Arc<CryptoProvider>) -> Self {
+    fn new(mode: VerifyMode) -> Self {
+        let provider = Arc::new(default_provider());
         Self {
-            mode: VerifyMode::Pin(pin),
+            mode,
             algorithms: provider.signature_verification_algorithms,
             provider,
         }
+    }
+
+    fn into_config(self) -> Result<Arc<ClientConfig>, CliError> {
+        let builder = builder()?.dangerous().with_custom_certificate_verifier(Arc::new(self));
+        Ok(Arc::new(builder.with_no_client_auth()))
     }
 }
 
@@ -282,9 +261,8 @@ mod tests {
 
     /// Returns whether a verifier pinned to `pin` accepts `chain` for the server `name`.
     fn accepts(pin: Fingerprint, chain: &[CertificateDer<'static>], name: &str) -> bool {
-        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let name = ServerName::try_from(name.to_owned()).unwrap();
-        PinnedVerifier::new(pin, provider)
+        PinnedVerifier::new(VerifyMode::Pin(pin))
             .verify_server_cert(&chain[0], &chain[1..], &name, &[], UnixTime::now())
             .is_ok()
     }

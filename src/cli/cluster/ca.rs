@@ -1,13 +1,13 @@
 //! `argosy cluster-ca ...`: shows and rotates the cluster CA.
 
+use argosy_api::cluster::{ClusterCa, GetClusterCa, RetireClusterCa, RotateClusterCa, RotationOptions};
 use argosy_model::units::TimeSpan;
 use clap::Subcommand;
-use http::Method;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::confirm::ConfirmArgs;
 use crate::error::CliError;
-use crate::output::{self, Format};
+use crate::output::{self, Format, one_line};
 use crate::{Context, Run};
 
 /// Subcommands of `argosy cluster-ca`.
@@ -39,42 +39,38 @@ pub enum ClusterCaCommand {
 
 impl Run for ClusterCaCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
-        let (path, body) = match self {
-            Self::Show { pem } => {
-                let ca = context.client.get("/api/v1/cluster-ca").await?.body;
-                if !pem {
-                    return print_ca(context.format, ca);
-                }
-                let lines = ca["certificate"].as_str().unwrap_or_default().lines();
-                return output::emit(&lines.map(|line| output::sanitize(line) + "\n").collect::<String>());
+        let is_rotation = matches!(self, Self::Rotate { .. });
+        let ca = match self {
+            Self::Show { pem: true } => {
+                return output::emit(&output::sanitize(&context.call(GetClusterCa {}).await?.certificate));
             }
+            Self::Show { .. } => context.call(GetClusterCa {}).await?,
             Self::Rotate { overlap, confirm } => {
                 confirm.confirm("Replace the cluster CA? Clients must trust the new one before the overlap ends.")?;
-                ("/api/v1/cluster-ca/rotate", Some(json!({ "overlap": overlap })))
+                let options = RotationOptions { overlap };
+                context.call(RotateClusterCa { options }).await?
             }
             Self::Retire { confirm } => {
                 confirm.confirm("Retire the previous CA? Clients that trust only it can no longer connect.")?;
-                ("/api/v1/cluster-ca/retire", None)
+                context.call(RetireClusterCa {}).await?
             }
         };
-        let ca = context.client.send(Method::POST, path, &[], body.as_ref()).await?.body;
-        for node in ca["pending_nodes"].as_array().into_iter().flatten() {
-            let node = output::sanitize(&output::format_scalar(node));
+        for node in ca.pending_nodes.iter().flatten().map(|node| one_line(node)) {
             eprintln!("warning: node {node} has not confirmed the change; it makes it when it catches up");
         }
-        if body.is_some() {
+        if is_rotation {
             eprintln!(
                 "The CA was rotated. Give the new certificate (DATA/cluster/ca.crt, or `argosy cluster-ca show --pem`) to \
                  admin clients, Prometheus and load balancers."
             );
         }
-        print_ca(context.format, ca)
+        print_ca(context.format, ca.json)
     }
 }
 
 fn print_ca(format: Format, mut ca: Value) -> Result<(), CliError> {
     if let (Format::Table, Some(fields)) = (format, ca.as_object_mut()) {
-        fields.retain(|name, _| name != "certificate" && name != "pending_nodes");
+        fields.retain(|name, _| name != field!(ClusterCa, certificate) && name != field!(ClusterCa, pending_nodes));
     }
     output::print_value(format, &ca)
 }

@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
+use argosy_api::cluster::{DrainNode, DrainOptions, DrainStatus, GetDrain, UndrainNode};
+use argosy_api::status::GetStatus;
 use argosy_model::units::TimeSpan;
-use http::Method;
-use serde_json::Value;
 
-use crate::client::percent_encode;
+use crate::client::Reply;
 use crate::error::{CliError, Exit};
 use crate::{Context, limits, output};
 
@@ -25,78 +25,67 @@ pub struct DrainArgs {
 
 /// Drains a node and waits until it has no work left.
 pub async fn drain(context: &Context, args: DrainArgs) -> Result<(), CliError> {
-    let path = node_path(context, args.node, "drain").await?;
-    let mut state = context.client.send(Method::POST, &path, &[], None).await?.body;
-    for warning in strings(&state["warnings"]) {
-        eprintln!("warning: {}", output::sanitize(warning));
+    let id = node_or_default(context, args.node).await?;
+    let start = |force| {
+        context.call(DrainNode {
+            id: id.clone(),
+            options: DrainOptions { force },
+        })
+    };
+    let mut state = start(false).await?;
+    state.warnings.iter().for_each(output::warn);
+    wait(context, &id, &mut state, args.timeout.0).await?;
+    if args.force && state.drained && state.connections != Some(0) {
+        state = start(true).await?;
+        wait(context, &id, &mut state, limits::DRAIN_FORCE_TIMEOUT).await?;
     }
-    state = wait(context, &path, state, args.timeout.0).await?;
-    if args.force && state["drained"] == true && state["connections"] != 0 {
-        let force = format!("{path}?force=true");
-        state = context.client.send(Method::POST, &force, &[], None).await?.body;
-        state = wait(context, &path, state, limits::DRAIN_FORCE_TIMEOUT).await?;
+    let name = &state.name;
+    if state.complete {
+        return context.print(&format!("node {name} is drained"), &state.json);
     }
-    let name = output::format_scalar(&state["name"]);
-    if state["complete"] == true {
-        return output::print_message(context.format, &format!("node {name} is drained"), &state);
+    if !state.drained {
+        let message = format!("node {name} was undrained by another request");
+        return Err(CliError::new(Exit::Precondition, message));
     }
-    if state["drained"] != true {
-        return Err(CliError::new(
-            Exit::Precondition,
-            format!("node {name} was undrained by another request"),
-        ));
-    }
-    output::print_message(context.format, &format!("node {name} is still draining"), &state)?;
-    let message = format!(
-        "timed out waiting for {}; run the command again to keep waiting, or add --force to close the connections",
-        strings(&state["waiting_for"]).join(", ")
-    );
-    Err(CliError::new(Exit::Partial, message))
+    context.print(&format!("node {name} is still draining"), &state.json)?;
+    let message = format!("timed out waiting for {}", state.waiting_for.join(", "));
+    Err(CliError::new(Exit::Partial, message)
+        .with_hint("run the command again to keep waiting, or add --force to close the connections"))
 }
 
 /// Returns a drained node to service.
 pub async fn undrain(context: &Context, node: Option<String>) -> Result<(), CliError> {
-    let path = node_path(context, node, "undrain").await?;
-    let state = context.client.send(Method::POST, &path, &[], None).await?.body;
-    let name = output::format_scalar(&state["name"]);
-    output::print_message(context.format, &format!("node {name} is in service"), &state)
+    let id = node_or_default(context, node).await?;
+    let state = context.call(UndrainNode { id }).await?;
+    context.print(&format!("node {} is in service", state.name), &state.json)
 }
 
-/// Polls and prints the progress until the drain ends or `timeout` has passed. Returns the last state.
-async fn wait(context: &Context, path: &str, mut state: Value, timeout: Duration) -> Result<Value, CliError> {
+/// Polls and prints the progress until the drain ends or `timeout` has passed.
+async fn wait(context: &Context, id: &str, state: &mut Reply<DrainStatus>, timeout: Duration) -> Result<(), CliError> {
     let started = Instant::now();
     let (mut shown, mut shown_at, mut responded_at) = (String::new(), started, started);
-    while state["drained"] == true && state["complete"] != true && started.elapsed() < timeout {
-        let progress = strings(&state["waiting_for"]).join(", ");
+    while state.drained && !state.complete && started.elapsed() < timeout {
+        let progress = state.waiting_for.join(", ");
         if progress != shown || shown_at.elapsed() >= limits::DRAIN_REPORT_INTERVAL {
-            let (name, elapsed) = (output::format_scalar(&state["name"]), started.elapsed().as_secs());
+            let (name, elapsed) = (&state.name, started.elapsed().as_secs());
             let line = format!("{name}: waiting for {progress} ({elapsed}s of {})", TimeSpan(timeout));
             eprintln!("{}", output::sanitize(&line));
             (shown, shown_at) = (progress, Instant::now());
         }
         tokio::time::sleep(limits::DRAIN_POLL_INTERVAL).await;
-        match context.client.get(path).await {
-            Ok(response) => (state, responded_at) = (response.body, Instant::now()),
+        match context.call(GetDrain { id: id.to_owned() }).await {
+            Ok(response) => (*state, responded_at) = (response, Instant::now()),
             Err(_) if responded_at.elapsed() < limits::DRAIN_RETRY_TIMEOUT => {}
             Err(error) => return Err(error),
         }
     }
-    Ok(state)
+    Ok(())
 }
 
-/// Returns the API path of `verb` for `node`, or for the node that responds if there is none.
-async fn node_path(context: &Context, node: Option<String>, verb: &str) -> Result<String, CliError> {
-    let node = match node {
-        Some(node) => node,
-        None => output::format_scalar(&context.client.get("/api/v1/status").await?.body["node"]["name"]),
-    };
-    Ok(format!("/api/v1/nodes/{}/{verb}", percent_encode(&node)))
-}
-
-fn strings(list: &Value) -> Vec<&str> {
-    list.as_array()
-        .into_iter()
-        .flatten()
-        .filter_map(Value::as_str)
-        .collect()
+/// Returns `node`, or the node that responds if there is none.
+async fn node_or_default(context: &Context, node: Option<String>) -> Result<String, CliError> {
+    match node {
+        Some(node) => Ok(node),
+        None => Ok(context.call(GetStatus {}).await?.value.node.name),
+    }
 }

@@ -1,18 +1,19 @@
 //! `argosy job ...`: shows and controls the background work that runs on one node at a time.
 
+use argosy_api::cluster::{JobStatus, ListJobs, PauseJobs, ResumeJobs};
 use clap::Subcommand;
-use http::Method;
+use serde_json::json;
 
 use crate::error::CliError;
-use crate::output::{self, Column};
+use crate::output::{self, ColumnOf, one_line};
 use crate::{Context, Run};
 
-const COLUMNS: &[Column] = &[
-    ("JOB", "name"),
-    ("STATE", "state"),
-    ("NODE", "node"),
-    ("SINCE", "since"),
-    ("ERROR", "error"),
+const COLUMNS: &[ColumnOf<JobStatus>] = &[
+    ("JOB", |row| json!(row.name)),
+    ("STATE", |row| json!(row.state)),
+    ("NODE", |row| json!(row.node)),
+    ("SINCE", |row| json!(row.since)),
+    ("ERROR", |row| json!(row.error)),
 ];
 
 /// Subcommands of `argosy job`.
@@ -33,22 +34,19 @@ pub enum JobCommand {
 
 impl Run for JobCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
-        let (path, message) = match self {
-            Self::List => return list(context).await,
-            Self::Pause => ("/api/v1/jobs/pause", "jobs paused"),
-            Self::Resume => ("/api/v1/jobs/resume", "jobs resumed"),
-        };
-        let response = context.client.send(Method::POST, path, &[], None).await?.body;
-        output::print_message(context.format, message, &response)
+        match self {
+            Self::List => list(context).await,
+            Self::Pause => context.print("jobs paused", &context.call(PauseJobs {}).await?.json),
+            Self::Resume => context.print("jobs resumed", &context.call(ResumeJobs {}).await?.json),
+        }
     }
 }
 
 async fn list(context: &Context) -> Result<(), CliError> {
-    let response = context.client.get("/api/v1/jobs").await?.body;
-    let jobs = response["jobs"].as_array().map_or(&[][..], Vec::as_slice);
-    output::print_rows(context.format, COLUMNS, jobs, &response)?;
-    if !response["pause"].is_null() {
-        let reason = output::format_scalar(&response["pause"]["reason"]);
+    let list = context.call(ListJobs {}).await?;
+    output::print_table(context.format, COLUMNS, &list.jobs, &list.json)?;
+    if let Some(pause) = &list.pause {
+        let reason = one_line(&pause.reason);
         eprintln!("warning: jobs are paused ({reason}); run `argosy job resume`");
     }
     Ok(())

@@ -1,22 +1,23 @@
 //! `argosy node ...`: manages the members of the cluster.
 
+use argosy_api::cluster::{
+    DemoteNode, ListNodes, Member, PromoteNode, RemoveNode, RemovedNode, RotateNodeKey, TransferLeadership,
+};
 use clap::Subcommand;
-use http::Method;
-use serde_json::Value;
+use serde_json::json;
 
 use super::drain::{self, DrainArgs};
-use crate::client::percent_encode;
 use crate::confirm::ConfirmArgs;
 use crate::error::{CliError, Exit};
-use crate::output::{self, Column};
+use crate::output::{self, ColumnOf, one_line};
 use crate::{Context, Run};
 
-const COLUMNS: &[Column] = &[
-    ("ID", "id"),
-    ("NODE", "name"),
-    ("VOTER", "voter"),
-    ("LEADER", "leader"),
-    ("PEER ADDRESS", "peer_address"),
+const COLUMNS: &[ColumnOf<Member>] = &[
+    ("ID", |row| json!(row.id)),
+    ("NODE", |row| json!(row.name)),
+    ("VOTER", |row| json!(row.voter)),
+    ("LEADER", |row| json!(row.leader)),
+    ("PEER ADDRESS", |row| json!(row.peer_address)),
 ];
 
 /// Subcommands of `argosy node`.
@@ -83,58 +84,51 @@ impl Run for NodeCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
         match self {
             Self::List => {
-                let response = context.client.get("/api/v1/nodes").await?.body;
-                let nodes = response["nodes"].as_array().map_or(&[][..], Vec::as_slice);
-                output::print_rows(context.format, COLUMNS, nodes, &response)
+                let (pattern, page) = Default::default();
+                let list = context.call(ListNodes { pattern, page }).await?;
+                output::print_table(context.format, COLUMNS, &list.nodes, &list.json)
             }
             Self::Remove { node, confirm } => {
                 confirm.confirm(&format!(
                     "Remove node `{node}` from the cluster? This cannot be undone."
                 ))?;
-                let path = format!("/api/v1/nodes/{}", percent_encode(&node));
-                let response = context.client.send(Method::DELETE, &path, &[], None).await?.body;
-                let name = response["name"].as_str().unwrap_or(&node);
-                output::print_message(context.format, &format!("node {name} removed"), &response)?;
-                check_resealed(&response)
+                let node = context.call(RemoveNode { id: node }).await?;
+                context.print(&format!("node {} removed", node.name), &node.json)?;
+                check_resealed(&node)
             }
             Self::Drain(args) => drain::drain(context, args).await,
             Self::Undrain { node } => drain::undrain(context, node).await,
-            Self::Promote { node } => change_role(context, &node, "promote", "voter").await,
-            Self::Demote { node } => change_role(context, &node, "demote", "learner").await,
+            Self::Promote { node } => {
+                let node = context.call(PromoteNode { id: node }).await?;
+                context.print(&format!("node {} is a voter", node.name), &node.json)
+            }
+            Self::Demote { node } => {
+                let node = context.call(DemoteNode { id: node }).await?;
+                context.print(&format!("node {} is a learner", node.name), &node.json)
+            }
             Self::RotateKey { node } => {
-                let path = format!("/api/v1/nodes/{}/rotate-key", percent_encode(&node));
-                let response = context.client.send(Method::POST, &path, &[], None).await?.body;
-                let name = response["name"].as_str().unwrap_or(&node);
-                output::print_message(context.format, &format!("node {name} has a new key"), &response)
+                let node = context.call(RotateNodeKey { id: node }).await?;
+                context.print(&format!("node {} has a new key", node.name), &node.json)
             }
             Self::TransferLeader { node } => {
-                let path = format!("/api/v1/nodes/{}/transfer-leader", percent_encode(&node));
-                let response = context.client.send(Method::POST, &path, &[], None).await?.body;
-                let leader = response["leader"].as_str().unwrap_or(&node);
-                output::print_message(context.format, &format!("node {leader} is now the leader"), &response)
+                let new = context.call(TransferLeadership { id: node }).await?;
+                context.print(&format!("node {} is now the leader", new.leader), &new.json)
             }
         }
     }
 }
 
-async fn change_role(context: &Context, node: &str, verb: &str, role: &str) -> Result<(), CliError> {
-    let path = format!("/api/v1/nodes/{}/{verb}", percent_encode(node));
-    let response = context.client.send(Method::POST, &path, &[], None).await?.body;
-    let name = response["name"].as_str().unwrap_or(node);
-    output::print_message(context.format, &format!("node {name} is a {role}"), &response)
-}
-
 /// Reports a partial success if a host key was not resealed after the removal of a node.
 ///
 /// The node is removed regardless. The leader reseals the remaining keys later, and clients see no change of host key.
-fn check_resealed(response: &Value) -> Result<(), CliError> {
-    let states = response["resealed"].as_object().into_iter().flatten();
+fn check_resealed(node: &RemovedNode) -> Result<(), CliError> {
+    let states = node.resealed.iter();
     let mut pending: Vec<_> = states
         .filter(|(_, state)| *state != "resealed")
-        .map(|(name, state)| format!("host key `{name}`: {}", output::format_scalar(state)))
+        .map(|(name, state)| format!("host key `{name}`: {}", one_line(state)))
         .collect();
     if pending.is_empty() {
-        pending.extend(response["unconfirmed"].as_str().map(str::to_owned));
+        pending.extend(node.unconfirmed.clone());
     }
     if pending.is_empty() {
         return Ok(());

@@ -1,27 +1,27 @@
 //! `argosy session ...`: lists and closes sessions on all nodes.
 
+use argosy_api::options::UnreachableNode;
+use argosy_api::usage::{CloseSession, ListSessions, Session, SessionFilter, SessionPage};
 use argosy_model::ids::SessionId;
 use clap::Subcommand;
-use http::Method;
-use serde_json::Value;
+use serde_json::json;
 
-use crate::client::percent_encode;
+use crate::client::pages::Page;
 use crate::error::{CliError, Exit};
-use crate::output::{self, Column};
+use crate::output::{self, ColumnOf};
 use crate::parse::{self, ValueError};
-use crate::resource::read;
-use crate::{Context, Run, limits};
+use crate::{Context, Run};
 
-const COLUMNS: &[Column] = &[
-    ("ID", "id"),
-    ("NODE", "node"),
-    ("ACCOUNT", "account"),
-    ("PROVIDER", "provider"),
-    ("PROTOCOL", "protocol"),
-    ("FROM", "peer"),
-    ("SINCE", "started_at"),
-    ("BYTES IN", "bytes_in"),
-    ("BYTES OUT", "bytes_out"),
+const COLUMNS: &[ColumnOf<Session>] = &[
+    ("ID", |row| json!(row.id)),
+    ("NODE", |row| json!(row.node)),
+    ("ACCOUNT", |row| json!(row.account)),
+    ("PROVIDER", |row| json!(row.provider)),
+    ("PROTOCOL", |row| json!(row.protocol)),
+    ("FROM", |row| json!(row.peer)),
+    ("SINCE", |row| json!(row.started_at)),
+    ("BYTES IN", |row| json!(row.bytes_in)),
+    ("BYTES OUT", |row| json!(row.bytes_out)),
 ];
 
 /// Subcommands of `argosy session`.
@@ -53,36 +53,24 @@ pub enum SessionCommand {
     },
 }
 
-/// The merged pages of a session list.
-#[derive(Default)]
-struct SessionPages {
-    sessions: Vec<Value>,
-    /// Nodes that were unreachable for any page. The sessions missing from that page do not appear on later ones.
-    unreachable: Vec<Value>,
-    last: Value,
-}
-
-impl SessionPages {
-    fn push(&mut self, mut page: Value) {
-        if let Value::Array(sessions) = page["sessions"].take() {
-            self.sessions.extend(sessions);
-        }
-        if let Value::Array(unreachable) = page["unreachable"].take() {
-            for node in unreachable {
-                if self.unreachable.iter().all(|known| known["node"] != node["node"]) {
-                    self.unreachable.push(node);
-                }
-            }
-        }
-        self.last = page;
+impl Page for SessionPage {
+    fn next(&self) -> Option<String> {
+        self.next.clone()
     }
 
-    /// Returns the result as a single page.
-    fn into_merged(self) -> Value {
-        let mut merged = self.last;
-        merged["sessions"] = self.sessions.into();
-        merged["unreachable"] = self.unreachable.into();
-        merged
+    fn rows(&self) -> usize {
+        self.sessions.len()
+    }
+
+    /// Keeps the nodes that were unreachable for any page. The sessions missing from that page do not appear later.
+    fn append(&mut self, page: Self) {
+        self.sessions.extend(page.sessions);
+        for node in page.unreachable {
+            if self.unreachable.iter().all(|known| known.node != node.node) {
+                self.unreachable.push(node);
+            }
+        }
+        (self.count, self.next) = (page.count, page.next);
     }
 }
 
@@ -102,41 +90,21 @@ impl Run for SessionCommand {
                 protocol,
                 node,
             } => {
-                let filters = [
-                    ("account", account),
-                    ("provider", provider),
-                    ("service", service),
-                    ("protocol", protocol),
-                    ("node", node),
-                ];
-                let query = filters.into_iter().filter_map(|(name, value)| {
-                    let value = value?;
-                    Some(format!("{name}={}", percent_encode(&value)))
-                });
-                let mut pages = SessionPages::default();
-                read::for_each_page(
-                    context,
-                    "/api/v1/sessions",
-                    query.collect(),
-                    limits::PAGE_SIZE,
-                    |page| {
-                        pages.push(page);
-                        true
-                    },
-                )
-                .await?;
-                let response = pages.into_merged();
-                let sessions = response["sessions"].as_array().map_or(&[][..], Vec::as_slice);
-                output::print_rows(context.format, COLUMNS, sessions, &response)?;
-                let unreachable: Vec<_> = response["unreachable"]
-                    .as_array()
-                    .into_iter()
-                    .flatten()
-                    .map(|node| {
-                        let text = |field: &str| node[field].as_str().unwrap_or("?").to_owned();
-                        format!("{} ({})", text("node"), text("reason"))
-                    })
-                    .collect();
+                let filter = SessionFilter {
+                    account,
+                    provider,
+                    service,
+                    protocol,
+                    node,
+                };
+                let list = |page| ListSessions {
+                    filter: filter.clone(),
+                    page,
+                };
+                let list = context.client.list(list).await?;
+                output::print_table(context.format, COLUMNS, &list.sessions, &json!(list))?;
+                let describe = |node: &UnreachableNode| format!("{} ({})", node.node, node.reason);
+                let unreachable: Vec<_> = list.unreachable.iter().map(describe).collect();
                 if unreachable.is_empty() {
                     return Ok(());
                 }
@@ -147,10 +115,8 @@ impl Run for SessionCommand {
                 Err(CliError::new(Exit::Partial, message))
             }
             Self::Close { id } => {
-                let path = format!("/api/v1/sessions/{id}/close");
-                let response = context.client.send(Method::POST, &path, &[], None).await?.body;
-                let node = response["node"].as_str().unwrap_or("?");
-                output::print_message(context.format, &format!("session {id} on {node} closed"), &response)
+                let closed = context.call(CloseSession { id: id.clone() }).await?;
+                context.print(&format!("session {id} on {} closed", closed.node), &closed.json)
             }
         }
     }
@@ -158,21 +124,30 @@ impl Run for SessionCommand {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]
     fn reports_node_unreachable_for_any_page() {
-        let unreachable = |node: &str| json!({ "node": node, "reason": "connection refused" });
-        let mut pages = SessionPages::default();
-        pages.push(json!({ "sessions": [{ "id": "1" }], "unreachable": [unreachable("b")], "next": "1" }));
-        pages.push(
-            json!({ "sessions": [{ "id": "2" }], "unreachable": [unreachable("b"), unreachable("c")], "next": "2" }),
-        );
-        pages.push(json!({ "sessions": [{ "id": "3" }], "unreachable": [], "count": 3, "next": null }));
-        let expected = json!({ "sessions": [{ "id": "1" }, { "id": "2" }, { "id": "3" }],
-            "unreachable": [unreachable("b"), unreachable("c")], "count": 3, "next": null });
-        assert_eq!(pages.into_merged(), expected);
+        let session = |id: char| {
+            json!({
+                "id": id, "node": "a", "account": "alice", "service": "sftp", "protocol": "sftp", "peer": "",
+                "started_at": "2027-01-31T12:00:00Z", "bytes_in": 0, "bytes_out": 0, "rate_in": 0, "rate_out": 0,
+                "credential": "",
+            })
+        };
+        let unreachable = |node: char| UnreachableNode {
+            node: node.into(),
+            reason: "connection refused".to_owned(),
+        };
+        let page = |ids: &str, nodes: &str, count, next: Option<&str>| SessionPage {
+            sessions: serde_json::from_value(ids.chars().map(session).collect()).unwrap(),
+            unreachable: nodes.chars().map(unreachable).collect(),
+            count,
+            next: next.map(str::to_owned),
+        };
+        let mut merged = page("1", "b", 1, Some("1"));
+        merged.append(page("2", "bc", 2, Some("2")));
+        merged.append(page("3", "", 3, None));
+        assert_eq!(json!(merged), json!(page("123", "bc", 3, None)));
     }
 }

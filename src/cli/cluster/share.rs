@@ -1,24 +1,25 @@
 //! `argosy share ...`: lists and revokes the share links of accounts.
 
+use argosy_api::usage::{ListShares, RevokeShare, ShareFilter};
+use argosy_model::catalog::tables::shares::ShareSummary;
+use argosy_model::ids::Name;
 use clap::Subcommand;
-use http::Method;
+use serde_json::json;
 
-use crate::client::percent_encode;
 use crate::error::CliError;
-use crate::output::{self, Column};
-use crate::resource::read;
+use crate::output::{self, ColumnOf};
 use crate::{Context, Run, parse};
 
-const COLUMNS: &[Column] = &[
-    ("ID", "id"),
-    ("ACCOUNT", "account"),
-    ("KIND", "kind"),
-    ("PATH", "path"),
-    ("STATE", "state"),
-    ("USES", "uses"),
-    ("MAX USES", "max_uses"),
-    ("PASSWORD", "has_password"),
-    ("EXPIRES", "expires_at"),
+const COLUMNS: &[ColumnOf<ShareSummary>] = &[
+    ("ID", |row| json!(row.id)),
+    ("ACCOUNT", |row| json!(row.account)),
+    ("KIND", |row| json!(row.kind)),
+    ("PATH", |row| json!(row.path)),
+    ("STATE", |row| json!(row.state)),
+    ("USES", |row| json!(row.uses)),
+    ("MAX USES", |row| json!(row.max_uses)),
+    ("PASSWORD", |row| json!(row.has_password)),
+    ("EXPIRES", |row| json!(row.expires_at)),
 ];
 
 /// Subcommands of `argosy share`.
@@ -29,8 +30,8 @@ pub enum ShareCommand {
     /// Accounts create links in the web client. Allow that with --share-allow on an account or a group.
     List {
         /// Only the links of this account
-        #[arg(long, value_name = "NAME", value_parser = parse::name)]
-        account: Option<String>,
+        #[arg(long, value_name = "NAME")]
+        account: Option<Name>,
     },
     /// Revoke a link, and end its downloads and uploads
     Revoke {
@@ -44,16 +45,18 @@ impl Run for ShareCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
         match self {
             Self::List { account } => {
-                let query = account.iter().map(|name| format!("account={}", percent_encode(name)));
-                let (rows, mut response) =
-                    read::fetch_pages(context, "/api/v1/shares", query.collect(), "shares").await?;
-                response["shares"] = rows.clone().into();
-                output::print_rows(context.format, COLUMNS, &rows, &response)
+                let filter = || ShareFilter {
+                    account: account.clone(),
+                };
+                let list = context
+                    .client
+                    .list(|page| ListShares { filter: filter(), page })
+                    .await?;
+                output::print_table(context.format, COLUMNS, &list.shares, &json!(list))
             }
             Self::Revoke { id } => {
-                let path = format!("/api/v1/shares/{}", percent_encode(&id));
-                let response = context.client.send(Method::DELETE, &path, &[], None).await?.body;
-                output::print_message(context.format, &format!("revoked share link {id}"), &response)
+                let revoked = context.call(RevokeShare { name: id.clone() }).await?;
+                context.print(&format!("revoked share link {id}"), &revoked.json)
             }
         }
     }

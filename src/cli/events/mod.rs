@@ -2,15 +2,23 @@
 
 mod print;
 
-use argosy_events::filter::Filter;
+use argosy_api::audit::{
+    EventFilter, EventOrder, EventPage, FollowEvents, FollowStatus, MissingEvents, Order, SearchEvents,
+};
+use argosy_api::options::Paging;
+use argosy_api::{Operation, ProblemCode};
+use argosy_model::catalog::Kind;
 use argosy_model::clock::Clock;
+use argosy_model::ids::Name;
 use clap::{Args, Subcommand};
-use serde_json::Value;
+use serde::Deserialize;
+use serde_json::{Value, json};
 
 use self::print::Printer;
-use crate::client::{event_stream, percent_encode};
-use crate::error::CliError;
-use crate::output::{self, Format};
+use crate::client::{event_stream, unexpected_response};
+use crate::error::{CliError, Exit};
+use crate::output::{self, Format, format_time, one_line};
+use crate::resource::read;
 use crate::{Context, Run, limits};
 
 /// Subcommands of `argosy events`.
@@ -102,59 +110,32 @@ pub struct FilterArgs {
 }
 
 impl FilterArgs {
-    /// Validates the filters and returns them as query parameters.
-    fn into_query(self, until: Option<String>, id: Option<String>) -> Result<Vec<String>, CliError> {
-        let values = [
-            ("since", Vec::from_iter(self.since)),
-            ("until", Vec::from_iter(until)),
-            ("type", self.types),
-            ("exclude_type", self.exclude_type),
-            ("outcome", self.outcome),
-            ("severity", Vec::from_iter(self.severity)),
-            ("account", self.account),
-            ("provider", self.provider),
-            ("actor", self.actor),
-            ("transfer", self.transfer),
-            ("address", Vec::from_iter(self.address)),
-            ("path", Vec::from_iter(self.path)),
-            ("sha256", Vec::from_iter(self.sha256)),
-            ("node", self.node),
-            ("session", Vec::from_iter(self.session)),
-            ("id", Vec::from_iter(id)),
-        ];
-        let pairs = values
-            .iter()
-            .flat_map(|(name, values)| values.iter().map(move |value| (*name, value.as_str())));
-        let filter = Filter::parse(pairs.clone(), Clock::system().now()).map_err(|error| {
-            CliError::usage(format!("--{} {}", error.parameter, error.reason)).rename("`until`", "--until")
-        })?;
-        let encode = |(name, value): (&str, &str)| {
-            // Times are resolved once, so that all pages cover the same period.
-            let value = match (name, filter.since, filter.until) {
-                ("since", Some(time), _) | ("until", _, Some(time)) => time.to_rfc3339(),
-                _ => value.to_owned(),
-            };
-            format!("{name}={}", percent_encode(&value))
+    /// Validates the filters. Times are resolved once, so that all pages cover the same period.
+    fn into_filter(self, until: Option<String>, id: Option<String>) -> Result<EventFilter, CliError> {
+        let mut filter = EventFilter {
+            since: self.since,
+            until,
+            types: self.types,
+            exclude_type: self.exclude_type,
+            outcome: self.outcome,
+            severity: Vec::from_iter(self.severity),
+            account: self.account,
+            provider: self.provider,
+            actor: self.actor,
+            transfer: self.transfer,
+            address: self.address,
+            path: self.path,
+            sha256: Vec::from_iter(self.sha256),
+            node: self.node,
+            session: Vec::from_iter(self.session),
+            id,
         };
-        Ok(pairs.map(encode).collect())
-    }
-}
-
-impl EventsCommand {
-    /// Returns the search for the events of a transfer, or for those about its files that match `path`.
-    pub fn of_transfer(name: String, path: Option<String>, limit: Option<usize>) -> Self {
-        Self::Search {
-            filter: FilterArgs {
-                transfer: vec![name],
-                path,
-                ..FilterArgs::default()
-            },
-            until: None,
-            id: None,
-            limit,
-            oldest_first: false,
-            csv: false,
-        }
+        let parsed = filter.parse(Clock::system().now()).map_err(|error| {
+            let message = format!("--{} {}", error.parameter, error.reason);
+            CliError::from_error(Exit::Usage, &message).rename("`until`", "--until")
+        })?;
+        [filter.since, filter.until] = [parsed.since, parsed.until].map(|time| Some(time?.to_rfc3339()));
+        Ok(filter)
     }
 }
 
@@ -169,78 +150,109 @@ impl Run for EventsCommand {
                 oldest_first,
                 csv,
             } => {
-                let mut query = filter.into_query(until, id)?;
-                query.extend(oldest_first.then(|| "order=oldest".to_owned()));
-                let printer = Printer::new(context.format, csv)?;
-                let default_limit = (context.format == Format::Table && !csv).then_some(limits::DEFAULT_TABLE_EVENTS);
-                let remaining = limit.or(default_limit).filter(|limit| *limit > 0);
-                search(
-                    context,
-                    &query,
-                    remaining.unwrap_or(usize::MAX),
-                    limit.is_none(),
-                    printer,
-                )
-                .await
+                let order = if oldest_first { Order::Oldest } else { Order::Newest };
+                search(context, filter.into_filter(until, id)?, order, limit, csv).await
             }
             Self::Follow { filter, csv } => {
-                let path = format!("/api/v1/events/follow?{}", filter.into_query(None, None)?.join("&"));
+                let filter = filter.into_filter(None, None)?;
+                let request = |resume| {
+                    let filter = filter.clone();
+                    FollowEvents { filter, resume }.to_request()
+                };
                 let mut printer = Printer::new(context.format, csv)?;
                 let mut warned = Vec::new();
                 let on_event = |name: &str, data: &Value| {
                     if name == "record" {
                         return printer.print(std::slice::from_ref(data));
                     }
-                    warn_about_missing(data, &mut warned);
+                    let status = FollowStatus::deserialize(data).map_err(unexpected_response)?;
+                    warn_about_missing(&status.missing, &mut warned);
                     printer.print(&[])
                 };
                 let on_interrupt = |reason: &str, _: &str| eprintln!("stream interrupted ({reason}); resuming");
-                event_stream::read(&context.client, &path, on_event, on_interrupt).await
+                event_stream::read(&context.client, request, on_event, on_interrupt).await
             }
         }
     }
 }
 
-/// Prints up to `remaining` events, one page at a time.
+/// Fetches one page of events.
+async fn fetch(context: &Context, filter: &EventFilter, order: Order, page: Paging) -> Result<EventPage, CliError> {
+    let (filter, order) = (filter.clone(), EventOrder { order });
+    Ok(context.call(SearchEvents { filter, order, page }).await?.value)
+}
+
+/// Prints the events of a transfer, or those about its files that match `path`.
+pub async fn transfer_history(
+    context: &Context,
+    name: &Name,
+    path: Option<String>,
+    limit: Option<usize>,
+) -> Result<(), CliError> {
+    let filter = |path| {
+        FilterArgs {
+            transfer: vec![name.to_string()],
+            path,
+            ..FilterArgs::default()
+        }
+        .into_filter(None, None)
+    };
+    // The history of a transfer outlasts it.
+    let one = Paging {
+        limit: Some(1),
+        after: None,
+    };
+    if fetch(context, &filter(None)?, Order::Newest, one)
+        .await?
+        .events
+        .is_empty()
+        && let Err(error) = read::get(context, Kind::Transfer, name).await
+        && error.code == Some(ProblemCode::NotFound)
+    {
+        return Err(error);
+    }
+    search(context, filter(path)?, Order::Newest, limit, false).await
+}
+
+/// Prints up to `limit` events, one page at a time.
 async fn search(
     context: &Context,
-    query: &[String],
-    mut remaining: usize,
-    is_default_limit: bool,
-    mut printer: Printer,
+    filter: EventFilter,
+    order: Order,
+    limit: Option<usize>,
+    csv: bool,
 ) -> Result<(), CliError> {
+    let mut printer = Printer::new(context.format, csv)?;
+    let default_limit = (context.format == Format::Table && !csv).then_some(limits::DEFAULT_TABLE_EVENTS);
+    let mut remaining = limit.or(default_limit).filter(|limit| *limit > 0).unwrap_or(usize::MAX);
     let (mut after, mut warned) = (None, Vec::new());
     let (mut has_expired, mut has_damaged) = (false, false);
     while remaining > 0 {
-        let mut query = query.to_vec();
-        query.push(format!("limit={}", remaining.min(limits::PAGE_SIZE)));
-        query.extend(after.take());
-        let page = context
-            .client
-            .get(&format!("/api/v1/events?{}", query.join("&")))
-            .await?
-            .body;
-        let events = page["events"].as_array().map_or(&[][..], Vec::as_slice);
-        let is_open = printer.print(events)?;
-        warn_about_missing(&page, &mut warned);
-        if page["expired_until"].is_string() && !std::mem::replace(&mut has_expired, true) {
-            let time = output::format_scalar(&page["expired_until"]);
+        let limit = Some(remaining.min(limits::PAGE_SIZE));
+        let page = fetch(context, &filter, order, Paging { limit, after }).await?;
+        let events: Vec<_> = page.events.iter().map(|event| json!(event)).collect();
+        let is_open = printer.print(&events)?;
+        warn_about_missing(&page.missing, &mut warned);
+        if let Some(time) = page.expired_until.map(format_time)
+            && !std::mem::replace(&mut has_expired, true)
+        {
             eprintln!("warning: events up to {time} may be missing: they have expired on this node");
         }
-        if page["damaged"][0].is_string() && !std::mem::replace(&mut has_damaged, true) {
-            let id = output::format_scalar(&page["damaged"][0]);
+        if let Some(id) = page.damaged.first().map(|id| one_line(id))
+            && !std::mem::replace(&mut has_damaged, true)
+        {
             eprintln!(
                 "warning: events that were changed or removed on this node are not shown, such as {id}; \
                  run `argosy audit verify`"
             );
         }
         remaining = remaining.saturating_sub(events.len());
-        match page["next"].as_str() {
-            Some(next) if is_open => after = Some(format!("after={}", percent_encode(next))),
-            _ => return Ok(()),
+        after = page.next;
+        if after.is_none() || !is_open {
+            return Ok(());
         }
     }
-    if is_default_limit {
+    if limit.is_none() {
         eprintln!(
             "note: stopped after {} events; use --limit 0 for all",
             limits::DEFAULT_TABLE_EVENTS
@@ -249,20 +261,11 @@ async fn search(
     Ok(())
 }
 
-/// Prints a warning for each node in `response.missing`, except for those in `warned`, which lists the nodes of the
-/// previous response.
-fn warn_about_missing(response: &Value, warned: &mut Vec<Value>) {
-    let previous = std::mem::take(warned);
-    for missing in response["missing"].as_array().into_iter().flatten() {
-        if !previous.contains(&missing["node"]) {
-            let [node, since, reason] = ["node", "since", "reason"].map(|field| output::format_scalar(&missing[field]));
-            let period = if missing["since"].is_null() {
-                String::new()
-            } else {
-                format!(" after {since}")
-            };
-            eprintln!("warning: events of {node}{period} may be missing: {reason}");
-        }
-        warned.push(missing["node"].clone());
+/// Prints a warning for each node in `missing`, except for those in `warned`, the nodes of the previous response.
+fn warn_about_missing(missing: &[MissingEvents], warned: &mut Vec<String>) {
+    for MissingEvents { node, since, reason } in missing.iter().filter(|missing| !warned.contains(&missing.node)) {
+        let period = since.map_or(String::new(), |since| format!(" after {}", format_time(since)));
+        output::warn(format!("events of {node}{period} may be missing: {reason}"));
     }
+    *warned = missing.iter().map(|missing| missing.node.clone()).collect();
 }

@@ -2,9 +2,11 @@
 
 use std::path::PathBuf;
 
+use argosy_api::accounts::{CreateInvitation, InvitationOptions, RevokeInvitation};
+use argosy_api::options::WriteOptions;
 use argosy_model::catalog::Kind;
+use argosy_model::units::TimeSpan;
 use clap::{Args, Subcommand};
-use http::Method;
 use serde_json::{Value, json};
 
 use super::account_certificate::CertificateCommand;
@@ -16,8 +18,8 @@ use super::mount::MountCommand;
 use super::temporary_credential::TemporaryCredentialCommand;
 use crate::error::CliError;
 use crate::input::{self, PasswordArgs};
-use crate::output::{self, Format};
-use crate::resource::edit::{self, WriteArgs};
+use crate::output::{self, Format, format_time};
+use crate::resource::edit::{self, Target};
 use crate::resource::{self, Fields, NameArg, ToPatch, put};
 use crate::{Context, Run};
 
@@ -29,14 +31,12 @@ pub enum AccountCommand {
     /// Prompts for the password by default. Sessions that used the old password are closed.
     Password {
         #[command(flatten)]
-        target: NameArg,
+        target: Target,
         #[command(flatten)]
         source: PasswordArgs,
         /// Remove the password, which disables password login
         #[arg(long, conflicts_with_all = ["password", "password_stdin"])]
         remove: bool,
-        #[command(flatten)]
-        write: WriteArgs,
     },
     /// Send a single-use link at which a partner sets a password or adds a key
     ///
@@ -70,7 +70,7 @@ pub struct InviteArgs {
     target: NameArg,
     /// How long the link works, at most 30d
     #[arg(long, value_name = "DURATION", default_value = "7d")]
-    lifetime: String,
+    lifetime: TimeSpan,
     /// Print the link instead of sending it
     #[arg(long)]
     print: bool,
@@ -81,23 +81,24 @@ pub struct InviteArgs {
 
 impl Run for InviteArgs {
     async fn run(self, context: &Context) -> Result<(), CliError> {
-        let path = format!("{}/invitation", edit::object_path(Kind::Account, &self.target.name));
+        let (name, write) = (self.target.name, WriteOptions::default());
         if self.revoke {
-            let response = context.client.send(Method::DELETE, &path, &[], None).await?.body;
-            return edit::print_result(context, "invitation revoked", &response);
+            let changed = context.call(RevokeInvitation { name, write }).await?;
+            return edit::print_result(context, "invitation revoked", &changed);
         }
-        let body = json!({ "lifetime": self.lifetime, "send": !self.print });
-        let sent = context.client.send(Method::POST, &path, &[], Some(&body)).await;
-        let response = sent.map_err(|error| error.rename("`lifetime`", "--lifetime"))?.body;
-        let [expires_at, sent_to, mail_error] =
-            ["expires_at", "sent_to", "mail_error"].map(|field| output::format_scalar(&response[field]));
-        let Some(url) = response["url"].as_str().filter(|_| context.format == Format::Table) else {
-            let message = format!("invitation sent to {sent_to}, valid until {expires_at}");
-            return edit::print_result(context, &message, &response);
+        let options = InvitationOptions {
+            lifetime: Some(self.lifetime),
+            send: Some(!self.print),
         };
-        if !response["mail_error"].is_null() {
-            eprintln!("warning: {mail_error}");
-        }
+        let changed = context.call(CreateInvitation { name, write, options }).await;
+        let changed = changed.map_err(|error| error.rename("`lifetime`", "--lifetime"))?;
+        let (invitation, expires_at) = (&changed.details, format_time(changed.details.expires_at));
+        let Some(url) = invitation.url.as_ref().filter(|_| context.format == Format::Table) else {
+            let sent_to = invitation.sent_to.as_deref().unwrap_or_default();
+            let message = format!("invitation sent to {sent_to}, valid until {expires_at}");
+            return edit::print_result(context, &message, &changed);
+        };
+        invitation.mail_error.iter().for_each(output::warn);
         eprintln!("Give this link to the partner. It works once, until {expires_at}, and will not be shown again.");
         output::emit(&format!("{url}\n"))
     }
@@ -139,12 +140,7 @@ impl ToPatch for AccountArgs {
 impl Run for AccountCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
         match self {
-            Self::Password {
-                target,
-                source,
-                remove,
-                write,
-            } => {
+            Self::Password { target, source, remove } => {
                 let (password, outcome) = if remove {
                     (Value::Null, "updated: password removed")
                 } else {
@@ -152,8 +148,8 @@ impl Run for AccountCommand {
                         input::read_new_password(source.password_stdin, &resource::label(Kind::Account, &target.name))?;
                     (password.as_str().into(), "updated: password changed")
                 };
-                let fields = Fields::from_iter([("password".to_owned(), password)]);
-                resource::patch(context, Kind::Account, &target.name, fields, &write, outcome).await
+                let fields = json!({ "password": password });
+                target.patch(context, Kind::Account, fields, outcome).await
             }
             Self::Invite(args) => args.run(context).await,
             Self::Key(command) => command.run(context).await,

@@ -1,15 +1,16 @@
 //! `argosy account certificate ...`: manages the TLS client certificates that authenticate an account.
 
-use argosy_model::catalog::Kind;
-use argosy_model::x509::{hex, name, parse_fingerprint};
+use argosy_model::catalog::{CertificateRule, Kind};
+use argosy_model::x509::{name, parse_fingerprint};
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use crate::error::CliError;
 use crate::output::Column;
 use crate::parse::ValueError;
-use crate::resource::edit::WriteArgs;
-use crate::resource::{self, NameArg};
+use crate::resource::NameArg;
+use crate::resource::edit::Target;
+use crate::resource::nested::NestedList;
 use crate::{Context, Run};
 
 const COLUMNS: &[Column] = &[
@@ -22,28 +23,21 @@ const COLUMNS: &[Column] = &[
 #[derive(Debug, Subcommand)]
 pub enum CertificateCommand {
     /// List the client certificates that can authenticate an account
-    List {
-        #[command(flatten)]
-        target: NameArg,
-    },
+    List(NameArg),
     /// Accept matching certificates that are signed by a CA that the service trusts
     Add {
         #[command(flatten)]
-        target: NameArg,
+        target: Target,
         #[command(flatten)]
         selector: CertificateSelectorArgs,
-        #[command(flatten)]
-        write: WriteArgs,
     },
     /// Stop accepting matching certificates and close their sessions on all nodes
     #[command(alias = "delete")]
     Remove {
         #[command(flatten)]
-        target: NameArg,
+        target: Target,
         #[command(flatten)]
         selector: CertificateSelectorArgs,
-        #[command(flatten)]
-        write: WriteArgs,
     },
 }
 
@@ -52,8 +46,8 @@ pub enum CertificateCommand {
 #[group(required = true, multiple = false)]
 pub struct CertificateSelectorArgs {
     /// Match the certificate with this SHA-256 fingerprint, in hexadecimal
-    #[arg(long, value_name = "SHA256", value_parser = normalize_fingerprint)]
-    fingerprint: Option<String>,
+    #[arg(long, value_name = "SHA256", value_parser = fingerprint)]
+    fingerprint: Option<[u8; 32]>,
     /// Match this subject, most specific part first: CN=alice,O=Example,C=DE
     #[arg(long, value_name = "SUBJECT", value_parser = name::normalize_dn)]
     subject: Option<String>,
@@ -62,71 +56,37 @@ pub struct CertificateSelectorArgs {
     alternative_name: Option<String>,
 }
 
-fn normalize_fingerprint(text: &str) -> Result<String, ValueError> {
-    let hash = parse_fingerprint(text).ok_or(ValueError::Expected("a SHA-256 hash in 64 hexadecimal digits"))?;
-    Ok(hex(&hash))
+fn fingerprint(text: &str) -> Result<[u8; 32], ValueError> {
+    parse_fingerprint(text).ok_or(ValueError::Expected("a SHA-256 hash in 64 hexadecimal digits"))
 }
 
 impl CertificateSelectorArgs {
     /// Converts the flags to an entry of the account's `certificates` list.
     fn into_rule(self) -> Value {
-        let mut rule = json!({});
-        let criteria = [
-            ("fingerprint", self.fingerprint),
-            ("subject", self.subject),
-            ("san", self.alternative_name),
-        ];
-        for (field, text) in criteria {
-            if let Some(text) = text {
-                rule[field] = text.into();
-            }
-        }
-        rule
+        let subject = self.subject.map(CertificateRule::Subject);
+        let name = self.alternative_name.map(CertificateRule::AlternativeName);
+        json!(self.fingerprint.map(CertificateRule::Fingerprint).or(subject).or(name))
     }
 }
 
 impl Run for CertificateCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
-        let (target, selector, write, is_add) = match self {
-            Self::List { target } => {
-                let rules = |spec: &Value| spec["certificates"].as_array().cloned().unwrap_or_default();
-                return resource::list_nested(context, Kind::Account, &target.name, COLUMNS, rules).await;
+        let rules = NestedList::new(context, Kind::Account, "certificate");
+        match self {
+            Self::List(target) => rules.list(&target, COLUMNS).await,
+            Self::Add { target, selector } => {
+                let (name, rule) = (&target.name, selector.into_rule());
+                let exists = || {
+                    CliError::failed(format!("account `{name}` already has certificate {rule}"))
+                        .with_hint(format!("see `argosy account certificate list {name}`"))
+                };
+                let conflict = |other: &Value| (*other == rule).then(exists);
+                rules.add(&target, std::slice::from_ref(&rule), &conflict).await
             }
-            Self::Add {
-                target,
-                selector,
-                write,
-            } => (target, selector, write, true),
-            Self::Remove {
-                target,
-                selector,
-                write,
-            } => (target, selector, write, false),
-        };
-        let (name, rule) = (&target.name, selector.into_rule());
-        let outcome = if is_add {
-            "updated: certificate added"
-        } else {
-            "updated: certificate removed"
-        };
-        resource::modify(context, Kind::Account, name, &write, outcome, |spec| {
-            let rules = spec["certificates"]
-                .as_array_mut()
-                .ok_or_else(|| CliError::failed("the node returned an account without a `certificates` list"))?;
-            let exists = rules.contains(&rule);
-            if exists == is_add {
-                let has = if is_add { "already has" } else { "has no" };
-                return Err(CliError::failed(format!(
-                    "account `{name}` {has} certificate {rule}; see `argosy account certificate list {name}`"
-                )));
+            Self::Remove { target, selector } => {
+                let rule = selector.into_rule();
+                rules.remove(&target, &rule.to_string(), &|other| *other == rule).await
             }
-            if is_add {
-                rules.push(rule.clone());
-            } else {
-                rules.retain(|existing| *existing != rule);
-            }
-            Ok(())
-        })
-        .await
+        }
     }
 }

@@ -9,8 +9,9 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use crate::error::CliError;
-use crate::resource::edit::WriteArgs;
-use crate::resource::{self, Fields, NameArg, ToPatch, put};
+use crate::resource::edit::Target;
+use crate::resource::nested::{NestedList, items, set_items};
+use crate::resource::{Fields, ToPatch, put};
 use crate::{Context, Run, input};
 
 /// Hand-written flags of `authority create`.
@@ -101,7 +102,7 @@ const CRL_PEM_LABEL: &str = "X509 CRL";
 /// Adds the CRL `new` to `crls`, replacing any CRL from the same issuer.
 fn upsert_crl(crls: &mut Vec<Value>, new: &str) -> Result<(), CliError> {
     let issuer = |text: &str| {
-        let invalid = |reason: &dyn std::fmt::Display| CliError::failed(format!("the CRL {reason}"));
+        let invalid = |reason: &dyn std::fmt::Display| CliError::other(format!("the CRL {reason}"));
         let list = pem::parse_crl(text).map_err(|error| invalid(&error))?;
         let issuer = list.metadata().map(|metadata| metadata.issuer_der.clone());
         issuer.ok_or_else(|| invalid(&"cannot be parsed"))
@@ -118,31 +119,25 @@ pub enum AuthorityCommand {
     /// Revoke SSH certificates and close their sessions
     Revoke {
         #[command(flatten)]
-        target: NameArg,
+        target: Target,
         #[command(flatten)]
         selector: RevocationArgs,
-        #[command(flatten)]
-        write: WriteArgs,
     },
     /// Undo the revocation of SSH certificates
     Unrevoke {
         #[command(flatten)]
-        target: NameArg,
+        target: Target,
         #[command(flatten)]
         selector: RevocationArgs,
-        #[command(flatten)]
-        write: WriteArgs,
     },
     /// Upload a certificate revocation list (CRL)
     ///
     /// It replaces the CRL from the same issuer and applies to the next handshake on every node.
     RevocationList {
         #[command(flatten)]
-        target: NameArg,
+        target: Target,
         /// CRL file in PEM or DER; `-` for standard input
         file: PathBuf,
-        #[command(flatten)]
-        write: WriteArgs,
     },
 }
 
@@ -161,69 +156,25 @@ pub struct RevocationArgs {
     key: Vec<String>,
 }
 
-impl RevocationArgs {
-    fn values_by_field(&self) -> [(&'static str, Vec<Value>); 3] {
-        let texts = |texts: &[String]| texts.iter().map(|text| json!(text)).collect();
-        [
-            (
-                "revoked_serials",
-                self.serial.iter().map(|serial| json!(serial)).collect(),
-            ),
-            ("revoked_ids", texts(&self.id)),
-            ("revoked_keys", texts(&self.key)),
-        ]
-    }
-}
-
 impl Run for AuthorityCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
-        let (target, selector, write, revoke) = match self {
-            Self::Revoke {
-                target,
-                selector,
-                write,
-            } => (target, selector, write, true),
-            Self::Unrevoke {
-                target,
-                selector,
-                write,
-            } => (target, selector, write, false),
-            Self::RevocationList { target, file, write } => {
+        let (target, selector, revoke) = match self {
+            Self::Revoke { target, selector } => (target, selector, true),
+            Self::Unrevoke { target, selector } => (target, selector, false),
+            Self::RevocationList { target, file } => {
                 let new = input::read_pem(&file, CRL_PEM_LABEL)?;
-                return resource::modify(
-                    context,
-                    Kind::Authority,
-                    &target.name,
-                    &write,
-                    "updated: CRL uploaded",
-                    |spec| {
-                        let mut crls = spec["crls"].as_array().cloned().unwrap_or_default();
-                        upsert_crl(&mut crls, &new)?;
-                        spec["crls"] = crls.into();
-                        Ok(())
-                    },
-                )
-                .await;
+                let crls = NestedList::new(context, Kind::Authority, "crl");
+                return crls.edit(&target, "CRL uploaded", &|crls| upsert_crl(crls, &new)).await;
             }
         };
-        resource::modify(
-            context,
-            Kind::Authority,
-            &target.name,
-            &write,
-            "updated: revocations changed",
-            |spec| {
-                for (field, values) in selector.values_by_field() {
-                    let mut list = spec[field].as_array().cloned().unwrap_or_default();
-                    list.retain(|existing| !values.contains(existing));
-                    if revoke {
-                        list.extend(values);
-                    }
-                    spec[field] = list.into();
-                }
-                Ok(())
-            },
-        )
-        .await
+        let change = &mut |spec: &mut Value| {
+            set_items(&mut spec["revoked_serials"], items(&json!(selector.serial)), revoke);
+            set_items(&mut spec["revoked_ids"], items(&json!(selector.id)), revoke);
+            set_items(&mut spec["revoked_keys"], items(&json!(selector.key)), revoke);
+            Ok(())
+        };
+        target
+            .modify(context, Kind::Authority, "updated: revocations changed", change)
+            .await
     }
 }

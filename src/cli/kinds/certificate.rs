@@ -2,10 +2,12 @@
 
 use std::path::PathBuf;
 
+use argosy_api::kinds::certificate::Output;
 use argosy_crypto::certificates::issue::ALGORITHMS;
 use argosy_model::catalog::Kind;
 use argosy_model::catalog::limits::MAX_SELF_SIGNED_DAYS;
 use argosy_model::clock::{Clock, UnixMillis};
+use argosy_model::ids::Name;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::{ArgGroup, Args, Subcommand};
@@ -13,13 +15,13 @@ use serde_json::{Value, json};
 
 use crate::error::{CliError, Exit};
 use crate::output::{self, Format};
-use crate::resource::edit::{self, WriteArgs};
-use crate::resource::{self, Fields, NameArg, ToPatch, put, read};
+use crate::resource::edit::{self, Target};
+use crate::resource::{self, Fields, ToPatch, put, read};
 use crate::{Context, Run, input};
 
 /// Returns the number of days until the certificate in `spec` expires, or null if it has not been issued.
 pub fn days_until_expiry(spec: &Value) -> Value {
-    let not_after = spec["not_after"].as_str();
+    let not_after = spec[field!(Output, not_after)].as_str();
     let not_after = not_after.and_then(|text| UnixMillis::from_rfc3339(text).ok());
     json!(not_after.map(|not_after| days_left(not_after, Clock::system().now())))
 }
@@ -160,25 +162,21 @@ pub enum CertificateCommand {
     /// A certificate with the same name is replaced without interrupting connections.
     Import {
         #[command(flatten)]
-        target: NameArg,
+        target: Target,
         #[command(flatten)]
         source: ImportArgs,
-        #[command(flatten)]
-        write: WriteArgs,
     },
     /// Generate a key and print a certificate signing request (CSR)
     ///
     /// An existing certificate stays in use until the signed chain is installed.
     Request {
         #[command(flatten)]
-        target: NameArg,
+        target: Target,
         /// DNS name or IP address that clients use to reach the service; can be repeated
         #[arg(long = "name", value_name = "NAME", required = true)]
         names: Vec<String>,
         #[command(flatten)]
         params: CertificateParamsArgs,
-        #[command(flatten)]
-        write: WriteArgs,
     },
     /// Renew a self-signed or ACME certificate now
     ///
@@ -186,22 +184,18 @@ pub enum CertificateCommand {
     /// certificate show` reports the result.
     Renew {
         #[command(flatten)]
-        target: NameArg,
+        target: Target,
         /// Also replace the key; clients that pin it must be updated
         #[arg(long)]
         new_key: bool,
-        #[command(flatten)]
-        write: WriteArgs,
     },
     /// Install a signed certificate chain for the stored key
     Chain {
         #[command(flatten)]
-        target: NameArg,
+        target: Target,
         /// The certificate and its issuers, in any order; `-` for standard input
         #[arg(long, value_name = "FILE")]
         chain: PathBuf,
-        #[command(flatten)]
-        write: WriteArgs,
     },
 }
 
@@ -247,84 +241,48 @@ impl ToPatch for ImportArgs {
 
 impl Run for CertificateCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
+        let kind = Kind::Certificate;
         match self {
-            Self::Import { target, source, write } => {
-                let label = resource::label(Kind::Certificate, &target.name);
-                let spec = source.to_patch(&label)?;
-                let response = edit::replace(context, Kind::Certificate, &target.name, spec.into(), &write).await?;
-                edit::print_result(context, &format!("{label} imported"), &response)
+            Self::Import { target, source } => {
+                let label = resource::label(kind, &target.name);
+                let changed = target.replace(context, kind, source.to_patch(&label)?).await?;
+                edit::print_result(context, &format!("{label} imported"), &changed)
             }
-            Self::Request {
-                target,
-                names,
-                params,
-                write,
-            } => {
+            Self::Request { target, names, params } => {
                 let mut spec = Fields::new();
                 put(&mut spec, "algorithm", params.algorithm.clone());
                 put(&mut spec, "request", Some(params.into_fields(names)));
-                let response = edit::replace(context, Kind::Certificate, &target.name, spec.into(), &write).await?;
-                let object = read::get(context, Kind::Certificate, &target.name).await;
-                let object = object.map_err(|error| csr_fetch_error(&target.name, error))?.body;
-                match (context.format, object["spec"]["csr"].as_str()) {
+                let changed = target.replace(context, kind, spec).await?;
+                let object = read::get(context, kind, &target.name).await;
+                let object = object.map_err(|error| csr_fetch_error(&target.name, error))?;
+                match (context.format, object.spec[field!(Output, csr)].as_str()) {
                     (Format::Table, Some(csr)) => output::emit(csr)?,
                     (Format::Table, None) => {
                         let message = "the CSR no longer exists because a certificate was imported concurrently";
                         return Err(CliError::failed(message));
                     }
-                    (format, _) => output::print_value(format, &object)?,
+                    (format, _) => output::print_value(format, &object.json)?,
                 }
-                edit::check_enforced(&response)
+                edit::check_enforced(&changed.enforced)
             }
-            Self::Renew { target, new_key, write } => {
-                let fields = Fields::from_iter([
-                    ("renew".to_owned(), true.into()),
-                    ("new_key".to_owned(), new_key.into()),
-                ]);
-                resource::patch(
-                    context,
-                    Kind::Certificate,
-                    &target.name,
-                    fields,
-                    &write,
-                    "will be renewed now",
-                )
-                .await
+            Self::Renew { target, new_key } => {
+                let fields = json!({ "renew": true, "new_key": new_key });
+                target.patch(context, kind, fields, "will be renewed now").await
             }
-            Self::Chain { target, chain, write } => {
+            Self::Chain { target, chain } => {
                 let chain = input::read_pem(&chain, "CERTIFICATE")?;
-                let fields = [
-                    ("chain", chain.into()),
-                    ("self_signed", Value::Null),
-                    ("acme", Value::Null),
-                ];
-                let fields = Fields::from_iter(fields.map(|(name, value)| (name.to_owned(), value)));
-                resource::patch(
-                    context,
-                    Kind::Certificate,
-                    &target.name,
-                    fields,
-                    &write,
-                    "updated: chain installed",
-                )
-                .await
+                let fields = json!({ "chain": chain, "self_signed": null, "acme": null });
+                target.patch(context, kind, fields, "updated: chain installed").await
             }
         }
     }
 }
 
 /// Converts a failure to fetch the CSR into a partial success, because the CSR has been created.
-fn csr_fetch_error(name: &str, error: CliError) -> CliError {
-    let message = format!(
-        "the CSR for certificate `{name}` was created but could not be fetched: {}; see `spec.csr` in `argosy \
-             certificate show {name} --output json`",
-        error.message
-    );
-    CliError {
-        exit: Exit::Partial,
-        message,
-        ..error
-    }
+fn csr_fetch_error(name: &Name, error: CliError) -> CliError {
+    let message = format!("the CSR for certificate `{name}` was created but could not be fetched");
+    let hint = format!("see `spec.csr` in `argosy certificate show {name} --output json`");
+    CliError::new(Exit::Partial, message).with_hint(hint).with_source(error)
 }
 
 #[cfg(test)]

@@ -1,7 +1,11 @@
 //! What `list` and `show` print for the kinds that need more than their fields.
 
+use argosy_api::kinds::{account, authority, certificate};
+use argosy_api::objects::ObjectStatus;
+use argosy_api::status::{GetStatus, ServiceState, ServiceStatus, StorageStatus};
 use argosy_model::catalog::Kind;
 use argosy_model::clock::{Clock, UnixMillis};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::certificate::days_until_expiry;
@@ -11,6 +15,7 @@ use crate::Context;
 use crate::error::CliError;
 use crate::output::format_scalar;
 use crate::resource::Extension;
+use crate::resource::nested::items;
 
 /// Sets the parts of `extension` that control the output of `list` and `show`.
 pub fn customize(kind: Kind, extension: &mut Extension) {
@@ -22,12 +27,12 @@ pub fn customize(kind: Kind, extension: &mut Extension) {
         Kind::HostKey => extension.describe = |fields| remove(fields, &["private_set"]),
         Kind::Service => {
             (extension.rows, extension.describe) = (service_rows, describe_service);
-            extension.add_status = |context, services| Box::pin(add_node_states(context, "services", services));
+            extension.add_status = |context, services| Box::pin(add_node_states(context, Kind::Service, services));
         }
         Kind::Storage => {
             extension.rows = storage_rows;
             extension.describe = |fields| fields["nodes"] = fields["status"]["nodes"].take();
-            extension.add_status = |context, storages| Box::pin(add_node_states(context, "storages", storages));
+            extension.add_status = |context, storages| Box::pin(add_node_states(context, Kind::Storage, storages));
         }
         _ => {}
     }
@@ -37,10 +42,6 @@ fn remove(object: &mut Value, names: &[&str]) {
     if let Value::Object(fields) = object {
         fields.retain(|name, _| !names.contains(&name.as_str()));
     }
-}
-
-fn items(list: &Value) -> &[Value] {
-    list.as_array().map_or(&[], Vec::as_slice)
 }
 
 fn account_state(spec: &Value) -> &'static str {
@@ -53,17 +54,23 @@ fn account_state(spec: &Value) -> &'static str {
 }
 
 fn last_login(status: &Value) -> Value {
-    status["last_login"].as_str().unwrap_or("never").into()
+    match ObjectStatus::deserialize(status) {
+        Ok(ObjectStatus::Account { last_login: Some(day) }) => day.into(),
+        _ => "never".into(),
+    }
 }
 
 fn account_rows(mut row: Value) -> Vec<Value> {
     let spec = row["spec"].clone();
     let credentials = [
-        ("password", spec["password_set"] == true),
+        ("password", spec[field!(account::Output, password_set)] == true),
         ("key", !items(&spec["keys"]).is_empty()),
         ("certificate", !items(&spec["certificates"]).is_empty()),
-        ("token", !items(&spec["tokens"]).is_empty()),
-        ("temporary", !items(&spec["temporary_credentials"]).is_empty()),
+        ("token", !items(&spec[field!(account::Output, tokens)]).is_empty()),
+        (
+            "temporary",
+            !items(&spec[field!(account::Output, temporary_credentials)]).is_empty(),
+        ),
     ];
     let credentials = credentials.into_iter().filter(|(_, is_set)| *is_set);
     row["credentials"] = credentials.map(|(name, _)| name).collect();
@@ -78,15 +85,18 @@ fn account_rows(mut row: Value) -> Vec<Value> {
 fn describe_account(fields: &mut Value) {
     fields["state"] = account_state(fields).into();
     fields["last_login"] = last_login(&fields["status"]);
-    let mut password = match (fields["password_set"] == true, &fields["password_changed_at"]) {
+    let mut password = match (
+        fields[field!(account::Output, password_set)] == true,
+        &fields[field!(account::Output, password_changed_at)],
+    ) {
         (false, _) => "not set".to_owned(),
         (true, Value::Null) => "set".to_owned(),
         (true, changed_at) => format!("set on {}", format_scalar(changed_at)),
     };
-    if let Some(algorithm) = fields["password_imported"].as_str() {
+    if let Some(algorithm) = fields[field!(account::Output, password_imported)].as_str() {
         password += &format!("; imported {algorithm} hash, replaced at the next login");
     }
-    if fields["password_must_change"] == true {
+    if fields[field!(account::Output, password_must_change)] == true {
         password += "; must be changed at the next login";
     }
     fields["password"] = password.into();
@@ -122,9 +132,9 @@ fn describe_mounts(fields: &mut Value) {
 fn authority_rows(mut row: Value) -> Vec<Value> {
     let spec = &row["spec"];
     let listed = ["revoked_serials", "revoked_ids", "revoked_keys"].map(|field| items(&spec[field]).len() as u64);
-    let in_crls = items(&spec["crl_summaries"])
+    let in_crls = items(&spec[field!(authority::Output, crl_summaries)])
         .iter()
-        .filter_map(|crl| crl["revoked"].as_u64());
+        .filter_map(|crl| crl[field!(authority::CrlSummary, revoked)].as_u64());
     let (keys, revoked) = (items(&spec["keys"]).len(), in_crls.chain(listed).sum::<u64>());
     row["keys"] = json!((keys > 0).then_some(keys));
     row["revoked"] = revoked.into();
@@ -132,8 +142,8 @@ fn authority_rows(mut row: Value) -> Vec<Value> {
 }
 
 fn describe_authority(fields: &mut Value) {
-    fields["certificates"] = fields["certificate_summaries"].take();
-    fields["crls"] = fields["crl_summaries"].take();
+    fields["certificates"] = fields[field!(authority::Output, certificate_summaries)].take();
+    fields["crls"] = fields[field!(authority::Output, crl_summaries)].take();
     for field in ["keys", "revoked_keys"] {
         let lines: Vec<_> = items(&fields[field]).iter().map(format_scalar).collect();
         fields[field] = lines.join("\n").into();
@@ -150,8 +160,10 @@ fn certificate_rows(mut row: Value) -> Vec<Value> {
 
 fn describe_certificate(fields: &mut Value) {
     fields["days_left"] = days_until_expiry(fields);
-    let is_requested = fields["csr"].is_string() || fields["renewal_pending"] == true;
-    let is_placeholder = fields["acme"].is_object() && fields["subject"] == fields["issuer"];
+    let is_requested = fields[field!(certificate::Output, csr)].is_string()
+        || fields[field!(certificate::Output, renewal_pending)] == true;
+    let is_placeholder = fields["acme"].is_object()
+        && fields[field!(certificate::Output, subject)] == fields[field!(certificate::Output, issuer)];
     fields["state"] = json!(match (fields["days_left"].as_i64(), is_requested) {
         (None, _) => "waiting for the signed certificate",
         _ if is_placeholder => "waiting for the ACME CA; services present a self-signed certificate",
@@ -159,7 +171,9 @@ fn describe_certificate(fields: &mut Value) {
         (Some(_), true) => "issued; a renewal has been requested",
         (Some(_), false) => "issued",
     });
-    fields["renewal_error"] = fields["status"]["renewal_error"].take();
+    if let Ok(ObjectStatus::Certificate { renewal_error }) = ObjectStatus::deserialize(&fields["status"].take()) {
+        fields["renewal_error"] = renewal_error.into();
+    }
     fields["self_signed"] = fields["self_signed"].is_object().then_some(true).into();
     remove(
         &mut fields["acme"],
@@ -168,16 +182,21 @@ fn describe_certificate(fields: &mut Value) {
     remove(fields, &["chain", "issued", "renewal_pending"]);
 }
 
-/// Sets `status.nodes` of each object to its state on every node, which the cluster status lists under `field`.
-async fn add_node_states(context: &Context, field: &str, objects: &mut [Value]) -> Result<(), CliError> {
-    let cluster = context.client.get("/api/v1/status").await?.body;
+/// Sets `status.nodes` of each service or storage to its state on every node.
+async fn add_node_states(context: &Context, kind: Kind, objects: &mut [Value]) -> Result<(), CliError> {
+    let cluster = context.call(GetStatus {}).await?;
     for object in objects {
         let name = object["name"].as_str().unwrap_or_default();
-        let nodes = items(&cluster["nodes"]).iter().map(|node| {
+        let nodes = cluster.nodes.iter().map(|node| {
+            let mut state = match kind {
+                Kind::Service => json!(node.services.get(name)),
+                _ => json!(node.storages.get(name)),
+            };
             // After a failover, the responding node may not know the object yet.
-            let unknown = || json!({ "state": "pending" });
-            let mut state = node[field].get(name).cloned().unwrap_or_else(unknown);
-            state["name"] = node["name"].clone();
+            if state.is_null() {
+                state[field!(ServiceStatus, state)] = json!(ServiceState::Pending);
+            }
+            state["name"] = json!(node.member.name);
             state
         });
         object["status"] = json!({ "nodes": nodes.collect::<Vec<_>>() });
@@ -198,8 +217,9 @@ fn storage_rows(mut row: Value) -> Vec<Value> {
         .into();
     let nodes = items(&row["status"]["nodes"]).iter();
     let states: Vec<_> = nodes
-        .filter(|node| node["state"] != "healthy")
-        .map(|node| format!("{} on {}", format_scalar(&node["state"]), format_scalar(&node["name"])))
+        .map(|node| [field!(StorageStatus, state), "name"].map(|field| format_scalar(&node[field])))
+        .filter(|[state, _]| state != "healthy")
+        .map(|[state, node]| format!("{state} on {node}"))
         .collect();
     row["state"] = if states.is_empty() {
         "healthy".into()

@@ -1,26 +1,30 @@
 //! Additional subcommands of `argosy event-handler`, and the status in `list` and `show`.
 
-use argosy_model::catalog::Kind;
+use argosy_api::handlers::{
+    DeadLetter, DiscardDeadLetters, HandlerError, HandlerState, HandlerStatus, LetterSelection, ListDeadLetters,
+    ListHandlerStatus, RetryDeadLetters, TestHandler,
+};
+use argosy_model::ids::Name;
+use argosy_util::text::plural;
 use clap::{Args, Subcommand};
-use http::Method;
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::confirm::ConfirmArgs;
 use crate::error::CliError;
-use crate::output::{self, Column, format_scalar};
-use crate::resource::edit::{object_path, with_query};
+use crate::output::{self, ColumnOf, format_scalar, format_time, one_line};
 use crate::resource::read::ReadArgs;
 use crate::resource::{CustomVerbs, Extension, NameArg};
 use crate::{Context, Run};
 
-const DEAD_LETTER_COLUMNS: &[Column] = &[
-    ("ID", "id"),
-    ("FAILED", "failed_at"),
-    ("EVENT", "event.event"),
-    ("ACCOUNT", "event.account"),
-    ("PATH", "event.path"),
-    ("RETRYING", "retry"),
-    ("ERROR", "error"),
+const DEAD_LETTER_COLUMNS: &[ColumnOf<DeadLetter>] = &[
+    ("ID", |row| json!(row.id)),
+    ("FAILED", |row| json!(row.failed_at)),
+    ("EVENT", |row| json!(row.event)["event"].take()),
+    ("ACCOUNT", |row| json!(row.event)["account"].take()),
+    ("PATH", |row| json!(row.event)["path"].take()),
+    ("RETRYING", |row| json!(row.retry)),
+    ("ERROR", |row| json!(row.error)),
 ];
 
 /// Additional subcommands of `argosy event-handler`.
@@ -79,109 +83,84 @@ pub fn customize(extension: &mut Extension) {
     extension.verbs = CustomVerbs::of::<EventHandlerCommand>();
     extension.add_status = |context, handlers| Box::pin(add_status(context, handlers));
     extension.rows = |mut row| {
-        row["last_error"] = describe_error(&row["status"]);
+        row["last_error"] = HandlerStatus::deserialize(&row["status"])
+            .ok()
+            .and_then(describe_error)
+            .into();
         vec![row]
     };
     extension.describe = |fields| {
-        let mut status = fields["status"].take();
-        status["last_error"] = describe_error(&status);
-        for field in ["state", "backlog", "lag", "dead_letters", "last_error", "nodes"] {
-            fields[field] = status[field].take();
+        if let Ok(status) = HandlerStatus::deserialize(&fields["status"].take()) {
+            fields["state"] = json!(status.state);
+            fields["backlog"] = json!(status.backlog);
+            fields["lag"] = json!(status.lag);
+            fields["dead_letters"] = json!(status.dead_letters);
+            fields["nodes"] = json!(status.nodes);
+            fields["last_error"] = describe_error(status).into();
         }
     };
 }
 
-fn describe_error(status: &Value) -> Value {
-    let error = &status["last_error"];
-    let prefix = if status["state"] == "running" {
-        "recovered: "
-    } else {
-        ""
-    };
-    let [message, node, at] = ["message", "node", "at"].map(|field| format_scalar(&error[field]));
-    json!(error.is_object().then(|| format!("{prefix}{message} ({node}, {at})")))
+fn describe_error(status: HandlerStatus) -> Option<String> {
+    let HandlerError { node, at, message } = status.last_error?;
+    let has_recovered = status.state == HandlerState::Running;
+    let prefix = if has_recovered { "recovered: " } else { "" };
+    Some(one_line(&format!("{prefix}{message} ({node}, {})", format_time(at))))
 }
 
 async fn add_status(context: &Context, handlers: &mut [Value]) -> Result<(), CliError> {
-    let response = context.client.get("/api/v1/event-handler-status").await?.body;
+    let statuses = context.call(ListHandlerStatus {}).await?.value.handlers;
     for handler in handlers {
-        let mut statuses = response["handlers"].as_array().into_iter().flatten();
-        handler["status"] = json!(statuses.find(|status| status["name"] == handler["name"]));
+        handler["status"] = json!(statuses.iter().find(|status| handler["name"] == status.name.as_str()));
     }
     Ok(())
 }
 
-fn path(target: &NameArg, rest: &str) -> String {
-    format!("{}/{rest}", object_path(Kind::EventHandler, &target.name))
-}
-
 impl Run for EventHandlerCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
-        match self {
-            Self::Test(target) => test(context, &target).await,
+        let (changed, outcome) = match self {
+            Self::Test(target) => return test(context, target.name).await,
             Self::DeadLetter(DeadLetterCommand::List { target, read }) => {
-                let path = with_query(&path(&target, "dead-letters"), &read.query());
-                let letters = &context.client.get(&path).await?.body["dead_letters"];
-                let rows = letters.as_array().map_or(&[][..], Vec::as_slice);
-                output::print_rows(context.format, DEAD_LETTER_COLUMNS, rows, letters)
-            }
-            Self::DeadLetter(DeadLetterCommand::Retry(selection) | DeadLetterCommand::Discard { selection, .. })
-                if selection.ids.is_empty() && !selection.all =>
-            {
-                Err(CliError::usage("give the IDs from `dead-letter list`, or --all"))
+                let (name, read) = (target.name, read.options());
+                let letters = context.call(ListDeadLetters { name, read }).await?.value.dead_letters;
+                return output::print_table(context.format, DEAD_LETTER_COLUMNS, &letters, &json!(letters));
             }
             Self::DeadLetter(DeadLetterCommand::Retry(selection)) => {
-                selection
-                    .send(context, "dead-letters/retry", "queued for delivery")
-                    .await
+                let (name, selection) = selection.into_parts()?;
+                (
+                    context.call(RetryDeadLetters { name, selection }).await?,
+                    "queued for delivery",
+                )
             }
             Self::DeadLetter(DeadLetterCommand::Discard { selection, confirm }) => {
-                confirm.confirm(&format!(
-                    "Discard these dead letters of event handler `{}`?",
-                    selection.target.name
-                ))?;
-                selection.send(context, "dead-letters/discard", "discarded").await
+                let (name, selection) = selection.into_parts()?;
+                confirm.confirm(&format!("Discard these dead letters of event handler `{name}`?"))?;
+                (context.call(DiscardDeadLetters { name, selection }).await?, "discarded")
             }
-        }
+        };
+        let letters = plural(changed.count, "dead letter");
+        context.print(&format!("{letters} {outcome}"), &changed.json)
     }
 }
 
 impl Selection {
-    async fn send(&self, context: &Context, route: &str, outcome: &str) -> Result<(), CliError> {
-        let (path, body) = (path(&self.target, route), json!({ "ids": self.ids, "all": self.all }));
-        let response = context.client.send(Method::POST, &path, &[], Some(&body)).await?.body;
-        let noun = if response["count"] == 1 {
-            "dead letter"
-        } else {
-            "dead letters"
-        };
-        output::print_message(
-            context.format,
-            &format!("{} {noun} {outcome}", response["count"]),
-            &response,
-        )
+    fn into_parts(self) -> Result<(Name, LetterSelection), CliError> {
+        let Self { target, ids, all } = self;
+        if ids.is_empty() && !all {
+            return Err(CliError::usage("give the IDs from `dead-letter list`, or --all"));
+        }
+        Ok((target.name, LetterSelection { ids, all }))
     }
 }
 
-async fn test(context: &Context, target: &NameArg) -> Result<(), CliError> {
-    let response = context
-        .client
-        .send(Method::POST, &path(target, "test"), &[], None)
-        .await?
-        .body;
-    let (node, id) = (
-        format_scalar(&response["node"]),
-        format_scalar(&response["event"]["id"]),
-    );
-    if response["delivered"] == true {
-        return output::print_message(
-            context.format,
-            &format!("{node} delivered the sample event {id}"),
-            &response,
-        );
+async fn test(context: &Context, name: Name) -> Result<(), CliError> {
+    let test = context.call(TestHandler { name }).await?;
+    let (node, id) = (&test.node, format_scalar(&test.event["id"]));
+    if test.delivered {
+        return context.print(&format!("{node} delivered the sample event {id}"), &test.json);
     }
-    let error = format_scalar(&response["error"]);
-    Err(CliError::failed(format!(
+    let error = one_line(test.error.as_deref().unwrap_or_default());
+    Err(CliError::other(format!(
         "{node} failed to deliver the sample event: {error}"
     )))
 }
@@ -192,9 +171,15 @@ mod tests {
 
     #[test]
     fn error_of_a_running_handler_is_marked_as_recovered() {
-        let error = json!({ "message": "refused", "node": "n1", "at": "then" });
-        let describe = |state: &str| describe_error(&json!({ "state": state, "last_error": error }));
-        assert_eq!(describe("failing"), "refused (n1, then)");
-        assert_eq!(describe("running"), "recovered: refused (n1, then)");
+        let error = json!({ "message": "refused", "node": "n1", "at": "2027-01-31T12:00:00Z" });
+        let describe = |state: &str| {
+            let status = json!({
+                "name": "h", "state": state, "backlog": 0, "lag": "0s", "dead_letters": 0, "last_error": error,
+                "nodes": [],
+            });
+            describe_error(HandlerStatus::deserialize(&status).unwrap()).unwrap()
+        };
+        assert_eq!(describe("failing"), "refused (n1, 2027-01-31 12:00:00 UTC)");
+        assert_eq!(describe("running"), "recovered: refused (n1, 2027-01-31 12:00:00 UTC)");
     }
 }

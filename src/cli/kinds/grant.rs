@@ -2,15 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use argosy_model::catalog::{Grant, Kind};
+use argosy_model::catalog::{Account, Grant, Group, Kind};
+use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
+use super::mount::{mount_rows, path_of};
 use crate::error::CliError;
 use crate::output::Column;
-use crate::resource::edit::WriteArgs;
-use crate::resource::{self, Fields, NameArg, read};
+use crate::resource::edit::Target;
+use crate::resource::nested::{NestedList, items};
+use crate::resource::{Fields, NameArg, read};
 use crate::{Context, parse};
 
 const COLUMNS: &[Column] = &[
@@ -26,10 +29,7 @@ const COLUMNS: &[Column] = &[
 #[derive(Debug, Subcommand)]
 pub enum GrantCommand {
     /// List grants
-    List {
-        #[command(flatten)]
-        target: NameArg,
-    },
+    List(NameArg),
     /// Add a grant, replacing an earlier one for the same path or pattern
     ///
     /// Deny takes precedence over allow, and operations that no grant allows are denied. The first --path grant that
@@ -39,7 +39,7 @@ pub enum GrantCommand {
     /// Operations: all, read, list, write, overwrite, append, rename, delete, mkdir, rmdir, set-attributes, links
     Add {
         #[command(flatten)]
-        target: NameArg,
+        target: Target,
         #[command(flatten)]
         scope: ScopeArgs,
         /// Operations to allow (comma-separated)
@@ -48,18 +48,14 @@ pub enum GrantCommand {
         /// Operations to deny (comma-separated)
         #[arg(long, value_name = "OPERATIONS", value_delimiter = ',', value_parser = parse::operation)]
         deny: Vec<String>,
-        #[command(flatten)]
-        write: WriteArgs,
     },
     /// Remove the grant for a path or pattern
     #[command(alias = "delete")]
     Remove {
         #[command(flatten)]
-        target: NameArg,
+        target: Target,
         #[command(flatten)]
         scope: ScopeArgs,
-        #[command(flatten)]
-        write: WriteArgs,
     },
 }
 
@@ -89,8 +85,7 @@ impl ScopeArgs {
 
     /// Returns whether `grant` has exactly this scope.
     fn matches(&self, grant: &Value) -> bool {
-        let path = grant["path"].as_str().and_then(|text| parse::virtual_path(text).ok());
-        path == self.path
+        path_of(grant) == self.path
             && grant["glob"].as_str() == self.glob.as_deref()
             && grant["regex"].as_str() == self.regex.as_deref()
     }
@@ -99,14 +94,14 @@ impl ScopeArgs {
 impl GrantCommand {
     /// Runs the command on an object of `kind`.
     pub async fn run(self, context: &Context, kind: Kind) -> Result<(), CliError> {
+        let list = NestedList::new(context, kind, "grant");
         match self {
-            Self::List { target } => resource::list_nested(context, kind, &target.name, COLUMNS, grant_rows).await,
+            Self::List(target) => list.list_rows(&target, COLUMNS, &grant_rows).await,
             Self::Add {
                 target,
                 scope,
                 allow,
                 deny,
-                write,
             } => {
                 if allow.is_empty() && deny.is_empty() {
                     return Err(CliError::usage("at least one of --allow and --deny is required"));
@@ -126,7 +121,7 @@ impl GrantCommand {
                     own_path = None;
                 }
                 let (mut replaced_default, mut stays_open) = (false, false);
-                resource::modify(context, kind, &target.name, &write, "updated: grant set", |spec| {
+                let change = &mut |spec: &mut Value| {
                     let had_default = has_default_home(spec);
                     let grants = grants_of(&spec["home"]);
                     let allows_everything = |grant: &Value| grant["path"] == "/" && grant["allow"] == json!(["all"]);
@@ -149,8 +144,8 @@ impl GrantCommand {
                     owner["grants"] = grants.into();
                     replaced_default = had_default && !has_default_home(spec);
                     Ok(())
-                })
-                .await?;
+                };
+                target.modify(context, kind, "updated: grant set", change).await?;
                 if stays_open && own_path.is_some() {
                     eprintln!("note: the grant for / still allows everything elsewhere in the home");
                 }
@@ -164,8 +159,8 @@ impl GrantCommand {
                 }
                 Ok(())
             }
-            Self::Remove { target, scope, write } => {
-                resource::modify(context, kind, &target.name, &write, "updated: grant removed", |spec| {
+            Self::Remove { target, scope } => {
+                let change = &mut |spec: &mut Value| {
                     // A denial for `/` is removed first, and the full access that it limits only by a second command.
                     let keeps_default =
                         has_default_home(spec) && grants_of(spec).iter().any(|grant| scope.matches(grant));
@@ -175,22 +170,17 @@ impl GrantCommand {
                         }
                         return Ok(());
                     }
-                    let label = resource::label(kind, &target.name);
-                    Err(CliError::failed(format!(
-                        "{label} has no grant for exactly this path or pattern; see `grant list`"
-                    )))
-                })
-                .await
+                    Err(list.missing(&target, "for exactly this path or pattern"))
+                };
+                target.modify(context, kind, "updated: grant removed", change).await
             }
         }
     }
 }
 
 pub(super) fn grant_rows(spec: &Value) -> Vec<Value> {
-    let home = spec["home"].is_object().then_some(&spec["home"]);
-    let mounts = home.into_iter().chain(spec["mounts"].as_array().into_iter().flatten());
     let mut rows = Vec::new();
-    for mount in mounts {
+    for mount in &mount_rows(spec) {
         let mount_path = mount["path"].as_str().unwrap_or("/");
         let location = if mount_path == "/" { "home" } else { mount_path };
         rows.extend(grants_of(mount).iter().map(|grant| row(location, grant)));
@@ -206,7 +196,7 @@ fn row(location: &str, grant: &Value) -> Value {
 }
 
 fn grants_of(owner: &Value) -> Vec<Value> {
-    owner["grants"].as_array().cloned().unwrap_or_default()
+    items(&owner["grants"]).to_vec()
 }
 
 fn has_default_home(spec: &Value) -> bool {
@@ -221,29 +211,20 @@ pub(super) fn add_default(spec: &mut Fields) {
 }
 
 /// Returns whether `path` is in a mount that the account inherits from a direct or indirect group.
-async fn is_in_group_mount(context: &Context, account: &str, path: &VirtualPath) -> Result<bool, CliError> {
-    let groups_of = |object: &Value| -> Vec<String> {
-        let names = object["spec"]["groups"].as_array().into_iter().flatten();
-        names.filter_map(|name| Some(name.as_str()?.to_owned())).collect()
-    };
-    let mut pending = groups_of(&read::get(context, Kind::Account, account).await?.body);
+async fn is_in_group_mount(context: &Context, account: &Name, path: &VirtualPath) -> Result<bool, CliError> {
+    let mut pending = read::spec::<Account>(context, account).await?.resource.groups;
     let mut visited = BTreeSet::new();
-    while let Some(name) = pending.pop() {
-        if !visited.insert(name.clone()) {
+    while let Some(group) = pending.pop() {
+        if !visited.insert(group.name().clone()) {
             continue;
         }
-        let group = read::get(context, Kind::Group, &name).await?.body;
-        let mounts = group["spec"]["mounts"].as_array().into_iter().flatten();
-        if mounts.filter_map(path_of_mount).any(|mount| path.is_within(&mount)) {
+        let group = read::spec::<Group>(context, &group).await?.resource;
+        if group.mounts.iter().any(|mount| path.is_within(&mount.path)) {
             return Ok(true);
         }
-        pending.extend(groups_of(&group));
+        pending.extend(group.groups);
     }
     Ok(false)
-}
-
-fn path_of_mount(mount: &Value) -> Option<VirtualPath> {
-    parse::virtual_path(mount["path"].as_str()?).ok()
 }
 
 /// Returns the innermost mount or the home of `spec` that contains `path`, or else `spec` itself.
@@ -251,11 +232,11 @@ fn grant_owner<'a>(spec: &'a mut Value, path: Option<&VirtualPath>) -> &'a mut V
     let Some(path) = path else {
         return spec;
     };
-    let mounts = spec["mounts"].as_array().cloned().unwrap_or_default();
+    let mounts = items(&spec["mounts"]);
     let innermost = mounts
         .iter()
         .enumerate()
-        .filter_map(|(index, mount)| Some((index, path_of_mount(mount)?)))
+        .filter_map(|(index, mount)| Some((index, path_of(mount)?)))
         .filter(|(_, mount_path)| path.is_within(mount_path))
         .max_by_key(|(_, mount_path)| mount_path.as_bytes().len());
     match innermost {
@@ -270,9 +251,7 @@ fn remove_grant(spec: &mut Value, scope: &ScopeArgs) -> bool {
     let mut found = false;
     let mut remove_from = |owner: &mut Value| {
         if let Some(grants) = owner.get_mut("grants").and_then(Value::as_array_mut) {
-            let before = grants.len();
-            grants.retain(|grant| !scope.matches(grant));
-            found |= grants.len() < before;
+            found |= grants.extract_if(.., |grant| scope.matches(grant)).count() > 0;
         }
     };
     remove_from(spec);

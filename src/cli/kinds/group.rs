@@ -1,16 +1,18 @@
 //! `argosy group ...`: manages the mounts, grants and members of a group.
 
 use argosy_model::catalog::Kind;
+use argosy_model::ids::Name;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use super::grant::GrantCommand;
 use super::mount::MountCommand;
 use crate::error::CliError;
-use crate::resource::edit::{self, WriteArgs};
+use crate::resource::edit::{self, Target};
+use crate::resource::nested::{items, set_items};
 use crate::resource::read::{self, ListArgs};
 use crate::resource::{self, NameArg};
-use crate::{Context, Run, parse};
+use crate::{Context, Run};
 
 /// Additional subcommands of `argosy group`.
 #[derive(Debug, Subcommand)]
@@ -30,10 +32,7 @@ pub enum GroupCommand {
 #[derive(Debug, Subcommand)]
 pub enum MemberCommand {
     /// List the accounts that are direct members of the group
-    List {
-        #[command(flatten)]
-        target: NameArg,
-    },
+    List(NameArg),
     /// Add accounts to the group; either all are added or none
     Add(MembersArgs),
     /// Remove accounts from the group; either all are removed or none
@@ -45,12 +44,10 @@ pub enum MemberCommand {
 #[derive(Debug, Args)]
 pub struct MembersArgs {
     #[command(flatten)]
-    target: NameArg,
+    target: Target,
     /// Names of the accounts
-    #[arg(required = true, value_name = "ACCOUNT", value_parser = parse::name)]
-    accounts: Vec<String>,
-    #[command(flatten)]
-    write: WriteArgs,
+    #[arg(required = true, value_name = "ACCOUNT")]
+    accounts: Vec<Name>,
 }
 
 impl Run for GroupCommand {
@@ -66,9 +63,9 @@ impl Run for GroupCommand {
 impl Run for MemberCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
         match self {
-            Self::List { target } => {
+            Self::List(target) => {
                 read::get(context, Kind::Group, &target.name).await?;
-                let filter = ListArgs::with_filter("group", &target.name);
+                let filter = ListArgs::with_filter("group", target.name.as_str());
                 resource::list(context, Kind::Account, &filter).await
             }
             Self::Add(args) => args.set_membership(context, true).await,
@@ -81,22 +78,17 @@ impl MembersArgs {
     /// Adds all accounts to the group, or removes them if `is_member` is false, in one transaction.
     async fn set_membership(self, context: &Context, is_member: bool) -> Result<(), CliError> {
         let group = &self.target.name;
-        let change = |account: &str, spec: &mut Value| {
-            if contains_name(&spec["groups"], group) == is_member {
+        let change = &mut |account: &Name, spec: &mut Value| {
+            if items(&spec["groups"]).contains(&json!(group)) == is_member {
                 let state = if is_member { "already" } else { "not" };
                 let message =
                     format!("account `{account}` is {state} a member of group `{group}`; nothing was changed");
                 return Err(CliError::failed(message));
             }
-            let mut groups = spec["groups"].as_array().cloned().unwrap_or_default();
-            match is_member {
-                true => groups.push(json!(group)),
-                false => groups.retain(|name| name != group.as_str()),
-            }
-            spec["groups"] = groups.into();
+            set_items(&mut spec["groups"], &[json!(group)], is_member);
             Ok(())
         };
-        let response = edit::modify(context, Kind::Account, &self.accounts, &self.write, change).await?;
+        let response = edit::modify(context, Kind::Account, &self.accounts, &self.target.write, change).await?;
         edit::print_result(context, &self.success_message(is_member), &response)
     }
 
@@ -113,10 +105,4 @@ impl MembersArgs {
         };
         format!("{label} {status} of group `{}`", self.target.name)
     }
-}
-
-fn contains_name(names: &Value, name: &str) -> bool {
-    names
-        .as_array()
-        .is_some_and(|names| names.iter().any(|other| other == name))
 }

@@ -2,15 +2,14 @@
 
 use std::path::PathBuf;
 
-use argosy_model::catalog::Kind;
+use argosy_api::diagnostics::{TestLogin, TestProvider};
 use clap::Subcommand;
-use http::Method;
 use serde_json::json;
 
+use crate::client::Reply;
 use crate::error::CliError;
-use crate::output::{self, describe, format_scalar};
+use crate::output::describe;
 use crate::resource::NameArg;
-use crate::resource::edit::object_path;
 use crate::{Context, Run, input};
 
 /// Additional subcommands of `argosy identity-provider`.
@@ -51,22 +50,13 @@ impl Run for IdentityProviderCommand {
         let read_password = || input::read_existing_password(password_stdin, user.as_deref().unwrap_or_default());
         let password = (password || password_stdin).then(read_password).transpose()?;
         let key = key_file.as_deref().map(input::read_text).transpose()?;
-        let body = json!({ "user": user, "password": password.as_deref(), "key": key });
-        let path = format!("{}/test", object_path(Kind::IdentityProvider, &target.name));
-        let response = context.client.send(Method::POST, &path, &[], Some(&body)).await?.body;
-        let (node, error) = (format_scalar(&response["node"]), response["error"].as_str());
-        let steps = response["steps"].as_array().into_iter().flatten().zip(1..);
-        let mut lines: Vec<_> = steps
-            .map(|(step, number)| format!("{number}. {}", format_scalar(step)))
-            .collect();
-        lines.push(format!(
-            "the test {} on {node}",
-            error.map_or("succeeded", |_| "failed")
-        ));
-        if response["access"].is_object() {
-            lines.push(format!("\n{}", describe::render(&response["access"]).trim_end()));
+        let password = password.as_deref().cloned();
+        let (name, login) = (target.name, TestLogin { user, password, key });
+        let Reply { value: mut test, json } = context.call(TestProvider { name, login }).await?;
+        for (step, number) in test.report.steps.iter_mut().zip(1..) {
+            *step = format!("{number}. {step}");
         }
-        output::print_message(context.format, &lines.join("\n"), &response)?;
-        error.map_or(Ok(()), |error| Err(CliError::failed(error.to_owned())))
+        let access = format!("\n\n{}", describe::render(&json!(test.access)));
+        super::print_test(context, &test.report, access.trim_end(), &json)
     }
 }

@@ -1,15 +1,12 @@
 //! `argosy join-token ...`: creates and revokes the tokens that let one new node join the cluster.
 
+use argosy_api::cluster::{CreateJoinToken, JoinTokenOptions};
 use argosy_model::catalog::Kind;
 use argosy_model::units::TimeSpan;
 use clap::Subcommand;
-use http::Method;
-use serde_json::json;
 
 use crate::error::CliError;
-use crate::output::{self, Format};
-use crate::resource::edit::{self, WriteArgs};
-use crate::resource::{self, NameArg};
+use crate::resource::edit::Target;
 use crate::{Context, Run};
 
 /// Additional subcommands of `argosy join-token`.
@@ -26,35 +23,19 @@ pub enum JoinTokenCommand {
     },
     /// Revoke an unused join token
     #[command(aliases = ["delete", "remove"])]
-    Revoke {
-        #[command(flatten)]
-        target: NameArg,
-        #[command(flatten)]
-        write: WriteArgs,
-    },
+    Revoke(Target),
 }
 
 impl Run for JoinTokenCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
         match self {
             Self::Create { ttl } => {
-                let body = json!({ "ttl": ttl });
-                let response = context
-                    .client
-                    .send(Method::POST, "/api/v1/join-tokens", &[], Some(&body))
-                    .await
-                    .map_err(|error| error.rename("`ttl`", "--ttl"))?
-                    .body;
-                match context.format {
-                    Format::Table => output::emit(&format!("{}\n", response["token"].as_str().unwrap_or_default())),
-                    format => output::print_value(format, &response),
-                }
+                let options = JoinTokenOptions { ttl: Some(ttl) };
+                let created = context.call(CreateJoinToken { options }).await;
+                let created = created.map_err(|error| error.rename("`ttl`", "--ttl"))?;
+                context.print(&created.token, &created.json)
             }
-            Self::Revoke { target, write } => {
-                let response = edit::delete(context, Kind::JoinToken, &target.name, &write).await?;
-                let label = resource::label(Kind::JoinToken, &target.name);
-                edit::print_result(context, &format!("{label} revoked"), &response)
-            }
+            Self::Revoke(target) => target.delete(context, Kind::JoinToken, "revoked").await,
         }
     }
 }

@@ -26,10 +26,15 @@ mod temporary_credential;
 mod totp;
 mod transfer;
 
+use argosy_api::diagnostics::TestReport;
 use argosy_model::catalog::Kind;
+use serde_json::Value;
 
-use super::input::PasswordArgs;
-use super::resource::{CustomFlags, CustomVerbs, Extension};
+use crate::Context;
+use crate::error::CliError;
+use crate::input::PasswordArgs;
+use crate::output::one_line;
+use crate::resource::{CustomFlags, CustomVerbs, Extension};
 
 const ACCOUNT_HEADINGS: &[(&str, &str)] = &[
     (
@@ -125,4 +130,12 @@ pub fn extension(kind: Kind) -> Extension {
     }
     display::customize(kind, &mut extension);
     extension
+}
+
+/// Prints the steps of a test, its result and then `notes`. Fails if the test has failed.
+fn print_test(context: &Context, report: &TestReport, notes: &str, document: &Value) -> Result<(), CliError> {
+    let steps: String = report.steps.iter().map(|step| one_line(step) + "\n").collect();
+    let result = if report.error.is_some() { "failed" } else { "succeeded" };
+    context.print(&format!("{steps}the test {result} on {}{notes}", report.node), document)?;
+    report.error.as_ref().map(CliError::other).map_or(Ok(()), Err)
 }

@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 
 use crate::error::{CliError, Exit};
 use crate::output::Column;
-use crate::resource::edit::WriteArgs;
+use crate::resource::edit::Target;
+use crate::resource::nested::{NestedList, items};
 use crate::resource::{self, NameArg};
 use crate::{Context, parse};
 
@@ -24,16 +25,13 @@ const COLUMNS: &[Column] = &[
 #[derive(Debug, Subcommand)]
 pub enum MountCommand {
     /// List mounts
-    List {
-        #[command(flatten)]
-        target: NameArg,
-    },
+    List(NameArg),
     /// Mount a storage folder at a virtual path
     ///
     /// Operations that no grant allows are denied.
     Add {
         #[command(flatten)]
-        target: NameArg,
+        target: Target,
         /// Virtual path of the mount; must not be `/`, which is reserved for the home
         #[arg(long, value_name = "PATH", value_parser = parse::virtual_path)]
         path: VirtualPath,
@@ -51,31 +49,25 @@ pub enum MountCommand {
         allow: Vec<String>,
         #[command(flatten)]
         quota: QuotaArgs,
-        #[command(flatten)]
-        write: WriteArgs,
     },
     /// Replace the quota of a mount; a limit that is not given is removed
     Quota {
         #[command(flatten)]
-        target: NameArg,
+        target: Target,
         /// Virtual path of the mount
         #[arg(long, value_name = "PATH", value_parser = parse::virtual_path)]
         path: VirtualPath,
         #[command(flatten)]
         quota: QuotaArgs,
-        #[command(flatten)]
-        write: WriteArgs,
     },
     /// Remove a mount and its grants; no files are deleted
     #[command(alias = "delete")]
     Remove {
         #[command(flatten)]
-        target: NameArg,
+        target: Target,
         /// Virtual path of the mount
         #[arg(long, value_name = "PATH", value_parser = parse::virtual_path)]
         path: VirtualPath,
-        #[command(flatten)]
-        write: WriteArgs,
     },
 }
 
@@ -106,8 +98,9 @@ impl QuotaArgs {
 impl MountCommand {
     /// Runs the command on an object of `kind`.
     pub async fn run(self, context: &Context, kind: Kind) -> Result<(), CliError> {
+        let mounts = NestedList::new(context, kind, "mount");
         match self {
-            Self::List { target } => resource::list_nested(context, kind, &target.name, COLUMNS, mount_rows).await,
+            Self::List(target) => mounts.list_rows(&target, COLUMNS, &mount_rows).await,
             Self::Add {
                 target,
                 path,
@@ -116,7 +109,6 @@ impl MountCommand {
                 scanner,
                 allow,
                 quota,
-                write,
             } => {
                 let mut mount = json!({ "path": path.to_string(), "storage": storage, "folder": folder });
                 if let Some(scanner) = scanner {
@@ -126,56 +118,25 @@ impl MountCommand {
                 if !allow.is_empty() {
                     mount["grants"] = json!([{ "path": path.to_string(), "allow": allow, "deny": [] }]);
                 }
-                resource::modify(context, kind, &target.name, &write, "updated: mount added", |spec| {
-                    let mut mounts = mounts_of(spec);
-                    if mounts.iter().any(|mount| is_mounted_at(mount, &path)) {
-                        let label = resource::label(kind, &target.name);
-                        let message = format!("{label} already has a mount at {path}; remove it first");
-                        return Err(CliError::new(Exit::Precondition, message));
-                    }
-                    mounts.push(mount.clone());
-                    spec["mounts"] = mounts.into();
-                    Ok(())
-                })
-                .await
+                let message = format!("{} already has a mount at {path}", resource::label(kind, &target.name));
+                let exists = || CliError::new(Exit::Precondition, &message).with_hint("remove it first");
+                let conflict = |other: &Value| is_mounted_at(other, &path).then(exists);
+                mounts.add(&target, &[mount], &conflict).await
             }
-            Self::Quota {
-                target,
-                path,
-                quota,
-                write,
-            } => {
-                resource::modify(context, kind, &target.name, &write, "updated: quota set", |spec| {
-                    let mut mounts = mounts_of(spec);
-                    let mount = mounts.iter_mut().find(|mount| is_mounted_at(mount, &path));
-                    quota.apply(mount.ok_or_else(|| no_such_mount(kind, &target.name, &path))?);
-                    spec["mounts"] = mounts.into();
+            Self::Quota { target, path, quota } => {
+                let set = |entries: &mut Vec<Value>| {
+                    let mount = entries.iter_mut().find(|mount| is_mounted_at(mount, &path));
+                    quota.apply(mount.ok_or_else(|| mounts.missing(&target, &format!("at {path}")))?);
                     Ok(())
-                })
-                .await
+                };
+                mounts.edit(&target, "quota set", &set).await
             }
-            Self::Remove { target, path, write } => {
-                resource::modify(context, kind, &target.name, &write, "updated: mount removed", |spec| {
-                    let mut mounts = mounts_of(spec);
-                    let old_len = mounts.len();
-                    mounts.retain(|mount| !is_mounted_at(mount, &path));
-                    if mounts.len() == old_len {
-                        return Err(no_such_mount(kind, &target.name, &path));
-                    }
-                    spec["mounts"] = mounts.into();
-                    Ok(())
-                })
-                .await
+            Self::Remove { target, path } => {
+                let matches = |mount: &Value| is_mounted_at(mount, &path);
+                mounts.remove(&target, &format!("at {path}"), &matches).await
             }
         }
     }
-}
-
-fn no_such_mount(kind: Kind, name: &str, path: &VirtualPath) -> CliError {
-    let label = resource::label(kind, name);
-    CliError::failed(format!(
-        "{label} has no mount at {path}; run `mount list` to see its mounts"
-    ))
 }
 
 /// Returns the rows of `mount list`: the home at `/`, followed by the other mounts.
@@ -185,17 +146,14 @@ pub(super) fn mount_rows(spec: &Value) -> Vec<Value> {
         home["path"] = "/".into();
     }
     let home = home.is_object().then_some(home);
-    home.into_iter().chain(mounts_of(spec)).collect()
-}
-
-fn mounts_of(spec: &Value) -> Vec<Value> {
-    spec["mounts"].as_array().cloned().unwrap_or_default()
+    home.into_iter().chain(items(&spec["mounts"]).iter().cloned()).collect()
 }
 
 fn is_mounted_at(mount: &Value, path: &VirtualPath) -> bool {
-    mount["path"]
-        .as_str()
-        .and_then(|text| parse::virtual_path(text).ok())
-        .as_ref()
-        == Some(path)
+    path_of(mount).as_ref() == Some(path)
+}
+
+/// Returns the path of a mount or a grant.
+pub(super) fn path_of(entry: &Value) -> Option<VirtualPath> {
+    parse::virtual_path(entry["path"].as_str()?).ok()
 }

@@ -2,13 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
-use argosy_model::catalog::Kind;
+use argosy_model::catalog::{Kind, PgpKey};
 use clap::{Args, Subcommand};
 use serde_json::Value;
 
 use crate::error::CliError;
 use crate::resource::{CustomFlags, CustomVerbs, Extension, Fields, NameArg, ToPatch, put, read};
-use crate::{Context, Run, input, output};
+use crate::{Context, Run, input};
 
 /// Adds the flags and verbs of this module.
 pub fn customize(extension: &mut Extension) {
@@ -60,17 +60,14 @@ fn read_key(file: &Path, part: &str) -> Result<String, CliError> {
 #[derive(Debug, Subcommand)]
 pub enum PgpKeyCommand {
     /// Print the public key in ASCII armor, to send it to a partner
-    Export {
-        #[command(flatten)]
-        target: NameArg,
-    },
+    Export(NameArg),
 }
 
 impl Run for PgpKeyCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
-        let Self::Export { target } = self;
-        let key = read::get(context, Kind::PgpKey, &target.name).await?.body;
-        let public = key["spec"]["public"].as_str().unwrap_or_default();
-        output::print_message(context.format, public.trim_end(), &key)
+        let Self::Export(target) = self;
+        let key = read::get(context, Kind::PgpKey, &target.name).await?;
+        let public = key.spec[field!(PgpKey, public)].as_str().unwrap_or_default();
+        context.print(public.trim_end(), &key.json)
     }
 }

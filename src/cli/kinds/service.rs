@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 use super::hours::HoursArgs;
 use crate::error::CliError;
 use crate::parse::{self, NONE, ValueError};
-use crate::resource::edit::WriteArgs;
-use crate::resource::{self, Fields, NameArg, ToPatch, put, read};
+use crate::resource::edit::Target;
+use crate::resource::{Fields, ToPatch, put, read};
 use crate::{Context, Run};
 
 /// Additional subcommands of `argosy service`.
@@ -19,14 +19,12 @@ pub enum ServiceCommand {
     /// Override the service's settings on one node, or disable it there
     Override {
         #[command(flatten)]
-        target: NameArg,
+        target: Target,
         /// Name of the node
         #[arg(value_parser = parse::name)]
         node: String,
         #[command(flatten)]
         overrides: OverrideArgs,
-        #[command(flatten)]
-        write: WriteArgs,
     },
 }
 
@@ -58,7 +56,7 @@ pub struct OverrideArgs {
 }
 
 impl OverrideArgs {
-    fn into_patch(self, node: String) -> Fields {
+    fn into_patch(self, node: &str) -> Value {
         let mut overrides = Fields::new();
         put(&mut overrides, "address", self.address.map(|address| json!(address)));
         put(&mut overrides, "port", self.port);
@@ -67,8 +65,7 @@ impl OverrideArgs {
         put(&mut overrides, "passive_address", self.passive_address);
         put(&mut overrides, "passive_ports", self.passive_ports);
         let overrides = if self.clear { Value::Null } else { overrides.into() };
-        let nodes = Fields::from_iter([(node, overrides)]);
-        Fields::from_iter([("nodes".to_owned(), nodes.into())])
+        json!({ "nodes": { node: overrides } })
     }
 }
 
@@ -78,18 +75,10 @@ impl Run for ServiceCommand {
             target,
             node,
             overrides,
-            write,
         } = self;
         let outcome = format!("updated: overrides changed for node `{node}`");
-        resource::patch(
-            context,
-            Kind::Service,
-            &target.name,
-            overrides.into_patch(node),
-            &write,
-            &outcome,
-        )
-        .await
+        let fields = overrides.into_patch(&node);
+        target.patch(context, Kind::Service, fields, &outcome).await
     }
 }
 
@@ -140,18 +129,16 @@ pub async fn add_defaults(context: &Context, spec: &mut Fields) -> Result<(), Cl
 async fn default_host_keys(context: &Context) -> Result<Value, CliError> {
     let no_filter = read::ListArgs::default();
     let services = read::list_all(context, Kind::Service, &no_filter).await?;
-    let lists = services.iter().map(|service| &service["spec"]["host_keys"]);
+    let lists = services.iter().map(|service| &service.spec["host_keys"]);
     let mut lists: Vec<&Value> = lists.filter(|list| !list[0].is_null()).collect();
     lists.dedup();
     if let [shared] = lists[..] {
         return Ok(shared.clone());
     }
     let keys = read::list_all(context, Kind::HostKey, &no_filter).await?;
-    let names: Vec<&str> = keys.iter().filter_map(|key| key["name"].as_str()).collect();
+    let names: Vec<&str> = keys.iter().map(|key| key.name.as_str()).collect();
     match names[..] {
-        [] => Err(CliError::failed(
-            "no host key exists; create one with `argosy host-key create main`",
-        )),
+        [] => Err(CliError::failed("no host key exists").with_hint("create one with `argosy host-key create main`")),
         [only] => Ok(json!([only])),
         _ => Err(CliError::usage(format!(
             "select a host key with --host-key; available keys: {}",

@@ -1,16 +1,14 @@
 //! Additional flags and subcommands of `argosy storage`.
 
+use argosy_api::diagnostics::{StorageTestOptions, TestStorage};
 use argosy_crypto::host_key::HostKeyAlgorithm;
-use argosy_model::catalog::Kind;
+use argosy_model::path::VirtualPath;
 use clap::{Args, Subcommand};
-use http::Method;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use crate::error::CliError;
-use crate::output::{self, format_scalar};
-use crate::resource::edit::object_path;
 use crate::resource::{Fields, NameArg, ToPatch, put};
-use crate::{Context, Run};
+use crate::{Context, Run, parse};
 
 /// Flags of `argosy storage create` and `set`.
 #[derive(Debug, Args)]
@@ -48,36 +46,24 @@ pub enum StorageCommand {
         #[arg(long)]
         write: bool,
         /// Create the file in this folder of a remote storage, which must exist
-        #[arg(long, value_name = "PATH", default_value = "/", requires = "write")]
-        folder: String,
+        #[arg(long, value_name = "PATH", default_value = "/", requires = "write", value_parser = parse::folder)]
+        folder: VirtualPath,
     },
 }
 
 impl Run for StorageCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
         let Self::Test { target, write, folder } = self;
-        let path = format!("{}/test", object_path(Kind::Storage, &target.name));
-        let body = json!({ "write": write, "folder": folder });
-        let response = context.client.send(Method::POST, &path, &[], Some(&body)).await?.body;
-        let (node, error) = (format_scalar(&response["node"]), response["error"].as_str());
-        let steps = response["steps"].as_array().into_iter().flatten();
-        let mut lines: Vec<_> = steps.map(format_scalar).collect();
-        lines.push(format!(
-            "the test {} on {node}",
-            error.map_or("succeeded", |_| "failed")
-        ));
-        if let Some(fingerprint) = response["unpinned_host_key"].as_str() {
-            lines.push(
-                "\nConfirm the fingerprint with the server's operator. Then make it the pinned host key:".to_owned(),
-            );
-            lines.push(format!("  argosy storage set {} --host-key {fingerprint}", target.name));
+        let (name, options) = (target.name.clone(), StorageTestOptions { write, folder });
+        let test = context.call(TestStorage { name, options }).await?;
+        let mut notes = String::new();
+        if let Some(fingerprint) = &test.unpinned_host_key {
+            notes += "\n\nConfirm the fingerprint with the server's operator. Then make it the pinned host key:";
+            notes += &format!("\n  argosy storage set {} --host-key {fingerprint}", target.name);
         }
-        if let Some(key) = response["refused_public_key"].as_str() {
-            lines.push(format!(
-                "\nAsk the server's operator to authorize this public key:\n  {key}"
-            ));
+        if let Some(key) = &test.refused_public_key {
+            notes += &format!("\n\nAsk the server's operator to authorize this public key:\n  {key}");
         }
-        output::print_message(context.format, &lines.join("\n"), &response)?;
-        error.map_or(Ok(()), |error| Err(CliError::failed(error.to_owned())))
+        super::print_test(context, &test.report, &notes, &test.json)
     }
 }

@@ -2,64 +2,56 @@
 
 use std::collections::BTreeSet;
 
+use argosy_api::changes::{Action, FieldDiff, ObjectDiff, Planned};
 use serde_json::Value;
 
 use crate::output;
 
 /// Renders the change of one object as a heading followed by one line per field.
 ///
-/// `change` comes from the admin API and has the keys `kind`, `name`, `action`, `fields`, `secrets_changed` and
-/// optionally `after`.
-pub fn render_change(change: &Value) -> String {
-    let string_field = |field: &str| change[field].as_str().unwrap_or("?");
+/// `after` is the resulting spec, if it is known. Its fields are listed if the object was created.
+pub fn render_change(change: &ObjectDiff, after: Option<&Value>) -> String {
     let mut rows: Vec<(String, String)> = Vec::new();
-    for field in change["fields"].as_array().into_iter().flatten() {
-        let path = field["field"].as_str().unwrap_or("?");
-        let path = path.strip_prefix("spec.").unwrap_or(path);
-        diff_value(path, &field["before"], &field["after"], &mut rows);
+    for FieldDiff { field, before, after } in &change.fields {
+        diff_value(field.strip_prefix("spec.").unwrap_or(field), before, after, &mut rows);
     }
-    if string_field("action") == "create" {
-        diff_value("", &Value::Null, &change["after"]["spec"], &mut rows);
+    if let (Action::Create, Some(spec)) = (change.action, after) {
+        diff_value("", &Value::Null, spec, &mut rows);
     }
-    for secret in change["secrets_changed"].as_array().into_iter().flatten() {
-        rows.push((secret.as_str().unwrap_or("?").to_owned(), "(changed)".to_owned()));
+    for secret in &change.secrets_changed {
+        rows.push((secret.clone(), "(changed)".to_owned()));
     }
     let width = rows.iter().map(|(field, _)| field.chars().count()).max().unwrap_or(0);
-    let verb = past_participle(string_field("action"));
-    let mut text = format!("{} `{}` {verb}\n", string_field("kind"), string_field("name"));
+    let verb = match change.action {
+        Action::Create => "created",
+        Action::Update => "updated",
+        Action::Delete => "deleted",
+        Action::Unchanged => "unchanged",
+    };
+    let mut text = format!("{} `{}` {verb}\n", change.kind, change.name);
     let mut previous_field = "";
     for (field, description) in &rows {
         let label = if field == previous_field { "" } else { field.as_str() };
         text += &format!("    {label:<width$}  {description}\n");
         previous_field = field;
     }
-    for warning in change["warnings"].as_array().into_iter().flatten() {
-        text += &format!("    warning: {}\n", warning.as_str().unwrap_or_default());
+    for warning in &change.warnings {
+        text += &format!("    warning: {warning}\n");
     }
     output::sanitize(&text)
 }
 
 /// Renders the changes in a plan, followed by the number of unchanged objects.
-pub fn render_plan(plan: &Value) -> String {
-    let changes = plan["changes"].as_array().map_or(&[][..], Vec::as_slice);
-    let (unchanged, changed): (Vec<_>, Vec<_>) = changes.iter().partition(|change| change["action"] == "unchanged");
-    let mut text: String = changed.into_iter().map(render_change).collect();
+pub fn render_plan(planned: &Planned) -> String {
+    let changes = planned.plan.iter().flat_map(|plan| &plan.changes);
+    let (unchanged, changed): (Vec<_>, Vec<_>) = changes.partition(|change| change.action == Action::Unchanged);
+    let mut text: String = changed.into_iter().map(|change| render_change(change, None)).collect();
     match (text.is_empty(), unchanged.len()) {
         (true, _) => text.push_str("No changes.\n"),
         (false, 0) => {}
         (false, unchanged) => text.push_str(&format!("{unchanged} unchanged.\n")),
     }
     text
-}
-
-/// Returns the past participle of an action.
-pub fn past_participle(action: &str) -> &str {
-    match action {
-        "create" => "created",
-        "update" => "updated",
-        "delete" => "deleted",
-        other => other,
-    }
 }
 
 fn diff_value(field: &str, before: &Value, after: &Value, rows: &mut Vec<(String, String)>) {
@@ -144,7 +136,7 @@ mod tests {
             "secrets_changed": ["password"],
         });
         assert_eq!(
-            render_change(&change),
+            render_change(&serde_json::from_value(change).unwrap(), None),
             "account `alice` updated\n    \
              enabled       yes -> no\n    \
              groups        - a\n                  \
@@ -160,13 +152,21 @@ mod tests {
 
     #[test]
     fn plan_lists_changes_and_counts_unchanged_objects() {
-        let created = json!({ "kind": "group", "name": "g", "action": "create", "after": { "spec": { "mounts": [], "grant_sets": ["r"] } } });
-        let deleted = json!({ "kind": "group", "name": "x\u{1b}", "action": "delete" });
+        let created = json!({ "kind": "group", "name": "g", "action": "create" });
+        let deleted = json!({ "kind": "group", "name": "x", "action": "delete", "warnings": ["\u{1b}"] });
         let unchanged = json!({ "kind": "group", "name": "s", "action": "unchanged" });
+        let render = |changes: Value| {
+            render_plan(&serde_json::from_value(json!({ "plan": { "changes": changes, "counts": {} } })).unwrap())
+        };
         assert_eq!(
-            render_plan(&json!({ "changes": [created, deleted, unchanged.clone()] })),
-            "group `g` created\n    grant_sets  + r\ngroup `x\u{FFFD}` deleted\n1 unchanged.\n"
+            render(json!([created, deleted, unchanged])),
+            "group `g` created\ngroup `x` deleted\n    warning: \u{FFFD}\n1 unchanged.\n"
         );
-        assert_eq!(render_plan(&json!({ "changes": [unchanged] })), "No changes.\n");
+        assert_eq!(render(json!([unchanged])), "No changes.\n");
+        let spec = json!({ "mounts": [], "grant_sets": ["r"] });
+        assert_eq!(
+            render_change(&serde_json::from_value(created).unwrap(), Some(&spec)),
+            "group `g` created\n    grant_sets  + r\n"
+        );
     }
 }

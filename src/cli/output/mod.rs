@@ -26,6 +26,23 @@ pub enum Format {
     Yaml,
 }
 
+impl Format {
+    /// Returns `default` instead of the table format, for output that has no table.
+    pub fn or(self, default: Self) -> Self {
+        if self == Self::Table { default } else { self }
+    }
+}
+
+/// A table column for rows of the type `T`: its title, and the value of its cells.
+pub type ColumnOf<T> = (&'static str, fn(&T) -> Value);
+
+/// Like [`print_rows`], for rows of any type.
+pub fn print_table<T>(format: Format, columns: &[ColumnOf<T>], rows: &[T], document: &Value) -> Result<(), CliError> {
+    let paths: Vec<_> = columns.iter().map(|(title, _)| (*title, *title)).collect();
+    let cells = |row| Value::from_iter(columns.iter().map(|(title, cell)| (*title, cell(row))));
+    print_rows(format, &paths, &Vec::from_iter(rows.iter().map(cells)), document)
+}
+
 /// A table column: its title and the dotted path of its value in a row, such as `spec.home.storage`.
 pub type Column = (&'static str, &'static str);
 
@@ -167,7 +184,7 @@ pub fn format_scalar(value: &Value) -> String {
         Value::Null => "-".to_owned(),
         Value::Bool(true) => "yes".to_owned(),
         Value::Bool(false) => "no".to_owned(),
-        Value::String(text) => sanitize(&format_timestamp(text).unwrap_or_else(|| text.clone())).replace('\n', " "),
+        Value::String(text) => format_timestamp(text).unwrap_or_else(|| one_line(text)),
         other => other.to_string(),
     }
 }
@@ -181,6 +198,21 @@ fn format_timestamp(text: &str) -> Option<String> {
         .to_rfc3339();
     let (day, time) = utc.split_once('T')?;
     Some(format!("{day} {} UTC", time.get(..8)?))
+}
+
+/// Formats a time in UTC, to the second.
+pub fn format_time(time: UnixMillis) -> String {
+    format_scalar(&time.to_rfc3339().into())
+}
+
+/// Returns `text` without line breaks and characters that could affect the terminal.
+pub fn one_line(text: &str) -> String {
+    sanitize(text).replace('\n', " ")
+}
+
+/// Prints a warning to standard error.
+pub fn warn(text: impl AsRef<str>) {
+    eprintln!("warning: {}", one_line(text.as_ref()));
 }
 
 #[cfg(test)]

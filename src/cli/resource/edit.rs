@@ -1,13 +1,20 @@
 //! Creates, patches, modifies (read-modify-write with `If-Match`) and deletes objects, and prints the result.
 
+use std::collections::BTreeMap;
+
+use argosy_api::changes::{
+    Apply, ApplyDocument, Changed, DesiredObject, Enforcement, Expected, HistoryFilter, ListHistory, NewSecret, Planned,
+};
+use argosy_api::objects::{DeleteObject, NamePattern, Object, ObjectPut, PatchObject, Preconditions, PutObject};
+use argosy_api::options::{DryRun, Idempotency, Wait, WriteOptions};
+use argosy_api::{Operation, ProblemCode};
 use argosy_model::catalog::Kind;
+use argosy_model::ids::Name;
 use clap::Args;
-use http::Method;
 use serde_json::{Map, Value, json};
 
-use super::read;
-use crate::catalog::apply;
-use crate::client::{REQUEST_ID_HEADER, percent_encode};
+use super::{Fields, read};
+use crate::client::Reply;
 use crate::error::{CliError, Exit};
 use crate::output::{self, Format};
 use crate::parse::ValueError;
@@ -41,29 +48,21 @@ pub struct WriteArgs {
 const HEADING: &str = "Change options";
 
 impl ChangeArgs {
-    /// Returns the request ID header, with the value of `--request-id` or a new ID.
-    pub fn request_id_header(&self) -> Result<(&'static str, String), CliError> {
-        let id = match &self.request_id {
-            Some(id) => id.clone(),
-            None => sys::new_request_id()?,
-        };
-        Ok((REQUEST_ID_HEADER, id))
+    /// Returns the value of `--request-id`, or a new ID.
+    pub fn idempotency(&self) -> Result<Idempotency, CliError> {
+        let key = Some(self.request_id.clone().map_or_else(sys::new_request_id, Ok)?);
+        Ok(Idempotency { key })
     }
 
-    /// Returns the request ID header for a read-modify-write, where `revision` is the newest revision of the objects
+    /// Returns the request ID for a read-modify-write, where `revision` is the newest revision of the objects
     /// that were read.
     ///
     /// A new ID ends with `revision`, so that a retry with this ID can start from the same object versions. With
     /// different content, the retry would be a different request.
-    fn request_id_header_at(&self, revision: u64) -> Result<(&'static str, String), CliError> {
-        if self.request_id.is_some() {
-            return self.request_id_header();
-        }
-        let random = sys::random::<8>()?;
-        Ok((
-            REQUEST_ID_HEADER,
-            format!("{:016x}{revision:016x}", u64::from_be_bytes(random)),
-        ))
+    fn idempotency_at(&self, revision: u64) -> Result<Idempotency, CliError> {
+        let new = format!("{:.16}{revision:016x}", sys::new_request_id()?);
+        let key = self.request_id.clone().or(Some(new));
+        Ok(Idempotency { key })
     }
 
     /// Returns the revision encoded in `--request-id`, on which the earlier attempt was based.
@@ -71,33 +70,19 @@ impl ChangeArgs {
         u64::from_str_radix(self.request_id.as_ref()?.get(16..)?, 16).ok()
     }
 
-    /// Returns the query parameters for these options.
-    pub fn query(&self) -> Vec<String> {
-        match self.wait {
-            true => vec!["wait=enforced".to_owned(), format!("timeout={}s", self.wait_timeout)],
-            false => Vec::new(),
+    /// Returns the options of the request.
+    pub fn options(&self) -> WriteOptions {
+        WriteOptions {
+            wait: self.wait.then_some(Wait::Enforced),
+            timeout: self.wait.then(|| format!("{}s", self.wait_timeout)),
         }
     }
 }
 
 impl WriteArgs {
-    /// Returns the request ID header and, with `--if-revision`, the `If-Match` header.
-    fn headers(&self) -> Result<Vec<(&'static str, String)>, CliError> {
-        let revision = self.if_revision.map(|revision| ("if-match", format!("\"{revision}\"")));
-        Ok(revision.into_iter().chain([self.change.request_id_header()?]).collect())
-    }
-
     /// Returns whether a read-modify-write may be retried after a concurrent change.
     fn allows_retry(&self) -> bool {
         self.change.request_id.is_none() && self.if_revision.is_none()
-    }
-}
-
-/// Appends query parameters to a path.
-pub fn with_query(path: &str, params: &[String]) -> String {
-    match params {
-        [] => path.to_owned(),
-        params => format!("{path}?{}", params.join("&")),
     }
 }
 
@@ -108,22 +93,100 @@ fn parse_request_id(text: &str) -> Result<String, ValueError> {
     Err(ValueError::Expected("the 32 hexadecimal digits from the error message"))
 }
 
-/// Returns the API path of an object.
-pub fn object_path(kind: Kind, name: &str) -> String {
-    format!("/api/v1/{}/{}", kind.metadata().plural, percent_encode(name))
+/// The existing object that a command changes.
+#[derive(Debug, Args)]
+pub struct Target {
+    // `describe_names` adds the help text, which depends on the kind.
+    pub name: Name,
+    #[command(flatten)]
+    pub write: WriteArgs,
 }
 
-/// Creates an object. Fails if it already exists.
-pub async fn create(
-    context: &Context,
-    kind: Kind,
-    name: &str,
-    spec: Value,
-    change: &ChangeArgs,
-) -> Result<Value, CliError> {
-    let headers = [("if-none-match", "*".to_owned()), change.request_id_header()?];
-    send(context, Method::PUT, kind, name, &headers, change, Some(spec)).await
+impl Target {
+    /// Creates the object, or replaces it.
+    pub async fn replace(&self, context: &Context, kind: Kind, spec: Fields) -> Result<Reply<Changed>, CliError> {
+        let mut operation = creation(kind, &self.name, spec.into(), &self.write.change)?;
+        operation.preconditions = if_match(self.write.if_revision);
+        context.call(operation).await
+    }
+
+    /// Merges `fields` into the spec (RFC 7396), then prints the object's label and `outcome`.
+    pub async fn patch(&self, context: &Context, kind: Kind, fields: Value, outcome: &str) -> Result<(), CliError> {
+        if fields.as_object().is_none_or(Map::is_empty) {
+            return Err(CliError::usage("no changes specified").with_hint("use `--help` to list the available flags"));
+        }
+        let operation = PatchObject {
+            kind,
+            name: self.name.clone(),
+            write: self.write.change.options(),
+            idempotency: self.write.change.idempotency()?,
+            preconditions: if_match(self.write.if_revision),
+            patch: json!({ "spec": fields }),
+        };
+        self.print(context, kind, outcome, &context.call(operation).await?)
+    }
+
+    /// Reads the spec, applies `change` and writes it back, then prints the object's label and `outcome`.
+    pub async fn modify(
+        &self,
+        context: &Context,
+        kind: Kind,
+        outcome: &str,
+        change: &mut dyn FnMut(&mut Value) -> Result<(), CliError>,
+    ) -> Result<(), CliError> {
+        let names = std::slice::from_ref(&self.name);
+        let changed = modify(context, kind, names, &self.write, &mut |_, spec| change(spec)).await?;
+        self.print(context, kind, outcome, &changed)
+    }
+
+    /// Deletes the object, then prints its label and `outcome`.
+    pub async fn delete(&self, context: &Context, kind: Kind, outcome: &str) -> Result<(), CliError> {
+        let operation = DeleteObject {
+            kind,
+            name: self.name.clone(),
+            write: self.write.change.options(),
+            idempotency: self.write.change.idempotency()?,
+            preconditions: if_match(self.write.if_revision),
+        };
+        self.print(context, kind, outcome, &context.call(operation).await?)
+    }
+
+    fn print(&self, context: &Context, kind: Kind, outcome: &str, changed: &Reply<Changed>) -> Result<(), CliError> {
+        print_result(
+            context,
+            &format!("{} {outcome}", super::label(kind, &self.name)),
+            changed,
+        )
+    }
 }
+
+fn if_match(revision: Option<u64>) -> Preconditions {
+    Preconditions {
+        if_match: revision.map(|revision| format!("\"{revision}\"")),
+        if_none_match: None,
+    }
+}
+
+/// Returns the operation that creates an object, and fails if it already exists.
+pub fn creation(kind: Kind, name: &Name, spec: Value, change: &ChangeArgs) -> Result<PutObject, CliError> {
+    Ok(PutObject {
+        kind,
+        name: name.clone(),
+        write: change.options(),
+        idempotency: change.idempotency()?,
+        preconditions: Preconditions {
+            if_match: None,
+            if_none_match: Some("*".to_owned()),
+        },
+        body: ObjectPut {
+            spec,
+            ..ObjectPut::default()
+        },
+    })
+}
+
+/// Changes the spec of the named object.
+type ChangeSpec<'a> = &'a mut dyn FnMut(&Name, &mut Value) -> Result<(), CliError>;
 
 /// Reads objects of one kind, applies `change` to their specs and writes them back in one transaction.
 ///
@@ -131,27 +194,29 @@ pub async fn create(
 pub async fn modify(
     context: &Context,
     kind: Kind,
-    names: &[String],
+    names: &[Name],
     write: &WriteArgs,
-    mut change: impl FnMut(&str, &mut Value) -> Result<(), CliError>,
-) -> Result<Value, CliError> {
+    change: ChangeSpec<'_>,
+) -> Result<Reply<Changed>, CliError> {
     let mut attempts = 0;
     loop {
         attempts += 1;
         let mut objects = read_base_versions(context, kind, names, write).await?;
         for (name, object) in names.iter().zip(&mut objects) {
-            change(name, &mut object["spec"])?;
+            change(name, &mut object.spec)?;
             if let Some(revision) = write.if_revision
-                && object["revision"] != revision
+                && object.revision != revision
             {
-                let found = &object["revision"];
+                let found = &object.revision;
                 let message = format!("{} `{name}` is at revision {found}, expected {revision}", kind.as_str());
                 return Err(CliError::new(Exit::Precondition, message));
             }
         }
-        match write_back(context, kind, &write.change, &objects).await {
+        match write_back(context, kind, &write.change, objects).await {
             Err(error)
-                if error.status == Some(412) && write.allows_retry() && attempts < limits::MAX_CONFLICT_ATTEMPTS => {}
+                if error.code == Some(ProblemCode::PreconditionFailed)
+                    && write.allows_retry()
+                    && attempts < limits::MAX_CONFLICT_ATTEMPTS => {}
             result => return result,
         }
     }
@@ -160,56 +225,69 @@ pub async fn modify(
 /// Writes the modified objects, provided that their revisions have not changed since they were read.
 ///
 /// A single object is sent to its own URL, so that a validation error refers only to its fields.
-async fn write_back(context: &Context, kind: Kind, change: &ChangeArgs, objects: &[Value]) -> Result<Value, CliError> {
-    let revisions = objects.iter().filter_map(|object| object["revision"].as_u64());
-    let request_id = change.request_id_header_at(revisions.max().unwrap_or_default())?;
-    if let [object] = objects {
-        let name = object["name"].as_str().unwrap_or_default();
-        let headers = [("if-match", format!("\"{}\"", object["revision"])), request_id];
-        let spec = object["spec"].clone();
-        return send(context, Method::PUT, kind, name, &headers, change, Some(spec)).await;
+async fn write_back(
+    context: &Context,
+    kind: Kind,
+    change: &ChangeArgs,
+    objects: Vec<Object>,
+) -> Result<Reply<Changed>, CliError> {
+    let newest = objects.iter().map(|object| object.revision).max();
+    let idempotency = change.idempotency_at(newest.unwrap_or_default())?;
+    if let [object] = &objects[..] {
+        let mut operation = creation(kind, &object.name, object.spec.clone(), change)?;
+        (operation.idempotency, operation.preconditions) = (idempotency, if_match(newest));
+        return context.call(operation).await;
     }
-    let expected_revision =
-        |object: &Value| json!({ "kind": kind.as_str(), "name": object["name"], "revision": object["revision"] });
-    let expected: Vec<_> = objects.iter().map(expected_revision).collect();
-    // A retry must send the same body, so the status, which changes without a new revision, is not included.
-    let desired = |object: &Value| json!({ "kind": kind.as_str(), "name": object["name"], "spec": object["spec"] });
-    let objects: Vec<_> = objects.iter().map(desired).collect();
-    let body = json!({ "objects": objects, "expected": expected });
-    let path = with_query(apply::PATH, &change.query());
-    let response = context
+    let mut document = ApplyDocument::default();
+    for object in objects {
+        let Object { name, spec, .. } = object;
+        document.expected.push(Expected {
+            kind,
+            name: name.clone(),
+            revision: Some(object.revision),
+            absent: false,
+            present: false,
+        });
+        document.objects.push(DesiredObject { kind, name, spec });
+    }
+    let operation = Apply {
+        write: change.options(),
+        dry_run: DryRun::default(),
+        idempotency,
+        document,
+    };
+    // Without a dry run, the response has no plan.
+    context
         .client
-        .send(Method::POST, &path, &[request_id], Some(&body))
-        .await?;
-    Ok(response.body)
+        .request(operation.to_request(), PutObject::decode_response)
+        .await
 }
 
 /// Returns the current objects or, when retrying with `--request-id`, the versions that the earlier attempt read.
 async fn read_base_versions(
     context: &Context,
     kind: Kind,
-    names: &[String],
+    names: &[Name],
     write: &WriteArgs,
-) -> Result<Vec<Value>, CliError> {
+) -> Result<Vec<Object>, CliError> {
     let mut current = Vec::with_capacity(names.len());
     for name in names {
-        current.push(read::get(context, kind, name).await?.body);
+        current.push(read::get(context, kind, name).await?.value);
     }
     let Some(revision) = write.change.base_revision() else {
         return Ok(current);
     };
     let mut earlier = Vec::with_capacity(names.len());
     for (name, object) in names.iter().zip(&current) {
-        let changed_since = object["revision"].as_u64().is_some_and(|last| last > revision);
-        earlier.push(match changed_since {
+        earlier.push(match object.revision > revision {
             true => object_at_revision(context, kind, name, revision).await?,
             false => Some(object.clone()),
         });
     }
     // The ID ends with the newest revision of the objects that were read. If no object has that revision, the ID
     // belongs to a different request.
-    let earlier: Option<Vec<Value>> = earlier.into_iter().collect();
-    let earlier = earlier.filter(|earlier| earlier.iter().any(|object| object["revision"] == revision));
+    let earlier: Option<Vec<Object>> = earlier.into_iter().collect();
+    let earlier = earlier.filter(|earlier| earlier.iter().any(|object| object.revision == revision));
     Ok(earlier.unwrap_or(current))
 }
 
@@ -217,144 +295,80 @@ async fn read_base_versions(
 async fn object_at_revision(
     context: &Context,
     kind: Kind,
-    name: &str,
+    name: &Name,
     revision: u64,
-) -> Result<Option<Value>, CliError> {
-    let query = vec![
-        format!("kind={}", kind.as_str()),
-        format!("name={}", percent_encode(name)),
-    ];
-    let (changes, _) = read::fetch_pages(context, "/api/v1/history", query, "entries").await?;
-    let own_changes = changes.iter().filter(|change| change["name"] == name);
-    let revisions = own_changes.filter_map(|change| change["revision"].as_u64());
-    let Some(next) = revisions.filter(|next| *next > revision).min() else {
+) -> Result<Option<Object>, CliError> {
+    let list = |page| ListHistory {
+        filter: HistoryFilter {
+            kind: Some(kind),
+            actor: None,
+        },
+        pattern: NamePattern {
+            name: Some(name.to_string()),
+        },
+        page,
+    };
+    let changes = context.client.list(list).await?.entries.into_iter();
+    let later = changes.filter(|change| change.name == *name && change.revision > revision);
+    let Some(next) = later.map(|change| change.revision).min() else {
         return Ok(None);
     };
-    let path = format!("/api/v1/history/{next}");
-    let (objects, _) =
-        read::fetch_pages_with_size(context, &path, Vec::new(), "objects", limits::HISTORY_PAGE_SIZE).await?;
-    let is_target = |object: &&Value| object["kind"] == kind.as_str() && object["name"] == name;
-    let before = objects.iter().find(is_target).map(|object| object["before"].clone());
-    Ok(before.filter(|before| {
-        before["revision"]
-            .as_u64()
-            .is_some_and(|changed_at| changed_at <= revision)
-    }))
-}
-
-/// Applies `fields` to an object's spec as a JSON merge patch (RFC 7396). An empty patch is a usage error.
-pub async fn patch(
-    context: &Context,
-    kind: Kind,
-    name: &str,
-    fields: Value,
-    write: &WriteArgs,
-) -> Result<Value, CliError> {
-    if fields.as_object().is_none_or(Map::is_empty) {
-        return Err(CliError::usage(
-            "no changes specified; use `--help` to list the available flags",
-        ));
-    }
-    let headers = write.headers()?;
-    send(
-        context,
-        Method::PATCH,
-        kind,
-        name,
-        &headers,
-        &write.change,
-        Some(fields),
-    )
-    .await
-}
-
-/// Creates an object, or replaces the existing one with the same name.
-pub async fn replace(
-    context: &Context,
-    kind: Kind,
-    name: &str,
-    spec: Value,
-    write: &WriteArgs,
-) -> Result<Value, CliError> {
-    let headers = write.headers()?;
-    send(context, Method::PUT, kind, name, &headers, &write.change, Some(spec)).await
-}
-
-/// Deletes an object.
-pub async fn delete(context: &Context, kind: Kind, name: &str, write: &WriteArgs) -> Result<Value, CliError> {
-    let headers = write.headers()?;
-    send(context, Method::DELETE, kind, name, &headers, &write.change, None).await
-}
-
-async fn send(
-    context: &Context,
-    method: Method,
-    kind: Kind,
-    name: &str,
-    headers: &[(&'static str, String)],
-    change: &ChangeArgs,
-    spec: Option<Value>,
-) -> Result<Value, CliError> {
-    let path = with_query(&object_path(kind, name), &change.query());
-    let body = spec.map(|spec| json!({ "spec": spec }));
-    Ok(context.client.send(method, &path, headers, body.as_ref()).await?.body)
+    let mut changes = read::revision(context, next).await?.objects.into_iter();
+    let change = changes.find(|change| change.diff.kind == kind && change.diff.name == *name);
+    Ok(change.and_then(|change| change.before.filter(|before| before.revision <= revision)))
 }
 
 /// Prints any generated secrets, then `message` with the new revision and, with `--wait`, each node's enforcement
 /// state.
-pub fn print_result(context: &Context, message: &str, response: &Value) -> Result<(), CliError> {
-    let revision = response["revision"].as_u64().unwrap_or_default();
+pub fn print_result<T>(context: &Context, message: &str, changed: &Reply<Changed<T>>) -> Result<(), CliError> {
+    let is_table = context.format == Format::Table;
     // Print secrets first, before anything else can fail.
-    let has_multiple = response["secrets"].as_array().is_some_and(|secrets| secrets.len() > 1);
-    for generated in response["secrets"].as_array().into_iter().flatten() {
-        if context.format == Format::Table {
-            match generated["secret"].as_str() {
-                Some(secret) if has_multiple => {
-                    let name = output::format_scalar(&generated["name"]);
-                    output::emit(&format!("{name}  {secret}\n"))?;
-                }
-                Some(secret) => output::emit(&format!("{secret}\n"))?,
-                None => output::emit("(the secret was shown only when it was created)\n")?,
-            }
-            eprintln!("Save the secret above; it will not be shown again.");
+    for NewSecret { name, secret, .. } in changed.secrets.iter().filter(|_| is_table) {
+        match secret {
+            Some(secret) if changed.secrets.len() > 1 => output::emit(&format!("{name}  {secret}\n"))?,
+            Some(secret) => output::emit(&format!("{secret}\n"))?,
+            None => output::emit("(the secret was shown only when it was created)\n")?,
         }
+        eprintln!("Save the secret above; it will not be shown again.");
     }
-    for warning in response["warnings"].as_array().into_iter().flatten() {
-        eprintln!("warning: {}", output::format_scalar(warning));
+    changed.warnings.iter().for_each(output::warn);
+    context.print(&format!("{message} (revision {})", changed.revision), &changed.json)?;
+    if is_table && !changed.enforced.is_empty() {
+        print_enforced(&changed.enforced)?;
     }
-    output::print_message(context.format, &format!("{message} (revision {revision})"), response)?;
-    if let Some(nodes) = response["enforced"].as_object()
-        && context.format == Format::Table
-    {
-        let rows: Vec<_> = nodes
-            .iter()
-            .map(|(node, state)| json!({ "node": node, "state": state["state"], "reason": state["reason"] }))
-            .collect();
-        output::print_rows(
-            Format::Table,
-            &[("NODE", "node"), ("STATE", "state"), ("REASON", "reason")],
-            &rows,
-            response,
-        )?;
+    check_enforced(&changed.enforced)
+}
+
+fn print_enforced(nodes: &BTreeMap<String, Enforcement>) -> Result<(), CliError> {
+    let rows = nodes.iter().map(|(node, enforcement)| {
+        let (state, reason) = match enforcement {
+            Enforcement::Enforced => ("enforced", None),
+            Enforcement::Pending(reason) => ("pending", Some(reason)),
+            Enforcement::Failed(reason) => ("failed", Some(reason)),
+            Enforcement::Unreachable(reason) => ("unreachable", Some(reason)),
+        };
+        json!({ "node": node, "state": state, "reason": reason })
+    });
+    let columns = [("NODE", "node"), ("STATE", "state"), ("REASON", "reason")];
+    output::print_rows(Format::Table, &columns, &Vec::from_iter(rows), &Value::Null)
+}
+
+/// Prints the plan of a dry run.
+pub fn print_plan(context: &Context, planned: &Reply<Changed<Planned>>) -> Result<(), CliError> {
+    if context.format != Format::Table {
+        return output::print_value(context.format, &planned.json);
     }
-    check_enforced(response)
+    eprintln!("Dry run: nothing was changed.");
+    output::emit(&output::diff::render_plan(&planned.details))
 }
 
 /// Fails with the names of the nodes that have not enforced the change. Always succeeds without `--wait`.
-pub fn check_enforced(response: &Value) -> Result<(), CliError> {
-    let nodes = response["enforced"].as_object().into_iter().flatten();
-    let lagging: Vec<_> = nodes
-        .filter(|(_, state)| state["state"] != "enforced")
-        .map(|(node, _)| node.as_str())
-        .collect();
+pub fn check_enforced(nodes: &BTreeMap<String, Enforcement>) -> Result<(), CliError> {
+    let lagging = nodes.iter().filter(|(_, state)| **state != Enforcement::Enforced);
+    let lagging: Vec<_> = lagging.map(|(node, _)| node.as_str()).collect();
     if lagging.is_empty() {
         return Ok(());
     }
-    Err(CliError::new(
-        Exit::Partial,
-        format!(
-            "the change was committed but is not enforced on {}; run `argosy status` to see what these nodes report",
-            lagging.join(", ")
-        ),
-    ))
+    let message = format!("the change was committed but is not enforced on {}", lagging.join(", "));
+    Err(CliError::new(Exit::Partial, message).with_hint("run `argosy status` to see what these nodes report"))
 }

@@ -3,9 +3,23 @@
 use clap::{Arg, ArgMatches, Command};
 
 use super::flags::{ID_PREFIX, singular};
+use crate::error::CliError;
+
+/// Applies [`to_flags`] to the message and the hint of `error`.
+pub fn rewrite(error: &mut CliError, command: &Command, matches: &ArgMatches) {
+    // The fields in the hint are relative to the subject of the message.
+    let hint = error
+        .hint
+        .as_ref()
+        .map(|hint| to_flags(&format!("{}{hint}", error.message), command, matches));
+    error.message = to_flags(&error.message, command, matches);
+    if let Some(hint) = hint.as_ref().and_then(|both| both.strip_prefix(&error.message)) {
+        error.hint = Some(hint.to_owned());
+    }
+}
 
 /// Replaces each quoted field in `message`, such as `` `spec.home.folder` ``, with the flag of `command` that sets it.
-pub fn to_flags(message: &str, command: &Command, matches: &ArgMatches) -> String {
+fn to_flags(message: &str, command: &Command, matches: &ArgMatches) -> String {
     let Some((subject, reason)) = message.strip_prefix("`spec.").and_then(|rest| rest.split_once('`')) else {
         return message.to_owned();
     };

@@ -8,21 +8,22 @@ pub mod edit;
 mod extension;
 mod field_names;
 mod flags;
+pub mod nested;
 pub mod read;
 
 use argosy_api::kinds::input_schema;
 use argosy_model::catalog::Kind;
+use argosy_model::ids::Name;
 use clap::error::ErrorKind;
 use clap::{ArgMatches, Args, Command, FromArgMatches, Subcommand};
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
-use self::edit::{ChangeArgs, WriteArgs};
+use self::edit::{ChangeArgs, Target, WriteArgs};
 pub use self::extension::{CustomFlags, CustomVerbs, Extension, ToPatch};
 use self::read::{ListArgs, ReadArgs};
-use super::confirm::ConfirmArgs;
-use super::error::CliError;
-use super::output::{self, Column};
-use super::{Context, Run, kinds, parse};
+use crate::confirm::ConfirmArgs;
+use crate::error::CliError;
+use crate::{Context, Run, kinds, output};
 
 /// Fields of a spec, as a JSON merge patch (RFC 7396).
 pub type Fields = Map<String, Value>;
@@ -31,16 +32,15 @@ pub type Fields = Map<String, Value>;
 #[derive(Debug, Args)]
 pub struct NameArg {
     // `describe_names` adds the help text, which depends on the kind.
-    #[arg(value_parser = parse::name)]
-    pub name: String,
+    pub name: Name,
 }
 
 /// The objects that a command changes in one transaction.
 #[derive(Debug, Args)]
 struct NamesArg {
     /// One or more names; either all objects are changed or none
-    #[arg(required = true, value_name = "NAME", value_parser = parse::name)]
-    names: Vec<String>,
+    #[arg(required = true, value_name = "NAME")]
+    names: Vec<Name>,
 }
 
 /// A parsed `argosy KIND VERB ...` command.
@@ -211,7 +211,7 @@ impl Run for ResourceCommand {
                 .iter()
                 .try_fold(&group, |command, verb| command.find_subcommand(verb))
             {
-                error.message = field_names::to_flags(&error.message, command, matches);
+                field_names::rewrite(&mut error, command, matches);
             }
             error
         })
@@ -225,43 +225,38 @@ impl ResourceCommand {
             return Err(CliError::usage("a subcommand is required"));
         };
         let name = || match metadata.singleton {
-            Some(name) => Ok(name.to_owned()),
+            Some(name) => Name::parse(name).map_err(CliError::other),
             None => extract_args(matches).map(|NameArg { name }| name),
+        };
+        let target = || {
+            let (name, write) = (name()?, extract_args(matches)?);
+            Ok::<_, CliError>(Target { name, write })
         };
         match verb {
             "list" => list(context, kind, &extract_args(matches)?).await,
-            "show" => read::show(context, kind, &name()?, extract_args(matches)?).await,
+            "show" => read::show(context, kind, name()?, extract_args(matches)?).await,
             "create" if metadata.is_declarative => {
                 let name = name()?;
                 let label = label(kind, &name);
                 let mut spec = extension.create.read(matches, kind, &label)?;
                 (extension.complete)(context, &mut spec).await?;
-                let response = edit::create(context, kind, &name, spec.into(), &extract_args(matches)?).await?;
-                edit::print_result(context, &format!("{label} created"), &response)
+                let operation = edit::creation(kind, &name, spec.into(), &extract_args(matches)?)?;
+                edit::print_result(context, &format!("{label} created"), &context.call(operation).await?)
             }
             "set" => {
-                let name = name()?;
-                let fields = extension.set.read(matches, kind, &label(kind, &name))?;
-                let (write, outcome): (WriteArgs, _) = (extract_args(matches)?, "updated");
-                match extension.update.filter(|_| !fields.is_empty()) {
-                    Some(update) => {
-                        modify(context, kind, &name, &write, outcome, |spec| {
-                            update(spec, fields.clone())
-                        })
-                        .await
-                    }
-                    None => patch(context, kind, &name, fields, &write, outcome).await,
-                }
+                let target = target()?;
+                let fields = extension.set.read(matches, kind, &label(kind, &target.name))?;
+                let Some(update) = extension.update.filter(|_| !fields.is_empty()) else {
+                    return target.patch(context, kind, fields.into(), "updated").await;
+                };
+                let change = &mut |spec: &mut Value| update(spec, fields.clone());
+                target.modify(context, kind, "updated", change).await
             }
             "enable" | "disable" => {
                 let NamesArg { names } = extract_args(matches)?;
                 set_enabled(context, kind, &names, &extract_args(matches)?, verb == "enable").await
             }
-            "delete" => {
-                let name = name()?;
-                let response = edit::delete(context, kind, &name, &extract_args(matches)?).await?;
-                edit::print_result(context, &format!("{} deleted", label(kind, &name)), &response)
-            }
+            "delete" => target()?.delete(context, kind, "deleted").await,
             _ => (extension.verbs.run)(context, &self.matches).await,
         }
     }
@@ -275,16 +270,16 @@ fn extract_args<A: FromArgMatches>(matches: &ArgMatches) -> Result<A, CliError> 
 async fn set_enabled(
     context: &Context,
     kind: Kind,
-    names: &[String],
+    names: &[Name],
     write: &WriteArgs,
     enabled: bool,
 ) -> Result<(), CliError> {
     let state = if enabled { "enabled" } else { "disabled" };
     if let [name] = names {
-        let fields = Fields::from_iter([("enabled".to_owned(), enabled.into())]);
-        return patch(context, kind, name, fields, write, state).await;
+        let (name, write, fields) = (name.clone(), write.clone(), json!({ "enabled": enabled }));
+        return Target { name, write }.patch(context, kind, fields, state).await;
     }
-    let change = |_: &str, spec: &mut Value| {
+    let change = &mut |_: &Name, spec: &mut Value| {
         spec["enabled"] = enabled.into();
         Ok(())
     };
@@ -297,54 +292,15 @@ async fn set_enabled(
 pub async fn list(context: &Context, kind: Kind, filter: &ListArgs) -> Result<(), CliError> {
     let extension = kinds::extension(kind);
     let objects = read::list_all(context, kind, filter).await;
-    let mut objects =
-        objects.map_err(|error| error.rename("invalid query: unknown field", "--where: unknown filter"))?;
+    let objects = objects.map_err(|error| error.rename("invalid query: unknown field", "--where: unknown filter"))?;
+    let mut objects: Vec<_> = objects.iter().map(|object| json!(object)).collect();
     (extension.add_status)(context, &mut objects).await?;
     let rows: Vec<_> = objects.iter().cloned().flat_map(extension.rows).collect();
     output::print_rows(context.format, kind.metadata().columns, &rows, &Value::Array(objects))
 }
 
-/// Merges `fields` into an object's spec, then prints the object's label followed by `outcome`.
-pub async fn patch(
-    context: &Context,
-    kind: Kind,
-    name: &str,
-    fields: Fields,
-    write: &WriteArgs,
-    outcome: &str,
-) -> Result<(), CliError> {
-    let response = edit::patch(context, kind, name, fields.into(), write).await?;
-    edit::print_result(context, &format!("{} {outcome}", label(kind, name)), &response)
-}
-
-/// Reads an object's spec, applies `change` and writes it back, then prints the object's label followed by `outcome`.
-pub async fn modify(
-    context: &Context,
-    kind: Kind,
-    name: &str,
-    write: &WriteArgs,
-    outcome: &str,
-    mut change: impl FnMut(&mut Value) -> Result<(), CliError>,
-) -> Result<(), CliError> {
-    let response = edit::modify(context, kind, &[name.to_owned()], write, |_, spec| change(spec)).await?;
-    edit::print_result(context, &format!("{} {outcome}", label(kind, name)), &response)
-}
-
-/// Prints a list inside one object; `rows` extracts it from the spec.
-pub async fn list_nested(
-    context: &Context,
-    kind: Kind,
-    name: &str,
-    columns: &[Column],
-    rows: impl FnOnce(&Value) -> Vec<Value>,
-) -> Result<(), CliError> {
-    let object = read::get(context, kind, name).await?.body;
-    let rows = rows(&object["spec"]);
-    output::print_rows(context.format, columns, &rows, &Value::Array(rows.clone()))
-}
-
 /// Returns the name of an object for use in messages: ``host key `main` ``, or `settings` for a singleton.
-pub fn label(kind: Kind, name: &str) -> String {
+pub fn label(kind: Kind, name: &Name) -> String {
     let metadata = kind.metadata();
     match metadata.singleton {
         Some(_) => display_name(metadata.plural),

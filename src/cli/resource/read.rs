@@ -1,12 +1,18 @@
 //! Reads single objects and paginated lists.
 
+use std::collections::BTreeMap;
+
+use argosy_api::changes::{GetRevision, RevisionPage};
+use argosy_api::kinds::{Extended, Shown};
+use argosy_api::objects::{GetObject, ListObjects, NamePattern, Object};
+use argosy_api::options::{Consistency, Paging, ReadOptions};
 use argosy_model::catalog::Kind;
+use argosy_model::ids::Name;
 use clap::Args;
+use serde::Deserialize;
 use serde_json::Value;
 
-use super::edit::{object_path, with_query};
-use crate::client::endpoint::ApiResponse;
-use crate::client::percent_encode;
+use crate::client::{Reply, unexpected_response};
 use crate::error::CliError;
 use crate::output::{self, Format};
 use crate::parse::ValueError;
@@ -34,12 +40,13 @@ pub struct ListArgs {
 }
 
 impl ReadArgs {
-    /// Returns the query parameters for these options.
-    pub fn query(self) -> Vec<String> {
-        match self.local {
-            true => vec!["consistency=local".to_owned()],
-            false => Vec::new(),
+    /// Returns the options of the request.
+    pub fn options(self) -> ReadOptions {
+        let mut options = ReadOptions::default();
+        if self.local {
+            options.consistency = Consistency::Local;
         }
+        options
     }
 }
 
@@ -51,17 +58,6 @@ impl ListArgs {
             ..Self::default()
         }
     }
-
-    fn query(&self) -> Vec<String> {
-        let name = self.name.iter().map(|name| ("name", name.as_str()));
-        let conditions = self
-            .conditions
-            .iter()
-            .map(|(name, value)| (name.as_str(), value.as_str()));
-        let filters = name.chain(conditions);
-        let filters = filters.map(|(name, value)| format!("{}={}", percent_encode(name), percent_encode(value)));
-        self.read.query().into_iter().chain(filters).collect()
-    }
 }
 
 fn parse_condition(text: &str) -> Result<(String, String), ValueError> {
@@ -72,100 +68,48 @@ fn parse_condition(text: &str) -> Result<(String, String), ValueError> {
 }
 
 /// Fetches one object.
-pub async fn get(context: &Context, kind: Kind, name: &str) -> Result<ApiResponse, CliError> {
-    context.client.get(&object_path(kind, name)).await
+pub async fn get(context: &Context, kind: Kind, name: &Name) -> Result<Reply<Object>, CliError> {
+    let (name, read) = (name.clone(), ReadOptions::default());
+    context.call(GetObject { kind, name, read }).await
+}
+
+/// Fetches the spec of one object.
+pub async fn spec<T: Extended>(context: &Context, name: &Name) -> Result<Shown<T>, CliError> {
+    Shown::deserialize(&get(context, T::KIND, name).await?.spec).map_err(unexpected_response)
 }
 
 /// Fetches all objects of a kind that match `filter`.
-pub async fn list_all(context: &Context, kind: Kind, filter: &ListArgs) -> Result<Vec<Value>, CliError> {
-    let path = format!("/api/v1/{}", kind.metadata().plural);
-    let (objects, _) = fetch_pages(context, &path, filter.query(), "objects").await?;
-    Ok(objects)
-}
-
-/// Fetches all pages at `path`. Returns the concatenated `field` arrays and the rest of the last page.
-pub async fn fetch_pages(
-    context: &Context,
-    path: &str,
-    query: Vec<String>,
-    field: &str,
-) -> Result<(Vec<Value>, Value), CliError> {
-    fetch_pages_with_size(context, path, query, field, limits::PAGE_SIZE).await
-}
-
-/// Like [`fetch_pages`], but requests `page_size` rows per page.
-pub async fn fetch_pages_with_size(
-    context: &Context,
-    path: &str,
-    query: Vec<String>,
-    field: &str,
-    page_size: usize,
-) -> Result<(Vec<Value>, Value), CliError> {
-    let mut rows = Vec::new();
-    let mut last_page = Value::Null;
-    for_each_page(context, path, query, page_size, |mut page| {
-        if let Value::Array(page_rows) = page[field].take() {
-            rows.extend(page_rows);
-        }
-        last_page = page;
-        true
-    })
-    .await?;
-    Ok((rows, last_page))
-}
-
-/// Fetches the first `max_rows` rows of the paginated `field` array at `path`.
-pub async fn fetch_first(
-    context: &Context,
-    path: &str,
-    query: Vec<String>,
-    field: &str,
-    max_rows: usize,
-) -> Result<Vec<Value>, CliError> {
-    let mut rows = Vec::new();
-    for_each_page(context, path, query, max_rows.min(limits::PAGE_SIZE), |mut page| {
-        if let Value::Array(page_rows) = page[field].take() {
-            rows.extend(page_rows);
-        }
-        rows.len() < max_rows
-    })
-    .await?;
-    rows.truncate(max_rows);
-    Ok(rows)
-}
-
-/// Passes each page of `page_size` rows at `path` to `on_page`, until it returns false or the list ends.
-pub async fn for_each_page(
-    context: &Context,
-    path: &str,
-    mut query: Vec<String>,
-    page_size: usize,
-    mut on_page: impl FnMut(Value) -> bool,
-) -> Result<(), CliError> {
-    query.push(format!("limit={page_size}"));
-    let base_len = query.len();
-    for _ in 0..limits::MAX_PAGES {
-        let page = context.client.get(&with_query(path, &query)).await?.body;
-        query.truncate(base_len);
-        match &page["next"] {
-            Value::Null => {
-                on_page(page);
-                return Ok(());
-            }
-            Value::String(next) => query.push(format!("after={}", percent_encode(next))),
-            next => query.push(format!("after={next}")),
-        }
-        if !on_page(page) {
-            return Ok(());
-        }
+pub async fn list_all(context: &Context, kind: Kind, filter: &ListArgs) -> Result<Vec<Object>, CliError> {
+    let filters: BTreeMap<_, _> = filter.conditions.iter().cloned().collect();
+    if filters.len() < filter.conditions.len() {
+        return Err(CliError::failed("--where: each filter can be given only once"));
     }
-    Err(CliError::failed(format!("the list at {path} has too many pages")))
+    let list = |page| ListObjects {
+        kind,
+        read: filter.read.options(),
+        page,
+        pattern: NamePattern {
+            name: filter.name.clone(),
+        },
+        filters: filters.clone(),
+    };
+    Ok(context.client.list(list).await?.objects)
+}
+
+/// Fetches all changes of one revision.
+pub async fn revision(context: &Context, revision: u64) -> Result<RevisionPage, CliError> {
+    let limit = Some(limits::HISTORY_PAGE_SIZE);
+    let get = |page| GetRevision {
+        revision,
+        page: Paging { limit, ..page },
+    };
+    context.client.list(get).await
 }
 
 /// Prints one object.
-pub async fn show(context: &Context, kind: Kind, name: &str, options: ReadArgs) -> Result<(), CliError> {
-    let path = with_query(&object_path(kind, name), &options.query());
-    let mut object = context.client.get(&path).await?.body;
+pub async fn show(context: &Context, kind: Kind, name: Name, options: ReadArgs) -> Result<(), CliError> {
+    let read = options.options();
+    let mut object = context.call(GetObject { kind, name, read }).await?.json;
     (kinds::extension(kind).add_status)(context, std::slice::from_mut(&mut object)).await?;
     match context.format {
         Format::Table => output::emit(&describe(kind, &object)),
@@ -175,14 +119,18 @@ pub async fn show(context: &Context, kind: Kind, name: &str, options: ReadArgs) 
 
 /// Renders an object for reading.
 pub fn describe(kind: Kind, object: &Value) -> String {
-    let mut fields = object["spec"].clone();
+    let mut fields = object[field!(Object, spec)].clone();
     if kind.metadata().singleton.is_none() {
-        fields["name"] = object["name"].clone();
+        fields["name"] = object[field!(Object, name)].clone();
     }
-    fields["status"] = object["status"].clone();
-    fields["revision"] = object["revision"].clone();
-    if let Some(actor) = object["changed_by"].as_str() {
-        fields["last_change"] = format!("{} by {actor}", output::format_scalar(&object["changed_at"])).into();
+    fields["status"] = object[field!(Object, status)].clone();
+    fields["revision"] = object[field!(Object, revision)].clone();
+    if let Some(actor) = object[field!(Object, changed_by)].as_str() {
+        fields["last_change"] = format!(
+            "{} by {actor}",
+            output::format_scalar(&object[field!(Object, changed_at)])
+        )
+        .into();
     }
     (kinds::extension(kind).describe)(&mut fields);
     output::describe::render(&fields)

@@ -2,9 +2,12 @@
 //!
 //! A kill or power loss can interrupt this at any point. The next start detects the existing state and continues.
 
+use argosy_api::changes::Changed;
+use argosy_api::cluster::NewJoinToken;
 use argosy_cli::sys;
 use argosy_crypto::host_key::{HostKeyAlgorithm, KeyPair, generate_host_key};
 use argosy_server::config::{self, NodeConfig};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::nodes::LOG_FILE;
@@ -60,7 +63,7 @@ impl Demo {
     pub(super) fn init_first_node(&self) -> Result<(), DemoError> {
         self.clean_up_unfinished_node(1)?;
         let port = render("--sftp-port={{sftp}}", &self.initial_ports());
-        self.save_token(&self.create_node(1, &["init", &port], None)?["token"])
+        self.save_token(self.create_node(1, &["init", &port], None)?["token"].as_str())
     }
 
     /// Creates and starts another node.
@@ -80,7 +83,8 @@ impl Demo {
 
     fn join(&self, number: u8) -> Result<Value, DemoError> {
         let response = self.run_client(1, &["join-token", "create"], None)?;
-        self.create_node(number, &["join", "--token-stdin"], response["token"].as_str())
+        let token = NewJoinToken::deserialize(&response)?.token;
+        self.create_node(number, &["join", "--token-stdin"], Some(&token))
     }
 
     /// Removes the remains of an interrupted `init` or `join`, which would make the next attempt fail.
@@ -133,13 +137,14 @@ impl Demo {
         let objects = render(OBJECTS, &variables) + if has_token { "" } else { ROTATE_TOKEN };
         let response = self.run_client(1, &["apply", "--file", "-", "--wait"], Some(&objects))?;
         if !has_token {
-            self.save_token(&response["secrets"][0]["secret"])?;
+            let secrets = <Changed>::deserialize(&response)?.secrets;
+            self.save_token(secrets.first().and_then(|new| new.secret.as_deref()))?;
         }
         self.write_private_file(PASSWORD_FILE, &format!("{}\n", *password))
     }
 
-    fn save_token(&self, token: &Value) -> Result<(), DemoError> {
-        let token = token.as_str().ok_or(DemoError::MissingToken)?;
+    fn save_token(&self, token: Option<&str>) -> Result<(), DemoError> {
+        let token = token.ok_or(DemoError::MissingToken)?;
         self.write_private_file(TOKEN_FILE, &format!("{token}\n"))
     }
 }

@@ -16,8 +16,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use argosy_api::kinds::Shown;
+use argosy_api::objects::Object;
 use argosy_cli::sys::{self, SysError};
+use argosy_model::catalog::{Certificate, Service};
 use argosy_server::config::{ConfigError, NodeConfig};
+use serde::Deserialize;
 use serde_json::Value;
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{SignalKind, signal};
@@ -105,6 +109,8 @@ pub enum DemoError {
     Key(#[source] Box<dyn std::error::Error + Send + Sync>),
     #[error("the cluster did not return the new API token")]
     MissingToken,
+    #[error("cannot read the output of a command")]
+    Output(#[from] serde_json::Error),
 }
 
 /// Arguments of `argosy demo`.
@@ -182,7 +188,7 @@ fn watch_shutdown_signals(runtime: &Runtime) -> Result<Arc<AtomicBool>, DemoErro
 
 /// Returns the path of a temporary demo directory. The name is random, so another user cannot create it first.
 fn random_temp_dir() -> Result<PathBuf, DemoError> {
-    let random = u64::from_le_bytes(sys::random()?);
+    let random = u64::from_le_bytes(argosy_util::crypto::random().map_err(SysError::Random)?);
     Ok(std::env::temp_dir().join(format!("argosy-demo-{random:016x}")))
 }
 
@@ -296,16 +302,20 @@ impl Demo {
         let link = self.run_client(1, &["console"], None)?;
         variables.extend(link["url"].as_str().map(|url| ("console", url.to_owned())));
         // The services of an existing cluster may have been changed, disabled or deleted.
-        let services = self.run_client(1, &["service", "list"], None)?;
-        for (name, _) in PORTS {
-            let spec = &find_by_name(&services, name)["spec"];
-            variables.extend((spec["enabled"] == true).then(|| (*name, spec["port"].to_string())));
+        for object in self.objects(1, "service")? {
+            let service = Shown::<Service>::deserialize(&object.spec)?;
+            let known = PORTS
+                .iter()
+                .find(|(name, _)| service.enabled && *name == object.name.as_str());
+            variables.extend(known.map(|(name, _)| (*name, service.port.to_string())));
         }
         for (name, template) in CLIENT_FILES {
             self.write_private_file(name, &render(template, &variables))?;
         }
-        let certificates = self.run_client(1, &["certificate", "list"], None)?;
-        if let Some(chain) = find_by_name(&certificates, "demo")["spec"]["chain"].as_str() {
+        let certificates = self.objects(1, "certificate")?;
+        if let Some(object) = certificates.iter().find(|object| object.name.as_str() == "demo")
+            && let Some(chain) = &Shown::<Certificate>::deserialize(&object.spec)?.computed.chain
+        {
             self.write_private_file("cert.pem", chain)?;
         }
         let link = self.dir.join("argosy");
@@ -363,6 +373,11 @@ impl Demo {
         command
     }
 
+    /// Returns the objects of a kind.
+    fn objects(&self, number: u8, kind: &str) -> Result<Vec<Object>, DemoError> {
+        Ok(Vec::deserialize(&self.run_client(number, &["get", kind], None)?)?)
+    }
+
     /// Runs an `argosy` command for a node and returns its JSON output.
     fn run_client(&self, number: u8, arguments: &[&str], input: Option<&str>) -> Result<Value, DemoError> {
         let description = format!("argosy {}", arguments.join(" "));
@@ -378,12 +393,6 @@ impl Demo {
             }),
         }
     }
-}
-
-/// Returns the element of a JSON array that has this `name`, or null.
-fn find_by_name<'a>(list: &'a Value, name: &str) -> &'a Value {
-    let mut items = list.as_array().into_iter().flatten();
-    items.find(|item| item["name"] == name).unwrap_or(&Value::Null)
 }
 
 fn run_to_completion(mut command: Command, input: Option<&str>) -> std::io::Result<Output> {

@@ -4,16 +4,18 @@ use std::path::Path;
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
 
+use argosy_api::Operation;
+use argosy_api::objects::Object;
+use argosy_api::status::{GetStatus, NodeReport};
 use argosy_cli::SOCKET_NAME;
 use futures_util::future::join_all;
 use rustix::fd::OwnedFd;
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
-use serde_json::Value;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::net::UnixStream;
 
-use super::{Demo, DemoError, NODES, POLL_INTERVAL, PORTS, find_by_name, node_name};
+use super::{Demo, DemoError, NODES, POLL_INTERVAL, PORTS, node_name};
 
 /// The log file in a node's data directory. It exists once the node has been started.
 pub const LOG_FILE: &str = "log.txt";
@@ -72,12 +74,12 @@ impl Demo {
                 let (node, log) = (number, self.log_tail(number));
                 return Err(DemoError::NodeExited { node, status, log });
             }
-            let result = self
-                .run_client(number, &["service", "list"], None)
-                .and_then(|services| {
-                    let status = self.run_client(number, &["status"], None)?;
-                    check_enforced(&services, &status, number)
-                });
+            let result = self.objects(number, "service").and_then(|services| {
+                let status = self.run_client(number, &["status"], None)?.to_string();
+                let nodes = GetStatus::decode_response(status.as_bytes())?.nodes;
+                let node = nodes.into_iter().find(|node| node.member.name == node_name(number));
+                check_enforced(&services, node.and_then(|node| node.report))
+            });
             match result {
                 Ok(()) => return Ok(()),
                 Err(error) if Instant::now() > deadline => {
@@ -160,19 +162,15 @@ async fn terminate(pidfd: OwnedFd) -> Option<()> {
 
 /// Checks that the node reports the demo's services as enforced. Connecting to a port would not prove this, because
 /// another program may be listening on it.
-fn check_enforced(services: &Value, status: &Value, number: u8) -> Result<(), DemoError> {
-    let node = find_by_name(&status["nodes"], &node_name(number));
+fn check_enforced(services: &[Object], report: Option<NodeReport>) -> Result<(), DemoError> {
+    let report = report.ok_or(DemoError::ServicePending)?;
     for (name, _) in PORTS {
-        let mut failures = node["failures"]
-            .as_array()
-            .into_iter()
-            .flatten()
-            .filter_map(Value::as_str);
-        if let Some(failure) = failures.find(|failure| failure.starts_with(&format!("service/{name}: "))) {
-            return Err(DemoError::ServiceFailed(failure.to_owned()));
+        let prefix = format!("service/{name}: ");
+        if let Some(failure) = report.failures.iter().find(|failure| failure.starts_with(&prefix)) {
+            return Err(DemoError::ServiceFailed(failure.clone()));
         }
-        let required = find_by_name(services, name)["revision"].as_u64().unwrap_or(1);
-        if node["enforced"].as_u64().is_none_or(|revision| revision < required) {
+        let service = services.iter().find(|service| service.name.as_str() == *name);
+        if report.enforced < service.map_or(1, |service| service.revision) {
             return Err(DemoError::ServicePending);
         }
     }
@@ -187,11 +185,15 @@ mod tests {
 
     #[test]
     fn node_is_ready_once_service_is_enforced() {
-        let services = json!([{ "name": "sftp", "revision": 3 }, { "name": "https", "revision": 12 }]);
-        let check = |node: Value, expected: Result<(), &str>| {
-            let mut status = json!({ "nodes": [{ "name": "node-1", "enforced": 20, "failures": [] }, node] });
-            status["nodes"][1]["name"] = "node-2".into();
-            match (check_enforced(&services, &status, 2), expected) {
+        let service = |name, revision| json!({ "kind": "service", "name": name, "revision": revision, "spec": {} });
+        let services: Vec<Object> = serde_json::from_value(json!([service("sftp", 3), service("https", 12)])).unwrap();
+        let check = |mut status: serde_json::Value, expected: Result<(), &str>| {
+            status["version"] = "1".into();
+            for field in ["sessions", "lag", "clock_offset_seconds"] {
+                status[field] = 0.into();
+            }
+            let report = serde_json::from_value(status.clone()).ok();
+            match (check_enforced(&services, report), expected) {
                 (Ok(()), Ok(())) => {}
                 (Err(error), Err(fragment)) => assert!(error.to_string().contains(fragment), "{status}: {error}"),
                 (found, _) => panic!("{status}: {found:?}"),

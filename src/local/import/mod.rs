@@ -113,9 +113,9 @@ pub fn run(command: &ImportCommand, format: Format) -> Result<(), CliError> {
     | ImportCommand::Csv { options, .. }) = command;
     let file = options.file.display();
     if !options.force && options.file.symlink_metadata().is_ok() {
-        return Err(CliError::failed(format!(
-            "{file} already exists; choose another --file, or use --force"
-        )));
+        return Err(
+            CliError::failed(format!("{file} already exists")).with_hint("choose another --file, or use --force")
+        );
     }
     let (source, mut import) = match command {
         ImportCommand::Sftpplus { input, root, .. } => ("sftpplus", sftpplus::read(input, root)?),

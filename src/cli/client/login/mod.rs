@@ -4,16 +4,21 @@ mod sso;
 
 use std::io::IsTerminal;
 
+use argosy_api::login::{
+    CallerInfo, ChangeOwnPassword, ConfirmTotp, Login, LoginCredentials, Logout, NewSession, OfferTotp, PasswordChange,
+    TotpConfirmation, WhoAmI,
+};
+use argosy_api::{Operation, ProblemCode};
+use argosy_model::ids::Name;
 use clap::Args;
-use http::Method;
-use serde_json::{Value, json};
+use serde_json::json;
 use zeroize::Zeroizing;
 
 use super::Client;
 use super::profile_store::{Profile, ProfileStore};
 use super::target::{GlobalArgs, env_var, remote_client};
 use crate::error::CliError;
-use crate::{Context, input, output, parse};
+use crate::{Context, input, output};
 
 /// Arguments of `argosy login`.
 #[derive(Debug, Args)]
@@ -34,9 +39,9 @@ pub struct LoginArgs {
     #[arg(long)]
     enroll_totp: bool,
     /// Sign in with a browser through this OpenID Connect provider
-    #[arg(long, value_name = "PROVIDER", value_parser = parse::name,
+    #[arg(long, value_name = "PROVIDER", 
         conflicts_with_all = ["user", "password_stdin", "change_password"])]
-    sso: Option<String>,
+    sso: Option<Name>,
     /// Print the sign-on URL without opening a browser
     #[arg(long, requires = "sso")]
     no_browser: bool,
@@ -54,15 +59,17 @@ impl SessionProfile {
         let has_flags = !global.server.is_empty() || global.ca.is_some() || global.token_file.is_some();
         let Some((store, name)) = global.selected_profile()?.filter(|_| !has_flags) else {
             if global.data.is_some() || (!has_flags && env_var("ARGOSY_DATA").is_some()) {
-                return Err(CliError::usage(
-                    "ARGOSY_DATA or --data selects the local socket, which has no sessions; omit --data, and unset \
-                     ARGOSY_DATA or pass --profile NAME",
-                ));
+                return Err(
+                    CliError::usage("ARGOSY_DATA or --data selects the local socket, which has no sessions")
+                        .with_hint("omit --data, and unset ARGOSY_DATA or pass --profile NAME"),
+                );
             }
-            return Err(CliError::usage(
-                "a session is stored in a profile, which also names the servers and the CA; create one with `argosy \
-                 profile add NAME --server URL --ca FILE --no-token --use`, or select one with --profile",
-            ));
+            return Err(
+                CliError::usage("a session is stored in a profile, which also names the servers and the CA").with_hint(
+                    "create one with `argosy profile add NAME --server URL --ca FILE --no-token --use`, or select \
+                 one with --profile",
+                ),
+            );
         };
         let profile = store.get(&name)?;
         Ok(Self { store, name, profile })
@@ -75,94 +82,106 @@ impl SessionProfile {
     }
 
     /// Sends a request that yields a session, and stores the session.
-    async fn start_session(&self, token: &str, path: &str, body: &Value) -> Result<Value, CliError> {
-        let session = post(&self.client(token)?, path, body).await?;
-        self.store.set_session(&self.name, Some(text(&session, "token")))?;
+    async fn start_session(
+        &self,
+        token: &str,
+        operation: impl Operation<Response = NewSession>,
+    ) -> Result<NewSession, CliError> {
+        let session = self.client(token)?.call(operation).await?.value;
+        self.store.set_session(&self.name, Some(&session.token))?;
         Ok(session)
     }
-}
-
-async fn post(client: &Client, path: &str, body: &Value) -> Result<Value, CliError> {
-    let path = format!("/api/v1/{path}");
-    Ok(client.send(Method::POST, &path, &[], Some(body)).await?.body)
-}
-
-fn text<'a>(value: &'a Value, member: &str) -> &'a str {
-    value[member].as_str().unwrap_or_default()
 }
 
 /// Runs `argosy login`.
 pub async fn login(global: &GlobalArgs, args: LoginArgs) -> Result<(), CliError> {
     let target = SessionProfile::select(global)?;
-    let mut request = match &args.sso {
+    let mut credentials = match &args.sso {
         Some(provider) => sso::obtain_grant(&target, provider, !args.no_browser).await?,
         None => {
             let user = args.user.or_else(|| std::env::var("USER").ok());
-            let user = user.ok_or_else(|| CliError::usage("the user is not known; pass --user or --sso"))?;
+            let user =
+                user.ok_or_else(|| CliError::usage("the user is not known").with_hint("pass --user or --sso"))?;
             let password = input::read_existing_password(args.password_stdin, &user)?;
-            json!({ "username": user, "password": password.as_str() })
+            LoginCredentials {
+                username: Some(user),
+                password: Some(password.to_string()),
+                ..LoginCredentials::default()
+            }
         }
     };
-    let mut session = match target.start_session("", "login", &request).await {
-        Err(error) if error.is_problem("code-required") => {
-            request["code"] = read_code("Authenticator or recovery code")?.as_str().into();
-            target.start_session("", "login", &request).await?
+    let password = credentials.password.clone();
+    let sign_in = |credentials| target.start_session("", Login { credentials });
+    let mut session = match sign_in(credentials.clone()).await {
+        Err(error) if error.code == Some(ProblemCode::CodeRequired) => {
+            credentials.code = Some(read_code("Authenticator or recovery code")?);
+            sign_in(credentials).await?
         }
         result => result?,
     };
-    if args.enroll_totp || session["must_enroll_totp"] == true {
-        session = enroll(&target, &session, &request["password"]).await?;
+    if args.enroll_totp || session.caller.must_enroll_totp {
+        session = enroll(&target, &session, password.clone()).await?;
     }
     if args.change_password {
-        let new = input::read_new_password(args.password_stdin, text(&session, "actor"))?;
-        let change = json!({ "password": request["password"], "new_password": new.as_str() });
-        let changed = target.start_session(text(&session, "token"), "whoami/password", &change);
-        session = changed.await?;
+        let passwords = PasswordChange {
+            password: password.unwrap_or_default(),
+            new_password: input::read_new_password(args.password_stdin, &session.caller.actor)?.to_string(),
+        };
+        session = target
+            .start_session(&session.token, ChangeOwnPassword { passwords })
+            .await?;
         eprintln!("The password was changed.");
     }
     if std::env::var_os("ARGOSY_TOKEN").is_some_and(|token| !token.is_empty()) {
         eprintln!("warning: ARGOSY_TOKEN is set, and commands use it instead of this session");
     }
-    if let Some(members) = session.as_object_mut() {
-        members.remove("token");
+    let mut document = json!(session.caller);
+    if !session.recovery_codes.is_empty() {
+        document["recovery_codes"] = session.recovery_codes.into();
     }
-    let message = format!("signed in to profile `{}` as {}", target.name, describe(&session));
-    output::print_message(global.output, &message, &session)
+    let message = format!(
+        "signed in to profile `{}` as {}",
+        target.name,
+        describe(&session.caller)
+    );
+    output::print_message(global.output, &message, &document)
 }
 
 /// Enrolls an authenticator app, and returns the session that replaces `session`.
-async fn enroll(target: &SessionProfile, session: &Value, password: &Value) -> Result<Value, CliError> {
-    let token = text(session, "token");
-    let offer = post(&target.client(token)?, "whoami/totp", &json!({})).await?;
+async fn enroll(
+    target: &SessionProfile,
+    session: &NewSession,
+    password: Option<String>,
+) -> Result<NewSession, CliError> {
+    let NewSession { caller, token, .. } = session;
+    let offer = target.client(token)?.call(OfferTotp {}).await?.value;
     eprintln!("Add this key to your authenticator app.");
     if std::io::stderr().is_terminal() {
-        eprintln!("{}", argosy_crypto::qr::qr_text(text(&offer, "uri")));
+        eprintln!("{}", argosy_crypto::qr::qr_text(&offer.uri));
     }
-    eprintln!("Key: {}", output::sanitize(text(&offer, "secret")));
-    let code = read_code("Code from the app")?;
-    let mut request = json!({ "enrollment": offer["enrollment"], "code": code.as_str() });
-    if session["has_password"] == true {
-        request["password"] = password.clone();
-    }
-    if session["has_totp"] == true {
-        request["current_code"] = read_code("Next code for the old key, or a recovery code")?
-            .as_str()
-            .into();
-    }
-    let session = target.start_session(token, "whoami/totp/confirm", &request).await?;
+    eprintln!("Key: {}", output::sanitize(&offer.secret));
+    let read_current = || read_code("Next code for the old key, or a recovery code");
+    let confirmation = TotpConfirmation {
+        enrollment: offer.enrollment,
+        code: read_code("Code from the app")?,
+        password: password.filter(|_| caller.has_password),
+        current_code: caller.has_totp.then(read_current).transpose()?,
+    };
+    let session = target.start_session(token, ConfirmTotp { confirmation }).await?;
     eprintln!("Store these recovery codes safely. Each works once, and they are not shown again.");
-    for code in session["recovery_codes"].as_array().into_iter().flatten() {
-        eprintln!("  {}", output::sanitize(code.as_str().unwrap_or_default()));
+    for code in &session.recovery_codes {
+        eprintln!("  {}", output::sanitize(code));
     }
     Ok(session)
 }
 
-fn read_code(label: &str) -> Result<Zeroizing<String>, CliError> {
+fn read_code(label: &str) -> Result<String, CliError> {
     if std::io::stdin().is_terminal() {
         eprint!("{label}: ");
     }
     input::read_token_stdin()
-        .map_err(|_| CliError::usage("a code is required; pass it on the next line of standard input"))
+        .map(|code| code.to_string())
+        .map_err(|_| CliError::usage("a code is required").with_hint("pass it on the next line of standard input"))
 }
 
 /// Runs `argosy logout`. The stored session is removed even if it cannot be revoked.
@@ -173,10 +192,10 @@ pub async fn logout(global: &GlobalArgs) -> Result<(), CliError> {
         let message = format!("profile `{name}` has no session");
         return output::print_message(global.output, &message, &json!({ "signed_out": false }));
     };
-    let revoked = post(&target.client(&token)?, "logout", &json!({})).await;
+    let revoked = target.client(&token)?.call(Logout {}).await;
     target.store.set_session(name, None)?;
     match revoked {
-        Err(error) if !error.is_problem("session-ended") => {
+        Err(error) if error.code != Some(ProblemCode::SessionEnded) => {
             let message = "the session was removed from the profile, but a copy of it may stay valid until it expires";
             Err(CliError::new(error.exit, message).with_source(error))
         }
@@ -189,12 +208,16 @@ pub async fn logout(global: &GlobalArgs) -> Result<(), CliError> {
 
 /// Runs `argosy whoami`.
 pub(crate) async fn whoami(context: &Context) -> Result<(), CliError> {
-    let caller = context.client.get("/api/v1/whoami").await?.body;
-    output::print_message(context.format, &describe(&caller), &caller)
+    let caller = context.call(WhoAmI {}).await?;
+    context.print(&describe(&caller), &caller.json)
 }
 
-fn describe(caller: &Value) -> String {
-    let until = caller["expires_at"].as_str().map(|time| format!(" until {time}"));
-    let (actor, role) = (text(caller, "actor"), text(caller, "role"));
-    format!("{actor} ({role}){}", until.unwrap_or_default())
+fn describe(caller: &CallerInfo) -> String {
+    let until = caller.expires_at.map(|time| format!(" until {}", time.to_rfc3339()));
+    format!(
+        "{} ({}){}",
+        caller.actor,
+        caller.role.as_str(),
+        until.unwrap_or_default()
+    )
 }

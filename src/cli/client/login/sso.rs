@@ -6,32 +6,42 @@
 use std::net::Ipv4Addr;
 use std::process::{Command, Stdio};
 
-use argosy_crypto::{random, sha256};
+use argosy_api::Operation;
+use argosy_api::login::{BeginSignOn, LoginCredentials, SignOn};
+use argosy_api::status::GetLiveness;
+use argosy_model::ids::Name;
+use argosy_util::crypto::{random, sha256};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::SessionProfile;
-use crate::client::percent_encode;
 use crate::client::target::remote_client;
 use crate::error::CliError;
 use crate::limits;
 
-/// Has the user sign on with a browser, and returns the body for `POST /api/v1/login`.
-pub(super) async fn obtain_grant(target: &SessionProfile, provider: &str, open: bool) -> Result<Value, CliError> {
+/// Has the user sign on with a browser, and returns the credentials to sign in with.
+pub(super) async fn obtain_grant(
+    target: &SessionProfile,
+    provider: &Name,
+    open: bool,
+) -> Result<LoginCredentials, CliError> {
     let server = reachable_server(target).await?;
     let verifier = URL_SAFE_NO_PAD.encode(random::<32>().map_err(CliError::other)?);
-    let challenge = sha256(verifier.as_bytes()).map(|byte| format!("{byte:02x}")).concat();
+    let challenge = hex::encode(sha256(verifier.as_bytes()));
     let cannot_listen = |error| CliError::failed("cannot listen on a loopback port").with_source(error);
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await;
     let listener = listener.map_err(cannot_listen)?;
     let port = listener.local_addr().map_err(cannot_listen)?.port();
-    let provider = percent_encode(provider);
-    let url = format!("{server}/api/v1/login/sso?provider={provider}&port={port}&challenge={challenge}");
+    let sign_on = SignOn {
+        provider: provider.clone(),
+        port: port.try_into().ok(),
+        challenge: challenge.clone(),
+    };
+    let url = format!("{server}{}", BeginSignOn { sign_on }.to_request().target);
     eprintln!("Open this URL in a browser on this machine:\n  {url}");
     if open {
         // The URL has been printed, so a failure needs no message.
@@ -40,12 +50,18 @@ pub(super) async fn obtain_grant(target: &SessionProfile, provider: &str, open: 
         let _ = opener.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
     }
     let grant = timeout(limits::SIGN_ON_TIMEOUT, receive_grant(&listener, &challenge)).await;
-    match grant.map_err(|_| CliError::failed("the sign-on was not completed in time; run the command again"))? {
-        grant if grant.is_empty() => Err(CliError::failed(
-            "the sign-on failed; check the provider's name, or ask an administrator for the reason in the event \
-             `admin-login-failed`",
+    match grant
+        .map_err(|_| CliError::failed("the sign-on was not completed in time").with_hint("run the command again"))?
+    {
+        grant if grant.is_empty() => Err(CliError::failed("the sign-on failed").with_hint(
+            "check the provider's name, or ask an administrator for the reason in the event \
+                 `admin-login-failed`",
         )),
-        grant => Ok(json!({ "grant": grant, "verifier": verifier })),
+        grant => Ok(LoginCredentials {
+            grant: Some(grant),
+            verifier: Some(verifier),
+            ..LoginCredentials::default()
+        }),
     }
 }
 
@@ -55,7 +71,7 @@ async fn reachable_server(target: &SessionProfile) -> Result<&str, CliError> {
     let mut last_error = CliError::unavailable("no server is configured");
     for server in &target.profile.servers {
         let client = remote_client(std::slice::from_ref(server), &trust, Default::default())?;
-        match client.get("/health/live").await {
+        match client.call(GetLiveness {}).await {
             Ok(_) => return Ok(server.trim_end_matches('/')),
             Err(error) => last_error = error,
         }

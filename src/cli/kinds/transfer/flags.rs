@@ -21,7 +21,9 @@ pub const HEADINGS: &[(&str, &str)] = &[
     ),
 ];
 
-const NO_DESTINATION: &str = "the transfer has no destination to which these options could apply; pass --to";
+fn no_destination() -> CliError {
+    CliError::usage("the transfer has no destination to which these options could apply").with_hint("pass --to")
+}
 
 /// Flags of `argosy transfer create` (`REQUIRED`) and `set`.
 #[derive(Debug, Args)]
@@ -101,7 +103,7 @@ impl<const REQUIRED: bool> ToPatch for TransferArgs<REQUIRED> {
         let destinations = match (self.destinations.is_empty(), options.is_empty()) {
             (false, _) => Some(Value::from_iter(destinations)),
             (true, true) => None,
-            (true, false) if REQUIRED => return Err(CliError::usage(NO_DESTINATION)),
+            (true, false) if REQUIRED => return Err(no_destination()),
             // `update` applies an object to every destination.
             (true, false) => Some(options.clone().into()),
         };
@@ -139,7 +141,7 @@ pub fn update(spec: &mut Value, fields: Fields) -> Result<(), CliError> {
             };
             folders.iter().map(keep_options).collect()
         }
-        _ if current.is_empty() => return Err(CliError::usage(NO_DESTINATION)),
+        _ if current.is_empty() => return Err(no_destination()),
         options => current.into_iter().map(|old| with(old, options)).collect(),
     };
     patch["destinations"] = destinations.into();

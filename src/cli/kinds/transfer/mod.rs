@@ -5,36 +5,40 @@ mod status;
 
 use std::time::Instant;
 
-use argosy_api::transfers::{FileAction, TransferReport};
-use argosy_model::catalog::Kind;
+use argosy_api::options::{DryRun, Revision};
+use argosy_api::transfers::{
+    self, FileFilter, FileSelection, FileState, ForgetFiles, GetTransferStatus, ListTransferFiles, PauseTransfer,
+    PlannedFile, RecordedFile, ResumeTransfer, RetryFiles, RunTransfer, SkipFiles, TransferPlan, TransferState,
+};
 use argosy_model::clock::UnixMillis;
+use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_model::units::TimeSpan;
+use argosy_util::text::plural;
 use clap::{Args, Subcommand};
-use http::Method;
-use serde::Deserialize;
 use serde_json::{Value, json};
 
 use self::flags::TransferArgs;
-use self::status::count_files;
-use crate::client::percent_encode;
+use crate::client::Reply;
 use crate::confirm::ConfirmArgs;
 use crate::error::{CliError, Exit};
-use crate::events::EventsCommand;
-use crate::output::{self, Column, Format, format_scalar};
-use crate::resource::edit::{object_path, print_result};
-use crate::resource::read::{self, fetch_pages};
+use crate::output::{self, ColumnOf, Format};
 use crate::resource::{CustomFlags, CustomVerbs, Extension, NameArg};
-use crate::{Context, Run, limits, parse};
+use crate::{Context, Run, events, limits, parse};
 
-const PLAN_COLUMNS: &[Column] = &[("PATH", "path"), ("BYTES", "size"), ("TO", "targets")];
-const FILE_COLUMNS: &[Column] = &[
-    ("PATH", "path"),
-    ("BYTES", "size"),
-    ("STATE", "state"),
-    ("ATTEMPTS", "attempts"),
-    ("NEXT-ATTEMPT", "retry_at"),
-    ("ERROR", "error"),
+const PLAN_COLUMNS: &[ColumnOf<PlannedFile>] = &[
+    ("PATH", |row| json!(row.path)),
+    ("BYTES", |row| json!(row.size)),
+    ("TO", |row| json!(row.targets)),
+];
+const FILE_STATES: &[&str] = &["active", "retrying", "failed", "in-doubt", "skipped", "kept"];
+const FILE_COLUMNS: &[ColumnOf<RecordedFile>] = &[
+    ("PATH", |row| json!(row.path)),
+    ("BYTES", |row| json!(row.size)),
+    ("STATE", |row| json!(row.state)),
+    ("ATTEMPTS", |row| json!(row.attempts)),
+    ("NEXT-ATTEMPT", |row| json!(row.retry_at)),
+    ("ERROR", |row| json!(row.error)),
 ];
 
 /// Additional subcommands of `argosy transfer`.
@@ -92,8 +96,8 @@ enum FileCommand {
         #[command(flatten)]
         target: NameArg,
         /// List the files in this state instead
-        #[arg(long, value_parser = ["active", "retrying", "failed", "in-doubt", "skipped", "kept"])]
-        state: Option<String>,
+        #[arg(long, value_parser = parse::one_of::<FileState>(FILE_STATES))]
+        state: Option<FileState>,
     },
     /// Send files again that have failed or are in doubt
     ///
@@ -140,154 +144,124 @@ pub fn customize(extension: &mut Extension) {
     (extension.rows, extension.describe) = (status::rows, status::describe);
 }
 
-fn route(target: &NameArg, rest: &str) -> String {
-    format!("{}/{rest}", object_path(Kind::Transfer, &target.name))
-}
-
-async fn post(context: &Context, target: &NameArg, rest: &str, body: Option<&Value>) -> Result<Value, CliError> {
-    Ok(context
-        .client
-        .send(Method::POST, &route(target, rest), &[], body)
-        .await?
-        .body)
-}
-
 impl Run for TransferCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
+        let print = |name, outcome, changed: Reply<Revision>| {
+            let message = format!("transfer `{name}` {outcome} (revision {})", changed.revision);
+            context.print(&message, &changed.json)
+        };
         match self {
-            Self::Status { target, watch } => status::print(context, &route(&target, "status"), watch).await,
+            Self::Status { target, watch } => status::print(context, &target.name, watch).await,
             Self::Run {
-                target, dry_run: true, ..
-            } => print_plan(context, &target).await,
-            Self::Run {
-                target, wait, timeout, ..
+                target,
+                dry_run,
+                wait,
+                timeout,
             } => {
-                let response = post(context, &target, "run", None).await?;
-                if !wait {
-                    return output::print_message(
-                        context.format,
-                        &format!("transfer `{}` started", target.name),
-                        &response,
-                    );
+                let (name, dry_run) = (target.name.clone(), DryRun { dry_run });
+                let run = context.call(RunTransfer { name, dry_run }).await?;
+                match run.value {
+                    transfers::Run::Plan(plan) => print_plan(context, &target.name, &plan, &run.json),
+                    transfers::Run::Started { requested_at } if wait => {
+                        await_run(context, &target.name, requested_at, timeout).await
+                    }
+                    transfers::Run::Started { .. } => {
+                        context.print(&format!("transfer `{}` started", target.name), &run.json)
+                    }
                 }
-                let requested_at = UnixMillis::deserialize(&response["requested_at"]).map_err(CliError::other)?;
-                await_run(context, &target, requested_at, timeout).await
             }
-            Self::Pause(target) => {
-                let response = post(context, &target, "pause", None).await?;
-                print_result(context, &format!("transfer `{}` paused", target.name), &response)
-            }
-            Self::Resume(target) => {
-                let response = post(context, &target, "resume", None).await?;
-                print_result(context, &format!("transfer `{}` resumed", target.name), &response)
+            Self::Pause(NameArg { name }) => print(name.clone(), "paused", context.call(PauseTransfer { name }).await?),
+            Self::Resume(NameArg { name }) => {
+                print(name.clone(), "resumed", context.call(ResumeTransfer { name }).await?)
             }
             Self::File(command) => command.run(context).await,
-            Self::History { target, path, limit } => {
-                // The history of a transfer outlasts it.
-                let any = format!("/api/v1/events?transfer={}&limit=1", percent_encode(&target.name));
-                if context.client.get(&any).await?.body["events"][0].is_null()
-                    && let Err(error) = read::get(context, Kind::Transfer, &target.name).await
-                    && error.status == Some(404)
-                {
-                    return Err(error);
-                }
-                EventsCommand::of_transfer(target.name, path, limit).run(context).await
-            }
+            Self::History { target, path, limit } => events::transfer_history(context, &target.name, path, limit).await,
         }
     }
 }
 
 impl Run for FileCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
-        let (selection, action, outcome) = match self {
+        let split = |Selection { target, paths, all }| (target.name, FileSelection { paths, all });
+        let (outcome, changed) = match self {
             Self::List { target, state } => {
-                let query = Vec::from_iter(state.map(|state| format!("state={state}")));
-                let (files, _) = fetch_pages(context, &route(&target, "files"), query, "files").await?;
-                return output::print_rows(context.format, FILE_COLUMNS, &files, &json!({ "files": files }));
+                let list = |page| ListTransferFiles {
+                    name: target.name.clone(),
+                    filter: FileFilter { state },
+                    page,
+                };
+                let files = context.client.list(list).await?.files;
+                return output::print_table(context.format, FILE_COLUMNS, &files, &json!({ "files": files }));
             }
-            Self::Retry(selection) => (selection, FileAction::Retry, "queued for delivery"),
+            Self::Retry(selection) => {
+                let (name, selection) = split(selection);
+                (
+                    "queued for delivery",
+                    context.call(RetryFiles { name, selection }).await?,
+                )
+            }
             Self::Skip { selection, confirm } => {
-                confirm.confirm(&format!("Give up these files of transfer `{}`?", selection.target.name))?;
-                (selection, FileAction::Skip, "skipped")
+                let (name, selection) = split(selection);
+                confirm.confirm(&format!("Give up these files of transfer `{name}`?"))?;
+                ("skipped", context.call(SkipFiles { name, selection }).await?)
             }
             Self::Forget { selection, confirm } => {
-                confirm.confirm(&format!(
-                    "Let transfer `{}` deliver these files again?",
-                    selection.target.name
-                ))?;
-                (selection, FileAction::Forget, "forgotten")
+                let (name, selection) = split(selection);
+                confirm.confirm(&format!("Let transfer `{name}` deliver these files again?"))?;
+                ("forgotten", context.call(ForgetFiles { name, selection }).await?)
             }
         };
-        let body = json!({ "paths": selection.paths, "all": selection.all });
-        let response = post(
-            context,
-            &selection.target,
-            &format!("files/{}", action.as_str()),
-            Some(&body),
-        )
-        .await?;
-        let files = count_files(response["count"].as_u64().unwrap_or_default());
-        output::print_message(context.format, &format!("{files} {outcome}"), &response)
+        context.print(&format!("{} {outcome}", plural(changed.count, "file")), &changed.json)
     }
 }
 
-async fn print_plan(context: &Context, target: &NameArg) -> Result<(), CliError> {
-    let plan = post(context, target, "run?dry_run=true", None).await?;
-    let files = plan["files"].as_array().map_or(&[][..], Vec::as_slice);
-    output::print_rows(context.format, PLAN_COLUMNS, files, &plan)?;
+fn print_plan(context: &Context, name: &Name, plan: &TransferPlan, document: &Value) -> Result<(), CliError> {
+    output::print_table(context.format, PLAN_COLUMNS, &plan.files, document)?;
     if context.format != Format::Table {
         return Ok(());
     }
-    let total = count_files(plan["total"].as_u64().unwrap_or_default());
-    let mut text = format!(
-        "\n{total} would be taken, {} not ready; nothing was changed",
-        plan["waiting"]
-    );
-    if let Some(held) = plan["held"].as_u64().filter(|held| *held > 0) {
-        text += &format!("\n{}", describe_held(held, &target.name));
+    let (total, waiting) = (plural(plan.total, "file"), plan.waiting);
+    let mut text = format!("\n{total} would be taken, {waiting} not ready; nothing was changed");
+    if plan.held > 0 {
+        text += &format!("\n{}", held_error(plan.held, name));
     }
-    if let Some(note) = plan["note"].as_str() {
-        text += &format!("\nnote: {note}");
-    }
-    output::print_message(context.format, &text, &plan)
+    text.extend(plan.note.iter().map(|note| format!("\nnote: {note}")));
+    context.print(&text, document)
 }
 
-fn describe_held(count: u64, transfer: &str) -> String {
-    let files = count_files(count);
-    format!("the transfer holds {files} as failed or in doubt; run `argosy transfer file list {transfer}`")
+fn held_error(count: u64, name: &Name) -> CliError {
+    let message = format!("the transfer holds {} as failed or in doubt", plural(count, "file"));
+    CliError::new(Exit::Partial, message).with_hint(format!("run `argosy transfer file list {name}`"))
 }
 
 /// Waits for the end of the run that was requested at `requested_at`, and prints its result.
 async fn await_run(
     context: &Context,
-    target: &NameArg,
+    name: &Name,
     requested_at: UnixMillis,
     timeout: TimeSpan,
 ) -> Result<(), CliError> {
-    let (name, started) = (&target.name, Instant::now());
+    let started = Instant::now();
     let (mut node, mut error) = (None, None);
     loop {
-        let status = context.client.get(&route(target, "status")).await?.body;
-        let report = TransferReport::deserialize(&status).unwrap_or_default();
+        let status = context.call(GetTransferStatus { name: name.clone() }).await?.value;
+        let report = status.report.unwrap_or_default();
         if let Some(run) = report.last_run.filter(|run| run.started_at >= requested_at) {
-            output::print_message(context.format, &status::format_run(&run), &json!(run))?;
-            let message = match report.failed + report.in_doubt {
-                0 if run.failed == 0 => return Ok(()),
-                0 => format!("not every file was delivered; run `argosy transfer history {name}`"),
-                held => describe_held(held, name),
+            context.print(&status::format_run(&run), &json!(run))?;
+            return match report.failed + report.in_doubt {
+                0 if run.failed == 0 => Ok(()),
+                0 => Err(CliError::new(Exit::Partial, "not every file was delivered")
+                    .with_hint(format!("run `argosy transfer history {name}`"))),
+                held => Err(held_error(held, name)),
             };
-            return Err(CliError::new(Exit::Partial, message));
         }
-        if report.error.is_some() && report.error != error {
-            eprintln!(
-                "warning: the transfer is blocked, and keeps trying: {}",
-                format_scalar(&status["error"])
-            );
+        if let Some(new) = status.error.as_ref().filter(|_| status.error != error) {
+            output::warn(format!("the transfer is blocked, and keeps trying: {new}"));
         }
-        error = report.error;
-        let reason = if status["state"] == "paused" {
+        error = status.error;
+        let reason = if status.state == TransferState::Paused {
             "the transfer was paused".to_owned()
-        } else if *node.get_or_insert_with(|| status["node"].clone()) != status["node"] {
+        } else if *node.get_or_insert_with(|| status.node.clone()) != status.node {
             "the transfer has moved to another node".to_owned()
         } else if started.elapsed() >= timeout.0 {
             format!("the run has not ended within {timeout}")
@@ -295,9 +269,6 @@ async fn await_run(
             tokio::time::sleep(limits::TRANSFER_POLL_INTERVAL).await;
             continue;
         };
-        return Err(CliError::new(
-            Exit::Unknown,
-            format!("{reason}; run `argosy transfer status {name}`"),
-        ));
+        return Err(CliError::new(Exit::Unknown, reason).with_hint(format!("run `argosy transfer status {name}`")));
     }
 }

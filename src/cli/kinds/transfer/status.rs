@@ -2,13 +2,14 @@
 
 use std::io::IsTerminal;
 
-use argosy_api::transfers::{ActiveFile, NotedFile, RunSummary, TransferReport};
-use argosy_model::clock::UnixMillis;
-use serde::Deserialize;
+use argosy_api::transfers::{ActiveFile, GetTransferStatus, ListTransferStatus, NotedFile, RunSummary, TransferStatus};
+use argosy_model::ids::Name;
+use argosy_util::text::{compact_size, plural};
 use serde_json::{Value, json};
 
 use crate::error::CliError;
-use crate::output::{self, Format, describe, format_scalar};
+use crate::output::{self, Format, describe, format_scalar, format_time, one_line};
+use crate::resource::nested::items;
 use crate::{Context, limits};
 
 /// Moves the cursor to the top left corner, and clears the screen (ECMA-48).
@@ -16,10 +17,9 @@ const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 
 /// Adds its `status` to each transfer.
 pub async fn add_status(context: &Context, transfers: &mut [Value]) -> Result<(), CliError> {
-    let response = context.client.get("/api/v1/transfer-status").await?.body;
+    let statuses = context.call(ListTransferStatus {}).await?.value.transfers;
     for transfer in transfers {
-        let mut statuses = response["transfers"].as_array().into_iter().flatten();
-        transfer["status"] = json!(statuses.find(|status| status["name"] == transfer["name"]));
+        transfer["status"] = json!(statuses.iter().find(|status| transfer["name"] == status.name.as_str()));
     }
     Ok(())
 }
@@ -37,12 +37,7 @@ pub fn rows(mut row: Value) -> Vec<Value> {
     row["from"] = folder(&spec["source"]).into();
     row["to"] = match spec["mode"] == "retention" {
         true => format!("({})", format_scalar(&spec["after"])).into(),
-        false => spec["destinations"]
-            .as_array()
-            .into_iter()
-            .flatten()
-            .map(folder)
-            .collect(),
+        false => items(&spec["destinations"]).iter().map(folder).collect(),
     };
     vec![row]
 }
@@ -50,9 +45,9 @@ pub fn rows(mut row: Value) -> Vec<Value> {
 /// Reduces the status in `show` to a summary, and leaves out the trigger fields that do not apply.
 pub fn describe(fields: &mut Value) {
     let mut status = fields["status"].take();
-    for field in ["state", "node", "error"] {
-        fields[field] = status[field].take();
-    }
+    fields["state"] = status[field!(TransferStatus, state)].take();
+    fields["node"] = status[field!(TransferStatus, node)].take();
+    fields["error"] = status[field!(TransferStatus, error)].take();
     fields["paused"].take();
     let trigger = &mut fields["trigger"];
     let unused: &[&str] = match (trigger["cron"].is_string(), trigger["manual"] == true) {
@@ -65,15 +60,15 @@ pub fn describe(fields: &mut Value) {
     }
 }
 
-/// Prints the status at `path` once or, with `watch`, whenever it changes.
-pub async fn print(context: &Context, path: &str, watch: bool) -> Result<(), CliError> {
+/// Prints the status of a transfer once or, with `watch`, whenever it changes.
+pub async fn print(context: &Context, name: &Name, watch: bool) -> Result<(), CliError> {
     let mut previous = String::new();
     loop {
-        let status = context.client.get(path).await?.body;
+        let status = context.call(GetTransferStatus { name: name.clone() }).await?;
         let text = match context.format {
             Format::Table => render(&status),
-            Format::Json if watch => format!("{status}\n"),
-            format => output::render(format, &status)?,
+            Format::Json if watch => format!("{}\n", status.json),
+            format => output::render(format, &status.json)?,
         };
         let separator = match context.format {
             _ if !watch => "",
@@ -89,37 +84,36 @@ pub async fn print(context: &Context, path: &str, watch: bool) -> Result<(), Cli
     }
 }
 
-fn render(status: &Value) -> String {
-    let text = |field: &str| format_scalar(&status[field]);
-    let time = |time: UnixMillis| format_scalar(&json!(time));
-    let mut lines = vec![("Name", text("name")), ("State", text("state")), ("Node", text("node"))];
-    lines.extend(status["error"].is_string().then(|| ("Error", text("error"))));
-    lines.extend(status["note"].is_string().then(|| ("Note", text("note"))));
+fn render(status: &TransferStatus) -> String {
+    let mut lines = vec![
+        ("Name", status.name.to_string()),
+        ("State", status.state.to_string()),
+        ("Node", one_line(status.node.as_deref().unwrap_or("-"))),
+    ];
+    lines.extend(status.error.iter().map(|error| ("Error", one_line(error))));
     // The counts are missing while no node reports on the transfer.
-    let Some(report) = TransferReport::deserialize(status)
-        .ok()
-        .filter(|_| status["pending"].is_u64())
-    else {
+    let Some(report) = &status.report else {
         return describe::align(&lines, "");
     };
+    lines.extend(report.note.iter().map(|note| ("Note", one_line(note))));
     let completed = format_files(report.completed, report.completed_bytes);
     lines.extend([
-        ("Pending", text("pending")),
-        ("Waiting", text("waiting")),
-        ("Ignored", text("ignored")),
-        ("Retrying", text("retrying")),
-        ("Failed", text("failed")),
-        ("In doubt", text("in_doubt")),
+        ("Pending", report.pending.to_string()),
+        ("Waiting", report.waiting.to_string()),
+        ("Ignored", report.ignored.to_string()),
+        ("Retrying", report.retrying.to_string()),
+        ("Failed", report.failed.to_string()),
+        ("In doubt", report.in_doubt.to_string()),
         (
             "Completed",
             format!("{completed} since the transfer started on this node"),
         ),
     ]);
     let has_errors = report.retrying + report.failed + report.in_doubt > 0;
-    lines.extend(has_errors.then(|| ("Details", format!("argosy transfer file list {}", text("name")))));
-    let last_run = |run: &RunSummary| format!("{}: {}", time(run.finished_at), format_run(run));
+    lines.extend(has_errors.then(|| ("Details", format!("argosy transfer file list {}", status.name))));
+    let last_run = |run: &RunSummary| format!("{}: {}", format_time(run.finished_at), format_run(run));
     lines.extend(report.last_run.as_ref().map(|run| ("Last run", last_run(run))));
-    lines.extend(report.next_run.map(|next| ("Next run", time(next))));
+    lines.extend(report.next_run.map(|next| ("Next run", format_time(next))));
     let active = |file: &ActiveFile| {
         let percent = file
             .copied
@@ -127,7 +121,7 @@ fn render(status: &Value) -> String {
             .checked_div(file.size)
             .unwrap_or(0)
             .min(100);
-        let progress = format!("{percent}% of {}", format_size(file.size));
+        let progress = format!("{percent}% of {}", compact_size(file.size));
         json!({ "path": file.path.to_string(), "progress": progress, "started": file.started_at })
     };
     let deadlines = report.deadlines.iter().map(|deadline| {
@@ -160,25 +154,7 @@ pub fn format_run(run: &RunSummary) -> String {
 }
 
 fn format_files(count: u64, bytes: u64) -> String {
-    format!("{} ({})", count_files(count), format_size(bytes))
-}
-
-/// Returns `1 file` or `2 files`.
-pub fn count_files(count: u64) -> String {
-    format!("{count} file{}", if count == 1 { "" } else { "s" })
-}
-
-/// Rounds a size down to a tenth of its unit: `1.5MiB`.
-fn format_size(bytes: u64) -> String {
-    let units = [(40, "TiB"), (30, "GiB"), (20, "MiB"), (10, "KiB")];
-    match units.into_iter().find(|(shift, _)| bytes >> shift > 0) {
-        Some((shift, unit)) => format!(
-            "{}.{}{unit}",
-            bytes >> shift,
-            (bytes >> (shift - 10)) % 1024 * 10 / 1024
-        ),
-        None => format!("{bytes}B"),
-    }
+    format!("{} ({})", plural(count, "file"), compact_size(bytes))
 }
 
 #[cfg(test)]
@@ -187,11 +163,12 @@ mod tests {
 
     #[test]
     fn shows_progress_and_sanitizes_names() {
-        let mut status = json!({ "name": "push", "state": "unreachable", "node": "n2", "error": null });
+        let status = json!({ "name": "push", "state": "unreachable", "node": "n2", "error": null });
+        let mut status: TransferStatus = serde_json::from_value(status).unwrap();
         assert_eq!(render(&status), "Name:   push\nState:  unreachable\nNode:   n2\n");
-        status["pending"] = 1.into();
-        status["active"] =
-            json!([{ "path": "/a\u{1b}", "size": 3 << 19, "copied": 3 << 17, "started_at": UnixMillis(0) }]);
+        let active =
+            json!([{ "path": "/a\u{1b}", "size": 3 << 19, "copied": 3 << 17, "started_at": "1970-01-01T00:00:00Z" }]);
+        status.report.get_or_insert_default().active = serde_json::from_value(active).unwrap();
         let text = render(&status);
         assert!(
             text.contains("/a\\u{1b}  25% of 1.5MiB  1970-01-01 00:00:00 UTC"),

@@ -82,9 +82,8 @@ pub fn parse(
                 };
                 let (directory, name) = absolute.rsplit_once('/').unwrap_or_default();
                 if directory.contains(['*', '?', '[']) || name.contains('[') {
-                    return Err(CliError::failed(format!(
-                        "cannot follow `Include {pattern}`; use `*` only in the file name"
-                    )));
+                    return Err(CliError::failed(format!("cannot follow `Include {pattern}`"))
+                        .with_hint("use `*` only in the file name"));
                 }
                 let entries = match under(root, directory).read_dir() {
                     Err(error) if error.kind() == std::io::ErrorKind::NotFound => continue,
