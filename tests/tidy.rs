@@ -131,6 +131,76 @@ fn modules_do_not_use_forbidden_paths() {
     assert_none(&violations, "forbidden paths");
 }
 
+/// Code that suggests a second implementation, what to use instead, and the files besides `src/util` that may contain it.
+const IMPLEMENTED_ONCE: &[(&str, &str, &[&str])] = &[
+    (
+        r"saturating_pow\(|saturating_mul\(1 <<|delay \*=? 2",
+        "argosy_util::backoff",
+        &[],
+    ),
+    (r"%\{\w*:02[xX]\}|percent_encoding::", "argosy_util::percent", &[]),
+    // The state machine validates and compares names with lists of its own, which must never change.
+    (
+        r"(?i)\\u\{20(0b|2e)\}",
+        "argosy_util::text::is_hidden",
+        &["/ids.rs", "/path/case.rs"],
+    ),
+    (r#""(kB|Mi?B)""#, "argosy_util::text::format_size", &["/units.rs"]),
+    (r#"\{ "" \} else \{ "s" \}"#, "argosy_util::text::plural", &[]),
+    (r"task::spawn_blocking", "argosy_util::task::blocking", &[]),
+    (
+        r"0xff9b|\.\.\] = \w+\.segments\(\)",
+        "argosy_util::address",
+        &["/ssrf_guard.rs"],
+    ),
+    (r"rand::fill|digest\(&[\w:]*SHA256", "argosy_util::crypto", &[]),
+    (r#""\{\w*:02x\}""#, "hex::encode", &[]),
+    (r"(cause|error)\.source\(\)( \{|;)", "argosy_util::error", &[]),
+    (r"get_all\([\w:]*COOKIE\)", "argosy_util::http::find_cookie", &[]),
+    // The remote commands do not depend on `net`.
+    (
+        r"TcpStream::connect",
+        "argosy_net::dial",
+        &["/dial.rs", "/client/endpoint.rs"],
+    ),
+];
+
+#[test]
+fn shared_functions_are_implemented_once() {
+    let compile = |pattern| regex::bytes::RegexBuilder::new(pattern).unicode(false).build().unwrap();
+    let patterns: Vec<_> = IMPLEMENTED_ONCE.iter().map(|rule| compile(rule.0)).collect();
+    let mut violations = Vec::new();
+    for source in sources(&["src"], &[".rs"]) {
+        let code = source.product_lines().join("\n");
+        for (pattern, (_, replacement, exempt)) in patterns.iter().zip(IMPLEMENTED_ONCE) {
+            let is_exempt = source.path.contains("/util/") || exempt.iter().any(|file| source.path.ends_with(file));
+            if !is_exempt && pattern.is_match(code.as_bytes()) {
+                violations.push(format!("{}: matches `{pattern}`; use `{replacement}`", source.path));
+            }
+        }
+    }
+    assert_none(&violations, "second implementations");
+}
+
+#[test]
+fn functions_have_at_most_150_lines() {
+    let indent = |line: &str| line.len() - line.trim_start().len();
+    let mut violations = Vec::new();
+    for source in sources(&["src"], &[".rs"]) {
+        let lines: Vec<_> = source.text.lines().take(source.product_lines().len()).collect();
+        for (index, first) in lines.iter().enumerate() {
+            let is_qualifier = |word: &str| word.starts_with("pub") || ["const", "async"].contains(&word);
+            let is_function = first.split_whitespace().find(|word| !is_qualifier(word)) == Some("fn");
+            // rustfmt indents the end of a function like its start.
+            let is_last = |line: &&str| indent(line) <= indent(first) && line.ends_with(['}', ';']);
+            if is_function && !lines[index..].iter().take(150).any(is_last) {
+                violations.push(format!("{}:{}", source.path, index + 1));
+            }
+        }
+    }
+    assert_none(&violations, "functions with more than 150 lines");
+}
+
 #[test]
 fn remote_commands_depend_on_no_server_code() {
     const ALLOWED: &[&str] = &[

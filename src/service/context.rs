@@ -191,6 +191,7 @@ impl ServiceContext {
             .check_required_certificate(&session.principal, service);
         certificate_checked?;
         span::record_session(&session.id);
+        tracing::debug!(account = %session.account(), "session started");
         self.journal.record(Event::LoginAccepted {
             account: session.account().clone(),
             provider: session.provider().cloned(),

@@ -192,6 +192,10 @@ fn json_log_has_one_object_per_line() {
     );
     let started = lines.iter().find(|line| line["message"] == "node started");
     assert_eq!(started.unwrap()["node"], "n1");
+    // This line comes from the task that runs russh, not from the one that accepted the connection.
+    let login = lines.iter().find(|line| line["message"] == "session started").unwrap();
+    assert_eq!(login["span"]["service"], "sftp", "{login}");
+    assert_eq!(login["span"]["session"].as_str().map(str::len), Some(32), "{login}");
 }
 
 /// Requests the status over the admin socket. Uses a relative path so that the permissions of parent directories do not
