@@ -17,7 +17,7 @@ use argosy_model::catalog::tables::checkpoints::{Checkpoint, CommittedJournals, 
 use argosy_model::clock::UnixMillis;
 use argosy_model::units::TimeSpan;
 
-use super::replication::{DiskSpace, Replication, blocking};
+use super::replication::{DiskSpace, Replication, on_disk};
 use crate::{EXPIRY_FILE_NAME, expired_until};
 
 /// Interval at which the limits are checked.
@@ -42,7 +42,7 @@ impl RetentionClock {
     /// Returns the time. `now` is a lower bound of cluster time, or 0 if that is unknown.
     fn advance(&mut self, now: UnixMillis, at: Instant) -> Option<UnixMillis> {
         if now.0 > 0 {
-            let max_step = millis(at.duration_since(self.read_at) * 2);
+            let max_step = TimeSpan(at.duration_since(self.read_at) * 2).signed_millis();
             let limit = self
                 .time
                 .map_or(now, |time| UnixMillis(time.0.saturating_add(max_step)));
@@ -70,7 +70,7 @@ pub struct Retention {
 impl Retention {
     /// Runs until it is dropped. The node must have a configuration by now.
     pub async fn run(self) {
-        let stored = blocking(&self.replication, |this| {
+        let stored = on_disk(&self.replication, |this| {
             std::fs::read(this.audit_dir.join(CLOCK_FILE_NAME))
         })
         .await;
@@ -96,7 +96,7 @@ impl Retention {
             }
             if let Some(now) = now.filter(|_| round.is_multiple_of(INTERVALS_PER_CLOCK_UPDATE)) {
                 let store = move |this: &Replication| write_json(&this.audit_dir.join(CLOCK_FILE_NAME), &now);
-                result = result.and(blocking(&self.replication, store).await);
+                result = result.and(on_disk(&self.replication, store).await);
             }
             if let (Err(error), false) = (&result, is_failing) {
                 tracing::warn!(%error, "failed to checkpoint the audit log or to apply its retention; retrying");
@@ -114,7 +114,7 @@ impl Retention {
     async fn checkpoint(&self) -> io::Result<()> {
         let (committed, node) = (self.committed(), self.replication.node.name.clone());
         let is_leader = self.replication.node.is_leader();
-        let operations = blocking(&self.replication, move |this| {
+        let operations = on_disk(&self.replication, move |this| {
             let mut operations = Vec::new();
             for JournalExtent { id, head, .. } in this.store.journals() {
                 let (state, is_local) = (committed.get(&id), id == this.store.local());
@@ -144,14 +144,14 @@ impl Retention {
 
     async fn expire(&self, now: Option<UnixMillis>) -> io::Result<()> {
         let (settings, committed) = (self.replication.node.view().audit_settings(), self.committed());
-        let ago = |age: TimeSpan| UnixMillis(now.map_or(i64::MIN, |now| now.0.saturating_sub(millis(age.0))));
+        let ago = |age: TimeSpan| now.map_or(UnixMillis(i64::MIN), |now| now - age.0);
         let protected_from = settings
             .min_age
             .non_zero()
             .map_or(UnixMillis(i64::MAX), |_| ago(settings.min_age));
         let cutoff = ago(settings.max_age);
         let known = committed.clone();
-        let mut expiries = blocking(&self.replication, move |this| {
+        let mut expiries = on_disk(&self.replication, move |this| {
             // It is repeated in the next round, and a full disk must not prevent the expiry.
             let _ = note_expiry_before_joining(this, &known);
             let journals = this.store.journals().iter().map(|journal| journal.bytes).sum();
@@ -182,7 +182,7 @@ impl Retention {
         self.commit(operations.collect()).await?;
         // Deleting frees the space for the manifest, so a failure must not prevent it.
         let written = self.write_manifest().await;
-        let deleted = blocking(&self.replication, move |this| {
+        let deleted = on_disk(&self.replication, move |this| {
             let newest = expiries.iter().map(|(_, expiry)| expiry.time).max();
             let noted = note_expiry(this, newest);
             for (id, Expiry { through, limit, time }) in expiries {
@@ -226,7 +226,7 @@ impl Retention {
     /// Writes the manifest, with which the data directory can be verified while the node is stopped.
     async fn write_manifest(&self) -> io::Result<()> {
         let (committed, node) = (self.committed(), self.replication.node.name.clone());
-        blocking(&self.replication, move |this| {
+        on_disk(&self.replication, move |this| {
             let manifest = this.inventory().manifest(&node, this.node.clock.now(), &committed);
             write_json(&this.audit_dir.join(MANIFEST_NAME), &manifest)
         })
@@ -332,10 +332,6 @@ fn write_json(path: &Path, value: &impl serde::Serialize) -> io::Result<()> {
     file.write_all(&serde_json::to_vec(value)?)?;
     file.sync_all()?;
     std::fs::rename(temporary, path)
-}
-
-fn millis(duration: Duration) -> i64 {
-    i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)
 }
 
 #[cfg(test)]

@@ -79,11 +79,11 @@ impl AccountWriter for NodeHandle {
 
 #[cfg(test)]
 mod tests {
-    use argosy_events::Journal;
-    use argosy_model::clock::Clock;
     use std::time::Duration;
 
+    use argosy_events::Journal;
     use argosy_model::catalog::Account;
+    use argosy_model::clock::Clock;
     use argosy_model::ids::Name;
     use argosy_node::testing::FakeCluster;
     use futures_util::FutureExt;

@@ -6,8 +6,7 @@
 use std::net::{IpAddr, SocketAddr};
 
 use argosy_model::catalog::{AdminUser, IdentityProvider, PasswordHash, TotpId, View};
-use argosy_model::ids::Name;
-use argosy_model::ids::imitates;
+use argosy_model::ids::{Name, imitates};
 use argosy_util::task::spawn;
 use tokio::time::{Instant, sleep, sleep_until};
 use zeroize::Zeroizing;

@@ -48,29 +48,27 @@ use argosy_node::NodeHandle;
 use argosy_session::{Credential, Principal};
 use argosy_util::task::spawn;
 use argosy_util::text::{replace_hidden, truncate};
-use parking_lot::Mutex;
-use tokio::time::Instant;
-use zeroize::Zeroizing;
-
 use bounded_map::BoundedMap;
-use lockout::throttle::{AuthMethod, FailureReporter, Lockout, Throttle};
-use password_cache::PasswordCache;
-use pool::{HashPool, VerifyResult};
-
 pub use certificates::SshSignatureError;
 pub use external::{LoginClient, ProviderChain, ProviderTest, WaitHook};
 pub use host_identity::{HostIdentity, host_certificate_expiry, parse_host_certificate};
 pub use hours::HoursError;
 pub use lockout::bans::{BanIndex, BanIndexCache};
+use lockout::throttle::{AuthMethod, FailureReporter, Lockout, Throttle};
 pub use login_check::LoginCheck;
 pub use methods::{AuthProgress, MissingMethod};
+use parking_lot::Mutex;
 pub use password::hash_password;
+use password_cache::PasswordCache;
 pub use password_change::{
     AccountWriteError, AccountWriter, CredentialChange, PasswordChangeContext, PasswordChangeError, PasswordOutcome,
 };
 pub use password_formats::{HashImportError, import_hash};
+use pool::{HashPool, VerifyResult};
 pub use revalidate::{revalidate_session, revalidate_with_bans};
 pub use self_service::{NewKey, NewToken, SelfServiceError};
+use tokio::time::Instant;
+use zeroize::Zeroizing;
 
 /// The reason for a failed authentication. It is logged, but never sent to the client.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -81,7 +79,7 @@ pub enum AuthError {
     #[error("{0}")]
     Stale(String),
     #[error(transparent)]
-    Random(argosy_crypto::RandomError),
+    Random(argosy_util::crypto::RandomError),
     #[error("{0}")]
     SessionClosed(argosy_session::CloseReason),
     #[error(transparent)]
@@ -260,7 +258,7 @@ impl AuthError {
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum AuthenticatorError {
     #[error("failed to start the authenticator: {0}")]
-    Random(#[from] argosy_crypto::RandomError),
+    Random(#[from] argosy_util::crypto::RandomError),
     #[error("failed to start the authenticator: {0}")]
     Hash(#[from] password::PasswordHashError),
     #[error("failed to start the authenticator: cannot spawn a hashing thread: {0}")]
@@ -314,7 +312,7 @@ impl Authenticator {
     /// Creates an authenticator and starts the hashing threads.
     pub fn new(deps: AuthenticatorDeps) -> Result<Self, AuthenticatorError> {
         let node = deps.node;
-        let random: [u8; 16] = argosy_crypto::random()?;
+        let random: [u8; 16] = argosy_util::crypto::random()?;
         let dummy_hash = hash_password(&format!("{:032x}", u128::from_le_bytes(random)))?;
         Ok(Self {
             inner: Arc::new(Inner {

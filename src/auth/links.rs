@@ -12,13 +12,13 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use argosy_crypto::{RandomError, random};
 use argosy_events::{Event, EventOutcome, ReasonCode};
 use argosy_model::catalog::{Account, CredentialKind, Object, RequiredAuth, View, inherit};
 use argosy_model::clock::UnixMillis;
+use argosy_model::endpoints;
 use argosy_model::ids::Name;
-use argosy_model::{endpoints, x509};
 use argosy_session::{Credential, Principal};
+use argosy_util::crypto::{RandomError, random};
 use argosy_util::task::spawn;
 use aws_lc_rs::{constant_time, hmac};
 use base64::Engine;
@@ -258,7 +258,7 @@ impl Authenticator {
             None => {
                 let invitation = spec.invitation.as_ref();
                 invitation
-                    .filter(|stored| stored.token_hash == x509::sha256(token.as_bytes()))?
+                    .filter(|stored| stored.token_hash == argosy_util::crypto::sha256(token.as_bytes()))?
                     .expires_at
             }
         };

@@ -4,9 +4,8 @@
 
 use argon2::password_hash::PasswordHasher;
 use argon2::{Algorithm, Argon2, Params, Version};
-use argosy_crypto::{RandomError, random};
-use argosy_model::catalog::Account;
-use argosy_model::catalog::PasswordHash;
+use argosy_model::catalog::{Account, PasswordHash};
+use argosy_util::crypto::{RandomError, random, sha256};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 
@@ -74,18 +73,14 @@ pub fn digest(hash: &str) -> [u8; 32] {
     if let Some(imported) = salt.and_then(|salt| <[u8; 32]>::try_from(salt.strip_prefix(REHASH_MARKER)?).ok()) {
         return imported;
     }
-    let mut bytes = [0; 32];
-    bytes.copy_from_slice(aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, hash.as_bytes()).as_ref());
-    bytes
+    sha256(hash.as_bytes())
 }
 
 /// Returns the digest by which sessions recognize the password of `account`. A hash that is restored later has another.
 pub(super) fn session_digest(account: &Account) -> Option<[u8; 32]> {
     let digest = digest(&account.password.as_ref()?.0);
     let restored_at = account.password_state.restored_at;
-    Some(restored_at.map_or(digest, |at| {
-        argosy_model::x509::sha256(&[&digest[..], &at.0.to_be_bytes()].concat())
-    }))
+    Some(restored_at.map_or(digest, |at| sha256(&[&digest[..], &at.0.to_be_bytes()].concat())))
 }
 
 #[cfg(test)]

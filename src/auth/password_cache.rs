@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use argosy_crypto::{RandomError, random};
+use argosy_util::crypto::{RandomError, random};
 use aws_lc_rs::hmac;
 use parking_lot::Mutex;
 use tokio::time::Instant;

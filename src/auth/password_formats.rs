@@ -4,6 +4,7 @@
 
 use std::num::NonZeroU32;
 
+use HashImportError::{Malformed, Unsupported};
 use argon2::password_hash::PasswordVerifier;
 use argosy_model::catalog::PasswordHash;
 use aws_lc_rs::pbkdf2;
@@ -14,7 +15,6 @@ use super::limits::{
     HASH_LANES, HASH_MEMORY_KIB, HASH_PASSES, MAX_ARGON2_LANES, MAX_ARGON2_WORK_KIB, MAX_BCRYPT_COST, MAX_HASH_BYTES,
     MAX_HASH_MEMORY_KIB, MAX_PBKDF2_ROUNDS, MAX_SHA_CRYPT_PASSWORD_BYTES, MAX_SHA_CRYPT_ROUNDS, MIN_HASH_OUTPUT_BYTES,
 };
-use HashImportError::{Malformed, Unsupported};
 
 /// An unacceptable password hash. The message follows a field name and never contains the hash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

@@ -18,9 +18,9 @@ use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_model::units::TimeSpan;
-use argosy_model::x509::sha256;
 use argosy_node::CommitError;
 use argosy_session::{Credential, Principal, Session};
+use argosy_util::crypto::sha256;
 use argosy_util::task::spawn;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -149,7 +149,8 @@ impl Authenticator {
             let message = format!("You have reached the limit of {MAX_NEW_SHARES} new links per hour. Try again later");
             return Err(SelfServiceError::RateLimited(message));
         }
-        let random = argosy_crypto::random::<24>().map_err(|error| SelfServiceError::Unavailable(error.to_string()))?;
+        let random =
+            argosy_util::crypto::random::<24>().map_err(|error| SelfServiceError::Unavailable(error.to_string()))?;
         let token = Zeroizing::new(URL_SAFE_NO_PAD.encode(random));
         let token_hash = sha256(token.as_bytes());
         let share = Share {

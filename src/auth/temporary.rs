@@ -4,11 +4,11 @@
 
 use std::net::IpAddr;
 
-use argosy_crypto::RandomError;
 use argosy_model::catalog::{Account, RequiredAuth};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_session::{Credential, Principal};
+use argosy_util::crypto::RandomError;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use zeroize::Zeroizing;
@@ -21,7 +21,7 @@ const PASSWORD_PREFIX: &str = "argosy_temp_";
 
 /// Generates a temporary password with 192 random bits.
 pub fn new_password() -> Result<Zeroizing<String>, RandomError> {
-    let secret = Zeroizing::new(argosy_crypto::random::<24>()?);
+    let secret = Zeroizing::new(argosy_util::crypto::random::<24>()?);
     let mut text = Zeroizing::new(PASSWORD_PREFIX.to_owned());
     URL_SAFE_NO_PAD.encode_string(secret.as_slice(), &mut text);
     Ok(text)
@@ -70,7 +70,7 @@ impl Authenticator {
         let credential = identify(
             &account.spec,
             Credential::Password {
-                hash_digest: argosy_model::x509::sha256(password.as_bytes()),
+                hash_digest: argosy_util::crypto::sha256(password.as_bytes()),
             },
         );
         credential.temporary()?;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use argosy_model::catalog::{SmtpSecurity, SmtpServer};
 use argosy_net::dial::{self, Stream};
 use argosy_net::outbound::{RequestError, client_config};
-use argosy_util::text::excerpt;
+use argosy_util::text::{excerpt, truncate};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use lettre::message::header::{ContentTransferEncoding, ContentType, HeaderName, HeaderValue, MIME_VERSION_1_0};
@@ -129,7 +129,7 @@ impl Mailer {
         let mut message = Message::builder()
             .message_id(Some(format!("<{}@{}>", mail.id, from.email.domain())))
             .from(from)
-            .subject(subject.chars().take(MAX_SUBJECT_CHARS).collect::<String>())
+            .subject(truncate(&subject, MAX_SUBJECT_CHARS))
             .raw_header(automatic)
             .header(MIME_VERSION_1_0)
             .header(if mail.is_html {

@@ -1,12 +1,13 @@
 //! Generation and import of SSH key pairs.
 
+use argosy_util::crypto::{RandomError, random};
 use aws_lc_rs::encoding::AsDer;
 use russh::keys::ssh_key::LineEnding;
 use russh::keys::ssh_key::private::{Ed25519Keypair, KeypairData};
 use russh::keys::{Algorithm, EcdsaCurve, PrivateKey};
 use zeroize::Zeroizing;
 
-use crate::{RandomError, keys, random};
+use crate::keys;
 
 /// Maximum size of a private key in PEM format, in bytes.
 pub const MAX_PRIVATE_KEY_BYTES: usize = 32 * 1024;

@@ -1,4 +1,4 @@
-//! SSH keys, TLS certificates, tokens and random numbers. Nothing here has state or does I/O, so both the server and
+//! SSH keys, TLS certificates and tokens. Nothing here has state or does I/O, so both the server and
 //! its clients use it.
 
 pub mod certificates;
@@ -6,21 +6,9 @@ pub mod host_key;
 pub mod keys;
 pub mod qr;
 
-pub use argosy_model::x509::sha256;
+use argosy_util::crypto::{RandomError, random};
 use base64::Engine as _;
 use zeroize::Zeroizing;
-
-/// A failure of the system's random number generator.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the random number generator failed")]
-pub struct RandomError;
-
-/// Returns `N` cryptographically secure random bytes.
-pub fn random<const N: usize>() -> Result<[u8; N], RandomError> {
-    let mut bytes = [0; N];
-    aws_lc_rs::rand::fill(&mut bytes).map_err(|_| RandomError)?;
-    Ok(bytes)
-}
 
 /// Prefix of every API token, which lets secret scanners find tokens in repositories.
 pub const TOKEN_PREFIX: &str = "argosy_";

@@ -25,6 +25,7 @@ use argosy_model::ids::Name;
 use argosy_net::tls::SharedSecret;
 use argosy_node::peers::PeerRouter;
 use argosy_server::config::{self, LogFormat, NodeConfig};
+use argosy_util::task::blocking;
 use serde_json::json;
 
 use super::unlock::UnlockArgs;
@@ -266,7 +267,7 @@ async fn propose_initial_objects(
     let (mut puts, mut key_names) = (Vec::new(), Vec::new());
     for (key_name, algorithm) in HOST_KEYS {
         let key_name = name(key_name)?;
-        let generated = tokio::task::spawn_blocking(move || generate_host_key(algorithm)).await;
+        let generated = blocking(move || generate_host_key(algorithm)).await;
         let KeyPair {
             public,
             private,

@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::catalog::{Object, SETTINGS_NAME, Service, ServiceKind, View};
 use crate::ids::Name;
-use crate::x509;
 
 /// One way to connect to the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -129,13 +128,13 @@ fn fingerprints(view: &View, service: &Service) -> Vec<Fingerprint> {
     let host_keys = service.host_keys.iter().filter_map(|key| {
         let mut fields = view.host_keys.get(key.name())?.spec.public.split(' ');
         let label = fields.next()?.to_owned();
-        let digest = x509::sha256(&STANDARD.decode(fields.next()?).ok()?);
+        let digest = argosy_util::crypto::sha256(&STANDARD.decode(fields.next()?).ok()?);
         let value = format!("SHA256:{}", STANDARD_NO_PAD.encode(digest));
         Some(Fingerprint { label, value })
     });
     let certificates = service.tls.certificates.iter().filter_map(|certificate| {
         let issued = view.certificates.get(certificate.name())?.spec.issued.as_ref()?;
-        let digest = x509::sha256(issued.chain.first()?.der());
+        let digest = argosy_util::crypto::sha256(issued.chain.first()?.der());
         Some(Fingerprint {
             label: "Certificate (SHA-256)".to_owned(),
             value: digest.map(|byte| format!("{byte:02X}")).join(":"),

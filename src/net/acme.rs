@@ -146,7 +146,7 @@ async fn respond(
 
 /// Builds a configuration that presents a new validation certificate for `challenge`.
 fn tls_config(challenge: &Challenge) -> Result<rustls::ServerConfig, Box<dyn std::error::Error + Send + Sync>> {
-    let digest = argosy_model::x509::sha256(challenge.key_authorization.as_bytes());
+    let digest = argosy_util::crypto::sha256(challenge.key_authorization.as_bytes());
     let mut params = rcgen::CertificateParams::new([challenge.name.clone()])?;
     params.custom_extensions = vec![rcgen::CustomExtension::new_acme_identifier(&digest)];
     let key = rcgen::KeyPair::generate()?;

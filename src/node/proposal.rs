@@ -43,7 +43,7 @@ impl NodeHandle {
                 at: self.clock.now(),
                 transaction,
             },
-            request: argosy_crypto::random().ok().map(RequestId),
+            request: argosy_util::crypto::random().ok().map(RequestId),
             body_hash: None,
         }
     }

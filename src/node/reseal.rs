@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use argosy_cluster::NodeError;
 use argosy_model::catalog::{Kind, Object, Secret, Spec, Transaction, View};
+use argosy_util::task::blocking;
 
 use crate::supervisor::{StopSignal, next_round};
 use crate::{CommitError, NodeHandle};
@@ -74,7 +75,7 @@ pub async fn run(node: NodeHandle, mut stop: StopSignal) {
             continue;
         }
         let current = Some((newest, view.revision));
-        let Ok(stale) = tokio::task::spawn_blocking(move || stale_objects(&view, newest)).await else {
+        let Ok(stale) = blocking(move || stale_objects(&view, newest)).await else {
             continue;
         };
         checked = current.filter(|_| stale.is_empty());

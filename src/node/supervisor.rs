@@ -10,6 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_events::metrics::Metrics;
+use argosy_util::backoff;
+use argosy_util::text::truncate;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -119,8 +121,7 @@ impl Default for RestartPolicy {
 
 impl RestartPolicy {
     fn delay(&self, consecutive_failures: u32) -> Duration {
-        let factor = 2_u32.saturating_pow(consecutive_failures.saturating_sub(1));
-        self.initial_delay.saturating_mul(factor).min(self.max_delay)
+        backoff::delay(self.initial_delay, self.max_delay, consecutive_failures)
     }
 }
 
@@ -260,7 +261,7 @@ impl Supervisor {
                 // The task was cancelled: the runtime is shutting down.
                 Err(Err(_)) => break,
             };
-            let error: String = error.chars().take(MAX_ERROR_CHARS).collect();
+            let error = truncate(&error, MAX_ERROR_CHARS);
             if logged.as_ref() != Some(&error) {
                 tracing::error!(worker = name, error, "worker failed");
                 logged = Some(error.clone());
@@ -288,7 +289,8 @@ impl Supervisor {
     }
 }
 
-fn is_set(stop: &StopSignal) -> bool {
+/// Returns whether `stop` is set or its sender is gone.
+pub fn is_set(stop: &StopSignal) -> bool {
     stop.has_changed().is_err() || *stop.borrow()
 }
 

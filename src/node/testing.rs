@@ -321,7 +321,7 @@ impl ClusterHandle for FakeCluster {
 
     fn create_join_token(&self, ttl: Duration) -> BoxFuture<'_, Result<IssuedJoinToken, NodeError>> {
         let (id, text) = (
-            argosy_crypto::random().unwrap(),
+            argosy_util::crypto::random().unwrap(),
             format!("argosy-join-{}", ttl.as_secs()),
         );
         Box::pin(async move { Ok(IssuedJoinToken { id, text }) })

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use argosy_events::metrics::Metrics;
 use argosy_events::{Event, Journal};
 use argosy_model::health::{DrainProgress, DrainRequest, Readiness};
+use argosy_util::task::blocking;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
@@ -176,7 +177,7 @@ impl NodeDrain {
     pub async fn handle(self: Arc<Self>, request: DrainRequest) -> io::Result<DrainProgress> {
         if request != DrainRequest::Query {
             let drain = self.clone();
-            tokio::task::spawn_blocking(move || drain.change(request)).await??;
+            blocking(move || drain.change(request)).await??;
         }
         let accepting = self.mode.borrow().stage() == DrainStage::Accepting;
         let mut enforced = self.enforced.clone();

@@ -30,6 +30,7 @@ use argosy_model::catalog::Catalog;
 use argosy_node::NodeHandle;
 use argosy_node::clock_skew::Clocks;
 use argosy_session::CloseReason;
+use argosy_util::error::with_causes;
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -44,7 +45,7 @@ use crate::reconcile::EnforcementStatus;
 #[derive(Debug, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum StartError {
-    #[error("{}", error_chain(.0.as_ref()))]
+    #[error("{}", with_causes(.0.as_ref()))]
     Journal(#[source] Box<dyn std::error::Error + Send + Sync>),
     #[error(transparent)]
     Cluster(#[from] argosy_cluster::NodeError),
@@ -235,16 +236,4 @@ impl Node {
         self.components.replication.hand_over().await;
         self.cluster.stop().await;
     }
-}
-
-/// Formats an error and all its sources on one line.
-fn error_chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        text.push_str(": ");
-        text.push_str(&cause.to_string());
-        source = cause.source();
-    }
-    text
 }

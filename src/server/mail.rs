@@ -39,7 +39,7 @@ async fn send(node: NodeHandle, mail: AccountMail) -> Result<(), Reason> {
     let mailer =
         Mailer::new(&spec, password, key.as_ref().map(|key| key.as_slice())).map_err(|error| failed(&error))?;
     let mail = Mail {
-        id: hex::encode(argosy_crypto::random::<16>().map_err(|error| failed(&error))?),
+        id: hex::encode(argosy_util::crypto::random::<16>().map_err(|error| failed(&error))?),
         to: vec![mail.to],
         subject: mail.subject,
         body: mail.body,

@@ -5,8 +5,8 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use argosy_auth::reason::{Reason, ReasonCode};
 use argosy_auth::{AuthError, Authenticator};
-use argosy_crypto::RandomError;
 use argosy_events::{Event, Journal};
 use argosy_model::catalog::tables::shares::Share;
 use argosy_model::catalog::{Network, Object, Service, ViewSource, inherit};
@@ -16,12 +16,12 @@ use argosy_model::x509::ClientCertificate;
 use argosy_net::tls::SharedSecret;
 use argosy_net::{AdmissionPolicy, LogLimiter, PermitLimits};
 use argosy_session::{NewSession, Principal, RegisteredSession, Registry, SessionLimitError};
+use argosy_util::crypto::random;
 use argosy_util::span;
 use argosy_vfs::Vfs;
 
 use super::account_sessions::AccountSessions;
 use super::locks::{Locks, SignOuts};
-use argosy_auth::reason::{Reason, ReasonCode};
 
 /// The parts of a node that its services use.
 #[derive(Clone)]
@@ -161,9 +161,7 @@ impl ServiceContext {
         let max_account_sessions = account.and_then(|account| account.spec.max_sessions);
         // Use the current limit, because a connection may predate it and can start many sessions.
         let current_limit = view.services.get(service).map(|service| service.spec.max_sessions);
-        let mut id = [0; 16];
-        let random = aws_lc_rs::rand::fill(&mut id);
-        random.map_err(|_| AuthError::Random(RandomError))?;
+        let id = random().map_err(AuthError::Random)?;
         let new = NewSession {
             principal,
             service: service.clone(),

@@ -1,6 +1,5 @@
 //! The SHA-256 of a file's content, computed while the data is transferred.
 
-use argosy_model::x509::hex;
 use aws_lc_rs::digest;
 
 /// The hash of the first bytes of a file.
@@ -60,6 +59,6 @@ impl PrefixHash {
 
     /// Returns the hash in hexadecimal.
     pub fn finish(&self) -> String {
-        hex(self.context.clone().finish().as_ref())
+        hex::encode(self.context.clone().finish().as_ref())
     }
 }

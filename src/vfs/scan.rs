@@ -14,16 +14,14 @@ use argosy_model::path::VirtualPath;
 use argosy_session::Session;
 use argosy_storage::{File, Location, MountedPath};
 use bytes::Bytes;
-use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
-use futures_util::{StreamExt, TryStreamExt};
+use futures_util::{FutureExt, StreamExt, TryStreamExt};
 
-use super::SystemCaller;
 use super::context::OpContext;
 use super::limits::{MAX_BATCH_ENTRIES, MAX_QUARANTINED_FILES};
 use super::tree::TreeOps;
-use super::{AttributeChange, FileType, OpenOptions, Vfs, VfsError};
+use super::{AttributeChange, FileType, OpenOptions, SystemCaller, Vfs, VfsError};
 
 /// The size of the chunks in which a file is read.
 const CHUNK_BYTES: u64 = 256 * 1024;
@@ -238,7 +236,7 @@ impl SealedUpload<'_> {
         let caller = inner.for_job("quarantine", storage);
         let now = jiff::Timestamp::from_millisecond(inner.clock.now().0).unwrap_or_default();
         let id = argosy_storage::names::random_bits().unwrap_or_default();
-        let owner = argosy_model::x509::sha256(self.context.session.account_id().to_string().as_bytes());
+        let owner = argosy_util::crypto::sha256(self.context.session.account_id().to_string().as_bytes());
         let suffix = format!(
             "-{:08x}.infected",
             owner.first_chunk().copied().map_or(0, u32::from_be_bytes)

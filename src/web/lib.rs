@@ -23,18 +23,17 @@ mod web_session;
 
 use std::sync::{Arc, Weak};
 
-use argosy_crypto::RandomError;
 use argosy_model::catalog::{Object, Service, ServiceKind};
 use argosy_model::ids::Name;
 use argosy_net::{
     AcceptedConnection, AdmissionPolicy, BusyReply, LogLimiter, Security, Serve, ServeError, ServeFuture, TlsSource,
 };
 use argosy_service::ServiceContext;
-use parking_lot::Mutex;
-use tokio::time::Instant;
-
+use argosy_util::crypto::RandomError;
 use files::PageCache;
+use parking_lot::Mutex;
 use session_cache::SessionCache;
+use tokio::time::Instant;
 
 /// An `http` or `https` service.
 pub struct HttpService {

@@ -333,7 +333,7 @@ impl StepResponse {
             Outcome::Mtime(time) => json!({"time": time}),
             Outcome::ModeBits(mode) => json!({"mode": mode}),
             Outcome::HashOf(content) => {
-                json!({"hash": argosy_model::x509::hex(&argosy_model::x509::sha256(&content.bytes()))})
+                json!({"hash": hex::encode(argosy_util::crypto::sha256(&content.bytes()))})
             }
             Outcome::Rejected(_) => unreachable!(),
         };

@@ -1,6 +1,5 @@
 //! Tests that every protocol records the arrival and the download of a file once, with its size, location and hash.
 
-use argosy_model::x509::hex;
 use aws_lc_rs::digest;
 use serde_json::{Value, json};
 
@@ -152,7 +151,7 @@ fn every_protocol_records_arrivals_and_downloads_with_size_and_hash() {
             .env("HTTP", format!("http://{host}:{}", http.port));
         process::run(command, b"").assert_ok();
     };
-    let sha256 = hex(digest::digest(&digest::SHA256, &content).as_ref());
+    let sha256 = hex::encode(digest::digest(&digest::SHA256, &content).as_ref());
     let expect = |path: &str, protocol: &str, via: Option<&str>| {
         let service = match protocol {
             "sftp" | "scp" => "sftp",

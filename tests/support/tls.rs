@@ -93,7 +93,7 @@ impl TlsClient {
         }
         let certificate = stream.conn.peer_certificates().and_then(<[_]>::first);
         let probe = TlsProbe {
-            fingerprint: argosy_model::x509::hex(&argosy_model::x509::sha256(
+            fingerprint: hex::encode(argosy_util::crypto::sha256(
                 certificate.ok_or("the server presented no certificate")?,
             )),
             resumed: stream.conn.handshake_kind() == Some(HandshakeKind::Resumed),
@@ -167,7 +167,7 @@ pub struct ClientCertificate {
 impl ClientCertificate {
     /// Returns the SHA-256 fingerprint of the certificate, in hexadecimal.
     pub fn fingerprint(&self) -> String {
-        argosy_model::x509::hex(&argosy_model::x509::sha256(&self.certificate))
+        hex::encode(argosy_util::crypto::sha256(&self.certificate))
     }
 }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use argosy_api::operation::Requirement;
 use argosy_api::{Problem, ProblemCode};
-use argosy_crypto::{TOKEN_PREFIX, sha256};
+use argosy_crypto::TOKEN_PREFIX;
 use argosy_events::{AdminRequest, Event, EventOutcome, ReasonCode, Requester};
 use argosy_model::catalog::apply::actor_role;
 use argosy_model::catalog::{Actor, AdminRole, ApiToken, Denial, Memo, ObjectMap, View};
@@ -16,6 +16,7 @@ use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_net::http::RequestLimiter;
 use argosy_node::local_user;
+use argosy_util::crypto::sha256;
 use axum::extract::{MatchedPath, Request, State};
 use axum::middleware::Next;
 use axum::response::Response;

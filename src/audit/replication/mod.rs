@@ -19,6 +19,7 @@ use argosy_events::{Event, Head, JournalId, JournalStore};
 use argosy_model::catalog::tables::checkpoints::CommittedJournals;
 use argosy_model::clock::UnixMillis;
 use argosy_node::NodeHandle;
+use argosy_util::task::blocking;
 use parking_lot::Mutex;
 
 use crate::inventory::{Extent, Inventory, WAIT_ROUTE};
@@ -266,11 +267,11 @@ impl Replication {
     }
 }
 
-/// Runs `work` on a thread that may block.
-pub(super) async fn blocking<T: Send + 'static>(
+/// Passes `replication` to `work`, which reads or writes its files.
+pub(super) async fn on_disk<T: Send + 'static>(
     replication: &Arc<Replication>,
     work: impl FnOnce(&Replication) -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     let replication = replication.clone();
-    tokio::task::spawn_blocking(move || work(&replication)).await?
+    blocking(move || work(&replication)).await?
 }

@@ -12,7 +12,7 @@ use argosy_model::catalog::tables::checkpoints::{CommittedJournal, CommittedJour
 use tokio::task::{AbortHandle, JoinError, JoinSet};
 
 use super::serve::{MAX_PULL_BYTES, PULL_ROUTE, PullRequest};
-use super::{Peer, Replication, State, blocking};
+use super::{Peer, Replication, State, on_disk};
 use crate::inventory::Inventory;
 
 /// Interval at which the membership is checked, and a failed request is repeated.
@@ -86,7 +86,7 @@ impl Replication {
                 compare_at = started + COMPARE_INTERVAL;
             }
             let source = name.clone();
-            let result = blocking(&self, move |this| {
+            let result = on_disk(&self, move |this| {
                 let (inventory, is_stored) = this.receive(&source, &response?, &committed)?;
                 if must_compare {
                     this.compare(&source, &inventory, &own)?;

@@ -13,7 +13,7 @@ use argosy_node::peers::{PeerRoute, PeerRouter};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{HANDOVER_TIMEOUT, Replication, blocking};
+use super::{HANDOVER_TIMEOUT, Replication, on_disk};
 use crate::inventory::{INVENTORY_ROUTE, Inventory, MAX_READ_BYTES, READ_ROUTE, ReadRequest, WAIT_ROUTE};
 
 /// Peer route for a [`PullRequest`]. The response is a line with an [`Inventory`], followed by records.
@@ -41,7 +41,7 @@ impl Replication {
             if request.wait {
                 this.wait_for_records(&request.after, PULL_WAIT).await;
             }
-            Ok(blocking(&this, move |this| this.records(&request)).await?)
+            Ok(on_disk(&this, move |this| this.records(&request)).await?)
         });
         router.add(WAIT_ROUTE, self, |this, _, request| async move {
             let after = BTreeMap::from([(request.journal, request.sequence.saturating_sub(1))]);
@@ -50,12 +50,12 @@ impl Replication {
         });
         router.add(INVENTORY_ROUTE, self, |this, _, with_files| async move {
             if with_files {
-                return Ok(blocking(&this, Self::inventory_with_files).await?);
+                return Ok(on_disk(&this, Self::inventory_with_files).await?);
             }
             Ok(this.inventory())
         });
         router.add(READ_ROUTE, self, |this, _, request| async move {
-            Ok(blocking(&this, move |this| this.read_file(&request)).await?)
+            Ok(on_disk(&this, move |this| this.read_file(&request)).await?)
         });
     }
 

@@ -24,6 +24,7 @@ use russh::keys::PublicKey;
 use tokio::time::{Instant, sleep_until};
 use zeroize::Zeroizing;
 
+pub use self::diagnose::ProviderTest;
 use crate::limits::{
     KEY_ANSWER_TTL, MAX_PASSWORD_BYTES, MAX_REFUSAL_PADDING, MIN_PASSWORD_REFUSAL, PROVIDER_RETRY_DELAY,
 };
@@ -34,8 +35,6 @@ use crate::provider::{
 };
 use crate::totp::TotpUser;
 use crate::{AuthError, Authenticator, PasswordOutcome};
-
-pub use self::diagnose::ProviderTest;
 
 /// Is called with `true` when a login starts to wait for an identity provider, and with `false` afterwards.
 pub type WaitHook = Arc<dyn Fn(bool) + Send + Sync>;

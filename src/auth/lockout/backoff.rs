@@ -8,6 +8,7 @@ use std::time::Duration;
 use argosy_model::catalog::Settings;
 use argosy_util::address::client_network;
 use argosy_util::backoff;
+use argosy_util::text::truncate;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
@@ -200,7 +201,7 @@ impl FailureCounters {
 
 /// Truncates a username for use as a counter key.
 pub(crate) fn truncate_username(username: &str) -> String {
-    username.chars().take(MAX_USERNAME_CHARS).collect()
+    truncate(username, MAX_USERNAME_CHARS)
 }
 
 fn is_within_window(count: Counter, settings: &Settings, now: Instant) -> bool {

@@ -7,15 +7,14 @@ use std::fmt::Display;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+pub use argosy_events::ReasonCode;
+pub use argosy_model::identity::ExternalIdentity;
 use argosy_model::ids::Name;
 use argosy_model::x509::ClientCertificate;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
-
-pub use argosy_events::ReasonCode;
-pub use argosy_model::identity::ExternalIdentity;
 
 pub use self::client::{ProviderClient, ProviderFactory, Providers};
 pub use self::monitor::ProviderMonitor;

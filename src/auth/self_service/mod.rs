@@ -13,24 +13,23 @@ use std::hash::Hash;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use argosy_crypto::{RandomError, keys, random};
+use argosy_crypto::keys;
 use argosy_model::catalog::codec::encoded_len;
 use argosy_model::catalog::limits::{MAX_KEYS, MAX_SELF_SERVICE_BYTES, MAX_TOKENS};
 use argosy_model::catalog::{Account, AccountToken, AuthorizedKey, CredentialKind, Object, TokenScope};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_session::{Credential, Principal, Session};
-use aws_lc_rs::digest;
+use argosy_util::crypto::{RandomError, random, sha256};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use parking_lot::Mutex;
 use zeroize::Zeroizing;
 
 use super::bounded_map::BoundedMap;
-use super::limits::MAX_KEY_COMMENT_BYTES;
 use super::limits::{
-    MAX_SELF_SERVICE_ATTEMPTS, MAX_SELF_SERVICE_CHANGES, MAX_SELF_SERVICE_COUNTERS, MAX_TOKEN_BYTES,
-    SELF_SERVICE_WINDOW_MILLIS,
+    MAX_KEY_COMMENT_BYTES, MAX_SELF_SERVICE_ATTEMPTS, MAX_SELF_SERVICE_CHANGES, MAX_SELF_SERVICE_COUNTERS,
+    MAX_TOKEN_BYTES, SELF_SERVICE_WINDOW_MILLIS,
 };
 use super::password_change::{AccountWriteError, CredentialChange};
 use super::{AuthError, Authenticator};
@@ -125,7 +124,7 @@ impl Authenticator {
         let context = self.auth_context(&view, service, client_ip);
         let account = view.account(name.as_str());
         let account = account.ok_or(AuthError::UnknownAccount)?;
-        let secret_hash = hash(presented);
+        let secret_hash = sha256(presented.as_bytes());
         let tokens = &account.spec.tokens;
         let token = tokens.iter().find(|token| token.secret_hash == secret_hash);
         let token = token.ok_or(AuthError::UnknownToken)?;
@@ -158,7 +157,7 @@ impl Authenticator {
         };
         let token = AccountToken {
             name: new.name,
-            secret_hash: hash(&secret),
+            secret_hash: sha256(secret.as_bytes()),
             scope: new.scope,
             created_at: now,
             totp: session.principal.second_factor,
@@ -410,12 +409,6 @@ pub fn token_account(presented: &str) -> Option<Name> {
     let (_, account) = presented.strip_prefix(TOKEN_PREFIX)?.split_once('.')?;
     let account = URL_SAFE_NO_PAD.decode(account).ok()?;
     Name::parse(std::str::from_utf8(&account).ok()?).ok()
-}
-
-fn hash(secret: &str) -> [u8; 32] {
-    let mut hash = [0; 32];
-    hash.copy_from_slice(digest::digest(&digest::SHA256, secret.as_bytes()).as_ref());
-    hash
 }
 
 #[cfg(test)]

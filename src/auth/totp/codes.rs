@@ -1,10 +1,9 @@
 //! Secrets, one-time codes and recovery codes. Nothing here has state.
 
-use argosy_crypto::{RandomError, random};
 use argosy_model::catalog::tables::totp_usage::RecoveryCodeHash;
 use argosy_model::catalog::{TotpAlgorithm, TotpId, TotpOwner};
 use argosy_model::clock::UnixMillis;
-use aws_lc_rs::digest;
+use argosy_util::crypto::{RandomError, random, sha256};
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
@@ -48,7 +47,7 @@ impl TotpSecret {
     /// Returns the ID of the secret.
     pub fn id(&self) -> TotpId {
         let mut id = [0; 8];
-        id.copy_from_slice(&sha256(&self.to_base32())[..8]);
+        id.copy_from_slice(&sha256(self.to_base32().as_bytes())[..8]);
         TotpId(id)
     }
 
@@ -98,12 +97,6 @@ impl From<TotpSecret> for String {
     }
 }
 
-fn sha256(text: &str) -> [u8; 32] {
-    let mut hash = [0; 32];
-    hash.copy_from_slice(digest::digest(&digest::SHA256, text.as_bytes()).as_ref());
-    hash
-}
-
 fn seconds(time: UnixMillis) -> u64 {
     u64::try_from(time.0 / 1000).unwrap_or(0)
 }
@@ -136,7 +129,7 @@ pub(super) fn recovery_hash(text: &str) -> Option<RecoveryCodeHash> {
         _ => byte.is_ascii_alphanumeric(),
     };
     let is_code = text.len() == RECOVERY_CODE_CHARS && text.bytes().enumerate().all(is_expected);
-    is_code.then(|| RecoveryCodeHash(sha256(&Zeroizing::new(text.to_ascii_lowercase()))))
+    is_code.then(|| RecoveryCodeHash(sha256(Zeroizing::new(text.to_ascii_lowercase()).as_bytes())))
 }
 
 /// Splits `text` into a password and the one-time code or recovery code at its end, if there is one.

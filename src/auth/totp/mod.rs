@@ -11,7 +11,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_cluster::NodeError;
-use argosy_crypto::RandomError;
 use argosy_events::Event;
 use argosy_events::metrics::CounterVec;
 use argosy_model::catalog::tables::totp_usage::TotpOp;
@@ -21,15 +20,15 @@ use argosy_model::catalog::{
 };
 use argosy_model::ids::Name;
 use argosy_node::{CommitError, NodeHandle};
+use argosy_util::crypto::RandomError;
 use argosy_util::task::spawn;
+pub use codes::{InvalidSecret, RecoveryCodes, TotpSecret, split_suffix};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::Authenticator;
 use crate::bounded_map::BoundedMap;
 use crate::limits::{MAX_REMEMBERED_CODES, TOTP_CHANGE_TIMEOUT, TOTP_USE_TIMEOUT};
-
-pub use codes::{InvalidSecret, RecoveryCodes, TotpSecret, split_suffix};
 
 /// A user who can have a second factor.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

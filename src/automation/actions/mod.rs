@@ -24,9 +24,8 @@ use argosy_node::NodeHandle;
 use futures_util::future::BoxFuture;
 use zeroize::Zeroizing;
 
-use crate::script::ScriptPolicy;
-
 pub use self::output::DEFAULT_OUTPUT_DIR;
+use crate::script::ScriptPolicy;
 
 /// Advice for TLS errors, by a part of their message. The clients of the actions wrap them in different types.
 const TLS_HINTS: [(&str, &str); 3] = [
@@ -95,7 +94,7 @@ pub fn validate_secrets(action: &serde_json::Value) -> Result<(), FieldError> {
 /// Returns 32 hexadecimal digits that depend only on `scope` and the IDs of `events`.
 fn batch_id(scope: &str, events: &[Record]) -> String {
     let ids: Vec<_> = events.iter().map(Record::id).collect();
-    hex::encode(&argosy_model::x509::sha256(format!("{scope} {}", ids.join(" ")).as_bytes())[..16])
+    hex::encode(&argosy_util::crypto::sha256(format!("{scope} {}", ids.join(" ")).as_bytes())[..16])
 }
 
 /// How events are collected into one delivery.

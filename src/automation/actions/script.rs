@@ -15,8 +15,7 @@ use serde_json::{Map, Value};
 use zeroize::Zeroizing;
 
 use super::{Action, ActionContext, BatchPolicy, DeliveryError};
-use crate::script::ScriptError;
-use crate::script::{self, Invocation, storage_root};
+use crate::script::{self, Invocation, ScriptError, storage_root};
 
 /// Longest field that is passed as a variable, in bytes. Linux limits a variable to 128 KiB.
 const MAX_VARIABLE_BYTES: usize = 32 * 1024;

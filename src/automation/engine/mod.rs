@@ -24,6 +24,7 @@ use argosy_model::catalog::tables::handler_cursors::{Creation, DeliveryOp, Posit
 use argosy_model::catalog::{EventHandler, Object, OperationalOp, View, ViewSource};
 use argosy_model::clock::Clock;
 use argosy_model::ids::Name;
+use argosy_node::supervisor::is_set;
 use argosy_util::task::blocking;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
@@ -340,10 +341,6 @@ pub(crate) fn sample_event(handler: &Name) -> Event {
 fn parse_id(id: &str) -> Option<(JournalId, u64)> {
     let (journal, sequence) = id.rsplit_once('-')?;
     Some((journal.parse().ok()?, sequence.parse().ok()?))
-}
-
-fn is_set(stop: &watch::Receiver<bool>) -> bool {
-    *stop.borrow() || stop.has_changed().is_err()
 }
 
 #[cfg(test)]

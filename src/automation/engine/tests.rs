@@ -1,6 +1,7 @@
 //! Runs engines against real journals, the real catalog and a scripted target.
 
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::time::Duration;
 
 use argosy_model::catalog::limits::MAX_DEAD_LETTERS;

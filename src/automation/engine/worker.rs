@@ -11,6 +11,7 @@ use argosy_model::catalog::tables::handler_cursors::DeadLetter;
 use argosy_model::catalog::{EventHandler, Kind, Object, ObjectKey, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
+use argosy_node::supervisor::is_set;
 use argosy_util::backoff;
 use argosy_util::task::blocking;
 use parking_lot::Mutex;
@@ -19,7 +20,7 @@ use tokio::time::{Instant, sleep_until};
 
 use super::probe::{Candidates, Overtakers, account_of};
 use super::queue::{Entry, Queue};
-use super::{Engine, Failure, HandlerState, Host, is_set, limits, parse_id};
+use super::{Engine, Failure, HandlerState, Host, limits, parse_id};
 use crate::actions::{Action, BatchPolicy, DeliveryError};
 use crate::filter::Filter;
 

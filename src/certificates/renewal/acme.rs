@@ -24,7 +24,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-use super::{Attempt, JOB_KIND, RenewalError, add, is_due};
+use super::{Attempt, JOB_KIND, RenewalError, is_due};
 use crate::limits;
 
 const CHALLENGES_KEY: &str = "challenges";
@@ -35,7 +35,7 @@ const POLLING: RetryPolicy = RetryPolicy::new().backoff(1.5).timeout(limits::ACM
 pub fn challenge_source(node: NodeHandle) -> ChallengeSource {
     Arc::new(move || {
         // The clock of the node that orders may be ahead.
-        let now = add(node.clock.now(), Duration::from_millis(MAX_CLOCK_SKEW_MILLIS));
+        let now = node.clock.now() + Duration::from_millis(MAX_CLOCK_SKEW_MILLIS);
         let (node, view) = (node.clone(), node.view());
         let due = view
             .certificates
@@ -216,7 +216,7 @@ async fn open_order(attempt: &Attempt<'_>, settings: &Acme, account: &Account) -
     let key = attempt.spec.next_key().map(|key| &key.public);
     let replaced = attempt.spec.metadata().map(|leaf| leaf.fingerprint);
     let purpose = serde_json::to_vec(&(account.id(), &settings.names, key, replaced))?;
-    let purpose = x509::hex(&x509::sha256(&purpose));
+    let purpose = hex::encode(argosy_util::crypto::sha256(&purpose));
     let stored = attempt.lease.load::<StoredOrder>(ORDER_KEY).await?;
     if let Some(stored) = stored.filter(|stored| stored.purpose == purpose) {
         match account.order(stored.url).await {

@@ -18,13 +18,13 @@ use argosy_model::ids::Name;
 use argosy_net::outbound::RequestError;
 use argosy_node::NodeHandle;
 use argosy_node::jobs::{Job, JobError, Lease, LeaseError};
+use argosy_util::backoff;
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-use super::limits;
-
 pub use self::acme::challenge_source;
+use super::limits;
 
 const JOB_KIND: &str = "certificate";
 const BACKOFF_KEY: &str = "backoff";
@@ -79,20 +79,20 @@ struct Backoff {
 
 impl Backoff {
     fn after(previous: Option<&Self>, error: &RenewalError, revision: u64, now: UnixMillis) -> Self {
-        let earlier = previous.map_or(0, |previous| previous.failures);
-        let own = limits::MIN_RENEWAL_RETRY_DELAY.saturating_mul(2_u32.saturating_pow(earlier));
+        let failures = previous.map_or(0, |previous| previous.failures).saturating_add(1);
+        let own = backoff::delay(
+            limits::MIN_RENEWAL_RETRY_DELAY,
+            limits::MAX_RENEWAL_RETRY_DELAY,
+            failures,
+        );
         let requested = match error {
             RenewalError::RateLimited { delay, .. } => Some(limits::MAX_RETRY_AFTER.min(*delay)),
             _ => None,
         };
         Self {
-            failures: earlier.saturating_add(1),
+            failures,
             reason: error.to_string(),
-            retry_at: add(
-                now,
-                own.min(limits::MAX_RENEWAL_RETRY_DELAY)
-                    .max(requested.unwrap_or_default()),
-            ),
+            retry_at: now + own.max(requested.unwrap_or_default()),
             revision,
             rate_limited: requested.is_some(),
         }
@@ -106,16 +106,9 @@ impl Backoff {
     }
 }
 
-fn add(time: UnixMillis, duration: Duration) -> UnixMillis {
-    UnixMillis(
-        time.0
-            .saturating_add(i64::try_from(duration.as_millis()).unwrap_or(i64::MAX)),
-    )
-}
-
 fn is_due(object: &Object<Certificate>, now: UnixMillis) -> bool {
     // The minimum interval stops a loop of orders if a CA issues certificates that are due at once.
-    let earliest = add(object.changed_at, limits::MIN_RENEWAL_INTERVAL);
+    let earliest = object.changed_at + limits::MIN_RENEWAL_INTERVAL;
     object.spec.pending_key.is_some() || object.spec.renews_at().is_some_and(|time| now >= time.max(earliest))
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 pub use argosy_model::catalog::CertificateSubject;
 use argosy_model::clock::UnixMillis;
 use argosy_model::x509::Certificate;
+use argosy_util::crypto::{RandomError, random};
 use rcgen::{
     CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, KeyPair, KeyUsagePurpose, RsaKeySize,
     SanType,
@@ -24,7 +25,7 @@ pub enum IssueError {
     #[error("has a key that cannot be read")]
     UnreadableKey,
     #[error("could not get a serial number: {0}")]
-    Random(#[from] crate::RandomError),
+    Random(#[from] RandomError),
     #[error("contains `{0}`, which is not a valid DNS name; use its ASCII form")]
     InvalidDnsName(String),
     #[error("could not be signed: {0}")]
@@ -82,7 +83,7 @@ impl GeneratedKey {
             params.distinguished_name.push(DnType::CommonName, "Argosy");
         }
         // The default is derived from the key, and browsers reject a renewed certificate with the same serial number.
-        params.serial_number = Some(crate::random::<16>()?.to_vec().into());
+        params.serial_number = Some(random::<16>()?.to_vec().into());
         // Backdated to allow for clock skew on clients.
         params.not_before = epoch + whole_seconds(now.0 - super::limits::MAX_CLOCK_SKEW_MILLIS);
         params.not_after = epoch + whole_seconds(now.0) + Duration::from_secs(u64::from(days) * 24 * 3600);

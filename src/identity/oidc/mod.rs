@@ -15,6 +15,7 @@ use argosy_model::catalog::OidcProvider;
 use argosy_net::outbound::{PooledClient, RequestLimits, plain_config};
 use argosy_util::crypto::{random, sha256};
 use argosy_util::percent;
+use argosy_util::text::truncate;
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
@@ -291,7 +292,7 @@ fn invalid(reason: impl std::fmt::Display) -> ProviderError {
 
 /// Shortens and escapes text from outside for the reason of an event.
 fn quote(text: &str) -> String {
-    format!("{:?}", text.trim().chars().take(MAX_QUOTED_CHARS).collect::<String>())
+    format!("{:?}", truncate(text.trim(), MAX_QUOTED_CHARS))
 }
 
 /// Returns 256 random bits as 43 URL-safe characters.

@@ -8,7 +8,8 @@ use argosy_model::catalog::{CredentialKind, Operation, Operations, Quota};
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
 use argosy_model::units::ByteSize;
-use aws_lc_rs::{digest, hkdf};
+use argosy_util::crypto::sha256;
+use aws_lc_rs::hkdf;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use salsa20::cipher::{KeyInit, KeyIvInit, StreamCipher};
@@ -309,9 +310,9 @@ fn decrypt(secret: &Secret) -> Option<String> {
         return Some(secret.payload.clone());
     }
     let (salt, context) = (hex::decode(&secret.key).ok()?, secret.additional_data.as_bytes());
-    let seed = digest::digest(&digest::SHA256, &[&salt[..], context, &salt[..]].concat());
+    let seed = sha256(&[&salt[..], context, &salt[..]].concat());
     let (mut key, info) = ([0; 32], [context]);
-    let extracted = hkdf::Salt::new(hkdf::HKDF_SHA256, &salt).extract(seed.as_ref());
+    let extracted = hkdf::Salt::new(hkdf::HKDF_SHA256, &salt).extract(&seed);
     extracted.expand(&info, hkdf::HKDF_SHA256).ok()?.fill(&mut key).ok()?;
     let sealed = STANDARD.decode(&secret.payload).ok()?;
     let (nonce, rest) = sealed.split_at_checked(24)?;

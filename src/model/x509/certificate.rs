@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, OnceLock};
 
+use argosy_util::crypto::sha256;
 use x509_parser::extensions::ParsedExtension;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
@@ -187,7 +188,7 @@ impl CertificateMetadata {
             names,
             not_before: to_millis(parsed.validity().not_before),
             not_after: to_millis(parsed.validity().not_after),
-            fingerprint: super::sha256(der),
+            fingerprint: sha256(der),
             spki: parsed.public_key().raw.to_vec(),
             is_ca: parsed.is_ca(),
             allows_server_auth,
@@ -197,7 +198,7 @@ impl CertificateMetadata {
 
     /// Returns the SHA-256 of the subject and public key, which identifies a CA across renewals of its certificate.
     pub fn subject_and_key_hash(&self) -> [u8; 32] {
-        super::sha256(&[&self.subject_der[..], &self.spki[..]].concat())
+        sha256(&[&self.subject_der[..], &self.spki[..]].concat())
     }
 
     /// Returns whether the subject and the issuer are the same.

@@ -88,7 +88,7 @@ impl ClientCertificate {
                     subject: leaf.subject.clone(),
                     names: leaf.names.clone(),
                     fingerprint: leaf.fingerprint,
-                    serial: super::hex(&leaf.serial),
+                    serial: hex::encode(&leaf.serial),
                     issuer: leaf.issuer.clone(),
                     authority: authority.clone(),
                     anchor: anchor.subject_and_key_hash(),
@@ -117,6 +117,6 @@ impl ClientCertificate {
 
     /// Returns the fingerprint in hexadecimal.
     pub fn fingerprint_hex(&self) -> String {
-        super::hex(&self.fingerprint)
+        hex::encode(self.fingerprint)
     }
 }

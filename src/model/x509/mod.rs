@@ -19,18 +19,6 @@ pub use client::{ClientCertificate, TrustPathError};
 pub use revocation::{CrlMetadata, RevocationList, is_anchor_revoked};
 pub use signature::{SignatureError, check_signature_algorithm, verify_signature};
 
-/// Returns the SHA-256 digest of `bytes`.
-pub fn sha256(bytes: &[u8]) -> [u8; 32] {
-    let mut hash = [0; 32];
-    hash.copy_from_slice(aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, bytes).as_ref());
-    hash
-}
-
-/// Formats a fingerprint or serial number as lower-case hexadecimal without colons.
-pub fn hex(bytes: &[u8]) -> String {
-    hex::encode(bytes)
-}
-
 /// Parses a hexadecimal SHA-256 fingerprint. Colons and a `SHA256:` prefix are optional.
 pub fn parse_fingerprint(text: &str) -> Option<[u8; 32]> {
     let text = text.trim();

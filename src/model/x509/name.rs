@@ -54,7 +54,7 @@ pub fn format_dn(name: &X509Name<'_>) -> String {
                 .map(|(_, short_name)| *short_name);
             let value = match attribute.as_str() {
                 Ok(text) => escape(text),
-                Err(_) => format!("#{}", super::hex(attribute.as_slice())),
+                Err(_) => format!("#{}", hex::encode(attribute.as_slice())),
             };
             format!("{}={value}", short_name.unwrap_or(&id))
         });

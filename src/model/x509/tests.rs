@@ -1,5 +1,6 @@
 //! Table-driven tests of names, fingerprints, certificates, CRLs and certification paths.
 
+use argosy_util::crypto::sha256;
 use rcgen::{DnType, ExtendedKeyUsagePurpose, KeyPair, SanType, SerialNumber, date_time_ymd};
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject;
@@ -75,7 +76,7 @@ fn parses_fingerprint_formats() {
     let digits = "00112233445566778899aabbccddeeff00112233445566778899aabbccddeeff";
     let colons: Vec<&str> = (0..32).map(|index| &digits[index * 2..index * 2 + 2]).collect();
     let check = |text: &str, is_valid: bool| {
-        let actual = parse_fingerprint(text).map(|actual| hex(&actual));
+        let actual = parse_fingerprint(text).map(hex::encode);
         assert_eq!(actual.as_deref(), is_valid.then_some(digits), "{text:?}");
     };
     check(digits, true);
@@ -133,7 +134,7 @@ fn parses_certificate_fields() {
         ]
     );
     assert_eq!(parsed.issuer, "CN=Example CA");
-    assert_eq!(hex(&parsed.serial), "7f0001");
+    assert_eq!(hex::encode(&parsed.serial), "7f0001");
     assert_eq!(parsed.fingerprint, sha256(leaf.certificate.der()));
     assert_eq!(
         (parsed.allows_client_auth, parsed.allows_server_auth, parsed.is_ca),
@@ -351,7 +352,7 @@ fn builds_path_from_certificates_in_any_order() {
             "expected the leaf and the intermediate certificate"
         );
         assert_eq!(client.not_after.to_rfc3339(), "2030-01-01T00:00:00.000Z");
-        assert_eq!(client.fingerprint_hex(), hex(&sha256(alice.der())));
+        assert_eq!(client.fingerprint_hex(), hex::encode(sha256(alice.der())));
     }
     // The path ends at the nearest trusted CA.
     let client = build_path(

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use argosy_model::catalog::{TlsSettings, TlsVersion};
 use argosy_model::x509::KeyKind;
+use argosy_util::text::truncate;
 use rustls::crypto::{CryptoProvider, SupportedKxGroup, aws_lc_rs};
 use rustls::{SupportedCipherSuite, SupportedProtocolVersion};
 
@@ -157,7 +158,7 @@ fn select_by_name<T: Copy>(
         }
         let item = supported.iter().find(|item| name_of(item) == *name);
         let supported_names = || supported.iter().map(&name_of).collect::<Vec<_>>().join(", ");
-        let truncated: String = name.chars().take(64).collect();
+        let truncated = truncate(name, 64);
         selected.push(*item.ok_or_else(|| {
             invalid(
                 field,

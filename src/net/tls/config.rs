@@ -5,7 +5,7 @@ use std::sync::Arc;
 use argosy_model::catalog::{Authority, ClientCertificates, TlsSettings};
 use argosy_model::clock::Clock;
 use argosy_model::ids::Name;
-use argosy_model::x509::sha256;
+use argosy_util::crypto::sha256;
 use rustls::ServerConfig;
 
 use super::identity::{CertResolver, Identity};

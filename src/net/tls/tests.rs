@@ -6,7 +6,8 @@ use argosy_model::catalog::{Authority, ClientCertificates, TlsSettings, TlsVersi
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::ids::Name;
 use argosy_model::x509::testing::{self, CertificateWithKey, Issuer, anchor, crl_revoking_until};
-use argosy_model::x509::{Certificate, KeyKind, sha256};
+use argosy_model::x509::{Certificate, KeyKind};
+use argosy_util::crypto::sha256;
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, PKCS_RSA_SHA256, SerialNumber};
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::pki_types::pem::PemObject;

@@ -181,7 +181,7 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     use argosy_model::clock::UnixMillis;
-    use argosy_model::x509::sha256;
+    use argosy_util::crypto::sha256;
 
     use super::*;
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use argosy_cluster::{ReadError, RowQuery};
 use argosy_model::catalog::{JobId, OperationalOp, Transaction};
+use argosy_util::text::truncate;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -120,7 +121,7 @@ impl Lease {
     /// it when a later run has lasted for a while.
     pub async fn report(&self, error: Option<String>) -> Result<(), LeaseError> {
         self.has_reported.store(true, Ordering::Relaxed);
-        let error = error.map(|error| error.chars().take(MAX_ERROR_CHARS).collect());
+        let error = error.map(|error| truncate(&error, MAX_ERROR_CHARS));
         let recorded = self.context.node.view().operational.leases.get(&self.job).cloned();
         if recorded.is_some_and(|lease| lease.error != error) {
             let (job, token) = (self.job.clone(), self.token);

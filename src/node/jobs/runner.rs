@@ -8,6 +8,7 @@ use std::time::Duration;
 use argosy_events::Event;
 use argosy_model::catalog::JobId;
 use argosy_model::ids::Name;
+use argosy_util::backoff;
 use futures_util::FutureExt;
 use tokio::task::{AbortHandle, JoinSet};
 use tracing::Instrument;
@@ -62,7 +63,7 @@ fn held_token(context: &JobContext, job: &JobId) -> Option<u64> {
 }
 
 async fn run_with_retries(context: JobContext, job: JobId, kind: Arc<dyn Job>, name: Name) {
-    let (mut delay, mut logged) = (MIN_RETRY_DELAY, None);
+    let (mut failures, mut logged) = (0_u32, None);
     while let Some(token) = held_token(&context, &job) {
         let lease = match Lease::acquire(&context, &job, token).await {
             Ok(lease) => lease,
@@ -75,7 +76,7 @@ async fn run_with_retries(context: JobContext, job: JobId, kind: Arc<dyn Job>, n
         let work = AssertUnwindSafe(kind.run(name.clone(), lease.clone())).catch_unwind();
         let clear_failures = async {
             tokio::time::sleep(HEALTHY_AFTER).await;
-            (delay, logged) = (MIN_RETRY_DELAY, None);
+            (failures, logged) = (0, None);
             while !lease.has_reported() && lease.report(None).await.is_err() {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
@@ -107,7 +108,7 @@ async fn run_with_retries(context: JobContext, job: JobId, kind: Arc<dyn Job>, n
             });
             logged = Some(error);
         }
-        tokio::time::sleep(delay).await;
-        delay = (delay * 2).min(MAX_RETRY_DELAY);
+        failures = failures.saturating_add(1);
+        tokio::time::sleep(backoff::delay(MIN_RETRY_DELAY, MAX_RETRY_DELAY, failures)).await;
     }
 }

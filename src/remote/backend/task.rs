@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use argosy_storage::StorageError;
 use argosy_storage::limits::MAX_QUEUED_WRITES;
+use argosy_util::task::spawn;
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use tokio::sync::{mpsc, oneshot};
@@ -40,7 +41,7 @@ pub(super) struct Task<T>(mpsc::Sender<Job<T>>);
 impl<T: Transfer> Task<T> {
     pub(super) fn start(server: Arc<Server>, mut transfer: T) -> Self {
         let (jobs, mut queue) = mpsc::channel::<Job<T>>(MAX_QUEUED_WRITES);
-        tokio::spawn(async move {
+        spawn(async move {
             let mut slice_start = None;
             loop {
                 let is_idle = match tokio::time::timeout(IDLE_AFTER, queue.recv()).await {

@@ -25,7 +25,7 @@ use crate::drain::DrainStage;
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum OpenPortError {
     #[error(transparent)]
-    Random(#[from] argosy_crypto::RandomError),
+    Random(#[from] argosy_util::crypto::RandomError),
     #[error("failed to bind {address}: {error}{}", bind_hint(.address, .error))]
     Bind {
         address: SocketAddr,

@@ -9,7 +9,7 @@ use std::time::Instant;
 use argosy_model::clock::UnixMillis;
 use argosy_util::crypto::short_hash;
 use argosy_util::error::root_cause;
-use argosy_util::percent;
+use argosy_util::{backoff, percent};
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_LENGTH};
 use http::{HeaderMap, Method, StatusCode};
@@ -303,7 +303,7 @@ impl Client {
     /// Signs and sends a request, and repeats it after a temporary failure. If a response is lost, a conditional
     /// request can therefore fail because of its own first attempt.
     pub async fn send(&self, request: RawRequest) -> Result<RawResponse, ObjectError> {
-        let (started_at, mut retries, mut delay) = (Instant::now(), request.retries, FIRST_RETRY_DELAY);
+        let (started_at, mut retries) = (Instant::now(), request.retries);
         loop {
             let (error, is_temporary) = match self.transport.send(self.sign(&request).await?).await {
                 Ok(response) => {
@@ -333,8 +333,9 @@ impl Client {
             if !is_temporary || retries == 0 || started_at.elapsed() > RETRY_TIMEOUT {
                 return Err(error);
             }
-            tokio::time::sleep(delay).await;
-            (retries, delay) = (retries - 1, MAX_RETRY_DELAY.min(delay * 2));
+            retries -= 1;
+            let failures = (request.retries - retries) as u32;
+            tokio::time::sleep(backoff::delay(FIRST_RETRY_DELAY, MAX_RETRY_DELAY, failures)).await;
         }
     }
 

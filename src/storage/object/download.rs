@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
+use argosy_util::task::spawn;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -127,7 +128,7 @@ impl Reader {
     fn prefetch(&self, range: Range<u64>) -> Option<Prefetch> {
         let memory = self.client.budget.try_acquire_spare(range.end - range.start)?;
         let (client, object, requested) = (self.client.clone(), self.object.clone(), range.clone());
-        let task = tokio::spawn(async move { fetch(&client, &object, requested).await });
+        let task = spawn(async move { fetch(&client, &object, requested).await });
         let stopped = |_| Err(StorageError::Io("a read from the object store was stopped".to_owned()));
         Some(Prefetch {
             range,

@@ -16,6 +16,7 @@ use argosy_node::jobs::{Job, JobError, Lease};
 use argosy_node::supervisor::StopSignal;
 use argosy_node::{NodeHandle, Proposal};
 use argosy_session::Registry;
+use argosy_util::task::blocking;
 use futures_util::future::BoxFuture;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
@@ -145,7 +146,7 @@ impl QuotaJob {
         loop {
             let (view, started) = (self.node.view(), Instant::now());
             let source = view.clone();
-            let configured = tokio::task::spawn_blocking(move || configured_quotas(&source)).await?;
+            let configured = blocking(move || configured_quotas(&source)).await?;
             let mut pause = started.elapsed() * PAUSE_FACTOR;
             let mut reconcile_at = Instant::now();
             let mut latest = view.clone();

@@ -8,7 +8,6 @@ use argosy_events::Journal;
 use argosy_model::catalog::testing::object;
 use argosy_model::catalog::{Group, SETTINGS_NAME, Settings};
 use argosy_model::clock::UnixMillis;
-use argosy_model::x509::hex;
 use argosy_storage::posix::{FaultPoint, Faults};
 use aws_lc_rs::digest;
 use bytes::Bytes;
@@ -92,7 +91,7 @@ impl Recorder {
 }
 
 fn sha256(content: &[u8]) -> String {
-    hex(digest::digest(&digest::SHA256, content).as_ref())
+    hex::encode(digest::digest(&digest::SHA256, content).as_ref())
 }
 
 fn named(event: &str) -> Value {

@@ -31,19 +31,17 @@ mod write;
 
 use std::sync::Arc;
 
+use argosy_model::path::{PathError, VirtualPath};
+use argosy_session::Session;
 use argosy_util::percent::encode_path;
+use argosy_vfs::{Attributes, Vfs, VfsError};
 use futures_util::FutureExt;
 use http::{Method, StatusCode};
 use hyper::body::Incoming;
-use serde::Deserialize;
-
 pub(super) use page_cache::{EntryBatch, PageCache};
 pub(super) use read::file_response;
+use serde::Deserialize;
 pub(super) use write::{UploadError, receive_body, recheck_preconditions_on_publish};
-
-use argosy_model::path::{PathError, VirtualPath};
-use argosy_session::Session;
-use argosy_vfs::{Attributes, Vfs, VfsError};
 
 use super::connection::Connection;
 use super::response::{self, ErrorResponse, Response, bad_request};

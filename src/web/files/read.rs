@@ -4,7 +4,6 @@ use std::io;
 use std::sync::Arc;
 
 use argosy_model::path::windows;
-use argosy_model::x509::hex;
 use argosy_util::crypto::random;
 use argosy_util::percent;
 use argosy_vfs::{Attributes, FileType, HashAlgorithm, HashRequest, OpenFile, VfsError};
@@ -86,7 +85,7 @@ async fn stat(
         let digest = digest.map_err(|error| context.error_response(&error))?;
         entry.checksum = Some(Checksum {
             algorithm,
-            value: hex(&digest),
+            value: hex::encode(&digest),
         });
     }
     Ok(response::json(StatusCode::OK, &entry))
@@ -240,7 +239,7 @@ fn multipart_response(file: Arc<OpenFile>, guard: &Arc<SessionGuard>, size: u64,
             "failed to generate random bytes",
         );
     };
-    let boundary = format!("argosy-{}", hex(&random));
+    let boundary = format!("argosy-{}", hex::encode(random));
     let mut parts: Vec<Body> = Vec::new();
     let mut total = 0;
     let mut text = |text: String, parts: &mut Vec<Body>| {

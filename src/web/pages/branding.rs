@@ -25,7 +25,7 @@ pub(super) fn logo_url(http: &HttpSettings) -> Option<String> {
 
 /// Returns the URL of the style sheet that applies the accent color.
 pub(super) fn theme_url(http: &HttpSettings) -> Option<String> {
-    Some(format!("/branding/{}.css", argosy_model::x509::hex(&http.color()?)))
+    Some(format!("/branding/{}.css", hex::encode(http.color()?)))
 }
 
 /// Serves the current logo or style sheet. Returns `None` for any other path.
@@ -45,7 +45,7 @@ pub(super) fn serve(http: &HttpSettings, path: &str) -> Option<Response> {
 fn theme(color: Rgb) -> String {
     let [light, dark] = [(WHITE, [0; 3]), (DARK_SURFACE, WHITE)].map(|(surface, towards)| {
         let accent = readable(color, surface, towards);
-        let [accent, subtle] = [accent, mix(surface, accent, SUBTLE_PERCENT)].map(|rgb| argosy_model::x509::hex(&rgb));
+        let [accent, subtle] = [accent, mix(surface, accent, SUBTLE_PERCENT)].map(hex::encode);
         format!(":root {{ --accent: #{accent}; --accent-subtle: #{subtle}; }}")
     });
     format!("{light}\n@media (prefers-color-scheme: dark) {{ {dark} }}\n")

@@ -36,6 +36,7 @@ use std::sync::Arc;
 use argosy_model::ids::Name;
 use askama::Template;
 use futures_util::FutureExt;
+use html::{Layout, display_name, render};
 use http::request::Parts;
 use http::{Method, StatusCode, header};
 use hyper::body::Incoming;
@@ -48,7 +49,6 @@ use super::response::{self, ErrorResponse, Response};
 use super::session_cache::SessionGuard;
 use super::uri::Query;
 use super::web_session::{self, WebSession};
-use html::{Layout, display_name, render};
 
 #[derive(Template)]
 #[template(path = "message.html")]

@@ -16,7 +16,6 @@ use argosy_auth::shares::{self, ShareCommitError};
 use argosy_model::catalog::Operation;
 use argosy_model::catalog::tables::shares::{FileVersion, Share, ShareTarget};
 use argosy_model::clock::UnixMillis;
-use argosy_model::x509::hex;
 use argosy_session::{Principal, Session};
 use argosy_util::text::format_size;
 use argosy_vfs::{OpenFile, OpenOptions, VfsError};
@@ -314,7 +313,7 @@ async fn create_file(
         Err(VfsError::Exists | VfsError::IsFolder | VfsError::Denied(Operation::Overwrite)) => {
             let dot = name.iter().skip(1).position(|byte| *byte == b'.');
             let (stem, extensions) = name.split_at(dot.map_or(name.len(), |index| index + 1));
-            let suffix = hex(&session.id.0.to_le_bytes()[..4]);
+            let suffix = hex::encode(&session.id.0.to_le_bytes()[..4]);
             let unique = path(&[stem, b"-", suffix.as_bytes(), extensions].concat())?;
             connection.vfs.open(session, &unique, &options).await
         }

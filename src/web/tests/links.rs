@@ -146,7 +146,7 @@ async fn invitation_expires_and_asks_for_the_required_credentials() {
         fixture.change_alice(|alice| {
             alice.required_auth = RequiredAuth::PasswordAndKey;
             alice.invitation = Some(Invitation {
-                token_hash: argosy_model::x509::sha256(token.as_bytes()),
+                token_hash: argosy_util::crypto::sha256(token.as_bytes()),
                 expires_at: UnixMillis(Clock::system().now().0 + millis),
             });
         });

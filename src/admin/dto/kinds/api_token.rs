@@ -3,8 +3,9 @@
 use argosy_api::Problem;
 use argosy_api::kinds::api_token::Input;
 use argosy_api::kinds::{NoFields, TokenHash};
-use argosy_crypto::{new_token, sha256};
+use argosy_crypto::new_token;
 use argosy_model::catalog::ApiToken;
+use argosy_util::crypto::sha256;
 
 use crate::dto::{Credential, Export, Extension, Request};
 

@@ -18,8 +18,11 @@ use argosy_model::clock::{Clock, UnixMillis};
 use argosy_session::slots::LeaderError;
 use argosy_util::task::spawn;
 use futures_util::future::BoxFuture;
+pub use ipv6_prefix::PrefixWindow;
 use parking_lot::Mutex;
+pub use repeats::AttemptId;
 use tokio::time::Instant;
+pub use totals::{FailureAggregator, FailureCount, FailureReport, FailureTotals};
 
 use super::backoff::{FailureCounters, FailureKey, truncate_username};
 use super::bans::{BanEntry, BanIndex, BanIndexCache};
@@ -27,10 +30,6 @@ use super::slots::{AttemptSlot, AttemptSlots};
 use crate::AuthError;
 use crate::bounded_map::BoundedMap;
 use crate::limits::{FAILURE_REPORT_TIMEOUT, MAX_RECENT_LOGINS, MAX_REMEMBERED_ATTEMPTS, RECENT_LOGIN_TTL_SECONDS};
-
-pub use ipv6_prefix::PrefixWindow;
-pub use repeats::AttemptId;
-pub use totals::{FailureAggregator, FailureCount, FailureReport, FailureTotals};
 
 /// This node's view of the cluster's leadership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,5 +1,4 @@
-use argosy_model::catalog::EventHandler;
-use argosy_model::catalog::Resource;
+use argosy_model::catalog::{EventHandler, Resource};
 use serde_json::{Value, json};
 
 use super::*;

@@ -15,8 +15,7 @@ use std::time::Duration;
 
 use argosy_events::Record;
 use argosy_model::catalog::actions::{SyslogAction, SyslogFraming, SyslogTransport};
-use argosy_net::dial;
-use argosy_net::outbound;
+use argosy_net::{dial, outbound};
 use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::net::UdpSocket;

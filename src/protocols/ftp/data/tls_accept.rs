@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_model::catalog::DataPeer;
-use argosy_model::x509::sha256;
+use argosy_util::crypto::sha256;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use rustls::ProtocolVersion;
 use tokio::io::AsyncWriteExt;

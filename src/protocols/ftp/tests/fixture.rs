@@ -183,7 +183,7 @@ impl Fixture {
                 authorities: authorities
                     .map(|name| &view.authorities.get(name.name()).unwrap().spec)
                     .collect(),
-                secret: Arc::new(|context| Some(zeroize::Zeroizing::new(argosy_model::x509::sha256(context)))),
+                secret: Arc::new(|context| Some(zeroize::Zeroizing::new(argosy_util::crypto::sha256(context)))),
                 clock: Clock::system(),
             },
             None,

@@ -48,7 +48,7 @@ fn der(certificate: &Certificate) -> Vec<u8> {
 
 fn new_cache() -> TlsConfigCache {
     let unseal: UnsealFn = Arc::new(|_, sealed| Box::pin(async move { Ok(Zeroizing::new(sealed)) }));
-    let secret: SharedSecret = Arc::new(|context| Some(Zeroizing::new(x509::sha256(context))));
+    let secret: SharedSecret = Arc::new(|context| Some(Zeroizing::new(argosy_util::crypto::sha256(context))));
     TlsConfigCache::new(unseal, secret, Clock::system())
 }
 

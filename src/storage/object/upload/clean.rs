@@ -3,8 +3,6 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use argosy_model::clock::UnixMillis;
-
 use super::record::{DATA_FOLDER, RecordFile};
 use super::{RECORD_FOLDER, Uploads};
 use crate::limits::MAX_RESUMABLE_TTL;
@@ -17,7 +15,7 @@ impl Uploads {
     /// Removes expired uploads, and whatever in the staging folder is older than `age` and has no record.
     pub async fn clean_expired(&self, age: Duration) -> Result<CleanupStats, StorageError> {
         let (client, now) = (&self.client, self.environment.clock.now_lower_bound());
-        let ago = |age: Duration| UnixMillis(now.0.saturating_sub_unsigned(age.as_millis() as u64));
+        let ago = |age: Duration| now - age;
         let records = self
             .list(&client.staging_key(&format!("{RECORD_FOLDER}/")), MAX_CLEANUP_OBJECTS)
             .await?;

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use argosy_model::clock::UnixMillis;
+use argosy_util::task::spawn;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -42,7 +43,7 @@ impl Upload {
         writer.report();
         let (caller, status) = (writer.caller.clone(), writer.status.clone());
         let is_resumed = matches!(writer.mode, super::Mode::Resumed);
-        tokio::spawn(async move {
+        spawn(async move {
             let mut ticks = tokio::time::interval_at(Instant::now() + TICK_INTERVAL, TICK_INTERVAL);
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
             loop {

@@ -27,7 +27,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use aws_lc_rs::digest;
+use argosy_util::crypto::sha256;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream as streams};
 use parking_lot::Mutex;
@@ -531,5 +531,5 @@ fn entries(files: impl Iterator<Item = (String, Attributes)>) -> Vec<Entry> {
 }
 
 fn hash(text: &str) -> String {
-    hex::encode(&digest::digest(&digest::SHA256, text.as_bytes()).as_ref()[..16])
+    hex::encode(&sha256(text.as_bytes())[..16])
 }

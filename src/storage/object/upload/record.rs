@@ -86,7 +86,7 @@ impl Record {
     /// Returns when the upload expires. One that has no time to live does so after `age`.
     pub(super) fn expires_at(&self, age: Duration) -> UnixMillis {
         let ttl = self.resumable.as_ref().map_or(age, |resumable| resumable.ttl);
-        UnixMillis(self.updated.0.saturating_add_unsigned(ttl.as_millis() as u64))
+        self.updated + ttl
     }
 
     /// Returns the multipart upload if it creates an object in the staging folder, which is then copied to the target.

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_model::clock::{Clock, UnixMillis};
+use argosy_util::task::spawn;
 use bytes::Bytes;
 use object_store::ObjectStoreExt;
 use tokio::task::{JoinError, JoinHandle};
@@ -151,7 +152,7 @@ impl PartStream {
             let (upload, index) = self.next_part(range.1).await?;
             let (client, source) = (self.client.clone(), source.clone());
             let copy = async move { client.copy_part(&upload, index, &source, range).await };
-            self.sending.push_back((range.1, tokio::spawn(copy)));
+            self.sending.push_back((range.1, spawn(copy)));
             self.buffer = ReorderBuffer::new(range.0 + range.1, Vec::new());
             self.used_at = Instant::now();
             self.tick().await?;
@@ -308,7 +309,7 @@ impl PartStream {
         let is_unused = |key: &mut String| !used.into_iter().flatten().any(|tail| tail.key == *key);
         let unused: Vec<String> = self.tails.extract_if(.., is_unused).collect();
         let client = self.client.clone();
-        self.saving = Some(tokio::spawn(async move {
+        self.saving = Some(spawn(async move {
             file.version = file.save(&client).await?;
             for key in unused {
                 // Otherwise the cleanup removes it.
@@ -381,7 +382,7 @@ impl PartStream {
             let _memory = memory;
             client.put_part(&upload, index, data).await
         };
-        self.sending.push_back((size, tokio::spawn(send)));
+        self.sending.push_back((size, spawn(send)));
         Ok(())
     }
 

@@ -3,7 +3,6 @@
 //! Files are never removed just because a node appears to be down, since it may return with its sessions intact.
 
 use std::os::fd::OwnedFd;
-
 use std::time::Duration;
 
 use argosy_model::catalog::{Object, Storage};

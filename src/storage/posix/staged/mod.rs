@@ -24,12 +24,13 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use argosy_model::ids::Name;
-
+use argosy_util::crypto::short_hash;
+pub(super) use name::{FolderId, StagedName, Target};
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
+pub(super) use rewrite::not_inspectable;
 use rustix::fs::{AtFlags, OFlags};
 use rustix::io::Errno;
 
-use self::name::hash;
 use self::rewrite::{CopyBase, Rewrite};
 use super::resolve::{OpContext, ResolvedPath};
 use super::sys::{self, MODE_MASK, Root, client_mode, fstat, map_errno, stat_at};
@@ -39,9 +40,6 @@ use crate::names::{STAGING_FOLDER, random_bits, split};
 use crate::{
     AttributeChange, Attributes, ClientId, FileType, Location, Precondition, PrefixHash, StorageError, WrittenRanges,
 };
-
-pub(super) use name::{FolderId, StagedName, Target};
-pub(super) use rewrite::not_inspectable;
 
 /// A staged upload that is open on this node.
 pub(super) struct StagedUpload {
@@ -183,9 +181,9 @@ fn target_of(resolved: &ResolvedPath) -> Target {
 /// names cannot collide on a case-insensitive file system.
 pub(super) fn staging_path(account: &str) -> Vec<u8> {
     let name = account.as_bytes();
-    let second = hash(&[b"2:", name].concat());
+    let second = short_hash(&[b"2:", name].concat());
     let mut rel = STAGING_FOLDER.to_vec();
-    rel.extend_from_slice(format!("/{:016x}{second:016x}", hash(name)).as_bytes());
+    rel.extend_from_slice(format!("/{:016x}{second:016x}", short_hash(name)).as_bytes());
     rel
 }
 

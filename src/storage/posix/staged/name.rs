@@ -13,7 +13,7 @@
 //!
 //! Creating and renaming these files is implemented in `staged`.
 
-use aws_lc_rs::digest;
+use argosy_util::crypto::short_hash;
 
 use crate::posix::sys::Metadata;
 
@@ -41,18 +41,18 @@ impl FolderId {
         let identity = metadata.and_then(|metadata| {
             let (seconds, nanos) = metadata.btime?;
             let parts = [metadata.identity.1.to_be_bytes(), seconds.to_be_bytes()].concat();
-            Some(hash(&[&parts[..], &nanos.to_be_bytes()].concat()))
+            Some(short_hash(&[&parts[..], &nanos.to_be_bytes()].concat()))
         });
         Self {
             identity: identity.unwrap_or(0),
-            path: hash(path),
+            path: short_hash(path),
         }
     }
 
     /// Returns the ID of the same folder after a rename to `path`.
     pub(crate) fn renamed(self, path: &[u8]) -> Self {
         Self {
-            path: hash(path),
+            path: short_hash(path),
             ..self
         }
     }
@@ -100,7 +100,7 @@ impl Target {
     pub(crate) fn new(folder: FolderId, name: &[u8]) -> Self {
         Self {
             folder,
-            name: hash(name),
+            name: short_hash(name),
         }
     }
 
@@ -108,7 +108,7 @@ impl Target {
     pub(crate) fn resumable(id: u128) -> Self {
         Self {
             folder: RESUMABLE_FOLDER,
-            name: hash(&id.to_be_bytes()),
+            name: short_hash(&id.to_be_bytes()),
         }
     }
 
@@ -121,16 +121,6 @@ impl Target {
     pub(crate) fn is_resumable(self) -> bool {
         self.folder == RESUMABLE_FOLDER
     }
-}
-
-/// Returns the first 64 bits of the SHA-256 digest.
-pub(crate) fn hash(bytes: &[u8]) -> u64 {
-    let digest = digest::digest(&digest::SHA256, bytes);
-    digest
-        .as_ref()
-        .iter()
-        .take(8)
-        .fold(0, |sum, byte| sum << 8 | u64::from(*byte))
 }
 
 /// Parsed name of a staged file.
@@ -286,7 +276,7 @@ mod tests {
     fn folder_matches_by_identity_then_path() {
         let folder = |identity, path: &[u8]| FolderId {
             identity,
-            path: hash(path),
+            path: short_hash(path),
         };
         for (left, right, same) in [
             (folder(7, b"a"), folder(7, b"b"), true),

@@ -7,12 +7,13 @@ use std::sync::Arc;
 
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
+use argosy_util::crypto::short_hash;
 use rustix::fs::{AtFlags, Mode, OFlags, SeekFrom};
 use rustix::io::Errno;
 
 use super::{
-    FolderId, ResumableState, Stage, StagedName, StagedUpload, Target, fstat, hash, map_errno, rename_in,
-    staged_name_nonce, staging_folder, stat_at, takeover, target_of,
+    FolderId, ResumableState, Stage, StagedName, StagedUpload, Target, fstat, map_errno, rename_in, staged_name_nonce,
+    staging_folder, stat_at, takeover, target_of,
 };
 use crate::backend::{Unfinished, excess_uploads};
 use crate::limits::{MAX_ATTEMPTS, MAX_STAGED_FILES, UPLOAD_IDLE_MILLIS};
@@ -130,7 +131,7 @@ fn all_visible_at(
     folder: &OwnedFd,
 ) -> Result<Vec<StagedFile>, StorageError> {
     // Filter by name first. Usually nothing matches, which saves a stat of the folder.
-    let name_hash = hash(resolved.name());
+    let name_hash = short_hash(resolved.name());
     let mut names = names_in(folder, |name| name.target.name == name_hash)?;
     if !names.is_empty() {
         let target = target_of(resolved);

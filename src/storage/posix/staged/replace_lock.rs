@@ -9,12 +9,13 @@ use std::os::fd::OwnedFd;
 
 use argosy_model::catalog::PosixStorage;
 use argosy_model::path::fold_case;
+use argosy_util::crypto::short_hash;
 use parking_lot::MutexGuard;
 use rustix::fs::{AtFlags, FlockOperation, Mode, OFlags};
 use rustix::io::Errno;
 
 use super::resume_record::UNFINISHED_PREFIX;
-use super::{Root, STAGING_FOLDER, fstat, hash, map_errno};
+use super::{Root, STAGING_FOLDER, fstat, map_errno};
 use crate::StorageError;
 use crate::limits::{LOCK_RETRY_DELAY, MAX_LOCK_ATTEMPTS};
 use crate::posix::pool::Pool;
@@ -89,7 +90,7 @@ pub(crate) fn acquire<'a>(
 fn try_lock_file(root: &Root, rel: &[u8], faults: &Faults) -> Result<LockAttempt, StorageError> {
     let folder_path = [STAGING_FOLDER, LOCK_FOLDER].concat();
     // With this prefix, a lock file left by a crash is cleaned up like an unfinished record.
-    let name = format!("{UNFINISHED_PREFIX}{:016x}", hash(rel));
+    let name = format!("{UNFINISHED_PREFIX}{:016x}", short_hash(rel));
     let flags = OFlags::RDWR | OFlags::CREATE | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let folder = match root.open_folder(&folder_path) {
         Ok(folder) => folder,

@@ -60,13 +60,8 @@ impl ResumeRecord {
 
     /// Returns the expiry time, given the time of the last change.
     pub(crate) fn expires_at(&self, last_change: UnixMillis) -> UnixMillis {
-        expiry_time(last_change, Duration::from_secs(self.ttl_seconds))
+        last_change + Duration::from_secs(self.ttl_seconds)
     }
-}
-
-fn expiry_time(last_change: UnixMillis, ttl: Duration) -> UnixMillis {
-    let ttl = i64::try_from(ttl.as_millis()).unwrap_or(i64::MAX);
-    UnixMillis(last_change.0.saturating_add(ttl))
 }
 
 /// Storage format of a record, version 1.
@@ -300,7 +295,7 @@ pub(super) fn expire(
                 continue;
             }
         };
-        if !has_expired(folder, id, &file, |last_change| expiry_time(last_change, ttl) <= now) {
+        if !has_expired(folder, id, &file, |last_change| last_change + ttl <= now) {
             unexpired.insert(Target::resumable(id));
             continue;
         }

@@ -9,14 +9,13 @@ use std::ops::Range;
 use std::os::fd::OwnedFd;
 use std::time::{Duration, Instant};
 
+use argosy_util::crypto::short_hash;
 use rustix::fs::{AtFlags, Mode, OFlags};
 use rustix::io::Errno;
 
 use super::partial::{self, first_hole, names_in, open_writable};
 use super::resume_record::{self, LockOutcome};
-use super::{
-    MODE_MASK, StagedName, Target, fstat, hash, map_errno, rename_in, staged_name_nonce, staging_folder, target_of,
-};
+use super::{MODE_MASK, StagedName, Target, fstat, map_errno, rename_in, staged_name_nonce, staging_folder, target_of};
 use crate::limits::{
     COPY_BUFFER_BYTES, COPY_POLL_INTERVAL, COPY_STEP_BYTES, COPY_TIME_SLICE, MAX_INLINE_COPY_BYTES, UPLOAD_IDLE_MILLIS,
 };
@@ -400,7 +399,7 @@ fn write_all(file: &OwnedFd, offset: u64, bytes: &[u8]) -> Result<(), StorageErr
 
 /// Returns the prefix that identifies `source` in the names of its copies.
 fn copy_prefix(source: &StagedName) -> String {
-    format!("{:016x}", hash(&source.to_bytes()))
+    format!("{:016x}", short_hash(&source.to_bytes()))
 }
 
 /// Opens the source for reading. Returns `None` if it no longer exists.

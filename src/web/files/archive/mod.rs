@@ -19,10 +19,12 @@ use argosy_model::path::VirtualPath;
 use argosy_util::percent::encode_path;
 use argosy_vfs::{FileType, OpenOptions, Vfs, VfsError};
 use bytes::Bytes;
+use format::{FileState, ZipEncoder};
 use futures_util::{Stream, StreamExt, stream};
 use http::{Method, StatusCode, header};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Frame, Incoming};
+use plan::ArchiveItem;
 use tokio::sync::OwnedSemaphorePermit;
 
 use super::messages::ArchiveQuery;
@@ -35,8 +37,6 @@ use crate::response::{self, ErrorResponse, Response, bad_request};
 use crate::session_cache::SessionGuard;
 use crate::status;
 use crate::uri::{Query, Target};
-use format::{FileState, ZipEncoder};
-use plan::ArchiveItem;
 
 /// The path of the archive endpoint, relative to the API prefix.
 pub(super) const PATH: &str = "/archive";
