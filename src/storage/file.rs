@@ -32,6 +32,22 @@ pub struct OpenResult {
     pub extra_descriptors: usize,
 }
 
+impl OpenResult {
+    /// Describes a file that has no identity and is not resumed. `original` is the existing file, unless it was truncated.
+    pub fn new(location: Location, granted: Granted, original: Option<Attributes>) -> Self {
+        Self {
+            location,
+            granted,
+            existing_size: original.as_ref().map(|original| original.size),
+            attributes: original,
+            resumed_size: 0,
+            is_resumed: false,
+            id: None,
+            extra_descriptors: 0,
+        }
+    }
+}
+
 /// Where the writes to a file go.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FileState {
@@ -197,6 +213,6 @@ pub trait File: Any + Send + Sync {
     }
 }
 
-fn not_writable() -> StorageError {
+pub(crate) fn not_writable() -> StorageError {
     StorageError::Unsupported("the file was not opened for writing".to_owned())
 }

@@ -13,7 +13,9 @@ pub mod object;
 pub mod posix;
 mod prefix_hash;
 mod probe;
+mod reorder;
 mod request;
+mod rewrite;
 #[cfg(any(test, feature = "testing"))]
 #[allow(clippy::unwrap_used, reason = "test support")]
 pub mod testing;
@@ -30,7 +32,9 @@ pub use error::StorageError;
 pub use file::{Committed, File, FileId, FileState, OpenResult, Published};
 pub use prefix_hash::PrefixHash;
 pub use probe::{ProbeError, ProbeTarget};
+pub use reorder::{ReorderBuffer, ReorderLimits};
 pub use request::{Caller, ClientId, Granted, Location, MountedPath, Policy, Request, StagedLocation};
+pub use rewrite::{Rewrite, StagedContent};
 pub use transfer::{
     ByteStream, CLAIM_PREFIX, FileVersion, FileWriter, MAX_LISTED_TEMPORARIES, Move, TemporaryState, TransferBackend,
 };

@@ -6,7 +6,7 @@ use argosy_model::catalog::{Object, Operation, Storage};
 use argosy_model::path::VirtualPath;
 
 use crate::names::join;
-use crate::{AttributeChange, FileType, OpenOptions, StorageError};
+use crate::{AttributeChange, Attributes, FileType, NewName, NewUpload, OpenOptions, StorageError};
 
 /// A caller's path mapped to a folder of a storage. Nothing may escape that folder.
 #[derive(Clone)]
@@ -102,67 +102,111 @@ pub struct Request {
     pub caller: Caller,
 }
 
+impl Request {
+    /// Authorizes `operation` on the requested path.
+    pub fn authorize(&self, operation: Operation) -> Result<(), StorageError> {
+        self.caller.policy.authorize(operation, &self.mounted.path)
+    }
+
+    /// Authorizes applying `change` to the client's own upload, on a storage without links.
+    pub fn authorize_upload_attributes(&self, change: &AttributeChange) -> Result<(), StorageError> {
+        self.caller.authorize_publish(&self.mounted.clone().into())?;
+        change
+            .size
+            .map_or(Ok(()), |size| self.caller.policy.check_upload_size(size))
+    }
+
+    /// Checks that `source` may take the place of `target`, which is what exists at `to`, on a storage without links.
+    /// Returns the result that the rename will have. Without `attributes`, there is nothing to do.
+    pub fn authorize_rename_target(
+        &self,
+        source: Attributes,
+        to: Location,
+        target: Option<&Attributes>,
+        overwrite: bool,
+    ) -> Result<NewName, StorageError> {
+        if target.is_some() && !overwrite {
+            return Err(StorageError::Exists);
+        }
+        let mut renamed = NewName {
+            location: to,
+            attributes: None,
+            id: None,
+            replaced_size: None,
+        };
+        match renamed.location.mounted.rel().strip_prefix(&*self.mounted.rel()) {
+            Some([]) => return Ok(renamed),
+            Some([b'/', ..]) => return Err(StorageError::Unsupported("cannot move a folder into itself".to_owned())),
+            _ => {}
+        }
+        if let Some(target) = target {
+            self.caller.authorize(Operation::Overwrite, &renamed.location)?;
+            match (source.file_type, target.file_type) {
+                (FileType::Folder, FileType::Folder) => {}
+                (FileType::Folder, _) => return Err(StorageError::NotFolder),
+                (_, FileType::Folder) => return Err(StorageError::IsFolder),
+                _ => renamed.replaced_size = Some(target.size),
+            }
+        }
+        renamed.attributes = Some(source);
+        Ok(renamed)
+    }
+}
+
 /// Authorizes what only a backend can know: the path after links, whether a write replaces a file, and whether an
 /// upload may still be published. Every answer reflects the latest configuration, and no method blocks.
 ///
-/// The defaults allow everything. Backends mostly use the combined checks of [`Caller`].
+/// No method has a default, so that a policy allows nothing by omission. Backends mostly use the combined checks of [`Caller`].
 pub trait Policy: Send + Sync {
     /// Fails if the caller has gone away or lost its access. Cheap enough for every step of a long operation.
-    fn check_active(&self) -> Result<(), StorageError> {
-        Ok(())
-    }
+    fn check_active(&self) -> Result<(), StorageError>;
 
     /// Authorizes `operation` on `path`.
-    fn authorize(&self, _operation: Operation, _path: &VirtualPath) -> Result<(), StorageError> {
-        Ok(())
-    }
+    fn authorize(&self, operation: Operation, path: &VirtualPath) -> Result<(), StorageError>;
 
     /// Authorizes reading the attributes of `path`.
-    fn authorize_stat(&self, _path: &VirtualPath) -> Result<(), StorageError> {
-        Ok(())
-    }
+    fn authorize_stat(&self, path: &VirtualPath) -> Result<(), StorageError>;
 
     /// Rejects a rename through which the content would gain a permission or escape a denial.
-    fn authorize_move(&self, _file_type: FileType, _from: &Location, _to: &Location) -> Result<(), StorageError> {
-        Ok(())
-    }
+    fn authorize_move(&self, file_type: FileType, from: &Location, to: &Location) -> Result<(), StorageError>;
 
     /// Checks that the file filters allow transferring a file at `path`.
-    fn check_file_filters(&self, _path: &VirtualPath) -> Result<(), StorageError> {
-        Ok(())
-    }
+    fn check_file_filters(&self, path: &VirtualPath) -> Result<(), StorageError>;
 
     /// Rejects `operation` if the mount has been changed or removed since `mounted` was mapped.
-    fn check_mounted(&self, _mounted: &MountedPath, _operation: Operation) -> Result<(), StorageError> {
-        Ok(())
-    }
+    fn check_mounted(&self, mounted: &MountedPath, operation: Operation) -> Result<(), StorageError>;
 
     /// Rejects a file of `size` bytes if it exceeds the upload size limit.
-    fn check_upload_size(&self, _size: u64) -> Result<(), StorageError> {
-        Ok(())
-    }
+    fn check_upload_size(&self, size: u64) -> Result<(), StorageError>;
 
     /// Returns whether `path` is a mount point or leads to one.
-    fn leads_to_mount(&self, path: &VirtualPath) -> Result<bool, StorageError> {
-        Ok(path.is_root())
-    }
+    fn leads_to_mount(&self, path: &VirtualPath) -> Result<bool, StorageError>;
 
     /// Maps one of the caller's paths to its mount. Returns `None` if it is not in any mount.
     fn locate(&self, path: &VirtualPath) -> Result<Option<MountedPath>, StorageError>;
 
     /// Returns whether uploads should be [hashed](crate::Published::hash) while they are written.
-    fn hashes_uploads(&self) -> bool {
-        false
-    }
+    fn hashes_uploads(&self) -> bool;
 }
 
-/// The access that was granted to an open file.
+/// The access that was granted to an open file. Only the checks of [`Caller`] create one, so a backend cannot open a file
+/// without them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Granted {
-    /// Whether the file may be read.
-    pub read: bool,
-    /// The permission that each write needs: `Write`, `Overwrite` or `Append`. `None` if the file is read-only.
-    pub write: Option<Operation>,
+    read: bool,
+    write: Option<Operation>,
+}
+
+impl Granted {
+    /// Returns whether the file may be read.
+    pub fn read(self) -> bool {
+        self.read
+    }
+
+    /// Returns the permission that each write needs: `Write`, `Overwrite` or `Append`. `None` if the file is read-only.
+    pub fn write(self) -> Option<Operation> {
+        self.write
+    }
 }
 
 impl Caller {
@@ -177,6 +221,13 @@ impl Caller {
         location
             .paths()
             .try_for_each(|path| self.policy.authorize(operation, path))
+    }
+
+    /// Authorizes `operation` at a location that an earlier call has mapped. The mount must be the same, or else the grants
+    /// of a new mount would apply to a file of the old one.
+    pub fn reauthorize(&self, operation: Operation, location: &Location) -> Result<(), StorageError> {
+        self.policy.check_mounted(&location.mounted, operation)?;
+        self.authorize(operation, location)
     }
 
     /// Checks the file filters on both the requested and the resolved path.
@@ -267,6 +318,39 @@ impl Caller {
         }
     }
 
+    /// Checks that a copy of a file, which `operation` has changed, may replace that file now.
+    pub(crate) fn authorize_publish_copy(&self, operation: Operation, location: &Location) -> Result<(), StorageError> {
+        self.policy.check_mounted(&location.mounted, operation)?;
+        self.check_file_filters(location)?;
+        self.authorize(operation, location)
+    }
+
+    /// Authorizes creating a resumable upload, given whether a published file `exists` at its target.
+    pub(crate) fn authorize_new_resumable(
+        &self,
+        location: &Location,
+        new: &NewUpload,
+        exists: bool,
+    ) -> Result<(), StorageError> {
+        if exists && !new.overwrite {
+            return self
+                .authorize(Operation::Write, location)
+                .and(Err(StorageError::Exists));
+        }
+        self.check_file_filters(location)?;
+        self.authorize(if exists { Operation::Overwrite } else { Operation::Write }, location)?;
+        self.policy.check_upload_size(new.length.unwrap_or(0))
+    }
+
+    /// Authorizes querying or aborting a resumable upload to `path`. An account always may, and a token only if its scope
+    /// covers the path.
+    pub(crate) fn authorize_resumable(&self, path: &VirtualPath) -> Result<(), StorageError> {
+        match self.policy.authorize(Operation::Write, path) {
+            Err(error @ StorageError::OutOfTokenScope(_)) => Err(error),
+            _ => Ok(()),
+        }
+    }
+
     /// Authorizes renaming an entry of `file_type`. Replacing a target also requires `Overwrite` there, which the
     /// backend checks separately.
     pub fn authorize_rename(&self, file_type: FileType, from: &Location, to: &Location) -> Result<(), StorageError> {
@@ -284,7 +368,7 @@ impl Caller {
 
     /// Authorizes applying `change` to a published file. Changing the size also changes the content.
     pub fn authorize_attributes(&self, location: &Location, change: &AttributeChange) -> Result<(), StorageError> {
-        self.authorize(Operation::SetAttributes, location)?;
+        self.reauthorize(Operation::SetAttributes, location)?;
         change
             .size
             .map_or(Ok(()), |_| self.authorize(Operation::Overwrite, location))

@@ -51,6 +51,34 @@ pub struct Attributes {
 }
 
 impl Attributes {
+    /// Returns the attributes of a file on a storage that has no owners, modes or versions.
+    pub fn file(size: u64, modified: UnixMillis) -> Self {
+        Self {
+            file_type: FileType::File,
+            size,
+            mode: 0o644,
+            uid: 0,
+            gid: 0,
+            accessed: modified,
+            modified,
+            changed: modified,
+            links: 1,
+            version_tag: 0,
+            partial: false,
+        }
+    }
+
+    /// Returns the attributes of a folder that has no time of its own. With the current one, no client concludes that it is
+    /// unchanged.
+    pub fn folder(now: UnixMillis) -> Self {
+        Self {
+            file_type: FileType::Folder,
+            mode: 0o755,
+            links: 2,
+            ..Self::file(0, now)
+        }
+    }
+
     /// Returns whether this is the empty file that holds the name of an exclusive upload until the upload is published.
     pub fn is_reservation(&self) -> bool {
         const STICKY_BIT: u32 = 0o1000;
@@ -69,6 +97,26 @@ pub struct AttributeChange {
     pub owner: Option<(u32, u32)>,
     /// Access and modification time.
     pub times: Option<(UnixMillis, UnixMillis)>,
+}
+
+impl AttributeChange {
+    /// Rejects a new owner, for a storage that reports 0 for all IDs.
+    pub fn check_keeps_owner(&self) -> Result<(), StorageError> {
+        match self.owner {
+            None | Some((0, 0)) => Ok(()),
+            Some(_) => Err(StorageError::unsupported("changing the owner")),
+        }
+    }
+
+    /// Rejects a size other than the `current` one, for a storage that cannot change a file in place.
+    pub fn check_keeps_size(&self, current: Option<u64>) -> Result<(), StorageError> {
+        if self.size.is_some() && self.size != current {
+            return Err(StorageError::unsupported(
+                "changing the size of a file; upload it again instead",
+            ));
+        }
+        Ok(())
+    }
 }
 
 /// Options for opening a file. Each protocol maps its own flags to these.

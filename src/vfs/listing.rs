@@ -16,7 +16,7 @@ use bytes::Bytes;
 use super::context::{MountRelation, OpContext, authorize, is_mounted, mount_relation};
 use super::handle_limits::OpenSlot;
 use super::limits::MAX_BATCH_ENTRIES;
-use super::{Attributes, Entry, FileType, Vfs, VfsError};
+use super::{Attributes, Entry, Vfs, VfsError};
 
 /// An open folder listing. Its memory use is independent of the size of the folder.
 pub struct Listing {
@@ -147,17 +147,8 @@ impl Listing {
 /// Returns the attributes of a virtual folder, which exists only in the mount tree.
 pub(super) fn virtual_folder(now: UnixMillis) -> Attributes {
     Attributes {
-        file_type: FileType::Folder,
-        size: 0,
         mode: 0o555,
-        uid: 0,
-        gid: 0,
-        accessed: now,
-        modified: now,
-        changed: now,
-        links: 2,
-        version_tag: 0,
-        partial: false,
+        ..Attributes::folder(now)
     }
 }
 

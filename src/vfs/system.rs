@@ -10,7 +10,7 @@ use argosy_model::catalog::{Durability, Object, Operation, Storage, StorageBacke
 use argosy_model::path::VirtualPath;
 use argosy_model::units::ByteSize;
 use argosy_storage::names::is_staging;
-use argosy_storage::{Backend, Caller, File, Folder, MountedPath, Policy, Request};
+use argosy_storage::{Backend, Caller, File, FileType, Folder, Location, MountedPath, Policy, Request};
 use bytes::Bytes;
 use futures_util::{Stream, TryStreamExt};
 
@@ -32,12 +32,17 @@ pub struct SystemCaller {
     pub(super) storage: Arc<Object<Storage>>,
 }
 
-/// Allows everything at the paths that a job has named, except replacing a file.
-struct SystemPolicy {
+/// The policy of the server itself. It allows everything within one mount, except replacing a file.
+struct TrustedPolicy {
     mounted: MountedPath,
+    follows_links: bool,
 }
 
-impl Policy for SystemPolicy {
+impl Policy for TrustedPolicy {
+    fn check_active(&self) -> Result<(), VfsError> {
+        Ok(())
+    }
+
     fn authorize(&self, operation: Operation, _path: &VirtualPath) -> Result<(), VfsError> {
         match operation {
             Operation::Overwrite => Err(VfsError::Exists),
@@ -45,21 +50,40 @@ impl Policy for SystemPolicy {
         }
     }
 
+    fn authorize_stat(&self, _path: &VirtualPath) -> Result<(), VfsError> {
+        Ok(())
+    }
+
+    fn authorize_move(&self, _file_type: FileType, _from: &Location, _to: &Location) -> Result<(), VfsError> {
+        Ok(())
+    }
+
+    fn check_file_filters(&self, _path: &VirtualPath) -> Result<(), VfsError> {
+        Ok(())
+    }
+
+    fn check_mounted(&self, _mounted: &MountedPath, _operation: Operation) -> Result<(), VfsError> {
+        Ok(())
+    }
+
+    fn check_upload_size(&self, _size: u64) -> Result<(), VfsError> {
+        Ok(())
+    }
+
+    fn leads_to_mount(&self, path: &VirtualPath) -> Result<bool, VfsError> {
+        Ok(path.is_root())
+    }
+
     /// A backend locates only paths that a symbolic link has led to.
     fn locate(&self, path: &VirtualPath) -> Result<Option<MountedPath>, VfsError> {
-        Ok((*path == self.mounted.path).then(|| self.mounted.clone()))
-    }
-}
-
-/// Allows everything within one mount.
-struct MountPolicy(MountedPath);
-
-impl Policy for MountPolicy {
-    fn locate(&self, path: &VirtualPath) -> Result<Option<MountedPath>, VfsError> {
-        Ok(Some(MountedPath {
+        Ok((self.follows_links || *path == self.mounted.path).then(|| MountedPath {
             path: path.clone(),
-            ..self.0.clone()
+            ..self.mounted.clone()
         }))
+    }
+
+    fn hashes_uploads(&self) -> bool {
+        false
     }
 }
 
@@ -68,7 +92,11 @@ impl OpContext {
     /// recorded.
     pub(super) async fn open_unrestricted(&self, mounted: &MountedPath) -> Result<Arc<dyn File>, VfsError> {
         let (backend, mut request) = self.request(mounted.clone());
-        (request.caller.client, request.caller.policy) = (None, Arc::new(MountPolicy(mounted.clone())));
+        request.caller.client = None;
+        request.caller.policy = Arc::new(TrustedPolicy {
+            mounted: mounted.clone(),
+            follows_links: true,
+        });
         backend.open(&request, &OpenOptions::reading()).await
     }
 }
@@ -106,8 +134,9 @@ impl SystemCaller {
             mount_point: VirtualPath::root(),
             folder: VirtualPath::root(),
         };
-        let policy = Arc::new(SystemPolicy {
+        let policy = Arc::new(TrustedPolicy {
             mounted: mounted.clone(),
+            follows_links: false,
         });
         let caller = Caller {
             owner: OWNER.into(),

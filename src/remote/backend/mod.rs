@@ -124,16 +124,7 @@ impl RemoteBackend {
             source.read(0, 1).await?;
         }
         Ok(Download {
-            opened: OpenResult {
-                location,
-                granted,
-                attributes: Some(attributes(&found)),
-                existing_size: found.size,
-                resumed_size: 0,
-                is_resumed: false,
-                id: None,
-                extra_descriptors: 0,
-            },
+            opened: OpenResult::new(location, granted, Some(attributes(&found))),
             attributes: attributes(&found),
             caller: request.caller.clone(),
             task: Task::start(server.clone(), source),
@@ -170,18 +161,6 @@ impl RemoteBackend {
     }
 }
 
-/// Authorizes `operation` on the request's path.
-fn authorize(request: &Request, operation: Operation) -> Result<(), StorageError> {
-    request.caller.policy.authorize(operation, &request.mounted.path)
-}
-
-fn check_owner(change: &AttributeChange) -> Result<(), StorageError> {
-    match change.owner {
-        None | Some((0, 0)) => Ok(()),
-        Some(_) => Err(StorageError::unsupported("changing the owner")),
-    }
-}
-
 /// Changes the attributes of a published entry. A mode is accepted and ignored.
 async fn change_published(
     server: &Server,
@@ -192,14 +171,9 @@ async fn change_published(
     caller.authorize_attributes(location, &AttributeChange::default())?;
     let path = server.path(&location.mounted)?;
     if server.settings.setstat || change.size.is_some() {
-        let size = server.existing(&location.mounted).await?.size;
-        if change.size.is_some() && change.size != size {
-            return Err(StorageError::unsupported(
-                "changing the size of a file; upload it again instead",
-            ));
-        }
+        change.check_keeps_size(server.existing(&location.mounted).await?.size)?;
     }
-    check_owner(change)?;
+    change.check_keeps_owner()?;
     server.try_set_times(&path, change.times).await;
     Ok(())
 }
@@ -218,7 +192,7 @@ impl Backend for RemoteBackend {
     }
 
     async fn list(&self, request: &Request) -> Result<Box<dyn Folder>, StorageError> {
-        authorize(request, Operation::List)?;
+        request.authorize(Operation::List)?;
         let (server, mounted) = (&self.server, &request.mounted);
         let path = server.path(mounted)?;
         let own = self
@@ -272,26 +246,22 @@ impl Backend for RemoteBackend {
         change: &AttributeChange,
         _follow: bool,
     ) -> Result<(), StorageError> {
-        let (caller, location) = (&request.caller, Location::from(request.mounted.clone()));
         let Some((upload, _)) = self.own_upload(request) else {
-            return change_published(&self.server, caller, &location, change).await;
+            return change_published(&self.server, &request.caller, &request.mounted.clone().into(), change).await;
         };
-        caller.authorize_publish(&location)?;
-        change
-            .size
-            .map_or(Ok(()), |size| caller.policy.check_upload_size(size))?;
+        request.authorize_upload_attributes(change)?;
         upload.set_attributes(change).await
     }
 
     async fn create_folder(&self, request: &Request, _mode: Option<u32>) -> Result<(), StorageError> {
-        authorize(request, Operation::MakeFolder)?;
+        request.authorize(Operation::MakeFolder)?;
         let path = self.server.path(&request.mounted)?;
         self.server.prepare_parent(&request.mounted).await?;
         Ok(self.server.create_folder(&path).await?)
     }
 
     async fn remove_folder(&self, request: &Request) -> Result<(), StorageError> {
-        authorize(request, Operation::RemoveFolder)?;
+        request.authorize(Operation::RemoveFolder)?;
         if self.server.existing(&request.mounted).await?.file_type != FileType::Folder {
             return Err(StorageError::NotFolder);
         }
@@ -299,7 +269,7 @@ impl Backend for RemoteBackend {
     }
 
     async fn remove(&self, request: &Request) -> Result<Option<u64>, StorageError> {
-        authorize(request, Operation::Delete)?;
+        request.authorize(Operation::Delete)?;
         let own = self.own_upload(request);
         if let Some((upload, _)) = &own {
             upload.fail(&StorageError::Unsupported(
@@ -331,40 +301,17 @@ impl Backend for RemoteBackend {
         let (source, location) = (attributes(&server.existing(from).await?), Location::from(to.clone()));
         caller.authorize_rename(source.file_type, &from.clone().into(), &location)?;
         let target = server.lookup(&to_path).await?.as_ref().map(attributes);
-        if target.is_some() && !overwrite {
-            return Err(StorageError::Exists);
-        }
-        let mut renamed = NewName {
-            location,
-            attributes: None,
-            id: None,
-            replaced_size: None,
-        };
-        if from_path == to_path {
-            return Ok(renamed);
-        }
-        if to_path
-            .strip_prefix(&*from_path)
-            .is_some_and(|rest| rest.starts_with(b"/"))
-        {
-            return Err(StorageError::Unsupported("cannot move a folder into itself".to_owned()));
-        }
-        if let Some(target) = target {
-            caller.authorize(Operation::Overwrite, &renamed.location)?;
-            match (source.file_type, target.file_type) {
-                // WebDAV would replace a folder with all that it contains.
-                (FileType::Folder, FileType::Folder) => self.remove_empty(&to_path).await?,
-                (FileType::Folder, _) => return Err(StorageError::NotFolder),
-                (_, FileType::Folder) => return Err(StorageError::IsFolder),
-                _ => renamed.replaced_size = Some(target.size),
-            }
-        } else {
-            server.prepare_parent(to).await?;
+        let renamed = request.authorize_rename_target(source, location, target.as_ref(), overwrite)?;
+        match target {
+            _ if renamed.attributes.is_none() => return Ok(renamed),
+            // WebDAV would replace a folder with all that it contains.
+            Some(target) if target.file_type == FileType::Folder => self.remove_empty(&to_path).await?,
+            Some(_) => {}
+            None => server.prepare_parent(to).await?,
         }
         server
             .rename(&from_path, &to_path, renamed.replaced_size.is_some())
             .await?;
-        renamed.attributes = Some(source);
         Ok(renamed)
     }
 

@@ -111,16 +111,8 @@ pub(super) fn attributes(remote: &RemoteAttributes) -> Attributes {
     };
     Attributes {
         file_type: remote.file_type,
-        size: remote.size.unwrap_or(0).min(i64::MAX as u64),
         mode: remote.mode.map_or(default_mode, |mode| mode & 0o777),
-        uid: 0,
-        gid: 0,
-        accessed: modified,
-        modified,
-        changed: modified,
-        links: 1,
-        version_tag: 0,
-        partial: false,
+        ..Attributes::file(remote.size.unwrap_or(0).min(i64::MAX as u64), modified)
     }
 }
 

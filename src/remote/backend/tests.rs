@@ -6,7 +6,8 @@ use argosy_model::catalog::testing::object;
 use argosy_model::catalog::{SftpStorage, Storage};
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::ids::Name;
-use argosy_storage::{Monitor, Observation, Policy, ProbeError};
+use argosy_storage::testing::TestPolicy;
+use argosy_storage::{Monitor, Observation, ProbeError};
 use futures_util::future::BoxFuture;
 
 use super::*;
@@ -168,23 +169,6 @@ impl Writer for Appender {
     }
 }
 
-/// Denies the given operations.
-#[derive(Default)]
-struct Rules(Mutex<Vec<Operation>>);
-
-impl Policy for Rules {
-    fn authorize(&self, operation: Operation, _: &VirtualPath) -> Result<(), StorageError> {
-        match self.0.lock().contains(&operation) {
-            true => Err(StorageError::Denied(operation)),
-            false => Ok(()),
-        }
-    }
-
-    fn locate(&self, _: &VirtualPath) -> Result<Option<MountedPath>, StorageError> {
-        Ok(None)
-    }
-}
-
 struct Unused;
 
 impl Monitor for Unused {
@@ -212,7 +196,7 @@ impl ProbeTarget for Unused {
 /// A storage that contains the file `old`.
 struct Fixture {
     disk: Arc<Mutex<Disk>>,
-    rules: Arc<Rules>,
+    rules: Arc<TestPolicy>,
     backend: RemoteBackend,
 }
 
@@ -242,7 +226,7 @@ impl Fixture {
         let kind = StorageBackend::Sftp(SftpStorage::default());
         Self {
             disk: memory.0,
-            rules: Arc::default(),
+            rules: TestPolicy::allow_all(&object("partner", Storage::default())),
             backend: RemoteBackend::new(&kind, &settings, pool, Arc::new(Unused), environment),
         }
     }
@@ -369,7 +353,7 @@ async fn permissions_are_checked_at_open_and_at_commit() {
     let (backend, old) = (&fixture.backend, fixture.at("old"));
     let file = fixture.start("late", true).await.unwrap();
     fixture.disk.lock().files.insert(b"late".to_vec(), b"other".to_vec());
-    *fixture.rules.0.lock() = vec![Operation::Overwrite];
+    fixture.rules.deny(&[Operation::Overwrite]);
     assert_eq!(file.commit().await.err(), Some(StorageError::Exists));
     let denied = Some(StorageError::Denied(Operation::Overwrite));
     assert_eq!(fixture.put("old").await.err(), denied);
@@ -380,7 +364,9 @@ async fn permissions_are_checked_at_open_and_at_commit() {
 
     let file = fixture.start("revoked", true).await.unwrap();
     use Operation::{Delete, List, Overwrite, Read, Rename, SetAttributes, Write};
-    *fixture.rules.0.lock() = vec![Delete, List, Overwrite, Read, Rename, SetAttributes, Write];
+    fixture
+        .rules
+        .deny(&[Delete, List, Overwrite, Read, Rename, SetAttributes, Write]);
     for (error, operation) in [
         (file.commit().await.err(), Write),
         (fixture.download("old").await.err(), Read),

@@ -1,28 +1,27 @@
 //! Writes a file in order under a temporary name, and renames it at the commit.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use argosy_model::clock::UnixMillis;
 use argosy_storage::{
     AttributeChange, Attributes, Caller, Chunk, Committed, File, FileState, FileType, Location, OpenOptions,
-    OpenResult, Precondition, PrefixHash, Published, Request, StorageError,
+    OpenResult, Precondition, PrefixHash, Published, ReorderBuffer, ReorderLimits, Request, Rewrite, StagedContent,
+    StorageError,
 };
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use parking_lot::Mutex;
 
-use super::check_owner;
 use super::download::Source;
 use super::server::{Connection, Server, attributes, check_file, temporary_path};
 use super::task::{Task, Transfer};
 use crate::client::{RemoteAttributes, RemoteError, WriteMode, Writer};
 
-/// How far a write can be ahead of the data that has arrived in order.
-const MAX_REORDERED_BYTES: u64 = 8 * 1024 * 1024;
-/// Maximum number of writes that wait for an earlier one.
-const MAX_REORDERED_WRITES: usize = 1024;
+const REORDER_LIMITS: ReorderLimits = ReorderLimits {
+    max_bytes: 8 * 1024 * 1024,
+    max_writes: 1024,
+};
 
 /// What can be read or changed without waiting for the task.
 struct Status {
@@ -45,8 +44,7 @@ struct Sink {
     path: Vec<u8>,
     /// The file that was at the target when the upload was opened.
     existing: Option<RemoteAttributes>,
-    /// The size of that file unless it was truncated. The upload is published only if nothing of it would remain.
-    untruncated_size: Option<u64>,
+    rewrite: Rewrite,
     is_exclusive: bool,
     stream: Option<(Box<dyn Writer>, Connection)>,
     is_started: bool,
@@ -55,8 +53,7 @@ struct Sink {
     /// Whether `path` must be removed unless the upload is published.
     is_removable: bool,
     written: u64,
-    reordered: BTreeMap<u64, Bytes>,
-    declared_size: Option<u64>,
+    early: ReorderBuffer,
     times: Option<(UnixMillis, UnixMillis)>,
     hash: Option<PrefixHash>,
     /// The complete file on the server.
@@ -78,10 +75,6 @@ impl Sink {
         !self.server.settings.rename
     }
 
-    fn is_untouched(&self) -> bool {
-        self.untruncated_size.is_some() && !self.is_started
-    }
-
     fn check_open(&self) -> Result<(), StorageError> {
         let status = self.status.lock();
         match &status.failure {
@@ -94,12 +87,8 @@ impl Sink {
     /// Brings the status up to date, and makes the upload fail if `result` is an error.
     fn record<T>(&mut self, result: Result<T, StorageError>) -> Result<T, StorageError> {
         let mut status = self.status.lock();
-        status.state = match (self.untruncated_size, self.declared_size) {
-            (Some(_), None) if !self.is_started => FileState::Untouched,
-            (Some(_), size) if !self.is_started || size.is_none_or(|size| size > self.written) => FileState::Undecided,
-            _ => FileState::Staged,
-        };
-        if !self.is_untouched() {
+        status.state = self.rewrite.state();
+        if !self.rewrite.shows_original() {
             (status.size, status.modified) = (self.written, self.server.environment.clock.now());
         }
         result.map_err(|error| status.failure.get_or_insert(error).clone())
@@ -148,18 +137,15 @@ impl Sink {
         let offset = offset.unwrap_or(self.written);
         let end = offset.saturating_add(data.len() as u64);
         self.caller.policy.check_upload_size(end)?;
-        let previous = self.reordered.range(..end).next_back();
-        let previous_end = previous.map_or(self.written, |(start, data)| start + data.len() as u64);
-        if offset < previous_end || self.is_finished {
+        if offset < self.written || self.early.overlapping(&(offset..end)).is_some() || self.is_finished {
             return Err(out_of_order());
         }
         if offset > self.written {
-            let is_full = end - self.written > MAX_REORDERED_BYTES || self.reordered.len() == MAX_REORDERED_WRITES;
-            if is_full || self.is_untouched() {
+            if !self.early.has_room(offset - self.written, data.len(), REORDER_LIMITS) || self.rewrite.shows_original()
+            {
                 return Err(out_of_order());
             }
-            // The original may keep a much larger buffer alive.
-            self.reordered.insert(offset, Bytes::copy_from_slice(&data));
+            self.early.insert(offset, &data);
             return Ok(());
         }
         let mut stream = match self.stream.take() {
@@ -169,11 +155,12 @@ impl Sink {
         let mut next = Some(data);
         while let Some(data) = next {
             self.written += data.len() as u64;
+            self.rewrite.record_write(self.written);
             if let Some(hash) = &mut self.hash {
                 hash.extend(&data);
             }
             stream.0.write(data).await?;
-            next = self.reordered.remove(&self.written);
+            next = self.early.take(self.written).map(Bytes::from);
         }
         self.stream = Some(stream);
         Ok(())
@@ -182,15 +169,14 @@ impl Sink {
     fn set_attributes(&mut self, change: &AttributeChange) -> Result<(), StorageError> {
         self.check_open()?;
         self.times = change.times.or(self.times);
-        match change.size {
-            None => return Ok(()),
-            Some(size) if size < self.written || self.sealed.is_some() && size != self.written => {
-                return Err(out_of_order());
-            }
-            Some(0) => (self.untruncated_size, self.source) = (None, None),
-            Some(_) => {}
+        let Some(size) = change.size else { return Ok(()) };
+        if size < self.written || self.sealed.is_some() && size != self.written {
+            return Err(out_of_order());
         }
-        self.declared_size = change.size;
+        if size == 0 {
+            self.source = None;
+        }
+        self.rewrite.record_size(size, self.written);
         Ok(())
     }
 
@@ -228,12 +214,11 @@ impl Sink {
     async fn finish(&mut self) -> Result<Option<RemoteAttributes>, StorageError> {
         self.check_open()?;
         self.is_finished = true;
-        let size = self.declared_size.or(self.untruncated_size);
-        if self.sealed.is_some() || self.is_untouched() && size == self.untruncated_size {
-            return Ok(self.sealed);
-        }
-        if !self.reordered.is_empty() || size.is_some_and(|size| size > self.written) {
-            return Err(out_of_order());
+        match self.rewrite.content(self.written, self.early.bytes() > 0) {
+            _ if self.sealed.is_some() => return Ok(self.sealed),
+            StagedContent::Unchanged => return Ok(None),
+            StagedContent::Edit | StagedContent::Incomplete => return Err(out_of_order()),
+            StagedContent::Complete => {}
         }
         if !self.is_started {
             self.stream = Some(self.open_stream().await?);
@@ -263,7 +248,7 @@ impl Sink {
         self.check_open()?;
         match &mut self.source {
             Some(source) => source.read(offset, length).await,
-            None if offset >= self.written && self.reordered.is_empty() => Ok(self.server.environment.buffers.take(0)),
+            None if offset >= self.written && self.early.bytes() == 0 => Ok(self.server.environment.buffers.take(0)),
             None => Err(StorageError::unsupported("reading an upload before it is closed")),
         }
     }
@@ -271,6 +256,11 @@ impl Sink {
     async fn publish(&mut self) -> Result<Committed, StorageError> {
         self.source = None;
         let Some(stored) = self.finish().await? else {
+            // The write permission covers only the attributes of the client's own content.
+            if self.times.is_some() {
+                self.caller
+                    .authorize_attributes(&self.location, &AttributeChange::default())?;
+            }
             self.server.try_set_times(&self.target, self.times).await;
             return Ok(Committed::InPlace(self.existing.as_ref().map(attributes)));
         };
@@ -326,7 +316,7 @@ impl Transfer for Sink {
 
     async fn close(&mut self) {
         self.status.lock().is_open = false;
-        (self.source, self.reordered) = (None, BTreeMap::new());
+        (self.source, self.early) = (None, ReorderBuffer::default());
         if !self.is_direct() {
             // Otherwise the server could still be creating the file when the removal arrives.
             let _ = self.finish_stream().await;
@@ -398,15 +388,14 @@ impl Upload {
             },
             target,
             existing,
-            untruncated_size: original.as_ref().map(|original| original.size),
+            rewrite: Rewrite::new(original.as_ref().map(|original| original.size)),
             is_exclusive,
             stream: None,
             is_started: false,
             is_finished: false,
             is_removable: false,
             written: 0,
-            reordered: BTreeMap::new(),
-            declared_size: None,
+            early: ReorderBuffer::default(),
             times: None,
             hash: caller.policy.hashes_uploads().then(PrefixHash::default),
             sealed: None,
@@ -415,14 +404,8 @@ impl Upload {
         sink.record(Ok(()))?;
         Ok(Self {
             opened: OpenResult {
-                location,
-                granted,
-                attributes: original,
                 existing_size: existing.map(|existing| existing.size.unwrap_or(0)),
-                resumed_size: 0,
-                is_resumed: false,
-                id: None,
-                extra_descriptors: 0,
+                ..OpenResult::new(location, granted, original)
             },
             appends: options.append,
             status,
@@ -439,12 +422,7 @@ impl Upload {
 
 impl Status {
     fn attributes(&self) -> Attributes {
-        attributes(&RemoteAttributes {
-            file_type: FileType::File,
-            size: Some(self.size),
-            modified: Some(self.modified),
-            mode: None,
-        })
+        Attributes::file(self.size, self.modified)
     }
 }
 
@@ -461,7 +439,7 @@ impl File for Upload {
     async fn attributes(&self) -> Result<Attributes, StorageError> {
         let is_untouched = self
             .task
-            .run(|sink| Box::pin(std::future::ready(Ok(sink.is_untouched()))))
+            .run(|sink| Box::pin(std::future::ready(Ok(sink.rewrite.shows_original()))))
             .await?;
         let original = self.opened.attributes.clone().filter(|_| is_untouched);
         Ok(original.unwrap_or_else(|| self.status.lock().attributes()))
@@ -488,7 +466,7 @@ impl File for Upload {
             let result = sink.set_attributes(&owned);
             Box::pin(std::future::ready(sink.record(result)))
         });
-        set.await.and_then(|()| check_owner(change))
+        set.await.and_then(|()| change.check_keeps_owner())
     }
 
     async fn resume_at(&self, size: u64) -> Result<(), StorageError> {

@@ -79,18 +79,9 @@ impl ObjectBackend {
             }
         };
         let location = Location::from(request.mounted.clone());
-        let info = OpenResult {
-            granted: request.caller.authorize_open(&location, options, true)?,
-            location,
-            attributes: Some(object.attributes()),
-            existing_size: Some(object.size),
-            resumed_size: 0,
-            is_resumed: false,
-            id: None,
-            extra_descriptors: 0,
-        };
+        let granted = request.caller.authorize_open(&location, options, true)?;
         Ok(Arc::new(Download {
-            info,
+            info: OpenResult::new(location, granted, Some(object.attributes())),
             caller: request.caller.clone(),
             reader: Reader::new(self.client().await?.clone(), object, self.environment.buffers.clone()),
         }))
@@ -104,11 +95,6 @@ impl ObjectBackend {
             false => Err(StorageError::NotEmpty),
         }
     }
-}
-
-/// Authorizes `operation` on the request's path.
-fn authorize(request: &Request, operation: Operation) -> Result<(), StorageError> {
-    request.caller.policy.authorize(operation, &request.mounted.path)
 }
 
 #[async_trait]
@@ -128,7 +114,7 @@ impl Backend for ObjectBackend {
     }
 
     async fn list(&self, request: &Request) -> Result<Box<dyn Folder>, StorageError> {
-        authorize(request, Operation::List)?;
+        request.authorize(Operation::List)?;
         let (client, now) = (self.client().await?, self.environment.clock.now());
         let key = client.key_of(&request.mounted)?;
         let uploads = self.uploads().await?;
@@ -172,7 +158,7 @@ impl Backend for ObjectBackend {
     }
 
     async fn create_folder(&self, request: &Request, _mode: Option<u32>) -> Result<(), StorageError> {
-        authorize(request, Operation::MakeFolder)?;
+        request.authorize(Operation::MakeFolder)?;
         let (client, mounted) = (self.client().await?, &request.mounted);
         let (node, parent) = tokio::join!(client.lookup(mounted), client.check_parent(mounted));
         if node?.is_some() {
@@ -183,7 +169,7 @@ impl Backend for ObjectBackend {
     }
 
     async fn remove_folder(&self, request: &Request) -> Result<(), StorageError> {
-        authorize(request, Operation::RemoveFolder)?;
+        request.authorize(Operation::RemoveFolder)?;
         let client = self.client().await?;
         let key = client.key_of(&request.mounted)?;
         let Node::Folder(namesake) = self.existing(&request.mounted).await? else {
@@ -202,7 +188,7 @@ impl Backend for ObjectBackend {
     }
 
     async fn remove(&self, request: &Request) -> Result<Option<u64>, StorageError> {
-        authorize(request, Operation::Delete)?;
+        request.authorize(Operation::Delete)?;
         let (client, uploads) = (self.client().await?, self.uploads().await?);
         let had_upload = uploads.remove_own(request).await;
         let object = match client.lookup(&request.mounted).await? {
@@ -229,36 +215,17 @@ impl Backend for ObjectBackend {
         let attributes = source.attributes(self.environment.clock.now());
         caller.authorize_rename(attributes.file_type, &from.clone().into(), &location)?;
         parent?;
-        if target.is_some() && !overwrite {
-            return Err(StorageError::Exists);
-        }
-        let mut renamed = NewName {
-            location,
-            attributes: None,
-            id: None,
-            replaced_size: None,
-        };
-        if from_key == to_key {
-            return Ok(renamed);
-        }
-        if to_key.starts_with(&folder_prefix(&from_key)) {
-            return Err(StorageError::Unsupported("cannot move a folder into itself".to_owned()));
-        }
-        let may_replace = caller.authorize(Operation::Overwrite, &renamed.location);
-        if target.is_some() {
-            may_replace.clone()?;
-        }
-        match (source, target) {
-            (Node::File(_), Some(Node::Folder(_))) => return Err(StorageError::IsFolder),
-            (Node::Folder(_), Some(Node::File(_))) => return Err(StorageError::NotFolder),
-            (Node::File(object), target) => {
-                client
-                    .rename_file(&object, &to_key, overwrite && may_replace.is_ok())
-                    .await?;
+        let target = target.map(|target| target.attributes(attributes.modified));
+        let renamed = request.authorize_rename_target(attributes, location, target.as_ref(), overwrite)?;
+        match source {
+            _ if renamed.attributes.is_none() => {}
+            Node::File(object) => {
+                // A target may have appeared since the lookup.
+                let may_replace = overwrite && caller.authorize(Operation::Overwrite, &renamed.location).is_ok();
+                client.rename_file(&object, &to_key, may_replace).await?;
                 uploads.remove_interrupted(caller, &to_key, false).await;
-                renamed.replaced_size = target.map(|target| target.attributes(attributes.modified).size);
             }
-            (Node::Folder(namesake), target) => {
+            Node::Folder(namesake) => {
                 if target.is_some() {
                     self.check_empty(&to_key).await?;
                 }
@@ -268,7 +235,6 @@ impl Backend for ObjectBackend {
                 }
             }
         }
-        renamed.attributes = Some(attributes);
         Ok(renamed)
     }
 

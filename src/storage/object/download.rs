@@ -214,13 +214,6 @@ pub fn accept_attributes(
     change: &AttributeChange,
 ) -> Result<(), StorageError> {
     caller.authorize_attributes(location, &AttributeChange::default())?;
-    if change.size.is_some_and(|new| new != size) {
-        return Err(StorageError::unsupported(
-            "changing the size of a file; upload it again instead",
-        ));
-    }
-    match change.owner {
-        None | Some((0, 0)) => Ok(()),
-        Some(_) => Err(StorageError::unsupported("changing the owner")),
-    }
+    change.check_keeps_size(Some(size))?;
+    change.check_keeps_owner()
 }

@@ -9,7 +9,6 @@ use bytes::Bytes;
 
 use super::client::{Client, ListQuery, ObjectError, folder_prefix};
 use super::limits::PAGE_KEYS;
-use super::tree::folder_attributes;
 use crate::names::is_staging;
 use crate::{Attributes, Entry, Folder, StorageError};
 
@@ -66,7 +65,7 @@ impl Listing {
         };
         let page = self.client.list(query).await?;
         let files = page.objects.iter().map(|object| (&object.key, object.attributes()));
-        let folders = page.folders.iter().map(|key| (key, folder_attributes(self.now)));
+        let folders = page.folders.iter().map(|key| (key, Attributes::folder(self.now)));
         let keys: BTreeMap<_, _> = files.chain(folders).collect();
         let has_keys = !keys.is_empty();
         for (key, attributes) in keys {
@@ -100,7 +99,7 @@ impl Listing {
             return self.undecided.push(Entry { name, attributes });
         }
         let file = self.undecided.pop_if(|file| file.name == name);
-        let attributes = folder_attributes(self.now);
+        let attributes = Attributes::folder(self.now);
         self.emit(
             file.filter(|file| file.attributes.size > 0)
                 .unwrap_or(Entry { name, attributes }),

@@ -5,29 +5,16 @@ use std::sync::Arc;
 use argosy_model::catalog::testing::object;
 use argosy_model::catalog::{Object, Secret, Storage};
 use argosy_model::clock::{Clock, UnixMillis};
-use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use futures_util::future::try_join_all;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use super::{MemoryBudget, ObjectBackend, ObjectContext};
-use crate::testing::{Bucket, Fault, Flavor, ObjectServer, Relay, RelayedRequest};
+use crate::testing::{Bucket, Fault, Flavor, ObjectServer, Relay, RelayedRequest, TestPolicy};
 use crate::*;
 
 const MIB: usize = 1024 * 1024;
-
-struct AllowAll;
-
-impl Policy for AllowAll {
-    fn locate(&self, _path: &VirtualPath) -> Result<Option<MountedPath>, StorageError> {
-        Ok(None)
-    }
-}
-
-impl Monitor for AllowAll {
-    fn observe(&self, _storage: &Name, _observation: Observation<'_>) {}
-}
 
 /// A storage with the prefix `p`, behind a relay.
 struct Fixture {
@@ -63,7 +50,7 @@ impl Fixture {
             instance_id: 1,
             clock: Clock::system(),
             buffers: Arc::default(),
-            monitor: Arc::new(AllowAll),
+            monitor: TestPolicy::allow_all(&storage),
         };
         let (budget, observed) = (MemoryBudget::new(64 << 20), Arc::new(Mutex::new(Vec::new())));
         let log = observed.clone();
@@ -92,7 +79,7 @@ impl Fixture {
         let caller = Caller {
             owner: "owner".into(),
             client: None,
-            policy: Arc::new(AllowAll),
+            policy: TestPolicy::allow_all(&self.storage),
             staged_folder: None,
         };
         Request { mounted, caller }

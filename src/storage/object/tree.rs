@@ -7,7 +7,7 @@ use argosy_model::clock::UnixMillis;
 use http::Method;
 
 use super::client::{Client, ListQuery, ObjectError, ObjectVersion, RawRequest, folder_prefix};
-use crate::{Attributes, FileType, MountedPath, StorageError};
+use crate::{Attributes, MountedPath, StorageError};
 
 /// What exists under a name.
 #[derive(Debug, Clone)]
@@ -21,7 +21,7 @@ impl Node {
     pub fn attributes(&self, now: UnixMillis) -> Attributes {
         match self {
             Self::File(object) => object.attributes(),
-            Self::Folder(_) => folder_attributes(now),
+            Self::Folder(_) => Attributes::folder(now),
         }
     }
 }
@@ -31,35 +31,8 @@ impl ObjectVersion {
     pub fn attributes(&self) -> Attributes {
         Attributes {
             version_tag: self.version_tag(),
-            ..file_attributes(self.size, self.modified)
+            ..Attributes::file(self.size, self.modified)
         }
-    }
-}
-
-/// Returns the attributes of a file without a version.
-pub fn file_attributes(size: u64, modified: UnixMillis) -> Attributes {
-    Attributes {
-        file_type: FileType::File,
-        size,
-        mode: 0o644,
-        uid: 0,
-        gid: 0,
-        accessed: modified,
-        modified,
-        changed: modified,
-        links: 1,
-        version_tag: 0,
-        partial: false,
-    }
-}
-
-/// Folders have no time of their own. With the current one, no client concludes that a folder is unchanged.
-pub fn folder_attributes(now: UnixMillis) -> Attributes {
-    Attributes {
-        file_type: FileType::Folder,
-        mode: 0o755,
-        links: 2,
-        ..file_attributes(0, now)
     }
 }
 

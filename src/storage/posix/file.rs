@@ -23,6 +23,7 @@ use super::staged::{Stage, StagedUpload, not_inspectable, resume_record};
 use super::sys::{FaultPoint, FsKind, check_reserve, fstat, map_errno};
 use super::write_queue::WriteQueue;
 use super::{Posix, PosixSettings};
+use crate::file::not_writable;
 use crate::limits::{MAX_INLINE_READ_BYTES, SPACE_CHECK_INTERVAL_BYTES};
 use crate::{
     AttributeChange, Attributes, Chunk, ClientId, Committed, FileId, FileType, Observation, OpenResult, PrefixHash,
@@ -100,7 +101,7 @@ impl PosixFile {
     }
 
     pub(super) fn is_writable(&self) -> bool {
-        self.info.granted.write.is_some()
+        self.info.granted.write().is_some()
     }
 
     fn observe(&self, observation: Observation<'_>) {
@@ -458,14 +459,8 @@ impl PosixFile {
                 }
                 staged.set_attributes(change)
             }
-            Some(_) => Err(StorageError::Unsupported(
-                "the file was not opened for writing".to_owned(),
-            )),
+            Some(_) => Err(not_writable()),
             None => {
-                // Without this check, the grants of a new mount would apply to a file from the old one.
-                caller
-                    .policy
-                    .check_mounted(&location.mounted, Operation::SetAttributes)?;
                 caller.authorize_attributes(location, change)?;
                 self.io_state.resized.fetch_or(change.size.is_some(), Ordering::Relaxed);
                 set_attributes_in_place(self.write_fd(), change, self.is_writable())

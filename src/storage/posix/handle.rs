@@ -161,7 +161,7 @@ impl File for PosixHandle {
         self.run(move |file| {
             file.start_edit_at(size)?;
             let upload = file.upload().filter(|staged| !staged.is_copy());
-            upload.map_or(Ok(()), |staged| staged.truncate(size))
+            upload.map_or(Ok(()), |staged| staged.truncate(&file.context, size))
         })
         .await
     }
@@ -208,7 +208,7 @@ impl File for PosixHandle {
     }
 
     async fn seal(&self) -> Result<Option<Attributes>, StorageError> {
-        if self.info.granted.write.is_none() {
+        if self.info.granted.write().is_none() {
             return Ok(None);
         }
         self.run(PosixFile::seal).await

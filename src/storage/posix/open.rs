@@ -183,7 +183,7 @@ impl<'a> Opener<'a> {
         }
         // Handles of one client must see each other's writes in order, which rules out staging them.
         let (count, is_shared) = HandleCount::new(context, metadata.identity);
-        let inspected: Option<Operation> = granted.write.filter(|_| self.options.inspect);
+        let inspected: Option<Operation> = granted.write().filter(|_| self.options.inspect);
         let location = resolved.location.clone();
         let mut file = if inspected.is_some() || self.options.write && !self.options.append && !is_shared {
             let staged = StagedUpload::create_rewrite(context, resolved, fd, &metadata.attributes, inspected)?;

@@ -13,6 +13,7 @@ use rustix::io::Errno;
 use super::resolve::{OpContext, ResolvedPath};
 use super::staged::{Stage, StagedUpload, partial};
 use super::sys::{self, client_mode, map_errno};
+use crate::file::not_writable;
 use crate::{AttributeChange, Attributes, FileType, MountedPath, StorageError};
 
 /// Default mode of a new folder.
@@ -165,8 +166,7 @@ fn set_link_attributes(resolved: &ResolvedPath, change: &AttributeChange) -> Res
 
 /// Resolves the path of a new folder and checks that it may be created and that the name is unused.
 pub(super) fn resolve_new_folder(context: &OpContext, mounted: MountedPath) -> Result<ResolvedPath, StorageError> {
-    let resolved = context.resolve(mounted, false)?;
-    context.caller.authorize(Operation::MakeFolder, &resolved)?;
+    let resolved = context.resolve_entry(Operation::MakeFolder, mounted, StorageError::Exists)?;
     if resolved.stat.is_some() || own_upload(context, &resolved).is_some() {
         return Err(StorageError::Exists);
     }
@@ -190,8 +190,8 @@ pub(super) fn create_folder(context: &OpContext, mounted: MountedPath, mode: Opt
 /// A folder that is the target of an upload on this node counts as not empty even though the upload is not yet visible,
 /// because the upload could not be published otherwise.
 pub(super) fn remove_folder(context: &OpContext, mounted: MountedPath) -> Result<(), StorageError> {
-    let resolved = context.resolve(mounted, false)?;
-    context.caller.authorize(Operation::RemoveFolder, &resolved)?;
+    let operation = Operation::RemoveFolder;
+    let resolved = context.resolve_entry(operation, mounted, StorageError::Denied(operation))?;
     if resolved.stat()?.metadata.attributes.file_type != FileType::Folder {
         return Err(StorageError::NotFolder);
     }
@@ -218,8 +218,7 @@ pub(super) fn remove_folder(context: &OpContext, mounted: MountedPath) -> Result
 ///
 /// Returns the size of a published file.
 pub(super) fn remove(context: &OpContext, mounted: MountedPath) -> Result<Option<u64>, StorageError> {
-    let resolved = context.resolve(mounted, false)?;
-    context.caller.authorize(Operation::Delete, &resolved)?;
+    let resolved = context.resolve_entry(Operation::Delete, mounted, StorageError::IsFolder)?;
     apply_own_rewrite(context, &resolved)?;
     let own = own_upload(context, &resolved);
     if let Some(staged) = &own {
@@ -248,9 +247,7 @@ pub(super) fn set_attributes_in_place(
 ) -> Result<(), StorageError> {
     if let Some(size) = change.size {
         if !writable {
-            return Err(StorageError::Unsupported(
-                "the file was not opened for writing".to_owned(),
-            ));
+            return Err(not_writable());
         }
         rustix::fs::ftruncate(fd, size).map_err(|errno| map_errno("changing the size", errno))?;
     }

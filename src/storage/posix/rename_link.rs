@@ -213,6 +213,7 @@ pub(super) fn create_hard_link(
     ] {
         context.caller.authorize(operation, resolved)?;
     }
+    context.caller.check_not_mount(&link, StorageError::Exists)?;
     if !is_folder(&existing) {
         context.caller.check_file_filters(&existing)?;
         context.caller.check_file_filters(&link)?;
@@ -252,8 +253,7 @@ pub(super) fn create_symlink(
     target: &[u8],
     link: MountedPath,
 ) -> Result<VirtualPath, StorageError> {
-    let resolved = context.resolve(link, false)?;
-    context.caller.authorize(Operation::Links, &resolved)?;
+    let resolved = context.resolve_entry(Operation::Links, link, StorageError::Exists)?;
     // Apply the file filters whatever the link points to, since the target may change later.
     context.caller.check_file_filters(&resolved)?;
     if resolved.stat.is_some() || own_upload(context, &resolved).is_some() {

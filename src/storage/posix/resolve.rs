@@ -103,6 +103,22 @@ impl OpContext {
         Ok(resolved)
     }
 
+    /// Looks up an entry that is to be created or removed, and authorizes `operation` on it. Fails with `error` if links
+    /// resolve it to a path that leads to a mount.
+    pub(super) fn resolve_entry(
+        &self,
+        operation: Operation,
+        mounted: MountedPath,
+        error: StorageError,
+    ) -> Result<ResolvedPath, StorageError> {
+        let resolved = self.resolve(mounted, false)?;
+        self.caller.authorize(operation, &resolved)?;
+        if resolved.path != resolved.mounted.path && self.caller.policy.leads_to_mount(&resolved.path)? {
+            return Err(error);
+        }
+        Ok(resolved)
+    }
+
     fn lookup(&self, mounted: MountedPath, follow: bool) -> Result<ResolvedPath, StorageError> {
         let root = self.open_root(&mounted)?;
         if let Some(staged_dir) = self.caller.staged_folder_at(&mounted.path) {

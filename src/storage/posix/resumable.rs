@@ -19,7 +19,8 @@ use super::open::{self, FILE_MODE};
 use super::resolve::{OpContext, ResolvedPath};
 use super::staged::resume_record::{self, LockOutcome, LockedRecord, ResumeRecord};
 use super::staged::{
-    ResumableState, StagedName, Target, ensure_staging_folder, partial, staged_name_nonce, staging_folder, takeover,
+    ResumableState, StagedName, Target, cross_device_error, ensure_staging_folder, partial, staged_name_nonce,
+    staging_folder, takeover,
 };
 use super::sys::{self, check_reserve, fstat, map_errno};
 use crate::limits::{MAX_ATTEMPTS, MAX_RESUMABLE_TTL, MAX_RESUMABLE_UPLOADS};
@@ -99,33 +100,22 @@ pub(super) fn create(context: &OpContext, mounted: MountedPath, new: &NewUpload,
     if resolved.name().is_empty() {
         return Err(StorageError::IsFolder);
     }
-    let operation = match resolved.stat.as_ref().map(|stat| stat.metadata.attributes.file_type) {
-        None => Operation::Write,
-        Some(FileType::File) if new.overwrite => Operation::Overwrite,
-        Some(FileType::File) => {
-            return context
-                .caller
-                .authorize(Operation::Write, &resolved)
-                .and(Err(StorageError::Exists));
-        }
+    let exists = match resolved.stat.as_ref().map(|stat| stat.metadata.attributes.file_type) {
+        None => false,
+        Some(FileType::File) => true,
         Some(FileType::Folder) => return Err(StorageError::IsFolder),
         Some(FileType::Link | FileType::Other) => {
             return Err(StorageError::Unsupported("not a regular file or folder".to_owned()));
         }
     };
-    context.caller.check_file_filters(&resolved)?;
-    context.caller.authorize(operation, &resolved)?;
+    context.caller.authorize_new_resumable(&resolved, new, exists)?;
     let length = new.length.unwrap_or(0);
-    context.caller.policy.check_upload_size(length)?;
     let reserve = resolved.mounted.storage.settings().reserve.0;
     check_reserve(&resolved.root.open_folder(b"")?, reserve.saturating_add(length))?;
     let folder = ensure_staging_folder(context, &resolved)?;
     let stat_folder = |fd: &OwnedFd| fstat(fd).map_err(|errno| map_errno("reading the folder's metadata", errno));
     if stat_folder(&folder)?.identity.0 != stat_folder(resolved.parent_fd()?)?.identity.0 {
-        return Err(StorageError::Unsupported(
-            "this folder is on a different file system than its storage root; configure it as a separate storage"
-                .to_owned(),
-        ));
+        return Err(cross_device_error());
     }
     if resume_record::ids_in(&folder)?.len() >= MAX_RESUMABLE_UPLOADS {
         return Err(StorageError::Busy(format!(
@@ -177,15 +167,7 @@ fn lock_record(
                 resume_record::remove(&folder, location.id)?;
                 return Err(StorageError::NotFound);
             }
-            // An account can always query and abort its own uploads. A token can do so only if its scope covers the
-            // target.
-            if let Err(error @ StorageError::OutOfTokenScope(_)) = context
-                .caller
-                .policy
-                .authorize(Operation::Write, &locked.record.path()?)
-            {
-                return Err(error);
-            }
+            context.caller.authorize_resumable(&locked.record.path()?)?;
             Ok(Some((folder, locked)))
         }
     }
@@ -271,7 +253,7 @@ fn lock_and_open(context: &OpContext, location: &UploadLocation) -> Result<Optio
         record.expires_at(context.posix.env.clock.now()),
     )?;
     if let Some(staged) = file.staged.as_ref().filter(|_| state.offset < contiguous_len) {
-        staged.truncate(state.offset)?;
+        staged.truncate(context, state.offset)?;
     }
     Ok(Some(LockedUpload {
         file: PosixHandle::wrap(file),

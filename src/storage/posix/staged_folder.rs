@@ -147,11 +147,7 @@ impl StagedDir {
     fn publish(&self, context: &OpContext) -> Result<(), StorageError> {
         // Filling the folder may have taken a long time, so check the permissions again.
         let target = &self.location.target;
-        context
-            .caller
-            .policy
-            .check_mounted(&target.mounted, Operation::MakeFolder)?;
-        context.caller.authorize(Operation::MakeFolder, target)?;
+        context.caller.reauthorize(Operation::MakeFolder, target)?;
         let (parent, name) = split(&self.rel);
         let parent_fd = context.open_root(&target.mounted)?.open_folder(parent)?;
         let (folder, faults): (&OwnedFd, _) = (&self.folder, &self.posix.faults);

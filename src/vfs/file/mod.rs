@@ -55,14 +55,14 @@ impl OpenFileInner {
     pub(super) fn new(context: &OpContext, file: Arc<dyn File>, append: bool, mut slot: OpenSlot) -> Self {
         let info = file.open_result();
         slot.add_descriptors(info.extra_descriptors);
-        let is_download = info.granted.write.is_none() && info.attributes.is_some();
+        let is_download = info.granted.write().is_none() && info.attributes.is_some();
         let file = Self {
             context: context.clone(),
             quota: FileQuota::new(context, info),
             is_reading_partial: false,
             // The data of an interrupted upload is incomplete and has not been scanned.
-            read_permission: (info.granted.read && !info.is_resumed).then(|| CachedPermission::new(Operation::Read)),
-            write_permission: info.granted.write.map(CachedPermission::new),
+            read_permission: (info.granted.read() && !info.is_resumed).then(|| CachedPermission::new(Operation::Read)),
+            write_permission: info.granted.write().map(CachedPermission::new),
             file,
             append,
             download_hash: (is_download && context.inner.hashes_files()).then(Box::default),

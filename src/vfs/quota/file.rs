@@ -44,7 +44,7 @@ pub(crate) enum Growth {
 impl FileQuota {
     /// Returns `None` if the file is read-only or no quota concerns it.
     pub(crate) fn new(context: &OpContext, info: &OpenResult) -> Option<Box<Self>> {
-        info.granted.write?;
+        info.granted.write()?;
         let targets = Some(context.quota_targets(&info.location)).filter(|targets| !targets.is_empty())?;
         let size = match &info.attributes {
             Some(attributes) if info.resumed_size == 0 => attributes.size,

@@ -1,17 +1,14 @@
-//! Cuts the writes of an upload into parts, and puts writes that arrive early in order. No I/O.
-
-use std::collections::BTreeMap;
-use std::ops::Range;
+//! Cuts the writes of an upload into parts. No I/O.
 
 use bytes::Bytes;
 
-use crate::StorageError;
+use crate::{ReorderBuffer, ReorderLimits, StorageError};
 
 pub(super) const MIB: usize = 1024 * 1024;
-/// How far beyond the contiguous data a write may end.
-const MAX_REORDER_BYTES: u64 = 16 * MIB as u64;
-/// Maximum number of writes that wait for earlier data.
-const MAX_EARLY_WRITES: usize = 4096;
+const REORDER_LIMITS: ReorderLimits = ReorderLimits {
+    max_bytes: 16 * MIB as u64,
+    max_writes: 4096,
+};
 /// Part sizes, each with the first part index to which it no longer applies. S3 and GCS allow 10,000 parts.
 const PART_SIZES: [(usize, usize); 5] = [
     (100, 5 * MIB),
@@ -45,17 +42,16 @@ impl From<OrderError> for StorageError {
 
 /// The data of an upload that is not yet in a part.
 #[derive(Default)]
-pub(super) struct ReorderBuffer {
+pub(super) struct PartBuffer {
     /// File offset of `tail`.
     start: u64,
     /// Contiguous data, at most one part.
     tail: Vec<u8>,
-    /// Data after `tail`, by offset. The entries do not overlap.
-    early: BTreeMap<u64, Vec<u8>>,
-    early_bytes: usize,
+    /// Data after `tail`.
+    pub(super) early: ReorderBuffer,
 }
 
-impl ReorderBuffer {
+impl PartBuffer {
     /// Creates a buffer with the contiguous data from `start` on.
     pub(super) fn new(start: u64, tail: Vec<u8>) -> Self {
         Self {
@@ -78,11 +74,6 @@ impl ReorderBuffer {
         &self.tail
     }
 
-    /// Returns the size of the data that follows the contiguous data.
-    pub(super) fn early_bytes(&self) -> usize {
-        self.early_bytes
-    }
-
     /// Returns how many bytes of a write can be buffered before a part must be taken.
     pub(super) fn accepts(&self, offset: u64, length: usize, part_size: usize) -> Result<usize, OrderError> {
         if offset < self.start {
@@ -91,8 +82,7 @@ impl ReorderBuffer {
         if offset <= self.end() {
             return Ok(length.min(part_size - (offset - self.start) as usize));
         }
-        let distance = (offset - self.end()).saturating_add(length as u64);
-        if distance > MAX_REORDER_BYTES || self.early.len() >= MAX_EARLY_WRITES {
+        if !self.early.has_room(offset - self.end(), length, REORDER_LIMITS) {
             return Err(OrderError::Gap(self.end()));
         }
         Ok(length)
@@ -100,9 +90,9 @@ impl ReorderBuffer {
 
     /// Copies in data that [`accepts`](Self::accepts) has admitted. It replaces earlier data in the same range.
     pub(super) fn write(&mut self, offset: u64, data: &[u8], part_size: usize) {
-        self.remove_early(offset..offset + data.len() as u64);
+        self.early.discard(offset..offset + data.len() as u64);
         if offset > self.end() {
-            return self.insert_early(offset, data);
+            return self.early.insert(offset, data);
         }
         let position = (offset - self.start) as usize;
         let (replacing, new) = data.split_at(data.len().min(self.tail.len() - position));
@@ -114,12 +104,11 @@ impl ReorderBuffer {
     /// Moves early data whose turn has come into the contiguous data, until that is a whole part.
     pub(super) fn advance(&mut self, part_size: usize) {
         while self.tail.len() < part_size
-            && let Some(data) = self.early.remove(&self.end())
+            && let Some(data) = self.early.take(self.end())
         {
-            self.early_bytes -= data.len();
             let (fitting, rest) = data.split_at(data.len().min(part_size - self.tail.len()));
             self.extend(fitting, part_size);
-            self.insert_early(self.end(), rest);
+            self.early.insert(self.end(), rest);
         }
     }
 
@@ -131,8 +120,8 @@ impl ReorderBuffer {
 
     /// Removes and returns all data with its offsets. The contiguous data is first, even if it is empty.
     pub(super) fn take_all(&mut self) -> Vec<(u64, Bytes)> {
-        let Self { start, tail, early, .. } = std::mem::replace(self, Self::new(self.start, Vec::new()));
-        let pieces = [(start, tail)].into_iter().chain(early);
+        let Self { start, tail, early } = std::mem::replace(self, Self::new(self.start, Vec::new()));
+        let pieces = [(start, tail)].into_iter().chain(early.into_writes());
         pieces.map(|(offset, data)| (offset, data.into())).collect()
     }
 
@@ -140,7 +129,7 @@ impl ReorderBuffer {
     pub(super) fn truncate(&mut self, size: u64) -> Result<(), OrderError> {
         let kept = size.checked_sub(self.start).ok_or(OrderError::Stored(self.end()))?;
         self.tail.truncate(usize::try_from(kept).unwrap_or(usize::MAX));
-        self.remove_early(size..u64::MAX);
+        self.early.discard(size..u64::MAX);
         Ok(())
     }
 
@@ -150,30 +139,12 @@ impl ReorderBuffer {
         }
         self.tail.extend_from_slice(data);
     }
-
-    /// Adds data that overlaps nothing in the buffer, without advancing.
-    pub(super) fn insert_early(&mut self, offset: u64, data: &[u8]) {
-        if !data.is_empty() {
-            self.early_bytes += data.len();
-            self.early.insert(offset, data.to_vec());
-        }
-    }
-
-    fn remove_early(&mut self, range: Range<u64>) {
-        while let Some((&offset, data)) = self.early.range(..range.end).next_back()
-            && offset + data.len() as u64 > range.start
-        {
-            let data = self.early.remove(&offset).unwrap_or_default();
-            self.early_bytes -= data.len();
-            let index = |position: u64| position.saturating_sub(offset).min(data.len() as u64) as usize;
-            self.insert_early(offset, &data[..index(range.start)]);
-            self.insert_early(range.end, &data[index(range.end)..]);
-        }
-    }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use proptest::prelude::*;
 
     use super::*;
@@ -188,23 +159,23 @@ mod tests {
 
     #[test]
     fn writes_are_admitted_between_the_stored_data_and_the_end_of_the_window() {
-        let mut buffer = ReorderBuffer::new(100, b"abcd".to_vec());
+        let mut buffer = PartBuffer::new(100, b"abcd".to_vec());
         for (offset, length, expected) in [
             (99, 5, Err(OrderError::Stored(104))),
             (100, 5, Ok(5)),
             (104, 50, Ok(6)),
             (105, 50, Ok(50)),
-            (103 + MAX_REORDER_BYTES, 1, Ok(1)),
-            (103 + MAX_REORDER_BYTES, 2, Err(OrderError::Gap(104))),
+            (103 + REORDER_LIMITS.max_bytes, 1, Ok(1)),
+            (103 + REORDER_LIMITS.max_bytes, 2, Err(OrderError::Gap(104))),
             (u64::MAX, 200, Err(OrderError::Gap(104))),
         ] {
             assert_eq!(buffer.accepts(offset, length, 10), expected, "{length} at {offset}");
         }
-        (0..MAX_EARLY_WRITES as u64).for_each(|index| buffer.write(200 + index, b"x", 10));
+        (0..REORDER_LIMITS.max_writes as u64).for_each(|index| buffer.write(200 + index, b"x", 10));
         assert_eq!(buffer.accepts(105, 1, 10), Err(OrderError::Gap(104)));
         assert_eq!(buffer.truncate(99), Err(OrderError::Stored(104)));
         assert_eq!(buffer.truncate(202), Ok(()));
-        assert_eq!((buffer.end(), buffer.early_bytes()), (104, 2));
+        assert_eq!((buffer.end(), buffer.early.bytes()), (104, 2));
     }
 
     proptest! {
@@ -213,7 +184,7 @@ mod tests {
             writes in prop::collection::vec((0..40_usize, prop::collection::vec(any::<u8>(), 1..30)), 1..60),
             part_size in 1..25_usize,
         ) {
-            let (mut buffer, mut parts, mut file) = (ReorderBuffer::default(), Vec::new(), BTreeMap::new());
+            let (mut buffer, mut parts, mut file) = (PartBuffer::default(), Vec::new(), BTreeMap::new());
             for (distance, data) in writes {
                 let (mut offset, mut data) = (buffer.start() + distance.saturating_sub(10) as u64, &data[..]);
                 file.extend((offset..).zip(data.iter().copied()));
@@ -229,7 +200,7 @@ mod tests {
                     }
                 }
             }
-            let (end, early_bytes) = (buffer.end(), buffer.early_bytes());
+            let (end, early_bytes) = (buffer.end(), buffer.early.bytes());
             prop_assert!(!file.contains_key(&end));
             prop_assert_eq!(early_bytes, file.range(end..).count());
             let pieces = [(0, Bytes::from(parts))].into_iter().chain(buffer.take_all());

@@ -17,8 +17,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::writer::{Status, Writer};
+use crate::file::not_writable;
 use crate::limits::MAX_QUEUED_WRITES;
-use crate::object::tree::file_attributes;
 use crate::{
     AttributeChange, Attributes, Caller, Chunk, Committed, File, FileState, OpenResult, Precondition, StorageError,
 };
@@ -72,7 +72,7 @@ impl Upload {
 
     pub(super) fn attributes(&self) -> Attributes {
         let status = self.status.lock();
-        file_attributes(status.size, status.modified)
+        Attributes::file(status.size, status.modified)
     }
 
     /// Runs `job` after all earlier ones, even if the future is dropped after its first poll.
@@ -103,10 +103,7 @@ impl Upload {
         if let Some(size) = change.size {
             self.run(move |writer| Box::pin(writer.set_size(size))).await?;
         }
-        match change.owner {
-            None | Some((0, 0)) => Ok(()),
-            Some(_) => Err(StorageError::unsupported("changing the owner")),
-        }
+        change.check_keeps_owner()
     }
 
     pub(super) fn fail(&self, error: &StorageError) {
@@ -132,7 +129,7 @@ pub(super) struct UploadFile {
 
 impl UploadFile {
     pub(super) fn open(upload: Arc<Upload>, info: OpenResult, appends: bool) -> Arc<dyn File> {
-        let is_writer = info.granted.write.is_some();
+        let is_writer = info.granted.write().is_some();
         upload.status.lock().writers += usize::from(is_writer);
         Arc::new(Self {
             upload,
@@ -189,11 +186,9 @@ impl File for UploadFile {
     }
 
     async fn set_attributes(&self, change: &AttributeChange) -> Result<(), StorageError> {
-        match self.info.granted.write {
+        match self.info.granted.write() {
             Some(_) => self.upload.set_attributes(change).await,
-            None => Err(StorageError::Unsupported(
-                "the file was not opened for writing".to_owned(),
-            )),
+            None => Err(not_writable()),
         }
     }
 
@@ -211,18 +206,18 @@ impl File for UploadFile {
     }
 
     fn fail(&self, error: &StorageError) {
-        if self.info.granted.write.is_some() {
+        if self.info.granted.write().is_some() {
             self.upload.fail(error);
         }
     }
 
     fn failure(&self) -> Option<StorageError> {
-        self.info.granted.write.and(self.upload.status.lock().failure.clone())
+        self.info.granted.write().and(self.upload.status.lock().failure.clone())
     }
 
     async fn seal(&self) -> Result<Option<Attributes>, StorageError> {
         let has_content =
-            self.info.granted.write.is_some() && self.upload.run(|writer| Box::pin(writer.seal())).await?;
+            self.info.granted.write().is_some() && self.upload.run(|writer| Box::pin(writer.seal())).await?;
         Ok(has_content.then(|| self.upload.attributes()))
     }
 

@@ -40,12 +40,12 @@ use super::client::{Client, ListQuery, ObjectError, ObjectVersion, Provider, fol
 use super::copy::Condition;
 use super::download::Reader;
 use super::limits::PAGE_KEYS;
-use super::tree::{Node, file_attributes, parent};
+use super::tree::{Node, parent};
 use crate::backend::{Unfinished, excess_uploads};
 use crate::limits::{MAX_ATTEMPTS, MAX_STAGED_FILES};
 use crate::{
     AttributeChange, Attributes, Caller, Entry, Environment, File, FileState, Granted, Location, OpenOptions,
-    OpenResult, Request, StorageError,
+    OpenResult, Request, Rewrite, StorageError,
 };
 
 /// The folder in the staging folder that holds the records.
@@ -149,15 +149,11 @@ impl Uploads {
             _ => return Ok(None),
         };
         let location = Location::from(request.mounted.clone());
+        let granted = request.caller.authorize_reopen(&location, options, false)?;
         let info = OpenResult {
-            granted: request.caller.authorize_reopen(&location, options, false)?,
-            location,
-            attributes: None,
-            existing_size: None,
             resumed_size: upload.attributes().size,
             is_resumed: upload.is_resumed,
-            id: None,
-            extra_descriptors: 0,
+            ..OpenResult::new(location, granted, None)
         };
         Ok(Some(UploadFile::open(upload, info, options.append)))
     }
@@ -172,10 +168,7 @@ impl Uploads {
         let Some(upload) = self.own(request) else {
             return Ok(false);
         };
-        request.caller.authorize_publish(&request.mounted.clone().into())?;
-        change
-            .size
-            .map_or(Ok(()), |size| request.caller.policy.check_upload_size(size))?;
+        request.authorize_upload_attributes(change)?;
         upload.set_attributes(change).await.map(|()| true)
     }
 
@@ -369,15 +362,12 @@ impl Uploads {
     ) -> (Arc<Upload>, OpenResult) {
         let (clock, caller) = (self.environment.clock.clone(), request.caller.clone());
         let original = existing.clone().filter(|_| matches!(mode, Mode::Untouched { .. }));
+        let attributes = original.as_ref().map(ObjectVersion::attributes);
         let info = OpenResult {
-            location: request.mounted.clone().into(),
-            granted,
-            attributes: original.as_ref().map(ObjectVersion::attributes),
             existing_size: existing.map(|object| object.size),
             resumed_size: file.record.stored.length(),
             is_resumed: matches!(mode, Mode::Resumed),
-            id: None,
-            extra_descriptors: 0,
+            ..OpenResult::new(request.mounted.clone().into(), granted, attributes)
         };
         let status = Status {
             size: 0,
@@ -401,7 +391,7 @@ impl Uploads {
             caller,
             mode,
             is_exclusive: options.create && options.exclusive,
-            declared_size: None,
+            rewrite: Rewrite::new(original.as_ref().map(|original| original.size)),
             is_sealed: false,
             reader: original.map(|original| self.reader(original)),
             outcome: None,
@@ -445,7 +435,7 @@ impl Uploads {
     fn visible(&self, record: &Record) -> Option<Attributes> {
         record.is_interrupted(self.environment.clock.now()).then(|| Attributes {
             partial: true,
-            ..file_attributes(record.stored.length(), record.updated)
+            ..Attributes::file(record.stored.length(), record.updated)
         })
     }
 

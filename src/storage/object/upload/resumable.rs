@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use argosy_model::catalog::Operation;
 use argosy_model::path::VirtualPath;
 
 use super::Uploads;
@@ -18,13 +17,7 @@ impl Uploads {
         let (caller, location) = (&request.caller, Location::from(request.mounted.clone()));
         caller.check_not_mount(&location, StorageError::IsFolder)?;
         let existing = self.existing_file(request).await?;
-        if existing.is_some() && !new.overwrite {
-            return caller
-                .authorize(Operation::Write, &location)
-                .and(Err(StorageError::Exists));
-        }
-        caller.authorize_open(&location, &write_options(new.overwrite), existing.is_some())?;
-        caller.policy.check_upload_size(new.length.unwrap_or(0))?;
+        caller.authorize_new_resumable(&location, new, existing.is_some())?;
         if self
             .list(&self.resumable_records(caller), MAX_RESUMABLE_UPLOADS)
             .await?
@@ -115,11 +108,8 @@ impl Uploads {
         let file = file.filter(|file| file.record.is_kept && file.record.expires_at(Duration::ZERO) > now);
         let file = file.ok_or(StorageError::NotFound)?;
         let resumable = file.record.resumable.clone().ok_or(StorageError::NotFound)?;
-        // An account can always query and abort its own uploads. A token can do so only if its scope covers the target.
-        match request.caller.policy.authorize(Operation::Write, &resumable.path) {
-            Err(error @ StorageError::OutOfTokenScope(_)) => Err(error),
-            _ => Ok(file.record.is_interrupted(now).then_some((file, resumable))),
-        }
+        request.caller.authorize_resumable(&resumable.path)?;
+        Ok(file.record.is_interrupted(now).then_some((file, resumable)))
     }
 
     fn resumable_records(&self, caller: &Caller) -> String {

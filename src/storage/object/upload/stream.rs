@@ -16,7 +16,7 @@ use object_store::ObjectStoreExt;
 use tokio::task::{JoinError, JoinHandle};
 use tokio::time::{Instant, timeout};
 
-use super::buffer::{MIB, OrderError, ReorderBuffer, part_size};
+use super::buffer::{MIB, OrderError, PartBuffer, part_size};
 use super::record::{DATA_FOLDER, Record, RecordFile, Stored, Tail, random_name};
 use super::requests::{Multipart, Part};
 use crate::object::budget::MemoryPermit;
@@ -48,7 +48,7 @@ pub(super) struct PartStream {
     pub(super) file: RecordFile,
     /// Whether the parts are assembled in the staging folder.
     is_staged: bool,
-    buffer: ReorderBuffer,
+    buffer: PartBuffer,
     /// Set while the buffer's content is in the tail object: the offsets and lengths of the early writes at its end.
     unloaded: Option<Vec<(u64, usize)>>,
     memory: Option<MemoryPermit>,
@@ -76,7 +76,7 @@ impl PartStream {
             client,
             clock,
             is_staged,
-            buffer: ReorderBuffer::new(stored.part_bytes, Vec::new()),
+            buffer: PartBuffer::new(stored.part_bytes, Vec::new()),
             unloaded: stored.tail.as_ref().map(|_| Vec::new()),
             memory: None,
             next_index: file.record.reserved,
@@ -153,7 +153,7 @@ impl PartStream {
             let (client, source) = (self.client.clone(), source.clone());
             let copy = async move { client.copy_part(&upload, index, &source, range).await };
             self.sending.push_back((range.1, spawn(copy)));
-            self.buffer = ReorderBuffer::new(range.0 + range.1, Vec::new());
+            self.buffer = PartBuffer::new(range.0 + range.1, Vec::new());
             self.used_at = Instant::now();
             self.tick().await?;
         }
@@ -176,7 +176,7 @@ impl PartStream {
 
     /// Reverses [`take_tail`](Self::take_tail).
     pub(super) fn return_tail(&mut self, data: Bytes) {
-        self.buffer = ReorderBuffer::new(0, data.into());
+        self.buffer = PartBuffer::new(0, data.into());
     }
 
     /// Discards the data from `size` on. Stored parts can only be discarded altogether, or if they are not verified.
@@ -191,7 +191,7 @@ impl PartStream {
             return Ok(self.buffer.truncate(size)?);
         };
         self.finish_parts().await?;
-        self.buffer = ReorderBuffer::new(stored.part_bytes, Vec::new());
+        self.buffer = PartBuffer::new(stored.part_bytes, Vec::new());
         self.unloaded = stored.tail.as_ref().map(|_| Vec::new());
         if let Some(hash) = &mut self.hash {
             hash.discard_from(stored.part_bytes);
@@ -222,7 +222,7 @@ impl PartStream {
     pub(super) fn abandon(&mut self) {
         self.sending.drain(..).for_each(|(_, part)| part.abort());
         let stored = &self.file.record.stored;
-        self.buffer = ReorderBuffer::new(stored.part_bytes, Vec::new());
+        self.buffer = PartBuffer::new(stored.part_bytes, Vec::new());
         (self.unloaded, self.memory) = (stored.tail.as_ref().map(|_| Vec::new()), None);
     }
 
@@ -334,7 +334,7 @@ impl PartStream {
 
     fn early_bytes(&self) -> usize {
         let unloaded = self.unloaded.iter().flatten().map(|(_, length)| length);
-        self.buffer.early_bytes() + unloaded.sum::<usize>()
+        self.buffer.early.bytes() + unloaded.sum::<usize>()
     }
 
     fn data_key(&self, name: &str) -> String {
@@ -375,7 +375,7 @@ impl PartStream {
             hash.extend(self.buffer.tail());
         }
         let (client, data, mut memory) = (self.client.clone(), self.buffer.take_part(), self.memory.take());
-        let early = self.buffer.early_bytes() as u64;
+        let early = self.buffer.early.bytes() as u64;
         self.memory = memory.as_mut().filter(|_| early > 0).map(|memory| memory.split(early));
         // The task frees the memory, so that this does not depend on the client.
         let send = async move {
@@ -440,9 +440,9 @@ impl PartStream {
         if contiguous.len() as u64 != tail.length || contiguous.len() > size || rest.len() != self.early_bytes() {
             return Err(data_error(ObjectError::NotFound));
         }
-        (self.buffer, self.unloaded) = (ReorderBuffer::new(self.buffer.start(), contiguous.into()), None);
+        (self.buffer, self.unloaded) = (PartBuffer::new(self.buffer.start(), contiguous.into()), None);
         for (offset, length) in early {
-            self.buffer.insert_early(offset, &rest.split_to(length));
+            self.buffer.early.insert(offset, &rest.split_to(length));
         }
         Ok(())
     }

@@ -4,53 +4,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_model::catalog::testing::object;
-use argosy_model::catalog::{Object, Operation, Secret, Storage};
+use argosy_model::catalog::{Operation, Secret, Storage};
 use argosy_model::clock::{Clock, UnixMillis};
-use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use bytes::Bytes;
 use futures_util::future::{join_all, try_join_all};
-use parking_lot::Mutex;
 
 use super::buffer::MIB;
 use crate::limits::UPLOAD_IDLE_MILLIS;
 use crate::object::{MemoryBudget, ObjectBackend, ObjectContext};
-use crate::testing::{Bucket, Fault, Flavor, ObjectServer, Relay, RelayedRequest};
+use crate::testing::{Bucket, Fault, Flavor, ObjectServer, Relay, RelayedRequest, TestPolicy};
 use crate::*;
 
 const PART: usize = 5 * MIB;
 const CHUNK: usize = 250_000;
-
-struct Rules {
-    storage: Arc<Object<Storage>>,
-    denied: Mutex<Vec<Operation>>,
-}
-
-impl Policy for Rules {
-    fn authorize(&self, operation: Operation, _path: &VirtualPath) -> Result<(), StorageError> {
-        match self.denied.lock().contains(&operation) {
-            true => Err(StorageError::Denied(operation)),
-            false => Ok(()),
-        }
-    }
-
-    fn locate(&self, path: &VirtualPath) -> Result<Option<MountedPath>, StorageError> {
-        Ok(Some(MountedPath {
-            path: path.clone(),
-            storage: self.storage.clone(),
-            mount_point: VirtualPath::root(),
-            folder: VirtualPath::root(),
-        }))
-    }
-
-    fn hashes_uploads(&self) -> bool {
-        true
-    }
-}
-
-impl Monitor for Rules {
-    fn observe(&self, _storage: &Name, _observation: Observation<'_>) {}
-}
 
 struct Node {
     bucket: Bucket,
@@ -58,7 +25,7 @@ struct Node {
     backend: ObjectBackend,
     budget: MemoryBudget,
     clock: Clock,
-    rules: Arc<Rules>,
+    rules: Arc<TestPolicy>,
 }
 
 fn nodes(flavor: Flavor) -> [Node; 2] {
@@ -75,8 +42,7 @@ fn nodes_of(bucket: &Bucket) -> [Node; 2] {
         }
         let storage = object("bucket", serde_json::from_value::<Storage>(spec).unwrap());
         let (budget, clock) = (MemoryBudget::new(64 << 20), Clock::fixed(Clock::system().now()));
-        let denied = Mutex::default();
-        let rules = Arc::new(Rules { storage, denied });
+        let rules = TestPolicy::allow_all(&storage);
         let environment = Environment {
             node,
             instance_id: 1,
@@ -92,7 +58,7 @@ fn nodes_of(bucket: &Bucket) -> [Node; 2] {
         Node {
             bucket: bucket.clone(),
             relay,
-            backend: ObjectBackend::new(&rules.storage, environment, context),
+            backend: ObjectBackend::new(&storage, environment, context),
             budget,
             clock,
             rules,
@@ -270,10 +236,10 @@ async fn check_publishing(flavor: Flavor) {
     });
     assert_eq!(file.commit().await.err(), Some(StorageError::Exists));
     let file = node.start("small", "ct", 0, b"mine").await;
-    *node.rules.denied.lock() = vec![Operation::Overwrite];
+    node.rules.deny(&[Operation::Overwrite]);
     assert_eq!(file.commit().await.err(), Some(StorageError::Exists));
     node.assert_content("small", b"changed");
-    node.rules.denied.lock().clear();
+    node.rules.deny(&[]);
 
     for data in [&b"abc"[..], &large] {
         let file = node.start("sealed", "cti", 0, data).await;
@@ -329,7 +295,7 @@ async fn check_existing_files(flavor: Flavor) {
     node.assert_clean();
 
     // An append cannot change the old content without `overwrite`, through its own handle or another one.
-    node.rules.denied.lock().push(Operation::Overwrite);
+    node.rules.deny(&[Operation::Overwrite]);
     let denied = Err(StorageError::Denied(Operation::Overwrite));
     let file = node.start("file", "a", 0, b"ab").await;
     assert_eq!(file.resume_at(1).await, denied);
@@ -341,7 +307,7 @@ async fn check_existing_files(flavor: Flavor) {
     assert!(file.commit().await.is_err() && second.commit().await.is_err());
     publish(node.start("file", "a", 0, b"!").await).await.unwrap();
     node.assert_content("file", b"changed!");
-    node.rules.denied.lock().clear();
+    node.rules.deny(&[]);
 
     // An interrupted replacement cannot be resumed into the old file.
     node.start("file", "ct", 0, b"new").await.release(true).await;

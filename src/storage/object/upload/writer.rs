@@ -15,14 +15,17 @@ use crate::limits::MAX_ATTEMPTS;
 use crate::object::client::{ObjectError, ObjectVersion, Provider};
 use crate::object::copy::Condition;
 use crate::object::download::Reader;
-use crate::{Caller, Chunk, Committed, FileState, Location, Observation, Precondition, Published, StorageError};
+use crate::{
+    Caller, Chunk, Committed, FileState, Location, Observation, Precondition, Published, Rewrite, StagedContent,
+    StorageError,
+};
 
 /// Maximum size of a file that is appended to if the service cannot copy it into parts. It passes through the node.
 const MAX_REWRITTEN_BYTES: u64 = 1024 * MIB as u64;
 
-/// How an upload relates to the file that exists at its target.
+/// Where the data of an upload starts.
 pub(super) enum Mode {
-    /// It has all of the content, and replaces any file.
+    /// All of it comes from the client.
     New,
     /// It continues an interrupted upload, and nothing has been written yet.
     Resumed,
@@ -32,8 +35,6 @@ pub(super) enum Mode {
         /// The length of an interrupted upload that was to replace the file.
         hidden: Option<u64>,
     },
-    /// It started at offset 0 of such a file, of this size. It is published only if nothing of the file would remain.
-    Rewrite(u64),
     /// It started at the end of such a file, and begins with a copy of it.
     Append(ObjectVersion),
 }
@@ -58,8 +59,7 @@ pub(super) struct Writer {
     pub(super) mode: Mode,
     /// Whether the client has asked not to replace a file.
     pub(super) is_exclusive: bool,
-    /// The size that the client has set.
-    pub(super) declared_size: Option<u64>,
+    pub(super) rewrite: Rewrite,
     pub(super) is_sealed: bool,
     /// Reads the original file, or the assembled upload.
     pub(super) reader: Option<Reader>,
@@ -78,12 +78,9 @@ impl Writer {
     /// Brings the status up to date.
     pub(super) fn report(&self) {
         let mut status = self.status.lock();
-        status.state = match self.mode {
-            _ if self.outcome == Some(true) => FileState::Published,
-            Mode::Untouched { .. } if self.declared_size.is_none() => FileState::Untouched,
-            Mode::Untouched { .. } => FileState::Undecided,
-            Mode::Rewrite(_) if self.declared_size.is_none_or(|size| size > self.size()) => FileState::Undecided,
-            _ => FileState::Staged,
+        status.state = match self.outcome {
+            Some(true) => FileState::Published,
+            _ => self.rewrite.state(),
         };
         if self.outcome.is_none() && status.size != self.size() {
             (status.size, status.modified) = (self.size(), self.stream.now());
@@ -154,7 +151,9 @@ impl Writer {
             }
             self.choose_mode(offset).await?;
             self.authorize_change(offset.unwrap_or(self.size()))?;
-            self.stream.write(offset.unwrap_or(self.size()), &data).await
+            let written = self.stream.write(offset.unwrap_or(self.size()), &data).await;
+            self.rewrite.record_write(self.size());
+            written
         };
         let result = result.await;
         self.require(result)
@@ -192,9 +191,7 @@ impl Writer {
                     self.stream.truncate(0).await?;
                 }
             }
-            Mode::Untouched { original, .. } if offset == Some(0) => {
-                (self.mode, self.reader) = (Mode::Rewrite(original.size), None);
-            }
+            Mode::Untouched { .. } if offset == Some(0) => (self.mode, self.reader) = (Mode::New, None),
             Mode::Untouched { original, .. } => self.start_append(original.clone()).await?,
             _ => {}
         }
@@ -206,6 +203,7 @@ impl Writer {
             return Err(StorageError::unsupported("appending to a file of more than 1 GiB"));
         }
         (self.mode, self.reader) = (Mode::Append(original.clone()), None);
+        self.rewrite.record_copy();
         // The file stays as it is if the append is interrupted, so the client can simply repeat it.
         self.stream.file.record.is_kept = false;
         self.stream.copy_from(&original).await?;
@@ -223,7 +221,10 @@ impl Writer {
         self.check_open()?;
         let result = async {
             match self.mode {
-                Mode::Untouched { .. } if size == 0 && !self.is_sealed => (self.mode, self.reader) = (Mode::New, None),
+                Mode::Untouched { .. } if size == 0 => {
+                    self.check_changeable()?;
+                    (self.mode, self.reader) = (Mode::New, None);
+                }
                 Mode::Untouched { .. } => {}
                 _ if size >= self.size() && !self.stream.has_gap() => {}
                 _ => {
@@ -232,7 +233,7 @@ impl Writer {
                     self.stream.truncate(size).await?;
                 }
             }
-            self.declared_size = Some(size);
+            self.rewrite.record_size(size, self.stream.length());
             Ok(())
         };
         let result = result.await;
@@ -305,15 +306,12 @@ impl Writer {
         self.check_open()?;
         let was_sealed = std::mem::replace(&mut self.is_sealed, true);
         let size = self.size();
-        match self.mode {
-            Mode::Untouched { .. } if self.declared_size.is_none_or(|declared| declared == size) => return Ok(false),
-            Mode::Untouched { .. } => return Err(no_edits()),
-            Mode::Rewrite(original) if size < original && self.declared_size.is_none() => return Err(no_edits()),
-            _ if self.stream.has_gap() || self.declared_size.is_some_and(|declared| declared > size) => {
-                return Err(OrderError::Gap(size).into());
-            }
-            _ if was_sealed || !self.stream.has_parts() => return Ok(true),
-            _ => {}
+        match self.rewrite.content(self.stream.length(), self.stream.has_gap()) {
+            StagedContent::Unchanged => return Ok(false),
+            StagedContent::Edit => return Err(no_edits()),
+            StagedContent::Incomplete => return Err(OrderError::Gap(size).into()),
+            StagedContent::Complete if was_sealed || !self.stream.has_parts() => return Ok(true),
+            StagedContent::Complete => {}
         }
         self.stream.close().await?;
         let (client, record) = (&self.uploads.client, self.stream.record());
@@ -405,8 +403,9 @@ impl Writer {
         if let Mode::Append(_) = self.mode
             && caller.authorize(Operation::Append, location).is_ok()
         {
-            caller.policy.check_mounted(&location.mounted, Operation::Append)?;
-            return caller.check_file_filters(location).map(|()| true);
+            return caller
+                .authorize_publish_copy(Operation::Append, location)
+                .map(|()| true);
         }
         Ok(caller.authorize_publish(location)? && !self.is_exclusive)
     }

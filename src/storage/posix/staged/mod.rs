@@ -23,6 +23,7 @@ use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use argosy_model::catalog::Operation;
 use argosy_model::ids::Name;
 use argosy_util::crypto::short_hash;
 pub(super) use name::{FolderId, StagedName, Target};
@@ -31,7 +32,7 @@ pub(super) use rewrite::not_inspectable;
 use rustix::fs::{AtFlags, OFlags};
 use rustix::io::Errno;
 
-use self::rewrite::{CopyBase, Rewrite};
+use self::rewrite::{CopyBase, OpenRewrite};
 use super::resolve::{OpContext, ResolvedPath};
 use super::sys::{self, MODE_MASK, Root, client_mode, fstat, map_errno, stat_at};
 use super::{Posix, PosixSettings};
@@ -62,7 +63,7 @@ pub(super) struct StagedUpload {
     /// Dropping it releases the record's lock.
     resumable: Option<ResumableState>,
     /// Set if the client opened an existing file without truncating it.
-    rewrite: Option<Rewrite>,
+    rewrite: Option<OpenRewrite>,
     /// Condition that the replaced file must satisfy.
     pub(super) precondition: OnceLock<Precondition>,
     state: RwLock<State>,
@@ -208,7 +209,7 @@ impl StagedUpload {
         resolved: ResolvedPath,
         mode: u32,
         exclusive: bool,
-        rewrite: Option<Rewrite>,
+        rewrite: Option<OpenRewrite>,
     ) -> Result<Arc<Self>, StorageError> {
         let parent = fstat(resolved.parent_fd()?).map_err(|errno| map_errno("reading the folder's metadata", errno))?;
         // Inside a staged folder, names need no reservation, and a reservation would remain if the folder were
@@ -251,7 +252,7 @@ impl StagedUpload {
         resolved: ResolvedPath,
         (folder, name, file, identity): (OwnedFd, StagedName, OwnedFd, (u64, u64)),
         written_ranges: WrittenRanges,
-        (reserved, resumable, rewrite): (Option<(u64, u64)>, Option<ResumableState>, Option<Rewrite>),
+        (reserved, resumable, rewrite): (Option<(u64, u64)>, Option<ResumableState>, Option<OpenRewrite>),
     ) -> Arc<Self> {
         let staged = Arc::new(Self {
             holder: context.caller.client.filter(|_| resumable.is_none()),
@@ -336,9 +337,10 @@ impl StagedUpload {
     }
 
     /// Truncates the upload to `size` bytes, which must not exceed its current size.
-    pub(super) fn truncate(&self, size: u64) -> Result<(), StorageError> {
+    pub(super) fn truncate(&self, context: &OpContext, size: u64) -> Result<(), StorageError> {
         let state = self.write();
         self.check_changeable(&state)?;
+        state.authorize_change(context, Operation::Overwrite)?;
         self.resize(size)
     }
 

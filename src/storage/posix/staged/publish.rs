@@ -234,7 +234,5 @@ fn authorize_publish(context: &OpContext, state: &State) -> Result<bool, Storage
     let Some(base) = &state.base else {
         return caller.authorize_publish(location);
     };
-    caller.policy.check_mounted(&location.mounted, base.operation)?;
-    caller.check_file_filters(location)?;
-    caller.authorize(base.operation, location).map(|()| true)
+    caller.authorize_publish_copy(base.operation, location).map(|()| true)
 }

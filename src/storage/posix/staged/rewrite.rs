@@ -1,10 +1,7 @@
 //! Rewrites, which are writes to an existing file that was opened without truncating it.
 //!
-//! OpenSSH's `scp` replaces a file by writing from offset 0 and then setting the size. Until that last step, a server
-//! cannot tell it from an edit of the file's beginning. A rewrite is therefore staged while it is *undecided*:
+//! [`Rewrite`] decides when one becomes a replacement. Until then it is staged and *undecided*:
 //!
-//! - It becomes a *replacement* once the client has set a size and written every byte below it. From then on it is an
-//!   ordinary upload.
 //! - It becomes an *edit* if the client first writes elsewhere, or if it closes, syncs or otherwise uses the file. The
 //!   staged changes are then applied to the original, and later ones are made in place.
 //! - If it is interrupted while undecided, the original is unchanged.
@@ -30,24 +27,35 @@ use crate::limits::MAX_REWRITE_GAP_BYTES;
 use crate::posix::PosixSettings;
 use crate::posix::resolve::{OpContext, ResolvedPath};
 use crate::posix::sys::{self, FaultPoint, Metadata, check_reserve};
-use crate::{AttributeChange, Attributes, Observation, StorageError, WrittenRanges};
+use crate::{AttributeChange, Attributes, FileState, Observation, Rewrite, StorageError, WrittenRanges};
 
 /// Additional state of an upload that started as a rewrite.
-pub(super) struct Rewrite {
+pub(super) struct OpenRewrite {
     /// The existing file, open for writing.
     original: OwnedFd,
     size_at_open: u64,
     /// Set if the original must not be changed in place, to the permission that the change needs.
     inspected: Option<Operation>,
-    /// Unset while the rewrite is undecided.
+    progress: Mutex<Rewrite>,
+    /// Set once the rewrite is known not to be a replacement.
     kind: OnceLock<RewriteKind>,
-    /// Attribute changes that have not been applied to the original.
+    /// The mode and the times that have not been applied to the original.
     deferred: Mutex<AttributeChange>,
+}
+
+impl OpenRewrite {
+    /// Returns all attribute changes that have not been applied to the original.
+    fn deferred_change(&self) -> AttributeChange {
+        let size = self.progress.lock().declared_size();
+        AttributeChange {
+            size,
+            ..self.deferred.lock().clone()
+        }
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum RewriteKind {
-    Replacement,
     Edit,
     Copy,
 }
@@ -80,22 +88,25 @@ impl StagedUpload {
         attributes: &Attributes,
         inspected: Option<Operation>,
     ) -> Result<Arc<Self>, StorageError> {
-        let rewrite = Rewrite {
+        let rewrite = OpenRewrite {
             original,
             size_at_open: attributes.size,
             inspected,
+            progress: Mutex::new(Rewrite::new(Some(attributes.size))),
             kind: OnceLock::new(),
             deferred: Mutex::default(),
         };
         Self::create_with(context, resolved, attributes.mode, false, Some(rewrite))
     }
 
-    fn undecided(&self) -> Option<&Rewrite> {
-        self.rewrite.as_ref().filter(|rewrite| rewrite.kind.get().is_none())
+    fn undecided(&self) -> Option<&OpenRewrite> {
+        self.rewrite
+            .as_ref()
+            .filter(|rewrite| rewrite.kind.get().is_none() && rewrite.progress.lock().state() != FileState::Staged)
     }
 
-    fn edit(&self) -> Option<&Rewrite> {
-        let is_edit = |rewrite: &&Rewrite| rewrite.kind.get() == Some(&RewriteKind::Edit);
+    fn edit(&self) -> Option<&OpenRewrite> {
+        let is_edit = |rewrite: &&OpenRewrite| rewrite.kind.get() == Some(&RewriteKind::Edit);
         self.rewrite.as_ref().filter(is_edit)
     }
 
@@ -124,10 +135,8 @@ impl StagedUpload {
 
     /// Returns whether this is an undecided rewrite with changes that the original does not have.
     pub(crate) fn has_deferred_changes(&self) -> bool {
-        self.undecided().is_some_and(|rewrite| {
-            let is_resized = rewrite.deferred.lock().size.is_some();
-            is_resized || self.contiguous_len() > 0
-        })
+        self.undecided()
+            .is_some_and(|rewrite| rewrite.progress.lock().state() != FileState::Untouched)
     }
 
     fn contiguous_len(&self) -> u64 {
@@ -162,11 +171,10 @@ impl StagedUpload {
     /// holds the state lock.
     pub(crate) fn record_write(&self, start: u64, end: u64) {
         self.written_ranges().insert(start, end);
-        if let Some(rewrite) = self.undecided() {
-            let size = rewrite.deferred.lock().size;
-            if size.is_some_and(|size| size <= self.contiguous_len()) {
-                let _ = rewrite.kind.set(RewriteKind::Replacement);
-            }
+        if let Some(rewrite) = self.undecided()
+            && let length @ 1.. = self.contiguous_len()
+        {
+            rewrite.progress.lock().record_write(length);
         }
     }
 
@@ -178,7 +186,7 @@ impl StagedUpload {
         };
         let mut attributes = read_attributes(&rewrite.original)?;
         if self.has_deferred_changes() {
-            let deferred = rewrite.deferred.lock();
+            let deferred = rewrite.deferred_change();
             attributes.size = deferred.size.unwrap_or(attributes.size).max(staged.size);
             attributes.mode = deferred.mode.map_or(attributes.mode, |_| staged.mode);
             (attributes.accessed, attributes.modified) = (staged.accessed, staged.modified);
@@ -199,21 +207,22 @@ impl StagedUpload {
             return Ok(false);
         };
         self.check_changeable(&state)?;
-        if let Some(size) = change.size.filter(|size| *size <= self.contiguous_len()) {
-            self.resize(size)?;
-            let _ = rewrite.kind.set(RewriteKind::Replacement);
-            return Ok(false);
+        // The new progress is stored only once the change has succeeded. The state lock keeps writes out until then.
+        let mut progress = *rewrite.progress.lock();
+        let is_resized = progress.declared_size().is_some();
+        if let Some(size) = change.size {
+            progress.record_size(size, self.contiguous_len());
+            if progress.state() == FileState::Staged {
+                self.resize(size)?;
+                *rewrite.progress.lock() = progress;
+                return Ok(false);
+            }
         }
-        context
-            .caller
-            .policy
-            .check_mounted(&state.location.mounted, Operation::SetAttributes)?;
         context.caller.authorize_attributes(&state.location, change)?;
         if change.size.is_none() && !self.has_deferred_changes() {
             return sys::set_attributes(&rewrite.original, change).map(|()| true);
         }
         // Only one size can be deferred, and it takes effect before the staged data.
-        let is_resized = rewrite.deferred.lock().size.is_some();
         if change.size.is_some() && (is_resized || self.written_ranges().has_gaps()) {
             return self.apply_locked(context, &mut state).map(|()| false);
         }
@@ -231,8 +240,8 @@ impl StagedUpload {
         )?;
         self.mark_changed();
         state.mode_set |= mode.is_some();
+        *rewrite.progress.lock() = progress;
         let mut deferred = rewrite.deferred.lock();
-        deferred.size = change.size.or(deferred.size);
         deferred.mode = mode.or(deferred.mode);
         deferred.times = times.or(deferred.times);
         Ok(true)
@@ -307,7 +316,7 @@ impl StagedUpload {
         &self,
         context: &OpContext,
         state: &mut State,
-        rewrite: &Rewrite,
+        rewrite: &OpenRewrite,
         operation: Operation,
     ) -> Result<(), StorageError> {
         // A copy is never resumed, not even after a crash.
@@ -323,7 +332,7 @@ impl StagedUpload {
             version_tag: original.version_tag,
             operation,
         });
-        let deferred = rewrite.deferred.lock().clone();
+        let deferred = rewrite.deferred_change();
         let storage = &state.location.mounted.storage;
         let size = deferred.size.unwrap_or(original.size).max(staged.size);
         let copied_size = original.size.min(deferred.size.unwrap_or(u64::MAX));
@@ -359,12 +368,8 @@ impl StagedUpload {
 
     /// Applies the deferred changes. Everything is checked beforehand, because stopping halfway would leave the
     /// original with only some of them.
-    fn copy_to_original(&self, context: &OpContext, state: &State, rewrite: &Rewrite) -> Result<(), StorageError> {
-        context
-            .caller
-            .policy
-            .check_mounted(&state.location.mounted, Operation::Overwrite)?;
-        context.caller.authorize(Operation::Overwrite, &state.location)?;
+    fn copy_to_original(&self, context: &OpContext, state: &State, rewrite: &OpenRewrite) -> Result<(), StorageError> {
+        context.caller.reauthorize(Operation::Overwrite, &state.location)?;
         self.check_not_taken_over(state)?;
         let (original, storage) = (&rewrite.original, &state.location.mounted.storage);
         let staged = read_attributes(&self.file)?;
@@ -373,7 +378,7 @@ impl StagedUpload {
         check_reserve(original, storage.settings().reserve.0.saturating_add(growth))?;
         context.posix.faults.check(FaultPoint::Write)?;
 
-        let deferred = rewrite.deferred.lock().clone();
+        let deferred = rewrite.deferred_change();
         // A size that was to extend the file must not cut off what other connections have written since.
         if let Some(size) = deferred.size
             && (size < rewrite.size_at_open || size > current_size)
