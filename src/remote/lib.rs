@@ -5,6 +5,8 @@
 
 pub mod backend;
 pub mod client;
+#[cfg(test)]
+mod conformance;
 pub mod connect;
 pub mod factory;
 pub mod ftp;

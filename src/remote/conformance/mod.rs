@@ -1,0 +1,223 @@
+//! Checks that no backend skips an authorization. This is the lowest crate that can reach all backends.
+//!
+//! Each row of the table is a call with the checks that it needs. Each check is refused in turn: the call must fail, and
+//! nothing may change. Then all other checks are refused and the call must succeed, so a row cannot omit one.
+
+mod table;
+mod trial;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use argosy_model::catalog::testing::object;
+use argosy_model::catalog::{Object, PosixStorage, Secret, SftpStorage, Storage, StorageBackend};
+use argosy_model::clock::Clock;
+use argosy_model::units::ByteSize;
+use argosy_storage::object::{MemoryBudget, ObjectBackend, ObjectContext, Unseal};
+use argosy_storage::posix::{Faults, Posix};
+use argosy_storage::testing::{Flavor, INTERFACE_SOURCES, ObjectServer, TestPolicy};
+use argosy_storage::{Backend, Environment};
+use futures_util::{StreamExt, stream};
+
+use self::table::{UNCHECKED, rows};
+use self::trial::{Question, Refusal, Sandbox};
+use crate::connect::unobserved;
+use crate::factory::{self, ConnectionCount, RemoteContext};
+use crate::testing::sftp::Sshd;
+
+/// A set of the configurations below.
+type Setups = u8;
+/// A POSIX storage, with paths that have no link.
+const PLAIN: Setups = 1;
+/// A POSIX storage, with paths that go through a symbolic link.
+const LINKED: Setups = 2;
+const OBJECT: Setups = 4;
+const REMOTE: Setups = 8;
+/// A remote storage that cannot rename. It runs only the rows that name it.
+const DIRECT: Setups = 16;
+const POSIX: Setups = PLAIN | LINKED;
+const ALL: Setups = POSIX | OBJECT | REMOTE;
+
+const CONCURRENT_ROWS: usize = 4;
+
+fn backend(storage: &Arc<Object<Storage>>) -> Arc<dyn Backend> {
+    let environment = Environment {
+        node: 1,
+        instance_id: 1,
+        clock: Clock::system(),
+        buffers: Arc::default(),
+        monitor: TestPolicy::allow_all(storage),
+    };
+    let unseal: Unseal = Arc::new(|_, secret| Box::pin(async move { Some(secret.sealed.into()) }));
+    if storage.spec.posix().is_some() {
+        return Posix::new(environment, Faults::default()).backend(storage.clone());
+    }
+    if storage.spec.remote().is_some() {
+        let context = RemoteContext {
+            unseal,
+            steps: unobserved(),
+            requests: Arc::new(|_, _, _| {}),
+            connections: ConnectionCount::default(),
+        };
+        return factory::backend(storage, environment, context);
+    }
+    let context = ObjectContext {
+        unseal,
+        budget: MemoryBudget::new(1 << 30),
+        observer: Arc::new(|_, _, _| {}),
+    };
+    Arc::new(ObjectBackend::new(storage, environment, context))
+}
+
+/// Returns the first deviation from the row.
+async fn check_row(sandbox: &Sandbox, row: &table::Row) -> Result<(), String> {
+    if row.setups & sandbox.setup == 0 {
+        let outcome = sandbox.run(row, Refusal::Only(Vec::new())).await;
+        return outcome
+            .result
+            .err()
+            .map(drop)
+            .ok_or_else(|| "is supported, but the row does not say so".to_owned());
+    }
+    let needs: Vec<Vec<Question>> = row.needs.iter().flat_map(|need| sandbox.questions(need)).collect();
+    for need in &needs {
+        let outcome = sandbox.run(row, Refusal::Only(need.clone())).await;
+        match (outcome.result, outcome.has_changed) {
+            (Err(_), Some(false)) => {}
+            (result, None) => return Err(format!("was not reached: {result:?}")),
+            (Ok(()), _) => return Err(format!("succeeded without {need:?}")),
+            (Err(_), _) => return Err(format!("changed something without {need:?}")),
+        }
+    }
+    let outcome = sandbox.run(row, Refusal::AllBut(needs.concat())).await;
+    outcome
+        .result
+        .map_err(|error| format!("failed with only the listed checks allowed: {error:?}"))
+}
+
+async fn check_table(setup: Setups, spec: Storage) {
+    let storage = &object("storage", spec);
+    let backend = &backend(storage);
+    let rows = rows()
+        .into_iter()
+        .filter(|row| setup != DIRECT || row.setups & DIRECT != 0);
+    let results = stream::iter(rows.enumerate()).map(|(index, row)| async move {
+        let sandbox = Sandbox::create(backend, storage, setup, index).await.unwrap();
+        check_row(&sandbox, &row)
+            .await
+            .err()
+            .map(|problem| format!("{} {problem}", row.name))
+    });
+    let problems: Vec<_> = results
+        .buffer_unordered(CONCURRENT_ROWS)
+        .filter_map(std::future::ready)
+        .collect()
+        .await;
+    assert!(problems.is_empty(), "{}", problems.join("\n"));
+}
+
+async fn check_posix(setup: Setups) {
+    let root = tempfile::tempdir().unwrap();
+    let backend = StorageBackend::Posix(PosixStorage {
+        root: root.path().to_str().unwrap().to_owned(),
+        reserve: ByteSize(0),
+        ..PosixStorage::default()
+    });
+    check_table(
+        setup,
+        Storage {
+            backend,
+            ..Storage::default()
+        },
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn posix_backend_makes_every_check() {
+    check_posix(PLAIN).await;
+}
+
+#[tokio::test]
+async fn posix_backend_makes_every_check_behind_a_link() {
+    check_posix(LINKED).await;
+}
+
+#[tokio::test]
+#[ignore = "needs MinIO"]
+async fn object_backend_makes_every_check() {
+    let mut spec = ObjectServer::shared(Flavor::Minio).bucket().spec();
+    let key = &mut spec["secret_access_key"];
+    *key = serde_json::json!(Secret::new(key.as_str().unwrap().into()));
+    check_table(OBJECT, serde_json::from_value(spec).unwrap()).await;
+}
+
+#[tokio::test]
+#[ignore = "needs sshd"]
+async fn remote_backend_makes_every_check() {
+    for setup in [REMOTE, DIRECT] {
+        let server = Sshd::start();
+        let mut sftp = SftpStorage {
+            host: "127.0.0.1".to_owned(),
+            port: Some(server.address.port()),
+            host_keys: vec![server.host_key("ed25519")],
+            ..SftpStorage::default()
+        };
+        sftp.remote.username = Some(Sshd::USER.to_owned());
+        sftp.remote.password = Some(Secret::new(Sshd::PASSWORD.into()));
+        sftp.remote.rename = setup == REMOTE;
+        sftp.remote.max_connections = 16;
+        check_table(
+            setup,
+            Storage {
+                backend: StorageBackend::Sftp(sftp),
+                ..Storage::default()
+            },
+        )
+        .await;
+    }
+}
+
+/// Returns the name and the body of each trait of the interface.
+fn traits() -> impl Iterator<Item = (&'static str, &'static str)> {
+    let items = INTERFACE_SOURCES
+        .iter()
+        .flat_map(|source| source.split("\npub trait ").skip(1));
+    items.map(|item| {
+        let (head, rest) = item.split_once('{').unwrap();
+        (
+            head.split([':', ' ']).next().unwrap(),
+            rest.split_once("\n}").unwrap().0,
+        )
+    })
+}
+
+#[test]
+fn table_covers_every_method_and_every_check() {
+    let mut declared = BTreeSet::new();
+    for (name, body) in traits() {
+        assert!(
+            name != "Policy" || !body.contains('{'),
+            "a method of `Policy` has a default"
+        );
+        let methods = body
+            .split(" fn ")
+            .skip(1)
+            .map(|rest| rest.split(['(', '<']).next().unwrap());
+        declared.extend(methods.map(|method| format!("{name}::{method}")));
+    }
+    let mut covered = BTreeSet::new();
+    for row in rows() {
+        covered.insert(row.name.split(' ').next().unwrap().to_owned());
+        let checks = row.needs.iter().flat_map(|need| &need.any_of);
+        covered.extend(checks.map(|check| format!("Policy::{}", check.method())));
+    }
+    for (name, methods) in UNCHECKED {
+        covered.extend(methods.split(' ').map(|method| format!("{name}::{method}")));
+    }
+    let differences: Vec<_> = declared.symmetric_difference(&covered).collect();
+    assert!(
+        differences.is_empty(),
+        "each method needs a row or a place in `UNCHECKED`: {differences:?}"
+    );
+}
