@@ -36,7 +36,7 @@ pub const COMMAND_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// Request for [`SESSIONS`].
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct ListSessionsRequest {
+#[serde(default)] pub struct ListSessionsRequest {
     /// A session must match every filter that is set, except `node`.
     pub filter: SessionFilter,
     /// The page, in the order of session IDs.

@@ -48,7 +48,7 @@ async fn paginates_and_filters_lists() {
         ("accounts?enabled=1", "true or false"),
         ("accounts?root=/", "unknown field `root`"),
         ("administrators?role=god", "viewer, auditor, operator, owner"),
-        ("accounts?name=", "`name` must be from 1 to"),
+        ("accounts?name=", "`name` is empty"),
         ("accounts?limit=1&limit=2", "duplicate query parameter"),
     ] {
         let response = node.request("GET", &format!("/api/v1/{query}"), &[], "").await;

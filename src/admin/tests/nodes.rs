@@ -83,8 +83,8 @@ async fn peer_session_list_supports_cursor_and_filter() {
     let _live = [1, 2, 3].map(|id| session(&node, id));
     for (request, expected) in [
         (json!({}), 3),
-        (json!({ "after": format!("{:032x}", 2) }), 1),
-        (json!({ "account": "bob" }), 0),
+        (json!({ "page": { "after": format!("{:032x}", 2) } }), 1),
+        (json!({ "filter": { "account": "bob" } }), 0),
     ] {
         let parsed = serde_json::from_value(request.clone()).unwrap();
         let response = node.api.node.call(NodeId(1), peers::SESSIONS, &parsed, Duration::ZERO);

@@ -428,7 +428,7 @@ async fn apply_is_atomic() {
         &robot,
         422,
         "invalid",
-        "`objects[0].kind` is not acceptable: unknown kind",
+        "`objects[0].kind` must be one of `settings`",
     );
     let bad = apply(json!({ "objects": [account, { "kind": "account", "name": "b", "spec": { "x": 1 } }] })).await;
     assert_problem(&bad, 422, "invalid", "`objects[1].spec.x` is not a known field");

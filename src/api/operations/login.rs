@@ -22,7 +22,7 @@ operations! {
     /// Redirects to the loopback port or the console, with `challenge` and `grant`. The grant is empty after a failure.
     CompleteSignOn: GET "/api/v1/login/callback", Public {} -> Redirect;
     /// Describe the caller.
-    WhoAmI: GET "/api/v1/whoami", Authenticated {} -> CallerInfo;
+    WhoAmI: GET "/api/v1/whoami", Authenticated {} -> CallerSummary;
     /// Change the signed-in administrator's password.
     ChangeOwnPassword: POST "/api/v1/whoami/password", Viewer { Body passwords: PasswordChange } -> NewSession;
     /// Generate a secret for the signed-in administrator's app.
@@ -63,7 +63,7 @@ pub struct LoginCredentials {
 pub struct NewSession {
     /// Who is signed in.
     #[serde(flatten)]
-    pub caller: CallerInfo,
+    pub caller: CallerSummary,
     /// The bearer token of the session.
     pub token: String,
     /// After an enrollment, codes that each work once instead of the app.
@@ -73,7 +73,7 @@ pub struct NewSession {
 
 /// The caller, and the node that responds.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
-pub struct CallerInfo {
+pub struct CallerSummary {
     /// The name in the history and in events.
     pub actor: String,
     /// What the caller may do.

@@ -1,7 +1,7 @@
 //! The administrator's own session, password and second factor.
 
 use argosy_api::login::{
-    CallerInfo, ChangeOwnPassword, ConfirmTotp, OfferTotp, PasswordChange, SessionSource, TotpConfirmation, TotpOffer,
+    CallerSummary, ChangeOwnPassword, ConfirmTotp, OfferTotp, PasswordChange, SessionSource, TotpConfirmation, TotpOffer,
     WhoAmI,
 };
 use qrcode::QrCode;
@@ -25,7 +25,7 @@ pub fn routes() -> Router {
 #[template(path = "sign_in/profile.html")]
 struct ProfilePage<'a> {
     ctx: &'a Context,
-    user: CallerInfo,
+    user: CallerSummary,
 }
 
 async fn show(ctx: Context) -> Result {
@@ -65,7 +65,7 @@ fn reword(error: Error) -> Error {
 
 enum Enrollment {
     /// A new secret with its QR code as a `data:` URL, and the caller.
-    Offered(TotpOffer, String, CallerInfo),
+    Offered(TotpOffer, String, CallerSummary),
     /// The recovery codes, one per line.
     Confirmed(String),
     /// The sign-in was too long ago.

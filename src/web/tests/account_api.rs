@@ -199,7 +199,7 @@ async fn rejects_invalid_input_with_reason_without_echoing_it() {
         ),
         ("/tokens", json!({"name": "x", "scope": "canary"}), 400, "line 1"),
         ("/tokens", json!({"name": "x", "may": "canary"}), 400, "line 1"),
-        ("/tokens", json!(["canary"]), 400, "line 1"),
+        ("/tokens", json!(["canary"]), 400, "must be a JSON object"),
         (
             "/keys",
             json!({"key": "-----BEGIN PRIVATE KEY-----"}),

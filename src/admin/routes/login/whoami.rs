@@ -3,7 +3,7 @@
 //! Either change ends all of the administrator's sessions, so the response has a new token with the same expiry.
 
 use argosy_api::login::{
-    CallerInfo, ChangeOwnPassword, ConfirmTotp, NewSession, OfferTotp, SessionSource, TotpOffer, WhoAmI,
+    CallerSummary, ChangeOwnPassword, ConfirmTotp, NewSession, OfferTotp, SessionSource, TotpOffer, WhoAmI,
 };
 use argosy_api::{Problem, ProblemCode};
 use argosy_auth::password_policy;
@@ -32,9 +32,9 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-pub(super) fn describe(api: &AdminApi, caller: &Caller) -> CallerInfo {
+pub(super) fn describe(api: &AdminApi, caller: &Caller) -> CallerSummary {
     let (view, session) = (api.node.view(), session_of(caller).ok());
-    CallerInfo {
+    CallerSummary {
         actor: caller.to_string(),
         role: caller.role,
         credential: caller.credential_type().to_owned(),
@@ -52,7 +52,7 @@ pub(super) fn describe(api: &AdminApi, caller: &Caller) -> CallerInfo {
     }
 }
 
-async fn whoami(call: Call, _: WhoAmI) -> Result<CallerInfo, Problem> {
+async fn whoami(call: Call, _: WhoAmI) -> Result<CallerSummary, Problem> {
     Ok(describe(&call, &call.caller))
 }
 

@@ -5,7 +5,7 @@ mod sso;
 use std::io::IsTerminal;
 
 use argosy_api::login::{
-    CallerInfo, ChangeOwnPassword, ConfirmTotp, Login, LoginCredentials, Logout, NewSession, OfferTotp, PasswordChange,
+    CallerSummary, ChangeOwnPassword, ConfirmTotp, Login, LoginCredentials, Logout, NewSession, OfferTotp, PasswordChange,
     TotpConfirmation, WhoAmI,
 };
 use argosy_api::{Operation, ProblemCode};
@@ -212,7 +212,7 @@ pub(crate) async fn whoami(context: &Context) -> Result<(), CliError> {
     context.print(&describe(&caller), &caller.json)
 }
 
-fn describe(caller: &CallerInfo) -> String {
+fn describe(caller: &CallerSummary) -> String {
     let until = caller.expires_at.map(|time| format!(" until {}", time.to_rfc3339()));
     format!(
         "{} ({}){}",
