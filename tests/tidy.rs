@@ -76,17 +76,17 @@ fn is_identifier(character: char) -> bool {
 /// Folders, the paths that their code must not use, and the reason. Crate boundaries enforce the other layering rules.
 const FORBIDDEN: &[(&[&str], &[&str], &str)] = &[
     (
-        &["src/model/catalog"],
+        &["src/base/model/catalog"],
         &["std::fs", "tokio::", "SystemTime", "std::net::Tcp", "HashMap", "rand"],
         "the state machine is deterministic and performs no I/O",
     ),
     (
-        &["src/model/access"],
+        &["src/base/model/access"],
         &["std::fs", "tokio::", "SystemTime"],
         "permission checks perform no I/O",
     ),
     (
-        &["src/service", "src/protocols", "src/web"],
+        &["src/protocols/core", "src/protocols/ssh-ftp", "src/protocols/web"],
         &[
             "std::fs",
             "tokio::fs",
@@ -97,21 +97,25 @@ const FORBIDDEN: &[(&[&str], &[&str], &str)] = &[
         "protocols reach files only through the VFS and do not change the catalog",
     ),
     (
-        &["src/protocols/ftp"],
+        &["src/protocols/ssh-ftp/ftp"],
         &["crate::ssh", "crate::sftp", "crate::scp"],
         "protocols are independent",
     ),
     (
-        &["src/protocols/sftp"],
+        &["src/protocols/ssh-ftp/sftp"],
         &["crate::ssh", "crate::ftp", "crate::scp"],
         "protocols are independent",
     ),
     (
-        &["src/protocols/scp"],
+        &["src/protocols/ssh-ftp/scp"],
         &["crate::ssh", "crate::ftp", "crate::sftp"],
         "protocols are independent",
     ),
-    (&["src/protocols/ssh"], &["crate::ftp"], "protocols are independent"),
+    (
+        &["src/protocols/ssh-ftp/ssh"],
+        &["crate::ftp"],
+        "protocols are independent",
+    ),
 ];
 
 #[test]
@@ -131,7 +135,7 @@ fn modules_do_not_use_forbidden_paths() {
     assert_none(&violations, "forbidden paths");
 }
 
-/// Code that suggests a second implementation, what to use instead, and the files besides `src/util` that may contain it.
+/// Code that suggests a second implementation, what to use instead, and the files besides `src/base/util` that may contain it.
 const IMPLEMENTED_ONCE: &[(&str, &str, &[&str])] = &[
     (
         r"saturating_pow\(|saturating_mul\(1 <<|delay \*=? 2",
@@ -241,7 +245,7 @@ fn remote_commands_depend_on_no_server_code() {
 
 #[test]
 fn server_uses_the_admin_crate_only_to_start_it() {
-    let mut users = sources(&["src/server", "src/transfer"], &[".rs"]);
+    let mut users = sources(&["src/server", "src/transfer/runner"], &[".rs"]);
     users.retain(|source| source.text.contains("argosy_admin") && !source.path.starts_with("src/server/admin/"));
     let violations: Vec<_> = users.into_iter().map(|source| source.path).collect();
     assert_none(&violations, "only src/server/admin may use `argosy_admin`");

@@ -7,7 +7,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 fn main() -> std::process::ExitCode {
     let cluster_bugs = argosy_cluster::injected_bugs::Bug::ALL.map(|bug| bug.name());
     match argosy_model::injected_bugs::selected_name(&cluster_bugs) {
-        Ok(_) => argosy_local::run(std::env::args_os()),
+        Ok(_) => argosy_node_cli::run(std::env::args_os()),
         Err(reason) => {
             eprintln!("{reason}");
             std::process::ExitCode::from(2)

@@ -17,7 +17,7 @@ use argosy_events::{Journal, JournalStore};
 use argosy_node::NodeHandle;
 use argosy_node::clock_skew::Clocks;
 use argosy_node::supervisor::{RestartPolicy, Supervisor};
-use argosy_service::lock_service::LockService;
+use argosy_protocol_core::lock_service::LockService;
 use argosy_session::Registry;
 use argosy_storage::object::MemoryBudget;
 use argosy_transfer::job::{ArrivalForwarder, TransferDeps, TransferJob, Transfers};

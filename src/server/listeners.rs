@@ -7,9 +7,9 @@ use argosy_model::catalog::ServiceKind;
 use argosy_model::ids::Name;
 use argosy_net::acme::ChallengeSource;
 use argosy_net::{Listener, ListenerContext, RemainingConnections, Serve};
-use argosy_protocols::sftp::flow::NodeFlowControl;
-use argosy_protocols::{ftp, ssh};
-use argosy_service::ServiceContext;
+use argosy_protocol_core::ServiceContext;
+use argosy_ssh_ftp::sftp::flow::NodeFlowControl;
+use argosy_ssh_ftp::{ftp, ssh};
 use futures_util::future::BoxFuture;
 
 use crate::reconcile::ports::{OpenPort, OpenPortError, Opener, PortKeys};

@@ -40,7 +40,7 @@ impl PeerEndpoint {
         let reporting = cx.clone();
         enforcement::add_route(&mut router, Arc::new(move || reporting.report()));
         argosy_auth::lockout::leader::add_route(&mut router, &cx.node);
-        argosy_service::account_sessions::add_routes(&mut router, &cx.node, &cx.registry);
+        argosy_protocol_core::account_sessions::add_routes(&mut router, &cx.node, &cx.registry);
         argosy_session::peers::add_routes(&mut router, &cx.node, &cx.registry);
         cx.clocks.add_route(&mut router);
         cx.handlers.add_route(&mut router);

@@ -12,7 +12,7 @@ use argosy_node::jobs::{Job, JobContext, runner, scheduler};
 use argosy_node::reseal;
 use argosy_node::supervisor::WorkerKind::{Essential, Housekeeping};
 use argosy_node::supervisor::{StopSignal, Supervisor, WorkerOutput, until_stopped};
-use argosy_service::lock_service;
+use argosy_protocol_core::lock_service;
 use argosy_session::peers::{broadcast_updates, exchange_demands};
 use argosy_vfs::quota::background::{QuotaJob, report_usage};
 use argosy_vfs::staging_gc;

@@ -69,7 +69,7 @@ fn pages_are_accessible_in_light_dark_and_narrow_layouts() {
     fixture
         .account
         .write_file("readme.txt", "Deliveries go into “Deliveries”.\n".repeat(20).as_bytes());
-    let icon = include_bytes!("../../src/web/pages/assets/icon.svg");
+    let icon = include_bytes!("../../src/protocols/web/pages/assets/icon.svg");
     fixture.account.write_file("sail.svg", icon);
     fixture.account.write_file("small.pdf", PDF.as_bytes());
     fixture.account.write_file("page.pdf", MALICIOUS_HTML.as_bytes());

@@ -287,7 +287,7 @@ fn newcomer_creates_a_storage_a_transfer_and_a_mail_handler() {
 /// Returns at least one object of every kind that has a form, with the values that are the hardest to represent.
 fn samples(cluster: &Cluster) -> Vec<(&'static str, &'static str, Value)> {
     let key = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIOMqqnkVzrm0SdG6UOoqKLsabgH5C9okWi0dh2l9GKJl";
-    let ca = std::fs::read_to_string("src/crypto/certificates/fixtures/ca.pem").unwrap();
+    let ca = std::fs::read_to_string("src/base/crypto/certificates/fixtures/ca.pem").unwrap();
     let grants = json!([{ "path": "/", "allow": ["list", "read"] }, { "regex": ".*\\.tmp", "deny": ["all"] }]);
     let mounts = json!([{ "path": "/m", "storage": "files", "folder": "/m", "grants": [], "quota_size": "1GiB" }]);
     let restrictions = json!({ "files_denied": ["*.exe", { "regex": "a+" }], "hours": [{ "days": ["sun", "mon"] }] });

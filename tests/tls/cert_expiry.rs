@@ -75,7 +75,9 @@ fn certificate_import_reads_password_from_stdin() {
     let shared = shared_cluster();
     let cluster = &*shared;
     let fixture = |name: &str| {
-        let path = repository_root().join("src/crypto/certificates/fixtures").join(name);
+        let path = repository_root()
+            .join("src/base/crypto/certificates/fixtures")
+            .join(name);
         path.to_str().unwrap().to_owned()
     };
     let (new, old) = (fixture("new.p12"), fixture("old.p12"));

@@ -1,0 +1,278 @@
+//! Command errors and their exit codes.
+
+use std::error::Error;
+use std::fmt::{self, Display};
+
+use argosy_api::options::UnreachableNode;
+use argosy_api::problem::split_hint;
+use argosy_api::status::GetReadiness;
+use argosy_api::{Operation, Problem, ProblemCode};
+use argosy_model::catalog::Kind;
+
+/// The list of exit codes in `--help`.
+pub const EXIT_CODES: &str = "\
+Exit codes:
+  0  success
+  1  the command failed or the request was rejected
+  2  usage error; no request was sent
+  3  conflict: the object already exists, is in use or was modified concurrently
+  4  outcome unknown; the change may have been applied (see the hint)
+  5  unavailable: no node is reachable or the cluster has no quorum; nothing was changed
+  6  partial success: some nodes have not enforced the change yet or did not respond
+  7  degraded (`status` only): the cluster has a quorum, but a node is down or unhealthy
+  8  removed (`serve` only): the node is no longer a member of its cluster; do not restart it";
+
+/// The exit code of a command that did not succeed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Exit {
+    /// The command failed or the request was rejected.
+    Failed = 1,
+    /// The arguments are invalid.
+    Usage = 2,
+    /// The request conflicts with the current state.
+    Precondition = 3,
+    /// The change may or may not have been applied.
+    Unknown = 4,
+    /// No node was reachable or able to serve the request.
+    Unavailable = 5,
+    /// The command succeeded only in part, for example not on every node.
+    Partial = 6,
+    /// The cluster has a quorum, but a node is down or unhealthy.
+    Degraded = 7,
+    /// The node is no longer a member of its cluster. The systemd unit does not restart it.
+    Removed = 8,
+}
+
+/// The error of a failed command.
+#[derive(Debug, thiserror::Error)]
+pub struct CliError {
+    /// The process exit code.
+    pub exit: Exit,
+    /// What failed and why.
+    pub message: String,
+    /// What to do about it.
+    pub hint: Option<String>,
+    /// The underlying cause.
+    pub source: Option<Box<dyn Error + Send + Sync>>,
+    /// The code of the problem, if a node responded with one.
+    pub code: Option<ProblemCode>,
+}
+
+impl CliError {
+    /// Creates an error with the exit code `exit`.
+    pub fn new(exit: Exit, message: impl Into<String>) -> Self {
+        Self {
+            exit,
+            message: message.into(),
+            source: None,
+            hint: None,
+            code: None,
+        }
+    }
+
+    /// Converts an error of another crate, whose first line has the form `WHAT` or `WHAT; ADVICE`.
+    pub fn from_error(exit: Exit, error: &dyn Display) -> Self {
+        let text = error.to_string();
+        let (line, details) = text.split_at(text.find('\n').unwrap_or(text.len()));
+        let (what, hint) = split_hint(line);
+        Self {
+            hint: hint.map(str::to_owned),
+            ..Self::new(exit, format!("{what}{details}"))
+        }
+    }
+
+    /// Creates an [`Exit::Failed`] error.
+    pub fn failed(message: impl Into<String>) -> Self {
+        Self::new(Exit::Failed, message)
+    }
+
+    /// Creates an [`Exit::Failed`] error with the message of another error.
+    pub fn other(error: impl Display) -> Self {
+        Self::from_error(Exit::Failed, &error)
+    }
+
+    /// Creates an [`Exit::Usage`] error.
+    pub fn usage(message: impl Into<String>) -> Self {
+        Self::new(Exit::Usage, message)
+    }
+
+    /// Creates an [`Exit::Unavailable`] error, which tells the user that nothing was changed.
+    pub fn unavailable(message: impl Into<String>) -> Self {
+        Self::new(Exit::Unavailable, message)
+    }
+
+    /// Sets what to do about the error.
+    #[must_use]
+    pub fn with_hint(mut self, hint: impl Into<String>) -> Self {
+        self.hint = Some(hint.into());
+        self
+    }
+
+    /// Attaches the underlying cause.
+    #[must_use]
+    pub fn with_source(mut self, source: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
+        self.source = Some(source.into());
+        self
+    }
+
+    /// Replaces a term of the API in the message with the command line's term.
+    #[must_use]
+    pub fn rename(mut self, api_term: &str, term: &str) -> Self {
+        self.message = self.message.replace(api_term, term);
+        self.hint = self.hint.map(|hint| hint.replace(api_term, term));
+        self
+    }
+
+    /// Converts a node's error response, which is normally a problem (RFC 9457).
+    pub fn from_response(status: u16, body: &[u8]) -> Self {
+        let exit = match status {
+            504 => Exit::Unknown,
+            409 | 412 | 428 => Exit::Precondition,
+            408 | 429 | 502 | 503 => Exit::Unavailable,
+            _ => Exit::Failed,
+        };
+        match (Problem::decode(body), GetReadiness::decode_response(body)) {
+            (Some(problem), _) if problem.members.outcome.is_some() => Self::from_problem(Exit::Unknown, &problem),
+            (Some(problem), _) => Self::from_problem(exit, &problem),
+            (_, Ok(readiness)) => Self::new(exit, format!("the node is not ready: {}", readiness.reasons.join(", "))),
+            _ => Self::new(exit, format!("the node responded with status {status}")),
+        }
+    }
+
+    /// Converts a problem, with advice for the command line instead of the API.
+    fn from_problem(exit: Exit, problem: &Problem) -> Self {
+        let (members, mut message) = (&problem.members, problem.detail.clone());
+        let related = [&members.used_by, &members.refers_to, &members.object];
+        let related = related.into_iter().flatten().next().map(|key| (key.kind, &key.name));
+        let hint = match (problem.code, related) {
+            (ProblemCode::NotFound, Some((kind, _))) => format!("run `argosy {kind} list` to see the existing names"),
+            (ProblemCode::PreconditionFailed, Some((kind, name))) if members.exists == Some(true) => {
+                message = format!("{kind} `{name}` already exists");
+                format!("choose another name, or change it with `argosy {kind} set {name}`")
+            }
+            (ProblemCode::InUse, Some((Kind::Settings, _))) => {
+                "remove the reference first; `argosy settings show` shows it".to_owned()
+            }
+            (ProblemCode::InUse, Some((kind, name))) => {
+                format!("remove the reference first; `argosy {kind} show {name}` shows it")
+            }
+            (ProblemCode::MissingReference, Some((kind, name))) => {
+                format!("create it with `argosy {kind} create {name}`, or choose one from `argosy {kind} list`")
+            }
+            (ProblemCode::Unauthorized, _) => {
+                message = "the API token was rejected".to_owned();
+                "check ARGOSY_TOKEN, --token-file or the profile, and that the token has not expired (`argosy \
+                 api-token list` on a node)"
+                    .to_owned()
+            }
+            (ProblemCode::SessionEnded | ProblemCode::EnrollmentRequired, _) => "run `argosy login`".to_owned(),
+            (ProblemCode::Unavailable, _) if problem.hint.is_none() => {
+                "run `argosy status`; if there is no quorum, see docs/operations/quorum-loss.md".to_owned()
+            }
+            (ProblemCode::NotConfirmed, _) if members.alternative.is_some() => {
+                "use `list`, `show`, `export` or `backup create` with --local to read this node's copy, which may \
+                 be stale"
+                    .to_owned()
+            }
+            _ => problem.hint.clone().unwrap_or_default(),
+        };
+        for UnreachableNode { node, reason } in members.unreachable.iter().flatten() {
+            message += &format!("\n  {node}: {reason}");
+        }
+        Self {
+            code: Some(problem.code),
+            hint: Some(hint).filter(|hint| !hint.is_empty()),
+            ..Self::new(exit, message)
+        }
+    }
+}
+
+impl Display for CliError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)?;
+        self.hint.iter().try_for_each(|hint| write!(f, "; {hint}"))
+    }
+}
+
+/// Formats an error, its causes and its hint, one per line, without control characters that could affect the terminal.
+pub fn format_chain(error: &(dyn Error + 'static)) -> String {
+    let converted = CliError::other(error);
+    let CliError { message, hint, .. } = error.downcast_ref().unwrap_or(&converted);
+    let mut text = format!("error: {message}");
+    for cause in argosy_util::error::chain(error).skip(1) {
+        if !error.to_string().contains(&cause.to_string()) {
+            text += &format!("\n  caused by: {cause}");
+        }
+    }
+    text.extend(hint.iter().map(|hint| format!("\n  hint: {hint}")));
+    super::output::sanitize(&text)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn no_quorum_error_suggests_local_flag() {
+        let text = |problem: Problem| format_chain(&convert(503, &problem.to_json()));
+        let problem = Problem::new(ProblemCode::NotConfirmed, "no leader");
+        assert!(text(problem.clone().with_alternative("consistency=local")).contains("--local"));
+        assert!(!text(problem).contains("--local"));
+    }
+
+    fn convert(status: u16, body: &serde_json::Value) -> CliError {
+        CliError::from_response(status, body.to_string().as_bytes())
+    }
+
+    #[test]
+    fn prints_failure_once_and_hint_last() {
+        let exists = json!({ "code": "precondition-failed", "title": "Precondition failed",
+            "detail": "d", "exists": true, "object": { "kind": "account", "name": "bob" } });
+        for (error, expected) in [
+            (
+                convert(412, &exists),
+                "error: account `bob` already exists\n  hint: choose another name, or change it with `argosy account set bob`",
+            ),
+            (convert(500, &json!({ "code": "internal", "detail": "d" })), "error: d"),
+            (
+                CliError::failed("a; b\n  e")
+                    .with_hint("check c; use d")
+                    .with_source("f g"),
+                "error: a; b\n  e\n  caused by: f g\n  hint: check c; use d",
+            ),
+        ] {
+            assert_eq!(format_chain(&error), expected);
+        }
+    }
+
+    #[test]
+    fn systemd_does_not_restart_removed_node() {
+        let unit = include_str!("../../../packaging/deb/argosy.service");
+        assert!(unit.contains(&format!("\nRestartPreventExitStatus={}\n", Exit::Removed as u8)));
+    }
+
+    #[test]
+    fn maps_problems_to_exit_codes() {
+        for (status, problem, exit) in [
+            (400, json!({}), Exit::Failed),
+            (401, json!({}), Exit::Failed),
+            (404, json!({}), Exit::Failed),
+            (409, json!({}), Exit::Precondition),
+            (412, json!({ "title": "t" }), Exit::Precondition),
+            (422, json!({}), Exit::Failed),
+            (429, json!({}), Exit::Unavailable),
+            (500, json!({}), Exit::Failed),
+            (
+                500,
+                json!({ "code": "internal", "detail": "d", "outcome": "unknown" }),
+                Exit::Unknown,
+            ),
+            (503, json!({}), Exit::Unavailable),
+            (504, json!({ "detail": "d" }), Exit::Unknown),
+        ] {
+            assert_eq!(convert(status, &problem).exit, exit, "{status} {problem}");
+        }
+    }
+}

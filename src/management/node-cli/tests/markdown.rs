@@ -1,0 +1,102 @@
+//! Checks that the `argosy` commands in the README and in `docs/` parse.
+
+use std::path::{Path, PathBuf};
+
+use clap::Parser;
+use clap::error::{ContextKind, ErrorKind};
+use regex::bytes::{Regex, RegexBuilder};
+
+use crate::Cli;
+
+/// The languages of code blocks that contain commands.
+const SHELLS: [&str; 5] = ["", "sh", "bash", "shell", "console"];
+
+fn find_pages(path: &Path) -> Vec<PathBuf> {
+    if path.is_dir() {
+        let entries = std::fs::read_dir(path).unwrap();
+        return entries.flat_map(|entry| find_pages(&entry.unwrap().path())).collect();
+    }
+    // The CLI reference is generated from the help texts, and contains usage lines.
+    let is_page = path.extension().is_some_and(|extension| extension == "md") && !path.ends_with("reference/cli.md");
+    is_page.then(|| path.to_owned()).into_iter().collect()
+}
+
+fn ascii_regex(pattern: &str) -> Regex {
+    RegexBuilder::new(pattern).unicode(false).build().unwrap()
+}
+
+/// Returns the arguments of each `argosy` command in the fenced shell blocks of `page`.
+fn extract_commands(page: &str) -> Vec<Vec<String>> {
+    // A comment, a redirection, an operator, or a word with its quoted parts.
+    let token = r#"#.*|[0-9]?[<>]+&? *[^\s;|)]+|(?<end>[|;&()\n])|(?<word>('[^']*'|"[^"]*"|[^\s|;&()<>'"])+)"#;
+    let token = ascii_regex(token);
+    // What may precede the program: a prompt, a keyword, a variable or a wrapper.
+    let prefix = ascii_regex(r"^((\$|!|if|then|do|until|while|exec|env|xargs|sudo( -u \S+)?|\w+=\S*) )*$");
+    let mut commands = Vec::new();
+    for block in page.split("```").skip(1).step_by(2) {
+        let (language, code) = block.split_once('\n').unwrap_or_default();
+        if !SHELLS.contains(&language) {
+            continue;
+        }
+        let mut words = Vec::new();
+        for token in token.captures_iter((code.replace("\\\n", " ") + "\n").as_bytes()) {
+            words.extend(
+                token
+                    .name("word")
+                    .map(|word| String::from_utf8_lossy(word.as_bytes()).replace(['\'', '"'], "")),
+            );
+            if token.name("end").is_none() {
+                continue;
+            }
+            let words = std::mem::take(&mut words);
+            let start = (0..words.len()).find(|index| {
+                let before: String = words[..*index].iter().flat_map(|word| [word.as_str(), " "]).collect();
+                words[*index].rsplit('/').next() == Some("argosy") && prefix.is_match(before.as_bytes())
+            });
+            if let Some(start) = start {
+                let appended = (words[0] == "xargs").then(|| "name".to_owned());
+                commands.push(words[start..].iter().cloned().chain(appended).collect());
+            }
+        }
+    }
+    commands
+}
+
+/// Returns whether `error` only concerns a value that the reader supplies, such as `$revision` or `PORT`.
+fn is_placeholder(error: &clap::Error) -> bool {
+    let value = error.get(ContextKind::InvalidValue).map(ToString::to_string);
+    let is_variable = |value: String| {
+        value.contains('$') || value.contains("...") || value.chars().all(|c| c.is_ascii_uppercase() || c == '_')
+    };
+    error.kind() == ErrorKind::ValueValidation && value.is_some_and(is_variable)
+}
+
+#[test]
+fn commands_in_documentation_parse() {
+    let root = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../.."));
+    let (mut count, mut errors) = (0, Vec::new());
+    for page in ["README.md", "docs"]
+        .iter()
+        .flat_map(|path| find_pages(&root.join(path)))
+    {
+        for command in extract_commands(&std::fs::read_to_string(&page).unwrap()) {
+            count += 1;
+            let error = Cli::try_parse_from(&command).err();
+            if let Some(error) = error.filter(|error| error.use_stderr() && !is_placeholder(error)) {
+                errors.push(format!("{}: {}\n{error}", page.display(), command.join(" ")));
+            }
+        }
+    }
+    assert!(errors.is_empty(), "{}", errors.join("\n"));
+    assert!(count > 40, "only {count} commands were found");
+}
+
+#[test]
+fn commands_are_extracted_from_shell_syntax() {
+    let page = "argosy prose\n```text\nargosy output\n```\n```sh\n\
+        echo x | sudo -u argosy argosy a \\\n  'b c' 2> log & # argosy comment\n\
+        n=$(./argosy d | jq .); chown argosy file\n\
+        until A=1 argosy e > /dev/null 2>&1; do :; done\n```\n";
+    let commands: Vec<_> = extract_commands(page).iter().map(|words| words.join(",")).collect();
+    assert_eq!(commands, ["argosy,a,b c", "./argosy,d", "argosy,e"]);
+}
