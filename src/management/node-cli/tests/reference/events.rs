@@ -117,7 +117,7 @@ fn reason_codes(source: &str) -> String {
 }
 
 pub fn page() -> String {
-    let read = |file: &str| std::fs::read_to_string(repository_path("src/activity/events").join(file)).unwrap();
+    let read = |file: &str| std::fs::read_to_string(repository_path("src/base/events").join(file)).unwrap();
     let source = ["event.rs", "file.rs", "request.rs", "transfer.rs"].map(read).concat();
     let pattern = r#"((?: *///.*\n)+) *#\[event\((\d+), "([a-z-]+)"(?:, (\w+))?.*\n *\w+(?:,| \{([^}]*)\})"#;
     let mut events = find_all::<5>(pattern, &source);
