@@ -87,7 +87,7 @@ fn restore_keeps_state_keys_and_tokens() {
         command.args(["--server", &format!("https://{server}")]);
         command.arg("--ca").arg(&ca_file).arg("--token-file").arg(&token_file);
     };
-    assert_error(backup("create", &file, "short", remotely), "at least 8 characters");
+    assert_error(backup("create", &file, "short", remotely), "needs at least 8");
     assert!(!file.exists());
     let created = parse(backup("create", &file, PASSPHRASE, remotely));
     assert_eq!(parse(backup("verify", &file, PASSPHRASE, |_| {})), created);

@@ -134,7 +134,7 @@ fn hostile_names_are_inert_in_pages_and_exports() {
         .unwrap();
     let timeline = client.get(link).assert_ok().text();
     let invalid = client
-        .get("/console/activity?type=%22%3E%3Cimg+src%3Dx+onerror&since=x")
+        .get("/console/activity?type=%22%3E%3Cimg+src%3Dx+onerror&until=x")
         .assert_ok()
         .text();
     assert!(invalid.contains("is not the name of an event"), "{invalid}");

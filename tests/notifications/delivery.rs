@@ -139,7 +139,7 @@ fn events_wait_for_the_target_and_rejected_ones_can_be_retried() {
     for (flags, hint) in [
         (
             "--event file-arived",
-            "--event is not the name of an event; did you mean file-arrived?",
+            "--event is not the name of an event\n  hint: did you mean file-arrived?",
         ),
         ("--path /in/[", "--path is not a valid glob"),
         ("--path-regex (", "--path-regex is not a valid regular expression"),

@@ -28,8 +28,9 @@ objects:
 "#;
     let yaml = yaml.replace("9000", &fixture.ports["http"].to_string());
     fixture.cli("apply -f - --wait", &yaml).assert_ok();
-    fixture.upload(&["a.csv", "ignored.txt", HOSTILE_NAME]);
     let requests = ["a.csv", HOSTILE_NAME].map(|name| {
+        // A connection returns to the pool in the background, so an immediate second request could open another.
+        fixture.upload(&["ignored.txt", name]);
         let request = fixture.servers.expect("path");
         let event = body_json(&request);
         assert_eq!(event["path"], format!("/{name}"));

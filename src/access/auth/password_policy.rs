@@ -82,12 +82,6 @@ pub fn recent_hashes<'a>(rules: &PasswordRules, account: &'a Account) -> impl It
     account.password.iter().chain(previous)
 }
 
-/// Returns `true` if `password` matches `hash`. This is as slow as a login, so do not call it on an async runtime
-/// thread.
-pub fn matches_hash(password: &str, hash: &PasswordHash) -> bool {
-    super::password::matches(password.as_bytes(), &hash.0)
-}
-
 /// Returns the reason why `account` must change its password before it can log in, or `None` if no change is required.
 pub fn required_change_reason(view: &View, account: &Object<Account>, now: UnixMillis) -> Option<String> {
     let state = &account.spec.password_state;

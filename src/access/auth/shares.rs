@@ -12,13 +12,13 @@ use argosy_model::catalog::codec::encoded_len;
 use argosy_model::catalog::limits::MAX_SHARE_BYTES;
 use argosy_model::catalog::tables::shares::{Share, ShareOp, SharePolicy, ShareTarget};
 use argosy_model::catalog::{
-    Account, Object, OperationalOp, PasswordHash, Precondition, Rejection, StoragePath, Transaction, View, Violation,
+    Account, Object, OperationalOp, Outcome, PasswordHash, Precondition, Rejection, StoragePath, Transaction, View,
+    Violation,
 };
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_model::units::TimeSpan;
-use argosy_node::CommitError;
 use argosy_session::{Credential, Principal, Session};
 use argosy_util::crypto::sha256;
 use argosy_util::task::spawn;
@@ -298,16 +298,18 @@ impl Authenticator {
     /// Resolves once `transaction` has been applied on this node. Records `event` even if the future is dropped.
     async fn commit_share(&self, transaction: Transaction, event: Option<Event>) -> Result<(), ShareCommitError> {
         let node = self.inner.node.clone();
-        let task = tokio::spawn(async move {
+        let task = argosy_util::task::spawn(async move {
             let proposal = node.propose(transaction).at_lower_bound();
-            let result = proposal.commit(SELF_SERVICE_TIMEOUT).await;
-            if let (Ok(_) | Err(CommitError::NotApplied(_)), Some(event)) = (&result, event) {
+            let committed = proposal.submit(SELF_SERVICE_TIMEOUT).await;
+            let committed = committed.map_err(|error| ShareCommitError::Unavailable(error.to_string()))?;
+            if let Outcome::Rejected(rejection) = committed.outcome {
+                return Err(ShareCommitError::Rejected(Box::new(rejection)));
+            }
+            if let Some(event) = event {
                 node.journal.record(event);
             }
-            result.map(drop).map_err(|error| match error {
-                CommitError::Rejected(rejection) => ShareCommitError::Rejected(Box::new(rejection)),
-                error => ShareCommitError::Unavailable(error.to_string()),
-            })
+            let applied = node.applied(committed.revision, SELF_SERVICE_TIMEOUT).await;
+            applied.map_err(|error| ShareCommitError::Unavailable(error.to_string()))
         });
         task.await
             .map_err(|error| ShareCommitError::Unavailable(error.to_string()))?

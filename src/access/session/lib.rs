@@ -18,17 +18,15 @@ use std::sync::{Arc, OnceLock};
 
 use argosy_model::catalog::{Account, Object, View, inherit};
 use argosy_model::clock::UnixMillis;
+pub use argosy_model::close_reason::CloseReason;
+pub use argosy_model::credential::{CertifiedKey, Credential};
 use argosy_model::identity::{AccountId, ExternalIdentity, NoAccount, effective_account};
 use argosy_model::ids::{Name, SessionId};
 use argosy_model::path::VirtualPath;
 use parking_lot::Mutex;
+pub use principal::Principal;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
-
-pub use argosy_model::credential::{CertifiedKey, Credential};
-pub use principal::Principal;
-
-pub use argosy_model::close_reason::CloseReason;
 
 /// Maximum number of accounts remembered as used between two calls of [`Registry::take_used`].
 pub const MAX_USED_ACCOUNTS: usize = 100_000;

@@ -8,9 +8,8 @@ pub mod scan;
 pub mod script;
 pub mod template;
 
-use argosy_model::catalog::{EventHandler, FieldError};
-
 pub use actions::{Action, ActionContext, BatchPolicy, DeliveryError, LocalPolicy};
+use argosy_model::catalog::{EventHandler, FieldError};
 
 /// Makes the checks before saving a handler that `argosy_model` cannot make.
 ///

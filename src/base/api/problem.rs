@@ -67,7 +67,7 @@ codes! {
 
 display_as_serialized!(ProblemCode);
 
-/// An error response of the admin API. It displays as `DETAIL; HINT`.
+/// An error response of the admin API.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Problem {
     /// The kind of the problem, for programs.

@@ -220,7 +220,7 @@ file_verbs! {
     /// A client requested the checksum of a file by its path, or the server finished a `sha256` in the background.
     #[event(33, "file-hashed")]
     Hashed,
-    /// A complete file appeared under a name that is not temporary. See [File events](../../concepts/file-events.md).
+    /// A complete file appeared under a name that is not temporary. See [File events](../concepts/file-events.md).
     #[event(34, "file-arrived")]
     Arrived,
     /// An existing file was appended to or changed in place.

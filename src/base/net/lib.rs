@@ -27,28 +27,26 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use admission::Admission;
+pub use admission::contains;
 use argosy_events::Journal;
 use argosy_model::ids::Name;
-use ipnet::IpNet;
-use rustix::net::sockopt;
-use tokio::net::{TcpListener, TcpSocket};
-use tokio::task::JoinHandle;
-use tokio::time::Instant;
-
-use admission::Admission;
-use drain::Connections;
-use permit::Permits;
-use rejections::ConnectionRecorder;
-
-pub use admission::contains;
 pub use bulk::{BulkTransfer, BulkTransfers};
+use drain::Connections;
 pub use drain::Drain;
+use ipnet::IpNet;
+use permit::Permits;
 pub use permit::{ConnectionLimitError, Permit, PermitLimits};
 pub use proxy::read::read_proxy_header;
+use rejections::ConnectionRecorder;
 pub use rejections::{ListenerCounters, LogLimiter, RejectReason};
+use rustix::net::sockopt;
 pub use state::ConnectionState;
 pub use stream::{HandshakeError, ReadWithOverflow, Security, Stream, is_untrusted_proxy_header};
 pub use tls::TlsSource;
+use tokio::net::{TcpListener, TcpSocket};
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 /// The reason why a service cannot accept connections.
 #[derive(Debug, Clone, thiserror::Error)]

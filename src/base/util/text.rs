@@ -1,4 +1,4 @@
-//! Prepares text, counts and sizes for people to read.
+//! Prepares text, counts and sizes for display.
 
 use std::fmt::Display;
 

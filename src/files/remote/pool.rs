@@ -226,7 +226,8 @@ impl Drop for Lease {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+    use std::sync::atomic::Ordering::SeqCst;
+    use std::sync::atomic::{AtomicBool, AtomicUsize};
 
     use argosy_model::clock::UnixMillis;
     use async_trait::async_trait;

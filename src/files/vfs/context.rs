@@ -7,11 +7,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use argosy_model::access::{Access, Decision, may_move_folder};
-use argosy_model::catalog::Storage;
-use argosy_model::catalog::{Mount, Operation, View};
+use argosy_model::catalog::{Mount, Operation, Storage, View};
 use argosy_model::identity::{ExternalIdentity, effective_account};
-use argosy_model::path::VirtualPath;
-use argosy_model::path::windows;
+use argosy_model::path::{VirtualPath, windows};
 use argosy_session::{CloseReason, Session};
 use argosy_storage::names::is_reserved;
 use argosy_storage::{Backend, Caller, ClientId, Location, MountedPath, Policy, Request};

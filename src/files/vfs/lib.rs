@@ -55,39 +55,36 @@ use argosy_model::clock::Clock;
 use argosy_model::path::VirtualPath;
 use argosy_session::Session;
 use argosy_storage::posix::{Faults, Posix};
-use argosy_storage::{Environment, MountedPath, NewName, Policy};
-use bytes::Bytes;
-use futures_util::FutureExt;
-use futures_util::future::BoxFuture;
-use tokio::sync::Semaphore;
-
-use backends::Backends;
-use context::{MountRelation, OpContext, check_new_name};
-use file::OpenFileInner;
-use handle_limits::HandleLimiter;
-use health::{Health, HealthMonitor};
-use rate_limit::RateLimiter;
-
-pub use listing::Listing;
-
 pub use argosy_storage::{
-    AttributeChange, Attributes, BufferPool, Chunk, CleanupStats, Entry, FileType, FsStats, NewUpload, OpenOptions,
-    Precondition, ProbeError, ProbeTarget, StorageError as VfsError, UploadState,
+    AttributeChange, Attributes, BufferPool, ByteStream, CLAIM_PREFIX, Chunk, CleanupStats, Entry, FileType,
+    FileVersion, FileWriter, FsStats, Move, NewUpload, OpenOptions, Precondition, ProbeError, ProbeTarget,
+    StorageError as VfsError, TemporaryState, UploadState,
 };
-pub use argosy_storage::{ByteStream, CLAIM_PREFIX, FileVersion, FileWriter, Move, TemporaryState};
+use argosy_storage::{Environment, MountedPath, NewName, Policy};
 pub use arrival::ArrivalHook;
 pub use audit::failed_outcome;
+use backends::Backends;
 pub use backends::{ObjectContextSource, RemoteBackendFactory};
+use bytes::Bytes;
+use context::{MountRelation, OpContext, check_new_name};
 pub use endpoint::Endpoint;
+use file::OpenFileInner;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 pub use handle::OpenFile;
+use handle_limits::HandleLimiter;
 pub use hash_copy::{HashAlgorithm, HashRequest, IncrementalHash};
+use health::{Health, HealthMonitor};
+pub use listing::Listing;
 pub use ls_format::{full_time_line, long_line, owner_name, push_name};
 pub use permissions::Permissions;
 pub use quota::{QuotaAccounting, QuotaHold, QuotaStatus};
+use rate_limit::RateLimiter;
 pub use resumable::ResumableUpload;
 pub use scan::{ScanRequest, ScanVerdict, Scanner};
 pub use staged_folder::StagedFolder;
 pub use system::SystemCaller;
+use tokio::sync::Semaphore;
 
 /// Entry point for all file operations. There is one per node; clones are cheap.
 #[derive(Clone)]

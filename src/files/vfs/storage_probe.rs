@@ -405,13 +405,13 @@ async fn with_timeout<T>(access: impl Future<Output = Result<T, ProbeError>>) ->
 
 #[cfg(test)]
 mod tests {
-    use crate::VfsHooks;
     use argosy_events::Journal;
     use argosy_model::catalog::testing::object;
     use argosy_model::clock::Clock;
     use futures_util::FutureExt;
 
     use super::*;
+    use crate::VfsHooks;
 
     #[test]
     fn storage_is_shared_if_most_voters_see_it() {

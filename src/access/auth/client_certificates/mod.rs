@@ -103,16 +103,6 @@ impl Authenticator {
         }
         Ok(())
     }
-
-    /// Checks that `service` still trusts the certificate, using the latest view.
-    pub fn revalidate_client_certificate(
-        &self,
-        certificate: &ClientCertificate,
-        service: &Name,
-    ) -> Result<(), AuthError> {
-        let view = self.inner.node.view();
-        check_trusted(&view, service, certificate, self.inner.node.clock.now())
-    }
 }
 
 /// Returns the CAs that `service` trusts to issue client certificates.

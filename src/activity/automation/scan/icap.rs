@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use argosy_model::catalog::{IcapScanner, Kind};
 use argosy_model::path::windows;
-use argosy_net::dial;
-use argosy_net::outbound;
+use argosy_net::{dial, outbound};
 use argosy_util::percent;
 use futures_util::TryStreamExt;
-use tokio::io::{AsyncBufRead, AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::io::{BufReader, BufWriter};
+use tokio::io::{
+    AsyncBufRead, AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader, BufWriter,
+};
 use tokio_rustls::TlsConnector;
 
 use super::{MAX_RESPONSE_BYTES, ScanContext, ScanError, ScanFile, Verdict, connect, exchange, found, quote};

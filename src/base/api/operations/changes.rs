@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use argosy_model::catalog::MIN_BACKUP_PASSPHRASE_CHARS;
 use argosy_model::catalog::limits::MAX_TRANSACTION_STEPS;
-use argosy_model::catalog::{Kind, ObjectKey};
+use argosy_model::catalog::{Kind, MIN_BACKUP_PASSPHRASE_CHARS, ObjectKey};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use schemars::JsonSchema;

@@ -19,23 +19,23 @@ operations! {
         Path kind: Kind, Query read: ReadOptions, Query page: Paging, Query pattern: NamePattern,
         Query filters: BTreeMap<String, String>,
     } -> ObjectPage;
-    /// Read a {kind}.
+    /// Read one {kind}.
     GetObject: GET "/api/v1/{kind}/{name}", Viewer {
         Path kind: Kind, Path name: Name, Query read: ReadOptions,
     } -> Object;
-    /// Create or replace a {kind}.
+    /// Create or replace one {kind}.
     PutObject: PUT "/api/v1/{kind}/{name}", WriteRole {
         Path kind: Kind, Path name: Name, Query write: WriteOptions, Headers idempotency: Idempotency,
         Headers preconditions: Preconditions, Body body: ObjectPut,
     } -> Changed;
-    /// Update fields of a {kind}.
+    /// Update fields of one {kind}.
     ///
     /// The body is a JSON merge patch (RFC 7396) of the form `{"spec": {...}}`.
     PatchObject: PATCH "/api/v1/{kind}/{name}", WriteRole {
         Path kind: Kind, Path name: Name, Query write: WriteOptions, Headers idempotency: Idempotency,
         Headers preconditions: Preconditions, Body patch: Value,
     } -> Changed;
-    /// Delete a {kind}.
+    /// Delete one {kind}.
     DeleteObject: DELETE "/api/v1/{kind}/{name}", WriteRole {
         Path kind: Kind, Path name: Name, Query write: WriteOptions, Headers idempotency: Idempotency,
         Headers preconditions: Preconditions,

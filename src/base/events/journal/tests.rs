@@ -9,8 +9,7 @@ use argosy_model::path::VirtualPath;
 use tempfile::TempDir;
 
 use super::*;
-use crate::EventOutcome;
-use crate::{AppendError, FileOperation, FileVerb, JournalStore, ReasonCode, Record, list_segments};
+use crate::{AppendError, EventOutcome, FileOperation, FileVerb, JournalStore, ReasonCode, Record, list_segments};
 
 const DAY_MILLIS: i64 = 24 * 3600 * 1000;
 

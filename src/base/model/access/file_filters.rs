@@ -8,8 +8,7 @@ use std::cell::LazyCell;
 use super::Access;
 use crate::catalog::{GrantScope, Pattern, Restrictions};
 use crate::ids::Name;
-use crate::path::windows;
-use crate::path::{VirtualPath, fold_case};
+use crate::path::{VirtualPath, fold_case, windows};
 
 /// A file name that the file filters reject.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]

@@ -47,6 +47,12 @@ mod rename_gain;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+pub use explain::Explanation;
+pub use file_filters::FileFilterError;
+pub use move_check::may_move_folder;
+use path_match::MatchPath;
+pub use quotas::{configured_quotas, has_inherited_quotas};
+
 use crate::catalog::{
     Account, Grant, GrantScope, GrantSet, Group, Mount, Object, Operation, TokenScope, View, inherit,
 };
@@ -54,11 +60,6 @@ use crate::clock::UnixMillis;
 use crate::credential::Credential;
 use crate::ids::Name;
 use crate::path::VirtualPath;
-pub use explain::Explanation;
-pub use file_filters::FileFilterError;
-pub use move_check::may_move_folder;
-use path_match::MatchPath;
-pub use quotas::{configured_quotas, has_inherited_quotas};
 
 /// A placeholder for the name of an arbitrary entry of a folder, to check permissions without listing the folder.
 const PLACEHOLDER_NAME: &[u8] = b"a name that no grant names";

@@ -5,10 +5,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::ProviderSource;
 use super::apply::actor_role;
 use super::{
-    Actor, AdminRole, Administrator, Denial, EphemeralOp, RevokedSession, Spec, TotpId, TotpOwner, Transaction, View,
+    Actor, AdminRole, Administrator, Denial, EphemeralOp, ProviderSource, RevokedSession, Spec, TotpId, TotpOwner,
+    Transaction, View,
 };
 use crate::clock::UnixMillis;
 use crate::identity::{AccountId, ExternalIdentity};

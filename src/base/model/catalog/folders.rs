@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::{Account, Group, Kind, Mount, ObjectKey, Ref, Spec, Storage, StorageLocation, View, inherit};
-use super::{BanTarget, TotpOwner};
+use super::{
+    Account, BanTarget, Group, Kind, Mount, ObjectKey, Ref, Spec, Storage, StorageLocation, TotpOwner, View, inherit,
+};
 use crate::ids::Name;
 use crate::path::{VirtualPath, fold_case, windows};
 

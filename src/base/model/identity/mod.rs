@@ -9,13 +9,12 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::folders;
 use crate::catalog::{
-    Account, CredentialKind, IdentityProvider, Kind, Mount, Object, ObjectKey, ProviderSource, Service, View, inherit,
+    Account, CredentialKind, IdentityProvider, Kind, Mount, Object, ObjectKey, ProviderSource, Service, View, folders,
+    inherit,
 };
 use crate::clock::UnixMillis;
-use crate::ids::imitates;
-use crate::ids::{Name, NameError};
+use crate::ids::{Name, NameError, imitates};
 use crate::path::fold_case;
 
 /// Identifies a local account or a user of an identity provider. Users of different providers are different users, even

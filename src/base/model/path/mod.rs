@@ -8,7 +8,6 @@ pub mod windows;
 use std::fmt;
 
 use bytes::Bytes;
-
 pub use case::{fold_case, fold_case_fragment};
 
 /// Maximum length of a virtual path in bytes (`PATH_MAX` on Linux).

@@ -6,10 +6,10 @@ pub mod sign_on;
 
 use std::sync::Arc;
 
-use crate::{BUSY_MESSAGE, BusyReply, Security};
-
 pub use linger::LingeringStream;
 pub use requests::{RequestLimiter, RequestPool, ResponseBody};
+
+use crate::{BUSY_MESSAGE, BusyReply, Security};
 
 /// Returns a 503 response for a client that is rejected because of a connection limit.
 pub fn busy_reply(mut security: Security) -> BusyReply {

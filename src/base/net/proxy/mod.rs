@@ -78,18 +78,6 @@ pub enum ProxyError {
 }
 
 impl ProxyError {
-    /// All values of the `kind` label in metrics.
-    pub const LABELS: [&'static str; 8] = [
-        "missing",
-        "too-long",
-        "malformed",
-        "unsupported",
-        "checksum",
-        "ended",
-        "late",
-        "untrusted",
-    ];
-
     /// Returns the value of the `kind` label in metrics.
     pub fn label(self) -> &'static str {
         match self {

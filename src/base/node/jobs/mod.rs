@@ -20,9 +20,8 @@ use argosy_model::catalog::{JobId, View};
 use argosy_model::ids::Name;
 use futures_util::future::BoxFuture;
 
-use crate::NodeHandle;
-
 pub use self::lease::{Lease, LeaseError, read_state};
+use crate::NodeHandle;
 
 /// Time without contact with a leader after which a node stops its jobs.
 const LEASE_TTL: Duration = Duration::from_secs(5);

@@ -59,7 +59,7 @@ pub(super) struct Need {
     pub(super) any_of: Vec<Check>,
     /// The entry of the sandbox to which they apply, if that matters.
     pub(super) name: Option<&'static str>,
-    /// Whether the requested path is left to the VFS.
+    /// Whether only the VFS checks the requested path.
     pub(super) is_resolved_only: bool,
     pub(super) setups: Setups,
 }

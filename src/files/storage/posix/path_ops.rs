@@ -6,7 +6,6 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::Arc;
 
 use argosy_model::catalog::Operation;
-
 use rustix::fs::{AtFlags, OFlags};
 use rustix::io::Errno;
 

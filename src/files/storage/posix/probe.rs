@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use argosy_model::catalog::{Object, Storage};
 use argosy_model::clock::UnixMillis;
-
 use futures_util::future::BoxFuture;
 use rustix::fs::{AtFlags, OFlags};
 use rustix::io::Errno;

@@ -13,7 +13,6 @@ use parking_lot::Mutex;
 use rustix::fs::{Mode, OFlags};
 
 use super::PosixSettings;
-
 use super::handle::PosixHandle;
 use super::open::{self, FILE_MODE};
 use super::resolve::{OpContext, ResolvedPath};

@@ -2,6 +2,7 @@
 
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
+use Request::{Read, Size, SizeByPath, Sync, Write};
 use argosy_model::catalog::Operation;
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_storage::posix::FaultPoint;
@@ -11,8 +12,6 @@ use rustix::io::Errno;
 use super::fixture::{Fixture, User, grant, path, reading, resuming};
 use crate::limits::{MAX_REWRITE_GAP_BYTES, MAX_WRITTEN_RANGES};
 use crate::{AttributeChange, OpenFile, OpenOptions, VfsError};
-
-use Request::{Read, Size, SizeByPath, Sync, Write};
 
 const OLD: &str = "oooooo";
 

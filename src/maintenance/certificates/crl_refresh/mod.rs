@@ -21,10 +21,10 @@ use argosy_node::supervisor::{StopSignal, next_round};
 use argosy_node::{CommitError, NodeHandle};
 use futures_util::StreamExt;
 use parking_lot::Mutex;
+use schedule::FetchSchedule;
 use tokio::time::Instant;
 
 use super::limits;
-use schedule::FetchSchedule;
 
 /// A failure to fetch or install a revocation list.
 #[derive(Debug, thiserror::Error)]

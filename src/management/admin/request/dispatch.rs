@@ -169,6 +169,13 @@ pub async fn run_to_completion<T: Send + 'static>(
 }
 
 impl Route {
+    /// Cancels the operation when the client disconnects. Its handler must pass any effect to [`run_to_completion`].
+    #[must_use]
+    pub fn cancellable(mut self) -> Self {
+        self.runs_to_completion = false;
+        self
+    }
+
     async fn serve(&self, api: Arc<AdminApi>, kind: Option<Kind>, request: Request) -> Result<Response, Problem> {
         let (mut head, body) = request.into_parts();
         let (parts, body) = extract::parts(self.declaration, kind, &mut head, body).await?;

@@ -64,11 +64,12 @@ pub fn query_pairs(head: &Parts) -> Result<Vec<(String, String)>, Problem> {
         .0)
 }
 
-/// Rejects an unknown query parameter. An operation that has no parameters ignores the query.
+/// Rejects an unknown query parameter. Only a read that has no parameters ignores the query.
 fn check_known(operation: &Declaration, query: &[(String, String)]) -> Result<(), Problem> {
     let parts = operation.parts.iter().filter(|part| part.place == Place::Query);
     let schemas: Vec<_> = parts.map(|part| &part.schema).collect();
-    let is_known = |name| schemas.is_empty() || schemas.iter().any(|schema| member(schema, name).is_some());
+    let ignores_query = schemas.is_empty() && operation.method == "GET";
+    let is_known = |name| ignores_query || schemas.iter().any(|schema| member(schema, name).is_some());
     let Some((unknown, _)) = query.iter().find(|(name, _)| !is_known(name)) else {
         return Ok(());
     };
@@ -82,7 +83,10 @@ fn check_known(operation: &Declaration, query: &[(String, String)]) -> Result<()
 pub(super) fn unknown_parameter(name: &str, known: &[&str]) -> Problem {
     let name = truncate(name, 64);
     Problem::malformed(format!("invalid query: unknown field `{name}`"))
-        .with_hint(format!("expected one of {}", known.join(", ")))
+        .with_hint(match known {
+            [] => "this operation has no parameters".to_owned(),
+            _ => format!("expected one of {}", known.join(", ")),
+        })
         .with_field(name)
 }
 

@@ -19,7 +19,7 @@ use tokio::time::Instant;
 
 use crate::changes::propose;
 use crate::peers::{COMMAND_ROUTE, COMMAND_TIMEOUT, REPORTS_ROUTE};
-use crate::request::dispatch::{Call, Route, route};
+use crate::request::dispatch::{Call, Route, route, run_to_completion};
 use crate::request::options::{current_view, find, page_size};
 use crate::{AdminApi, limits};
 
@@ -27,7 +27,7 @@ pub(super) fn routes() -> Vec<Route> {
     vec![
         route(status_of_all),
         route(status),
-        route(run),
+        route(run).cancellable(),
         route(list),
         route(|call, PauseTransfer { name }| set_paused(call, name, true)),
         route(|call, ResumeTransfer { name }| set_paused(call, name, false)),
@@ -221,7 +221,7 @@ async fn run(call: Call, RunTransfer { name, dry_run }: RunTransfer) -> Result<R
         let problem = Problem::new(ProblemCode::PreconditionFailed, format!("transfer `{name}` is paused"));
         return Err(problem.with_hint(format!("run `argosy transfer resume {name}`")));
     } else {
-        execute_and_record(&call, &name, "run", TransferCommand::Run).await?
+        run_to_completion(async move { execute_and_record(&call, &name, "run", TransferCommand::Run).await }).await?
     };
     match reply {
         TransferReply::Started(requested_at) => Ok(Run::Started { requested_at }),

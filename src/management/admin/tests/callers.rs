@@ -348,3 +348,17 @@ async fn route_missing_from_authorization_table_never_runs() {
     let wrong_method = node.request("POST", "/api/v1/status", &[], "").await;
     assert_eq!(wrong_method.headers["allow"], "GET,HEAD");
 }
+
+#[tokio::test]
+async fn no_write_ignores_an_unknown_parameter() {
+    let node = TestNode::new();
+    for (method, path, _) in route_authz::table().iter().filter(|row| row.0 != "GET") {
+        let path = path.replace("{name}", "nobody").replace("{id}", ID) + "?pretend=true";
+        assert_problem(
+            &node.request(method, &path, &[], "{}").await,
+            400,
+            "malformed",
+            "`pretend`",
+        );
+    }
+}

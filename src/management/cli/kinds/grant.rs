@@ -145,7 +145,7 @@ impl GrantCommand {
                     replaced_default = had_default && !has_default_home(spec);
                     Ok(())
                 };
-                target.modify(context, kind, "updated: grant set", change).await?;
+                target.modify(context, kind, "updated: grant added", change).await?;
                 if stays_open && own_path.is_some() {
                     eprintln!("note: the grant for / still allows everything elsewhere in the home");
                 }

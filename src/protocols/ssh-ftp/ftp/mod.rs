@@ -25,7 +25,6 @@ use argosy_net::{
 };
 use argosy_protocol_core::ServiceContext;
 use argosy_vfs::BufferPool;
-
 pub use data::passive::PassivePorts;
 
 /// Resources shared by all FTP services on a node.

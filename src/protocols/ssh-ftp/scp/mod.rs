@@ -20,17 +20,14 @@ pub mod wire;
 use std::future::Future;
 use std::sync::Arc;
 
-use argosy_model::path::PathError;
-use argosy_model::path::VirtualPath;
+use argosy_model::path::{PathError, VirtualPath};
 use argosy_protocol_core::error_log;
 use argosy_session::Session;
 use argosy_vfs::{FileType, Vfs, VfsError};
 use bytes::Bytes;
-
 pub use command::{CommandError, Program};
-pub use winscp::is_winscp;
-
 use input::InputReader;
+pub use winscp::is_winscp;
 
 /// Protocol name of SCP transfers in sessions and events.
 const PROTOCOL_SCP: &str = "scp";

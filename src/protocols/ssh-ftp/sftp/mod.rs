@@ -22,14 +22,13 @@ use argosy_model::clock::Clock;
 use argosy_session::Session;
 use argosy_vfs::Vfs;
 use bytes::{Bytes, BytesMut};
-use futures_util::FutureExt;
-use tokio::sync::watch;
-
 use flow::{BufferGuard, FlowControl};
+use futures_util::FutureExt;
 use in_flight::InFlightRequests;
 use inbox::{Inbox, InboxItem, QueuedPacket};
 use operations::{OpenHandle, RequestHandles, RequestOutcome, SftpContext};
 use state::{Footprint, HandleId, HandleTable};
+use tokio::sync::watch;
 use wire::{Extended, FileRef, Packet, Reply, Request, Status};
 
 /// A violation of SFTP version negotiation.

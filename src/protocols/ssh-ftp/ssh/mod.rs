@@ -23,6 +23,7 @@ mod window;
 use std::sync::Arc;
 use std::time::Duration;
 
+use algorithms::OfferedAlgorithms;
 use arc_swap::ArcSwapOption;
 use argosy_auth::{HostIdentity, MissingMethod};
 use argosy_model::catalog::{Object, Service};
@@ -38,7 +39,6 @@ use russh::server::Config;
 use russh::{Limits, MethodKind, MethodSet, SshId};
 
 use super::sftp::flow::{INITIAL_WINDOW, NodeFlowControl};
-use algorithms::OfferedAlgorithms;
 
 /// Returns the current host keys, at most one per algorithm. Called for each accepted connection.
 pub type HostKeySource = Arc<dyn Fn() -> Arc<Vec<Arc<HostIdentity>>> + Send + Sync>;

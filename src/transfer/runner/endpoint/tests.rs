@@ -17,6 +17,7 @@ use argosy_remote::testing::sftp::Sshd;
 use argosy_storage::object::{MemoryBudget, ObjectContext, Unseal};
 use argosy_storage::testing::{self, Flavor, ObjectServer};
 use argosy_vfs::{ScanRequest, ScanVerdict, Scanner, Vfs, VfsHooks};
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde_json::{Value, json};
@@ -24,7 +25,6 @@ use tempfile::TempDir;
 
 use super::*;
 use crate::copy::Content;
-use bytes::Bytes;
 
 const MIB: usize = 1024 * 1024;
 

@@ -23,11 +23,10 @@ use argosy_vfs::Vfs;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 
+pub use self::arrivals::ArrivalForwarder;
 use crate::engine::{StateStore, TransferNode, TransferRun};
 use crate::schedule::StateError;
 use crate::steps::{Pipeline, PipelineParts};
-
-pub use self::arrivals::ArrivalForwarder;
 
 /// The transfers that run on this node.
 #[derive(Clone, Default)]

@@ -18,10 +18,8 @@ use parking_lot::RwLock;
 
 use super::limits::{ACCOUNT_CACHE_CAPACITY, ACCOUNT_CACHE_WAYS};
 use super::view::{Changed, ObjectStore};
-use super::{Account, Kind, Object, Spec, codec};
-use super::{Mount, folders};
-use crate::ids::Name;
-use crate::ids::skeleton;
+use super::{Account, Kind, Mount, Object, Spec, codec, folders};
+use crate::ids::{Name, skeleton};
 use crate::path::fold_case;
 
 /// All accounts, indexed by name. Cloning is O(1).

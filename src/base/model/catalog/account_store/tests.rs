@@ -6,9 +6,7 @@ use proptest::option;
 use proptest::prelude::*;
 
 use super::*;
-use crate::catalog::*;
-use crate::catalog::{Actor, Command, Outcome, Rejection, Transaction};
-use crate::catalog::{Kind, ObjectKey, View};
+use crate::catalog::{Actor, Command, Kind, ObjectKey, Outcome, Rejection, Transaction, View, *};
 use crate::clock::UnixMillis;
 use crate::path::VirtualPath;
 

@@ -10,7 +10,6 @@ use argosy_state_machine::{
     Applied, ApplyContext, Change, CodecError, RestoreError, StateMachine, StoredRow, TokenRedemption, interlaced,
 };
 
-use super::folders;
 use super::history::{self, HistoryRetention, Record};
 use super::rules::integrity;
 use super::tables::handler_cursors::Creation;
@@ -19,7 +18,7 @@ use super::tables::{LastUse, operational};
 use super::{
     Account, Actor, AdminRole, Ban, Command, CredentialKind, Denial, EncodedCommand, JoinToken, Kind, Object,
     ObjectKey, OperationalOp, Outcome, Precondition, Rejection, Spec, Tombstones, TotpOwner, Transaction, View,
-    Violation, codec, feature_level, limits,
+    Violation, codec, feature_level, folders, limits,
 };
 use crate::clock::UnixMillis;
 use crate::identity::AccountId;

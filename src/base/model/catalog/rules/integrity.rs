@@ -9,8 +9,7 @@ use crate::catalog::{
     AdminRole, AuthorityKind, Kind, Mount, ObjectKey, ObjectMap, Ref, Registered, Rejection, Spec, TotpOwner, View,
     Violation, check_transfers, inherit,
 };
-use crate::ids::Name;
-use crate::ids::skeleton;
+use crate::ids::{Name, skeleton};
 
 /// Checks every rule that the changes in `touched` could have broken.
 pub(in crate::catalog) fn check(next: &View, touched: &Touched) -> Result<(), Rejection> {

@@ -10,9 +10,9 @@ use imbl::OrdSet;
 use serde::{Deserialize, Serialize};
 
 use super::{Row, Table};
-use crate::catalog::limits::MAX_LOCK_BYTES_PER_ACCOUNT;
 use crate::catalog::limits::{
-    MAX_LOCK_OWNER_BYTES, MAX_LOCKS, MAX_LOCKS_PER_ACCOUNT, MAX_REVOKED_SESSIONS, MAX_REVOKED_SESSIONS_PER_ACCOUNT,
+    MAX_LOCK_BYTES_PER_ACCOUNT, MAX_LOCK_OWNER_BYTES, MAX_LOCKS, MAX_LOCKS_PER_ACCOUNT, MAX_REVOKED_SESSIONS,
+    MAX_REVOKED_SESSIONS_PER_ACCOUNT,
 };
 use crate::catalog::{Rejection, Violation};
 use crate::clock::UnixMillis;

@@ -15,20 +15,19 @@ use std::path::Path;
 
 use argosy_model::clock::UnixMillis;
 use bytes::Bytes;
+pub(super) use data_dirs::DataDirs;
+pub(super) use errors::map_errno;
+pub use faults::{FaultPoint, Faults};
 use rustix::fs::{
     AtFlags, CWD, Dir, FsWord, Mode, OFlags, RenameFlags, ResolveFlags, Statx, StatxFlags, StatxTimestamp, Timespec,
     Timestamps,
 };
 use rustix::io::Errno;
+pub(super) use walk::{RealPath, real_path};
 
 use crate::limits::MAX_ATTEMPTS;
 use crate::names::split;
 use crate::{AttributeChange, Attributes, FileType, FsStats, StorageError};
-
-pub(super) use data_dirs::DataDirs;
-pub(super) use errors::map_errno;
-pub use faults::{FaultPoint, Faults};
-pub(super) use walk::{RealPath, real_path};
 
 /// Mode bits that a client may set: permissions and the sticky bit, never set-id.
 pub(super) const MODE_MASK: u32 = 0o1777;

@@ -9,9 +9,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use argosy_model::catalog::tables::quota_usage::ScanNeed;
 use argosy_model::catalog::tables::quota_usage::{
-    Amount, FolderUsage, QuotaLabel, RESERVATION_TTL_MILLIS, UsageReport,
+    Amount, FolderUsage, QuotaLabel, RESERVATION_TTL_MILLIS, ScanNeed, UsageReport,
 };
 use argosy_model::catalog::{StoragePath, View, ViewSource};
 use argosy_model::clock::{Clock, UnixMillis};

@@ -4,12 +4,12 @@ mod chart;
 
 use std::collections::BTreeMap;
 
-use self::chart::Chart;
-use crate::objects::list_local;
 use argosy_api::status::{GetStatus, NodeState, NodeStatus, Severity};
 use argosy_api::usage::GetTraffic;
 
+use self::chart::Chart;
 use super::cluster::Health;
+use crate::objects::list_local;
 use crate::prelude::*;
 
 /// Maximum number of items that need attention to list.

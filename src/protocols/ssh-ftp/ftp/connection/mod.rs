@@ -19,7 +19,9 @@ use argosy_model::catalog::{Network, Object, Service, ServiceKind};
 use argosy_model::x509::ClientCertificate;
 use argosy_net::{AcceptedConnection, BUSY_MESSAGE, ConnectionState, Drain, Permit, contains};
 use argosy_session::{CloseReason, Principal, RegisteredSession};
+use control::{ControlError, ControlStream};
 use ipnet::IpNet;
+use job::{Job, JobOutcome};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep_until};
 
@@ -30,8 +32,6 @@ use super::limits::{MAX_LINGERING_CONNECTIONS, MAX_QUEUED_LINES};
 use super::state::{SessionPolicy, SessionState, TlsMode};
 use super::status::to_sentence;
 use super::wire::{Line, Reply};
-use control::{ControlError, ControlStream};
-use job::{Job, JobOutcome};
 
 /// The reason why a control connection ended, as recorded in the journal.
 #[derive(Debug, thiserror::Error)]

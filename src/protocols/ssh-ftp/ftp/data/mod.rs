@@ -14,15 +14,15 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use argosy_model::catalog::DataPeer;
+use passive::{DataSocket, PortLease};
+use stream::{BufferedSocket, DataStream, SendPolicy, TransferProgress};
+use tls_accept::{TlsCandidates, accept_and_verify};
+use tls_resumption::SessionTags;
 use tokio::net::TcpSocket;
 use tokio::time::timeout;
 
 use super::limits::DATA_CONNECT_TIMEOUT;
 use super::wire::Reply;
-use passive::{DataSocket, PortLease};
-use stream::{BufferedSocket, DataStream, SendPolicy, TransferProgress};
-use tls_accept::{TlsCandidates, accept_and_verify};
-use tls_resumption::SessionTags;
 
 /// TLS parameters that a data connection inherits from its control connection.
 #[derive(Clone)]

@@ -320,14 +320,6 @@ impl SessionState {
         VirtualPath::resolve(base, argument).map_err(|error| Reply::new(553, format!("{error}.")))
     }
 
-    /// Returns the name given with USER if it has not been authenticated yet.
-    pub fn pending_user(&self) -> Option<&str> {
-        match &self.login {
-            LoginState::AwaitingPassword(name) => Some(name),
-            _ => None,
-        }
-    }
-
     /// Records that the control connection now uses TLS.
     pub fn on_tls_established(&mut self, private: bool) {
         self.secure = true;

@@ -14,13 +14,12 @@ use std::sync::Arc;
 use argosy_model::clock::Clock;
 use argosy_session::Session;
 use argosy_vfs::{Vfs, VfsError};
+pub(super) use features::{is_allowed_before_login, stateless_reply};
+pub(super) use parameters::{mode_reply, stru_reply};
 
 use super::limits::{FILE_RELEASE_POLL_INTERVAL, FILE_RELEASE_TIMEOUT};
 use super::state::{StateChange, VfsTask};
 use super::wire::Reply;
-
-pub(super) use features::{is_allowed_before_login, stateless_reply};
-pub(super) use parameters::{mode_reply, stru_reply};
 
 /// The VFS, session and clock that a command operates with.
 #[derive(Clone)]

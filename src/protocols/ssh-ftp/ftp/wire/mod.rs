@@ -6,11 +6,10 @@ pub mod reply;
 pub mod time;
 
 use bytes::{Buf, BytesMut};
-
-use super::limits::{MAX_LINE_BYTES, MAX_LINE_DISCARD_BYTES};
-
 pub use command::{Command, ParseError};
 pub use reply::Reply;
+
+use super::limits::{MAX_LINE_BYTES, MAX_LINE_DISCARD_BYTES};
 
 /// A line received on the control connection.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -27,11 +27,6 @@ impl Reply {
         Self { code, lines }
     }
 
-    /// Returns whether this is a positive reply (1xx to 3xx).
-    pub fn is_positive(&self) -> bool {
-        self.code < 400
-    }
-
     /// Returns the text of the first line, lossily decoded as UTF-8.
     pub fn text(&self) -> String {
         let first = self.lines.first().map(Vec::as_slice).unwrap_or_default();

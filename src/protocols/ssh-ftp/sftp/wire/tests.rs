@@ -2,8 +2,7 @@ use bytes::BufMut;
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use super::*;
-use super::{put_attributes, put_string};
+use super::{put_attributes, put_string, *};
 use crate::sftp::limits::MAX_IDS;
 
 /// Builds a client packet without its length field.
