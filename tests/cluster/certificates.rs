@@ -78,7 +78,7 @@ fn clients_can_trust_either_ca_until_old_one_is_retired() {
     let old = save_ca(&cluster, "old.crt");
     let old_token = cluster.join_token(0);
     let too_long = cluster.cli(0, &["cluster-ca", "rotate", "--overlap", "366d"], b"");
-    assert!(too_long.assert_failed().stderr.contains("at most 365d"));
+    assert!(too_long.assert_failed().stderr.contains("to 365d"));
 
     cluster.cli(1, &["cluster-ca", "rotate"], b"").assert_ok();
     let new = save_ca(&cluster, "new.crt");

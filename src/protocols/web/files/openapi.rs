@@ -54,6 +54,7 @@ fn document() -> Value {
 
     let zip = |summary| OperationDoc::with_media_type(summary, "application/zip", json!({}));
     let get = zip("Download files and folders as a streamed ZIP archive");
+    let get = get.response("414", "The paths do not fit in a URL; use POST", None);
     api.add(&["GET", "HEAD"], archive::PATH, with_query::<ArchiveQuery>(get));
     let post = zip("Download a ZIP archive of more paths than fit in a URL");
     let form = request_schema::<ArchiveQuery>();

@@ -350,7 +350,8 @@ async fn check_removal(fixture: &mut Fixture) {
 
 /// Interrupts a copy from an SFTP server, and marks its temporary file in `folder` to see that it is not written again.
 async fn check_resume(fixture: &Fixture, folder: PathBuf) {
-    let (server, mut data) = (Sshd::start(), pattern(52 * MIB));
+    // The copy can use up one read-ahead and receive another before the interruption runs, so the file must be longer.
+    let (server, mut data) = (Sshd::start(), pattern(80 * MIB));
     fs::write(server.home().join("big"), &data).unwrap();
     let partner = Fixture::new(sftp(&server));
     let content = partner.content("/big").await.unwrap();
