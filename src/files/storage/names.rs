@@ -17,9 +17,15 @@ pub fn is_staging(component: &[u8]) -> bool {
     is_same_name(component, STAGING_FOLDER)
 }
 
-/// Returns whether a component names a folder that clients must not reach.
+/// Returns whether `name` is one that an NFS client gives to a deleted file until it is closed.
+pub fn is_nfs_deleted(name: &[u8]) -> bool {
+    name.strip_prefix(b".nfs")
+        .is_some_and(|id| id.len() == 24 && id.iter().all(u8::is_ascii_hexdigit))
+}
+
+/// Returns whether a component names something that clients must not reach.
 pub fn is_reserved(component: &[u8]) -> bool {
-    is_staging(component) || is_same_name(component, UNDELIVERED_FOLDER.as_bytes())
+    is_staging(component) || is_nfs_deleted(component) || is_same_name(component, UNDELIVERED_FOLDER.as_bytes())
 }
 
 /// Compares like file systems that ignore case and trailing dots and spaces.

@@ -17,7 +17,7 @@ use rustix::io::Errno;
 use super::resolve::OpContext;
 use super::staged::{FolderId, partial};
 use super::sys::{map_errno, stat_at};
-use crate::names::{is_staging, split};
+use crate::names::{is_nfs_deleted, is_staging, split};
 use crate::{Attributes, Entry, FileType, Folder, Location, MountedPath, StorageError};
 
 struct PosixFolder {
@@ -206,7 +206,8 @@ impl FolderReader {
                 Err(errno) => return Err(map_errno("reading the folder", errno)),
             };
             let name = entry.file_name().to_bytes();
-            if matches!(name, b"." | b"..") || is_staging(name) || self.returned.contains(name) {
+            if matches!(name, b"." | b"..") || is_staging(name) || is_nfs_deleted(name) || self.returned.contains(name)
+            {
                 continue;
             }
             let fd = folder
@@ -216,7 +217,7 @@ impl FolderReader {
             let metadata = match stat_at(fd, name) {
                 Ok(metadata) => metadata,
                 // Removed since the folder was read.
-                Err(Errno::NOENT) => continue,
+                Err(Errno::NOENT | Errno::STALE) => continue,
                 Err(errno) => return Err(map_errno("reading an entry's metadata", errno)),
             };
             return Ok(Some(Entry {

@@ -44,19 +44,21 @@ pub mod testing;
 mod transfer;
 mod write_queue;
 
+use std::collections::HashSet;
 use std::path::PathBuf;
 use std::sync::{Arc, LazyLock};
 use std::time::Instant;
 
 use argosy_model::catalog::{Object, PosixStorage, Storage};
 use argosy_model::ids::Name;
+use parking_lot::RwLock;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use self::case::CaseSensitivity;
 use self::pool::{Pool, Pools};
 use self::resolve::OpContext;
 use self::staged::registry::UploadRegistry;
-use self::sys::{DataDirs, Root};
+use self::sys::{DataDirs, FsKind, Root};
 pub use self::sys::{FaultPoint, Faults};
 use crate::{Backend, Environment, Observation, Request, StorageError};
 
@@ -68,6 +70,8 @@ pub struct Posix {
     uploads: UploadRegistry,
     case_sensitivity: CaseSensitivity,
     data_dirs: DataDirs,
+    /// The roots that the probe has found on a network file system. There, `fstatfs` is a request to every server.
+    network_roots: RwLock<HashSet<String>>,
     faults: Faults,
 }
 
@@ -80,6 +84,7 @@ impl Posix {
             uploads: UploadRegistry::default(),
             case_sensitivity: CaseSensitivity::default(),
             data_dirs: DataDirs::default(),
+            network_roots: RwLock::default(),
             faults,
         })
     }
@@ -113,6 +118,10 @@ impl Posix {
         self.env.monitor.observe(storage, observation);
     }
 
+    fn is_on_network(&self, storage: &Object<Storage>) -> bool {
+        self.network_roots.read().contains(&storage.settings().root)
+    }
+
     /// Opens the root of a storage, and reports whether that is possible.
     fn open_root(&self, storage: &Object<Storage>) -> Result<Root, StorageError> {
         let opened = Root::open(&storage.settings().root, &self.data_dirs);
@@ -120,7 +129,9 @@ impl Posix {
             .as_ref()
             .map_or_else(Observation::Unreachable, |_| Observation::Reachable);
         self.observe(&storage.name, observation);
-        opened
+        let mut root = opened?;
+        root.fs_kind = self.is_on_network(storage).then_some(FsKind::Other);
+        Ok(root)
     }
 }
 

@@ -17,7 +17,7 @@ use super::handle::PosixHandle;
 use super::path_ops::{apply_own_rewrite, own_upload};
 use super::resolve::{OpContext, ResolvedPath};
 use super::staged::{ResumableState, StagedUpload, partial, takeover};
-use super::sys::{self, FsKind, Metadata, check_reserve, fstat, map_errno};
+use super::sys::{self, FsKind, Metadata, StatHandle, check_reserve, fstat, map_errno};
 use super::write_queue::WriteQueue;
 use crate::limits::{MAX_ATTEMPTS, UPLOAD_DESCRIPTORS};
 use crate::{File, FileType, Granted, Location, MountedPath, Observation, OpenOptions, OpenResult, StorageError};
@@ -169,8 +169,8 @@ impl<'a> Opener<'a> {
         let granted = self.authorize(&resolved)?;
         let is_open = resolved.is_open;
         let (fd, metadata) = match resolved.stat.take_if(|_| is_open) {
-            Some(stat) => (stat.fd, stat.metadata),
-            None => self.reopen(&resolved)?,
+            Some(StatHandle { fd: Some(fd), metadata }) => (fd, metadata),
+            _ => self.reopen(&resolved)?,
         };
         let context = self.context;
         let mut hidden_partial = None;
@@ -311,9 +311,5 @@ impl<'a> Opener<'a> {
 }
 
 fn check_reserve_at(resolved: &ResolvedPath) -> Result<(), StorageError> {
-    let reserve = resolved.mounted.storage.settings().reserve.0;
-    if reserve == 0 {
-        return Ok(());
-    }
-    check_reserve(&resolved.root.open_folder(b"")?, reserve)
+    check_reserve(&resolved.root.fd, resolved.mounted.storage.settings().reserve.0)
 }

@@ -121,7 +121,7 @@ pub(super) fn set_attributes(
     {
         // The entry cannot be opened with the mode that another program has given it, and `fchmod` does not accept an
         // `O_PATH` descriptor.
-        let path = format!("/proc/self/fd/{}", stat.fd.as_raw_fd());
+        let path = format!("/proc/self/fd/{}", stat.fd()?.as_raw_fd());
         rustix::fs::chmod(path, client_mode(mode, file_type)).map_err(|errno| map_errno("changing the mode", errno))?;
     }
     let fd = resolved

@@ -11,7 +11,7 @@ use rustix::fs::{AtFlags, OFlags};
 use rustix::io::Errno;
 use tokio::sync::{Semaphore, oneshot};
 
-use super::sys::{self, FaultPoint, Root, map_errno};
+use super::sys::{self, FaultPoint, FsKind, Root, map_errno};
 use super::{Posix, PosixSettings};
 use crate::limits::{ABANDONED_MARKER_MILLIS, MAX_PROBE_THREADS};
 use crate::names::{STAGING_FOLDER, join, random_bits};
@@ -64,6 +64,7 @@ impl ProbeTarget for PosixTarget {
         } else {
             self.storage.settings().reserve.0
         };
+        let (posix, path) = (self.posix.clone(), self.storage.settings().root.clone());
         self.run(move |root| {
             let failed = |error| match error {
                 StorageError::Full => ProbeError::Full,
@@ -71,6 +72,10 @@ impl ProbeTarget for PosixTarget {
             };
             let folder = root.open_folder(b"").map_err(failed)?;
             sys::stat_uncached(&folder, b".").map_err(|errno| failed(map_errno("reading its metadata", errno)))?;
+            match sys::detect_fs_kind(&folder) {
+                Some(FsKind::Other) => posix.network_roots.write().insert(path),
+                _ => posix.network_roots.write().remove(&path),
+            };
             sys::check_reserve(&folder, reserve).map_err(failed)
         })
     }

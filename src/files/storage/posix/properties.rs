@@ -21,7 +21,7 @@ pub(super) fn read_one(context: &OpContext, mounted: MountedPath) -> Result<Byte
     if resolved.path != resolved.mounted.path {
         context.caller.policy.authorize_stat(&resolved.path)?;
     }
-    resolved.stat.map_or(Ok(Bytes::new()), |stat| read_open(&stat.fd))
+    resolved.stat.map_or(Ok(Bytes::new()), |stat| read_open(stat.fd()?))
 }
 
 pub(super) fn read_all(context: &OpContext, mounted: MountedPath, names: &[Bytes]) -> Result<Vec<Bytes>, StorageError> {

@@ -32,8 +32,8 @@ pub(super) fn rename(
     to: MountedPath,
     overwrite: bool,
 ) -> Result<NewName, StorageError> {
-    let from = context.resolve(from, false)?;
-    let to = context.resolve(to, false)?;
+    let from = context.resolve(from, false)?.closed();
+    let to = context.resolve(to, false)?.closed();
     let file_type = if is_folder(&from) {
         FileType::Folder
     } else {
@@ -284,7 +284,7 @@ pub(super) fn read_link(context: &OpContext, mounted: MountedPath) -> Result<Byt
     if stat.metadata.attributes.file_type != FileType::Link {
         return Err(StorageError::Unsupported("not a symbolic link".to_owned()));
     }
-    let text = link_target(&stat.fd).map_err(|errno| map_errno("reading the link", errno))?;
+    let text = link_target(stat.fd()?).map_err(|errno| map_errno("reading the link", errno))?;
     if text.first() == Some(&b'/') {
         return Err(StorageError::OutOfMount);
     }

@@ -59,6 +59,15 @@ impl ResolvedPath {
         }
     }
 
+    /// Closes the entry's descriptor, before the entry is removed or replaced. NFS would otherwise move the file aside
+    /// first, and a replacement would not be atomic.
+    pub(super) fn closed(mut self) -> Self {
+        if let Some(stat) = &mut self.stat {
+            stat.fd = None;
+        }
+        self
+    }
+
     /// Returns a descriptor of the parent folder.
     pub(super) fn parent_fd(&self) -> Result<&OwnedFd, StorageError> {
         if let Some(folder) = self.parent_fd.get() {
@@ -111,7 +120,7 @@ impl OpContext {
         mounted: MountedPath,
         error: StorageError,
     ) -> Result<ResolvedPath, StorageError> {
-        let resolved = self.resolve(mounted, false)?;
+        let resolved = self.resolve(mounted, false)?.closed();
         self.caller.authorize(operation, &resolved)?;
         if resolved.path != resolved.mounted.path && self.caller.policy.leads_to_mount(&resolved.path)? {
             return Err(error);
@@ -141,9 +150,12 @@ impl OpContext {
             Ok(real) => real.stat.is_none(),
             Err(error) => *error == StorageError::NotFound,
         };
+        // Most operations on a free name need its folder, which also shows that the mount's folder exists.
+        let parent = real.as_ref().ok().filter(|real| missing && !real.below.is_empty());
+        let parent = parent.and_then(|real| root.open_folder(&join(mounted.folder_rel(), split(&real.below).0)).ok());
         let mount_folder_exists = |root: &Root| matches!(root.lstat(mounted.folder_rel()), Ok(Some(_)));
         let may_create = !mounted.folder.is_root() && !mounted.storage.spec.read_only;
-        if missing && may_create && !mount_folder_exists(&root) {
+        if missing && may_create && parent.is_none() && !mount_folder_exists(&root) {
             root.create_folder_all(mounted.folder_rel(), MOUNT_FOLDER_MODE, |folder| {
                 self.sync_folder(&mounted.storage, folder)
             })?;
@@ -156,7 +168,10 @@ impl OpContext {
             self.resolved_virtual_path(&mounted, &below)?
         };
         let rel = join(mounted.folder_rel(), &below);
-        Ok(ResolvedPath::new(root, mounted, rel, path, stat))
+        Ok(ResolvedPath {
+            parent_fd: parent.map_or_else(OnceCell::new, OnceCell::from),
+            ..ResolvedPath::new(root, mounted, rel, path, stat)
+        })
     }
 
     /// Opens the root of the path's storage, and marks the storage as unhealthy if that fails.

@@ -193,7 +193,10 @@ impl TransferBackend for PosixBackend {
     async fn move_file(&self, request: &Request, to: &MountedPath, how: Move) -> Result<(), StorageError> {
         let to = to.clone();
         self.run(request, move |context, from| {
-            let (from, to) = (context.resolve(from, false)?, context.resolve(to, false)?);
+            let (from, to) = (
+                context.resolve(from, false)?.closed(),
+                context.resolve(to, false)?.closed(),
+            );
             let (source, target) = ((from.parent_fd()?, from.name()), (to.parent_fd()?, to.name()));
             let renamed = match how.is_unused {
                 true => rustix::fs::renameat(source.0, source.1, target.0, target.1),
@@ -210,7 +213,7 @@ impl TransferBackend for PosixBackend {
 
     async fn remove_file(&self, request: &Request, expected: Option<FileVersion>) -> Result<bool, StorageError> {
         self.run(request, move |context, mounted| {
-            let resolved = context.resolve(mounted, false)?;
+            let resolved = context.resolve(mounted, false)?.closed();
             let current = FileVersion::of(&resolved.stat()?.metadata.attributes);
             if expected.is_some_and(|expected| expected != current) {
                 return Ok(false);
@@ -283,7 +286,10 @@ impl TransferBackend for PosixBackend {
     async fn publish_temporary(&self, request: &Request, name: &str, replace: bool) -> Result<(), StorageError> {
         let name = name.to_owned();
         self.run(request, move |context, mounted| {
-            let (folder, to) = (open_folder(context, &mounted)?, context.resolve(mounted, false)?);
+            let (folder, to) = (
+                open_folder(context, &mounted)?,
+                context.resolve(mounted, false)?.closed(),
+            );
             let renamed = match replace {
                 true => rustix::fs::renameat(&folder, &name, to.parent_fd()?, to.name()),
                 false => rename_once((&folder, name.as_bytes()), (to.parent_fd()?, to.name())),

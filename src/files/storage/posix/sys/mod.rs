@@ -47,7 +47,7 @@ const BENEATH: ResolveFlags = ResolveFlags::BENEATH
 
 /// Handle to a storage's root folder. It is opened for each call, so a newly mounted file system is seen immediately.
 pub(super) struct Root {
-    fd: OwnedFd,
+    pub(super) fd: OwnedFd,
     /// Kind of file system, if already known.
     pub(super) fs_kind: Option<FsKind>,
     /// `openat2` flags for paths beneath the root.
@@ -56,8 +56,14 @@ pub(super) struct Root {
 
 /// Metadata of a file or folder, with the descriptor (usually `O_PATH`) that it was read from.
 pub(super) struct StatHandle {
-    pub(super) fd: OwnedFd,
+    pub(super) fd: Option<OwnedFd>,
     pub(super) metadata: Metadata,
+}
+
+impl StatHandle {
+    pub(super) fn fd(&self) -> Result<&OwnedFd, StorageError> {
+        self.fd.as_ref().ok_or(StorageError::NotFound)
+    }
 }
 
 /// Result of `statx`.
@@ -135,7 +141,7 @@ impl Root {
         };
         let fd = rustix::fs::openat2(&self.fd, rel, flags | OFlags::CLOEXEC, Mode::empty(), resolve)?;
         let metadata = fstat(&fd)?;
-        Ok(StatHandle { fd, metadata })
+        Ok(StatHandle { fd: Some(fd), metadata })
     }
 
     /// Opens `rel` beneath the root without following symbolic links. `rel` has no leading `/` and is empty for the
@@ -158,14 +164,21 @@ impl Root {
 
     /// Stats `rel` without following a final symbolic link. Returns `None` if it does not exist.
     pub(super) fn lstat(&self, rel: &[u8]) -> Result<Option<StatHandle>, Errno> {
-        match self.open_at(rel, OFlags::PATH | OFlags::NOFOLLOW, 0) {
-            Ok(fd) => {
-                let metadata = fstat(&fd)?;
-                Ok(Some(StatHandle { fd, metadata }))
+        for _ in 0..MAX_ATTEMPTS {
+            let opened = self.open_at(rel, OFlags::PATH | OFlags::NOFOLLOW, 0);
+            match opened.and_then(|fd| {
+                Ok(StatHandle {
+                    metadata: fstat(&fd)?,
+                    fd: Some(fd),
+                })
+            }) {
+                // Another node has replaced or removed the entry between the two calls.
+                Err(Errno::STALE) => {}
+                Err(Errno::NOENT) => return Ok(None),
+                found => return found.map(Some),
             }
-            Err(Errno::NOENT) => Ok(None),
-            Err(errno) => Err(errno),
         }
+        Err(Errno::STALE)
     }
 
     /// Creates `rel` and its ancestors. Calls `sync` for each folder that may have gained an entry.

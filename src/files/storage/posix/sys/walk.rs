@@ -92,7 +92,7 @@ fn walk(
             continue;
         }
         links += 1;
-        let text = link_target(&stat.fd).map_err(|errno| map_errno("reading the link", errno))?;
+        let text = link_target(stat.fd()?).map_err(|errno| map_errno("reading the link", errno))?;
         if links > MAX_SYMLINKS || text.first() == Some(&b'/') {
             return Err(StorageError::OutOfMount);
         }
