@@ -62,6 +62,9 @@ struct SimTransfersArgs {
 
 #[derive(clap::Args)]
 struct LiveTransfersArgs {
+    /// Store the files in a bucket whose requests sometimes fail; `tests/run` installs the servers
+    #[arg(long, value_enum)]
+    bucket: Option<live::bucket::Store>,
     /// Number of faults
     #[arg(long, default_value_t = 20)]
     faults: usize,
@@ -127,9 +130,9 @@ struct LiveArgs {
     /// Use loopback addresses behind proxies even if network namespaces are available
     #[arg(long)]
     loopback: bool,
-    /// Store the files in a MinIO bucket whose requests sometimes fail; `tests/run` installs MinIO
-    #[arg(long)]
-    bucket: bool,
+    /// Store the files in a bucket whose requests sometimes fail; `tests/run` installs the servers
+    #[arg(long, value_enum)]
+    bucket: Option<live::bucket::Store>,
     /// Path of the binary under test
     #[arg(long, default_value = "target/debug/argosy")]
     program: PathBuf,
@@ -261,7 +264,7 @@ fn run_sim_transfers(options: &SimTransfersArgs) -> OverallResult {
 
 fn run_live_transfers(options: &LiveTransfersArgs) -> Result<OverallResult, HarnessError> {
     let folder = recreate_dir(&options.folder.join("transfers"))?;
-    let report = live::transfers::run(&absolute(&options.program)?, &folder, options.faults)?;
+    let report = live::transfers::run(&absolute(&options.program)?, &folder, options.faults, options.bucket)?;
     println!("{report}");
     print_findings(&report.violations, &[]);
     if !report.violations.is_empty() {
@@ -282,7 +285,7 @@ fn node_count(options: &LiveArgs, nemesis: Nemesis) -> usize {
 /// Lists the runs ordered by seed, so that a session that is interrupted early has still covered every nemesis.
 fn planned_runs(options: &LiveArgs) -> Vec<(u64, Nemesis)> {
     let scenarios = if options.all {
-        let applies = |nemesis: &Nemesis| !(options.bucket && nemesis.needs_posix_storage());
+        let applies = |nemesis: &Nemesis| !(options.bucket.is_some() && nemesis.needs_posix_storage());
         Nemesis::ALL.into_iter().filter(applies).collect()
     } else {
         options.scenario.clone()
@@ -351,7 +354,7 @@ fn print_findings(violations: &[Violation], inconclusive: &[Violation]) {
 
 /// Runs one nemesis with one seed and prints the result.
 fn run_live_once(options: &LiveArgs, nemesis: Nemesis, seed: u64) -> Result<live::RunResult, HarnessError> {
-    if options.bucket && nemesis.needs_posix_storage() {
+    if options.bucket.is_some() && nemesis.needs_posix_storage() {
         return Err(harness_error!("the scenario needs a file system; omit --bucket"));
     }
     let folder = options.folder.join(format!("{}-{seed}", nemesis.name()));
@@ -393,7 +396,10 @@ fn replay_command(options: &LiveArgs, nemesis: Nemesis, seed: u64) -> String {
     let (name, program) = (nemesis.name(), options.program.display());
     let (minutes, nodes) = (options.minutes, node_count(options, nemesis));
     let loopback = if options.loopback { " --loopback" } else { "" };
-    let bucket = if options.bucket { " --bucket" } else { "" };
+    let bucket = options
+        .bucket
+        .map(|store| format!(" --bucket {store:?}").to_lowercase())
+        .unwrap_or_default();
     format!(
         "cargo run -p argosy-chaos -- live --scenario {name} --seed {seed} --minutes {minutes} --nodes {nodes}{loopback} \
          --program {program}{bucket}"
@@ -479,7 +485,7 @@ mod tests {
         let count = |args: &str| planned_runs(&parse_live_args(args)).len();
         assert_eq!(count("--all"), 24 * 3 + 3 * 10);
         assert_eq!(count("--all --seeds 1"), Nemesis::ALL.len());
-        assert_eq!(count("--all --seeds 1 --bucket"), Nemesis::ALL.len() - 3);
+        assert_eq!(count("--all --seeds 1 --bucket minio"), Nemesis::ALL.len() - 3);
         assert_eq!(count("--scenario loss"), 1);
         assert_eq!(count(""), 0);
     }

@@ -65,6 +65,9 @@ fn expected_message(bug: &str) -> &'static str {
     }
 }
 
+/// Takes the place of a scenario of `live`.
+const TRANSFERS_ON_GARAGE: &str = "live-transfers";
+
 /// Bugs that are tested on real nodes: name, scenario, and the invariant that must catch the bug.
 const LIVE_BUGS: &[(&str, &str, &str)] = &[
     ("skip-rename", "no-fault", "atomic-uploads"),
@@ -84,6 +87,7 @@ const LIVE_BUGS: &[(&str, &str, &str)] = &[
     ("retry-applied-twice", "no-fault", "applied-once"),
     ("unknown-reported-as-failed", "kill-leader", "no-false-failure"),
     ("stale-leader-acks", "pause-leader", "stale-leader"),
+    ("ignore-claim", TRANSFERS_ON_GARAGE, "exactly-once"),
 ];
 
 /// The bug in the delivery protocol of transfers, and the invariant that must catch it.
@@ -158,7 +162,10 @@ fn run_live(program: &Path, bug: &str, scenario: &str) -> (String, Option<i32>) 
     let folder = program.with_file_name("chaos-injected-bugs").join(bug);
     std::fs::create_dir_all(&folder).unwrap();
     let output = Command::new(env!("CARGO_BIN_EXE_argosy-chaos"))
-        .args(["live", "--scenario", scenario, "--minutes", MINUTES])
+        .args(match scenario {
+            TRANSFERS_ON_GARAGE => [scenario, "--bucket", "garage", "--faults", "1"],
+            _ => ["live", "--scenario", scenario, "--minutes", MINUTES],
+        })
         .arg("--program")
         .arg(program)
         .arg("--folder")

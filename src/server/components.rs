@@ -19,7 +19,7 @@ use argosy_node::clock_skew::Clocks;
 use argosy_node::supervisor::{RestartPolicy, Supervisor};
 use argosy_protocol_core::lock_service::LockService;
 use argosy_session::Registry;
-use argosy_storage::object::MemoryBudget;
+use argosy_storage::object::{Coordinator, MemoryBudget};
 use argosy_transfer::job::{ArrivalForwarder, TransferDeps, TransferJob, Transfers};
 use argosy_vfs::storage_probe::StorageProbes;
 use argosy_vfs::{Vfs, VfsHooks};
@@ -59,6 +59,7 @@ pub struct Components {
     pub vfs: Vfs,
     pub probes: StorageProbes,
     pub object_store_memory: MemoryBudget,
+    pub coordinator: Arc<Coordinator>,
     pub scanners: Arc<Scanners>,
     pub handlers: Arc<Engine>,
     pub transfers: Transfers,
@@ -78,6 +79,7 @@ impl Components {
         let scanners = Scanners::new(script_policy(config), metrics);
         let object_store_memory = MemoryBudget::new(node.view().settings().object_store_memory.0);
         let (arrivals, cluster) = (Arc::<ArrivalForwarder>::default(), node.cluster.clone());
+        let coordinator = argosy_vfs::coordination::coordinator(&node);
         let hooks = VfsHooks {
             leader_contact_age: Some(Arc::new(move || cluster.leader_contact_age())),
             scanner: Some(Arc::new(NodeScanner {
@@ -85,7 +87,7 @@ impl Components {
                 unsealer: unsealer(node.clone()),
             })),
             arrival_hook: Some(arrivals.hook(node.clone())),
-            ..object_stores::hooks(&node, &object_store_memory)
+            ..object_stores::hooks(&node, &object_store_memory, coordinator.clone())
         };
         let id = node.id().0;
         let vfs = Vfs::new(node.views(), node.clock.clone(), node.journal.clone(), id, hooks);
@@ -127,6 +129,7 @@ impl Components {
             vfs,
             probes: StorageProbes::default(),
             object_store_memory,
+            coordinator,
             scanners,
             handlers,
             transfers,

@@ -5,7 +5,7 @@ use argosy_model::health::{Finding, Readiness};
 use argosy_node::enforcement::EnforcementReport;
 
 use crate::components::Components;
-use crate::{metrics, ready};
+use crate::{metrics, object_stores, ready};
 
 impl Components {
     /// Returns the report that this node sends to other members.
@@ -15,8 +15,14 @@ impl Components {
         advice.extend(self.supervisor.failures());
         advice.extend(ready::journal_problem(&self.node.journal));
         advice.extend(self.replication.problems());
-        let warnings = [self.provider_monitor.warnings(), self.scanners.warnings()].concat();
+        let mut warnings = [self.provider_monitor.warnings(), self.scanners.warnings()].concat();
         let (storages_revision, storages) = self.probes.reports();
+        warnings.extend(storages.iter().filter_map(|(name, report)| {
+            let endpoint = &report.object_store.as_ref().filter(|store| store.failed_over)?.endpoint;
+            Some(format!(
+                "storage {name} uses {endpoint}, because the node's own endpoint has failed"
+            ))
+        }));
         let sessions = self.registry.count();
         let enforced = self.enforced.borrow();
         EnforcementReport {
@@ -56,7 +62,12 @@ impl Components {
     pub fn warnings(&self) -> Vec<Finding> {
         let (view, now) = (self.node.view(), self.node.clock.now());
         let certificates = argosy_certificates::expiry::warnings(&view, now);
-        [certificates, self.backup_times.warnings(&view, now)].concat()
+        [
+            certificates,
+            self.backup_times.warnings(&view, now),
+            object_stores::warnings(&self.node),
+        ]
+        .concat()
     }
 
     /// Registers the metrics that are read from the node's state at each scrape.

@@ -31,10 +31,11 @@ impl PortOpener {
         listener_context: ListenerContext,
         challenges: ChallengeSource,
         sweeper: Arc<argosy_web::Sweeper>,
+        memory: argosy_vfs::MemoryBudget,
     ) -> Self {
         Self {
             service_context,
-            flow: Arc::default(),
+            flow: Arc::new(NodeFlowControl::new(memory)),
             ftp: ftp::SharedResources::default(),
             sweeper,
             listener_context,

@@ -2,18 +2,19 @@
 
 use std::sync::Arc;
 
-use argosy_model::catalog::{Object, Secret, Storage};
+use argosy_model::catalog::{Kind, Object, Secret, Storage, StorageBackend};
+use argosy_model::health::Finding;
 use argosy_node::NodeHandle;
-use argosy_storage::object::{MemoryBudget, ObjectContext, Unseal};
+use argosy_storage::object::{Coordinator, MemoryBudget, ObjectContext, Unseal};
 use argosy_vfs::VfsHooks;
 
 /// Returns the hooks that enable object and remote storages. Object storages share `budget`.
-pub fn hooks(node: &NodeHandle, budget: &MemoryBudget) -> VfsHooks {
+pub fn hooks(node: &NodeHandle, budget: &MemoryBudget, coordinator: Arc<Coordinator>) -> VfsHooks {
     let (metrics, measured) = (&node.metrics, budget.clone());
     metrics.on_scrape("object_store_memory", move |samples| {
         samples.gauge(
             "argosy_object_store_memory_bytes",
-            "Memory that the buffers for object stores have reserved, out of the setting object_store_memory.",
+            "Memory that the buffers for object stores and SSH uploads have reserved, out of the setting object_store_memory.",
             &[],
             measured.used() as f64,
         );
@@ -30,12 +31,14 @@ pub fn hooks(node: &NodeHandle, budget: &MemoryBudget) -> VfsHooks {
         ["operation", "storage"],
     );
     let unseal = unsealer(node);
-    let shared = budget.clone();
+    let (shared, node_name) = (budget.clone(), node.name.clone());
     let context = move |storage: &Object<Storage>| {
         let (name, requests, durations) = (storage.name.clone(), requests.clone(), durations.clone());
         ObjectContext {
             unseal: unseal.clone(),
             budget: shared.clone(),
+            node: node_name.clone(),
+            coordinator: coordinator.clone(),
             observer: Arc::new(move |operation, result, duration| {
                 requests.with([operation, result, name.as_str()]).add(1);
                 durations.observe([operation, name.as_str()], duration);
@@ -65,4 +68,24 @@ pub async fn follow_memory_limit(node: NodeHandle, budget: MemoryBudget) {
     while revisions.changed().await.is_ok() {
         budget.set_limit(node.view().settings().object_store_memory.0);
     }
+}
+
+/// Returns a warning for each endpoint of a node that does not exist. It may be misspelled, or join later.
+pub fn warnings(node: &NodeHandle) -> Vec<Finding> {
+    let (members, mut warnings) = (node.status().members, Vec::new());
+    for (name, storage) in node.view().storages.iter() {
+        let StorageBackend::S3(spec) = &storage.spec.backend else {
+            continue;
+        };
+        for unknown in spec
+            .node_endpoints
+            .keys()
+            .filter(|key| members.values().all(|member| member.name != **key))
+        {
+            let message =
+                format!("storage {name} has an endpoint for {unknown}, which is not a node; correct `node_endpoints`");
+            warnings.push(Finding::about(Kind::Storage, name, message));
+        }
+    }
+    warnings
 }

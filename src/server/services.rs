@@ -61,7 +61,7 @@ pub fn reconciler(
         account_sessions: Arc::new(node.clone()),
     };
     let challenges = argosy_certificates::renewal::challenge_source(node.clone());
-    let opener = PortOpener::new(context, listeners, challenges, sweeper);
+    let opener = PortOpener::new(context, listeners, challenges, sweeper, cx.object_store_memory.clone());
     Reconciler {
         view: node.views(),
         revisions: node.revisions(),

@@ -53,6 +53,7 @@ fn create_account(cluster: &Cluster, name: &str, spec: &Value) -> Account {
         key: test_key(0).to_owned(),
         spec,
         home: cluster.path("files").join("matrix").join(name),
+        bucket: None,
     };
     account.put(cluster, 0);
     account

@@ -72,6 +72,7 @@ fn node_runs_as_an_ordinary_user() {
         key: test_key(0).to_owned(),
         spec: serde_json::Value::Null,
         home: files.join("carl"),
+        bucket: None,
     };
     let key = account.key.with_extension("pub");
     let create = format!(

@@ -11,7 +11,8 @@ import rattler
 
 
 async def install(folder, packages):
-    records = await rattler.solve([os.environ.get("ARGOSY_TEST_CONDA_URL", "conda-forge")], packages)
+    channel = os.environ.get("ARGOSY_TEST_CONDA_URL", "conda-forge")
+    records = await rattler.solve([channel], packages, virtual_packages=rattler.VirtualPackage.detect())
     await rattler.install(records, target_prefix=folder, show_progress=False)
 
 

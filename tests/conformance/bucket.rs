@@ -107,3 +107,15 @@ fn s3_conforms_over_every_protocol() {
 fn azure_conforms_over_every_protocol() {
     assert_bucket_conforms(Flavor::Azurite);
 }
+
+#[test]
+#[ignore = "full: runs the table five times"]
+fn garage_conforms_over_every_protocol() {
+    assert_bucket_conforms(Flavor::Garage);
+}
+
+#[test]
+#[ignore = "full: runs the table five times"]
+fn seaweedfs_conforms_over_every_protocol() {
+    assert_bucket_conforms(Flavor::SeaweedFs);
+}

@@ -218,6 +218,7 @@ impl IndependentServer {
             key: PathBuf::new(),
             spec: serde_json::Value::Null,
             home: self.sandbox.home.clone(),
+            bucket: None,
         };
         Login {
             account,

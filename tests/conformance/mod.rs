@@ -221,6 +221,23 @@ fn run_rows(sandbox: &Sandbox, driver: &mut Driver, rows: &[Row]) -> Vec<String>
     failures
 }
 
+/// Runs the table once over each protocol.
+pub fn assert_folder_conforms(cluster: &Cluster) {
+    for protocol in PROTOCOLS {
+        let kind = match protocol {
+            Protocol::Sftp => "sftp",
+            Protocol::Scp => "scp",
+            Protocol::Ftp => "ftp",
+            Protocol::Http | Protocol::Dav => "http",
+        };
+        let service = matches!(kind, "ftp" | "http").then(|| Service::create_with_tls(cluster, kind, &json!({})));
+        assert_conforms(cluster, protocol, kind, |account, node| match &service {
+            Some(service) => service.login(account, node).with_password(),
+            None => Login::new(cluster, account, node),
+        });
+    }
+}
+
 #[test]
 fn sftp_conforms_on_every_node() {
     let shared = shared_cluster();

@@ -4,6 +4,6 @@ mod case;
 mod events;
 mod folders;
 mod journal;
-mod overwrite;
+pub mod overwrite;
 mod permissions;
 mod uploads;

@@ -199,7 +199,7 @@ fn await_upload_events(cluster: &Cluster, account: &Account, count: usize) -> Ve
 }
 
 fn is_unchanged(account: &Account) -> bool {
-    std::fs::read(account.home.join(TARGET)).is_ok_and(|content| content == OLD)
+    account.read_file(TARGET).is_some_and(|content| content == OLD)
 }
 
 /// Ends an overwrite halfway with `stop`, and checks the old file before and after.
@@ -218,79 +218,95 @@ fn interrupt_overwrite(cluster: &Cluster, service: &Service<'_>, line: &str, sto
     account
 }
 
-fn kill_each(clients: impl IntoIterator<Item = Client>) {
-    let shared = shared_cluster();
+fn kill_each(cluster: &Cluster, clients: impl IntoIterator<Item = Client>) {
     let mut services = std::collections::HashMap::new();
     for (kind, line) in clients {
         let service = services.entry(kind).or_insert_with(|| match kind {
-            "sftp" => Service::create(&shared, &json!({})),
-            "http" | "https" => Service::create_with_tls(&shared, kind, &json!({})),
-            _ => Service::create_with_tls(&shared, kind, &json!({"ftp": {"passive_ports": "23000-23999"}})),
+            "sftp" => Service::create(cluster, &json!({})),
+            "http" | "https" => Service::create_with_tls(cluster, kind, &json!({})),
+            _ => Service::create_with_tls(cluster, kind, &json!({"ftp": {"passive_ports": "23000-23999"}})),
         });
-        interrupt_overwrite(&shared, service, line, Process::kill);
+        interrupt_overwrite(cluster, service, line, Process::kill);
     }
+}
+
+/// Runs the tests that apply to every kind of storage.
+pub fn assert_overwrites_are_atomic(cluster: &Cluster) {
+    kill_each(
+        cluster,
+        SSH_CLIENTS.iter().chain(SSH_LIBRARIES).map(|line| ("sftp", *line)),
+    );
+    kill_each(cluster, FTP_CLIENTS.iter().chain(HTTP_CLIENTS).copied());
+    cancel_scp(cluster);
+    kill_node_during_scp(cluster);
 }
 
 #[test]
 fn killed_ssh_client_leaves_old_file() {
-    kill_each(SSH_CLIENTS.iter().map(|line| ("sftp", *line)));
+    kill_each(&shared_cluster(), SSH_CLIENTS.iter().map(|line| ("sftp", *line)));
 }
 
 #[test]
 fn killed_ssh_library_leaves_old_file() {
-    kill_each(SSH_LIBRARIES.iter().map(|line| ("sftp", *line)));
+    kill_each(&shared_cluster(), SSH_LIBRARIES.iter().map(|line| ("sftp", *line)));
 }
 
 #[test]
 fn killed_ftp_client_leaves_old_file() {
-    kill_each(FTP_CLIENTS.iter().copied());
+    kill_each(&shared_cluster(), FTP_CLIENTS.iter().copied());
 }
 
 #[test]
 fn killed_http_client_leaves_old_file() {
-    kill_each(HTTP_CLIENTS.iter().copied());
+    kill_each(&shared_cluster(), HTTP_CLIENTS.iter().copied());
 }
 
 #[test]
 #[ignore = "full: needs FUSE, GVfs, FileZilla and an X server"]
 fn killed_desktop_client_leaves_old_file() {
-    kill_each(DESKTOP_CLIENTS.iter().copied());
+    kill_each(&shared_cluster(), DESKTOP_CLIENTS.iter().copied());
 }
 
 #[test]
 fn cancelled_scp_leaves_old_file_and_can_only_be_repeated() {
-    let shared = shared_cluster();
+    cancel_scp(&shared_cluster());
+}
+
+fn cancel_scp(cluster: &Cluster) {
     // `scp` logs out when it is cancelled, so this setting could publish its upload.
-    let service = Service::create(&shared, &json!({"ssh": {"publish_unclosed_uploads": true}}));
+    let service = Service::create(cluster, &json!({"ssh": {"publish_unclosed_uploads": true}}));
     let stops: [fn(&mut Process); 2] = [Process::kill, |client| assert!(!client.interrupt().success())];
     for stop in stops {
-        let account = interrupt_overwrite(&shared, &service, SCP, stop);
+        let account = interrupt_overwrite(cluster, &service, SCP, stop);
         let content = random_bytes(1, 2 * OLD.len());
-        let local = account.write_local_file(&shared, "new", &content);
-        let login = Login::new(&shared, &account, 1);
+        let local = account.write_local_file(cluster, "new", &content);
+        let login = Login::new(cluster, &account, 1);
         login
             .sftp(&format!("reput {} {TARGET}", local.display()))
             .assert_failed();
         assert!(is_unchanged(&account));
         scp(&login, &[], &local, TARGET);
-        assert!(std::fs::read(account.home.join(TARGET)).unwrap() == content);
+        assert!(account.read_file(TARGET).unwrap() == content);
     }
 }
 
 #[test]
 fn killed_node_leaves_file_that_scp_was_replacing() {
     let _guard = concurrent_guard();
-    let cluster = Cluster::start(1);
-    let (account, folder) = (create_slow_account(&cluster), temp_dir());
-    let login = Login::new(&cluster, &account, 0);
-    let _client = start_overwrite(&cluster, &login, folder.path(), SCP);
+    kill_node_during_scp(&Cluster::start(1));
+}
+
+fn kill_node_during_scp(cluster: &Cluster) {
+    let (account, folder) = (create_slow_account(cluster), temp_dir());
+    let login = Login::new(cluster, &account, 0);
+    let _client = start_overwrite(cluster, &login, folder.path(), SCP);
     cluster.nodes[0].kill();
     assert!(is_unchanged(&account));
     cluster.nodes[0].start();
     cluster.wait_ready(0);
     assert!(is_unchanged(&account));
-    scp(&login, &[], &account.write_local_file(&cluster, "new", b"new"), TARGET);
-    assert_eq!(std::fs::read(account.home.join(TARGET)).unwrap(), b"new");
+    scp(&login, &[], &account.write_local_file(cluster, "new", b"new"), TARGET);
+    assert_eq!(account.read_file(TARGET).unwrap(), b"new");
 }
 
 fn scp(login: &Login, options: &[&str], local: &Path, target: &str) {

@@ -26,7 +26,7 @@ fn bucket_is_probed_survives_key_rotation_and_receives_backups() {
     assert!(failed.stdout.contains("SignatureDoesNotMatch"), "{}", failed.stdout);
 
     let set_key = "storage set bucket --secret-access-key-file -";
-    relay.inject(|request| request.header("if-none-match").map(|_| Fault::Status(204)));
+    relay.inject(|request| (request.method == "PUT").then_some(Fault::Status(204)));
     let failed = cli(&format!("{set_key} --wait"), SECRET_ACCESS_KEY).assert_failed();
     assert!(failed.stdout.contains("conditional writes"), "{}", failed.stdout);
     relay.heal();

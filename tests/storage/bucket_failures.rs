@@ -150,6 +150,12 @@ fn azure_uploads_resume_on_other_node_after_kill() {
     assert_uploads_resume_after_kill(Flavor::Azurite);
 }
 
+#[test]
+#[ignore = "full: kills three nodes in turn"]
+fn garage_uploads_resume_on_other_node_after_kill() {
+    assert_uploads_resume_after_kill(Flavor::Garage);
+}
+
 fn assert_faults_corrupt_nothing(flavor: Flavor) {
     let _guard = concurrent_guard();
     let files = ObjectServer::shared(flavor).bucket();
@@ -211,7 +217,12 @@ fn assert_faults_corrupt_nothing(flavor: Flavor) {
     for (number, (fault, is_hidden)) in faults.into_iter().enumerate() {
         let mut failed = HashSet::new();
         relay.inject(move |request| {
-            let id = format!("{} {} {:?}", request.method, request.target, request.header("range"));
+            let id = format!(
+                "{} {} {:?}",
+                request.method,
+                request.target.split("X-Amz-").next().unwrap(),
+                request.header("range")
+            );
             (!failed.remove(&id) && failed.insert(id)).then_some(fault)
         });
         let errors = round(&format!("fault-{number}"));

@@ -2,7 +2,9 @@
 
 mod bucket_admin;
 mod bucket_clients;
+mod bucket_cluster;
 mod bucket_failures;
+mod matrix;
 mod quotas;
 mod remote;
 mod remote_admin;

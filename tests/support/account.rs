@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use argosy_storage::testing::Bucket;
 use serde_json::{Value, json};
 
 use super::Cluster;
@@ -22,6 +23,8 @@ pub struct Account {
     pub spec: Value,
     /// Path of the home folder on disk.
     pub home: PathBuf,
+    /// The bucket that holds the home instead.
+    pub bucket: Option<Bucket>,
 }
 
 /// Two key pairs shared by all tests in this process, because generating one is slow.
@@ -66,6 +69,7 @@ impl Account {
         });
         Self {
             home: cluster.path("files").join(&name),
+            bucket: cluster.bucket.clone(),
             key: test_key(0).to_owned(),
             name,
             password,
@@ -132,8 +136,19 @@ impl Account {
     pub fn write_file(&self, name: &str, content: &[u8]) -> PathBuf {
         std::fs::create_dir_all(&self.home).unwrap();
         let path = self.home.join(name);
-        std::fs::write(&path, content).unwrap();
+        match &self.bucket {
+            Some(bucket) => bucket.put(&format!("{}/{name}", self.name), content),
+            None => std::fs::write(&path, content).unwrap(),
+        }
         path
+    }
+
+    /// Reads a file directly from the home folder.
+    pub fn read_file(&self, name: &str) -> Option<Vec<u8>> {
+        match &self.bucket {
+            Some(bucket) => bucket.get(&format!("{}/{name}", self.name)),
+            None => std::fs::read(self.home.join(name)).ok(),
+        }
     }
 
     /// Creates a sparse file of `bytes` zeros directly in the home folder.

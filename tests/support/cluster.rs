@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
+use argosy_storage::testing::Bucket;
 use serde_json::{Value, json};
 
 use super::process::{self, CommandOutput, Process};
@@ -36,8 +37,16 @@ pub struct Cluster {
     pub token: String,
     /// All nodes that were created, including stopped and removed ones.
     pub nodes: Vec<Node>,
+    /// The bucket of the storage `files`, if that is not a folder.
+    pub bucket: Option<Bucket>,
     addresses: [Ipv4Addr; 4],
     folder: tempfile::TempDir,
+}
+
+/// Returns the folder in which a script of `tests/storage` has mounted a shared file system: at `own` for the test, and
+/// under each node's name. A node sees its mount at `own`.
+pub fn mounts() -> Option<PathBuf> {
+    std::env::var_os("ARGOSY_TEST_MOUNTS").map(PathBuf::from)
 }
 
 /// Returns a command that runs the `argosy` binary under test.
@@ -96,6 +105,14 @@ impl Node {
     /// Starts the node after `configure` has added arguments or environment variables.
     pub fn start_with(&self, configure: impl FnOnce(&mut Command)) {
         let mut command = argosy();
+        if let Some(mounts) = mounts() {
+            let script = r#"mount --bind "$0" "${0%/*}/own" && exec "$@""#;
+            command = process::command("unshare");
+            command
+                .args(["--mount", "sh", "-c", script])
+                .arg(mounts.join(&self.name))
+                .arg(env!("CARGO_BIN_EXE_argosy"));
+        }
         command.arg("serve").arg("--data").arg(&self.data_dir);
         configure(&mut command);
         *self.process() = Some(Process::start(&self.name, command, &self.log_path));
@@ -158,6 +175,7 @@ impl Cluster {
         Self {
             token: String::new(),
             nodes: Vec::new(),
+            bucket: None,
             addresses: address::allocate_cluster(),
             folder: super::temp_dir(),
         }
@@ -294,7 +312,11 @@ impl Cluster {
     /// Creates a storage whose root is a new directory of the same name. It accepts every name, so that tests can follow
     /// hostile ones through the product.
     pub fn create_storage(&self, name: &str, durability: &str) {
-        let root = self.path(name);
+        let mut root = self.path(name);
+        if let Some(mounts) = mounts() {
+            root = tempfile::tempdir_in(mounts.join("own")).unwrap().keep();
+            std::os::unix::fs::symlink(&root, self.path(name)).unwrap();
+        }
         std::fs::create_dir_all(&root).unwrap();
         let spec = json!({"root": root, "durability": durability, "reserve": 0, "allow_unsafe_names": true});
         self.api(0)

@@ -98,6 +98,7 @@ pub fn credentials(cluster: &Cluster, name: &str) -> Account {
         key: test_key(0).to_owned(),
         spec: Value::Null,
         home: cluster.path("files").join("ldap").join(name),
+        bucket: None,
     }
 }
 

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::{Fixture, TIMEOUT, await_file, await_names, names, put_object, search, sftp_storage};
 use crate::support::account::random_bytes;
-use crate::support::{Cluster, concurrent_guard, eventually};
+use crate::support::{Cluster, Login, concurrent_guard, eventually};
 
 /// Creates a transfer to the login folder of `server`, on which any failure that counts as an attempt is final.
 fn push_to<'a>(cluster: &'a Cluster, server: &Sshd) -> Fixture<'a> {
@@ -145,5 +145,71 @@ fn interrupted_push_resumes() {
         fs::read(server.home().join("large")).unwrap() == content,
         "the copy did not resume"
     );
+    cluster.assert_no_panics();
+}
+
+/// Kills and pauses the node that runs a transfer within the storage `files`, while it is delivering.
+pub fn assert_delivers_exactly_once(cluster: &Cluster) {
+    let mut fixture = Fixture::new(cluster);
+    // A second delivery would get another name.
+    fixture
+        .put(json!({"destinations": {"overwrite": "rename"}, "bandwidth": "256KiB", "source": {"stable_for": "1s"}}));
+    let sftp = |node, line: &str| {
+        Login::new(cluster, &fixture.account, node)
+            .sftp(line)
+            .assert_ok()
+            .stdout
+    };
+    let count = |node, folder: &str| {
+        let listing = sftp(node, &format!("ls -1a {folder}"));
+        listing
+            .lines()
+            .filter(|line| line.starts_with(folder) && !line.ends_with('.'))
+            .count()
+    };
+    sftp(0, "-mkdir in\n-mkdir out");
+    let files: Vec<_> = (0..90)
+        .map(|number| {
+            (
+                format!("in/{number}"),
+                random_bytes(number, number as usize % 3 * 50_000),
+            )
+        })
+        .collect();
+    let files: Vec<_> = files
+        .iter()
+        .map(|(path, content)| (path.as_str(), content.as_slice()))
+        .collect();
+    for (round, batch) in files.chunks(30).enumerate() {
+        let owner = fixture.await_owner(0, None);
+        let (node, other, is_pause) = (&cluster.nodes[owner], (owner + 1) % 3, round == 1);
+        fixture.upload(other, batch);
+        let await_count = |folder, wanted: std::ops::Range<usize>| {
+            eventually(&format!("{wanted:?} files in {folder}"), 3 * TIMEOUT, || {
+                let found = count(other, folder);
+                wanted.contains(&found).then_some(()).ok_or_else(|| found.to_string())
+            });
+        };
+        await_count("out", round * batch.len() + 1..usize::MAX);
+        if is_pause {
+            node.pause()
+        } else {
+            node.kill()
+        }
+        fixture.await_owner(other, Some(owner));
+        if is_pause {
+            node.resume()
+        } else {
+            node.start()
+        }
+        cluster.wait_ready(owner);
+        await_count("in", 0..1);
+    }
+    fixture.await_status(0, |status| status["state"] == "idle" && status["failed"] == 0);
+    assert_eq!(count(0, "out"), files.len());
+    for (path, content) in files {
+        let delivered = fixture.account.read_file(&path.replace("in/", "out/"));
+        assert!(delivered.as_deref() == Some(content), "{path}");
+    }
     cluster.assert_no_panics();
 }

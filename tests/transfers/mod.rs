@@ -2,7 +2,7 @@
 
 mod dispatch;
 mod dmz;
-mod failures;
+pub mod failures;
 mod partners;
 mod quirks;
 mod schedule;

@@ -1,4 +1,4 @@
-//! A MinIO bucket as the storage, behind a relay that makes some of the nodes' requests fail.
+//! A bucket as the storage, behind a relay that makes some of the nodes' requests fail.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -23,6 +23,15 @@ const FAULTS: [Fault; 7] = [
 /// One request in this many gets a fault.
 const REQUESTS_PER_FAULT: u64 = 50;
 
+/// The server of a bucket.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum Store {
+    /// Enforces conditional writes.
+    Minio,
+    /// Ignores them, so that the cluster coordinates.
+    Garage,
+}
+
 /// A bucket on a server of its own, which is killed on drop.
 pub struct BucketStorage {
     /// Direct access, without faults.
@@ -37,8 +46,11 @@ pub struct BucketStorage {
 
 impl BucketStorage {
     /// Starts the server. The nodes reach it at `address`.
-    pub fn start(address: Ipv4Addr) -> Self {
-        let server = ObjectServer::start(Flavor::Minio);
+    pub fn start(store: Store, address: Ipv4Addr) -> Self {
+        let server = ObjectServer::start(match store {
+            Store::Minio => Flavor::Minio,
+            Store::Garage => Flavor::Garage,
+        });
         let bucket = server.bucket();
         let relay = Relay::start_on(address, bucket.address);
         Self {

@@ -14,7 +14,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
 use super::api::AdminClient;
-use super::bucket::BucketStorage;
+use super::bucket::{BucketStorage, Store};
 use super::events::EventTarget;
 use super::faults::clocks::FakeClocks;
 use super::faults::disk::Disk;
@@ -105,7 +105,7 @@ pub struct ClusterOptions<'a> {
     /// Give each node a fake clock that can be offset.
     pub clocks: bool,
     /// Use a bucket as the storage.
-    pub bucket: bool,
+    pub bucket: Option<Store>,
 }
 
 impl Node {
@@ -184,7 +184,9 @@ impl Cluster {
         let net = Network::new(options.loopback, options.round_trip)?;
         let mut cluster = Self {
             events: EventTarget::listen(net.host_address())?,
-            bucket: options.bucket.then(|| BucketStorage::start(net.host_address())),
+            bucket: options
+                .bucket
+                .map(|store| BucketStorage::start(store, net.host_address())),
             net,
             nodes: Vec::new(),
             folder: folder.to_owned(),

@@ -1,7 +1,7 @@
 //! Tests with real processes, clients and networking, which cover what the simulation cannot.
 
 mod api;
-mod bucket;
+pub mod bucket;
 mod check;
 mod cluster;
 mod events;

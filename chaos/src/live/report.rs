@@ -182,7 +182,7 @@ mod tests {
             duration: Duration::from_secs(1),
             nodes: 3,
             loopback: false,
-            bucket: false,
+            bucket: None,
             program: PathBuf::new(),
             folder: PathBuf::new(),
         };

@@ -42,8 +42,8 @@ pub struct RunOptions {
     pub nodes: usize,
     /// Use loopback addresses behind proxies even if network namespaces are available.
     pub loopback: bool,
-    /// Use a MinIO bucket as the storage.
-    pub bucket: bool,
+    /// Use a bucket as the storage.
+    pub bucket: Option<super::bucket::Store>,
     /// Path of the binary under test.
     pub program: PathBuf,
     /// Working directory, which also receives the report.

@@ -1,21 +1,27 @@
 //! A transfer on real nodes whose owner is killed, paused and isolated, while a consumer removes each file as it appears.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use argosy_cluster::harness_error;
 use argosy_cluster::sim::{HarnessError, SimRng};
+use argosy_storage::testing::Bucket;
+use base64::prelude::{BASE64_STANDARD, Engine};
 use parking_lot::Mutex;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use serde_json::json;
 
-use super::cluster::{Cluster, ClusterOptions};
+use super::bucket::Store;
+use super::cluster::{ACCOUNT, Cluster, ClusterOptions};
 use super::faults::links;
 use super::faults::nemesis::{self, ActiveFault, Nemesis};
-use super::limits::RESPONSE_TIMEOUT;
+use super::limits::{HTTP_PORT, RESPONSE_TIMEOUT};
 use super::run::{StopOnDrop, median_and_max};
+use super::workload::clients::PASSWORD;
 use crate::invariants::{Violation, exactly_once};
 use crate::nemeses::OwnerFault;
 
@@ -25,6 +31,8 @@ const TRANSFER: &str = "dispatch";
 const NODES: usize = 3;
 /// Number of names that the producer uses. It writes a new file whenever one of them is free.
 const NAMES: u64 = 64;
+/// Time allowed for an upload. A node that exceeds it gets none for twice as long.
+const UPLOAD_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time allowed for the transfer to make progress. It is far above the target, so that a busy machine meets it.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -61,10 +69,14 @@ impl std::fmt::Display for Report {
     }
 }
 
-/// The producer and the consumer, which use the storage's folder directly.
+/// The producer and the consumer, which use the storage directly. Only the producer for a bucket uses the nodes.
 #[derive(Default)]
 struct Workload {
+    /// The account's home: a folder, or a prefix in `bucket`.
     root: PathBuf,
+    bucket: Option<Bucket>,
+    /// The files whose upload was not acknowledged.
+    unacknowledged: Mutex<BTreeSet<usize>>,
     /// How often the consumer has received each file, by its number.
     receipts: Mutex<Vec<u64>>,
     violations: Mutex<Vec<Violation>>,
@@ -75,15 +87,70 @@ fn content(number: usize) -> String {
     format!("{number}\n").repeat(1_000 + number % 1_000)
 }
 
-/// Returns the number of the file at `path`, if it is complete.
-fn identify(path: &Path) -> Option<usize> {
-    let text = std::fs::read_to_string(path).ok()?;
-    let number = text.lines().next()?.parse().ok()?;
-    (text == content(number)).then_some(number)
+/// Uploads a file unless its name is taken. Returns whether that was acknowledged.
+fn create_exclusively(node: SocketAddr, name: u64, content: &str) -> std::io::Result<bool> {
+    let mut stream = TcpStream::connect_timeout(&node, UPLOAD_TIMEOUT)?;
+    stream.set_read_timeout(Some(UPLOAD_TIMEOUT))?;
+    let (login, length) = (BASE64_STANDARD.encode(format!("{ACCOUNT}:{PASSWORD}")), content.len());
+    let request = format!(
+        "PUT /api/files/v1/tree/inbox/{name}.txt HTTP/1.1\r\nhost: {node}\r\nauthorization: Basic {login}\r\n\
+         if-none-match: *\r\ncontent-length: {length}\r\n\r\n{content}"
+    );
+    stream.write_all(request.as_bytes())?;
+    let mut status = [0; 12];
+    stream.read_exact(&mut status)?;
+    Ok(status == *b"HTTP/1.1 201")
 }
 
 impl Workload {
+    /// Returns the number of the file at `path`, if it is complete.
+    fn identify(&self, path: &Path) -> Option<usize> {
+        let text = match &self.bucket {
+            Some(bucket) => String::from_utf8(bucket.request("GET", path.to_str()?, &[], b"").ok()?.1).ok()?,
+            None => std::fs::read_to_string(path).ok()?,
+        };
+        let number = text.lines().next()?.parse().ok()?;
+        (text == content(number)).then_some(number)
+    }
+
+    /// Lets all nodes compete for each free name, each with another file. If two succeed, one file is never delivered.
+    fn produce_through(&self, cluster: &Cluster, stop: &AtomicBool) {
+        let mut usable_at = [Instant::now(); NODES];
+        let is_running = |_: &u64| !stop.load(Ordering::Relaxed) && !self.is_draining.load(Ordering::Relaxed);
+        for name in (0..NAMES).cycle().take_while(is_running) {
+            std::thread::sleep(Duration::from_millis(5));
+            if self.identify(&self.root.join(format!("inbox/{name}.txt"))).is_some() {
+                continue;
+            }
+            std::thread::scope(|scope| {
+                for (node, usable_at) in usable_at
+                    .iter_mut()
+                    .enumerate()
+                    .filter(|(_, at)| **at <= Instant::now())
+                {
+                    let number = self.receipts.lock().len();
+                    self.receipts.lock().push(0);
+                    scope.spawn(move || {
+                        let created =
+                            create_exclusively((cluster.net.address(node), HTTP_PORT).into(), name, &content(number));
+                        // A file that arrives while the source is being drained may be left there.
+                        if !matches!(created, Ok(true)) || self.is_draining.load(Ordering::Relaxed) {
+                            self.unacknowledged.lock().insert(number);
+                        }
+                        if created.is_err() {
+                            *usable_at = Instant::now() + 2 * UPLOAD_TIMEOUT;
+                        }
+                    });
+                }
+            });
+        }
+    }
+
     fn list(&self, folder: &str) -> Vec<PathBuf> {
+        if let Some(bucket) = &self.bucket {
+            let keys = bucket.keys(&format!("{ACCOUNT}/{folder}/")).into_iter();
+            return keys.filter(|key| !key.ends_with('/')).map(PathBuf::from).collect();
+        }
         let entries = std::fs::read_dir(self.root.join(folder))
             .into_iter()
             .flatten()
@@ -115,9 +182,16 @@ impl Workload {
     fn consume(&self) -> std::io::Result<()> {
         let taken = self.root.join("consumed");
         for path in self.list("outbox") {
-            std::fs::rename(&path, &taken)?;
+            let number = if let Some(bucket) = &self.bucket {
+                let number = self.identify(&path);
+                bucket.delete(&path.to_string_lossy());
+                number
+            } else {
+                std::fs::rename(&path, &taken)?;
+                self.identify(&taken)
+            };
             let mut receipts = self.receipts.lock();
-            match identify(&taken).and_then(|number| receipts.get_mut(number)) {
+            match number.and_then(|number| receipts.get_mut(number)) {
                 Some(count) => *count += 1,
                 None => {
                     let message = format!("{} was published with the wrong content", path.display());
@@ -131,7 +205,7 @@ impl Workload {
     fn run(&self, stop: &AtomicBool) -> std::io::Result<()> {
         while !stop.load(Ordering::Relaxed) {
             self.consume()?;
-            if !self.is_draining.load(Ordering::Relaxed) {
+            if self.bucket.is_none() && !self.is_draining.load(Ordering::Relaxed) {
                 self.produce()?;
             }
             std::thread::sleep(Duration::from_millis(5));
@@ -147,7 +221,7 @@ impl Workload {
     }
 
     fn has_published_source(&self) -> bool {
-        let mut numbers = self.list("inbox").into_iter().filter_map(|path| identify(&path));
+        let mut numbers = self.list("inbox").into_iter().filter_map(|path| self.identify(&path));
         numbers.any(|number| self.receipts.lock().get(number).is_some_and(|count| *count > 0))
     }
 }
@@ -249,7 +323,7 @@ fn inject_faults(cluster: &Cluster, workload: &Workload, count: usize, report: &
 ///
 /// # Errors
 /// Fails if the run cannot be completed, or if it proves nothing because too few faults interrupted a delivery.
-pub fn run(program: &Path, folder: &Path, faults: usize) -> Result<Report, HarnessError> {
+pub fn run(program: &Path, folder: &Path, faults: usize, bucket: Option<Store>) -> Result<Report, HarnessError> {
     let cluster = Cluster::start(&ClusterOptions {
         program,
         folder,
@@ -259,17 +333,21 @@ pub fn run(program: &Path, folder: &Path, faults: usize) -> Result<Report, Harne
         loopback: false,
         disks: false,
         clocks: false,
-        bucket: false,
+        bucket,
     })?;
-    let workload = Workload {
-        root: folder.join("files"),
-        ..Workload::default()
-    };
-    std::fs::create_dir(workload.root.join("inbox")).map_err(HarnessError::new)?;
+    let mut workload = Workload::default();
+    if let Some(storage) = &cluster.bucket {
+        (workload.root, workload.bucket) = (ACCOUNT.into(), Some(storage.bucket.clone()));
+        storage.bucket.put(&format!("{ACCOUNT}/inbox/"), b"");
+        storage.inject_faults(1);
+    } else {
+        workload.root = folder.join("files").join(ACCOUNT);
+        std::fs::create_dir_all(workload.root.join("inbox")).map_err(HarnessError::new)?;
+    }
     let spec = json!({
-        "source": {"storage": "files", "path": "/inbox", "stable_for": "0s"},
+        "source": {"storage": "files", "path": format!("/{ACCOUNT}/inbox"), "stable_for": "0s"},
         "trigger": {"interval": "100ms"},
-        "destinations": [{"storage": "files", "path": "/outbox", "overwrite": "rename"}],
+        "destinations": [{"storage": "files", "path": format!("/{ACCOUNT}/outbox"), "overwrite": "rename"}],
         "after": "delete",
     });
     cluster.put(&format!("/api/v1/transfers/{TRANSFER}"), &spec)?;
@@ -277,6 +355,9 @@ pub fn run(program: &Path, folder: &Path, faults: usize) -> Result<Report, Harne
     let (injected, worked) = std::thread::scope(|scope| {
         let stop_guard = StopOnDrop(&stop);
         let thread = scope.spawn(|| workload.run(&stop));
+        if bucket.is_some() {
+            scope.spawn(|| workload.produce_through(&cluster, &stop));
+        }
         let injected = inject_faults(&cluster, &workload, faults, &mut report);
         drop(stop_guard);
         (injected, thread.join())
@@ -284,7 +365,7 @@ pub fn run(program: &Path, folder: &Path, faults: usize) -> Result<Report, Harne
     let worked = worked.map_err(|_| harness_error!("the workload panicked"))?;
     worked.map_err(|error| harness_error!("the workload failed: {error}"))?;
     // After an abort, files may still be waiting at the source.
-    let allowed = u64::from(injected.is_ok())..=1;
+    let (is_drained, unacknowledged) = (injected.is_ok(), workload.unacknowledged.into_inner());
     match injected {
         Ok(()) => {}
         Err(Abort::Violation(violation)) => report.violations.push(violation),
@@ -292,10 +373,11 @@ pub fn run(program: &Path, folder: &Path, faults: usize) -> Result<Report, Harne
     }
     report.violations.append(&mut workload.violations.into_inner());
     for (number, count) in workload.receipts.into_inner().into_iter().enumerate() {
-        report.files += 1;
+        let allowed = u64::from(is_drained && !unacknowledged.contains(&number))..=1;
+        report.files += count.min(1);
         report
             .violations
-            .extend(exactly_once::check(format!("file {number}"), count, allowed.clone()));
+            .extend(exactly_once::check(format!("file {number}"), count, allowed));
     }
     if report.violations.is_empty() && report.interruptions < faults.div_ceil(4) {
         return Err(harness_error!("too few faults interrupted a delivery: {report}"));

@@ -42,6 +42,38 @@ pub struct StorageReport {
     pub state: StorageState,
     /// The details, unless the storage is healthy or pending.
     pub reason: Option<String>,
+    /// How the node uses the storage, if it is an object store.
+    pub object_store: Option<ObjectStoreReport>,
+}
+
+/// How a node uses an object store.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ObjectStoreReport {
+    /// The server to which the node sends its requests.
+    pub endpoint: String,
+    /// Whether that is another one than the node prefers.
+    pub failed_over: bool,
+    /// Who decides between concurrent changes to one name. Unknown until the node has written to the store.
+    pub coordination: Option<Coordination>,
+}
+
+/// Who decides between concurrent changes to one name in an object store.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum Coordination {
+    /// The store, with conditional writes.
+    Store,
+    /// The cluster, because the store has no conditional writes.
+    Cluster,
+}
+
+impl std::fmt::Display for Coordination {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Self::Store => "by the store, with conditional writes",
+            Self::Cluster => "by the cluster, because the store has no conditional writes",
+        })
+    }
 }
 
 /// The state of a storage on one node.

@@ -40,11 +40,13 @@ pub enum Bug {
     LeakDisk,
     /// An event handler moves past a batch whether or not its target has accepted it.
     CursorBeforeDelivery,
+    /// A node acts on a key of an object store although another one has the claim.
+    IgnoreClaim,
 }
 
 impl Bug {
     /// All bugs.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 15] = [
         Self::SkipRename,
         Self::LoseFileTail,
         Self::PublishEarly,
@@ -59,6 +61,7 @@ impl Bug {
         Self::LatePort,
         Self::LeakDisk,
         Self::CursorBeforeDelivery,
+        Self::IgnoreClaim,
     ];
 
     /// Returns the name that identifies the bug in the environment variable and in tables.
@@ -78,6 +81,7 @@ impl Bug {
             Self::LatePort => "late-port",
             Self::LeakDisk => "leak-disk",
             Self::CursorBeforeDelivery => "cursor-before-delivery",
+            Self::IgnoreClaim => "ignore-claim",
         }
     }
 }

@@ -4,6 +4,7 @@
 //! node looks up. The name is new each time, so a copy of the storage cannot contain it and no cache has an entry for
 //! it.
 
+use argosy_model::health::ObjectStoreReport;
 use futures_util::future::BoxFuture;
 
 /// A failed access of a probe.
@@ -35,4 +36,9 @@ pub trait ProbeTarget: Send + Sync {
 
     /// Removes a marker.
     fn remove_marker(&self, marker: u64) -> BoxFuture<'_, Result<(), ProbeError>>;
+
+    /// Returns how this node uses the storage, if it is an object store.
+    fn object_store(&self) -> Option<ObjectStoreReport> {
+        None
+    }
 }

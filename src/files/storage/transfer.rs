@@ -56,6 +56,8 @@ pub enum TemporaryState {
     Present,
     /// It is gone from a place that only transfers change, so it was published or discarded.
     Consumed,
+    /// The storage has removed it, and it was never published.
+    Aborted,
     /// It is gone, and someone else may have removed it.
     Missing,
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use argosy_model::catalog::{Object, Storage, StorageBackend};
 use argosy_model::ids::Name;
-use argosy_storage::object::{MemoryBudget, ObjectBackend, ObjectContext};
+use argosy_storage::object::{ObjectBackend, ObjectContext};
 use argosy_storage::{Backend, Environment};
 use futures_util::future::join_all;
 use parking_lot::RwLock;
@@ -86,19 +86,10 @@ impl Inner {
                     .hooks
                     .object_context
                     .as_ref()
-                    .map_or_else(keyless_context, |source| source(storage));
+                    .map_or_else(ObjectContext::default, |source| source(storage));
                 Arc::new(ObjectBackend::new(storage, self.backends.environment.clone(), context))
             }
         }
-    }
-}
-
-/// Returns the context of a node that cannot decrypt the keys of a storage.
-fn keyless_context() -> ObjectContext {
-    ObjectContext {
-        unseal: Arc::new(|_, _| Box::pin(async { None })),
-        budget: MemoryBudget::new(u64::MAX),
-        observer: Arc::new(|_, _, _| {}),
     }
 }
 

@@ -17,6 +17,7 @@ mod audit;
 mod backends;
 mod content_hash;
 mod context;
+pub mod coordination;
 mod endpoint;
 mod file;
 mod handle;
@@ -54,6 +55,7 @@ use argosy_model::catalog::{AgeSource, Operation, View, ViewSource};
 use argosy_model::clock::Clock;
 use argosy_model::path::VirtualPath;
 use argosy_session::Session;
+pub use argosy_storage::object::MemoryBudget;
 use argosy_storage::posix::{Faults, Posix};
 pub use argosy_storage::{
     AttributeChange, Attributes, BufferPool, ByteStream, CLAIM_PREFIX, Chunk, CleanupStats, Entry, FileType,
@@ -466,11 +468,21 @@ impl Vfs {
 
     /// Removes a file or a link.
     pub async fn remove(&self, session: &Arc<Session>, path: &VirtualPath) -> Result<(), VfsError> {
+        self.remove_version(session, path, None).await
+    }
+
+    /// Like [`remove`](Self::remove). An object store keeps a file that is not the `expected` version.
+    async fn remove_version(
+        &self,
+        session: &Arc<Session>,
+        path: &VirtualPath,
+        expected: Option<FileVersion>,
+    ) -> Result<(), VfsError> {
         let (context, path) = (self.context(session), path.clone());
         context
             .clone()
             .change(async move {
-                let result = Self::remove_file(&context, &path).await;
+                let result = Self::remove_file(&context, &path, expected).await;
                 let mut event = context.describe(FileVerb::Deleted, &path, None, result.as_ref().err());
                 event.details.size = result.as_ref().ok().copied().flatten();
                 context.emit(event);
@@ -480,9 +492,59 @@ impl Vfs {
     }
 
     /// Returns the size of what was removed, if it was a published file.
-    async fn remove_file(context: &OpContext, path: &VirtualPath) -> Result<Option<u64>, VfsError> {
+    async fn remove_file(
+        context: &OpContext,
+        path: &VirtualPath,
+        expected: Option<FileVersion>,
+    ) -> Result<Option<u64>, VfsError> {
         let (backend, request) = context.request(context.locate_entry(Operation::Delete, path, VfsError::IsFolder)?);
-        context.charge_removal(&request.mounted, backend.remove(&request)).await
+        let spec = &request.mounted.storage.spec;
+        let removal = async {
+            match expected.filter(|_| spec.posix().is_none() && spec.remote().is_none()) {
+                None => backend.remove(&request).await,
+                Some(version) if backend.remove_file(&request, expected).await? => Ok(Some(version.size)),
+                Some(_) => Err(tree::changed_error()),
+            }
+        };
+        context.charge_removal(&request.mounted, removal.boxed()).await
+    }
+
+    /// Like [`rename`](Self::rename). Returns `false` if that needs a copy.
+    async fn try_rename(
+        &self,
+        session: &Arc<Session>,
+        (from, to): (&VirtualPath, &VirtualPath),
+        overwrite: bool,
+    ) -> Result<bool, VfsError> {
+        if matches!(
+            Self::locate_rename(&self.context(session), from, to),
+            Err(VfsError::CrossesStorages)
+        ) {
+            return Ok(false);
+        }
+        match self.rename(session, from, to, overwrite).await {
+            // The storage consists of several file systems.
+            Err(VfsError::CrossesStorages) => Ok(false),
+            result => result.map(|()| true),
+        }
+    }
+
+    /// Like [`rename`](Self::rename). Between storages, it copies `from` and removes it once the copy is published.
+    pub fn rename_or_move<'a>(
+        &'a self,
+        session: &'a Arc<Session>,
+        from: &'a VirtualPath,
+        to: &'a VirtualPath,
+        overwrite: bool,
+    ) -> BoxFuture<'a, Result<(), VfsError>> {
+        Box::pin(async move {
+            let context = self.context(session);
+            if self.try_rename(session, (from, to), overwrite).await? {
+                return Ok(());
+            }
+            let result = self.rename_by_copy(session, (from, to), overwrite).boxed().await;
+            context.record_result(FileVerb::Renamed, from, Some(to), result)
+        })
     }
 
     /// Renames `from` to `to`.
@@ -521,10 +583,13 @@ impl Vfs {
         from: &VirtualPath,
         to: &VirtualPath,
     ) -> Result<(MountedPath, MountedPath), VfsError> {
-        let (from, to) = context.locate_pair(Operation::Rename, from, to)?;
-        if context.leads_to_mount(&from.path)? || context.leads_to_mount(&to.path)? {
+        let pair = context.locate_pair(Operation::Rename, from, to);
+        if matches!(pair, Ok(_) | Err(VfsError::CrossesStorages))
+            && (context.leads_to_mount(from)? || context.leads_to_mount(to)?)
+        {
             return Err(VfsError::Denied(Operation::Rename));
         }
+        let (from, to) = pair?;
         check_new_name(&to)?;
         Ok((from, to))
     }

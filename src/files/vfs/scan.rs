@@ -73,7 +73,7 @@ impl Vfs {
         let vfs = &self.for_requests();
         let source = vfs.attributes(session, from, false).await?;
         if source.partial || !matches!(source.file_type, FileType::File | FileType::Folder) {
-            let reason = "only complete files and folders can be moved to a folder that is scanned for viruses";
+            let reason = "only complete files and folders can be moved to another storage or to a scanned folder";
             return Err(VfsError::Unsupported(reason.to_owned()));
         }
         let failures = TreeOps { vfs, session }

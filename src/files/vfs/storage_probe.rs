@@ -185,6 +185,7 @@ impl StorageProbes {
             let report = StorageReport {
                 state: current.map_or(StorageState::Pending, |result| result.state),
                 reason: current.and_then(|result| result.reason.clone()),
+                object_store: entry.target.object_store(),
             };
             (name.clone(), report)
         });
@@ -218,6 +219,14 @@ impl StorageProbes {
                 &[("storage", name.as_str())],
                 entry.storage.spec.remote().is_some() && !entry.storage.spec.required,
             );
+            if let Some(store) = entry.target.object_store() {
+                samples.gauge(
+                    "argosy_storage_failed_over",
+                    "1 if the node uses another endpoint of an object storage than the one that it prefers.",
+                    &[("storage", name.as_str())],
+                    store.failed_over,
+                );
+            }
             for cause in [Unreachable, Unwritable, NotShared, Full] {
                 samples.gauge(
                     "argosy_storage_probe_failed",
@@ -270,9 +279,23 @@ impl Prober {
     }
 
     async fn probe_repeatedly(&self, failure: watch::Sender<Option<Instant>>) {
-        let mut previous = self.entry.result.clone();
+        let (mut previous, mut failed_over) = (self.entry.result.clone(), false);
         loop {
             let result = self.probe(previous).await;
+            if let Some(store) = self
+                .entry
+                .target
+                .object_store()
+                .filter(|store| store.failed_over != failed_over && result.failed_since.is_none())
+            {
+                let (storage, endpoint) = (&self.entry.storage.name, store.endpoint);
+                failed_over = store.failed_over;
+                if failed_over {
+                    tracing::warn!(%storage, using = endpoint, "the preferred endpoint has failed");
+                } else {
+                    tracing::info!(%storage, endpoint, "using the preferred endpoint again");
+                }
+            }
             self.vfs
                 .record_probe(&self.entry.storage.name, result.reason.as_deref());
             self.modify_entry(|entry| {

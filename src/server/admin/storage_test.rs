@@ -87,6 +87,14 @@ impl Test {
         let probe = vfs.probe_target(storage);
         probe.check().await?;
         self.step("the storage responds");
+        if let Some(store) = probe.object_store() {
+            let cause = if store.failed_over {
+                ", because its own endpoint has failed"
+            } else {
+                ""
+            };
+            self.step(format!("this node uses {}{cause}", store.endpoint));
+        }
         let mut folder = vfs.for_job("storage-test", storage).list(&VirtualPath::root()).await?;
         self.listed(folder.next(MAX_STORAGE_TEST_ENTRIES).await?.len());
         if write {
@@ -96,6 +104,9 @@ impl Test {
             probe.remove_marker(marker).await?;
             found?.then_some(()).ok_or(TestError::Mismatch)?;
             self.step("found and removed it");
+        }
+        if let Some(coordination) = probe.object_store().and_then(|store| store.coordination) {
+            self.step(format!("concurrent changes are coordinated {coordination}"));
         }
         Ok(())
     }

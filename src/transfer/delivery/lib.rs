@@ -138,6 +138,8 @@ pub enum Probe {
     Unpublished,
     /// The temporary object is gone, and either that proves its publication or the final file matches.
     Published,
+    /// The temporary object is gone, and has certainly not been published.
+    Aborted,
     /// The temporary object is gone, but someone else may have removed it.
     Unknown,
 }

@@ -402,6 +402,14 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Delivery<'_, R, S, D> {
     ) -> Result<(), Stop> {
         match (probe, self.destinations.in_doubt(key)) {
             (Probe::Published, _) => self.complete(record, key, handle, Completion::Published).await,
+            (Probe::Aborted, _) => {
+                record.abandon(|at, _| at == key);
+                return Err(Fault::new(
+                    FaultKind::Failed,
+                    "the storage has aborted the upload, because its target was changed",
+                )
+                .into());
+            }
             (_, InDoubt::AssumeDelivered) => self.complete(record, key, handle, Completion::Assumed).await,
             (_, InDoubt::Resend) => record.abandon(|at, _| at == key),
             (_, InDoubt::Hold) => {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use argosy_model::health::ObjectStoreReport;
 use argosy_model::ids::Name;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -287,6 +288,9 @@ pub struct StorageStatus {
     pub state: String,
     /// The details of a failure.
     pub reason: Option<String>,
+    /// How the node uses the storage, if it is an object store.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub object_store: Option<ObjectStoreReport>,
 }
 
 display_as_serialized!(ClusterState, Severity, NodeState, NodeRole, ServiceState);

@@ -156,10 +156,11 @@ impl PooledClient {
     }
 
     /// Returns the underlying client that may serve `url`, for callers that apply their own timeouts and size limits.
-    pub async fn client_for(&self, url: &str) -> Result<Client, RequestError> {
+    /// The kernel stops sending data that has been unacknowledged for `send_timeout`, even after the request was dropped.
+    pub async fn client_for(&self, url: &str, send_timeout: Duration) -> Result<Client, RequestError> {
         let url = Url::parse(url).map_err(|_| RequestError::InvalidUrl)?;
         let proxy = self.route(&url, &server_of(&url)?).await?;
-        self.shared(proxy.as_ref(), identity)
+        self.shared(proxy.as_ref(), |builder| builder.tcp_user_timeout(send_timeout))
     }
 
     fn timed_out(&self, server: String) -> RequestError {

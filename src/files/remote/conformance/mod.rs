@@ -64,7 +64,7 @@ fn backend(storage: &Arc<Object<Storage>>) -> Arc<dyn Backend> {
     let context = ObjectContext {
         unseal,
         budget: MemoryBudget::new(1 << 30),
-        observer: Arc::new(|_, _, _| {}),
+        ..ObjectContext::default()
     };
     Arc::new(ObjectBackend::new(storage, environment, context))
 }

@@ -7,15 +7,18 @@ use argosy_model::catalog::{Object, Operation, Storage};
 use argosy_model::path::VirtualPath;
 use async_trait::async_trait;
 
-use super::ObjectContext;
+use super::cache::Lookup;
 use super::client::{Client, ObjectError, folder_prefix};
 use super::connect::Connector;
 use super::download::{Download, Reader, accept_attributes};
+use super::limits::TIME_RESOLUTION;
 use super::listing::Listing;
 use super::probe::{Probe, remove_abandoned_markers};
 use super::rename::exists;
+use super::request::Claiming;
 use super::tree::Node;
 use super::upload::Uploads;
+use super::{Notice, ObjectContext};
 use crate::{
     AttributeChange, Attributes, Backend, Capabilities, CleanupStats, Environment, File, Folder, Location,
     LockedUpload, MountedPath, NewName, NewUpload, OpenOptions, OpenResult, ProbeTarget, Request, StorageError,
@@ -66,24 +69,32 @@ impl ObjectBackend {
             .ok_or(StorageError::NotFound)
     }
 
-    async fn open_download(&self, request: &Request, options: &OpenOptions) -> Result<Arc<dyn File>, StorageError> {
-        let object = match self.client().await?.lookup(&request.mounted).await? {
-            Some(Node::File(object)) => object,
-            Some(Node::Folder(_)) => return Err(StorageError::IsFolder),
+    async fn open_reader(&self, request: &Request) -> Result<Reader, StorageError> {
+        let (client, buffers) = (self.client().await?, &self.environment.buffers);
+        if !request.mounted.path_in_mount().is_empty()
+            && let Some(reader) = Reader::open(client, &client.key_of(&request.mounted)?, buffers).await?
+        {
+            return Ok(reader);
+        }
+        match client.lookup(&request.mounted).await? {
+            Some(Node::File(object)) => Ok(Reader::new(client.clone(), object, buffers.clone())),
+            Some(Node::Folder(_)) => Err(StorageError::IsFolder),
             // A stat finds an interrupted upload, so it is unreadable rather than missing.
-            None => {
-                return self
-                    .partial(request)
-                    .await
-                    .and(Err(StorageError::Denied(Operation::Read)));
-            }
-        };
+            None => self
+                .partial(request)
+                .await
+                .and(Err(StorageError::Denied(Operation::Read))),
+        }
+    }
+
+    async fn open_download(&self, request: &Request, options: &OpenOptions) -> Result<Arc<dyn File>, StorageError> {
+        let reader = self.open_reader(request).await?;
         let location = Location::from(request.mounted.clone());
         let granted = request.caller.authorize_open(&location, options, true)?;
         Ok(Arc::new(Download {
-            info: OpenResult::new(location, granted, Some(object.attributes())),
+            info: OpenResult::new(location, granted, Some(reader.object().attributes())),
             caller: request.caller.clone(),
-            reader: Reader::new(self.client().await?.clone(), object, self.environment.buffers.clone()),
+            reader,
         }))
     }
 
@@ -103,14 +114,38 @@ impl Backend for ObjectBackend {
         Capabilities::default()
     }
 
-    async fn stat(&self, request: &Request, _follow: bool) -> Result<Attributes, StorageError> {
+    async fn stat(&self, request: &Request, follow: bool) -> Result<Attributes, StorageError> {
         if let Some(attributes) = self.uploads().await?.own_attributes(request) {
             return Ok(attributes);
         }
-        match self.client().await?.lookup(&request.mounted).await? {
-            Some(node) => Ok(node.attributes(self.environment.clock.now())),
-            None => self.partial(request).await,
+        let (client, caller, now) = (self.client().await?, &request.caller, self.environment.clock.now());
+        let key = client.key_of(&request.mounted)?;
+        if request.mounted.path_in_mount().is_empty() {
+            return Ok(Attributes::folder(now));
         }
+        self.uploads().await?.wait_for_closing(caller, &key).await;
+        // OpenSSH follows its `lstat` with a `stat` or a removal. A client that repeats a call always gets a new result.
+        if let Some(Lookup::File(object)) = client.cache.take_lookup(caller, &key).filter(|_| follow) {
+            return Ok(object.attributes());
+        }
+        let (node, partial) = if follow && client.cache.expects_miss(caller) {
+            tokio::join!(client.lookup_target(&request.mounted), self.partial(request))
+        } else if let Some(object) = client.head(&key).await? {
+            (client.classify(&key, Some(object)).await, Err(StorageError::NotFound))
+        } else {
+            tokio::join!(client.classify(&key, None), self.partial(request))
+        };
+        client.cache.put_miss(caller, matches!(node, Ok(None)));
+        let Some(node) = node? else {
+            client.cache.put_lookup(caller, &key, Lookup::Missing);
+            return partial;
+        };
+        if let Node::File(object) = &node
+            && !follow
+        {
+            client.cache.put_lookup(caller, &key, Lookup::File(object.clone()));
+        }
+        Ok(node.attributes(now))
     }
 
     async fn list(&self, request: &Request) -> Result<Box<dyn Folder>, StorageError> {
@@ -160,12 +195,15 @@ impl Backend for ObjectBackend {
     async fn create_folder(&self, request: &Request, _mode: Option<u32>) -> Result<(), StorageError> {
         request.authorize(Operation::MakeFolder)?;
         let (client, mounted) = (self.client().await?, &request.mounted);
-        let (node, parent) = tokio::join!(client.lookup(mounted), client.check_parent(mounted));
+        let (node, parent) = tokio::join!(client.lookup_target(mounted), client.check_parent(mounted));
         if node?.is_some() {
             return Err(StorageError::Exists);
         }
         parent?;
-        client.create_marker(&client.key_of(mounted)?).await.map_err(exists)
+        client
+            .create_marker(&client.key_of(mounted)?, Claiming::IfPossible)
+            .await
+            .map_err(exists)
     }
 
     async fn remove_folder(&self, request: &Request) -> Result<(), StorageError> {
@@ -182,23 +220,32 @@ impl Backend for ObjectBackend {
             .await;
         client.keep_parent(&key).await?;
         if let Some(object) = namesake {
-            client.delete_if_unchanged(&object).await?;
+            client.delete_if_unchanged(&object, Claiming::IfPossible).await?;
         }
-        Ok(client.delete(&folder_prefix(&key)).await?)
+        let deleted = client.delete(&folder_prefix(&key)).await;
+        client.coordinator.broadcast(Notice::FolderRemoved).await;
+        Ok(deleted?)
     }
 
     async fn remove(&self, request: &Request) -> Result<Option<u64>, StorageError> {
         request.authorize(Operation::Delete)?;
         let (client, uploads) = (self.client().await?, self.uploads().await?);
         let had_upload = uploads.remove_own(request).await;
-        let object = match client.lookup(&request.mounted).await? {
+        let node = match client
+            .cache
+            .take_lookup(&request.caller, &client.key_of(&request.mounted)?)
+        {
+            Some(Lookup::File(object)) => Some(Node::File(object)),
+            _ => client.lookup(&request.mounted).await?,
+        };
+        let object = match node {
             Some(Node::File(object)) => object,
             Some(Node::Folder(_)) => return Err(StorageError::IsFolder),
             None if had_upload || uploads.remove_partial(request).await? => return Ok(None),
             None => return Err(StorageError::NotFound),
         };
         client.keep_parent(&object.key).await?;
-        client.delete(&object.key).await?;
+        client.delete_current(&object).await?;
         Ok(Some(object.size))
     }
 
@@ -210,8 +257,9 @@ impl Backend for ObjectBackend {
         let (from_key, to_key) = (client.key_of(from)?, client.key_of(to)?);
         let uploads = self.uploads().await?;
         uploads.check_closed(request).await?;
-        let (source, target, parent) = tokio::join!(self.existing(from), client.lookup(to), client.check_parent(to));
-        let (source, target, location) = (source?, target?, Location::from(to.clone()));
+        let (found, parent) = tokio::join!(client.lookup_pair(from, to), client.check_parent(to));
+        let (source, target) = found?;
+        let (source, location) = (source.ok_or(StorageError::NotFound)?, Location::from(to.clone()));
         let attributes = source.attributes(self.environment.clock.now());
         caller.authorize_rename(attributes.file_type, &from.clone().into(), &location)?;
         parent?;
@@ -220,6 +268,10 @@ impl Backend for ObjectBackend {
         match source {
             _ if renamed.attributes.is_none() => {}
             Node::File(object) => {
+                // A rename in the other direction may be about to delete the target. Only its time would tell the copy from it.
+                if target.is_some_and(|target| target.version_tag == object.version_tag()) {
+                    tokio::time::sleep(TIME_RESOLUTION).await;
+                }
                 // A target may have appeared since the lookup.
                 let may_replace = overwrite && caller.authorize(Operation::Overwrite, &renamed.location).is_ok();
                 client.rename_file(&object, &to_key, may_replace).await?;
@@ -229,9 +281,11 @@ impl Backend for ObjectBackend {
                 if target.is_some() {
                     self.check_empty(&to_key).await?;
                 }
-                client.rename_folder(&from_key, &to_key, target.is_some()).await?;
+                let moved = client.rename_folder(&from_key, &to_key, target.is_some()).await;
+                client.coordinator.broadcast(Notice::FolderRemoved).await;
+                moved?;
                 if let Some(object) = namesake {
-                    client.delete_if_unchanged(&object).await?;
+                    client.delete_if_unchanged(&object, Claiming::IfPossible).await?;
                 }
             }
         }

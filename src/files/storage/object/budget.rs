@@ -9,10 +9,19 @@ use tokio::sync::{Mutex, Notify};
 #[derive(Debug, Clone)]
 pub struct MemoryBudget(Arc<Shared>);
 
+impl Default for MemoryBudget {
+    /// Returns a budget without a limit.
+    fn default() -> Self {
+        Self::new(u64::MAX)
+    }
+}
+
 #[derive(Debug, Default)]
 struct Shared {
     limit: AtomicU64,
     used: AtomicU64,
+    /// What clients have sent ahead, and no upload has accepted yet.
+    received: AtomicU64,
     /// Held by the first waiter, so that waiters are served in order.
     queue: Mutex<()>,
     released: Notify,
@@ -47,7 +56,34 @@ impl MemoryBudget {
 
     /// Returns the number of bytes in use.
     pub fn used(&self) -> u64 {
-        self.0.used.load(Ordering::SeqCst)
+        self.0.used.load(Ordering::SeqCst) + self.received()
+    }
+
+    /// Returns the number of bytes that wait in the buffers of connections.
+    pub fn received(&self) -> u64 {
+        self.0.received.load(Ordering::SeqCst)
+    }
+
+    /// Counts bytes that a client has sent. They cannot be refused, so uploads and downloads get less.
+    pub fn add_received(&self, bytes: u64) {
+        self.0.received.fetch_add(bytes, Ordering::SeqCst);
+    }
+
+    /// Reverses [`add_received`](Self::add_received).
+    pub fn remove_received(&self, bytes: u64) {
+        self.0.received.fetch_sub(bytes, Ordering::SeqCst);
+        self.0.released.notify_one();
+    }
+
+    /// Returns whether connections should stop reading ahead.
+    pub fn is_low(&self) -> bool {
+        self.received() >= self.limit() / 4 || self.used() >= self.limit() / 8 * 7
+    }
+
+    /// Returns the limit for permits. They always get half, because only they can make room in the connections.
+    fn permit_limit(&self) -> u64 {
+        let limit = self.limit();
+        limit - self.received().min(limit / 2)
     }
 
     /// Waits until `bytes` are free; the caller must set a timeout. More than the limit is granted when nothing else
@@ -55,7 +91,7 @@ impl MemoryBudget {
     pub(super) async fn acquire(&self, bytes: u64) -> MemoryPermit {
         let _first = self.0.queue.lock().await;
         loop {
-            match self.take(bytes, self.limit().max(bytes)) {
+            match self.take(bytes, self.permit_limit().max(bytes)) {
                 Some(permit) => return permit,
                 None => self.0.released.notified().await,
             }
@@ -65,12 +101,12 @@ impl MemoryBudget {
     /// Takes `bytes` for reading ahead, if half of the budget stays free. Uploads cannot work without memory, so
     /// downloads that their clients have paused must not hold all of it.
     pub(super) fn try_acquire_spare(&self, bytes: u64) -> Option<MemoryPermit> {
-        self.take(bytes, self.limit() / 2)
+        self.take(bytes, self.permit_limit() / 2)
     }
 
     /// Takes `bytes` if they are free, even if others are waiting.
     pub(super) fn try_acquire(&self, bytes: u64) -> Option<MemoryPermit> {
-        self.take(bytes, self.limit())
+        self.take(bytes, self.permit_limit())
     }
 
     /// Returns whether an upload or download is waiting for memory.
@@ -133,6 +169,17 @@ mod tests {
         assert!(small.as_mut().now_or_never().is_none());
         drop(large);
         assert!(small.now_or_never().is_some() && !budget.is_contended());
+    }
+
+    #[test]
+    fn received_bytes_leave_at_least_half_for_permits() {
+        for (received, available, is_low) in [(0, 80, false), (19, 61, false), (20, 60, true), (500, 40, true)] {
+            let budget = MemoryBudget::new(80);
+            budget.add_received(received);
+            assert_eq!(budget.is_low(), is_low);
+            assert!(budget.try_acquire(available + 1).is_none());
+            assert!(budget.try_acquire(available).is_some_and(|_held| budget.is_low()));
+        }
     }
 
     proptest! {

@@ -1,34 +1,36 @@
 //! The client of one bucket.
 //!
-//! Contents go through object_store. Metadata, listings and copies are our own signed requests, because object_store
-//! cannot name a folder marker, fails a whole listing over one unusual key, and has no conditional copy or delete.
+//! object_store provides credentials and signatures. The requests are our own, because it cannot name a folder marker or
+//! change endpoints, fails a whole listing over one unusual key, and has no conditional copy or delete.
 
-use std::sync::Arc;
-use std::time::Instant;
+use std::ops::Range;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use argosy_model::clock::UnixMillis;
+use argosy_model::health::Coordination;
 use argosy_util::crypto::short_hash;
 use argosy_util::error::root_cause;
-use argosy_util::{backoff, percent};
 use bytes::Bytes;
-use http::header::{AUTHORIZATION, CONTENT_LENGTH};
-use http::{HeaderMap, Method, StatusCode};
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use http::{Method, StatusCode};
 use jiff::Timestamp;
 use jiff::fmt::rfc2822::DateTimeParser;
-use object_store::ObjectStore;
-use object_store::aws::{AwsAuthorizer, AwsCredentialProvider};
-use object_store::azure::{AzureAuthorizer, AzureCredentialProvider};
-use object_store::client::{HttpErrorKind, HttpRequest};
+use object_store::aws::AwsCredentialProvider;
+use object_store::azure::AzureCredentialProvider;
 use object_store::gcp::GcpCredentialProvider;
-use object_store::multipart::MultipartStore;
-use object_store::path::Path;
 
-use super::limits::{FIRST_RETRY_DELAY, MAX_KEY_BYTES, MAX_NAME_BYTES, MAX_RETRIES, MAX_RETRY_DELAY, RETRY_TIMEOUT};
-use super::transport::{Transport, error_code};
-use super::{MemoryBudget, wire};
+use super::cache::Cache;
+use super::limits::{MAX_KEY_BYTES, MAX_NAME_BYTES, RETRY_TIMEOUT};
+use super::request::{Claiming, Condition, RawRequest, RawResponse};
+use super::transport::Transport;
+use super::{ClaimError, Coordinator, MemoryBudget, wire};
 
 /// The folder below the prefix that holds Argosy's own objects.
 const STAGING_FOLDER: &str = ".argosy-staging";
+/// The folder in the staging folder that holds the data of uploads that is not in parts. The cleanup covers it.
+pub const DATA_FOLDER: &str = "upload-data";
 
 /// A failed request. No message contains a secret or a URL.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -48,14 +50,14 @@ pub enum ObjectError {
     Request(String),
     #[error("{0}")]
     Configuration(String),
+    #[error(transparent)]
+    Claim(#[from] ClaimError),
 }
 
 impl From<object_store::Error> for ObjectError {
     fn from(error: object_store::Error) -> Self {
-        use object_store::Error::{AlreadyExists, NotFound, PermissionDenied, Precondition, Unauthenticated};
+        use object_store::Error::{PermissionDenied, Unauthenticated};
         match error {
-            NotFound { .. } => Self::NotFound,
-            AlreadyExists { .. } | Precondition { .. } => Self::Precondition,
             PermissionDenied { .. } | Unauthenticated { .. } => Self::Denied(root_cause(&error).to_string()),
             _ => Self::Request(root_cause(&error).to_string()),
         }
@@ -83,9 +85,10 @@ pub enum Provider {
 
 /// The client of one bucket. All methods take complete keys, as [`key`](Self::key) returns them.
 pub struct Client {
-    /// For reading and writing contents; see [`path`](Self::path). Responses are held in memory.
-    pub store: Arc<dyn ObjectStore>,
-    pub multipart: Arc<dyn MultipartStore>,
+    pub coordinator: Arc<Coordinator>,
+    /// Set before the first change.
+    pub coordination: OnceLock<Coordination>,
+    pub cache: Cache,
     pub budget: MemoryBudget,
     pub provider: Provider,
     pub transport: Transport,
@@ -113,8 +116,14 @@ impl ObjectVersion {
             key,
             size: size.parse().ok()?,
             modified: UnixMillis(modified.as_second() * 1000),
-            etag: format!("\"{}\"", etag.trim_matches('"')),
+            etag: wire::quote(etag),
         })
+    }
+
+    /// Reads the response to a HEAD request.
+    pub fn of(key: &str, response: &RawResponse) -> Result<Self, ObjectError> {
+        let [size, modified, etag] = ["content-length", "last-modified", "etag"].map(|name| response.header(name));
+        Self::parse(key.to_owned(), size, modified, etag).ok_or_else(malformed)
     }
 
     /// Returns a number that differs between versions.
@@ -144,81 +153,7 @@ pub struct ListQuery<'a> {
     pub token: Option<&'a str>,
 }
 
-/// A request that object_store cannot make.
-#[derive(Debug, Clone)]
-pub struct RawRequest {
-    method: Method,
-    /// The encoded key and query.
-    target: String,
-    headers: Vec<(String, String)>,
-    body: Bytes,
-    retries: usize,
-    accepts_own_conflict: bool,
-}
-
-impl RawRequest {
-    /// Starts a request for an object, or for the bucket if `key` is empty.
-    pub fn new(method: Method, key: &str) -> Self {
-        let slash = if key.is_empty() { "" } else { "/" };
-        Self {
-            method,
-            target: format!("{slash}{}", percent::encode_path(key.as_bytes())),
-            headers: Vec::new(),
-            body: Bytes::new(),
-            retries: MAX_RETRIES,
-            accepts_own_conflict: false,
-        }
-    }
-
-    pub fn query(mut self, name: &str, value: &str) -> Self {
-        let separator = if self.target.contains('?') { '&' } else { '?' };
-        self.target += &format!("{separator}{name}={}", percent::encode_bytes(value.as_bytes()));
-        self
-    }
-
-    pub fn header(mut self, name: &str, value: &str) -> Self {
-        self.headers.push((name.to_owned(), value.to_owned()));
-        self
-    }
-
-    pub fn body(mut self, body: impl Into<Bytes>) -> Self {
-        self.body = body.into();
-        self
-    }
-
-    /// Counts a failed condition as success if an earlier attempt may have caused it. The response is then empty.
-    pub fn accept_own_conflict(mut self) -> Self {
-        self.accepts_own_conflict = true;
-        self
-    }
-
-    pub fn retries(mut self, retries: usize) -> Self {
-        self.retries = retries;
-        self
-    }
-}
-
-/// A successful response to a [`RawRequest`].
-#[derive(Debug, Default)]
-pub struct RawResponse {
-    pub headers: HeaderMap,
-    pub body: String,
-}
-
-impl RawResponse {
-    /// Returns the value of a header. Empty if it is missing.
-    pub fn header(&self, name: &str) -> &str {
-        let value = self.headers.get(name).and_then(|value| value.to_str().ok());
-        value.unwrap_or_default()
-    }
-
-    /// Returns the text of the first element named `name`.
-    pub fn element(&self, name: &str) -> Result<String, ObjectError> {
-        wire::text(&self.body, name).ok_or_else(malformed)
-    }
-}
-
-fn malformed() -> ObjectError {
+pub fn malformed() -> ObjectError {
     ObjectError::Request("the response is malformed; check the storage's `endpoint`".to_owned())
 }
 
@@ -275,9 +210,8 @@ impl Client {
         join(&join(&self.prefix, STAGING_FOLDER), name)
     }
 
-    /// Converts a key for object_store. `Path::from` would percent-encode some characters.
-    pub fn path(key: &str) -> Result<Path, ObjectError> {
-        Path::parse(key).map_err(|_| ObjectError::InvalidName("the name is not valid on an object storage"))
+    pub fn is_s3(&self) -> bool {
+        matches!(self.provider, Provider::S3 { .. })
     }
 
     /// Adds the headers that any request needs that creates an object or starts an S3 multipart upload.
@@ -292,84 +226,60 @@ impl Client {
         }
     }
 
-    /// Makes a request fail with [`ObjectError::Precondition`] if its object exists.
-    pub fn if_absent(&self, request: RawRequest) -> RawRequest {
-        match self.provider {
-            Provider::Gcs { .. } => request.header("x-goog-if-generation-match", "0"),
-            _ => request.header("if-none-match", "*"),
-        }
+    /// Returns the condition that holds while the object of `response` is unchanged.
+    pub fn version_of(&self, response: &RawResponse) -> Condition {
+        Condition::Version(match self.provider {
+            Provider::Gcs { .. } => response.header("x-goog-generation").to_owned(),
+            _ => response.etag().unwrap_or_default(),
+        })
     }
 
     /// Signs and sends a request, and repeats it after a temporary failure. If a response is lost, a conditional
     /// request can therefore fail because of its own first attempt.
-    pub async fn send(&self, request: RawRequest) -> Result<RawResponse, ObjectError> {
-        let (started_at, mut retries) = (Instant::now(), request.retries);
-        loop {
-            let (error, is_temporary) = match self.transport.send(self.sign(&request).await?).await {
-                Ok(response) => {
-                    let (head, body) = response.into_parts();
-                    let body = String::from_utf8_lossy(&body.bytes().await.map_err(|_| malformed())?).into_owned();
-                    // S3 reports the failure of a long operation in the body of a successful response.
-                    let (status, code) = match head.status.is_success() {
-                        true if !body.contains("<Error>") => {
-                            let headers = head.headers;
-                            return Ok(RawResponse { headers, body });
-                        }
-                        true => (StatusCode::INTERNAL_SERVER_ERROR, error_code(&body)),
-                        false => (head.status, body),
-                    };
-                    let is_temporary = matches!(status.as_u16(), 408 | 429 | 500 | 502..=504);
-                    let is_temporary = is_temporary || code == "ConditionalRequestConflict";
-                    (status_error(status, code), is_temporary)
-                }
-                Err(error) => {
-                    let is_temporary = !matches!(error.kind(), HttpErrorKind::Decode | HttpErrorKind::Unknown);
-                    (ObjectError::Request(root_cause(&error).to_string()), is_temporary)
-                }
+    pub fn send(&self, request: RawRequest) -> BoxFuture<'_, Result<RawResponse, ObjectError>> {
+        async move {
+            if !request.is_change() {
+                return self.send_direct(&request).await;
+            }
+            let response = match self.coordination(request.retry_timeout).await? {
+                Coordination::Cluster => self.send_coordinated(&request).await,
+                _ => self.send_direct(&request).await,
             };
-            if error == ObjectError::Precondition && request.accepts_own_conflict && retries < request.retries {
-                return Ok(RawResponse::default());
-            }
-            if !is_temporary || retries == 0 || started_at.elapsed() > RETRY_TIMEOUT {
-                return Err(error);
-            }
-            retries -= 1;
-            let failures = (request.retries - retries) as u32;
-            tokio::time::sleep(backoff::delay(FIRST_RETRY_DELAY, MAX_RETRY_DELAY, failures)).await;
+            self.cache.forget(&request.key);
+            response
         }
+        .boxed()
     }
 
-    async fn sign(&self, raw: &RawRequest) -> Result<HttpRequest, ObjectError> {
-        let url = format!("{}{}", self.transport.url, raw.target);
-        let mut builder = http::Request::builder().method(raw.method.clone()).uri(url);
-        for (name, value) in &raw.headers {
-            builder = builder.header(name, value);
-        }
-        if matches!(raw.method, Method::PUT | Method::POST) {
-            builder = builder.header(CONTENT_LENGTH, raw.body.len());
-        }
-        if let Provider::Gcs { credentials } = &self.provider {
-            builder = builder.header(
-                AUTHORIZATION,
-                format!("Bearer {}", credentials.get_credential().await?.bearer),
-            );
-        }
-        let request = builder.body(raw.body.clone().into());
-        let mut request: HttpRequest = request.map_err(|error| ObjectError::Request(error.to_string()))?;
-        match &self.provider {
-            Provider::S3 {
-                credentials, region, ..
-            } => {
-                let credential = credentials.get_credential().await?;
-                AwsAuthorizer::new(&credential, "s3", region).try_authorize(&mut request, None)?;
-            }
-            Provider::Azure { credentials, account } => {
-                let credential = credentials.get_credential().await?;
-                AzureAuthorizer::new(&credential, account).try_authorize(&mut request)?;
-            }
-            Provider::Gcs { .. } => {}
-        }
-        Ok(request)
+    /// Reads a range that starts within an object, as far as the object goes. Also returns the version that it is from.
+    pub async fn get(&self, key: &str, range: Range<u64>) -> Result<(ObjectVersion, Bytes), ObjectError> {
+        let request =
+            RawRequest::new(Method::GET, key).header("range", &format!("bytes={}-{}", range.start, range.end - 1));
+        let response = match self.send(request).await {
+            Err(ObjectError::Status {
+                status: StatusCode::RANGE_NOT_SATISFIABLE,
+                ..
+            }) => Err(ObjectError::NotFound),
+            response => response,
+        }?;
+        let size = match response
+            .header("content-range")
+            .strip_prefix(&format!("bytes {}-", range.start))
+        {
+            // Some services ignore the range for an empty object or a folder.
+            _ if response.body.is_empty() => return Err(ObjectError::NotFound),
+            Some(rest) => rest.rsplit('/').next().unwrap_or_default(),
+            None if range.start == 0 => response.header("content-length"),
+            None => return Err(malformed()),
+        };
+        let object = ObjectVersion::parse(
+            key.to_owned(),
+            size,
+            response.header("last-modified"),
+            response.header("etag"),
+        );
+        let object = object.filter(|object| range.start + response.body.len() as u64 == range.end.min(object.size));
+        Ok((object.ok_or_else(malformed)?, response.body))
     }
 
     /// Returns the current version of an object, or `None` if there is none.
@@ -383,19 +293,17 @@ impl Client {
             Err(ObjectError::NotFound) => return Ok(None),
             response => response?,
         };
-        let [size, modified, etag] = ["content-length", "last-modified", "etag"].map(|name| response.header(name));
-        let object = ObjectVersion::parse(key.to_owned(), size, modified, etag).ok_or_else(malformed)?;
-        Ok(Some((object, response)))
+        Ok(Some((ObjectVersion::of(key, &response)?, response)))
     }
 
     /// Lists one page of keys.
     pub async fn list(&self, query: ListQuery<'_>) -> Result<Page, ObjectError> {
-        self.list_with_retries(query, MAX_RETRIES).await
+        self.list_within(query, RETRY_TIMEOUT).await
     }
 
     /// Like [`list`](Self::list), for a caller that cannot wait for all retries.
-    pub async fn list_with_retries(&self, query: ListQuery<'_>, retries: usize) -> Result<Page, ObjectError> {
-        let request = RawRequest::new(Method::GET, "").retries(retries);
+    pub async fn list_within(&self, query: ListQuery<'_>, retry_timeout: Duration) -> Result<Page, ObjectError> {
+        let request = RawRequest::new(Method::GET, "").retry_for(retry_timeout);
         let (mut request, dialect) = match self.provider {
             Provider::Azure { .. } => (request.query("restype", "container").query("comp", "list"), &AZURE),
             _ => (request.query("list-type", "2").query("encoding-type", "url"), &S3),
@@ -410,7 +318,7 @@ impl Client {
         if let Some(token) = query.token {
             request = request.query(dialect.token, token);
         }
-        let page = dialect.parse(&self.send(request).await?.body);
+        let page = dialect.parse(&self.send(request).await?.text());
         let advances = |page: &Page| page.next.is_none() || page.next.as_deref() != query.token;
         page.filter(advances).ok_or_else(malformed)
     }
@@ -423,18 +331,36 @@ impl Client {
         }
     }
 
+    /// Deletes an object that has just been looked up. Only a repetition checks it again, because the first attempt may
+    /// have freed the key for another file.
+    pub async fn delete_current(&self, object: &ObjectVersion) -> Result<(), ObjectError> {
+        match self
+            .send(RawRequest::new(Method::DELETE, &object.key).retry_for(Duration::ZERO))
+            .await
+        {
+            Ok(_) | Err(ObjectError::NotFound) => Ok(()),
+            Err(_) => self.delete_if_unchanged(object, Claiming::Never).await.map(drop),
+        }
+    }
+
     /// Deletes `object` unless its key holds another version by now. Returns whether the key is free.
-    pub async fn delete_if_unchanged(&self, object: &ObjectVersion) -> Result<bool, ObjectError> {
-        // Many services ignore the condition of a delete, so the version is checked first.
-        let response = match self.head_with_headers(&object.key).await? {
-            Some((current, response)) if current.etag == object.etag => response,
-            other => return Ok(other.is_none()),
+    pub async fn delete_if_unchanged(&self, object: &ObjectVersion, claiming: Claiming) -> Result<bool, ObjectError> {
+        let modified = Some(object.modified).filter(|_| !object.key.ends_with('/'));
+        let version = match self.coordination(RETRY_TIMEOUT).await? {
+            Coordination::Cluster => Condition::Version(object.etag.clone()),
+            Coordination::Store => match self.head_with_headers(&object.key).await? {
+                Some((current, response))
+                    if current.etag == object.etag && modified.is_none_or(|time| current.modified <= time) =>
+                {
+                    self.version_of(&response)
+                }
+                other => return Ok(other.is_none()),
+            },
         };
-        let request = RawRequest::new(Method::DELETE, &object.key);
-        let request = match self.provider {
-            Provider::Gcs { .. } => request.header("x-goog-if-generation-match", response.header("x-goog-generation")),
-            _ => request.header("if-match", &object.etag),
-        };
+        let mut request = RawRequest::new(Method::DELETE, &object.key)
+            .only_if(&version)
+            .claiming(claiming);
+        request.modified = modified;
         match self.send(request).await {
             Ok(_) | Err(ObjectError::NotFound) => Ok(true),
             Err(ObjectError::Precondition) => Ok(false),
@@ -444,19 +370,6 @@ impl Client {
             }) => self.delete(&object.key).await.map(|()| true),
             Err(error) => Err(error),
         }
-    }
-}
-
-fn status_error(status: StatusCode, code: String) -> ObjectError {
-    let fix = |advice: &str| ObjectError::Configuration(advice.to_owned());
-    match (status.as_u16(), code.as_str()) {
-        (_, "NoSuchBucket" | "ContainerNotFound") => fix("the bucket or container does not exist; create it first"),
-        (301, _) | (_, "AuthorizationHeaderMalformed") => fix("the bucket is in another region; correct `region`"),
-        (404, _) => ObjectError::NotFound,
-        (412, _) | (_, "BlobAlreadyExists" | "PreconditionFailed") => ObjectError::Precondition,
-        (401 | 403, "") => ObjectError::Denied(status.to_string()),
-        (401 | 403, _) => ObjectError::Denied(code),
-        _ => ObjectError::Status { status, code },
     }
 }
 

@@ -1,26 +1,27 @@
 //! Builds a [`Client`] from the spec of a storage.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use argosy_model::catalog::{
     AzureStorage, ClientTls, GcsStorage, Kind, Object, S3Encryption, S3Storage, Secret, Spec, Storage, StorageBackend,
 };
 use argosy_net::outbound::{PooledClient, RequestLimits, client_config, plain_config};
+use async_trait::async_trait;
 use futures_util::future::BoxFuture;
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::aws::AmazonS3Builder;
 use object_store::azure::MicrosoftAzureBuilder;
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService, ReqwestConnector,
+};
 use object_store::gcp::GoogleCloudStorageBuilder;
-use object_store::multipart::MultipartStore;
-use object_store::{BackoffConfig, ObjectStore, RetryConfig};
+use object_store::{ClientOptions, RetryConfig};
 use tokio::sync::OnceCell;
 use zeroize::Zeroizing;
 
 use super::client::{Client, ObjectError, Provider};
-use super::limits::{
-    FIRST_RETRY_DELAY, MAX_RESPONSE_BYTES, MAX_RETRIES, MAX_RETRY_DELAY, RESPONSE_TIMEOUT, RETRY_TIMEOUT,
-};
-use super::transport::Transport;
-use super::{MemoryBudget, RequestObserver};
+use super::limits::{MAX_RESPONSE_BYTES, RESPONSE_TIMEOUT, RETRY_TIMEOUT};
+use super::transport::{Endpoint, Transport};
+use super::{Coordinator, MemoryBudget, RequestObserver};
 
 /// Decrypts a secret with the given associated data. Returns `None` if the node cannot get the data key.
 pub type Unseal = Arc<dyn Fn(Vec<u8>, Secret) -> BoxFuture<'static, Option<Zeroizing<Vec<u8>>>> + Send + Sync>;
@@ -33,6 +34,23 @@ pub struct ObjectContext {
     pub budget: MemoryBudget,
     /// Records metrics.
     pub observer: RequestObserver,
+    /// The name of the node, which selects its endpoint.
+    pub node: String,
+    /// Coordinates changes with the other nodes.
+    pub coordinator: Arc<Coordinator>,
+}
+
+impl Default for ObjectContext {
+    /// Returns the context of a process that is in no cluster and can decrypt no key.
+    fn default() -> Self {
+        Self {
+            unseal: Arc::new(|_, _| Box::pin(async { None })),
+            budget: MemoryBudget::default(),
+            observer: Arc::new(|_, _, _| {}),
+            node: String::new(),
+            coordinator: Arc::default(),
+        }
+    }
 }
 
 /// Creates the client on first use, because decrypting a key can involve other nodes.
@@ -54,6 +72,11 @@ impl Connector {
     /// Returns the client, or why the settings are unusable. Sends no request to the object store.
     pub async fn client(&self) -> Result<&Arc<Client>, ObjectError> {
         self.client.get_or_try_init(|| Box::pin(self.connect())).await
+    }
+
+    /// Returns the client if it has been created.
+    pub fn connected(&self) -> Option<&Arc<Client>> {
+        self.client.get()
     }
 
     async fn connect(&self) -> Result<Arc<Client>, ObjectError> {
@@ -85,14 +108,21 @@ struct Builder<'a> {
 impl Builder<'_> {
     fn s3(&self, spec: &S3Storage) -> Result<Client, ObjectError> {
         let S3Storage { bucket, region, .. } = spec;
-        let url = match &spec.endpoint {
+        let preferred = spec.node_endpoints.get(&self.context.node).or(spec.endpoint.as_ref());
+        let url = match preferred {
             Some(endpoint) => format!("{endpoint}/{bucket}"),
             // Amazon's wildcard certificate does not cover a name with dots.
             None if bucket.contains('.') => format!("https://s3.{region}.amazonaws.com/{bucket}"),
             None => format!("https://{bucket}.s3.{region}.amazonaws.com/"),
         };
-        let transport = self.transport(&url, &spec.tls)?;
-        let mut builder = match (&spec.access_key_id, &spec.secret_access_key) {
+        let mut transport = self.transport(&url, &spec.tls)?;
+        for other in spec.node_endpoints.values().chain(&spec.endpoint) {
+            let other = self.endpoint(&format!("{other}/{bucket}"), &spec.tls)?;
+            if transport.endpoints().all(|known| known.url != other.url) {
+                transport.fallbacks.push(other);
+            }
+        }
+        let builder = match (&spec.access_key_id, &spec.secret_access_key) {
             _ if spec.ambient_credentials => AmazonS3Builder::from_env(),
             (Some(id), Some(secret)) => AmazonS3Builder::new()
                 .with_access_key_id(id)
@@ -102,23 +132,16 @@ impl Builder<'_> {
         let mut encryption = Vec::new();
         if let Some(kind) = spec.encryption {
             let name = if kind == S3Encryption::Kms { "aws:kms" } else { "AES256" };
-            builder = builder.with_config("aws_server_side_encryption".parse()?, name);
             encryption.push(("x-amz-server-side-encryption", name.to_owned()));
         }
         if let Some(key) = &spec.kms_key_id {
-            builder = builder.with_sse_kms_encryption(key);
             encryption.push(("x-amz-server-side-encryption-aws-kms-key-id", key.clone()));
         }
         let store = builder
             .with_bucket_name(bucket)
             .with_region(region)
-            // Together, these two make the builder use the URL as it is.
-            .with_config(AmazonS3ConfigKey::S3Endpoint, &transport.url)
-            .with_virtual_hosted_style_request(true)
-            .with_unsigned_payload(true)
-            .with_disable_bulk_delete(true)
             .with_retry(retry_config())
-            .with_http_connector(transport.clone())
+            .with_http_connector(CredentialClient::default())
             .build()?;
         let provider = Provider::S3 {
             credentials: store.credentials().clone(),
@@ -126,7 +149,7 @@ impl Builder<'_> {
             encryption,
             is_amazon: spec.endpoint.is_none(),
         };
-        Ok(self.client(store, provider, transport, bucket, &spec.prefix))
+        Ok(self.client(provider, transport, bucket, &spec.prefix))
     }
 
     fn azure(&self, spec: &AzureStorage) -> Result<Client, ObjectError> {
@@ -143,7 +166,7 @@ impl Builder<'_> {
             .with_container_name(&spec.container)
             .with_endpoint(endpoint)
             .with_retry(retry_config())
-            .with_http_connector(transport.clone())
+            .with_http_connector(CredentialClient::default())
             .build()
             // The cause could quote the key.
             .map_err(|_| invalid("the credentials are malformed; `access_key` must be in base64"))?;
@@ -151,14 +174,12 @@ impl Builder<'_> {
             credentials: store.credentials().clone(),
             account: spec.account.clone(),
         };
-        Ok(self.client(store, provider, transport, &spec.container, &spec.prefix))
+        Ok(self.client(provider, transport, &spec.container, &spec.prefix))
     }
 
     fn gcs(&self, spec: &GcsStorage) -> Result<Client, ObjectError> {
         let endpoint = spec.endpoint.as_deref().unwrap_or("https://storage.googleapis.com");
-        let mut transport = self.transport(&format!("{endpoint}/{}", spec.bucket), &spec.tls)?;
-        // object_store percent-encodes the punctuation in the name of a bucket.
-        transport.origin = transport.url.strip_suffix(&spec.bucket).unwrap_or(endpoint).to_owned();
+        let transport = self.transport(&format!("{endpoint}/{}", spec.bucket), &spec.tls)?;
         let builder = match &spec.service_account_key {
             _ if spec.ambient_credentials => GoogleCloudStorageBuilder::from_env(),
             Some(key) => GoogleCloudStorageBuilder::new().with_service_account_key(self.text(key)?),
@@ -166,29 +187,21 @@ impl Builder<'_> {
         };
         let store = builder
             .with_bucket_name(&spec.bucket)
-            .with_base_url(transport.origin.trim_end_matches('/'))
             .with_retry(retry_config())
-            .with_http_connector(transport.clone())
+            .with_http_connector(CredentialClient::default())
             .build()
             .map_err(|_| invalid("the credentials are malformed; `service_account_key` must be a JSON key file"))?;
         let provider = Provider::Gcs {
             credentials: store.credentials().clone(),
         };
-        Ok(self.client(store, provider, transport, &spec.bucket, &spec.prefix))
+        Ok(self.client(provider, transport, &spec.bucket, &spec.prefix))
     }
 
-    fn client(
-        &self,
-        store: impl ObjectStore + MultipartStore,
-        provider: Provider,
-        transport: Transport,
-        bucket: &str,
-        prefix: &str,
-    ) -> Client {
-        let store = Arc::new(store);
+    fn client(&self, provider: Provider, transport: Transport, bucket: &str, prefix: &str) -> Client {
         Client {
-            store: store.clone(),
-            multipart: store,
+            coordinator: self.context.coordinator.clone(),
+            coordination: OnceLock::new(),
+            cache: Default::default(),
             budget: self.context.budget.clone(),
             provider,
             transport,
@@ -198,6 +211,16 @@ impl Builder<'_> {
     }
 
     fn transport(&self, url: &str, tls: &ClientTls) -> Result<Transport, ObjectError> {
+        Ok(Transport {
+            preferred: self.endpoint(url, tls)?,
+            fallbacks: Vec::new(),
+            observer: self.context.observer.clone(),
+            date: Default::default(),
+            gave_up_at: Default::default(),
+        })
+    }
+
+    fn endpoint(&self, url: &str, tls: &ClientTls) -> Result<Endpoint, ObjectError> {
         let url = reqwest::Url::parse(url).map_err(|_| invalid("`endpoint` is not a valid URL"))?;
         let key = tls.client_key.as_ref().map(|key| self.bytes(key)).transpose()?;
         let config = match url.scheme() {
@@ -209,12 +232,7 @@ impl Builder<'_> {
             max_response_bytes: MAX_RESPONSE_BYTES,
         };
         let pool = config.and_then(|config| PooledClient::new(config, limits, true));
-        Ok(Transport {
-            url: url.as_str().trim_end_matches('/').to_owned(),
-            origin: url.to_string(),
-            pool: Arc::new(pool.map_err(invalid)?),
-            observer: self.context.observer.clone(),
-        })
+        Ok(Endpoint::new(&url, pool.map_err(invalid)?))
     }
 
     fn bytes(&self, secret: &Secret) -> Result<&[u8], ObjectError> {
@@ -229,15 +247,39 @@ impl Builder<'_> {
     }
 }
 
+/// Sends the requests for credentials, which may go to a metadata address and to which the storage's CA does not apply.
+#[derive(Debug, Default)]
+struct CredentialClient {
+    options: ClientOptions,
+    /// Created on first use, because that reads the CAs of the operating system.
+    client: OnceCell<HttpClient>,
+}
+
+impl HttpConnector for CredentialClient {
+    fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(Self {
+            options: options.clone(),
+            client: OnceCell::new(),
+        }))
+    }
+}
+
+#[async_trait]
+impl HttpService for CredentialClient {
+    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let connect = || async { ReqwestConnector::default().connect(&self.options) };
+        let client = self.client.get_or_try_init(connect).await;
+        client
+            .map_err(|error| HttpError::new(HttpErrorKind::Unknown, error))?
+            .execute(request)
+            .await
+    }
+}
+
 fn retry_config() -> RetryConfig {
     RetryConfig {
-        backoff: BackoffConfig {
-            init_backoff: FIRST_RETRY_DELAY,
-            max_backoff: MAX_RETRY_DELAY,
-            base: 2.0,
-        },
-        max_retries: MAX_RETRIES,
         retry_timeout: RETRY_TIMEOUT,
+        ..RetryConfig::default()
     }
 }
 

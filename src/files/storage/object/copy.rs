@@ -6,8 +6,11 @@ use argosy_util::percent;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::Method;
 
-use super::client::{Client, ObjectError, ObjectVersion, Provider, RawRequest};
-use super::limits::{CONCURRENT_PART_COPIES, COPY_PART_BYTES, COPY_POLL_INTERVAL, COPY_TIMEOUT, MAX_PARTS};
+use super::client::{Client, ObjectError, ObjectVersion, Provider};
+use super::limits::{
+    CONCURRENT_PART_COPIES, COPY_PART_BYTES, COPY_POLL_INTERVAL, COPY_TIMEOUT, MAX_COPY_BYTES, MAX_PARTS,
+};
+use super::request::{Claiming, Condition, RawRequest};
 
 /// The headers that a copy in parts must set itself, besides user metadata.
 const CONTENT_HEADERS: [&str; 5] = [
@@ -18,15 +21,6 @@ const CONTENT_HEADERS: [&str; 5] = [
     "content-type",
 ];
 
-/// What must be at the target of a write.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Condition {
-    Any,
-    Absent,
-    /// The object with this entity tag or, on GCS, this generation.
-    Version(String),
-}
-
 impl Client {
     /// Copies `source` to the key `target`, where it appears atomically. Returns the entity tag of the copy.
     ///
@@ -34,55 +28,53 @@ impl Client {
     /// Returns [`ObjectError::Precondition`] if the source has changed, or if the target exists and `replace` is false.
     pub async fn copy(&self, source: &ObjectVersion, target: &str, replace: bool) -> Result<String, ObjectError> {
         let condition = if replace { Condition::Any } else { Condition::Absent };
-        self.copy_if(source, target, &condition).await
+        // Under a claim, nobody removes the copy before it is verified, which would repeat it.
+        self.copy_if(
+            source,
+            RawRequest::new(Method::PUT, target)
+                .claiming(Claiming::IfPossible)
+                .only_if(&condition),
+        )
+        .await
     }
 
-    /// Like [`copy`](Self::copy), with any condition on the target.
-    pub async fn copy_if(
-        &self,
-        source: &ObjectVersion,
-        target: &str,
-        condition: &Condition,
-    ) -> Result<String, ObjectError> {
-        let request = self.guarded(RawRequest::new(Method::PUT, target), condition);
-        let etag = match self.provider {
+    /// Like [`copy`](Self::copy), with the target and the condition of `put`.
+    pub async fn copy_if(&self, source: &ObjectVersion, put: RawRequest) -> Result<String, ObjectError> {
+        let (target, condition) = (&put.key, &put.condition);
+        let request = put.clone().results_in("etag", &source.etag);
+        let request = self.with_source(request, &source.key, &source.etag);
+        match self.provider {
+            // On Garage, one request moves no data, and another write to the target would abort a copy in parts.
+            Provider::S3 { .. } if self.is_coordinated().await? => match self.send(self.creating(request)).await {
+                Err(ObjectError::Status { status, .. }) if status.is_client_error() && source.size > MAX_COPY_BYTES => {
+                    self.copy_in_parts(source, target, condition).await
+                }
+                response => response?.etag(),
+            },
             // Compatible services ignore a condition on the target of a copy, but not on the completion of an upload.
             Provider::S3 { is_amazon, .. }
                 if source.size > COPY_PART_BYTES || !(*condition == Condition::Any || is_amazon) =>
             {
-                self.copy_in_parts(source, target, condition).await?
+                self.copy_in_parts(source, target, condition).await
             }
-            Provider::S3 { .. } => {
-                let request = self.with_source(self.creating(request), source);
-                self.send(request).await?.element("ETag")?
-            }
-            Provider::Gcs { .. } => self.send(self.with_source(request, source)).await?.element("ETag")?,
-            Provider::Azure { .. } => self.copy_blob(self.with_source(request, source), target).await?,
-        };
-        Ok(format!("\"{}\"", etag.trim_matches('"')))
-    }
-
-    /// Makes a request fail with [`ObjectError::Precondition`] unless `condition` holds.
-    pub fn guarded(&self, request: RawRequest, condition: &Condition) -> RawRequest {
-        match (condition, &self.provider) {
-            (Condition::Any, _) => request,
-            (Condition::Absent, _) => self.if_absent(request),
-            (Condition::Version(version), Provider::Gcs { .. }) => {
-                request.header("x-goog-if-generation-match", version)
-            }
-            (Condition::Version(version), _) => request.header("if-match", version),
+            Provider::S3 { .. } | Provider::Gcs { .. } => self.send(self.creating(request)).await?.etag(),
+            Provider::Azure { .. } => self.copy_blob(request, target).await,
         }
     }
 
-    /// Makes a request copy from `source`.
-    pub fn with_source(&self, request: RawRequest, source: &ObjectVersion) -> RawRequest {
+    /// Makes a request copy from the object at `key`, which must have the entity tag `etag`.
+    pub fn with_source(&self, request: RawRequest, key: &str, etag: &str) -> RawRequest {
         let (location, condition, bucket) = match self.provider {
             Provider::S3 { .. } => ("x-amz-copy-source", "x-amz-copy-source-if-match", &self.bucket),
             Provider::Gcs { .. } => ("x-goog-copy-source", "x-goog-copy-source-if-match", &self.bucket),
-            Provider::Azure { .. } => ("x-ms-copy-source", "x-ms-source-if-match", &self.transport.url),
+            Provider::Azure { .. } => (
+                "x-ms-copy-source",
+                "x-ms-source-if-match",
+                &self.transport.preferred.url,
+            ),
         };
-        let path = format!("{bucket}/{}", percent::encode_path(source.key.as_bytes()));
-        request.header(location, &path).header(condition, &source.etag)
+        let path = format!("{bucket}/{}", percent::encode_path(key.as_bytes()));
+        request.header(location, &path).header(condition, etag)
     }
 
     /// Azure may acknowledge a copy before it has made it.
@@ -96,7 +88,7 @@ impl Client {
         if response.header("x-ms-copy-status") != "success" || response.header("x-ms-copy-id") != id {
             return Err(ObjectError::Request("the copy was not completed".to_owned()));
         }
-        Ok(response.header("etag").to_owned())
+        response.etag()
     }
 
     async fn copy_in_parts(
@@ -120,8 +112,8 @@ impl Client {
             })
         };
         if source.size == 0 {
-            let request = self.guarded(with_metadata(RawRequest::new(Method::PUT, target)), condition);
-            return Ok(self.send(request).await?.header("etag").to_owned());
+            let request = with_metadata(RawRequest::new(Method::PUT, target)).only_if(condition);
+            return self.send(request).await?.etag();
         }
         let create = with_metadata(RawRequest::new(Method::POST, target).query("uploads", ""));
         let id = self.send(create).await?.element("UploadId")?;
@@ -129,7 +121,11 @@ impl Client {
         let part_size = COPY_PART_BYTES.max(source.size.div_ceil(MAX_PARTS));
         let copy_part = |index: u64| {
             let (number, end) = (index + 1, source.size.min((index + 1) * part_size));
-            let mut request = self.with_source(upload(Method::PUT).query("partNumber", &number.to_string()), source);
+            let mut request = self.with_source(
+                upload(Method::PUT).query("partNumber", &number.to_string()),
+                &source.key,
+                &source.etag,
+            );
             // S3 accepts a range only for a source of more than 5 MB.
             if source.size > part_size {
                 request = request.header(
@@ -148,12 +144,12 @@ impl Client {
             let parts = stream::iter(0..source.size.div_ceil(part_size)).map(copy_part);
             let parts: Vec<String> = parts.buffered(CONCURRENT_PART_COPIES).try_collect().await?;
             let body = format!("<CompleteMultipartUpload>{}</CompleteMultipartUpload>", parts.concat());
-            let complete = self.guarded(upload(Method::POST).body(body), condition);
-            self.send(complete).await?.element("ETag")
+            let complete = upload(Method::POST).body(body).only_if(condition);
+            self.send(complete).await?.etag()
         };
         let result = copied.await;
         if result.is_err() {
-            let _ = self.send(upload(Method::DELETE).retries(1)).await;
+            self.clean_up(upload(Method::DELETE)).await;
         }
         result
     }

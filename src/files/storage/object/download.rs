@@ -9,7 +9,6 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
-use object_store::GetOptions;
 use parking_lot::Mutex;
 use tokio::task::AbortHandle;
 
@@ -21,7 +20,7 @@ use crate::{
     StorageError,
 };
 
-/// Reads an object. Every request names the version, so two versions are never mixed.
+/// Reads an object. The version of every response is checked, so two versions are never mixed.
 pub struct Reader {
     client: Arc<Client>,
     object: ObjectVersion,
@@ -43,13 +42,13 @@ struct Window {
 struct Prefetch {
     range: Range<u64>,
     data: Shared<BoxFuture<'static, Result<Bytes, StorageError>>>,
-    task: AbortHandle,
+    task: Option<AbortHandle>,
     _memory: MemoryPermit,
 }
 
 impl Drop for Prefetch {
     fn drop(&mut self) {
-        self.task.abort();
+        self.task.iter().for_each(AbortHandle::abort);
     }
 }
 
@@ -61,6 +60,31 @@ impl Reader {
             buffers,
             window: Mutex::default(),
         }
+    }
+
+    /// Looks up a file and reads its start with one request. Returns `None` if there is no content at `key`, or no memory.
+    pub async fn open(client: &Arc<Client>, key: &str, buffers: &Arc<BufferPool>) -> Result<Option<Self>, ObjectError> {
+        let Some(mut memory) = client.budget.try_acquire_spare(MIN_READ_BYTES) else {
+            return Ok(None);
+        };
+        let (object, data) = match client.get(key, 0..MIN_READ_BYTES).await {
+            Err(ObjectError::NotFound) => return Ok(None),
+            found => found?,
+        };
+        let end = data.len() as u64;
+        let start = Prefetch {
+            range: 0..end,
+            data: std::future::ready(Ok(data)).boxed().shared(),
+            task: None,
+            _memory: memory.split(end),
+        };
+        let reader = Self::new(client.clone(), object, buffers.clone());
+        *reader.window.lock() = Window {
+            ranges: [Arc::new(start)].into(),
+            origin: 0,
+            end,
+        };
+        Ok(Some(reader))
     }
 
     pub fn object(&self) -> &ObjectVersion {
@@ -132,7 +156,7 @@ impl Reader {
         let stopped = |_| Err(StorageError::Io("a read from the object store was stopped".to_owned()));
         Some(Prefetch {
             range,
-            task: task.abort_handle(),
+            task: Some(task.abort_handle()),
             data: task.map(move |result| result.unwrap_or_else(stopped)).boxed().shared(),
             _memory: memory,
         })
@@ -140,26 +164,9 @@ impl Reader {
 }
 
 async fn fetch(client: &Client, object: &ObjectVersion, range: Range<u64>) -> Result<Bytes, StorageError> {
-    let options = GetOptions {
-        if_match: Some(object.etag.clone()),
-        range: Some(range.clone().into()),
-        ..GetOptions::default()
-    };
-    let read = async {
-        let response = client.store.get_opts(&Client::path(&object.key)?, options).await?;
-        // In case the service ignores the condition.
-        let is_other = |etag: &String| etag.trim_matches('"') != object.etag.trim_matches('"');
-        if response.meta.e_tag.as_ref().is_some_and(is_other) {
-            return Err(ObjectError::Precondition);
-        }
-        Ok(response.bytes().await?)
-    };
-    match read.await {
-        Ok(data) if data.len() as u64 == range.end - range.start => Ok(data),
-        Ok(_) => Err(StorageError::Io(
-            "the object store sent a range of the wrong length".to_owned(),
-        )),
-        Err(ObjectError::Precondition | ObjectError::NotFound) => Err(StorageError::Busy(
+    match client.get(&object.key, range).await {
+        Ok((found, data)) if found.etag == object.etag && found.size == object.size => Ok(data),
+        Ok(_) | Err(ObjectError::NotFound) => Err(StorageError::Busy(
             "the file was replaced, moved or removed during the download; download it again".to_owned(),
         )),
         Err(error) => Err(error.into()),

@@ -22,19 +22,26 @@ pub const COPY_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// Time between checks of a copy that Azure makes in the background.
 pub const COPY_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Maximum number of retries of one request.
-pub const MAX_RETRIES: usize = 7;
-/// Maximum number of retries for a probe, which must report the cause of a failure before it times out.
-pub const MAX_PROBE_RETRIES: usize = 3;
-/// No retry starts later than this after the first attempt.
+/// While a request waits, an endpoint that has been silent for this long gets a health check.
+pub const PING_AFTER: Duration = Duration::from_secs(2);
+/// An endpoint that has been silent for this long is given up, if there is another one.
+pub const FAILOVER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A request that fails temporarily is repeated for this long.
 pub const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
+/// The same for a probe, which must report the cause of a failure before it times out, and for cleaning up after one.
+pub const BRIEF_RETRY_TIMEOUT: Duration = Duration::from_secs(1);
+/// Time allowed for the response to the last retry.
+pub const MIN_RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Delay before the first retry. It doubles each time.
 pub const FIRST_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Maximum delay between retries.
-pub const MAX_RETRY_DELAY: Duration = Duration::from_secs(3);
+pub const MAX_RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// S3 copies larger objects in parts of at least this size.
 pub const COPY_PART_BYTES: u64 = if cfg!(test) { 5 * MIB } else { 256 * MIB };
+/// Maximum size of a copy in one request, according to the S3 API. Garage has no limit.
+pub const MAX_COPY_BYTES: u64 = 5 * 1024 * MIB;
 /// Maximum number of parts of an object in S3.
 pub const MAX_PARTS: u64 = 10_000;
 /// Parts of one object that are copied at the same time.
@@ -43,6 +50,9 @@ pub const CONCURRENT_PART_COPIES: usize = 4;
 pub const CONCURRENT_RENAMES: usize = 16;
 /// Maximum number of objects in a folder that is renamed. Their keys are held in memory.
 pub const MAX_RENAMED_OBJECTS: usize = 100_000;
+
+/// An object that is written again after this long has another time.
+pub const TIME_RESOLUTION: Duration = Duration::from_secs(1);
 
 /// Size of the first range of a download. Each further range is as large as all earlier ones together.
 pub const MIN_READ_BYTES: u64 = MIB / 4;

@@ -5,14 +5,20 @@
 
 mod backend;
 mod budget;
+mod cache;
 mod client;
+mod conditions;
 mod connect;
+mod coordinator;
 mod copy;
 mod download;
 mod limits;
 mod listing;
 mod probe;
 mod rename;
+mod request;
+mod retry;
+mod sign;
 #[cfg(test)]
 mod tests;
 mod transport;
@@ -23,4 +29,5 @@ mod wire;
 pub use self::backend::ObjectBackend;
 pub use self::budget::MemoryBudget;
 pub use self::connect::{ObjectContext, Unseal};
+pub use self::coordinator::{ClaimError, ClusterLink, Coordinator, Notice};
 pub use self::transport::RequestObserver;

@@ -1,17 +1,18 @@
 //! The accesses of a health probe. Its markers are objects in the staging folder.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use argosy_model::clock::UnixMillis;
+use argosy_model::health::ObjectStoreReport;
 use futures_util::future::BoxFuture;
 use http::Method;
 
-use super::client::{Client, ListQuery, ObjectError, Provider, RawRequest};
+use super::client::{Client, ListQuery, ObjectError};
+use super::conditions::random_id;
 use super::connect::Connector;
-use super::limits::{MAX_PROBE_RETRIES, PAGE_KEYS};
+use super::limits::{BRIEF_RETRY_TIMEOUT, PAGE_KEYS};
+use super::request::RawRequest;
 use crate::limits::ABANDONED_MARKER_MILLIS;
-use crate::names::random_bits;
 use crate::{ProbeError, ProbeTarget, StorageError};
 
 /// The start of a marker's name.
@@ -20,70 +21,45 @@ const MARKER_PREFIX: &str = "probe-";
 /// Probes one bucket.
 pub struct Probe {
     connector: Arc<Connector>,
-    has_conditional_writes: AtomicBool,
 }
 
 impl Probe {
     pub fn new(connector: Arc<Connector>) -> Self {
-        Self {
-            connector,
-            has_conditional_writes: AtomicBool::new(false),
-        }
+        Self { connector }
     }
 
-    async fn client(&self) -> Result<&Client, ProbeError> {
+    async fn client(&self) -> Result<&Arc<Client>, ProbeError> {
         Ok(self.connector.client().await.map_err(unreachable)?)
-    }
-
-    /// Checks that two writes to the existing `marker` fail, whose conditions are not met.
-    async fn check_conditional_writes(&self, marker: u64) -> Result<(), ProbeError> {
-        let client = self.client().await?;
-        let put = client.creating(marker_request(client, Method::PUT, marker));
-        let other_version = match client.provider {
-            Provider::Gcs { .. } => put.clone().header("x-goog-if-generation-match", "1"),
-            Provider::Azure { .. } => put.clone().header("if-match", "\"0x8D0000000000000\""),
-            Provider::S3 { .. } => put.clone().header("if-match", "\"00000000000000000000000000000000\""),
-        };
-        for request in [client.if_absent(put), other_version] {
-            match client.send(request).await {
-                Err(ObjectError::Precondition) => continue,
-                Err(ObjectError::Status { status, .. }) if matches!(status.as_u16(), 400 | 501) => {}
-                Err(error) => return Err(unwritable(error)),
-                Ok(_) => {}
-            }
-            let reason = "the object store does not enforce conditional writes (If-None-Match and If-Match), so nodes \
-                          could overwrite each other's files; upgrade it or use another one";
-            return Err(ProbeError::Unwritable(reason.to_owned()));
-        }
-        self.has_conditional_writes.store(true, Ordering::Relaxed);
-        Ok(())
     }
 }
 
 impl ProbeTarget for Probe {
+    fn object_store(&self) -> Option<ObjectStoreReport> {
+        let client = self.connector.connected()?;
+        let working = client.transport.endpoints().find(|endpoint| !endpoint.has_failed());
+        let endpoint = working.unwrap_or(&client.transport.preferred);
+        Some(ObjectStoreReport {
+            endpoint: endpoint.origin.clone(),
+            failed_over: endpoint.url != client.transport.preferred.url,
+            coordination: client.coordination.get().copied(),
+        })
+    }
+
     fn check(&self) -> BoxFuture<'_, Result<(), ProbeError>> {
         Box::pin(async move {
             let client = self.client().await?;
+            client.recheck_endpoints();
             let prefix = client.staging_key(MARKER_PREFIX);
-            let listed = client.list_with_retries(markers(&prefix, 1), MAX_PROBE_RETRIES).await;
+            let listed = client.list_within(markers(&prefix, 1), BRIEF_RETRY_TIMEOUT).await;
             listed.map(drop).map_err(|error| not_listed(client, error))
         })
     }
 
     fn create_marker(&self) -> BoxFuture<'_, Result<u64, ProbeError>> {
         Box::pin(async move {
-            let (client, random) = (self.client().await?, || {
-                random_bits().map(u64::from).map_err(unreachable)
-            });
-            let marker = random()? << 32 | random()?;
+            let (client, marker) = (self.client().await?, random_id().map_err(unreachable)?);
             let put = client.creating(marker_request(client, Method::PUT, marker));
             client.send(put).await.map_err(unwritable)?;
-            if !self.has_conditional_writes.load(Ordering::Relaxed)
-                && let Err(error) = self.check_conditional_writes(marker).await
-            {
-                let _ = self.remove_marker(marker).await;
-                return Err(error);
-            }
             Ok(marker)
         })
     }
@@ -121,9 +97,12 @@ pub async fn remove_abandoned_markers(client: &Client, now: UnixMillis) -> Resul
     Ok(())
 }
 
+pub fn marker_key(client: &Client, marker: u64) -> String {
+    client.staging_key(&format!("{MARKER_PREFIX}{marker:016x}"))
+}
+
 fn marker_request(client: &Client, method: Method, marker: u64) -> RawRequest {
-    let key = client.staging_key(&format!("{MARKER_PREFIX}{marker:016x}"));
-    RawRequest::new(method, &key).retries(MAX_PROBE_RETRIES)
+    RawRequest::new(method, &marker_key(client, marker)).retry_for(BRIEF_RETRY_TIMEOUT)
 }
 
 fn markers(prefix: &str, max_keys: usize) -> ListQuery<'_> {
@@ -148,8 +127,17 @@ fn not_listed(client: &Client, error: ObjectError) -> ProbeError {
         ObjectError::Request(_) | ObjectError::Status { .. } => "",
         _ => return unreachable(error),
     };
-    let server = reqwest::Url::parse(&client.transport.url).map(|url| url.origin().ascii_serialization());
-    unreachable(format!("{}: {error}{advice}", server.unwrap_or_default()))
+    let transport = &client.transport;
+    let last = transport.endpoints().max_by_key(|endpoint| *endpoint.failed_at.lock());
+    let others = if transport.fallbacks.is_empty() {
+        ""
+    } else {
+        "; the other endpoints have failed too"
+    };
+    unreachable(format!(
+        "{}: {error}{advice}{others}",
+        last.unwrap_or(&transport.preferred).origin
+    ))
 }
 
 fn unreachable(error: impl ToString) -> ProbeError {

@@ -9,22 +9,29 @@ use futures_util::{StreamExt, stream};
 
 use super::client::{Client, ListQuery, ObjectError, ObjectVersion, folder_prefix};
 use super::limits::{CONCURRENT_RENAMES, MAX_KEY_BYTES, MAX_RENAMED_OBJECTS, PAGE_KEYS};
+use super::request::Claiming;
 use super::tree::parent;
 use crate::StorageError;
 
 impl Client {
     /// Moves a file. If it is replaced meanwhile, the new version stays under the old name.
     pub async fn rename_file(&self, source: &ObjectVersion, target: &str, replace: bool) -> Result<(), StorageError> {
-        match self.copy(source, target, replace).await {
+        let _claim = self.claim_rename(&source.key).await?;
+        let keep_parent = async {
+            if parent(&source.key) == parent(target) {
+                return Ok(());
+            }
+            self.keep_parent(&source.key).await
+        };
+        let (copied, kept) = tokio::join!(self.copy(source, target, replace), keep_parent);
+        match copied {
             Err(ObjectError::Precondition) if !replace && self.head(target).await?.is_some() => {
                 return Err(StorageError::Exists);
             }
             result => result?,
         };
-        if parent(&source.key) != parent(target) {
-            self.keep_parent(&source.key).await?;
-        }
-        self.delete_if_unchanged(source).await?;
+        kept?;
+        self.delete_if_unchanged(source, Claiming::IfPossible).await?;
         Ok(())
     }
 
@@ -34,7 +41,7 @@ impl Client {
         let objects = self.list_for_rename(&from, &to).await?;
         // Of two concurrent renames to one name, only one can create the marker.
         if !has_marker {
-            self.create_marker(target).await.map_err(exists)?;
+            self.create_marker(target, Claiming::Always).await.map_err(exists)?;
         }
         let target_of = |object: &ObjectVersion| format!("{to}{}", &object.key[from.len()..]);
         let (objects, failed) = (&objects, &AtomicBool::new(false));
@@ -47,7 +54,7 @@ impl Client {
                 }
                 // Some services cannot copy markers.
                 let copied = match key.strip_suffix('/').filter(|_| object.size == 0) {
-                    Some(folder) => self.create_marker(folder).await.map(|()| None),
+                    Some(folder) => self.create_marker(folder, Claiming::Never).await.map(|()| None),
                     None => self.copy(object, &key, false).await.map(Some),
                 };
                 failed.fetch_or(copied.is_err(), Ordering::Relaxed);
@@ -66,7 +73,7 @@ impl Client {
         }
         drop(copies);
         self.keep_parent(source).await?;
-        let delete = |index: usize| self.delete_if_unchanged(&objects[index]);
+        let delete = |index: usize| self.delete_if_unchanged(&objects[index], Claiming::IfPossible);
         let mut deletes = stream::iter(0..objects.len())
             .map(delete)
             .buffer_unordered(CONCURRENT_RENAMES);
@@ -118,11 +125,8 @@ impl Client {
                 return self.delete(&key).await;
             };
             let original = self.head(&format!("{from}{}", &key[to.len()..])).await?;
-            match original {
-                Some(original) => self
-                    .delete_if_unchanged(&ObjectVersion { key, etag, ..original })
-                    .await
-                    .map(drop),
+            match original.and(self.head(&key).await?).filter(|copy| copy.etag == etag) {
+                Some(copy) => self.delete_if_unchanged(&copy, Claiming::IfPossible).await.map(drop),
                 None => Ok(()),
             }
         };

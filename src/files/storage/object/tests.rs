@@ -5,6 +5,7 @@ use std::sync::Arc;
 use argosy_model::catalog::testing::object;
 use argosy_model::catalog::{Object, Secret, Storage};
 use argosy_model::clock::{Clock, UnixMillis};
+use argosy_model::health::Coordination;
 use argosy_model::path::VirtualPath;
 use futures_util::future::try_join_all;
 use parking_lot::Mutex;
@@ -58,6 +59,7 @@ impl Fixture {
             unseal: Arc::new(|_, secret| Box::pin(async move { Some(secret.sealed.into()) })),
             budget: budget.clone(),
             observer: Arc::new(move |operation, result, _| log.lock().push([operation, result])),
+            ..ObjectContext::default()
         };
         Self {
             backend: ObjectBackend::new(&storage, environment, context),
@@ -222,7 +224,7 @@ async fn check_tree(flavor: Flavor) {
     assert_eq!(fixture.names("/").await, ["marked/", "new/", "zero"]);
 
     // MinIO cannot hold these keys.
-    if flavor == Flavor::Azurite {
+    if matches!(flavor, Flavor::Azurite | Flavor::Garage) {
         for key in ["a", "a-1", "a-2", "a.d/x", "a/x", "b/x", "/double"] {
             bucket.put(&format!("p/both/{key}"), b"data");
         }
@@ -259,7 +261,9 @@ async fn check_renames(flavor: Flavor) {
     assert_eq!((bucket.get("p/a"), bucket.get("p/b").unwrap()), (None, b"a".to_vec()));
 
     // Neither a target that appears nor a source that is replaced during the rename is lost.
-    fixture.put_before("p/c", is_copy);
+    // The cluster can only look before it writes, which does not hold back another tool.
+    let is_lookup = |request: &RelayedRequest| request.method == "HEAD" && request.target.ends_with("/p/c");
+    fixture.put_before("p/c", if flavor == Flavor::Garage { is_lookup } else { is_copy });
     assert_eq!(fixture.rename("b", "c", false).await, Err(StorageError::Exists));
     assert_eq!(bucket.get("p/c").unwrap(), b"meanwhile");
     let (replacer, mut is_copied) = (bucket.clone(), false);
@@ -354,18 +358,33 @@ async fn check_probe(flavor: Flavor) {
     probe.remove_marker(marker).await.unwrap();
     assert_eq!(probe.has_marker(marker).await, Ok(false));
 
-    for header in ["if-match", "if-none-match"] {
-        fixture
-            .relay
-            .inject(move |request| request.header(header).map(|_| Fault::Status(204)));
-        let error = fixture.backend.probe().create_marker().await.unwrap_err();
-        assert!(matches!(error, ProbeError::Unwritable(reason) if reason.contains("conditional writes")));
+    let expected = if flavor == Flavor::Garage {
+        Coordination::Cluster
+    } else {
+        Coordination::Store
+    };
+    assert_eq!(probe.object_store().unwrap().coordination, Some(expected));
+    for (header, ignores_expiry) in [("if-match", false), ("if-none-match", false), ("if-match", true)] {
+        let fixture = Fixture::new(flavor);
+        fixture.relay.inject(move |request| {
+            let is_ignored =
+                request.header(header).is_some() || ignores_expiry && request.target.contains("X-Amz-Expires");
+            is_ignored.then_some(Fault::Status(204))
+        });
+        let probe = fixture.backend.probe();
+        let created = probe.create_marker().await;
+        if ignores_expiry || flavor == Flavor::Azurite {
+            assert!(matches!(created, Err(ProbeError::Unwritable(reason)) if reason.contains("conditional writes")));
+        } else {
+            created.unwrap();
+            assert_eq!(probe.object_store().unwrap().coordination, Some(Coordination::Cluster));
+        }
     }
     assert!(fixture.bucket.keys("").is_empty());
 
     let (bucket, key) = match flavor {
-        Flavor::Minio => ("bucket", "secret_access_key"),
         Flavor::Azurite => ("container", "access_key"),
+        _ => ("bucket", "secret_access_key"),
     };
     let server = fixture.relay.address();
     if matches!(flavor, Flavor::Minio) {
@@ -394,10 +413,7 @@ async fn check_probe(flavor: Flavor) {
     }
 }
 
-#[tokio::test]
-#[ignore = "needs MinIO"]
-async fn s3_behaves_like_a_file_system() {
-    let flavor = Flavor::Minio;
+async fn check_file_system(flavor: Flavor) {
     tokio::join!(
         check_tree(flavor),
         check_renames(flavor),
@@ -407,15 +423,21 @@ async fn s3_behaves_like_a_file_system() {
 }
 
 #[tokio::test]
+#[ignore = "needs MinIO"]
+async fn s3_behaves_like_a_file_system() {
+    check_file_system(Flavor::Minio).await;
+}
+
+#[tokio::test]
+#[ignore = "needs Garage"]
+async fn garage_behaves_like_a_file_system() {
+    check_file_system(Flavor::Garage).await;
+}
+
+#[tokio::test]
 #[ignore = "full: needs Azurite"]
 async fn azure_behaves_like_a_file_system() {
-    let flavor = Flavor::Azurite;
-    tokio::join!(
-        check_tree(flavor),
-        check_renames(flavor),
-        check_downloads(flavor),
-        check_probe(flavor)
-    );
+    check_file_system(Flavor::Azurite).await;
 }
 
 #[tokio::test]
@@ -423,6 +445,14 @@ async fn azure_behaves_like_a_file_system() {
 async fn s3_requests_encryption_for_every_new_object() {
     let fixture = Fixture::with(Flavor::Minio, &json!({ "encryption": "kms", "kms_key_id": "key-1" }));
     fixture.bucket.put("p/a", b"a");
+    fixture
+        .backend
+        .client()
+        .await
+        .unwrap()
+        .coordination
+        .set(argosy_model::health::Coordination::Store)
+        .unwrap();
     // MinIO has no key management service here, and refuses each of them.
     assert!(fixture.backend.create_folder(&fixture.at("d"), None).await.is_err());
     assert!(fixture.rename("a", "b", true).await.is_err() && fixture.rename("a", "b", false).await.is_err());

@@ -3,11 +3,19 @@
 //! Other tools can create both `a` and `a/b`. The name `a` is then the file, unless that is empty: some tools mark a
 //! folder with such an object.
 
+use std::time::Instant;
+
 use argosy_model::clock::UnixMillis;
+use argosy_model::health::Coordination;
 use http::Method;
 
-use super::client::{Client, ListQuery, ObjectError, ObjectVersion, RawRequest, folder_prefix};
+use super::cache::KnownFolder;
+use super::client::{Client, ListQuery, ObjectError, ObjectVersion, Page, folder_prefix};
+use super::request::{Claiming, Condition, RawRequest};
 use crate::{Attributes, MountedPath, StorageError};
+
+/// Keys in a listing that looks up one name. Others that start with that name can precede its folder.
+const LOOKUP_KEYS: usize = 16;
 
 /// What exists under a name.
 #[derive(Debug, Clone)]
@@ -46,12 +54,28 @@ impl From<ObjectError> for StorageError {
         match error {
             ObjectError::NotFound => Self::NotFound,
             ObjectError::Precondition => Self::Busy("the file was changed by someone else; try again".to_owned()),
+            ObjectError::Claim(error) => Self::Busy(error.to_string()),
             ObjectError::InvalidName(reason) => Self::InvalidName(reason.to_owned()),
             ObjectError::Status { status, .. } if status.as_u16() == 507 => Self::Full,
             ObjectError::Status { code, .. } if matches!(&*code, "KeyTooLongError" | "XMinioInvalidObjectName") => {
                 Self::InvalidName("the object store does not accept this name".to_owned())
             }
             error => Self::Io(error.to_string()),
+        }
+    }
+}
+
+impl Page {
+    /// Returns what is at `key`, given the first page of a listing whose prefix starts its name. Returns `None` if that
+    /// depends on later pages.
+    fn find(&self, key: &str) -> Option<Option<Node>> {
+        let marker = folder_prefix(key);
+        let mut keys = self.objects.iter().map(|object| &object.key).chain(&self.folders);
+        match self.objects.iter().find(|object| object.key == key).cloned() {
+            Some(object) if object.size > 0 => Some(Some(Node::File(object))),
+            // Some services list a folder that has no keys, and some hide one behind an empty object.
+            None if self.next.is_none() && !keys.any(|key| *key == marker) => Some(None),
+            _ => None,
         }
     }
 }
@@ -68,9 +92,54 @@ impl Client {
         if mounted.path_in_mount().is_empty() {
             return Ok(Some(Node::Folder(None)));
         }
-        Ok(match self.head(&key).await? {
+        self.classify(&key, self.head(&key).await?).await
+    }
+
+    /// Like [`lookup`](Self::lookup) for a path that is probably free, which then takes one request.
+    pub async fn lookup_target(&self, mounted: &MountedPath) -> Result<Option<Node>, ObjectError> {
+        self.lookup_in(&self.list_names(&self.key_of(mounted)?).await?, mounted)
+            .await
+    }
+
+    /// Looks up the source and the target of a rename. One request is enough if it adds or removes a suffix.
+    pub async fn lookup_pair(
+        &self,
+        from: &MountedPath,
+        to: &MountedPath,
+    ) -> Result<(Option<Node>, Option<Node>), ObjectError> {
+        let mut keys = [self.key_of(from)?, self.key_of(to)?];
+        keys.sort();
+        if keys[1].strip_prefix(&keys[0]).is_none_or(|suffix| suffix.contains('/')) {
+            return tokio::try_join!(self.lookup(from), self.lookup_target(to));
+        }
+        let page = self.list_names(&keys[0]).await?;
+        tokio::try_join!(self.lookup_in(&page, from), self.lookup_in(&page, to))
+    }
+
+    async fn list_names(&self, prefix: &str) -> Result<Page, ObjectError> {
+        self.list(ListQuery {
+            prefix,
+            recursive: false,
+            max_keys: LOOKUP_KEYS,
+            token: None,
+        })
+        .await
+    }
+
+    async fn lookup_in(&self, page: &Page, mounted: &MountedPath) -> Result<Option<Node>, ObjectError> {
+        match page.find(&self.key_of(mounted)?) {
+            // Garage lists a file as long as one of its servers has missed the deletion.
+            Some(Some(_)) if self.coordination.get() != Some(&Coordination::Store) => self.lookup(mounted).await,
+            Some(node) if !mounted.path_in_mount().is_empty() => Ok(node),
+            _ => self.lookup(mounted).await,
+        }
+    }
+
+    /// Returns what is at `key`, given the object with exactly that key.
+    pub async fn classify(&self, key: &str, object: Option<ObjectVersion>) -> Result<Option<Node>, ObjectError> {
+        Ok(match object {
             Some(object) if object.size > 0 => Some(Node::File(object)),
-            empty if self.first_keys(&key, 1).await?.is_empty() => empty.map(Node::File),
+            empty if self.first_keys(key, 1).await?.is_empty() => empty.map(Node::File),
             empty => Some(Node::Folder(empty)),
         })
     }
@@ -78,7 +147,10 @@ impl Client {
     /// Fails unless the folder that would contain a path exists.
     pub async fn check_parent(&self, mounted: &MountedPath) -> Result<(), StorageError> {
         let key = self.key_of(mounted)?;
-        if !mounted.path_in_mount().contains(&b'/') || !self.first_keys(parent(&key), 1).await?.is_empty() {
+        if !mounted.path_in_mount().contains(&b'/')
+            || self.known_folder(parent(&key)).is_some()
+            || !self.first_keys(parent(&key), 1).await?.is_empty()
+        {
             return Ok(());
         }
         Err(match self.head(parent(&key)).await? {
@@ -87,9 +159,23 @@ impl Client {
         })
     }
 
+    fn known_folder(&self, key: &str) -> Option<KnownFolder> {
+        self.cache.folder(key, self.coordinator.folder_removals())
+    }
+
+    /// Returns what to remember if the next request finds the marker of a folder.
+    fn folder_as_of_now(&self) -> KnownFolder {
+        KnownFolder {
+            has_marker: true,
+            removals: self.coordinator.folder_removals(),
+            asked_at: Instant::now(),
+        }
+    }
+
     /// Returns `count` keys or common prefixes in the folder `key`, including its marker, or all if it has fewer.
     pub async fn first_keys(&self, key: &str, count: usize) -> Result<Vec<String>, ObjectError> {
         let (prefix, mut token, mut keys) = (folder_prefix(key), None, Vec::new());
+        let known = self.folder_as_of_now();
         loop {
             let query = ListQuery {
                 prefix: &prefix,
@@ -101,26 +187,43 @@ impl Client {
             keys.extend(page.objects.into_iter().map(|object| object.key).chain(page.folders));
             token = page.next;
             if token.is_none() || keys.len() >= count {
+                if !keys.is_empty() {
+                    self.cache.put_folder(
+                        key,
+                        KnownFolder {
+                            has_marker: keys.contains(&prefix),
+                            ..known
+                        },
+                    );
+                }
                 return Ok(keys);
             }
         }
     }
 
     /// Writes the marker of the folder `key`. Fails with [`ObjectError::Precondition`] if it exists.
-    pub async fn create_marker(&self, key: &str) -> Result<(), ObjectError> {
-        let request = self.creating(RawRequest::new(Method::PUT, &folder_prefix(key)));
-        self.send(self.if_absent(request).accept_own_conflict()).await.map(drop)
+    pub async fn create_marker(&self, key: &str, claiming: Claiming) -> Result<(), ObjectError> {
+        let request = self
+            .creating(RawRequest::new(Method::PUT, &folder_prefix(key)))
+            .only_if(&Condition::Absent);
+        self.send(request.claiming(claiming).accept_own_conflict())
+            .await
+            .map(drop)
     }
 
     /// Gives the folder that contains `key` a marker, so that it remains when `key` is removed.
     pub async fn keep_parent(&self, key: &str) -> Result<(), ObjectError> {
-        let folder = parent(key);
-        if folder == self.prefix || self.head(&folder_prefix(folder)).await?.is_some() {
+        let (folder, known) = (parent(key), self.folder_as_of_now());
+        if folder == self.prefix || self.known_folder(folder).is_some_and(|known| known.has_marker) {
             return Ok(());
         }
-        match self.create_marker(folder).await {
-            Err(ObjectError::Precondition) => Ok(()),
-            result => result,
+        if self.head(&folder_prefix(folder)).await?.is_none() {
+            match self.create_marker(folder, Claiming::Never).await {
+                Err(ObjectError::Precondition) => {}
+                result => result?,
+            }
         }
+        self.cache.put_folder(folder, known);
+        Ok(())
     }
 }

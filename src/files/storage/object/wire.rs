@@ -25,3 +25,15 @@ pub fn text(xml: &str, name: &str) -> Option<String> {
 pub fn decode_key(key: &str) -> Option<String> {
     String::from_utf8(percent::decode_strict(&key.replace('+', " "))?.into_owned()).ok()
 }
+
+/// Puts an entity tag in quotes, unless it has them.
+pub fn quote(etag: &str) -> String {
+    format!("\"{}\"", etag.trim_matches('"'))
+}
+
+/// Returns the code in an error document, such as `NoSuchBucket`, or an empty string. The rest of the document can repeat
+/// the request with its session token.
+pub fn error_code(xml: &str) -> String {
+    let is_plain = |code: &String| code.len() <= 64 && code.bytes().all(|byte| byte.is_ascii_alphanumeric());
+    text(xml, "Code").filter(is_plain).unwrap_or_default()
+}

@@ -1,7 +1,7 @@
 //! Real object stores for tests, a relay that injects faults in front of them, and a policy that refuses on request.
 //!
-//! `tests/run` installs MinIO, and with `--full` Azurite, so a test that starts one needs `#[ignore]` unless it is a
-//! system test. Everything here blocks, and may be called with or without a runtime.
+//! `tests/run` installs MinIO and Garage, and with `--full` the others, so a test that starts one needs `#[ignore]` unless
+//! it is a system test. Everything here blocks, and may be called with or without a runtime.
 
 mod policy;
 mod relay;

@@ -1,4 +1,4 @@
-//! MinIO and Azurite, with a minimal client that shares no code with the backend under test.
+//! Real object stores, with a minimal client that shares no code with the backend under test.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -15,17 +15,18 @@ use serde_json::{Value, json};
 
 use super::relay::{Relay, body_offset};
 
-/// MinIO's access key ID.
-pub const ACCESS_KEY_ID: &str = "test-access-key";
-/// MinIO's secret access key.
-pub const SECRET_ACCESS_KEY: &str = "test-secret-access-key";
-/// MinIO's region.
+/// The access key ID for S3. Garage requires this format, and that of the secret.
+pub const ACCESS_KEY_ID: &str = "GK7e577e577e577e577e577e57";
+/// The secret access key for S3.
+pub const SECRET_ACCESS_KEY: &str = "5ec2e7ab5ec2e7ab5ec2e7ab5ec2e7ab5ec2e7ab5ec2e7ab5ec2e7ab5ec2e7ab";
+/// The region for S3.
 pub const REGION: &str = "us-east-1";
 /// Azurite's storage account.
 pub const AZURE_ACCOUNT: &str = "testaccount";
 /// The key of [`AZURE_ACCOUNT`].
 pub const AZURE_KEY: &str = "dGVzdC1henVyZS1hY2NvdW50LWtleQ==";
 
+const GARAGE: &str = "test-tools/garage/bin/garage";
 const START_TIMEOUT: Duration = Duration::from_secs(90);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -34,6 +35,10 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 pub enum Flavor {
     /// MinIO, for S3.
     Minio,
+    /// Garage, for S3 without conditional writes.
+    Garage,
+    /// SeaweedFS, for S3.
+    SeaweedFs,
     /// Azurite, for Azure Blob Storage.
     Azurite,
 }
@@ -51,7 +56,7 @@ pub struct ObjectServer {
 impl ObjectServer {
     /// Returns the server that all tests of this process share, starting it on first use.
     pub fn shared(flavor: Flavor) -> &'static Self {
-        static SERVERS: [OnceLock<ObjectServer>; 2] = [const { OnceLock::new() }; 2];
+        static SERVERS: [OnceLock<ObjectServer>; 4] = [const { OnceLock::new() }; 4];
         SERVERS[flavor as usize].get_or_init(|| Self::start(flavor))
     }
 
@@ -59,7 +64,7 @@ impl ObjectServer {
     pub fn start(flavor: Flavor) -> Self {
         let start = Instant::now();
         let mut server = Self::spawn(flavor);
-        while !matches!(server.bucket_named("ready").create(), Ok((200 | 201, _))) {
+        while !server.prepare() {
             let log = std::fs::read_to_string(server.folder.path().join("log")).unwrap();
             assert!(start.elapsed() < START_TIMEOUT, "{flavor:?} did not start:\n{log}");
             if server.child.try_wait().unwrap().is_some() {
@@ -74,12 +79,32 @@ impl ObjectServer {
         server
     }
 
+    /// Does the setup that needs a running server. Returns whether it accepts writes.
+    fn prepare(&self) -> bool {
+        if self.flavor == Flavor::Garage {
+            let garage = |line: &str| {
+                let mut command = Command::new(target_dir().join(GARAGE));
+                let output = command
+                    .current_dir(self.folder.path())
+                    .args(["-c", "config"])
+                    .args(line.split(' '))
+                    .output();
+                String::from_utf8(output.unwrap().stdout).unwrap()
+            };
+            garage(&format!("layout assign -z site -c 10G {:.16}", garage("node id -q")));
+            garage("layout apply --version 1");
+            garage(&format!("key import --yes {ACCESS_KEY_ID} {SECRET_ACCESS_KEY}"));
+            garage(&format!("key allow --create-bucket {ACCESS_KEY_ID}"));
+        }
+        let bucket = self.bucket_named("ready");
+        bucket.create().is_ok() && matches!(bucket.request("PUT", "ready", &[], b"ready"), Ok((200 | 201, _)))
+    }
+
     fn spawn(flavor: Flavor) -> Self {
-        let default = || Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../target");
-        let target = std::env::var_os("CARGO_TARGET_DIR").map_or_else(default, PathBuf::from);
+        let target = target_dir();
         std::fs::create_dir_all(target.join("test-data")).unwrap();
         let folder = tempfile::tempdir_in(target.join("test-data")).unwrap();
-        let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let address = free_address();
         let log = File::create(folder.path().join("log")).unwrap();
         let mut command = Command::new("setpriv");
         command.args(["--pdeathsig", "KILL", "--"]).current_dir(folder.path());
@@ -94,6 +119,47 @@ impl ObjectServer {
                 .envs(["MINIO_UPDATE", "MINIO_BROWSER", "MINIO_CALLHOME_ENABLE"].map(|name| (name, "off")))
                 // Allows the root disk, and reserves less memory.
                 .env("MINIO_CI_CD", "on"),
+            Flavor::Garage => {
+                let rpc = free_address();
+                let config = format!(
+                    "metadata_dir = 'meta'\ndata_dir = 'data'\ndb_engine = 'sqlite'\nreplication_factor = 1\n\
+                     compression_level = 'none'\nrpc_bind_addr = '{rpc}'\nrpc_public_addr = '{rpc}'\n\
+                     rpc_secret = '{SECRET_ACCESS_KEY}'\n[s3_api]\ns3_region = '{REGION}'\napi_bind_addr = '{address}'\n"
+                );
+                std::fs::write(folder.path().join("config"), config).unwrap();
+                command.arg(target.join(GARAGE)).args(["-c", "config", "server"])
+            }
+            Flavor::SeaweedFs => {
+                let ports = [
+                    "master.port",
+                    "master.port.grpc",
+                    "volume.port",
+                    "volume.port.grpc",
+                    "filer.port",
+                    "filer.port.grpc",
+                    "s3.port.grpc",
+                ];
+                command
+                    .arg(target.join("test-tools/seaweedfs/bin/weed"))
+                    .args([
+                        "-logtostderr",
+                        "server",
+                        "-dir=.",
+                        "-ip=127.0.0.1",
+                        "-ip.bind=127.0.0.1",
+                        "-s3",
+                        "-s3.port.iceberg=0",
+                    ])
+                    .args([
+                        "-master.telemetry=false",
+                        "-master.volumeSizeLimitMB=256",
+                        "-volume.max=1000",
+                    ])
+                    .args(ports.map(|flag| format!("-{flag}={}", free_address().port())))
+                    .arg(format!("-s3.port={}", address.port()))
+                    .env("AWS_ACCESS_KEY_ID", ACCESS_KEY_ID)
+                    .env("AWS_SECRET_ACCESS_KEY", SECRET_ACCESS_KEY)
+            }
             Flavor::Azurite => command
                 .arg(target.join("test-tools/azurite/node_modules/.bin/azurite-blob"))
                 .args(["--blobHost", "127.0.0.1", "--blobPort", &address.port().to_string()])
@@ -172,7 +238,7 @@ impl Bucket {
     /// Returns the spec of a storage that reaches this bucket at `address`.
     pub fn spec_at(&self, address: SocketAddr) -> Value {
         match self.flavor {
-            Flavor::Minio => json!({
+            Flavor::Minio | Flavor::Garage | Flavor::SeaweedFs => json!({
                 "type": "s3",
                 "endpoint": format!("http://{address}"),
                 "region": REGION,
@@ -211,7 +277,7 @@ impl Bucket {
     /// Returns the keys that start with `prefix`, in order. There must be at most 1,000.
     pub fn keys(&self, prefix: &str) -> Vec<String> {
         let (query, element) = match self.flavor {
-            Flavor::Minio => (vec![("list-type", "2"), ("prefix", prefix)], "Key"),
+            Flavor::Minio | Flavor::Garage | Flavor::SeaweedFs => (vec![("list-type", "2"), ("prefix", prefix)], "Key"),
             Flavor::Azurite => (
                 vec![("comp", "list"), ("prefix", prefix), ("restype", "container")],
                 "Name",
@@ -241,7 +307,7 @@ impl Bucket {
 
     fn create(&self) -> io::Result<(u16, Vec<u8>)> {
         match self.flavor {
-            Flavor::Minio => self.request("PUT", "", &[], b""),
+            Flavor::Minio | Flavor::Garage | Flavor::SeaweedFs => self.request("PUT", "", &[], b""),
             Flavor::Azurite => self.request("PUT", "", &[("restype", "container")], b""),
         }
     }
@@ -255,7 +321,7 @@ impl Bucket {
         let pairs = query.iter().map(|(name, value)| format!("{name}={}", encode(value)));
         let encoded = pairs.collect::<Vec<_>>().join("&");
         let headers = match self.flavor {
-            Flavor::Minio => self.sign_s3(method, &path, &encoded),
+            Flavor::Minio | Flavor::Garage | Flavor::SeaweedFs => self.sign_s3(method, &path, &encoded),
             Flavor::Azurite => {
                 path = format!("/{AZURE_ACCOUNT}{path}");
                 self.sign_azure(method, &path, query, body.len())
@@ -270,6 +336,14 @@ impl Bucket {
         );
         stream.write_all(&[head.replace('\n', "\r\n").as_bytes(), body].concat())?;
         let mut response = Vec::new();
+        // SeaweedFS sometimes keeps the connection open after its response, until the client closes its side.
+        if self.flavor == Flavor::SeaweedFs {
+            (&stream).take(1).read_to_end(&mut response)?;
+            stream.set_read_timeout(Some(Duration::from_secs(5)))?;
+            if stream.read_to_end(&mut response).is_err() {
+                stream.shutdown(std::net::Shutdown::Write)?;
+            }
+        }
         stream.read_to_end(&mut response)?;
         let status = response
             .get(9..12)
@@ -309,6 +383,15 @@ impl Bucket {
             self.address
         )
     }
+}
+
+fn target_dir() -> PathBuf {
+    let default = || Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../target");
+    std::env::var_os("CARGO_TARGET_DIR").map_or_else(default, PathBuf::from)
+}
+
+fn free_address() -> SocketAddr {
+    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap()
 }
 
 #[track_caller]

@@ -7,14 +7,16 @@ mod walk;
 
 use std::future::pending;
 use std::sync::Arc;
+use std::time::Duration;
 
+use argosy_events::FileVerb;
 use argosy_model::catalog::Operation;
 use argosy_model::path::VirtualPath;
 use argosy_session::Session;
 use tokio::sync::oneshot;
 
 use self::walk::TreeEntry;
-use crate::{AttributeChange, Attributes, FileType, OpenOptions, Permissions, Vfs, VfsError};
+use crate::{AttributeChange, Attributes, FileType, FileVersion, OpenOptions, Permissions, Vfs, VfsError};
 
 /// Maximum number of entries in a tree that one request may process.
 pub const MAX_ENTRIES: usize = 100_000;
@@ -24,6 +26,9 @@ pub const MAX_TOTAL_PATH_BYTES: usize = 32 * 1024 * 1024;
 pub const MAX_DEPTH: usize = 64;
 /// Maximum number of failed entries to report. An operation stops when it reaches this number.
 pub const MAX_FAILURES: usize = 1_000;
+
+/// A file that is written again after this long has another modification time.
+const TIME_RESOLUTION: Duration = Duration::from_secs(1);
 
 /// Performs recursive operations on behalf of a session.
 #[derive(Clone, Copy)]
@@ -88,6 +93,10 @@ pub fn too_large_error() -> VfsError {
 /// Returns the error for an entry that a move to another storage leaves at the source.
 fn not_moved_error(reason: &str) -> VfsError {
     VfsError::Unsupported(format!("not moved: {reason}"))
+}
+
+pub(super) fn changed_error() -> VfsError {
+    not_moved_error("the file changed while it was being copied")
 }
 
 fn authorize_remove(permissions: &Permissions, path: &VirtualPath, file_type: FileType) -> Result<(), VfsError> {
@@ -192,11 +201,17 @@ impl TreeOps<'_> {
         to: &VirtualPath,
         overwrite: bool,
     ) -> Result<Vec<EntryFailure>, VfsError> {
-        match self.vfs.rename(self.session, from, to, overwrite).await {
-            Err(VfsError::CrossesStorages) => {}
-            moved => return moved.map(|()| Vec::new()),
+        if self.vfs.try_rename(self.session, (from, to), overwrite).await? {
+            return Ok(Vec::new());
         }
-        self.move_by_copy(from, source_attributes, to, overwrite).await
+        let result = self.move_by_copy(from, source_attributes, to, overwrite).await;
+        let error = result
+            .as_ref()
+            .map_or_else(Some, |failures| failures.first().map(|failure| &failure.error));
+        self.vfs
+            .context(self.session)
+            .record(FileVerb::Renamed, from, Some(to), error);
+        result
     }
 
     /// Like [`move_path`](Self::move_path), without trying to rename.
@@ -211,8 +226,9 @@ impl TreeOps<'_> {
         if source_attributes.file_type == FileType::Folder {
             return self.move_folder_by_copy(from, to).await;
         }
-        self.copy_file(from, to, overwrite).await?;
-        self.remove_copied(from, source_attributes).await.map(|()| Vec::new())
+        self.move_file((from, to), source_attributes, self.copy_file(from, to, overwrite))
+            .await
+            .map(|()| Vec::new())
     }
 
     /// Renames `from` over the existing entry `to` in the same storage.
@@ -363,11 +379,8 @@ impl TreeOps<'_> {
             source_attributes.file_type,
         )?;
         if copy.is_file {
-            let not_removed = self.copy_over(copy, cancel).await?;
-            return self
-                .remove_copied(&copy.from, source_attributes)
-                .await
-                .map(|()| (true, not_removed));
+            let moved = self.move_file((&copy.from, &copy.to), source_attributes, self.copy_over(copy, cancel));
+            return Ok((true, moved.await?));
         }
         let entries = self.walk(&copy.from).await?;
         let vfs = &self.vfs.without_arrivals();
@@ -448,9 +461,31 @@ impl TreeOps<'_> {
     async fn remove_copied(self, path: &VirtualPath, source_attributes: &Attributes) -> Result<(), VfsError> {
         let current = self.vfs.attributes(self.session, path, false).await?;
         if (current.version_tag, current.size) != (source_attributes.version_tag, source_attributes.size) {
-            return Err(not_moved_error("the file changed while it was being copied"));
+            return Err(changed_error());
         }
-        self.vfs.remove(self.session, path).await
+        self.vfs
+            .remove_version(self.session, path, Some(FileVersion::of(&current)))
+            .await
+    }
+
+    /// Moves a file by running `copy` and removing the source, unless the copy has replaced the source itself, because two
+    /// storages lead to one folder. Only its time may show that.
+    async fn move_file<T>(
+        self,
+        (from, to): (&VirtualPath, &VirtualPath),
+        source: &Attributes,
+        copy: impl Future<Output = Result<T, VfsError>>,
+    ) -> Result<T, VfsError> {
+        let target = self.vfs.attributes(self.session, to, true).await;
+        if target.is_ok_and(|target| target.size == source.size && target.modified.0 / 1000 == source.modified.0 / 1000)
+        {
+            tokio::time::sleep(TIME_RESOLUTION).await;
+        }
+        let copied = copy.await?;
+        if self.vfs.attributes(self.session, from, false).await?.modified != source.modified {
+            return Err(changed_error());
+        }
+        self.remove_copied(from, source).await.map(|()| copied)
     }
 
     /// Moves a folder by copying it and then removing the copied entries.

@@ -84,13 +84,14 @@ pub(super) fn seal_all(
 }
 
 /// The fields that decide who receives the secrets beside them, and whether they are encrypted on the way.
-const ENDPOINT_FIELDS: [&str; 14] = [
+const ENDPOINT_FIELDS: [&str; 15] = [
     "account",
     "directory",
     "driver",
     "endpoint",
     "host",
     "issuer",
+    "node_endpoints",
     "port",
     "proxy",
     "security",

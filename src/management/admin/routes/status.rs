@@ -140,7 +140,15 @@ fn node_status(
             Some(None) => ("pending".to_owned(), None),
             None => ("unknown".to_owned(), None),
         };
-        (name.clone(), StorageStatus { state, reason })
+        let object_store = report.and_then(|report| report.storages.get(name)?.object_store.clone());
+        (
+            name.clone(),
+            StorageStatus {
+                state,
+                reason,
+                object_store,
+            },
+        )
     });
     let failures = report.map_or_else(Vec::new, |report| {
         let failures = report

@@ -196,6 +196,11 @@ async fn add_node_states(context: &Context, kind: Kind, objects: &mut [Value]) -
             if state.is_null() {
                 state[field!(ServiceStatus, state)] = json!(ServiceState::Pending);
             }
+            if let Some(fields) = state.as_object_mut()
+                && let Some(Value::Object(store)) = fields.remove(field!(StorageStatus, object_store))
+            {
+                fields.extend(store);
+            }
             state["name"] = json!(node.member.name);
             state
         });

@@ -1,8 +1,9 @@
 //! The generated lists and forms of all kinds.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use argosy_api::status::{GetStatus, NodeStatus};
+use argosy_model::health::Coordination;
 use argosy_model::schema::{properties, variant};
 
 use crate::form::draft::{self, Submission};
@@ -119,6 +120,29 @@ impl ListPage<'_> {
             states.entry(state).or_default().push(node.member.name.clone());
         }
         states
+    }
+
+    /// Returns what is unusual about the way in which the nodes use an object storage.
+    fn notes(&self, object: &Object) -> BTreeSet<String> {
+        let mut notes = BTreeSet::new();
+        for node in self.nodes.iter().filter(|_| self.kind == Kind::Storage) {
+            if let Some(store) = node
+                .storages
+                .get(&object.name)
+                .and_then(|storage| storage.object_store.as_ref())
+            {
+                notes.extend(
+                    store
+                        .failed_over
+                        .then(|| format!("{} has failed over to {}", node.member.name, store.endpoint)),
+                );
+                notes.extend(
+                    (store.coordination == Some(Coordination::Cluster))
+                        .then(|| "Coordinated by the cluster".to_owned()),
+                );
+            }
+        }
+        notes
     }
 
     fn link(&self, object: &Object) -> String {

@@ -5,6 +5,9 @@
 //! ([`ReadMode::Throttled`]). Requests then arrive slowly, but the client's window adjustments still get through, which
 //! prevents a deadlock. At the hard limit, reading stops.
 //!
+//! Buffered data counts towards the node's `object_store_memory`. A window cannot be revoked, so when that memory is low,
+//! a throttled connection is hardly read at all ([`ReadMode::Deferred`]), and TCP holds the client back.
+//!
 //! A connection's window can grow beyond its initial size. Its watermarks and its hard limit then grow too, so all
 //! connections of a node share one budget for growth.
 
@@ -12,7 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::Waker;
 
-use argosy_vfs::BufferPool;
+use argosy_vfs::{BufferPool, MemoryBudget};
 use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
 
@@ -42,7 +45,7 @@ pub const NODE_READ_HIGH_WATERMARK: u64 = 256 * 1024 * 1024;
 /// Memory use of all SSH connections on a node.
 #[derive(Debug, Default)]
 pub struct NodeFlowControl {
-    buffered: AtomicU64,
+    memory: MemoryBudget,
     read_bytes: AtomicU64,
     /// The total growth of all windows. A connection's share changes only while this lock is held.
     window_growth: Mutex<u64>,
@@ -51,8 +54,16 @@ pub struct NodeFlowControl {
 }
 
 impl NodeFlowControl {
+    /// Creates the state of a node whose buffered data counts towards `memory`.
+    pub fn new(memory: MemoryBudget) -> Self {
+        Self {
+            memory,
+            ..Self::default()
+        }
+    }
+
     fn is_overloaded(&self) -> bool {
-        self.buffered.load(Ordering::Acquire) >= NODE_HIGH_WATERMARK
+        self.memory.received() >= NODE_HIGH_WATERMARK || self.memory.is_low()
     }
 
     /// Returns the total growth of all windows, in bytes.
@@ -69,6 +80,8 @@ pub enum ReadMode {
     Unlimited,
     /// Read a small amount at a time.
     Throttled,
+    /// Read just enough to notice that the client is alive.
+    Deferred,
     /// Do not read.
     Paused,
 }
@@ -78,6 +91,8 @@ pub enum ReadMode {
 pub struct FlowControl {
     buffered: AtomicU64,
     throttled: AtomicBool,
+    /// The number of replies that wait for the client.
+    blocked_replies: AtomicU64,
     /// The number of bytes by which the window exceeds [`INITIAL_WINDOW`].
     growth: AtomicU64,
     node: Arc<NodeFlowControl>,
@@ -98,12 +113,23 @@ pub struct ReadGuard {
     bytes: u64,
 }
 
+/// Counts a reply as blocked until it is dropped.
+#[derive(Debug)]
+pub struct BlockedReply<'a>(&'a FlowControl);
+
+impl Drop for BlockedReply<'_> {
+    fn drop(&mut self) {
+        self.0.blocked_replies.fetch_sub(1, Ordering::AcqRel);
+    }
+}
+
 impl FlowControl {
     /// Creates the state for a new connection.
     pub fn new(node: Arc<NodeFlowControl>) -> Arc<Self> {
         Arc::new(Self {
             buffered: AtomicU64::new(0),
             throttled: AtomicBool::new(false),
+            blocked_replies: AtomicU64::new(0),
             growth: AtomicU64::new(0),
             node,
             read_waker: AtomicWaker::new(),
@@ -118,8 +144,8 @@ impl FlowControl {
     /// Counts `bytes` received from the client as buffered, and throttles the connection at the high watermark.
     pub fn track_buffered(self: &Arc<Self>, bytes: u64) -> BufferGuard {
         let buffered = self.buffered.fetch_add(bytes, Ordering::AcqRel) + bytes;
-        let node_buffered = self.node.buffered.fetch_add(bytes, Ordering::AcqRel) + bytes;
-        let high = if node_buffered >= NODE_HIGH_WATERMARK {
+        self.node.memory.add_received(bytes);
+        let high = if self.node.is_overloaded() {
             OVERLOADED_HIGH_WATERMARK
         } else {
             HIGH_WATERMARK + self.growth() / 2
@@ -131,6 +157,13 @@ impl FlowControl {
             flow: self.clone(),
             bytes,
         }
+    }
+
+    /// Keeps the socket being read, because a reply may need a window adjustment or a key exchange that follows the data.
+    pub fn track_blocked_reply(&self) -> BlockedReply<'_> {
+        self.blocked_replies.fetch_add(1, Ordering::AcqRel);
+        self.read_waker.wake();
+        BlockedReply(self)
     }
 
     /// Counts `bytes` as being read from a file for the client.
@@ -206,6 +239,8 @@ impl FlowControl {
             ReadMode::Unlimited
         } else if self.buffered.load(Ordering::Acquire) >= self.max_buffered() {
             ReadMode::Paused
+        } else if self.node.is_overloaded() && self.blocked_replies.load(Ordering::Acquire) == 0 {
+            ReadMode::Deferred
         } else {
             ReadMode::Throttled
         }
@@ -213,7 +248,7 @@ impl FlowControl {
 
     fn release(&self, bytes: u64) {
         let before = self.buffered.fetch_sub(bytes, Ordering::AcqRel);
-        self.node.buffered.fetch_sub(bytes, Ordering::AcqRel);
+        self.node.memory.remove_received(bytes);
         let remaining = before - bytes;
         let low = if self.node.is_overloaded() {
             OVERLOADED_HIGH_WATERMARK / 2
@@ -254,6 +289,25 @@ impl Drop for ReadGuard {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn low_memory_defers_reading_unless_a_reply_is_blocked() {
+        let memory = MemoryBudget::new(8 * OVERLOADED_HIGH_WATERMARK);
+        let node = Arc::new(NodeFlowControl::new(memory.clone()));
+        let [busy, idle] = [(); 2].map(|()| FlowControl::new(node.clone()));
+        let modes = || [&busy, &idle].map(|flow| flow.read_mode(Waker::noop()));
+        let buffers = [
+            busy.track_buffered(2 * OVERLOADED_HIGH_WATERMARK),
+            idle.track_buffered(1),
+        ];
+        assert_eq!(memory.used(), 2 * OVERLOADED_HIGH_WATERMARK + 1);
+        let blocked = busy.track_blocked_reply();
+        assert_eq!(modes(), [ReadMode::Throttled, ReadMode::Unlimited]);
+        drop(blocked);
+        assert_eq!(modes(), [ReadMode::Deferred, ReadMode::Unlimited]);
+        drop(buffers);
+        assert_eq!((modes(), memory.used()), ([ReadMode::Unlimited; 2], 0));
+    }
 
     #[test]
     fn windows_share_node_budget() {

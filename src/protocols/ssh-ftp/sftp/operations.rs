@@ -279,11 +279,11 @@ async fn execute_path_change(context: &SftpContext, request: Request) -> Result<
         }
         Request::Rmdir { path } => vfs.remove_folder(session, &parse_path(context, &path)?).await,
         Request::Rename { from, to } => {
-            vfs.rename(session, &parse_path(context, &from)?, &parse_path(context, &to)?, false)
+            vfs.rename_or_move(session, &parse_path(context, &from)?, &parse_path(context, &to)?, false)
                 .await
         }
         Request::PosixRename { from, to } => {
-            vfs.rename(session, &parse_path(context, &from)?, &parse_path(context, &to)?, true)
+            vfs.rename_or_move(session, &parse_path(context, &from)?, &parse_path(context, &to)?, true)
                 .await
         }
         Request::Symlink { target, link } if context.link_first => {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures_util::future::poll_immediate;
 use russh::server::{Handle, Msg};
 use russh::{ChannelId, ChannelWriteHalf};
 use tokio::sync::mpsc;
@@ -12,6 +13,7 @@ use super::backlog::Backlog;
 use super::handler::Notification;
 use super::limits::STALL_TIMEOUT;
 use super::socket::SocketControl;
+use crate::sftp::flow::FlowControl;
 use crate::sftp::{DisconnectedError, ReplySink};
 
 /// The sending side of a channel, created when the channel is opened.
@@ -33,6 +35,7 @@ pub(super) struct ChannelOutput {
     pub(super) channel: ChannelId,
     pub(super) writer: Arc<ChannelWriter>,
     socket_control: Arc<SocketControl>,
+    flow: Arc<FlowControl>,
     notifications: mpsc::Sender<Notification>,
 }
 
@@ -49,6 +52,7 @@ impl ChannelOutput {
         handle: Handle,
         writer: Arc<ChannelWriter>,
         socket_control: Arc<SocketControl>,
+        flow: Arc<FlowControl>,
         notifications: mpsc::Sender<Notification>,
     ) -> Self {
         Self {
@@ -56,6 +60,7 @@ impl ChannelOutput {
             channel: writer.write_half.id(),
             writer,
             socket_control,
+            flow,
             notifications,
         }
     }
@@ -77,7 +82,15 @@ impl ChannelOutput {
         &self,
         sending: impl Future<Output = Result<(), russh::Error>>,
     ) -> Result<(), DisconnectedError> {
-        match tokio::time::timeout(STALL_TIMEOUT, sending).await {
+        let mut sending = std::pin::pin!(sending);
+        let result = match poll_immediate(&mut sending).await {
+            Some(sent) => Ok(sent),
+            None => {
+                let _blocked = self.flow.track_blocked_reply();
+                tokio::time::timeout(STALL_TIMEOUT, sending).await
+            }
+        };
+        match result {
             Ok(Ok(())) => {
                 self.socket_control.touch();
                 Ok(())

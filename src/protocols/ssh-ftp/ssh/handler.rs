@@ -158,6 +158,7 @@ impl ConnectionHandler {
             russh.handle(),
             writer.clone(),
             self.socket_control.clone(),
+            self.flow.clone(),
             self.notifications.clone(),
         );
         let (node, flow) = (&self.service.node, self.flow.clone());

@@ -70,6 +70,8 @@ pub const MIN_READ_BYTES: usize = 4 * 1024;
 pub const OVERFLOW_BYTES: usize = 128;
 /// Pause between reads while flow control throttles a connection.
 pub const SLOW_READ_INTERVAL: Duration = Duration::from_millis(2);
+/// The same while the node is low on memory.
+pub const DEFERRED_READ_INTERVAL: Duration = Duration::from_secs(2);
 /// Maximum number of keyboard-interactive responses read from one message. The server never sends more prompts than
 /// this.
 pub const MAX_PROMPT_RESPONSES: usize = 3;

@@ -21,7 +21,8 @@ use tokio::time::{Instant, Sleep};
 
 use super::batches::ReadBatcher;
 use super::limits::{
-    BATCH_PAUSE, MAX_UNSENT_BYTES, MIN_READ_BYTES, OVERFLOW_BYTES, SLOW_READ_INTERVAL, UNSENT_TIMEOUT,
+    BATCH_PAUSE, DEFERRED_READ_INTERVAL, MAX_UNSENT_BYTES, MIN_READ_BYTES, OVERFLOW_BYTES, SLOW_READ_INTERVAL,
+    UNSENT_TIMEOUT,
 };
 use crate::sftp::flow::{FlowControl, ReadMode};
 
@@ -99,7 +100,7 @@ pub struct Socket<S> {
     stream: S,
     control: Arc<SocketControl>,
     flow: Arc<FlowControl>,
-    throttle_pause: Option<Pin<Box<Sleep>>>,
+    throttle_pause: Option<(ReadMode, Pin<Box<Sleep>>)>,
     batcher: ReadBatcher,
     /// The pause during which a batch of packets accumulates.
     batch_pause: Option<Pin<Box<Sleep>>>,
@@ -200,13 +201,20 @@ impl<S: ReadWithOverflow> AsyncRead for Socket<S> {
         match this.flow.read_mode(context.waker()) {
             ReadMode::Unlimited => this.throttle_pause = None,
             ReadMode::Paused => return Poll::Pending,
-            ReadMode::Throttled => {
-                if let Some(throttle_pause) = &mut this.throttle_pause {
+            mode @ (ReadMode::Throttled | ReadMode::Deferred) => {
+                if let Some((paused_in, throttle_pause)) = &mut this.throttle_pause
+                    && *paused_in == mode
+                {
                     std::task::ready!(throttle_pause.as_mut().poll(context));
                     this.throttle_pause = None;
                 }
                 std::task::ready!(this.poll_read_buffered(context, buffer, false))?;
-                this.throttle_pause = Some(Box::pin(tokio::time::sleep(SLOW_READ_INTERVAL)));
+                let interval = if mode == ReadMode::Deferred {
+                    DEFERRED_READ_INTERVAL
+                } else {
+                    SLOW_READ_INTERVAL
+                };
+                this.throttle_pause = Some((mode, Box::pin(tokio::time::sleep(interval))));
                 return Poll::Ready(Ok(()));
             }
         }

@@ -570,6 +570,9 @@ impl<'a> Destination<'a> {
             return Ok(Probe::Unpublished);
         }
         self.run.release_name(handle);
+        if state == TemporaryState::Aborted {
+            return Ok(Probe::Aborted);
+        }
         let remote = endpoint.storage().spec.remote();
         let is_safe = state == TemporaryState::Consumed || remote.is_some() && self.spec.safe_temporary_files;
         if is_safe && handle.location == self.location() {

@@ -108,7 +108,7 @@ impl Fixture {
             object_context: Some(Box::new(move |_| ObjectContext {
                 unseal: unseal(),
                 budget: MemoryBudget::new(64 << 20),
-                observer: Arc::new(|_, _, _| {}),
+                ..ObjectContext::default()
             })),
             remote_factory: Some(Box::new(move |storage, environment| {
                 let context = RemoteContext {
@@ -405,11 +405,13 @@ async fn file_system_publishes_once() {
 }
 
 #[tokio::test]
-#[ignore = "needs MinIO"]
+#[ignore = "needs MinIO and Garage"]
 async fn s3_publishes_once() {
-    let bucket = ObjectServer::shared(Flavor::Minio).bucket();
-    check_storage(Fixture::new(bucket.spec()), Probe::Published).await;
-    assert!(bucket.multipart_uploads().is_empty() && bucket.keys(".argosy").is_empty());
+    for flavor in [Flavor::Minio, Flavor::Garage] {
+        let bucket = ObjectServer::shared(flavor).bucket();
+        check_storage(Fixture::new(bucket.spec()), Probe::Published).await;
+        assert!(bucket.multipart_uploads().is_empty() && bucket.keys(".argosy").is_empty());
+    }
 }
 
 #[tokio::test]

@@ -214,6 +214,13 @@ impl<'a> Task<'a> {
     async fn deliver(&self, mut file: SourceFile) -> Result<Duration, StateError> {
         let (as_listed, mut listed) = (file.clone(), file.fingerprint());
         if !self.look_up(&mut file, &mut listed).await? {
+            // A server of a store that has missed a deletion lists the file until it has caught up.
+            let endpoint = self.config.source_endpoint()?;
+            if endpoint.storage().spec.remote().is_none()
+                && matches!(file_attributes(endpoint, &file.path).await, Ok(None))
+            {
+                return Ok(Duration::ZERO);
+            }
             return self.count_change(as_listed).await;
         }
         // The file may have been written again since it was listed.

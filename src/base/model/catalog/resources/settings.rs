@@ -40,8 +40,8 @@ pub struct Settings {
     #[default(TimeSpan::days(7))]
     #[schemars(extend("x-min" = "1h", "x-max" = "3650d"))]
     pub max_staged_age: TimeSpan,
-    /// The memory that each node may use to buffer uploads to and downloads from object stores. They slow down when it
-    /// is used up.
+    /// The memory that each node may use to buffer uploads to and downloads from object stores, including what SFTP
+    /// and SCP clients send ahead. They slow down when it is used up.
     #[default(ByteSize(1 << 30))]
     #[schemars(extend("x-min" = "32MiB", "x-max" = "1TiB"))]
     pub object_store_memory: ByteSize,

@@ -4,6 +4,7 @@
 //! in that type's `restore`.
 
 pub mod checkpoints;
+pub mod claims;
 pub mod ephemeral;
 pub mod handler_cursors;
 pub mod operational;

@@ -10,6 +10,7 @@ use argosy_state_machine::{Change, CodecError, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::checkpoints::{CommittedJournals, JournalOp};
+use super::claims::{Claim, ClaimOp};
 use super::handler_cursors::{DeliveryOp, HandlerCursors};
 use super::quota_usage::{QuotaOp, QuotaUsage};
 use super::shares::{ShareOp, Shares};
@@ -105,6 +106,8 @@ pub struct OperationalState {
     pub quotas: QuotaUsage,
     /// The share links.
     pub shares: Shares,
+    /// The claims on keys of object stores.
+    pub claims: Table<Claim>,
 }
 
 /// A change to the operational state. Each `token` must be the lease's current one, or the transaction is rejected.
@@ -151,6 +154,8 @@ pub enum OperationalOp {
     Quota { folder: StoragePath, change: QuotaOp },
     /// Creates, uses or revokes a share link.
     Share(ShareOp),
+    /// Acquires or releases the claim on a key of an object store.
+    Claim(ClaimOp),
 }
 
 impl OperationalOp {
@@ -239,6 +244,7 @@ impl OperationalState {
             }
             OperationalOp::Journal { journal, change } => changes.push(self.journals.apply(journal, *change)),
             OperationalOp::Totp { name, id, change } => changes.push(self.totp.apply(name, *id, change)?),
+            OperationalOp::Claim(change) => self.claims.apply(change, at, changes),
             OperationalOp::Share(change) => self.shares.apply(change, at, changes)?,
             OperationalOp::Quota { folder, change } => changes.extend(self.quotas.apply(folder, change, revision, at)),
         }
@@ -257,6 +263,7 @@ impl OperationalState {
             || self.journals.0.restore(key, row)?
             || self.totp.restore(key, row)?
             || self.quotas.folders.restore(key, row)?
+            || self.claims.restore(key, row)?
             || self.shares.restore(key, row)?)
     }
 

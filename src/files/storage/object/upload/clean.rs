@@ -3,9 +3,10 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use super::record::{DATA_FOLDER, RecordFile};
+use super::record::RecordFile;
 use super::{RECORD_FOLDER, Uploads};
 use crate::limits::MAX_RESUMABLE_TTL;
+use crate::object::client::DATA_FOLDER;
 use crate::{CleanupStats, StorageError};
 
 /// Maximum number of records, and of data objects, that one cleanup examines.

@@ -19,6 +19,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use super::writer::{Status, Writer};
 use crate::file::not_writable;
 use crate::limits::MAX_QUEUED_WRITES;
+use crate::object::client::Client;
 use crate::{
     AttributeChange, Attributes, Caller, Chunk, Committed, File, FileState, OpenResult, Precondition, StorageError,
 };
@@ -35,6 +36,7 @@ pub(super) struct Upload {
     /// Whether the upload has been published, retained or removed.
     pub(super) has_ended: watch::Receiver<bool>,
     jobs: mpsc::Sender<Job>,
+    client: Arc<Client>,
 }
 
 impl Upload {
@@ -42,6 +44,7 @@ impl Upload {
         let ((jobs, mut queue), (ended, has_ended)) = (mpsc::channel::<Job>(MAX_QUEUED_WRITES), watch::channel(false));
         writer.report();
         let (caller, status) = (writer.caller.clone(), writer.status.clone());
+        let client = writer.uploads.client.clone();
         let is_resumed = matches!(writer.mode, super::Mode::Resumed);
         spawn(async move {
             let mut ticks = tokio::time::interval_at(Instant::now() + TICK_INTERVAL, TICK_INTERVAL);
@@ -67,6 +70,7 @@ impl Upload {
             status,
             has_ended,
             jobs,
+            client,
         })
     }
 
@@ -110,9 +114,15 @@ impl Upload {
         self.status.lock().failure.get_or_insert_with(|| error.clone());
     }
 
+    /// Ends the upload. While the store is down, this continues in the background, so that the client gets its error.
     pub(super) async fn release(&self, keep: bool) {
-        if let Err(error) = self.run(move |writer| Box::pin(writer.release(keep))).await {
-            tracing::debug!(%error, "released an upload that has failed");
+        let mut release = std::pin::pin!(self.run(move |writer| Box::pin(writer.release(keep))));
+        loop {
+            match tokio::time::timeout(TICK_INTERVAL, &mut release).await {
+                Err(_) if !self.client.transport.is_down() => {}
+                Ok(Err(error)) => return tracing::debug!(%error, "released an upload that has failed"),
+                _ => return,
+            }
         }
     }
 }
@@ -226,9 +236,16 @@ impl File for UploadFile {
             return Ok(Committed::InPlace(None));
         }
         let precondition = self.precondition.lock().take();
-        self.upload
+        let result = self
+            .upload
             .run(move |writer| Box::pin(writer.commit(precondition)))
-            .await
+            .await;
+        if !matches!(result, Ok(Committed::Published(_))) {
+            self.upload
+                .release(self.info.location.mounted.storage.spec.keep_partial_uploads)
+                .await;
+        }
+        result
     }
 
     async fn release(&self, keep: bool) {
@@ -246,6 +263,10 @@ impl File for UploadFile {
 
     async fn suspend(&self) -> Result<(u64, UnixMillis), StorageError> {
         self.leave();
+        if let Some(error) = self.failure() {
+            self.upload.release(true).await;
+            return Err(error);
+        }
         let suspended = self.upload.run(|writer| {
             Box::pin(async move {
                 writer.release(true).await?;

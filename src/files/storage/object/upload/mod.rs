@@ -3,7 +3,8 @@
 //! A file that fits in one part is published with one request. A larger one is a multipart upload: on S3 directly to its
 //! key, and otherwise to the staging folder, from which it is copied. That is necessary if it must be inspected first,
 //! on Azure because publishing a blob discards the blocks of other uploads to its name, and on GCS because completing
-//! an upload takes no condition.
+//! an upload takes no condition. It is also necessary on a store without conditional writes, because Garage aborts a
+//! multipart upload when its key is written or deleted.
 //!
 //! | Key in the staging folder | Content |
 //! |---|---|
@@ -36,10 +37,11 @@ use self::file::{Upload, UploadFile};
 use self::record::{Record, RecordFile, Stored, random_name};
 use self::stream::PartStream;
 use self::writer::{Mode, Status, Writer};
-use super::client::{Client, ListQuery, ObjectError, ObjectVersion, Provider, folder_prefix};
-use super::copy::Condition;
+use super::cache::Lookup;
+use super::client::{Client, ListQuery, ObjectError, ObjectVersion, folder_prefix};
 use super::download::Reader;
 use super::limits::PAGE_KEYS;
+use super::request::{Claiming, Condition};
 use super::tree::{Node, parent};
 use crate::backend::{Unfinished, excess_uploads};
 use crate::limits::{MAX_ATTEMPTS, MAX_STAGED_FILES};
@@ -98,7 +100,13 @@ impl Uploads {
                 true => Vec::new(),
                 false => self.records_of(caller, &key).await?,
             };
-            let existing = self.existing_file(request).await?;
+            let existing = match self.client.cache.take_lookup(caller, &key) {
+                // This is the same as if the file had been opened at the time of the lookup.
+                Some(Lookup::Missing) if options.truncate && options.create && !is_exclusive => {
+                    self.client.check_parent(&request.mounted).await.map(|()| None)?
+                }
+                _ => self.existing_file(request).await?,
+            };
             if existing.is_some() && is_exclusive {
                 return Err(StorageError::Exists);
             }
@@ -263,7 +271,7 @@ impl Uploads {
                 } else {
                     // If its writer is alive, it reverses this with its next save and can still publish.
                     file.record.is_kept = false;
-                    file.save(&self.client).await?;
+                    file.save(&self.client, Claiming::IfPossible).await?;
                 }
             }
             Ok::<_, StorageError>(())
@@ -307,7 +315,7 @@ impl Uploads {
     /// Returns the file at a path to which a file can be written.
     async fn existing_file(&self, request: &Request) -> Result<Option<ObjectVersion>, StorageError> {
         let (node, parent) = tokio::join!(
-            self.client.lookup(&request.mounted),
+            self.client.lookup_target(&request.mounted),
             self.client.check_parent(&request.mounted)
         );
         match node? {
@@ -348,7 +356,7 @@ impl Uploads {
     async fn take_over(&self, mut file: RecordFile) -> Result<RecordFile, StorageError> {
         let record = &mut file.record;
         (record.writer, record.is_released, record.updated) = (random_name()?, false, self.environment.clock.now());
-        file.version = file.save(&self.client).await?;
+        file.version = file.save(&self.client, Claiming::Always).await?;
         Ok(file)
     }
 
@@ -376,7 +384,7 @@ impl Uploads {
             failure: None,
             writers: 0,
         };
-        let is_staged = options.inspect || !matches!(self.client.provider, Provider::S3 { .. });
+        let is_staged = options.inspect || !self.client.is_s3();
         let writer = Writer {
             uploads: self.clone(),
             location: info.location.clone(),
@@ -454,12 +462,17 @@ impl Uploads {
 
     /// Returns the owner's records for `key`, including that of an upload that this node is just releasing.
     async fn records_of(&self, caller: &Caller, key: &str) -> Result<Vec<RecordFile>, ObjectError> {
+        self.wait_for_closing(caller, key).await;
+        self.records(&self.file_records(caller, key)).await
+    }
+
+    /// Waits for the owner's uploads to `key` that this node is publishing or releasing.
+    pub async fn wait_for_closing(&self, caller: &Caller, key: &str) {
         for upload in self.open_at(key) {
             if upload.caller.owner == caller.owner && upload.status.lock().writers == 0 {
                 wait_for_end(&upload, CLOSE_TIMEOUT).await;
             }
         }
-        self.records(&self.file_records(caller, key)).await
     }
 
     /// Returns the records below `prefix` that may be resumed, the newest last.

@@ -2,7 +2,8 @@
 //!
 //! A record has one writer. Every change is a conditional write, so a writer whose upload was taken over fails at its
 //! next change, at the latest just before it would publish. Until then it can only add parts with indexes that it has
-//! reserved in the record, and its successor uses higher ones.
+//! reserved in the record, and its successor uses higher ones. Where the cluster enforces the conditions, only a
+//! takeover needs a claim, because the writer's own changes wait for that.
 
 use std::time::Duration;
 
@@ -15,11 +16,8 @@ use serde::{Deserialize, Serialize};
 use super::requests::{Multipart, Part};
 use crate::StorageError;
 use crate::limits::UPLOAD_IDLE_MILLIS;
-use crate::object::client::{Client, ObjectError, RawRequest};
-use crate::object::copy::Condition;
-
-/// The folder in the staging folder that holds the data that is not in parts, by upload ID.
-pub(super) const DATA_FOLDER: &str = "upload-data";
+use crate::object::client::{Client, ObjectError};
+use crate::object::request::{Claiming, Condition, RawRequest};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Record {
@@ -111,7 +109,7 @@ impl RecordFile {
             Err(ObjectError::NotFound) => return Ok(None),
             response => response?,
         };
-        Ok(serde_json::from_str(&response.body).ok().map(|record| Self {
+        Ok(serde_json::from_slice(&response.body).ok().map(|record| Self {
             key: key.to_owned(),
             record,
             version: client.version_of(&response),
@@ -126,17 +124,17 @@ impl RecordFile {
     ///
     /// # Errors
     /// Returns [`StorageError::TakenOver`] if someone else has changed or removed it.
-    pub(super) async fn save(&self, client: &Client) -> Result<Condition, StorageError> {
+    pub(super) async fn save(&self, client: &Client, claiming: Claiming) -> Result<Condition, StorageError> {
         // MinIO ignores `If-Match` if the object is missing.
-        if self.is_saved() && client.head(&self.key).await?.is_none() {
+        if self.is_saved() && !client.is_coordinated().await? && client.head(&self.key).await?.is_none() {
             return Err(StorageError::TakenOver);
         }
         let json = serde_json::to_string(&self.record).map_err(|error| StorageError::Io(error.to_string()))?;
-        // A file name could otherwise make the record look like an error document.
+        // A file name could otherwise make the record look like a document of the store.
         let body = json.replace('<', "\\u003c");
         let put = |version: &Condition| {
             let request = client.creating(RawRequest::new(Method::PUT, &self.key));
-            client.send(client.guarded(request.body(body.clone()), version))
+            client.send(request.body(body.clone()).only_if(version).claiming(claiming))
         };
         let response = match put(&self.version).await {
             // The conflict can be with an earlier request of this writer whose response was lost.

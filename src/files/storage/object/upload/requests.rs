@@ -5,10 +5,11 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
 use http::Method;
+use object_store::PutPayload;
 use serde::{Deserialize, Serialize};
 
-use crate::object::client::{Client, ObjectError, ObjectVersion, Provider, RawRequest, RawResponse, folder_prefix};
-use crate::object::copy::Condition;
+use crate::object::client::{Client, ObjectError, ObjectVersion, Provider, folder_prefix};
+use crate::object::request::{Condition, RawRequest};
 use crate::object::wire;
 
 /// Maximum number of pages of multipart uploads that one cleanup examines.
@@ -45,14 +46,6 @@ impl Client {
         }
     }
 
-    pub(super) fn version_of(&self, response: &RawResponse) -> Condition {
-        let header = match self.provider {
-            Provider::Gcs { .. } => "x-goog-generation",
-            _ => "etag",
-        };
-        Condition::Version(response.header(header).to_owned())
-    }
-
     pub(super) async fn current(&self, key: &str) -> Result<Option<Current>, ObjectError> {
         Ok(self.head_with_headers(key).await?.map(|(object, response)| {
             // Azure shows the metadata of a copy before its content.
@@ -70,16 +63,12 @@ impl Client {
         }))
     }
 
-    pub(super) async fn put_marked(
-        &self,
-        key: &str,
-        data: Bytes,
-        mark: &str,
-        condition: &Condition,
-    ) -> Result<RawResponse, ObjectError> {
-        let request = self.creating(RawRequest::new(Method::PUT, key));
-        let request = request.header(self.mark_header(), mark).body(data);
-        self.send(self.guarded(request, condition)).await
+    /// Returns the request that writes `data` as a whole object.
+    pub(super) fn marked_put(&self, key: &str, data: Bytes, mark: &str) -> RawRequest {
+        let request = self.creating(RawRequest::new(Method::PUT, key)).body(data);
+        request
+            .header(self.mark_header(), mark)
+            .results_in(self.mark_header(), mark)
     }
 
     pub(super) async fn start_multipart(&self, key: String, mark: &str) -> Result<Multipart, ObjectError> {
@@ -93,9 +82,22 @@ impl Client {
     }
 
     pub(super) async fn put_part(&self, upload: &Multipart, index: usize, data: Bytes) -> Result<Part, ObjectError> {
-        let path = Self::path(&upload.key)?;
-        let part = self.multipart.put_part(&path, &upload.id, index, data.into()).await?;
-        Ok((index, part.content_id))
+        let request = RawRequest::new(Method::PUT, &upload.key).body(PutPayload::from(data));
+        if let Provider::Azure { .. } = self.provider {
+            // The IDs of one blob must have the same length.
+            let id = format!("{index:06}");
+            self.send(
+                request
+                    .query("comp", "block")
+                    .query("blockid", &BASE64_STANDARD.encode(&id)),
+            )
+            .await?;
+            return Ok((index, id));
+        }
+        let request = request
+            .query("partNumber", &(index + 1).to_string())
+            .query("uploadId", &upload.id);
+        Ok((index, self.send(request).await?.etag()?))
     }
 
     /// Copies `length` bytes at `offset` of `source` into a part. Only S3 can.
@@ -115,33 +117,23 @@ impl Client {
             );
         Ok((
             index,
-            self.send(self.with_source(request, source)).await?.element("ETag")?,
+            self.send(self.with_source(request, &source.key, &source.etag))
+                .await?
+                .element("ETag")?,
         ))
     }
 
-    /// Assembles the object and returns its entity tag. It consists of exactly `parts`, or the request fails. GCS does
-    /// not accept a condition.
-    pub(super) async fn complete_multipart(
-        &self,
-        upload: &Multipart,
-        parts: &[Part],
-        mark: &str,
-        condition: &Condition,
-    ) -> Result<String, ObjectError> {
+    /// Returns the request that assembles an object from exactly `parts`. GCS does not accept a condition on it.
+    pub(super) fn completion(&self, upload: &Multipart, parts: &[Part], mark: &str) -> RawRequest {
         if let Provider::Azure { .. } = self.provider {
             let block = |(_, id): &Part| format!("<Latest>{}</Latest>", BASE64_STANDARD.encode(id));
             let blocks: String = parts.iter().map(block).collect();
-            let request = RawRequest::new(Method::PUT, &upload.key)
+            return RawRequest::new(Method::PUT, &upload.key)
                 .query("comp", "blocklist")
                 .header(self.mark_header(), mark)
                 .body(format!(
                     r#"<?xml version="1.0" encoding="utf-8"?><BlockList>{blocks}</BlockList>"#
                 ));
-            return Ok(self
-                .send(self.guarded(request, condition))
-                .await?
-                .header("etag")
-                .to_owned());
         }
         let part =
             |(index, etag): &Part| format!("<Part><PartNumber>{}</PartNumber><ETag>{etag}</ETag></Part>", index + 1);
@@ -149,7 +141,7 @@ impl Client {
         let request = RawRequest::new(Method::POST, &upload.key)
             .query("uploadId", &upload.id)
             .body(format!("<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>"));
-        self.send(self.guarded(request, condition)).await?.element("ETag")
+        request.results_in(self.mark_header(), mark)
     }
 
     /// Discards the parts of an upload. Azure does that itself after a week.
@@ -178,7 +170,7 @@ impl Client {
         let mut request = first.clone();
         for _ in 0..MAX_MULTIPART_PAGES {
             let page = self.send(request).await?;
-            uploads.extend(wire::elements(&page.body, "Upload").filter_map(|entry| {
+            uploads.extend(wire::elements(&page.text(), "Upload").filter_map(|entry| {
                 let [key, id, started] = ["Key", "UploadId", "Initiated"].map(|name| wire::text(entry, name));
                 let (key, id, started) = (key?, id?, UnixMillis::from_rfc3339(&started?).ok()?);
                 (started < time && key.starts_with(&prefix)).then_some(Multipart { key, id })

@@ -10,6 +10,7 @@ use super::file::UploadFile;
 use super::record::{Record, RecordFile, Resumable};
 use super::writer::Mode;
 use crate::limits::{MAX_RESUMABLE_TTL, MAX_RESUMABLE_UPLOADS};
+use crate::object::request::Claiming;
 use crate::{Caller, Location, LockedUpload, NewUpload, OpenOptions, Request, StorageError, UploadState};
 
 impl Uploads {
@@ -38,7 +39,7 @@ impl Uploads {
             metadata: new.metadata.clone(),
             ttl: new.ttl.min(MAX_RESUMABLE_TTL),
         });
-        file.save(&self.client).await.map(drop)
+        file.save(&self.client, Claiming::Never).await.map(drop)
     }
 
     pub async fn has_resumable(&self, request: &Request, id: u128) -> Result<bool, StorageError> {

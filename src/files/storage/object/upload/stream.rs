@@ -12,15 +12,17 @@ use std::time::Duration;
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_util::task::spawn;
 use bytes::Bytes;
-use object_store::ObjectStoreExt;
+use http::Method;
+use object_store::PutPayload;
 use tokio::task::{JoinError, JoinHandle};
 use tokio::time::{Instant, timeout};
 
 use super::buffer::{MIB, OrderError, PartBuffer, part_size};
-use super::record::{DATA_FOLDER, Record, RecordFile, Stored, Tail, random_name};
+use super::record::{Record, RecordFile, Stored, Tail, random_name};
 use super::requests::{Multipart, Part};
 use crate::object::budget::MemoryPermit;
-use crate::object::client::{Client, ObjectError, ObjectVersion, Provider};
+use crate::object::client::{Client, DATA_FOLDER, ObjectError, ObjectVersion, Provider};
+use crate::object::request::{Claiming, RawRequest};
 use crate::{PrefixHash, StorageError};
 
 /// How much of one upload may be on its way to the bucket. Two parts always may.
@@ -38,6 +40,8 @@ const MEMORY_TIMEOUT: Duration = Duration::from_secs(300);
 /// An active upload saves its record this often, and an idle one stores its data after this long. Both happen well
 /// before others consider the upload interrupted.
 const SAVE_INTERVAL: Duration = Duration::from_secs(3);
+/// How long a node keeps trying to record the parts of an upload that an outage of the store has ended.
+const LATE_SAVE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// After waiting this long for a part, an upload records the parts before it.
 const SLOW_PART: Duration = Duration::from_secs(1);
 
@@ -236,6 +240,9 @@ impl PartStream {
             record.stored = verified;
         }
         let saved = self.save().await;
+        if let Err(StorageError::Io(_)) = saved {
+            spawn(save_late(self.client.clone(), self.file.clone()));
+        }
         unloaded.and(saved)
     }
 
@@ -310,7 +317,7 @@ impl PartStream {
         let unused: Vec<String> = self.tails.extract_if(.., is_unused).collect();
         let client = self.client.clone();
         self.saving = Some(spawn(async move {
-            file.version = file.save(&client).await?;
+            file.version = file.save(&client, Claiming::Never).await?;
             for key in unused {
                 // Otherwise the cleanup removes it.
                 let _ = client.delete(&key).await;
@@ -347,7 +354,7 @@ impl PartStream {
         let upload = match self.record().multipart.clone() {
             Some(upload) => upload,
             None => {
-                let key = if self.is_staged {
+                let key = if self.is_staged || self.client.is_coordinated().await? {
                     self.data_key("content")
                 } else {
                     self.record().target.clone()
@@ -428,15 +435,16 @@ impl PartStream {
         let (Some(early), Some(tail)) = (self.unloaded.clone(), self.record().stored.tail.clone()) else {
             return Ok(());
         };
-        let path = Client::path(&tail.key)?;
         let read = async |offset: u64, length: u64| match length {
             0 => Ok(Bytes::new()),
-            _ => self.client.store.get_range(&path, offset..offset + length).await,
+            _ => self
+                .client
+                .get(&tail.key, offset..offset + length)
+                .await
+                .map(|(_, data)| data),
         };
-        let contiguous = read(0, tail.length).await.map_err(|error| data_error(error.into()))?;
-        let mut rest = read(tail.length, self.early_bytes() as u64)
-            .await
-            .map_err(|error| data_error(error.into()))?;
+        let contiguous = read(0, tail.length).await.map_err(data_error)?;
+        let mut rest = read(tail.length, self.early_bytes() as u64).await.map_err(data_error)?;
         if contiguous.len() as u64 != tail.length || contiguous.len() > size || rest.len() != self.early_bytes() {
             return Err(data_error(ObjectError::NotFound));
         }
@@ -494,15 +502,24 @@ impl PartStream {
         let early = pieces[1..].iter().map(|(offset, data)| (*offset, data.len())).collect();
         let put = async {
             let key = self.data_key(&random_name()?);
-            let payload = pieces.into_iter().map(|(_, data)| data).collect();
-            let put = self.client.store.put(&Client::path(&key)?, payload).await;
-            put.map_err(ObjectError::from)?;
+            let payload: PutPayload = pieces.into_iter().map(|(_, data)| data).collect();
+            self.client
+                .send(self.client.creating(RawRequest::new(Method::PUT, &key)).body(payload))
+                .await?;
             Ok::<_, StorageError>(key)
         };
         let key = put.await.inspect_err(|_| self.abandon())?;
         self.tails.push(key.clone());
         (self.file.record.stored.tail, self.unloaded) = (Some(Tail { key, length }), Some(early));
         Ok(())
+    }
+}
+
+/// Saves a record once the store works again, so that a client can resume after all parts that were stored.
+async fn save_late(client: Arc<Client>, file: RecordFile) {
+    let deadline = Instant::now() + LATE_SAVE_TIMEOUT;
+    while matches!(file.save(&client, Claiming::Never).await, Err(StorageError::Io(_))) && Instant::now() < deadline {
+        tokio::time::sleep(SAVE_INTERVAL).await;
     }
 }
 

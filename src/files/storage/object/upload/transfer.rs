@@ -3,16 +3,21 @@
 //! On S3, a temporary object is a multipart upload to its target, and completing that consumes it. A record in the
 //! staging folder holds its ID and parts.
 //!
+//! Garage also aborts a multipart upload when its key is written or deleted. So on a store without conditional writes,
+//! a node claims the key, checks that the upload exists, and notes its *attempt* in the record before it completes it. An
+//! upload that is gone without an attempt was aborted.
+//!
 //! On Azure and GCS, it is an object in the staging folder that is copied to its target. A copy consumes nothing, so
 //! only the node that has created the object's *guard* may make it. If that node fails, the outcome is in doubt.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use argosy_model::clock::UnixMillis;
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures_util::FutureExt;
 use http::Method;
-use object_store::ObjectStoreExt;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinSet;
 
@@ -20,11 +25,11 @@ use super::buffer::part_size;
 use super::requests::{Multipart, Part};
 use crate::object::ObjectBackend;
 use crate::object::budget::MemoryPermit;
-use crate::object::client::{Client, ListQuery, ObjectError, Provider, RawRequest};
-use crate::object::copy::Condition;
+use crate::object::client::{Client, ListQuery, ObjectError, Provider};
 use crate::object::download::Reader;
-use crate::object::limits::PAGE_KEYS;
+use crate::object::limits::{FIRST_RETRY_DELAY, PAGE_KEYS};
 use crate::object::rename::exists;
+use crate::object::request::{Claiming, Condition, RawRequest};
 use crate::transfer::{MAX_LISTED_TEMPORARIES, TEMPORARY_FOLDER, stream_chunks, stream_file};
 use crate::{
     Backend, ByteStream, FileVersion, FileWriter, MountedPath, Move, OpenOptions, Request, StorageError,
@@ -35,14 +40,27 @@ use crate::{
 const CONCURRENT_PARTS: usize = 4;
 /// A younger multipart upload has not expired. MinIO removes one after a day, and a lifecycle rule can too.
 const UNEXPIRED_MILLIS: i64 = 12 * 3_600_000;
+/// For this long after an attempt, a target that is still free is taken to have been published and collected.
+const RECENT_ATTEMPT: Duration = Duration::from_secs(120);
 
 /// What any node needs to complete or abort a multipart upload.
-#[derive(Serialize, Deserialize)]
+#[derive(Clone, Serialize, Deserialize)]
 struct Record {
     upload: Multipart,
     started: UnixMillis,
     /// Empty until the upload is finished.
     parts: Vec<Part>,
+    /// The metadata by which the published object is recognized.
+    mark: String,
+    attempt: Option<Attempt>,
+}
+
+/// The latest attempt to complete an upload under a claim.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+struct Attempt {
+    at: UnixMillis,
+    /// Whether an object was at the target.
+    replaces: bool,
 }
 
 /// The keys of one temporary object.
@@ -54,10 +72,6 @@ struct Keys {
 }
 
 impl Client {
-    fn is_s3(&self) -> bool {
-        matches!(self.provider, Provider::S3 { .. })
-    }
-
     fn temporary_keys(&self, name: &str) -> Keys {
         Keys {
             record: self.staging_key(&format!("{TEMPORARY_FOLDER}/{name}")),
@@ -73,8 +87,79 @@ impl Client {
     }
 
     async fn load_transfer_record(&self, key: &str) -> Result<Record, ObjectError> {
-        let json = self.store.get(&Self::path(key)?).await?.bytes().await?;
+        let json = self.send(RawRequest::new(Method::GET, key)).await?.body;
         serde_json::from_slice(&json).map_err(|_| ObjectError::Request("the record of an upload is invalid".to_owned()))
+    }
+
+    /// Fails with `NotFound` if the upload was completed or aborted.
+    async fn check_multipart(&self, Record { upload, parts, .. }: &Record) -> Result<(), ObjectError> {
+        let list_parts = RawRequest::new(Method::GET, &upload.key).query("max-parts", "1");
+        let response = self.send(list_parts.query("uploadId", &upload.id)).await?;
+        // SeaweedFS lists no parts instead of failing.
+        let exists = parts.is_empty() || response.element("PartNumber").is_ok();
+        exists.then_some(()).ok_or(ObjectError::NotFound)
+    }
+
+    async fn publish_parts(&self, keys: &Keys, record: &Record, condition: &Condition) -> Result<(), ObjectError> {
+        let Record {
+            upload, parts, mark, ..
+        } = record;
+        if !self.is_coordinated().await? {
+            return self
+                .send(self.completion(upload, parts, mark).only_if(condition))
+                .await?
+                .etag()
+                .map(drop);
+        }
+        let request = match parts[..] {
+            [] => self.marked_put(&upload.key, Bytes::new(), mark),
+            _ => self.completion(upload, parts, mark),
+        };
+        let note_attempt = |replaces| {
+            async move {
+                self.check_multipart(record).await?;
+                let attempt = Some(Attempt {
+                    at: self.transport.store_time(),
+                    replaces,
+                });
+                self.save_transfer_record(
+                    &keys.record,
+                    &Record {
+                        attempt,
+                        ..record.clone()
+                    },
+                )
+                .await
+            }
+            .boxed()
+        };
+        self.coordinate(
+            &request.only_if(condition).claiming(Claiming::Always),
+            Some(&note_attempt),
+        )
+        .await?
+        .etag()?;
+        if parts.is_empty() {
+            self.abort_multipart(upload).await?;
+        }
+        Ok(())
+    }
+
+    /// Finds out what has ended a multipart upload on a store without conditional writes.
+    async fn state_of_ended_upload(&self, keys: &Keys) -> Result<TemporaryState, ObjectError> {
+        // The record is read again, because an attempt may have been made in between.
+        let record = match self.load_transfer_record(&keys.record).await {
+            Err(ObjectError::NotFound) => return Ok(TemporaryState::Consumed),
+            record => record?,
+        };
+        Ok(match (self.current(&record.upload.key).await?, record.attempt) {
+            (Some(current), _) if current.mark == record.mark => TemporaryState::Consumed,
+            (_, None) => TemporaryState::Aborted,
+            (None, Some(Attempt { at, replaces: false })) if self.transport.store_time() < at + RECENT_ATTEMPT => {
+                TemporaryState::Consumed
+            }
+            _ => TemporaryState::Missing,
+        })
     }
 
     async fn publish_copy(&self, keys: &Keys, target: &str, replace: bool) -> Result<(), ObjectError> {
@@ -82,7 +167,9 @@ impl Client {
         if !replace && self.head(target).await?.is_some() {
             return Err(ObjectError::Precondition);
         }
-        let guard = self.if_absent(self.creating(RawRequest::new(Method::PUT, &keys.guard)));
+        let guard = self
+            .creating(RawRequest::new(Method::PUT, &keys.guard))
+            .only_if(&Condition::Absent);
         match self.send(guard).await {
             Err(ObjectError::Precondition) => return Err(ObjectError::NotFound),
             created => created?,
@@ -117,6 +204,11 @@ impl Writer {
             && let Some(part) = self.sending.join_next().await
         {
             let part = part.map_err(|error| StorageError::Io(error.to_string()))?;
+            if part == Err(ObjectError::NotFound) {
+                return Err(StorageError::Io(
+                    "the object store has aborted the upload, because its target was changed".to_owned(),
+                ));
+            }
             self.record.parts.push(part?);
         }
         Ok(())
@@ -156,9 +248,9 @@ impl FileWriter for Writer {
     }
 
     async fn finish(mut self: Box<Self>, _verify: bool) -> Result<(), StorageError> {
-        // S3 needs a part even for an empty file, and Azure rejects an empty block.
+        // S3 needs a part even for an empty file, but Azure and Garage reject an empty one.
         let is_azure = matches!(self.client.provider, Provider::Azure { .. });
-        if !self.buffer.is_empty() || self.next_index == 0 && !is_azure {
+        if !self.buffer.is_empty() || self.next_index == 0 && !is_azure && !self.client.is_coordinated().await? {
             self.send_buffer();
         }
         self.await_parts(0).await?;
@@ -167,13 +259,10 @@ impl FileWriter for Writer {
         if client.is_s3() {
             return Ok(client.save_transfer_record(&self.record_key, record).await?);
         }
-        let completed = client.complete_multipart(&record.upload, &record.parts, MARK, &Condition::Any);
+        let completed = client.send(client.completion(&record.upload, &record.parts, &record.mark));
         Ok(completed.await.map(drop)?)
     }
 }
-
-/// Takes the place of the ID by which a client's upload recognizes its object.
-const MARK: &str = "transfer";
 
 #[async_trait]
 impl TransferBackend for ObjectBackend {
@@ -185,7 +274,7 @@ impl TransferBackend for ObjectBackend {
             max_keys: 1,
             token: None,
         };
-        Ok(client.list_with_retries(query, 0).await.map(drop)?)
+        Ok(client.list_within(query, FIRST_RETRY_DELAY).await.map(drop)?)
     }
 
     async fn read_file(&self, request: &Request, offset: u64) -> Result<ByteStream, StorageError> {
@@ -211,7 +300,7 @@ impl TransferBackend for ObjectBackend {
             return Ok(false);
         }
         client.keep_parent(&object.key).await?;
-        Ok(client.delete_if_unchanged(&object).await?)
+        Ok(client.delete_if_unchanged(&object, Claiming::Always).await?)
     }
 
     async fn begin_temporary(
@@ -223,8 +312,11 @@ impl TransferBackend for ObjectBackend {
         let client = self.client().await?.clone();
         let (target, keys) = (client.key_of(&request.mounted)?, client.temporary_keys(name));
         let key = if client.is_s3() { target } else { keys.content };
+        let mark = super::hash(name);
         let record = Record {
-            upload: client.start_multipart(key, MARK).await?,
+            upload: client.start_multipart(key, &mark).await?,
+            mark,
+            attempt: None,
             started: self.environment.clock.now(),
             parts: Vec::new(),
         };
@@ -268,10 +360,21 @@ impl TransferBackend for ObjectBackend {
             Err(ObjectError::NotFound) => return Ok(TemporaryState::Consumed),
             record => record?,
         };
-        let list_parts = RawRequest::new(Method::GET, &record.upload.key).query("max-parts", "1");
         let may_have_expired = self.environment.clock.now().0.saturating_sub(record.started.0) > UNEXPIRED_MILLIS;
-        match client.send(list_parts.query("uploadId", &record.upload.id)).await {
-            Ok(_) => Ok(TemporaryState::Present),
+        match client.check_multipart(&record).await {
+            // A store whose completion was interrupted may not have removed the parts yet.
+            Ok(())
+                if client
+                    .current(&record.upload.key)
+                    .await?
+                    .is_some_and(|found| found.mark == record.mark) =>
+            {
+                Ok(TemporaryState::Consumed)
+            }
+            Ok(()) => Ok(TemporaryState::Present),
+            Err(ObjectError::NotFound) if client.is_coordinated().await? => {
+                Ok(client.state_of_ended_upload(&keys).await?)
+            }
             Err(ObjectError::NotFound) if may_have_expired => Ok(TemporaryState::Missing),
             Err(ObjectError::NotFound) => Ok(TemporaryState::Consumed),
             Err(error) => Err(error.into()),
@@ -282,14 +385,13 @@ impl TransferBackend for ObjectBackend {
         let client = self.client().await?;
         let keys = client.temporary_keys(name);
         if client.is_s3() {
-            let Record { upload, parts, .. } = client.load_transfer_record(&keys.record).await?;
+            let record = client.load_transfer_record(&keys.record).await?;
             let condition = if replace { Condition::Any } else { Condition::Absent };
             // The upload is bound to its key.
-            if upload.key != client.key_of(&request.mounted)? {
+            if record.upload.key != client.key_of(&request.mounted)? {
                 return Err(StorageError::unsupported("changing the target of an upload"));
             }
-            let completed = client.complete_multipart(&upload, &parts, MARK, &condition).await;
-            completed.map_err(exists)?;
+            client.publish_parts(&keys, &record, &condition).await.map_err(exists)?;
         } else {
             let target = client.key_of(&request.mounted)?;
             client.publish_copy(&keys, &target, replace).await.map_err(exists)?;

@@ -13,8 +13,9 @@ use super::requests::Current;
 use super::stream::{PartStream, data_error};
 use crate::limits::MAX_ATTEMPTS;
 use crate::object::client::{ObjectError, ObjectVersion, Provider};
-use crate::object::copy::Condition;
 use crate::object::download::Reader;
+use crate::object::limits::BRIEF_RETRY_TIMEOUT;
+use crate::object::request::{Condition, RawRequest};
 use crate::{
     Caller, Chunk, Committed, FileState, Location, Observation, Precondition, Published, Rewrite, StagedContent,
     StorageError,
@@ -320,13 +321,16 @@ impl Writer {
             let mut staged = client.head(&upload.key).await?;
             if staged.is_none() {
                 let parts = &record.stored.parts;
-                let result = client
-                    .complete_multipart(upload, parts, &record.id, &Condition::Any)
-                    .await;
-                staged = client.head(&upload.key).await?;
-                if staged.is_none() {
-                    result.map_err(data_error)?;
-                }
+                let result = client.send(client.completion(upload, parts, &record.id)).await;
+                staged = match result {
+                    Ok(_) => client.head(&upload.key).await?,
+                    Err(error) => Some(
+                        self.current_after(&upload.key, &error)
+                            .await?
+                            .ok_or(data_error(error))?
+                            .object,
+                    ),
+                };
             }
             let staged = staged.filter(|staged| staged.size == size);
             self.reader = Some(
@@ -351,6 +355,7 @@ impl Writer {
         self.require(result)
     }
 
+    /// Publishes the upload. If it fails or has nothing to publish, the caller must [`release`](Self::release) it.
     pub(super) async fn commit(&mut self, precondition: Option<Precondition>) -> Result<Committed, StorageError> {
         let status = self.status.lock().clone();
         if self.outcome == Some(true) {
@@ -372,9 +377,6 @@ impl Writer {
         let result = result.await;
         let Ok(Some(published)) = result else {
             let result = self.require(result);
-            let _ = self
-                .release(self.location.mounted.storage.spec.keep_partial_uploads)
-                .await;
             let original = match &self.mode {
                 Mode::Untouched { original, .. } => Some(original.attributes()),
                 _ => None,
@@ -395,6 +397,17 @@ impl Writer {
             tracing::debug!(%error, "left the record of a published upload to the cleanup");
         }
         Ok(Committed::Published(Box::new(published)))
+    }
+
+    /// Looks up `key` after a write has failed. The client does not wait a second time for a store that is down.
+    async fn current_after(&self, key: &str, error: &ObjectError) -> Result<Option<Current>, ObjectError> {
+        let client = &self.uploads.client;
+        if !client.transport.is_down() {
+            return client.current(key).await;
+        }
+        tokio::time::timeout(BRIEF_RETRY_TIMEOUT, client.current(key))
+            .await
+            .map_err(|_| error.clone())?
     }
 
     fn authorize_publish(&self) -> Result<bool, StorageError> {
@@ -451,24 +464,31 @@ impl Writer {
             }
             let is_unconditional = may_replace && precondition.is_none() && !is_append;
             let condition = match &current {
-                None if attempts == 0 && is_probably_free => Condition::Absent,
+                // That would need a commit where the cluster enforces conditions.
+                None if attempts == 0 && is_probably_free && !client.is_coordinated().await? => Condition::Absent,
                 _ if is_unconditional => Condition::Any,
                 None => Condition::Absent,
                 Some(current) => current.version.clone(),
             };
             (replaced_size, attempts) = (existing.map(|existing| existing.size), attempts + 1);
             let result = match (&self.reader, &record.multipart) {
-                (Some(staged), _) => client.copy_if(staged.object(), target, &condition).await,
-                (None, Some(upload)) if data.is_none() => {
+                (Some(staged), _) => {
                     client
-                        .complete_multipart(upload, &record.stored.parts, mark, &condition)
+                        .copy_if(
+                            staged.object(),
+                            RawRequest::new(http::Method::PUT, target).only_if(&condition),
+                        )
                         .await
                 }
-                _ => {
-                    let response = client
-                        .put_marked(target, data.cloned().unwrap_or_default(), mark, &condition)
-                        .await;
-                    response.map(|response| response.header("etag").to_owned())
+                (None, multipart) => {
+                    let request = match multipart {
+                        Some(upload) if data.is_none() => client.completion(upload, &record.stored.parts, mark),
+                        _ => client.marked_put(target, data.cloned().unwrap_or_default(), mark),
+                    };
+                    client
+                        .send(request.only_if(&condition))
+                        .await
+                        .and_then(|response| response.etag())
                 }
             };
             let error = match result {
@@ -476,7 +496,7 @@ impl Writer {
                 Err(error) => error,
             };
             // Whatever the error, an earlier attempt of the request may have succeeded.
-            current = client.current(target).await?;
+            current = self.current_after(target, &error).await?;
             if !is_own(&current) && (error != ObjectError::Precondition || attempts == MAX_ATTEMPTS) {
                 return Err(data_error(error));
             }
@@ -485,7 +505,7 @@ impl Writer {
             key: target.clone(),
             size,
             modified: UnixMillis(self.stream.now().0 / 1000 * 1000),
-            etag: format!("\"{}\"", etag.trim_matches('"')),
+            etag,
         };
         let mut hash = self.stream.hash.clone();
         if let (Some(hash), Some(data)) = (&mut hash, data) {
@@ -516,7 +536,7 @@ impl Writer {
             (Mode::Resumed, Some(StorageError::Unsupported(_))) if !self.is_sealed => true,
             (_, Some(StorageError::Exists)) => is_resumable,
             // Unlike a file on a disk that has failed, stored parts are intact.
-            (_, Some(StorageError::Io(_))) => is_resumable || self.stream.has_parts(),
+            (_, Some(StorageError::Io(_))) => is_resumable || self.stream.has_parts() || record.stored.length() > 0,
             (_, Some(error)) => error.allows_resume(),
         };
         let result = match failure {

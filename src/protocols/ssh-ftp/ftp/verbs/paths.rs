@@ -104,7 +104,7 @@ pub(super) async fn run_task(context: &CommandContext, task: VfsTask) -> TaskRes
         }
         VfsTask::Rename { from, to } => {
             // As is customary for FTP servers, replace an existing target. The VFS checks the overwrite permission.
-            vfs.rename(session, &from, &to, true).await?;
+            vfs.rename_or_move(session, &from, &to, true).await?;
             ok_reply(250, "Rename successful.")
         }
         VfsTask::SetMode(path, mode) => {

@@ -1,10 +1,13 @@
 //! The storages of the types `s3`, `azure` and `gcs`.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
 use crate::catalog::{ClientTls, FieldError, Secret};
+use crate::ids::Name;
 
 /// Leaves most of the 1,024 bytes of a key for the path.
 const MAX_PREFIX_CHARS: usize = 256;
@@ -37,6 +40,10 @@ pub struct S3Storage {
     /// The URL of the service, if it is not the provider's public one.
     #[schemars(length(max = 2048), extend("format" = "http-url"))]
     pub endpoint: Option<String>,
+    /// The URL that each node prefers to `endpoint`, by the name of the node. A node whose URL fails uses the others. All
+    /// of them must lead to the same data.
+    #[schemars(extend("maxProperties" = 32, "additionalProperties" = {"type": "string", "format": "http-url", "maxLength": 2048}))]
+    pub node_endpoints: BTreeMap<String, String>,
     /// Instead of a key, use the credentials that each node gets from its environment variables or its cloud platform.
     pub ambient_credentials: bool,
     /// The CAs that verify the server, and a client certificate.
@@ -118,6 +125,16 @@ impl S3Storage {
                 return Err(FieldError::new(field, "must be ASCII without spaces"));
             }
         }
+        for (node, url) in &mut self.node_endpoints {
+            Name::parse(node).map_err(|_| FieldError::new("node_endpoints", "must map the names of nodes to URLs"))?;
+            normalize_url("node_endpoints", url, &self.tls)?;
+        }
+        if self.endpoint.is_none() && !self.node_endpoints.is_empty() {
+            return Err(FieldError::new(
+                "node_endpoints",
+                "requires `endpoint`, for the nodes that are not listed",
+            ));
+        }
         normalize_prefix(&mut self.prefix)?;
         normalize_endpoint(&mut self.endpoint, &self.tls)
     }
@@ -176,13 +193,18 @@ fn normalize_prefix(prefix: &mut String) -> Result<(), FieldError> {
 
 fn normalize_endpoint(endpoint: &mut Option<String>, tls: &ClientTls) -> Result<(), FieldError> {
     if let Some(url) = endpoint {
-        if url.contains(['?', '#']) {
-            return Err(FieldError::new("endpoint", "must not have a query or a fragment"));
-        }
-        url.truncate(url.trim_end_matches('/').len());
-        if url.to_ascii_lowercase().starts_with("http:") && *tls != ClientTls::default() {
-            return Err(FieldError::new("tls", "requires an `https://` endpoint"));
-        }
+        normalize_url("endpoint", url, tls)?;
     }
     tls.validate().map_err(|error| error.within("tls"))
+}
+
+fn normalize_url(field: &str, url: &mut String, tls: &ClientTls) -> Result<(), FieldError> {
+    if url.contains(['?', '#']) {
+        return Err(FieldError::new(field, "must not have a query or a fragment"));
+    }
+    url.truncate(url.trim_end_matches('/').len());
+    if url.to_ascii_lowercase().starts_with("http:") && *tls != ClientTls::default() {
+        return Err(FieldError::new("tls", "requires an `https://` endpoint"));
+    }
+    Ok(())
 }

@@ -1,4 +1,7 @@
-//! Tests of uploads against real servers, through two nodes that share only the bucket.
+//! Tests of uploads against real servers, through two nodes that share only the bucket and a coordinator.
+
+mod coordination;
+mod outages;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,6 +36,7 @@ fn nodes(flavor: Flavor) -> [Node; 2] {
 }
 
 fn nodes_of(bucket: &Bucket) -> [Node; 2] {
+    let coordinator = ObjectContext::default().coordinator;
     [1, 2].map(|node| {
         let (relay, mut spec) = bucket.relayed();
         for field in ["secret_access_key", "access_key"] {
@@ -53,7 +57,8 @@ fn nodes_of(bucket: &Bucket) -> [Node; 2] {
         let context = ObjectContext {
             unseal: Arc::new(|_, secret| Box::pin(async move { Some(secret.sealed.into()) })),
             budget: budget.clone(),
-            observer: Arc::new(|_, _, _| {}),
+            coordinator: coordinator.clone(),
+            ..ObjectContext::default()
         };
         Node {
             bucket: bucket.clone(),
@@ -119,7 +124,7 @@ impl Node {
     #[track_caller]
     fn assert_clean(&self) {
         assert_eq!(self.bucket.keys(".argosy-staging/"), [""; 0]);
-        if self.bucket.flavor == Flavor::Minio {
+        if self.bucket.flavor != Flavor::Azurite {
             assert_eq!(self.bucket.multipart_uploads(), [""; 0]);
         }
     }
@@ -159,8 +164,17 @@ fn is_unsupported<T>(result: Result<T, StorageError>) -> bool {
 /// Returns whether a request would make the file `name` appear.
 fn publishes(request: &RelayedRequest, name: &str) -> bool {
     let (path, query) = request.target.split_once('?').unwrap_or((&request.target, ""));
-    let is_final = (request.method == "PUT" && query.is_empty()) || (request.method == "POST" && query.contains("Id="));
+    let is_final = (request.method == "PUT" && !query.contains("partNumber"))
+        || (request.method == "POST" && query.contains("Id="));
     is_final && path.ends_with(&format!("/{name}"))
+}
+
+/// Returns whether a request checks the condition under which `name` is published.
+fn decides(flavor: Flavor, request: &RelayedRequest, name: &str) -> bool {
+    match flavor {
+        Flavor::Garage => request.method == "HEAD" && request.target.ends_with(&format!("/{name}")),
+        _ => publishes(request, name),
+    }
 }
 
 async fn check_publishing(flavor: Flavor) {
@@ -217,7 +231,7 @@ async fn check_publishing(flavor: Flavor) {
             node.bucket.clone(),
         );
         node.relay.inject(move |request| {
-            publishes(request, &target).then(|| bucket.put(&target, b"first"));
+            decides(flavor, request, &target).then(|| bucket.put(&target, b"first"));
             None
         });
         assert_eq!(file.commit().await.err(), Some(StorageError::Exists), "{name}");
@@ -230,7 +244,7 @@ async fn check_publishing(flavor: Flavor) {
         .unwrap();
     node.relay.inject(move |request| {
         bucket
-            .take_if(|_| publishes(request, "small"))?
+            .take_if(|_| decides(flavor, request, "small"))?
             .put("small", b"changed");
         None
     });
@@ -487,6 +501,15 @@ async fn s3_resumes_on_another_node_and_fences_the_old_writer() {
 #[ignore = "needs MinIO"]
 async fn s3_resumes_by_id_and_removes_abandoned_uploads() {
     check_resuming_by_id_and_cleanup(Flavor::Minio).await;
+}
+
+#[tokio::test]
+#[ignore = "needs Garage"]
+async fn garage_uploads_like_s3() {
+    check_publishing(Flavor::Garage).await;
+    check_existing_files(Flavor::Garage).await;
+    check_resuming(Flavor::Garage).await;
+    check_resuming_by_id_and_cleanup(Flavor::Garage).await;
 }
 
 #[tokio::test]

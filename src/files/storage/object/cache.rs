@@ -1,0 +1,91 @@
+//! What a node has just learned about a bucket, so that it need not ask again.
+
+use std::collections::HashMap;
+use std::hash::Hash;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+
+use super::client::ObjectVersion;
+use crate::{Caller, ClientId};
+
+/// How long a lookup serves the client's next call, which is then taken to be part of the same command.
+const LOOKUP_TTL: Duration = Duration::from_millis(100);
+/// How long a folder is known to exist. Nodes tell each other when they remove one, but other tools do not.
+const FOLDER_TTL: Duration = Duration::from_secs(2);
+/// A map that reaches this size is emptied.
+const MAX_ENTRIES: usize = 1024;
+
+#[derive(Default)]
+pub struct Cache {
+    lookups: Mutex<HashMap<String, (ClientId, Instant, Lookup)>>,
+    /// Whether the latest `stat` of each client has found nothing.
+    misses: Mutex<HashMap<Option<ClientId>, bool>>,
+    folders: Mutex<HashMap<String, KnownFolder>>,
+}
+
+/// The result of a client's `stat`.
+pub enum Lookup {
+    File(ObjectVersion),
+    Missing,
+}
+
+/// A folder that was found to exist.
+#[derive(Clone, Copy)]
+pub struct KnownFolder {
+    pub has_marker: bool,
+    /// The coordinator's count of removed folders before the request.
+    pub removals: u64,
+    pub asked_at: Instant,
+}
+
+impl Cache {
+    pub fn put_lookup(&self, caller: &Caller, key: &str, lookup: Lookup) {
+        if let Some(client) = caller.client {
+            insert(
+                &mut self.lookups.lock(),
+                key.to_owned(),
+                (client, Instant::now(), lookup),
+            );
+        }
+    }
+
+    /// Returns what the caller's client has just found at `key`, at most once.
+    pub fn take_lookup(&self, caller: &Caller, key: &str) -> Option<Lookup> {
+        let (client, found_at, lookup) = self.lookups.lock().remove(key)?;
+        (Some(client) == caller.client && found_at.elapsed() < LOOKUP_TTL).then_some(lookup)
+    }
+
+    /// Returns whether the next `stat` will probably find nothing, as when a client checks each name before its upload.
+    pub fn expects_miss(&self, caller: &Caller) -> bool {
+        caller.client.is_some() && self.misses.lock().get(&caller.client) == Some(&true)
+    }
+
+    pub fn put_miss(&self, caller: &Caller, is_miss: bool) {
+        insert(&mut self.misses.lock(), caller.client, is_miss);
+    }
+
+    /// Drops the lookups that a change to `key` affects.
+    pub fn forget(&self, key: &str) {
+        let mut lookups = self.lookups.lock();
+        for end in key.match_indices('/').map(|(index, _)| index).chain([key.len()]) {
+            lookups.remove(&key[..end]);
+        }
+    }
+
+    pub fn put_folder(&self, key: &str, folder: KnownFolder) {
+        insert(&mut self.folders.lock(), key.to_owned(), folder);
+    }
+
+    pub fn folder(&self, key: &str, removals: u64) -> Option<KnownFolder> {
+        let folder = *self.folders.lock().get(key)?;
+        (folder.removals == removals && folder.asked_at.elapsed() < FOLDER_TTL).then_some(folder)
+    }
+}
+
+fn insert<K: Hash + Eq, T>(map: &mut HashMap<K, T>, key: K, value: T) {
+    if map.len() >= MAX_ENTRIES {
+        map.clear();
+    }
+    map.insert(key, value);
+}

@@ -1,0 +1,312 @@
+//! Finds out whether a store enforces conditions, and enforces them through the cluster if it does not.
+//!
+//! A node then claims the key, looks it up and sends the change. The signature of the change expires before the claim
+//! does. Both times are fixed before the claim is requested, and are on the store's clock. So wherever the node or its
+//! request is delayed, and whatever the node's clock says, the store refuses the change once the claim has ended.
+
+use std::time::Duration;
+
+use argosy_model::clock::UnixMillis;
+use argosy_model::health::Coordination;
+use argosy_util::backoff;
+use argosy_util::crypto::{random, sha256};
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use http::{Method, StatusCode};
+use tokio::time::sleep;
+
+use super::ClaimError;
+use super::client::{Client, DATA_FOLDER, ObjectError, ObjectVersion, Provider};
+use super::coordinator::KeyGuard;
+use super::limits::{BRIEF_RETRY_TIMEOUT, MIN_RESPONSE_TIMEOUT, RETRY_TIMEOUT};
+use super::probe::marker_key;
+use super::request::{Claiming, Condition, RawRequest, RawResponse};
+use super::retry::{Failure, Retry};
+
+/// How long the signature of a change is valid. The time doubles whenever it was too short.
+const SIGNATURE_TTL: Duration = Duration::from_secs(5);
+const MAX_SIGNATURE_TTL: Duration = Duration::from_secs(20);
+/// How long a claim outlasts the signature, for the store to finish the change and for the skew between its servers.
+const CLAIM_MARGIN: Duration = Duration::from_secs(10);
+/// The dates of responses and signatures are in whole seconds.
+const DATE_ERROR: Duration = Duration::from_secs(2);
+/// Delays between attempts to get a claim.
+const FIRST_CLAIM_DELAY: Duration = Duration::from_millis(10);
+const MAX_CLAIM_DELAY: Duration = Duration::from_millis(250);
+/// A store checks a signature before it reads the body. A body of up to this size leaves the node together with the head.
+const MAX_CONDITIONAL_BODY_BYTES: usize = 16 * 1024;
+
+/// Runs under the claim, just before each attempt of a change. The argument says whether an object is at the key.
+pub type BeforeChange<'a> = &'a (dyn Fn(bool) -> BoxFuture<'a, Result<(), ObjectError>> + Sync);
+
+pub fn random_id() -> Result<u64, ObjectError> {
+    random()
+        .map(u64::from_le_bytes)
+        .map_err(|error| ObjectError::Request(error.to_string()))
+}
+
+impl Client {
+    /// Returns whether the cluster enforces the conditions instead of the store.
+    pub async fn is_coordinated(&self) -> Result<bool, ObjectError> {
+        Ok(self.coordination(RETRY_TIMEOUT).await? == Coordination::Cluster)
+    }
+
+    /// Returns who enforces conditions. The first call tries that out on an object in the staging folder.
+    pub async fn coordination(&self, retry_timeout: Duration) -> Result<Coordination, ObjectError> {
+        if let Some(known) = self.coordination.get() {
+            return Ok(*known);
+        }
+        let key = marker_key(self, random_id()?);
+        let put = self
+            .creating(RawRequest::new(Method::PUT, &key))
+            .retry_for(retry_timeout);
+        let delete = RawRequest::new(Method::DELETE, &key);
+        self.send_direct(&put).boxed().await?;
+        let found = self.detect_coordination(&put).boxed().await;
+        let _ = self.send_direct(&delete.retry_for(BRIEF_RETRY_TIMEOUT)).boxed().await;
+        found.map(|found| *self.coordination.get_or_init(|| found))
+    }
+
+    async fn detect_coordination(&self, put: &RawRequest) -> Result<Coordination, ObjectError> {
+        let other_version = Condition::Version(String::from(match self.provider {
+            Provider::Gcs { .. } => "1",
+            Provider::Azure { .. } => "\"0x8D0000000000000\"",
+            Provider::S3 { .. } => "\"00000000000000000000000000000000\"",
+        }));
+        if self.refuses(put, &Condition::Absent).await? && self.refuses(put, &other_version).await? {
+            return Ok(Coordination::Store);
+        }
+        let mut retry = Retry::new(put.retry_timeout, self);
+        while self.is_s3()
+            && let Err(failure) = self
+                .attempt(put, Some(self.transport.store_time() - CLAIM_MARGIN), &retry)
+                .await
+        {
+            if may_be_expiry(&failure.error) {
+                return Ok(Coordination::Cluster);
+            }
+            retry.after(failure, self).await?;
+        }
+        let reason = "the object store enforces neither conditional writes nor the expiry of signatures, so nodes could \
+                      overwrite each other's files; upgrade it or use another one";
+        Err(ObjectError::Configuration(reason.to_owned()))
+    }
+
+    async fn refuses(&self, request: &RawRequest, unmet: &Condition) -> Result<bool, ObjectError> {
+        match self.send_direct(&request.clone().only_if(unmet)).await {
+            Err(ObjectError::Precondition) => Ok(true),
+            Err(ObjectError::Status { status, .. }) if matches!(status.as_u16(), 400 | 501) => Ok(false),
+            response => response.map(|_| false),
+        }
+    }
+
+    /// Sends a change to a store that enforces no condition.
+    pub async fn send_coordinated(&self, request: &RawRequest) -> Result<RawResponse, ObjectError> {
+        let is_large = request.method == Method::PUT && request.body.content_length() > MAX_CONDITIONAL_BODY_BYTES;
+        if request.condition == Condition::Any || !is_large {
+            return self.coordinate(request, None).await;
+        }
+        // A node that is paused within the body could finish it after its claim has ended. A copy has no body.
+        let staged = RawRequest {
+            key: self.staging_key(&format!("{DATA_FOLDER}/{:016x}", random_id()?)),
+            condition: Condition::Any,
+            ..request.clone()
+        };
+        let etag = self.send_direct(&staged).await?.etag()?;
+        let copy = self.with_source(request.clone().body(Vec::new()), &staged.key, &etag);
+        let response = self.coordinate(&copy, None).await;
+        self.clean_up(RawRequest::new(Method::DELETE, &staged.key)).await;
+        response
+    }
+
+    /// Removes something that the cleanup would find later, unless the store is down.
+    pub async fn clean_up(&self, request: RawRequest) {
+        let limit = if self.transport.is_down() {
+            BRIEF_RETRY_TIMEOUT
+        } else {
+            RETRY_TIMEOUT
+        };
+        let _ = tokio::time::timeout(limit, self.send_direct(&request.retry_for(BRIEF_RETRY_TIMEOUT))).await;
+    }
+
+    fn begin<'a, 'b>(
+        &'a self,
+        request: &'a RawRequest,
+        before: Option<BeforeChange<'b>>,
+    ) -> Result<Change<'a, 'b>, ObjectError> {
+        // Without the endpoint, because two storages can reach one bucket in different ways.
+        let name = sha256(format!("{}/{}", self.bucket, request.key).as_bytes());
+        Ok(Change {
+            client: self,
+            request,
+            before,
+            guard: KeyGuard::new(self.coordinator.clone(), hex::encode(&name[..16]), random_id()?),
+            retry: Retry::new(request.retry_timeout, self),
+            ttl: SIGNATURE_TTL,
+            was_sent: false,
+        })
+    }
+
+    /// Makes other renames of the object at `key` wait until the guard is dropped, so that only one of them finds it.
+    pub(super) async fn claim_rename(&self, key: &str) -> Result<Option<KeyGuard>, ObjectError> {
+        if !self.is_coordinated().await? {
+            return Ok(None);
+        }
+        // No file has this key, so two renames in opposite directions do not wait for each other.
+        let request = RawRequest::new(Method::HEAD, &format!("{key}\0")).claiming(Claiming::IfPossible);
+        let mut change = self.begin(&request, None)?;
+        change.wait_for_key().await?;
+        Ok(Some(change.guard))
+    }
+
+    /// Sends a change while nothing conflicts with it, and checks its condition before each attempt.
+    pub async fn coordinate(
+        &self,
+        request: &RawRequest,
+        before: Option<BeforeChange<'_>>,
+    ) -> Result<RawResponse, ObjectError> {
+        let mut change = self.begin(request, before)?;
+        loop {
+            let expires = change.wait_for_key().await?;
+            if let Some(response) = change.check().boxed().await? {
+                return Ok(response);
+            }
+            let failure = match change.send(expires).boxed().await {
+                Ok(response) if !request.is_copy() || change.is_visible(&response).await? => return Ok(response),
+                Ok(_) => Failure::temporary(ObjectError::Request(
+                    "a copy did not take effect; synchronize the clocks of the store's servers".to_owned(),
+                )),
+                Err(failure) => failure,
+            };
+            change.retry.after(failure, self).await?;
+        }
+    }
+}
+
+/// One coordinated change.
+struct Change<'a, 'b> {
+    client: &'a Client,
+    request: &'a RawRequest,
+    before: Option<BeforeChange<'b>>,
+    guard: KeyGuard,
+    retry: Retry,
+    ttl: Duration,
+    /// Whether an attempt may have taken effect.
+    was_sent: bool,
+}
+
+impl Change<'_, '_> {
+    /// Waits until the key may be changed, and returns the time until which the store may accept the change.
+    async fn wait_for_key(&mut self) -> Result<UnixMillis, ClaimError> {
+        let (claiming, mut failures) = (self.request.claiming, 0);
+        loop {
+            let now = self.client.transport.store_time();
+            let result = if claiming == Claiming::Never || self.guard.is_shared() {
+                self.guard.share(now)
+            } else {
+                match self.guard.claim(now, now + self.ttl + CLAIM_MARGIN).await {
+                    Err(ClaimError::NoQuorum) if claiming == Claiming::IfPossible => self.guard.share(now),
+                    result => result,
+                }
+            };
+            if matches!(result, Ok(()) | Err(ClaimError::NoQuorum)) || self.retry.remaining().is_zero() {
+                return result.map(|()| now + self.ttl);
+            }
+            failures += 1;
+            sleep(backoff::jittered(FIRST_CLAIM_DELAY, MAX_CLAIM_DELAY, failures)).await;
+        }
+    }
+
+    async fn look_up(&self) -> Result<Option<RawResponse>, ObjectError> {
+        let timeout = self.retry.remaining();
+        let lookup = self
+            .client
+            .send(RawRequest::new(Method::HEAD, &self.request.key).retry_for(timeout));
+        let limit = if self.retry.failures == 0 {
+            RETRY_TIMEOUT
+        } else {
+            timeout
+        } + MIN_RESPONSE_TIMEOUT;
+        match tokio::time::timeout(limit, lookup).await {
+            Ok(Err(ObjectError::NotFound)) => Ok(None),
+            Ok(response) => response.map(Some),
+            Err(_) => Err(ObjectError::Request("timed out".to_owned())),
+        }
+    }
+
+    /// Checks the condition. Returns a response if an earlier attempt turns out to have succeeded.
+    async fn check(&self) -> Result<Option<RawResponse>, ObjectError> {
+        let request = self.request;
+        let result = request.result_header.as_ref().filter(|_| self.was_sent);
+        if request.condition == Condition::Any && result.is_none() && self.before.is_none() {
+            return Ok(None);
+        }
+        let current = self.look_up().await?;
+        let has_time = |found| {
+            request
+                .modified
+                .is_none_or(|time| ObjectVersion::of("", found).is_ok_and(|found| found.modified <= time))
+        };
+        match (&request.condition, &current) {
+            (_, Some(found)) if result.is_some_and(|(name, value)| found.header(name) == value) => return Ok(current),
+            (Condition::Any, _) | (Condition::Absent, None) => {}
+            (Condition::Version(_), None) if request.method == Method::DELETE => return Err(ObjectError::NotFound),
+            (version, Some(found)) if *version == self.client.version_of(found) && has_time(found) => {}
+            _ if self.was_sent && request.accepts_own_conflict => return Ok(Some(RawResponse::default())),
+            _ => return Err(ObjectError::Precondition),
+        }
+        if let Some(before) = self.before {
+            before(current.is_some()).await?;
+        }
+        Ok(None)
+    }
+
+    /// Makes one attempt, and extends the claim for as long as that takes.
+    async fn send(&mut self, expires: UnixMillis) -> Result<RawResponse, Failure> {
+        let (transport, was_pending) = (
+            &self.client.transport,
+            std::mem::replace(&mut self.guard.is_pending, true),
+        );
+        let extend = async {
+            while !self.guard.is_shared() {
+                sleep(SIGNATURE_TTL).await;
+                let now = transport.store_time();
+                let _ = self.guard.claim(now, now + SIGNATURE_TTL + CLAIM_MARGIN).await;
+            }
+            std::future::pending().await
+        };
+        let result = tokio::select! {
+            result = self.client.attempt(self.request, Some(expires), &self.retry) => result,
+            never = extend => never,
+        };
+        self.guard.is_pending = was_pending || result.as_ref().is_err_and(|failure| failure.is_pending);
+        match result {
+            Err(failure) if may_be_expiry(&failure.error) && transport.store_time() + DATE_ERROR >= expires => {
+                self.ttl = MAX_SIGNATURE_TTL.min(2 * self.ttl);
+                Err(Failure::temporary(failure.error))
+            }
+            result => {
+                self.was_sent = true;
+                result
+            }
+        }
+    }
+
+    /// Returns whether a copy has taken effect. Garage 2.2 acknowledges one and drops it if a server with a faster clock
+    /// has just changed the key.
+    async fn is_visible(&self, copy: &RawResponse) -> Result<bool, ObjectError> {
+        Ok(self.look_up().await?.is_some_and(|found| found.etag() == copy.etag()))
+    }
+}
+
+/// Returns whether `error` is one with which stores refuse an expired signature.
+fn may_be_expiry(error: &ObjectError) -> bool {
+    matches!(
+        error,
+        ObjectError::Denied(_)
+            | ObjectError::Status {
+                status: StatusCode::BAD_REQUEST,
+                ..
+            }
+    )
+}

@@ -1,0 +1,250 @@
+//! Keeps the nodes from changing one key of an object store at the same time.
+//!
+//! A change with a condition holds the *claim* on its key, which Raft grants. A change without one needs no commit and
+//! no message: it waits while its node knows of a claim. In return, the holder of a new claim notifies every node that it
+//! can reach, and waits for the changes that those have already begun.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use argosy_model::catalog::tables::Table;
+use argosy_model::catalog::tables::claims::{Claim, ClaimOp};
+use argosy_model::clock::UnixMillis;
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, ready};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+
+/// How long a node that does not catch up with the log remembers the notice of a claim.
+const NOTICE_TTL: Duration = Duration::from_secs(60);
+
+/// Why a key cannot be changed now.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum ClaimError {
+    /// Another operation is changing the key.
+    #[error("another operation is changing this file; try again")]
+    Busy,
+    /// A commit has failed or has an unknown outcome, as during an election.
+    #[error("the cluster did not respond in time; try again")]
+    NotCommitted,
+    /// The node has had no leader for longer than an election takes.
+    #[error("the cluster has no quorum, which this operation needs on this storage; try again later")]
+    NoQuorum,
+}
+
+/// What one node tells the others.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[expect(missing_docs, reason = "the variants describe their fields")]
+pub enum Notice {
+    /// As of `revision`, `key` is claimed until the store's time `until`.
+    Claimed {
+        key: String,
+        until: UnixMillis,
+        revision: u64,
+    },
+    /// A folder has ceased to exist.
+    FolderRemoved,
+}
+
+/// What a [`Coordinator`] needs from the cluster.
+pub trait ClusterLink: Send + Sync {
+    /// Returns the revision that this node has applied, and the claims in it.
+    fn claims(&self) -> (u64, Table<Claim>);
+
+    /// Proposes `operation`, even if the future is dropped. The future ends when this node has applied it.
+    fn commit(&self, operation: ClaimOp) -> BoxFuture<'static, Result<(), ClaimError>>;
+
+    /// Calls [`Coordinator::receive`] on the other nodes that can be reached. Returns whether all of them return `true`.
+    fn notify(&self, notice: Notice) -> BoxFuture<'_, bool>;
+}
+
+/// The claims of a process that is in no cluster.
+#[derive(Default)]
+struct Standalone(Mutex<Table<Claim>>);
+
+impl ClusterLink for Standalone {
+    fn claims(&self) -> (u64, Table<Claim>) {
+        (0, self.0.lock().clone())
+    }
+
+    fn commit(&self, operation: ClaimOp) -> BoxFuture<'static, Result<(), ClaimError>> {
+        self.0.lock().apply(&operation, UnixMillis(0), &mut Vec::new());
+        ready(Ok(())).boxed()
+    }
+
+    fn notify(&self, _: Notice) -> BoxFuture<'_, bool> {
+        ready(true).boxed()
+    }
+}
+
+/// Coordinates all object storages of a node with the other nodes.
+pub struct Coordinator {
+    cluster: Box<dyn ClusterLink>,
+    state: Mutex<State>,
+    folder_removals: AtomicU64,
+}
+
+#[derive(Default)]
+struct State {
+    /// The number of changes to each key that this node is making without a claim.
+    unclaimed: HashMap<String, usize>,
+    /// The claims that this node may not have applied yet.
+    noticed: Vec<NoticedClaim>,
+}
+
+struct NoticedClaim {
+    key: String,
+    until: UnixMillis,
+    revision: u64,
+    received_at: Instant,
+}
+
+impl Default for Coordinator {
+    fn default() -> Self {
+        Self::new(Box::<Standalone>::default())
+    }
+}
+
+impl Coordinator {
+    /// Creates the coordinator of a member of `cluster`.
+    pub fn new(cluster: Box<dyn ClusterLink>) -> Self {
+        Self {
+            cluster,
+            state: Mutex::default(),
+            folder_removals: AtomicU64::new(0),
+        }
+    }
+
+    /// Handles a notice. Returns `false` if its sender must wait for a change that this node is making.
+    pub fn receive(&self, notice: Notice) -> bool {
+        let Notice::Claimed { key, until, revision } = notice else {
+            self.folder_removals.fetch_add(1, Ordering::SeqCst);
+            return true;
+        };
+        let (applied, _) = self.cluster.claims();
+        let mut state = self.state.lock();
+        let is_idle = !state.unclaimed.contains_key(&key);
+        state.noticed.push(NoticedClaim {
+            key,
+            until,
+            revision,
+            received_at: Instant::now(),
+        });
+        state
+            .noticed
+            .retain(|claim| claim.revision > applied && claim.received_at.elapsed() < NOTICE_TTL);
+        is_idle
+    }
+
+    /// Passes a notice to all nodes, including this one.
+    pub(super) async fn broadcast(&self, notice: Notice) -> bool {
+        self.receive(notice.clone()) & self.cluster.notify(notice).await
+    }
+
+    /// Returns a number that changes whenever a node removes a folder.
+    pub(super) fn folder_removals(&self) -> u64 {
+        self.folder_removals.load(Ordering::SeqCst)
+    }
+}
+
+/// The right of one operation to change one key, once it has called [`share`](Self::share) or [`claim`](Self::claim).
+/// All times are those of the store.
+pub(super) struct KeyGuard {
+    coordinator: Arc<Coordinator>,
+    key: String,
+    holder: u64,
+    is_shared: bool,
+    has_proposed: bool,
+    /// Set while the store may be working on a request. The claim is then left to expire instead of being released.
+    pub is_pending: bool,
+}
+
+impl KeyGuard {
+    pub fn new(coordinator: Arc<Coordinator>, key: String, holder: u64) -> Self {
+        Self {
+            coordinator,
+            key,
+            holder,
+            is_shared: false,
+            has_proposed: false,
+            is_pending: false,
+        }
+    }
+
+    /// Begins a change without a claim, unless another operation has one.
+    pub fn share(&mut self, now: UnixMillis) -> Result<(), ClaimError> {
+        if self.is_shared {
+            return Ok(());
+        }
+        let mut state = self.coordinator.state.lock();
+        let (applied, claims) = self.coordinator.cluster.claims();
+        let is_noticed = |claim: &NoticedClaim| claim.key == self.key && claim.revision > applied && now < claim.until;
+        if self.is_taken(&claims, now) || state.noticed.iter().any(is_noticed) {
+            return Err(ClaimError::Busy);
+        }
+        *state.unclaimed.entry(self.key.clone()).or_default() += 1;
+        self.is_shared = true;
+        Ok(())
+    }
+
+    /// Acquires or extends the claim. Succeeds if nobody else changes the key before `until`.
+    pub async fn claim(&mut self, now: UnixMillis, until: UnixMillis) -> Result<(), ClaimError> {
+        let (cluster, key, holder) = (&self.coordinator.cluster, self.key.clone(), self.holder);
+        if self.is_taken(&cluster.claims().1, now) {
+            return Err(ClaimError::Busy);
+        }
+        self.has_proposed = true;
+        cluster
+            .commit(ClaimOp::Acquire {
+                key: key.clone(),
+                holder,
+                now,
+                until,
+            })
+            .await?;
+        let (revision, claims) = cluster.claims();
+        let is_granted = claims
+            .get(&key)
+            .is_some_and(|claim| claim.holder == holder && claim.until >= until);
+        #[cfg(feature = "injected-bugs")]
+        let is_granted =
+            is_granted || argosy_model::injected_bugs::is_active(argosy_model::injected_bugs::Bug::IgnoreClaim);
+        if is_granted
+            && self
+                .coordinator
+                .broadcast(Notice::Claimed { key, until, revision })
+                .await
+        {
+            return Ok(());
+        }
+        Err(ClaimError::Busy)
+    }
+
+    pub fn is_shared(&self) -> bool {
+        self.is_shared
+    }
+
+    fn is_taken(&self, claims: &Table<Claim>, now: UnixMillis) -> bool {
+        claims
+            .get(&self.key)
+            .is_some_and(|claim| claim.holder != self.holder && now < claim.until)
+    }
+}
+
+impl Drop for KeyGuard {
+    fn drop(&mut self) {
+        let (key, holder) = (std::mem::take(&mut self.key), self.holder);
+        if self.is_shared {
+            let unclaimed = &mut self.coordinator.state.lock().unclaimed;
+            if let Some(count @ 2..) = unclaimed.remove(&key) {
+                unclaimed.insert(key.clone(), count - 1);
+            }
+        }
+        if self.has_proposed && !self.is_pending {
+            drop(self.coordinator.cluster.commit(ClaimOp::Release { key, holder }));
+        }
+    }
+}

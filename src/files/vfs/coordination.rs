@@ -1,0 +1,118 @@
+//! Connects the [`Coordinator`] of a node's object storages to the cluster.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use argosy_model::catalog::OperationalOp;
+use argosy_model::catalog::tables::Table;
+use argosy_model::catalog::tables::claims::{Claim, ClaimOp};
+use argosy_node::NodeHandle;
+use argosy_node::peers::{CallError, PeerRoute, PeerRouter};
+use argosy_storage::object::{ClaimError, ClusterLink, Coordinator, Notice};
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, join_all};
+use parking_lot::Mutex;
+use tokio::sync::{Semaphore, oneshot};
+
+const ROUTE: PeerRoute<Notice, bool> = PeerRoute::new("object-store-notice");
+/// A member that does not respond to a notice within this time counts as down.
+const NOTICE_TIMEOUT: Duration = Duration::from_secs(2);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Without a leader for this long, operations no longer wait for an election.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
+/// Further operations wait and share a log entry, so that no number of clients can flood the log.
+const CONCURRENT_COMMITS: usize = 2;
+const MAX_BATCH_OPERATIONS: usize = 256;
+
+/// Creates the coordinator of `node`.
+pub fn coordinator(node: &NodeHandle) -> Arc<Coordinator> {
+    let view = node.views();
+    node.metrics.on_scrape("object_store_claims", move |samples| {
+        samples.gauge(
+            "argosy_object_store_claims",
+            "Names that the nodes have claimed on object stores without conditional writes.",
+            &[],
+            view().operational.claims.len() as f64,
+        );
+    });
+    let queue = Queue {
+        node: node.clone(),
+        waiting: Mutex::default(),
+        commits: Semaphore::new(CONCURRENT_COMMITS),
+    };
+    Arc::new(Coordinator::new(Box::new(Link(Arc::new(queue)))))
+}
+
+/// Receives the notices of other members.
+pub fn add_route(router: &mut PeerRouter, coordinator: &Arc<Coordinator>) {
+    router.add(ROUTE, coordinator, |coordinator, _, notice| async move {
+        Ok(coordinator.receive(notice))
+    });
+}
+
+type Waiter = oneshot::Sender<Result<(), ClaimError>>;
+
+struct Queue {
+    node: NodeHandle,
+    /// Each running change has at most two entries.
+    waiting: Mutex<Vec<(OperationalOp, Waiter)>>,
+    commits: Semaphore,
+}
+
+impl Queue {
+    async fn commit_batch(self: Arc<Self>) {
+        let _permit = self.commits.acquire().await;
+        let (operations, waiters): (Vec<_>, Vec<_>) = {
+            let mut waiting = self.waiting.lock();
+            let count = waiting.len().min(MAX_BATCH_OPERATIONS);
+            waiting.drain(..count).unzip()
+        };
+        if operations.is_empty() {
+            return;
+        }
+        let result = match self.node.commit_operations(operations, COMMIT_TIMEOUT).await {
+            Ok(_) => Ok(()),
+            Err(_) if self.node.leader_contact_age() > ELECTION_TIMEOUT => Err(ClaimError::NoQuorum),
+            Err(_) => Err(ClaimError::NotCommitted),
+        };
+        for waiter in waiters {
+            let _ = waiter.send(result);
+        }
+    }
+}
+
+struct Link(Arc<Queue>);
+
+impl ClusterLink for Link {
+    fn claims(&self) -> (u64, Table<Claim>) {
+        let view = self.0.node.view();
+        (view.revision, view.operational.claims.clone())
+    }
+
+    fn commit(&self, operation: ClaimOp) -> BoxFuture<'static, Result<(), ClaimError>> {
+        let (waiter, result) = oneshot::channel();
+        self.0.waiting.lock().push((OperationalOp::Claim(operation), waiter));
+        tokio::spawn(self.0.clone().commit_batch());
+        result
+            .map(|result| result.unwrap_or(Err(ClaimError::NotCommitted)))
+            .boxed()
+    }
+
+    fn notify(&self, notice: Notice) -> BoxFuture<'_, bool> {
+        async move {
+            let (node, status) = (&self.0.node, self.0.node.status());
+            let mut members: Vec<_> = status.members.into_keys().collect();
+            members.retain(|id| *id != status.node && status.peers.get(id).is_none_or(|link| link.reachable));
+            let responses = join_all(
+                members
+                    .into_iter()
+                    .map(|id| node.call(id, ROUTE, &notice, NOTICE_TIMEOUT)),
+            )
+            .await;
+            responses
+                .iter()
+                .all(|response| matches!(response, Ok(true) | Err(CallError::Unreachable(_))))
+        }
+        .boxed()
+    }
+}

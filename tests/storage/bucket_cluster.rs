@@ -1,0 +1,166 @@
+//! Tests how nodes share a bucket: coordination, endpoints, the number of requests, and moves to other storages.
+
+use std::time::Duration;
+
+use argosy_storage::testing::{Fault, Flavor, ObjectServer, Relay};
+use serde_json::{Value, json};
+
+use super::bucket_clients::{CLIENTS, Client, Site};
+use crate::auth::preauth::metric;
+use crate::support::account::random_bytes;
+use crate::support::{bucket, concurrent_guard, eventually, limits};
+
+/// Counts the requests since the last call, without those of the probe and those that look for interrupted uploads.
+fn count_requests(relay: &Relay) -> usize {
+    relay
+        .take_requests()
+        .iter()
+        .filter(|request| !request.target.contains(".argosy-staging"))
+        .count()
+}
+
+#[test]
+fn cluster_coordinates_garage_and_fails_over_between_endpoints() {
+    let _guard = concurrent_guard();
+    let files = ObjectServer::shared(Flavor::Garage).bucket();
+    let cluster = bucket::start_cluster(3, &files.spec());
+    let (relay, relayed) = files.relayed();
+    let mut spec = files.spec();
+    spec["node_endpoints"] = json!({ &cluster.nodes[0].name: relayed["endpoint"], "typo": spec["endpoint"] });
+    cluster
+        .api(0)
+        .put("/api/v1/storages/bucket?wait=enforced&timeout=25s", &spec)
+        .assert_enforced();
+    let shown = cluster
+        .cli(1, &["storage", "show", "bucket", "-o", "json"], b"")
+        .assert_ok();
+    let shown: Value = serde_json::from_str(&shown.stdout).unwrap();
+    assert_eq!(shown["status"]["nodes"][0]["coordination"], "cluster", "{shown}");
+
+    let status = || cluster.cli(0, &["status"], b"").combined();
+    assert!(status().contains("endpoint for typo"));
+
+    let (site, source) = (Site::new(&cluster), cluster.path("source"));
+    let create = |node: usize, name: &str| {
+        let url = site.url(Client::CurlHttp, node, name);
+        site.curl(&[
+            "-XPUT",
+            "-H",
+            "If-None-Match: *",
+            "--data-binary",
+            &node.to_string(),
+            &url,
+        ])
+    };
+    for name in ["a", "b", "c", "d", "e"] {
+        let results = std::thread::scope(|scope| {
+            [0, 1, 2]
+                .map(|node| scope.spawn(move || create(node, name)))
+                .map(|thread| thread.join().unwrap())
+        });
+        let stored = files.get(&site.key(name)).unwrap();
+        assert_eq!(
+            results.map(|output| output.status.success()),
+            [b"0", b"1", b"2"].map(|data| stored == data)
+        );
+    }
+    assert!(count_requests(&relay) > 0);
+
+    // A node does not go on using a folder that another one has removed.
+    let put = |node, name| site.put(Client::CurlFtp, node, &source, name);
+    std::fs::write(&source, b"small").unwrap();
+    site.login(0).sftp("mkdir d1\nrename a d1/a\nrm d1/a").assert_ok();
+    site.login(1).sftp("rmdir d1").assert_ok();
+    site.login(0).sftp("rename b d1/b").assert_failed();
+
+    let content = random_bytes(1, 6 << 20);
+    std::fs::write(&source, &content).unwrap();
+    let failed_over = || metric(&cluster, 0, "argosy_storage_failed_over{storage=\"bucket\"}") == 1.0;
+    for fault in [Fault::SlowDown, Fault::Delay(Duration::from_secs(3600))] {
+        eventually("the node uses its own endpoint", limits::CLIENT, || {
+            (!failed_over()).then_some(()).ok_or_else(String::new)
+        });
+        relay.inject(move |_| Some(fault));
+        put(0, "large").assert_ok();
+        assert!(failed_over());
+        assert!(status().contains("own endpoint has failed"));
+        relay.heal();
+    }
+
+    // Ordinary uploads need no commit.
+    cluster.nodes[0].kill();
+    cluster.nodes[1].kill();
+    for client in CLIENTS {
+        site.put(client, 2, &source, "alone").assert_ok();
+        assert!(files.get(&site.key("alone")).unwrap() == content);
+    }
+    site.login(2)
+        .sftp("mkdir d2\nrename alone d2/renamed\nrm d2/renamed")
+        .assert_ok();
+    create(2, "exclusive").assert_failed();
+    assert_eq!(files.get(&site.key("exclusive")), None);
+    for node in &cluster.nodes[..2] {
+        node.start();
+    }
+    (0..3).for_each(|node| cluster.wait_ready(node));
+    cluster.leader(0);
+    cluster.assert_no_panics();
+}
+
+#[test]
+fn small_files_take_few_requests_and_move_between_storages() {
+    let _guard = concurrent_guard();
+    let files = ObjectServer::shared(Flavor::Minio).bucket();
+    let (relay, spec) = files.relayed();
+    let cluster = bucket::start_cluster(1, &spec);
+    let (mut site, source) = (Site::new(&cluster), cluster.path("source"));
+    std::fs::write(&source, b"content").unwrap();
+    site.login(0).sftp("mkdir in").assert_ok();
+    // What a node has learned expires, so a slow machine needs more requests for some of the files.
+    for (line, expected) in [
+        ("put LOCAL in/N.part", 2),
+        ("rename in/N.part in/N", 4),
+        ("get in/N LOCAL", 2),
+        ("rm in/N", 2),
+    ] {
+        let lines = (10..50).map(|number| {
+            line.replace("/N", &format!("/{number}"))
+                .replace("LOCAL", source.to_str().unwrap())
+                + "\n"
+        });
+        relay.take_requests();
+        site.login(0).sftp(&lines.collect::<String>()).assert_ok();
+        assert_eq!(count_requests(&relay) / 40, expected, "{line}");
+    }
+
+    // `alias` is the same bucket at another address.
+    cluster.create_storage("disk", "strict");
+    cluster
+        .api(0)
+        .put("/api/v1/storages/alias?wait=enforced&timeout=25s", &files.spec())
+        .assert_enforced();
+    let folder = format!("/{}", site.account.name);
+    let mounts = ["disk", "alias"].map(
+        |name| json!({"path": format!("/{name}"), "storage": name, "folder": folder, "grants": [{"allow": ["all"]}]}),
+    );
+    site.account.update(&cluster, 0, json!({ "mounts": mounts }));
+    let (sftp, stored) = (|line| site.login(0).sftp(line), |name| files.get(&site.key(name)));
+    files.put(&site.key("in/a"), b"a");
+    sftp("rename in disk/in").assert_ok();
+    assert_eq!(stored("in/a"), None);
+    relay.inject(|request| (request.method == "PUT" && request.length > 0).then_some(Fault::Status(400)));
+    sftp("rename disk/in/a b").assert_failed();
+    relay.heal();
+    site.curl(&[
+        "-Q",
+        "RNFR disk/in/a",
+        "-Q",
+        "RNTO b",
+        &site.url(Client::CurlFtp, 0, ""),
+    ])
+    .assert_ok();
+    for line in ["rename b alias/b", "ls disk/in/a", "rename disk moved"] {
+        sftp(line).assert_failed();
+    }
+    assert_eq!((stored("b"), stored("moved/")), (Some(b"a".to_vec()), None));
+}

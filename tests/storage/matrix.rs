@@ -1,0 +1,82 @@
+//! Runs the overwrite and exactly-once tests on each storage that the documentation recommends, and the conformance table
+//! on the file systems. `conformance::bucket` runs that on the object stores.
+
+use std::time::Duration;
+
+use argosy_storage::testing::{Flavor, ObjectServer};
+
+use crate::conformance::assert_folder_conforms;
+use crate::files::overwrite::assert_overwrites_are_atomic;
+use crate::support::cluster::mounts;
+use crate::support::{
+    Account, Cluster, Login, bucket, concurrent_guard, exclusive_guard, process, repository_root, temp_dir,
+};
+use crate::transfers::failures::assert_delivers_exactly_once;
+
+const SCRIPT_TIMEOUT: Duration = Duration::from_secs(40 * 60);
+
+fn assert_bucket_works(flavor: Flavor) {
+    let _guard = concurrent_guard();
+    let files = ObjectServer::shared(flavor).bucket();
+    let mut cluster = bucket::start_cluster(3, &files.spec());
+    cluster.api(0).delete("/api/v1/storages/bucket").assert_ok();
+    cluster
+        .api(0)
+        .put("/api/v1/storages/files?wait=enforced&timeout=25s", &files.spec())
+        .assert_enforced();
+    cluster.bucket = Some(files);
+    assert_delivers_exactly_once(&cluster);
+    assert_overwrites_are_atomic(&cluster);
+}
+
+/// Runs the current test again under `script`, which mounts the file system once for each node.
+fn assert_file_system_works(script: &str) {
+    let _guard = exclusive_guard();
+    if mounts().is_none() {
+        let (folder, test) = (temp_dir(), std::thread::current());
+        let mut command = process::command(repository_root().join("tests/storage").join(script));
+        command.arg(folder.path()).arg(std::env::current_exe().unwrap());
+        command.args(["--ignored", "--exact", test.name().unwrap()]);
+        let output = process::run_with_timeout(command, b"", SCRIPT_TIMEOUT).assert_ok();
+        return assert!(output.stdout.contains("1 passed"), "{}", output.combined());
+    }
+    let cluster = Cluster::start(3);
+    assert_deleted_file_is_not_listed(&cluster);
+    assert_folder_conforms(&cluster);
+    assert_delivers_exactly_once(&cluster);
+    assert_overwrites_are_atomic(&cluster);
+}
+
+/// NFS keeps an open file under another name.
+fn assert_deleted_file_is_not_listed(cluster: &Cluster) {
+    let account = Account::create(cluster);
+    let path = account.write_file("open", b"content");
+    let _open = std::fs::File::open(&path).unwrap();
+    std::fs::remove_file(path).unwrap();
+    let listing = Login::new(cluster, &account, 0).sftp("ls -a").assert_ok().stdout;
+    assert!(!listing.contains("open") && !listing.contains(".nfs"), "{listing}");
+}
+
+#[test]
+#[ignore = "full: interrupts every client"]
+fn garage_keeps_the_guarantees() {
+    assert_bucket_works(Flavor::Garage);
+}
+
+#[test]
+#[ignore = "full: needs SeaweedFS"]
+fn seaweedfs_keeps_the_guarantees() {
+    assert_bucket_works(Flavor::SeaweedFs);
+}
+
+#[test]
+#[ignore = "full: needs GlusterFS and FUSE"]
+fn glusterfs_keeps_the_guarantees() {
+    assert_file_system_works("with-glusterfs");
+}
+
+#[test]
+#[ignore = "full: boots another kernel"]
+fn nfs_keeps_the_guarantees() {
+    assert_file_system_works("with-nfs");
+}
