@@ -1,5 +1,6 @@
-# Three Argosy nodes behind HAProxy, on one machine:
+# Three Argosy nodes behind HAProxy, with their files on three Garage nodes, on one machine:
 #
+#   docker compose build
 #   docker compose up --detach
 #   docker compose exec node-1 argosy account create alice --home-storage files --password
 #   sftp -P 2022 alice@127.0.0.1
@@ -18,9 +19,15 @@ x-node: &node
   security_opt: ["no-new-privileges:true"]
   stop_grace_period: 90s
 
+x-garage: &garage
+  <<: *node
+  image: localhost/argosy-garage
+
 services:
   node-1:
     <<: *node
+    depends_on:
+      garage-setup: { condition: service_completed_successfully }
     build:
       context: ../..
       dockerfile: packaging/container/Containerfile
@@ -32,9 +39,8 @@ services:
       ARGOSY_BOOTSTRAP_DIR: /run/argosy
     volumes:
       - node-1:/var/lib/argosy
-      - files:/srv/argosy
       - bootstrap:/run/argosy
-      - ./objects.yaml:/etc/argosy/objects.yaml:ro
+      - objects:/etc/argosy:ro
     networks:
       default: { ipv4_address: 172.29.74.11 }
 
@@ -48,7 +54,6 @@ services:
       ARGOSY_BOOTSTRAP_DIR: /run/argosy
     volumes:
       - node-2:/var/lib/argosy
-      - files:/srv/argosy
       - bootstrap:/run/argosy
     networks:
       default: { ipv4_address: 172.29.74.12 }
@@ -63,10 +68,45 @@ services:
       ARGOSY_BOOTSTRAP_DIR: /run/argosy
     volumes:
       - node-3:/var/lib/argosy
-      - files:/srv/argosy
       - bootstrap:/run/argosy
     networks:
       default: { ipv4_address: 172.29.74.13 }
+
+  # Generates the secrets, forms the Garage cluster, creates the bucket and exits.
+  garage-setup:
+    <<: *garage
+    build:
+      context: .
+      dockerfile: garage.Containerfile
+    restart: "no"
+    depends_on: [garage-1, garage-2, garage-3]
+    volumes:
+      - garage-setup:/srv/garage
+      - objects:/etc/argosy
+      - ./objects.yaml:/etc/objects.yaml:ro
+    networks:
+      default: { ipv4_address: 172.29.74.20 }
+
+  garage-1:
+    <<: *garage
+    environment: { NODE: garage-1 }
+    volumes: ["garage-1:/var/lib/garage", "garage-setup:/srv/garage"]
+    networks:
+      default: { ipv4_address: 172.29.74.21 }
+
+  garage-2:
+    <<: *garage
+    environment: { NODE: garage-2 }
+    volumes: ["garage-2:/var/lib/garage", "garage-setup:/srv/garage"]
+    networks:
+      default: { ipv4_address: 172.29.74.22 }
+
+  garage-3:
+    <<: *garage
+    environment: { NODE: garage-3 }
+    volumes: ["garage-3:/var/lib/garage", "garage-setup:/srv/garage"]
+    networks:
+      default: { ipv4_address: 172.29.74.23 }
 
   haproxy:
     image: docker.io/library/haproxy:lts
@@ -103,6 +143,11 @@ volumes:
   node-1:
   node-2:
   node-3:
-  files:
+  garage-1:
+  garage-2:
+  garage-3:
+  # These two have Garage's RPC secret and the access key.
+  garage-setup:
+  objects:
   # Anyone who can write to this volume can join the cluster.
   bootstrap:

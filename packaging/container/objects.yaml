@@ -1,8 +1,5 @@
 # The initial objects of the cluster in compose.yaml. They are applied once, when the cluster is created.
-- kind: storage
-  name: files
-  spec:
-    root: /srv/argosy
+# garage-start adds the storage `files`.
 - kind: certificate
   name: self-signed
   spec:

@@ -647,3 +647,78 @@ tests:
             exp_annotations:
               summary: n1 has found copies of the audit log that contradict each other.
               runbook: docs/operations/runbooks.md#argosyauditconflict
+
+  - name: GarageNodeDown
+    interval: 1m
+    input_series:
+      - {series: 'up{job="garage", instance="n1"}', values: 0x90}
+      - {series: 'up{job="garage", instance="n2"}', values: 1x58 0 0 1x30}
+    alert_rule_test:
+      - alertname: GarageNodeDown
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {job: garage, instance: n1, severity: warning}
+            exp_annotations:
+              summary: Prometheus cannot scrape Garage on n1.
+              runbook: docs/operations/runbooks.md#garagenodedown
+
+  - name: GarageDegraded
+    interval: 1m
+    input_series:
+      - {series: 'cluster_healthy{job="garage", instance="n1"}', values: 1x10 0x80}
+      - {series: 'cluster_healthy{job="garage", instance="n2"}', values: 1x90}
+    alert_rule_test:
+      - alertname: GarageDegraded
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {job: garage, severity: warning}
+            exp_annotations:
+              summary: A Garage node is disconnected, so new files have only two copies.
+              runbook: docs/operations/runbooks.md#garagedegraded
+      - alertname: GarageDegraded
+        eval_time: 13m
+        exp_alerts: []
+
+  - name: GarageUnavailable
+    interval: 1m
+    input_series:
+      - {series: 'cluster_available{job="garage", instance="n1"}', values: 0x90}
+      - {series: 'cluster_available{job="garage", instance="n2"}', values: 1x90}
+    alert_rule_test:
+      - alertname: GarageUnavailable
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {job: garage, instance: n1, severity: critical}
+            exp_annotations:
+              summary: Garage on n1 has no quorum, so it cannot read or write files.
+              runbook: docs/operations/runbooks.md#garageunavailable
+
+  - name: GarageLowSpace
+    interval: 1m
+    input_series:
+      - {series: 'garage_local_disk_avail{job="garage", instance="n1", volume="data"}', values: 14x90}
+      - {series: 'garage_local_disk_avail{job="garage", instance="n2", volume="data"}', values: 16x90}
+      - {series: 'garage_local_disk_total{job="garage", instance="n1", volume="data"}', values: 100x90}
+      - {series: 'garage_local_disk_total{job="garage", instance="n2", volume="data"}', values: 100x90}
+    alert_rule_test:
+      - alertname: GarageLowSpace
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {job: garage, instance: n1, severity: warning}
+            exp_annotations:
+              summary: Garage on n1 has less than 15% free space.
+              runbook: docs/operations/runbooks.md#garagelowspace
+
+  - name: GarageBlocksMissing
+    interval: 1m
+    input_series:
+      - {series: 'block_resync_errored_blocks{job="garage", instance="n1"}', values: 2x90}
+      - {series: 'block_resync_errored_blocks{job="garage", instance="n2"}', values: 0x50 2x40}
+    alert_rule_test:
+      - alertname: GarageBlocksMissing
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {job: garage, instance: n1, severity: warning}
+            exp_annotations:
+              summary: Garage on n1 cannot restore its copy of some blocks.
+              runbook: docs/operations/runbooks.md#garageblocksmissing

@@ -358,3 +358,46 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has found copies of the audit log that contradict each other."
           runbook: docs/operations/runbooks.md#argosyauditconflict
+
+  # These expect a scrape job named `garage`, and do nothing without it.
+  - name: garage
+    rules:
+      - alert: GarageNodeDown
+        expr: up{job="garage"} == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: Prometheus cannot scrape Garage on {{ $labels.instance }}.
+          runbook: docs/operations/runbooks.md#garagenodedown
+
+      - alert: GarageDegraded
+        expr: min without (instance) (cluster_healthy{job="garage"}) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A Garage node is disconnected, so new files have only two copies.
+          runbook: docs/operations/runbooks.md#garagedegraded
+
+      - alert: GarageUnavailable
+        expr: cluster_available{job="garage"} == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: Garage on {{ $labels.instance }} has no quorum, so it cannot read or write files.
+          runbook: docs/operations/runbooks.md#garageunavailable
+
+      - alert: GarageLowSpace
+        expr: min without (volume) (garage_local_disk_avail{job="garage"} / garage_local_disk_total{job="garage"}) < 0.15
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Garage on {{ $labels.instance }} has less than 15% free space.
+          runbook: docs/operations/runbooks.md#garagelowspace
+
+      - alert: GarageBlocksMissing
+        expr: block_resync_errored_blocks{job="garage"} > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: Garage on {{ $labels.instance }} cannot restore its copy of some blocks.
+          runbook: docs/operations/runbooks.md#garageblocksmissing

@@ -175,8 +175,8 @@ fn prometheus_raises_the_right_alert_for_each_fault() {
             .replace("$job", "argosy")
             .replace("$instance", ".*");
         let query = query.replace("$__rate_interval", "1m");
-        // This cluster has no jobs and rejects no connections.
-        let may_be_empty = ["argosy_backup_", "argosy_job_", "argosy_listener_rejected_"];
+        // This cluster has no jobs, rejects no connections and does not use Garage.
+        let may_be_empty = ["argosy_backup_", "argosy_job_", "argosy_listener_rejected_", "garage"];
         if may_be_empty.iter().any(|prefix| query.contains(prefix)) {
             prometheus.query(&query).unwrap();
         } else {

@@ -85,6 +85,10 @@ class Site:
         run("install", "-d", "-o", "740", "-g", "740", "-m", "750", self.storage / "argosy")
         run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", self.key)
 
+    def attach(self, machine):
+        """Connects a machine whose network interface exists, and returns the options that mount the storage."""
+        return [f"--bind={self.storage}:/srv/files"]
+
 
 class Machine:
     """A machine with an SSH server and the user `deploy`, who may use sudo."""
@@ -125,7 +129,7 @@ class Machine:
             subprocess.Popen(
                 ["systemd-nspawn", *options, f"--directory={self.root}", f"--machine={self.name}"]
                 + [f"--network-namespace-path=/run/netns/{self.name}", "--capability=CAP_NET_ADMIN"]
-                + [f"--bind={self.site.storage}:/srv/files"],
+                + self.site.attach(self),
                 stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True,
                 preexec_fn=lambda: (group / "cgroup.procs").write_text("0"),
             )

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::support::{exclusive_guard, process, repository_root, target_dir, temp_dir};
 
 /// Only detects a hang. The scenario has its own limits, with better messages.
-const SCENARIO_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+const SCENARIO_TIMEOUT: Duration = Duration::from_secs(60 * 60);
 const LINT_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
 fn python(script: &str) -> std::process::Command {
@@ -40,9 +40,19 @@ fn collection_passes_ansible_lint() {
 #[test]
 #[ignore = "full: installs, upgrades, recovers and restores a cluster of machines"]
 fn ansible_operates_a_cluster_under_load() {
+    run_scenario("scenario.py");
+}
+
+#[test]
+#[ignore = "full: installs Garage on three distant machines, and destroys two of them"]
+fn files_survive_the_loss_of_a_datacenter() {
+    run_scenario("datacenters.py");
+}
+
+fn run_scenario(script: &str) {
     let _guard = exclusive_guard();
     let mut folder = temp_dir();
-    let mut command = python("scenario.py");
+    let mut command = python(script);
     command.args(["--program", env!("CARGO_BIN_EXE_argosy")]);
     command.arg("--tools").arg(target_dir().join("test-tools"));
     command.arg("--folder").arg(folder.path());

@@ -83,3 +83,48 @@ check("recover", [ALONE, UNREACHABLE, EMPTY], {"recover": "a"}, target="a")
 check("recover", [node("a", status("a")), UNREACHABLE, UNREACHABLE], {}, target="a")
 check("recover", [ALONE, B, C], "b has a quorum", target="a")
 check("recover", [ALONE, node("b", status(quorum=False)), UNREACHABLE], "still running on b", target="a")
+
+
+def layout(hosts="abc", down=""):
+    return {host: {"id": host, "zone": host, "up": host not in down} for host in hosts}
+
+
+def garage(states, members=None, **changes):
+    """Adds Garage to the hosts: a running member if there are `members`, and otherwise an empty disk."""
+
+    def add(host, state):
+        own = {"id": host, "members": members, "has_secret": True, "has_blocks": True} if members else NO_GARAGE
+        return {**state, "garage": {"zone": host, "copying": False, "has_storage": False, **own, **changes.get(host, {})}}
+
+    return [add(host, state) if "node" in state else state for host, state in zip("abc", states)]
+
+
+NO_GARAGE = {"id": None, "members": None, "has_secret": False, "has_blocks": False}
+ALL = [A, B, C]
+
+# A Garage cluster is created only if nothing suggests that there is one.
+check("install", garage([EMPTY] * 3), {"create": "a", "join": "bc", "garage": "abc"})
+check("install", garage(ALL, b={"id": "b", "members": {}, "has_secret": True}), {"start": "abc", "garage": "bac"})
+check("install", garage([A, B, EXCLUDED]), "Garage cluster without checking that c")
+check("install", garage(ALL, c={"id": "c"}), "c has data of Garage")
+check("install", garage(ALL, c={"has_blocks": True}), "c has data of Garage")
+check("install", garage(ALL, a={"has_storage": True}), "no host has its data")
+check("install", garage(ALL, c={"zone": "a"}), "three zones")
+check("install", garage(ALL, layout(), c={"members": layout("cde")}), "disagree")
+check("install", [*garage([A, B]), C], "for all hosts")
+check("upgrade", garage(ALL), "no Garage cluster yet")
+
+check("install", garage(ALL, layout(down="a"), a=NO_GARAGE), "argosy_node=a")
+check("install", garage(ALL, layout(), c={"copying": True}), {"start": "abc", "garage": "cab"})
+check("replace_node", garage(ALL, layout(down="a"), a=NO_GARAGE), {"start": "a", "garage": "bca"}, target="a")
+check("replace_node", garage(ALL, layout(down="a"), a={"id": "old"}), "not a member", target="a")
+check("replace_node", garage([A, B, UNREACHABLE], layout(down="ac"), a=NO_GARAGE), "while c is down", target="a")
+TWO_LOST = garage(ALL, layout(down="ab"), a=NO_GARAGE, b=NO_GARAGE)
+check("replace_node", TWO_LOST, "argosy_garage_accept_loss", target="a")
+check("add_node", TWO_LOST, {"start": "abc", "garage": "cab"}, accept_loss=True)
+check("remove_node", garage(ALL, layout()), "three zones", target="c")
+check("remove_node", garage(ALL, layout("abcd")), {"remove": "c", "garage": "ab"}, target="c")
+
+check("upgrade", garage(ALL, layout(down="c")), "Garage is down on c", version="2")
+check("upgrade", garage(ALL, layout(), b={"copying": True}), "has not finished", version="2")
+check("upgrade", garage([A, B, {**C, "upgrade": {"standby": False}}], layout(down="c")), {"upgrade": "c"}, version="1")

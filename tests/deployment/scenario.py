@@ -76,7 +76,7 @@ class Playbook:
         code, output = self.process.wait(PLAYBOOK_TIMEOUT), self.log.read_text()
         print(f"  {self.label}: exit code {code} after {time.monotonic() - self.start:.0f} s")
         assert not (secret := re.search(SECRETS, output)), f"{self.log} contains the secret {secret[0]}"
-        assert not re.search(r"PUT .*AnsiballZ_(node|objects|backup)\.py", output), "a module with secrets was on disk"
+        assert not re.search(r"PUT .*AnsiballZ_(node|garage_node|objects|backup)\.py", output), "a module with secrets was on disk"
         return code, output
 
     def failure(self, output):
@@ -119,6 +119,7 @@ class Scenario:
         self.site = Site(self.folder, arguments.tools / "debian")
         self.nodes = [Machine(self.site, f"node-{number}", number) for number in (1, 2, 3)]
         self.balancers = [Machine(self.site, f"balancer-{number}", 10 + number) for number in (1, 2)]
+        self.prometheus_host = self.balancers[1]
         self.spare = Machine(self.site, "spare", 21)
         self.client = clients.Client(self.folder, VIRTUAL_ADDRESS, PASSWORD)
 
@@ -157,7 +158,7 @@ class Scenario:
 
     def prometheus(self, path):
         script = f"import urllib.request as u; print(u.urlopen('http://localhost:9090/api/v1/{path}').read().decode())"
-        return json.loads(self.balancers[1].run("python3", "-c", script))["data"]
+        return json.loads(self.prometheus_host.run("python3", "-c", script))["data"]
 
     def wait_for_targets(self, expected):
         def health():
@@ -388,14 +389,14 @@ class Scenario:
                 (self.logs / f"{machine.name}.log").write_text((machine.folder / "nspawn.log").read_text() + journal)
 
 
-def main():
-    parser = argparse.ArgumentParser(description=__doc__)
+def main(scenario_class, description):
+    parser = argparse.ArgumentParser(description=description)
     parser.add_argument("--program", type=Path, required=True, help="the argosy binary")
     parser.add_argument("--tools", type=Path, required=True, help="the folder that install-tools filled")
     parser.add_argument("--folder", type=Path, required=True, help="an empty folder for the machines and the logs")
     parser.add_argument("--keep", action="store_true", help="keep the machines until interrupted")
     parser.add_argument("--isolated", action="store_true", help=argparse.SUPPRESS)
-    parser.add_argument("stages", nargs="*", default=Scenario.STAGES, help=f"{', '.join(Scenario.STAGES)}")
+    parser.add_argument("stages", nargs="*", default=scenario_class.STAGES, help=", ".join(scenario_class.STAGES))
     arguments = parser.parse_args()
     for name in ("program", "tools", "folder"):
         setattr(arguments, name, getattr(arguments, name).resolve())
@@ -403,11 +404,11 @@ def main():
     if not arguments.isolated:
         if arguments.keep:
             init = f"$(pgrep -P $(pgrep -P {os.getpid()}))"
-            print(f"To run a stage again: nsenter -a -t {init} {Path(__file__).resolve()} --isolated", *paths, "STAGE")
+            print(f"To run a stage again: nsenter -a -t {init} {Path(sys.argv[0]).resolve()} --isolated", *paths, "STAGE")
             sys.stdout.flush()
         return run_isolated([*sys.argv[1:], "--isolated"])
 
-    scenario, start, code = Scenario(arguments), time.monotonic(), 0
+    scenario, start, code = scenario_class(arguments), time.monotonic(), 0
     try:
         if "prepare" not in arguments.stages:
             scenario.install_collection()
@@ -426,4 +427,4 @@ def main():
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(main(Scenario, __doc__))

@@ -8,7 +8,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::support::cluster::argosy;
-use crate::support::{Cluster, concurrent_guard, exclusive_guard, limits, process, repository_root, temp_dir};
+use crate::support::{
+    Cluster, concurrent_guard, exclusive_guard, limits, process, repository_root, target_dir, temp_dir,
+};
 
 /// Time to build and check a package or an image.
 const BUILD_TIMEOUT: Duration = Duration::from_secs(600);
@@ -69,8 +71,8 @@ fn assert_owned_by_service_user(path: &Path) {
     }
 }
 
-/// Runs a script in this folder with the binary under test and a temporary directory as its arguments. The script has
-/// its own namespaces, so its processes, mounts and network interfaces end with it.
+/// Runs a script in this folder with the binary under test, a temporary directory and the test tools as its arguments.
+/// The script has its own namespaces, so its processes, mounts and network interfaces end with it.
 fn run_isolated(script: &str) {
     let folder = temp_dir();
     let mut command = process::command("unshare");
@@ -78,7 +80,8 @@ fn run_isolated(script: &str) {
         .args(["--net", "--mount", "--pid", "--kill-child", "--mount-proc"])
         .arg(repository_root().join("tests/packaging").join(script))
         .arg(env!("CARGO_BIN_EXE_argosy"))
-        .arg(folder.path());
+        .arg(folder.path())
+        .arg(target_dir().join("test-tools"));
     process::run_with_timeout(command, b"", BUILD_TIMEOUT).assert_ok();
 }
 

@@ -3,6 +3,10 @@
 argosy_package: argosy_0.1.0_amd64.deb
 argosy_backup_passphrase: "{{ vault_backup_passphrase }}"
 
+# Without a shared file system, let Garage keep the files on the nodes. This creates the storage `replicated`: use it
+# below, and delete the storage `files`.
+# argosy_garage_binary: garage
+
 load_balancers: [10.0.0.11, 10.0.0.12]
 
 argosy_objects:

@@ -13,6 +13,7 @@ options:
   target: {description: "The node to replace, remove or recover, or the name of the backup to restore.", type: str}
   version: {description: The version to upgrade to., type: str}
   learners: {description: The hosts that do not vote., type: list, elements: str}
+  accept_loss: {description: Replace Garage nodes even if some files may be lost with them., type: bool}
 """
 
 RETURN = """
@@ -20,6 +21,7 @@ _value:
   description:
     - C(error) says why nothing may be done. Otherwise C(member) is the host on which to run commands.
     - C(create), C(start), C(join), C(remove), C(recover) and C(upgrade) list the hosts for each step.
+    - C(garage) lists the hosts that run Garage, starting with the one that changes its layout. C(zones) has their zones.
   type: dict
 """
 
@@ -160,7 +162,64 @@ def plan_upgrade(survey, version):
     return {"upgrade": resumed + [host for host in outdated if host not in resumed]}
 
 
-def plan(states, action, target="", version="", learners=()):
+def garage_members(survey, states):
+    """Returns the members of the Garage cluster. Returns none only if it is safe to create one."""
+    layouts = [state["members"] for state in states.values() if state["members"]]
+    if len({frozenset(member["id"] for member in layout.values()) for layout in layouts}) > 1:
+        raise Refusal("the Garage nodes disagree about their members; compare `garage status` on the hosts")
+    if layouts:
+        return max(layouts, key=lambda layout: sum(member["up"] for member in layout.values()))
+    if survey.unknown:
+        raise Refusal(f"cannot create a Garage cluster without checking that {', '.join(survey.unknown)} has none")
+    for host, state in states.items():
+        if state["has_blocks"] or (state["id"] and state["members"] is None):
+            raise Refusal(f"{host} has data of Garage, but no Garage cluster responds; see `systemctl status garage`")
+        if state["has_storage"]:
+            raise Refusal("the storage `replicated` exists, but no host has its data; mount /var/lib/garage")
+    return {}
+
+
+def plan_garage(survey, action, target, accept_loss):
+    states = {host: state["garage"] for host, state in survey.known.items() if state.get("garage")}
+    if not states or action in ("configure", "backup", "recover"):
+        return {}
+    if len(states) < len(survey.known):
+        raise Refusal("set argosy_garage_binary for all hosts in the group `argosy`")
+    members = garage_members(survey, states)
+    if not members and action not in ("install", "restore"):
+        raise Refusal("there is no Garage cluster yet; run the install playbook first")
+    down = [host for host, member in members.items() if not member["up"]]
+    if action == "upgrade":
+        if down := [host for host in down if not survey.known.get(host, {}).get("upgrade")]:
+            raise Refusal(f"Garage is down on {', '.join(down)}")
+        if any(state["copying"] or host not in members for host, state in states.items()):
+            raise Refusal("Garage has not finished a change of its members; run the add_node playbook first")
+        return {}
+
+    removed = target if action == "remove_node" else None
+    states.pop(removed, None)
+    new = [host for host, state in states.items() if host not in members or members[host]["id"] != state["id"]]
+    lost = [host for host in new if host in members]
+    if len(lost) > 1 and not accept_loss:
+        raise Refusal(f"Garage has no data on {', '.join(lost)}; mount the disks, or see argosy_garage_accept_loss")
+    for host in new:
+        if states[host]["has_blocks"]:
+            raise Refusal(f"{host} has data of a Garage node that is not a member; empty /var/lib/garage if it is not needed")
+        if host in lost and not accept_loss and (action, target) != ("replace_node", host):
+            raise Refusal(f"Garage has no data on {host}; mount its disk, or run the replace_node playbook with argosy_node={host}")
+    absent = [host for host in down if host not in states and host != removed]
+    if absent and (new or action in ("replace_node", "remove_node")):
+        raise Refusal(f"Garage cannot copy the files while {', '.join(absent)} is down; replace it first, or at the same time")
+    zones = {host: member["zone"] for host, member in members.items() if host != removed}
+    zones.update({host: states[host]["zone"] for host in new})
+    if len(set(zones.values())) < 3:
+        raise Refusal("Garage needs hosts in three zones; add a host first, or use the replace_node playbook")
+    # The first host provides the secret, and continues an interrupted change.
+    hosts = sorted(states, key=lambda host: (host in new, not states[host]["has_secret"], not states[host]["copying"]))
+    return {"garage": hosts, "zones": zones}
+
+
+def plan(states, action, target="", version="", learners=(), accept_loss=False):
     """Returns the hosts for each step of `action`, or an error."""
     survey = Survey(states)
     actions = {
@@ -174,11 +233,11 @@ def plan(states, action, target="", version="", learners=()):
         "configure": lambda: {"member": survey.member()},
         "backup": lambda: {"member": survey.member()},
     }
-    result = {step: [] for step in ("create", "start", "join", "remove", "recover", "upgrade")}
+    result = {step: [] for step in ("create", "start", "join", "remove", "recover", "upgrade", "garage")}
     try:
         survey.check_inspected(action)
         survey.check_one_cluster()
-        return {**result, "error": "", **actions[action]()}
+        return {**result, "error": "", **actions[action](), **plan_garage(survey, action, target, accept_loss)}
     except Refusal as refusal:
         return {**result, "error": str(refusal)}
 

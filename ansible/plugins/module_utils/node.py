@@ -74,13 +74,13 @@ def offline(*arguments, **options):
     return argosy(*arguments, user=USER, group=pwd.getpwnam(USER).pw_gid, extra_groups=[], **options)
 
 
-def wait_for(description, problem):
+def wait_for(description, problem, timeout=WAIT_TIMEOUT, interval=POLL_INTERVAL):
     """Waits until `problem()` returns nothing."""
-    deadline = time.monotonic() + WAIT_TIMEOUT
+    deadline = time.monotonic() + timeout
     while reason := problem():
         if time.monotonic() > deadline:
             raise NodeError(f"timed out waiting for {description}: {reason}")
-        time.sleep(POLL_INTERVAL)
+        time.sleep(interval)
 
 
 @contextlib.contextmanager

@@ -4,7 +4,7 @@ import contextlib
 import os
 
 from ansible.module_utils.basic import AnsibleModule
-from ansible_collections.argosy.cluster.plugins.module_utils import node
+from ansible_collections.argosy.cluster.plugins.module_utils import garage, node
 
 DOCUMENTATION = """
 module: node_info
@@ -16,6 +16,9 @@ options:
     description: The drop-in file that the systemd unit should have.
     type: str
     default: ""
+  garage_zone:
+    description: The zone of the host, if it should run Garage.
+    type: str
 """
 
 RETURN = """
@@ -25,6 +28,7 @@ running: {description: Whether the node is running., type: bool, returned: alway
 needs_restart: {description: Whether the node runs with an old program or drop-in file., type: bool, returned: always}
 status: {description: The output of C(argosy status)., type: dict, returned: always}
 upgrade: {description: The record of an unfinished upgrade., type: dict, returned: always}
+garage: {description: The state of Garage., type: dict, returned: with garage_zone}
 restore: {description: The backup of an unfinished restore., type: str, returned: always}
 """
 
@@ -49,6 +53,7 @@ def state(module):
     pid = node.main_pid() if identity else 0
     has_old_unit = (node.read_file(node.DROP_IN) or "") != module.params["unit_overrides"]
     status = node.status() if pid else None
+    zone = module.params["garage_zone"]
     return {
         "version": node.package_version(),
         "node": identity,
@@ -56,10 +61,11 @@ def state(module):
         "needs_restart": bool(pid) and (has_old_unit or runs_old_program(pid)),
         "status": status and {key: status[key] for key in ("state", "quorum", "leader", "nodes", "problems")},
         "upgrade": identity and node.record("upgrade"),
+        "garage": zone and {"zone": zone, **garage.state(argosy_responds=bool(status))},
         "restore": identity and node.record("restore"),
     }
 
 
 if __name__ == "__main__":
-    OPTIONS = {"unit_overrides": {"type": "str", "default": ""}}
+    OPTIONS = {"unit_overrides": {"type": "str", "default": ""}, "garage_zone": {"type": "str"}}
     node.run_module(AnsibleModule(OPTIONS, supports_check_mode=True), inspect)

@@ -19,3 +19,12 @@ argosy_allow_outage: false
 argosy_allow_downgrade: false
 
 argosy_others_are_down: false
+
+argosy_garage_binary: ""
+argosy_garage_checksum: ""
+argosy_garage_zone: "{{ inventory_hostname }}"
+argosy_garage_address: "{{ argosy_address }}"
+argosy_garage_trusted_network: false
+argosy_garage_settings: {}
+argosy_garage_copy_timeout: 86400
+argosy_garage_accept_loss: false

@@ -28,6 +28,36 @@ argument_specs:
           description: The text of a drop-in file for the systemd unit. The upgrade playbook applies changes.
           type: str
           default: ""
+        argosy_garage_binary:
+          description: The program of Garage, as a path on the control node or a URL. If set, every host runs Garage.
+          type: str
+          default: ""
+        argosy_garage_checksum:
+          description: The checksum of the program at a URL, as C(sha256:HEX).
+          type: str
+          default: ""
+        argosy_garage_address:
+          description: The IP address at which other Garage nodes reach this one. The default is C(argosy_address).
+          type: str
+        argosy_garage_trusted_network:
+          description: Let a node use Garage on other hosts if its own fails. Files then cross the network unencrypted.
+          type: bool
+          default: false
+        argosy_garage_settings:
+          description: More top-level settings for C(garage.toml). The upgrade playbook applies changes.
+          type: dict
+          default: {}
+      argosy_garage_zone:
+        description: The site of a new host. The copies of a file are in three zones. The default is the name of the host.
+        type: str
+      argosy_garage_copy_timeout:
+        description: Seconds to wait for each step of copying the files, after the members have changed.
+        type: int
+        default: 86400
+      argosy_garage_accept_loss:
+        description: Replace several lost Garage nodes at once. Files that only they had are lost.
+        type: bool
+        default: false
       argosy_address:
         description: The IP address of the admin API, and the address that load balancers use. The default is C(ansible_host).
         type: str

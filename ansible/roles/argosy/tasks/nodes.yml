@@ -11,6 +11,9 @@
       learner: "{{ argosy_learner }}"
       unit_overrides: "{{ argosy_unit_overrides }}"
   block:
+    - name: Set up Garage
+      ansible.builtin.import_tasks: garage.yml
+
     - name: Install Argosy
       when:
         - inventory_hostname in argosy_plan.create + argosy_plan.start + argosy_plan.join
@@ -79,3 +82,6 @@
       when: inventory_hostname in argosy_plan.join
       # The cluster admits one node at a time.
       throttle: 1
+
+    - name: Set up the storage on Garage
+      ansible.builtin.import_tasks: garage_storage.yml

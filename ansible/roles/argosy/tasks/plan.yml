@@ -2,6 +2,7 @@
 - name: Inspect the hosts
   argosy.cluster.node_info:
     unit_overrides: "{{ argosy_unit_overrides }}"
+    garage_zone: "{{ argosy_garage_zone if argosy_garage_binary else omit }}"
   register: argosy_state
   # The plan decides whether the playbook can continue without a host.
   ignore_unreachable: true
@@ -12,7 +13,8 @@
     argosy_plan: >-
       {{ dict(groups.argosy | zip(argosy_hosts | map(attribute='argosy_state', default={})))
          | argosy.cluster.plan(argosy_action, argosy_target | default(''),
-                               argosy_version if argosy_action == 'upgrade' else '', argosy_learners) }}
+                               argosy_version if argosy_action == 'upgrade' else '', argosy_learners,
+                               argosy_garage_accept_loss | bool) }}
   vars:
     argosy_hosts: "{{ groups.argosy | map('extract', hostvars) }}"
     argosy_learners: >-

@@ -9,3 +9,14 @@
 
     - name: Remove the old node
       ansible.builtin.import_tasks: removal.yml
+
+    - name: Set up Garage
+      ansible.builtin.import_tasks: garage.yml
+
+    - name: Set up the storage on Garage
+      ansible.builtin.import_tasks: garage_storage.yml
+
+    - name: Stop Garage and delete its copies
+      argosy.cluster.garage_node:
+        state: absent
+      when: argosy_plan.garage != [] and inventory_hostname in argosy_plan.remove and argosy_state is not unreachable

@@ -6,13 +6,28 @@
     - name: Plan the changes
       ansible.builtin.import_tasks: plan.yml
 
+    - name: Prepare the upgrade of Garage
+      when: argosy_garage_binary != ''
+      block:
+        - name: Copy or download Garage
+          ansible.builtin.import_tasks: stage_garage.yml
+
+        - name: Find out whether Garage needs a restart
+          argosy.cluster.garage_node:
+            state: restarted
+            program: "{{ argosy_staged_garage }}"
+            files: "{{ argosy_garage_files }}"
+          check_mode: true
+          register: argosy_garage_restart
+
     - name: Copy the package
       ansible.builtin.import_tasks: stage_package.yml
-      when: inventory_hostname in argosy_plan.upgrade
+      when: inventory_hostname in argosy_plan.upgrade or argosy_garage_restart is changed
 
     - name: Order the nodes
       ansible.builtin.add_host:
         name: "{{ item }}"
         groups: argosy_outdated
-      loop: "{{ argosy_plan.upgrade }}"
+      loop: "{{ (argosy_plan.upgrade + ansible_play_hosts) | unique }}"
+      when: item in argosy_plan.upgrade or hostvars[item].argosy_garage_restart is changed
       changed_when: false

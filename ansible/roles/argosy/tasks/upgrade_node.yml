@@ -8,6 +8,13 @@
     drain_timeout: "{{ argosy_drain_timeout }}"
     drain_force: "{{ argosy_drain_force }}"
 
+- name: Restart Garage if its program or settings have changed
+  argosy.cluster.garage_node:
+    state: restarted
+    program: "{{ argosy_staged_garage }}"
+    files: "{{ argosy_garage_files }}"
+  when: argosy_garage_binary != ''
+
 - name: Install the package
   ansible.builtin.apt:
     deb: "{{ argosy_staged_package }}"
@@ -20,3 +27,6 @@
     version: "{{ argosy_version }}"
     balancer_delay: "{{ argosy_balancer_delay }}"
     unit_overrides: "{{ argosy_unit_overrides }}"
+
+- name: Update the endpoints of the storage on Garage
+  ansible.builtin.import_tasks: garage_storage.yml

@@ -7,3 +7,10 @@ argosy_staged_backup: /var/cache/argosy-ansible.backup
 # Relative paths start at the working directory. Ansible would look next to the playbook, inside the collection.
 argosy_package_path: "{{ [lookup('env', 'PWD'), argosy_package | expanduser] | path_join }}"
 argosy_backup_path: "{{ [lookup('env', 'PWD'), argosy_backup_file | expanduser] | path_join }}"
+
+argosy_staged_garage: /var/cache/argosy-ansible.garage
+argosy_garage_files:
+  /etc/garage.toml: "{{ lookup('template', 'garage.toml.j2') }}"
+  /etc/systemd/system/garage.service: "{{ lookup('file', 'garage.service', rstrip=false) }}"
+  /etc/systemd/system/garage-links.service: "{{ lookup('file', 'garage-links.service', rstrip=false) }}"
+  /etc/systemd/system/garage-sync.service: "{{ lookup('file', 'garage-sync.service', rstrip=false) }}"

@@ -1,0 +1,15 @@
+# Garage for compose.yaml. Its own image has no shell, which garage-start needs. Garage is licensed under the AGPL.
+
+ARG GARAGE=docker.io/dxflrs/garage:v2.2.0
+ARG BASE=docker.io/library/busybox:stable
+
+FROM ${GARAGE} AS garage
+
+FROM ${BASE}
+COPY --from=garage /garage /usr/bin/garage
+COPY --chmod=755 garage-start /usr/bin/
+# A new volume takes the owner of the directory that it is mounted on.
+RUN install -d -o 740 -g 740 -m 700 /var/lib/garage /srv/garage /etc/argosy
+USER 740:740
+ENV GARAGE_CONFIG_FILE=/var/lib/garage/garage.toml GARAGE_RPC_SECRET_FILE=/srv/garage/secret RUST_LOG=warn
+ENTRYPOINT ["/usr/bin/garage-start"]
