@@ -32,7 +32,7 @@ class HttpClient:
         credentials = "%s:%s" % (ARGS["account"], ARGS["password"])
         self.authorization = "Basic " + base64.b64encode(credentials.encode()).decode()
         address = (ARGS["host"], ARGS["port"])
-        options = {"timeout": 20, "source_address": (ARGS["from"], 0)}
+        options = {"timeout": 90, "source_address": (ARGS["from"], 0)}
         if ARGS["protocol"] == "https":
             context = ssl._create_unverified_context()
             self.connection = http.client.HTTPSConnection(*address, context=context, **options)

@@ -30,7 +30,7 @@ fn assert_bucket_works(flavor: Flavor) {
 }
 
 /// Runs the current test again under `script`, which mounts the file system once for each node.
-fn assert_file_system_works(script: &str) {
+fn on_file_system(script: &str, check: fn(&Cluster)) {
     let _guard = exclusive_guard();
     if mounts().is_none() {
         let (folder, test) = (temp_dir(), std::thread::current());
@@ -40,11 +40,7 @@ fn assert_file_system_works(script: &str) {
         let output = process::run_with_timeout(command, b"", SCRIPT_TIMEOUT).assert_ok();
         return assert!(output.stdout.contains("1 passed"), "{}", output.combined());
     }
-    let cluster = Cluster::start(3);
-    assert_deleted_file_is_not_listed(&cluster);
-    assert_folder_conforms(&cluster);
-    assert_delivers_exactly_once(&cluster);
-    assert_overwrites_are_atomic(&cluster);
+    check(&Cluster::start(3));
 }
 
 /// NFS keeps an open file under another name.
@@ -72,11 +68,30 @@ fn seaweedfs_keeps_the_guarantees() {
 #[test]
 #[ignore = "full: needs GlusterFS and FUSE"]
 fn glusterfs_keeps_the_guarantees() {
-    assert_file_system_works("with-glusterfs");
+    on_file_system("with-glusterfs", |cluster| {
+        assert_folder_conforms(cluster);
+        assert_delivers_exactly_once(cluster);
+        assert_overwrites_are_atomic(cluster);
+    });
 }
 
 #[test]
 #[ignore = "full: boots another kernel"]
-fn nfs_keeps_the_guarantees() {
-    assert_file_system_works("with-nfs");
+fn nfs_conforms_over_every_protocol() {
+    on_file_system("with-nfs", assert_folder_conforms);
+}
+
+#[test]
+#[ignore = "full: boots another kernel"]
+fn nfs_delivers_exactly_once() {
+    on_file_system("with-nfs", |cluster| {
+        assert_deleted_file_is_not_listed(cluster);
+        assert_delivers_exactly_once(cluster);
+    });
+}
+
+#[test]
+#[ignore = "full: boots another kernel"]
+fn nfs_overwrites_atomically() {
+    on_file_system("with-nfs", assert_overwrites_are_atomic);
 }

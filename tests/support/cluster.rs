@@ -320,7 +320,7 @@ impl Cluster {
         std::fs::create_dir_all(&root).unwrap();
         let spec = json!({"root": root, "durability": durability, "reserve": 0, "allow_unsafe_names": true});
         self.api(0)
-            .put(&format!("/api/v1/storages/{name}?wait=enforced"), &spec)
+            .put(&format!("/api/v1/storages/{name}?wait=enforced&timeout=25s"), &spec)
             .assert_enforced();
     }
 

@@ -31,6 +31,8 @@ const TRANSFER: &str = "dispatch";
 const NODES: usize = 3;
 /// Number of names that the producer uses. It writes a new file whenever one of them is free.
 const NAMES: u64 = 64;
+/// The same in a bucket, where each file takes longer.
+const BUCKET_NAMES: u64 = 12;
 /// Time allowed for an upload. A node that exceeds it gets none for twice as long.
 const UPLOAD_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time allowed for the transfer to make progress. It is far above the target, so that a busy machine meets it.
@@ -117,7 +119,7 @@ impl Workload {
     fn produce_through(&self, cluster: &Cluster, stop: &AtomicBool) {
         let mut usable_at = [Instant::now(); NODES];
         let is_running = |_: &u64| !stop.load(Ordering::Relaxed) && !self.is_draining.load(Ordering::Relaxed);
-        for name in (0..NAMES).cycle().take_while(is_running) {
+        for name in (0..BUCKET_NAMES).cycle().take_while(is_running) {
             std::thread::sleep(Duration::from_millis(5));
             if self.identify(&self.root.join(format!("inbox/{name}.txt"))).is_some() {
                 continue;
@@ -216,8 +218,8 @@ impl Workload {
     /// Waits until the consumer has received `count` more files.
     fn await_receipts(&self, count: u64) -> Result<(), Violation> {
         let received = || self.receipts.lock().iter().sum::<u64>();
-        let target = received() + count;
-        wait_for("files are delivered", || (received() >= target).then_some(()))
+        let start = received();
+        (1..=count).try_for_each(|step| wait_for("files are delivered", || (received() >= start + step).then_some(())))
     }
 
     fn has_published_source(&self) -> bool {
@@ -265,8 +267,9 @@ impl From<Violation> for Abort {
 /// Injects each fault while files are being delivered, and ends it once another node has resumed the work.
 fn inject_faults(cluster: &Cluster, workload: &Workload, count: usize, report: &mut Report) -> Result<(), Abort> {
     let mut rng = SimRng::new(1);
+    let names = workload.bucket.as_ref().map_or(NAMES, |_| BUCKET_NAMES);
     for (round, kind) in OwnerFault::ALL.into_iter().cycle().take(count).enumerate() {
-        workload.await_receipts(NAMES)?;
+        workload.await_receipts(names)?;
         let index = wait_for("the transfer has an owner", || owner(cluster, 0))?;
         // A takeover is slowest if an election must come first.
         let is_leader = round % 2 == 1;
@@ -275,7 +278,7 @@ fn inject_faults(cluster: &Cluster, workload: &Workload, count: usize, report: &
             let path = format!("/api/v1/nodes/{}/transfer-leader", cluster.nodes[leader].name);
             cluster.change(leader, "POST", &path, None).map_err(Abort::Harness)?;
         }
-        workload.await_receipts(1 + rng.below(NAMES))?;
+        workload.await_receipts(1 + rng.below(names))?;
         let (started, mut fault) = (Instant::now(), ActiveFault::default());
         match kind {
             OwnerFault::Kill => fault = nemesis::kill(cluster, vec![index]),
@@ -299,7 +302,7 @@ fn inject_faults(cluster: &Cluster, workload: &Workload, count: usize, report: &
             elapsed.as_secs_f64()
         );
         // The former owner continues either during the recovery or after its names have been used again.
-        workload.await_receipts(rng.below(2) * 2 * NAMES)?;
+        workload.await_receipts(rng.below(2) * 2 * names)?;
         fault
             .revert(cluster, &mut rng, &mut report.violations)
             .map_err(Abort::Harness)?;

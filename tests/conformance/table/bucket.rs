@@ -22,10 +22,10 @@ pub enum Difference {
 }
 
 fn is_valid_key(path: RowPath, flavor: Flavor) -> bool {
-    let is_changed_by_azure = path.contains(&b'\\') || path.ends_with(b"...");
     str::from_utf8(path).is_ok()
         && !path.iter().any(u8::is_ascii_control)
-        && !(flavor == Flavor::Azurite && is_changed_by_azure)
+        && !(flavor == Flavor::Azurite && path.ends_with(b"..."))
+        && !path.contains(&b'\\')
 }
 
 fn refusal(step: Step, outcome: &Outcome, row: &Row, flavor: Flavor) -> Option<ErrorKind> {

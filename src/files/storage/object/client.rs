@@ -201,6 +201,10 @@ impl Client {
             _ if is_azure && (name.contains('\\') || name.ends_with('.')) => {
                 "names on Azure Blob Storage cannot contain a backslash or end with a dot"
             }
+            // SeaweedFS does too, and then resolves `..`. Other compatible services may.
+            _ if name.contains('\\') && matches!(self.provider, Provider::S3 { is_amazon: false, .. }) => {
+                "names on this object storage cannot contain a backslash"
+            }
             _ => return Ok(()),
         }))
     }
