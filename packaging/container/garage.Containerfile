@@ -9,7 +9,7 @@ FROM ${BASE}
 COPY --from=garage /garage /usr/bin/garage
 COPY --chmod=755 garage-start /usr/bin/
 # A new volume takes the owner of the directory that it is mounted on.
-RUN install -d -o 740 -g 740 -m 700 /var/lib/garage /srv/garage /etc/argosy
+RUN mkdir -p -m 700 /var/lib/garage /srv/garage /etc/argosy && chown 740:740 /var/lib/garage /srv/garage /etc/argosy
 USER 740:740
 ENV GARAGE_CONFIG_FILE=/var/lib/garage/garage.toml GARAGE_RPC_SECRET_FILE=/srv/garage/secret RUST_LOG=warn
 ENTRYPOINT ["/usr/bin/garage-start"]
