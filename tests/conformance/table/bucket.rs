@@ -22,10 +22,8 @@ pub enum Difference {
 }
 
 fn is_valid_key(path: RowPath, flavor: Flavor) -> bool {
-    str::from_utf8(path).is_ok()
-        && !path.iter().any(u8::is_ascii_control)
-        && !(flavor == Flavor::Azurite && path.ends_with(b"..."))
-        && !path.contains(&b'\\')
+    let is_changed = path.contains(&b'\\') || flavor == Flavor::Azurite && path.ends_with(b"...");
+    str::from_utf8(path).is_ok() && !path.iter().any(u8::is_ascii_control) && !is_changed
 }
 
 fn refusal(step: Step, outcome: &Outcome, row: &Row, flavor: Flavor) -> Option<ErrorKind> {

@@ -29,7 +29,7 @@ impl Probe {
     }
 
     async fn client(&self) -> Result<&Arc<Client>, ProbeError> {
-        Ok(self.connector.client().await.map_err(unreachable)?)
+        self.connector.client().await.map_err(unreachable)
     }
 }
 

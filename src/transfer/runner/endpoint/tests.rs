@@ -269,8 +269,14 @@ async fn check_publication(fixture: &mut Fixture, when_collected: Probe) {
 
 async fn check_overwrite_rules(fixture: &mut Fixture) {
     fixture.spec.overwrite = OverwriteRule::Fail;
-    let second = fixture.prepare("/out/a.txt", b"second").await;
+    let mut second = fixture.prepare("/out/a.txt", b"second").await;
     fixture.put("/out/a.txt", b"first").await;
+    // On Garage, that has aborted the upload, which a transfer then repeats.
+    if fixture.probe(&second).await == Probe::Aborted {
+        fixture.run.discard(&fixture.endpoint, &second).await.unwrap();
+        fixture.spec.overwrite = OverwriteRule::Replace;
+        second = fixture.prepare("/out/a.txt", b"second").await;
+    }
     for (rule, result, content) in [
         (OverwriteRule::Fail, Err(FaultKind::Failed), "first"),
         (OverwriteRule::Skip, Ok(Completion::Skipped), "first"),
