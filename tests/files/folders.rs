@@ -109,7 +109,7 @@ fn paths_and_links_cannot_escape_account() {
 }
 
 #[test]
-fn mount_enforces_grants_and_rejects_cross_storage_rename() {
+fn mount_enforces_grants_and_allows_rename_between_storages() {
     let shared = shared_cluster();
     shared.create_storage("second", "relaxed");
     let mut account = Account::create(&shared);
@@ -144,8 +144,9 @@ fn mount_enforces_grants_and_rejects_cross_storage_rename() {
     login
         .sftp("put /etc/hostname /mine\nput /etc/hostname /shared/new")
         .assert_ok();
-    login.sftp("rename /mine /shared/mine").assert_failed();
-    login.sftp("get /mine /dev/null").assert_ok();
+    login.sftp("rename /mine /shared/mine").assert_ok();
+    login.sftp("get /mine /dev/null").assert_failed();
+    assert!(mounted_folder.join("mine").exists());
     login.sftp("rename /shared/new /shared/newer").assert_ok();
     account.update(&shared, 2, json!({"mounts": []}));
     login.sftp("get /shared/newer /dev/null").assert_failed();

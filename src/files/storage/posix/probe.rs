@@ -107,8 +107,11 @@ impl ProbeTarget for PosixTarget {
     fn remove_marker(&self, marker: u64) -> BoxFuture<'_, Result<(), ProbeError>> {
         self.run(move |root| {
             let staging = root.open_folder(STAGING_FOLDER).map_err(unwritable)?;
-            rustix::fs::unlinkat(&staging, marker_name(marker), AtFlags::empty())
-                .map_err(|errno| unwritable(map_errno("removing the probe file", errno)))
+            match rustix::fs::unlinkat(&staging, marker_name(marker), AtFlags::empty()) {
+                // A cleanup whose clock is ahead of the file system's takes every marker for abandoned.
+                Ok(()) | Err(Errno::NOENT) => Ok(()),
+                Err(errno) => Err(unwritable(map_errno("removing the probe file", errno))),
+            }
         })
     }
 }
