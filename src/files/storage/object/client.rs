@@ -203,7 +203,7 @@ impl Client {
             }
             // SeaweedFS does too, and then resolves `..`. Other compatible services may.
             _ if name.contains('\\') && matches!(self.provider, Provider::S3 { is_amazon: false, .. }) => {
-                "names on this object storage cannot contain a backslash"
+                "names on an S3-compatible service cannot contain a backslash"
             }
             _ => return Ok(()),
         }))
