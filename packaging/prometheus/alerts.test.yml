@@ -537,6 +537,20 @@ tests:
               summary: Transfer pull has missed a deadline.
               runbook: docs/operations/runbooks.md#argosydeadlinemissed
 
+  - name: ArgosyExpectedFileOverdue
+    interval: 1m
+    input_series:
+      - {series: 'argosy_expected_file_overdue{job="argosy", instance="n1", expected_file="orders"}', values: 1x90}
+      - {series: 'argosy_expected_file_overdue{job="argosy", instance="n1", expected_file="prices"}', values: 0x90}
+    alert_rule_test:
+      - alertname: ArgosyExpectedFileOverdue
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {job: argosy, expected_file: orders, severity: warning}
+            exp_annotations:
+              summary: The expected files orders are overdue.
+              runbook: docs/operations/runbooks.md#argosyexpectedfileoverdue
+
   - name: ArgosyJobFailing
     interval: 1m
     input_series:

@@ -304,6 +304,14 @@ groups:
           summary: Transfer {{ $labels.transfer }} has missed a deadline.
           runbook: docs/operations/runbooks.md#argosydeadlinemissed
 
+      - alert: ArgosyExpectedFileOverdue
+        expr: max without (instance) (argosy_expected_file_overdue) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: The expected files {{ $labels.expected_file }} are overdue.
+          runbook: docs/operations/runbooks.md#argosyexpectedfileoverdue
+
       - alert: ArgosyJobFailing
         expr: max without (instance) (argosy_job_failing) == 1
         for: 15m

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use argosy_audit::AuditIndex;
 use argosy_audit::replication::Replication;
+use argosy_audit::tracking::FileTracker;
 use argosy_auth::provider::{ProviderFactory, ProviderMonitor, Providers};
 use argosy_auth::{Authenticator, AuthenticatorDeps};
 use argosy_automation::LocalPolicy;
@@ -18,6 +19,7 @@ use argosy_node::NodeHandle;
 use argosy_node::clock_skew::Clocks;
 use argosy_node::supervisor::{RestartPolicy, Supervisor};
 use argosy_protocol_core::lock_service::LockService;
+use argosy_reports::Reminders;
 use argosy_session::Registry;
 use argosy_storage::object::{Coordinator, MemoryBudget};
 use argosy_transfer::job::{ArrivalForwarder, TransferDeps, TransferJob, Transfers};
@@ -52,6 +54,8 @@ pub struct Components {
     pub replica_problems: watch::Sender<Vec<String>>,
     pub replication: Arc<Replication>,
     pub index: Arc<AuditIndex>,
+    pub tracker: Arc<FileTracker>,
+    pub reminders: Reminders,
     pub registry: Arc<Registry>,
     pub authenticator: Authenticator,
     pub provider_monitor: Arc<ProviderMonitor>,
@@ -73,8 +77,14 @@ impl Components {
     pub fn new(config: &NodeConfig, node: NodeHandle, local: LocalState) -> Result<Self, StartError> {
         let (metrics, data_dirs) = (&node.metrics, data_dirs::of_this_node(config));
         let replication = Replication::new(&node, local.journals.clone(), config.audit_dir());
-        let handlers = engine(config, &node.journal, &local.journals, &local.clocks);
-        let index = AuditIndex::new(&config.audit_dir(), local.journals, replication.completeness(), metrics);
+        let index = AuditIndex::new(
+            &config.audit_dir(),
+            local.journals.clone(),
+            replication.completeness(),
+            metrics,
+        );
+        let tracker = FileTracker::new(node.clone(), index.clone());
+        let handlers = engine(config, &node.journal, &local.journals, &local.clocks, tracker.clone());
 
         let scanners = Scanners::new(script_policy(config), metrics);
         let object_store_memory = MemoryBudget::new(node.view().settings().object_store_memory.0);
@@ -87,6 +97,8 @@ impl Components {
                 unsealer: unsealer(node.clone()),
             })),
             arrival_hook: Some(arrivals.hook(node.clone())),
+            tracker: Some(tracker.clone()),
+            pending_transfers: Some(argosy_transfer::select::pending_transfers),
             ..object_stores::hooks(&node, &object_store_memory, coordinator.clone())
         };
         let id = node.id().0;
@@ -100,7 +112,7 @@ impl Components {
             vfs: vfs.clone(),
             scanners: scanners.clone(),
             scripts: script_policy(config),
-            index: index.clone(),
+            tracker: tracker.clone(),
         };
         let transfer_job = TransferJob::new(transfers.clone(), deps).map_err(StartError::TransferSpool)?;
 
@@ -122,6 +134,8 @@ impl Components {
             replica_problems: watch::Sender::default(),
             replication,
             index,
+            tracker,
+            reminders: Reminders::default(),
             registry: Arc::new(Registry::new(Arc::new(node.clone()))),
             authenticator,
             provider_monitor,
@@ -150,7 +164,13 @@ fn provider_factory(node: NodeHandle) -> ProviderFactory {
 }
 
 /// Creates the engine of this node's event handlers.
-fn engine(config: &NodeConfig, journal: &Journal, journals: &JournalStore, clocks: &Clocks) -> Arc<Engine> {
+fn engine(
+    config: &NodeConfig,
+    journal: &Journal,
+    journals: &JournalStore,
+    clocks: &Clocks,
+    tracker: Arc<FileTracker>,
+) -> Arc<Engine> {
     Engine::new(EngineDeps {
         node: config.name.clone(),
         journal: journal.clone(),
@@ -163,6 +183,7 @@ fn engine(config: &NodeConfig, journal: &Journal, journals: &JournalStore, clock
             scripts: script_policy(config),
         }),
         progress_file: config.data_dir.join("event-handlers.json"),
+        tracker: Some(tracker),
     })
 }
 

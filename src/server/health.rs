@@ -64,6 +64,7 @@ impl Components {
         let certificates = argosy_certificates::expiry::warnings(&view, now);
         [
             certificates,
+            self.reminders.warnings(),
             self.backup_times.warnings(&view, now),
             object_stores::warnings(&self.node),
         ]
@@ -103,6 +104,7 @@ impl Components {
         self.probes.report_metrics(samples);
         self.provider_monitor.report_metrics(samples, &view);
         self.backup_times.report_metrics(samples, &view, now);
+        self.reminders.report_metrics(samples, &view);
         self.handlers.report_metrics(samples, &view);
         self.scanners.report_metrics(samples, &view);
     }

@@ -47,7 +47,8 @@ impl PeerEndpoint {
         cx.handlers.add_route(&mut router);
         cx.probes.add_route(&mut router);
         cx.replication.add_routes(&mut router);
-        cx.transfers.add_route(&mut router);
+        cx.tracker.add_route(&mut router);
+        cx.transfers.add_route(&mut router, &cx.tracker);
         let _ = self.router.set(router);
     }
 }

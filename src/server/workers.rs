@@ -9,13 +9,15 @@ use argosy_backup::BackupJob;
 use argosy_certificates::crl_refresh::CrlRefresher;
 use argosy_certificates::renewal::CertificateRenewal;
 use argosy_node::jobs::{Job, JobContext, runner, scheduler};
-use argosy_node::reseal;
 use argosy_node::supervisor::WorkerKind::{Essential, Housekeeping};
 use argosy_node::supervisor::{StopSignal, Supervisor, WorkerOutput, until_stopped};
+use argosy_node::{NodeHandle, reseal};
 use argosy_protocol_core::lock_service;
+use argosy_reports::{FileWriter, ReportJob};
 use argosy_session::peers::{broadcast_updates, exchange_demands};
+use argosy_transfer::deadline::ExpectedFileJob;
 use argosy_vfs::quota::background::{QuotaJob, report_usage};
-use argosy_vfs::staging_gc;
+use argosy_vfs::{Vfs, VfsError, staging_gc};
 use tokio::sync::{OnceCell, watch};
 use tokio::task::JoinHandle;
 
@@ -100,7 +102,8 @@ pub fn start_housekeeping(cx: &Components, stop: StopSignal) -> Vec<JoinHandle<(
     workers.spawn("backup-age", |cx| cx.backup_times.refresh(cx.node));
     workers.spawn("job-scheduler", |cx| scheduler::run(job_context(cx)));
     workers.spawn("job-runner", |cx| runner::run(job_context(cx)));
-    workers.spawn("transfer-arrivals", |cx| cx.arrivals.run(cx.node));
+    workers.spawn("transfer-arrivals", |cx| cx.arrivals.run(cx.node, cx.tracker));
+    workers.spawn("reminders", |cx| cx.reminders.run(cx.node, cx.index));
     workers.spawn_graceful("staging-gc", move |cx, stop| {
         staging_gc::run(cx.vfs, cx.node, cx.clocks, jump_detector.clone(), stop)
     });
@@ -113,6 +116,7 @@ pub fn start_session_workers(cx: &Components, sweeper: Arc<argosy_web::Sweeper>,
     workers.spawn("identity-recheck", |cx| async move {
         cx.authenticator.watch_providers(&cx.registry).await;
     });
+    workers.spawn("file-movements", |cx| cx.tracker.run());
     workers.spawn("http-sessions", move |_| sweeper.clone().run());
 }
 
@@ -151,6 +155,16 @@ fn job_context(cx: Components) -> JobContext {
             vfs: vfs.clone(),
         }),
         Arc::new(CertificateRenewal { node: node.clone() }),
+        Arc::new(ExpectedFileJob {
+            node: node.clone(),
+            index: cx.index.clone(),
+            tracker: cx.tracker,
+        }),
+        Arc::new(ReportJob {
+            node: node.clone(),
+            index: cx.index,
+            write_file: file_writer(node.clone(), vfs.clone()),
+        }),
         Arc::new(QuotaJob {
             node: node.clone(),
             vfs,
@@ -158,6 +172,27 @@ fn job_context(cx: Components) -> JobContext {
         Arc::new(cx.transfer_job),
     ];
     JobContext { node, kinds }
+}
+
+fn file_writer(node: NodeHandle, vfs: Vfs) -> FileWriter {
+    Arc::new(move |job, location, text| {
+        let files = node
+            .view()
+            .storages
+            .get(&location.storage)
+            .map(|storage| vfs.for_job(&job, storage));
+        Box::pin(async move {
+            let content = futures_util::stream::iter([Ok(text.into())]);
+            match files
+                .ok_or("the storage does not exist")?
+                .create_file(&location.path, content)
+                .await
+            {
+                Ok(()) | Err(VfsError::Exists) => Ok(()),
+                Err(error) => Err(format!("failed to write {location}: {error}").into()),
+            }
+        })
+    })
 }
 
 /// Starts the two essential workers, which enforce the configuration on services and on sessions.

@@ -58,7 +58,7 @@ fn any_node_says_who_downloaded_a_file() {
             .stdout;
         assert!(text.lines().count() == 2 && text.contains(&expected), "{text}");
     }
-    let invalid = cluster.cli(0, &["events", "search", "--since", "yesterday"], b"");
+    let invalid = cluster.cli(0, &["events", "search", "--since", "someday"], b"");
     assert_eq!(invalid.status.code(), Some(2), "{}", invalid.combined());
     for query in ["after=x", "order=x", "type=x", "x=1"] {
         cluster

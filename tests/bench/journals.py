@@ -33,6 +33,32 @@ def generate(folder, count, start, seconds):
         (folder / ("events-%020d.jsonl" % first)).write_text("".join(lines))
 
 
+def generate_files(folder, count, start, seconds):
+    """Writes a valid journal with four events for each file, from its upload to the archive. One file in 1,000 fails."""
+    folder.mkdir(parents=True)
+    rng, previous = random.Random(1), "0" * 64
+    for first in range(0, count, SEGMENT_EVENTS):
+        lines = []
+        for number in range(first, min(first + SEGMENT_EVENTS, count), 4):
+            at, account = start + number * seconds / count, "user%d" % rng.randrange(1, 1001) if number % 8 else "busy"
+            path = "/%s/INV-%08d.csv" % (account, number // 4)
+            common = ('"time":"%s.%03d+00:00","node":"former","severity":"info","outcome":"success","account":"%s","sender":"%s",'
+                      '"tracking_id":"%08x%s","size":4096,"sha256":"%s","storage":"files","path":"%s"') % (
+                time.strftime("%Y-%m-%dT%H:%M:%S", time.gmtime(at)), at % 1 * 1000, account, account, int(at), previous[:12], previous, path)
+            transfer = '"transfer":"push%d","destinations":["erp:/in"]' % (number // 4 % 20)
+            events = ['"file-uploaded","storage_path":"%s"' % path,
+                      '"file-arrived","via":"upload","storage_path":"%s","pending":[{%s}]' % (path, transfer),
+                      '"transfer-delivered",%s,"destination":"erp:/in","target_storage":"erp","target":"/in%s"' % (transfer, path),
+                      '"transfer-completed",%s,"action":"archived","target_storage":"archive","target":"%s"' % (transfer, path)]
+            if rng.randrange(1000) == 0:
+                events[2:] = ['"transfer-%s",%s,"reason":"denied"' % (name, transfer) for name in ("retrying", "failed")]
+            for sequence, event in enumerate(events, number + 1):
+                line = '{"id":"%s-%d",%s,"event":%s,"prev_hash":"%s"' % (JOURNAL, sequence, common, event, previous)
+                previous = hashlib.sha256(line.encode()).hexdigest()
+                lines.append('%s,"hash":"%s"}\n' % (line, previous))
+        (folder / ("events-%020d.jsonl" % (first + 1))).write_text("".join(lines))
+
+
 def index_lag(cluster):
     """Returns the number of events that the first node has not indexed yet."""
     metrics = cluster.request("GET", "/metrics")[1].decode()

@@ -11,6 +11,7 @@ mod permissions;
 mod portal;
 mod screen_reader;
 mod second_factor;
+mod sent;
 mod shares;
 pub(super) mod visual;
 

@@ -108,6 +108,13 @@ fn demo_serves_three_nodes_and_survives_restart() {
     let first_log = temp.path().join("first.log");
     let mut demo = start(demo_command(&dir, offset), &first_log);
     sftp(&dir, 2, SFTP_PORT + offset, &format!("put {} file\n", upload.display())).assert_ok();
+    eventually("the sample history", limits::LINE, || {
+        let mut list = argosy();
+        list.args(["file", "list", "--account", "acme", "--since", "2d", "--data"])
+            .arg(dir.join("node-3"));
+        let text = process::run(list, b"").combined();
+        text.contains("delivered").then_some(()).ok_or(text)
+    });
     // A second demo in the same directory fails, and must not stop the nodes of the first.
     process::run(demo_command(&dir, offset), b"").assert_failed();
     let new_port = SFTP_PORT + free_offset();

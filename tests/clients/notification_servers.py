@@ -88,7 +88,8 @@ class MailHandler:
             sender=envelope.mail_from,
             authenticated=bool(session.authenticated),
             headers={name.lower(): str(value) for name, value in message.items()},
-            body=message.get_content(),
+            body=message.get_body().get_content(),
+            attachments={part.get_filename(): part.get_content() for part in message.iter_attachments()},
         )
         return "250 OK"
 

@@ -67,15 +67,15 @@ fn find_who_downloaded_a_file() {
     let mut steps = console.evaluate("[...document.querySelectorAll('.timeline strong')].map((one) => one.innerText)");
     // The download can precede the record of the completion.
     let steps = steps.as_array_mut().unwrap();
-    steps.retain(|step| step != "Transfer completed");
+    steps.retain(|step| !step.as_str().unwrap().contains("is done with"));
     assert_eq!(
         *steps,
         [
-            "File uploaded",
-            "Renamed",
-            "File arrived",
-            "Transfer delivered",
-            "File downloaded"
+            format!("{} uploaded upload.part", sender.name),
+            format!("{} renamed upload.part to /{name}", sender.name),
+            format!("{name} has arrived from {}", sender.name),
+            format!("Transfer {} delivered {name}", sender.name),
+            format!("{} downloaded new-{name}", receiver.name)
         ]
     );
     console.assert_accessible();
@@ -130,7 +130,7 @@ fn hostile_names_are_inert_in_pages_and_exports() {
         .text();
     let link = page
         .split('"')
-        .find(|part| part.starts_with("/console/activity/file?"))
+        .find(|part| part.starts_with("/console/files/"))
         .unwrap();
     let timeline = client.get(link).assert_ok().text();
     let invalid = client

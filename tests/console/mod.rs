@@ -5,6 +5,7 @@ mod accounts;
 
 // Activity.
 mod activity;
+mod files;
 mod transfers;
 
 // Operations.

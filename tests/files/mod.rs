@@ -1,5 +1,6 @@
 //! Folders, uploads and storage behavior.
 
+mod after_download;
 mod case;
 mod events;
 mod folders;

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{Fixture, HOSTILE_NAME, SMTP_PASSWORD, body_json};
+use super::{Fixture, HOSTILE_NAME, SMTP_PASSWORD};
 use crate::support::concurrent_guard;
 
 #[test]
@@ -45,9 +45,13 @@ fn default_message_waits_for_the_right_password(fixture: &mut Fixture) {
         message["sender"] == "mft@example.org" && message["authenticated"] == true,
         "{message}"
     );
-    assert_eq!(body_json(&message)["path"], format!("/{HOSTILE_NAME}"));
+
     let name = HOSTILE_NAME.replace(['\r', '\n'], "\u{fffd}");
-    let subject = format!("[Argosy] file-arrived /{name} by {}", fixture.account.name);
+    let subject = format!("[Argosy] {name} has arrived from {}", fixture.account.name);
+    assert!(
+        message["body"].as_str().unwrap().contains(&format!("\nPath: /{name}")),
+        "{message}"
+    );
     assert_eq!(message["headers"]["subject"], subject);
     assert!(message["headers"]["bcc"].is_null(), "{message}");
 
@@ -125,8 +129,18 @@ fn refused_recipient_does_not_silence_the_others(fixture: &mut Fixture) {
     for path in ["/1.two", "/2.two"] {
         let message = fixture.servers.expect("recipients");
         assert_eq!(
-            (&message["recipients"], &body_json(&message)["path"]),
+            (&message["recipients"], &path_in(&message)),
             (&json!([to[1]]), &json!(path))
         );
     }
+}
+
+/// Returns the path in the default text of a message.
+fn path_in(message: &serde_json::Value) -> serde_json::Value {
+    message["body"]
+        .as_str()
+        .unwrap()
+        .lines()
+        .find_map(|line| line.strip_prefix("Path: "))
+        .into()
 }

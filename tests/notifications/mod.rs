@@ -3,6 +3,7 @@
 mod delivery;
 mod email;
 mod links;
+mod reports;
 mod webhook;
 
 use serde_json::{Value, json};

@@ -138,7 +138,9 @@ impl Account {
         let path = self.home.join(name);
         match &self.bucket {
             Some(bucket) => bucket.put(&format!("{}/{name}", self.name), content),
-            None => std::fs::write(&path, content).unwrap(),
+            None => std::fs::create_dir_all(path.parent().unwrap())
+                .and_then(|()| std::fs::write(&path, content))
+                .unwrap(),
         }
         path
     }

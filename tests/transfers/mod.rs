@@ -7,6 +7,7 @@ mod partners;
 mod quirks;
 mod schedule;
 mod steps;
+mod tracking;
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -86,6 +86,7 @@ pub struct Session {
     pub bandwidth: Arc<bandwidth::BandwidthShares>,
     closed: watch::Sender<Option<CloseReason>>,
     reason: OnceLock<CloseReason>,
+    ended: tokio::sync::SetOnce<()>,
     /// Set once the session has passed validation.
     validated: AtomicBool,
     /// Set if the session counts towards its account's cluster-wide session limit.
@@ -122,6 +123,11 @@ impl Session {
                 return CloseReason::Stopping;
             }
         }
+    }
+
+    /// Waits until the session has left the registry, for any reason.
+    pub async fn ended(&self) {
+        self.ended.wait().await;
     }
 
     /// Closes the session. If it is already closed, the first reason is retained.
@@ -314,6 +320,7 @@ impl RegisteredSession {
 
 impl Drop for RegisteredSession {
     fn drop(&mut self) {
+        let _ = self.session.ended.set(());
         let mut live = self.registry.lock();
         live.remove(&self.session.id);
         self.registry.release_slot(&live, &self.session);
@@ -380,6 +387,7 @@ impl Registry {
             bandwidth: self.bandwidth.clone(),
             closed: watch::Sender::new(None),
             reason: OnceLock::new(),
+            ended: tokio::sync::SetOnce::new(),
             validated: AtomicBool::new(false),
             uses_slot: AtomicBool::new(false),
             awaiting_slot: AtomicBool::new(new.max_account_sessions.is_some()),

@@ -8,14 +8,17 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use argosy_model::catalog::{SmtpSecurity, SmtpServer};
+use argosy_model::catalog::{Kind, Secret, Settings, SmtpSecurity, SmtpServer};
+use argosy_model::ids::Name;
+use argosy_model::units::TimeSpan;
 use argosy_net::dial::{self, Stream};
 use argosy_net::outbound::{RequestError, client_config};
+use argosy_node::NodeHandle;
 use argosy_util::text::{excerpt, truncate};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use lettre::message::header::{ContentTransferEncoding, ContentType, HeaderName, HeaderValue, MIME_VERSION_1_0};
-use lettre::message::{Mailbox, Message};
+use lettre::message::{Mailbox, Message, MultiPart, SinglePart};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio_rustls::TlsConnector;
 use zeroize::Zeroizing;
@@ -29,8 +32,11 @@ const MAX_SUBJECT_CHARS: usize = 250;
 /// How long to wait for the reply to `QUIT`.
 const QUIT_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// Upper limit of the server's `timeout` in [`send_once`], because an administrator's request may wait for the result.
+const MAX_SEND_TIME: TimeSpan = TimeSpan::secs(20);
+
 /// A message to send.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct Mail {
     /// The left part of the `Message-ID`: letters, digits and hyphens. Use the same one when sending again.
     pub id: String,
@@ -44,6 +50,83 @@ pub struct Mail {
     pub is_html: bool,
     /// Send to no one if the server defers a recipient, so that the message can be sent again.
     pub waits_for_deferred: bool,
+    /// The files that follow a plain-text body.
+    pub attachments: Vec<Attachment>,
+}
+
+/// A text file in a message.
+#[derive(Debug, Clone)]
+pub struct Attachment {
+    /// The name of the file.
+    pub name: String,
+    /// Its media type, such as `text/csv; charset=utf-8`.
+    pub media_type: &'static str,
+    /// Its content.
+    pub text: String,
+}
+
+impl Mail {
+    /// Names the organization, so that a partner can tell who is writing.
+    #[must_use]
+    pub fn signed(mut self, settings: &Settings) -> Self {
+        if let Some(organization) = &settings.organization {
+            self.subject = format!("[{organization}] {}", self.subject);
+        }
+        if let Some(name) = settings
+            .organization
+            .as_ref()
+            .or(settings.public_host.as_ref())
+            .filter(|_| !self.is_html)
+        {
+            self.body = format!(
+                "{}\n\n-- \nSent automatically by the file transfer service of {name}\n",
+                self.body.trim_end()
+            );
+        }
+        self
+    }
+}
+
+/// Why [`send_once`] failed.
+#[derive(Debug, thiserror::Error)]
+#[expect(missing_docs, reason = "the messages describe the variants")]
+pub enum SendError {
+    #[error("the settings name no SMTP server")]
+    NoServer,
+    #[error("cannot send through smtp-server {0}: {1}")]
+    Failed(Name, #[source] MailError),
+}
+
+/// Signs `mail` and sends it through the SMTP server of the settings, without retrying. An empty ID is generated.
+pub fn send_once(node: NodeHandle, mut mail: Mail) -> futures_util::future::BoxFuture<'static, Result<(), SendError>> {
+    Box::pin(async move {
+        let view = node.view();
+        let settings = view.settings();
+        let server = settings
+            .mail
+            .smtp_server
+            .as_ref()
+            .and_then(|name| view.smtp_servers.get(name.name()))
+            .ok_or(SendError::NoServer)?;
+        let send = async {
+            let (context, mut spec) = (Secret::context(Kind::SmtpServer, &server.name), server.spec.clone());
+            spec.timeout = spec.timeout.min(MAX_SEND_TIME);
+            let (mut password, mut key) = (None, None);
+            for (secret, plaintext) in [(&spec.password, &mut password), (&spec.tls.client_key, &mut key)] {
+                if let Some(secret) = secret {
+                    *plaintext = Some(node.unseal(&context, &secret.sealed).await.map_err(io::Error::other)?);
+                }
+            }
+            if mail.id.is_empty() {
+                mail.id = hex::encode(argosy_util::crypto::random::<16>().map_err(io::Error::other)?);
+            }
+            Mailer::new(&spec, password, key.as_ref().map(|key| key.as_slice()))?
+                .send(&mail.signed(&settings))
+                .await
+        };
+        send.await
+            .map_err(|error| SendError::Failed(server.name.clone(), error))
+    })
 }
 
 /// Why a message was not sent.
@@ -131,17 +214,29 @@ impl Mailer {
             .from(from)
             .subject(truncate(&subject, MAX_SUBJECT_CHARS))
             .raw_header(automatic)
-            .header(MIME_VERSION_1_0)
-            .header(if mail.is_html {
-                ContentType::TEXT_HTML
-            } else {
-                ContentType::TEXT_PLAIN
-            })
-            .header(ContentTransferEncoding::QuotedPrintable);
+            .header(MIME_VERSION_1_0);
         for address in &mail.to {
             message = message.to(Mailbox::new(None, address.parse()?));
         }
-        let message = message.body(mail.body.clone())?.formatted();
+        let message = if mail.attachments.is_empty() {
+            let content_type = if mail.is_html {
+                ContentType::TEXT_HTML
+            } else {
+                ContentType::TEXT_PLAIN
+            };
+            message
+                .header(content_type)
+                .header(ContentTransferEncoding::QuotedPrintable)
+                .body(mail.body.clone())?
+        } else {
+            let mut parts = MultiPart::mixed().singlepart(SinglePart::plain(mail.body.clone()));
+            for Attachment { name, media_type, text } in mail.attachments.clone() {
+                let content_type = ContentType::parse(media_type).map_err(io::Error::other)?;
+                parts = parts.singlepart(lettre::message::Attachment::new(name).body(text, content_type));
+            }
+            message.multipart(parts)?
+        }
+        .formatted();
         Ok(String::from_utf8_lossy(&message).replace("\n.", "\n..") + "\r\n.")
     }
 
@@ -306,6 +401,7 @@ mod tests {
             body: "\r\n.\r\nMAIL FROM:<x>\n.\n\r.\r".to_owned(),
             is_html: false,
             waits_for_deferred: true,
+            attachments: Vec::new(),
         }
     }
 

@@ -26,7 +26,8 @@ pub fn row(mut event: Map<String, Value>) -> String {
     cells.collect::<Vec<_>>().join(",")
 }
 
-fn cell(text: &str) -> String {
+/// Quotes one cell, with the same protections.
+pub fn cell(text: &str) -> String {
     let text = text.replace(char::is_control, "\u{fffd}").replace('"', "\"\"");
     let is_formula = text.trim_start().starts_with(['=', '+', '-', '@']);
     format!("\"{}{text}\"", if is_formula { "'" } else { "" })

@@ -8,8 +8,8 @@ use argosy_model::path::VirtualPath;
 use serde::Serialize;
 
 use crate::{
-    AdminRequest, DeadlineProgress, EventOutcome, FileOperation, FileVerb, Outcome, ReasonCode, Requester, Severity,
-    TransferredFile, json,
+    AdminRequest, DeadlineProgress, EventOutcome, FileOperation, FileOrigin, FileVerb, Outcome, ReasonCode, Requester,
+    Severity, TransferredFile, json,
 };
 
 /// Defines [`Event`]. Each variant has a doc comment and the attribute `#[event(NUMBER, NAME, SEVERITY, CODE)]`.
@@ -56,6 +56,20 @@ macro_rules! events {
             }
         }
     };
+}
+
+/// The TLS certificate with which a client logged in.
+#[derive(Debug, Clone, Serialize, serde::Deserialize)]
+pub struct PresentedCertificate {
+    /// The subject.
+    #[serde(serialize_with = "json::truncated")]
+    pub subject: String,
+    /// The type and size of its key.
+    pub algorithm: String,
+    /// The start of its validity.
+    pub not_before: UnixMillis,
+    /// The end of its validity.
+    pub not_after: UnixMillis,
 }
 
 /// The name of every event.
@@ -148,6 +162,9 @@ events! {
         /// `SHA256:...` for an SSH key or certificate, or the SHA-256 of a TLS client certificate in hexadecimal.
         #[serde(skip_serializing_if = "Option::is_none")]
         fingerprint: Option<String>,
+        /// The `subject`, `algorithm`, `not_before` and `not_after` of a TLS client certificate.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        certificate: Option<PresentedCertificate>,
         #[serde(serialize_with = "json::display")]
         session: SessionId,
     },
@@ -317,6 +334,8 @@ events! {
     #[event(300, "transfer-step", Info, outcome.code())]
     TransferStep {
         transfer: Name,
+        #[serde(flatten)]
+        origin: FileOrigin,
         storage: Name,
         #[serde(flatten, serialize_with = "crate::file::storage_path")]
         storage_path: Option<VirtualPath>,
@@ -892,7 +911,7 @@ events! {
         #[serde(serialize_with = "json::rfc3339")]
         due: UnixMillis,
     },
-    /// A deadline of a transfer is near, and only `arrived` of the `expected` files have arrived.
+    /// A deadline of a transfer or of an `expected-file` is near, and only `arrived` of the `expected` files have arrived.
     #[event(280, "deadline-warning", Warning, FilesMissing)]
     DeadlineWarning {
         #[serde(flatten)]
@@ -922,6 +941,78 @@ events! {
         path: Option<String>,
         #[serde(skip_serializing_if = "Option::is_none")]
         count: Option<u64>,
+    },
+    /// The files that are expected by the time `due` have arrived in time.
+    #[event(284, "deadline-met", Info, Success)]
+    DeadlineMet {
+        #[serde(flatten)]
+        progress: DeadlineProgress,
+    },
+    /// A transfer found a file that has not arrived through Argosy, and gave it a tracking ID.
+    #[event(285, "file-found", Info, Success)]
+    FileFound {
+        #[serde(flatten)]
+        file: TransferredFile,
+    },
+    /// A transfer will send a file to `destinations` again, from `copy`.
+    #[event(286, "transfer-resending", Info, Success)]
+    TransferResending {
+        #[serde(flatten)]
+        file: TransferredFile,
+        copy: String,
+    },
+    /// An administrator asked to send a file again, to one `destination` or to all.
+    #[event(287, "resend-requested", Info, request.outcome.code())]
+    ResendRequested {
+        #[serde(flatten)]
+        request: AdminRequest,
+        #[serde(flatten)]
+        origin: FileOrigin,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        destination: Option<String>,
+    },
+    /// An `account`, `password`, `ssh-key`, `client-certificate`, `token`, `api-token` or `pgp-key` expires within `days`
+    /// days, or has expired (0). Recorded once per cluster for 30, 7, 1 and 0 days.
+    #[event(390, "credential-expiring", Warning, Success)]
+    CredentialExpiring {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        account: Option<String>,
+        kind: &'static str,
+        #[serde(serialize_with = "json::truncated")]
+        name: String,
+        #[serde(serialize_with = "json::rfc3339")]
+        expires_at: UnixMillis,
+        days: u32,
+        reminder: String,
+    },
+    /// A folder uses `percent` of its quota, which is at least 90. Recorded once per cluster, and again each week.
+    #[event(391, "quota-nearly-full", Warning, Success)]
+    QuotaNearlyFull {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        account: Option<String>,
+        storage: Name,
+        #[serde(serialize_with = "json::truncated")]
+        folder: String,
+        percent: u32,
+        reminder: String,
+    },
+    /// A mail about the events with these values of `reminder` was sent to an account, or failed and will be tried again.
+    #[event(392, "reminder-sent", Info, outcome.code())]
+    ReminderSent {
+        account: String,
+        email: String,
+        reminders: Vec<String>,
+        #[serde(flatten)]
+        outcome: EventOutcome,
+    },
+    /// A report schedule has produced and delivered its report for the time `due`. A failure is a `job-failed`.
+    #[event(393, "scheduled-report", Info, Success)]
+    ScheduledReport {
+        schedule: Name,
+        report: String,
+        #[serde(serialize_with = "json::rfc3339")]
+        due: UnixMillis,
+        rows: usize,
     },
     /// A leader was elected, possibly the same node again.
     #[event(73, "leader-changed", Info, Success)]

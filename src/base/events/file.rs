@@ -7,6 +7,7 @@ use argosy_model::path::VirtualPath;
 use serde::{Serialize, Serializer};
 
 use crate::limits::MAX_FAILED_PATH_BYTES;
+use crate::tracking::{PendingTransfer, Tracking};
 use crate::{EventOutcome, json};
 
 /// One operation of one session on one path.
@@ -73,6 +74,18 @@ impl FileOperation {
 /// The fields of a [`FileOperation`] that are omitted where they do not apply.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct FileDetails {
+    /// The `tracking_id` of the file and its `sender`.
+    #[serde(flatten)]
+    pub tracking: Option<Tracking>,
+    /// The transfers that select a file that has arrived, with their destinations.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub pending: Vec<PendingTransfer>,
+    /// Whether `after_download` has deleted or renamed the file, rather than the client.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub after_download: bool,
+    /// Whether an upload is a copy of a tracked file, which the server has made.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub copied: bool,
     /// The identity provider of an external user.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub provider: Option<Name>,
@@ -226,6 +239,9 @@ file_verbs! {
     /// An existing file was appended to or changed in place.
     #[event(35, "file-edited")]
     Edited,
+    /// A tracked file got the path `target`, because a folder above it was renamed.
+    #[event(38, "file-moved")]
+    Moved,
     /// The scanner `scanner` found `threat` in an upload, which was not published. `quarantine_path` is its copy.
     #[event(250, "file-infected")]
     Infected,

@@ -7,6 +7,7 @@ use argosy_model::catalog::Network;
 use argosy_model::clock::UnixMillis;
 use argosy_model::units::TimeSpan;
 use globset::{GlobBuilder, GlobSet, GlobSetBuilder};
+use jiff::tz::TimeZone;
 
 use crate::{EVENT_NAMES, Fields, JournalId, Record, event_name_hint};
 
@@ -47,7 +48,9 @@ pub struct Filter {
     pub since: Option<UnixMillis>,
     /// The latest time, exclusive.
     pub until: Option<UnixMillis>,
-    /// The accepted values of some of the [`keywords`].
+    /// The tracking ID of the file that the event is about.
+    pub tracking_id: Option<String>,
+    /// The accepted values of some of the [`keywords`], in lower case.
     pub keywords: BTreeMap<String, BTreeSet<String>>,
     excluded_types: BTreeSet<String>,
     /// The network that contains the client's address.
@@ -65,12 +68,13 @@ impl Filter {
         self.since.unwrap_or(retained_from) <= expired_until || self.until.is_some_and(|until| until <= expired_until)
     }
 
-    /// Parses pairs of a name and a value. Durations count back from `now`.
+    /// Parses pairs of a name and a value. Durations count back from `now`, and days start in `zone`.
     ///
     /// Repeated values of a parameter are alternatives, except that times, `address`, `path` and `id` take only one.
     pub fn parse<'a>(
         parameters: impl IntoIterator<Item = (&'a str, &'a str)>,
         now: UnixMillis,
+        zone: &TimeZone,
     ) -> Result<Self, FilterError> {
         let mut filter = Self::default();
         for (count, (name, value)) in parameters.into_iter().enumerate() {
@@ -80,7 +84,7 @@ impl Filter {
                     format!("exceeds the limit of {count} values in a search"),
                 ));
             }
-            filter.add(name, value, now)?;
+            filter.add(name, value, now, zone)?;
         }
         match (filter.since, filter.until) {
             (Some(since), Some(until)) if since >= until => Err(FilterError::new("since", "must be before `until`")),
@@ -88,7 +92,7 @@ impl Filter {
         }
     }
 
-    fn add(&mut self, name: &str, value: &str, now: UnixMillis) -> Result<(), FilterError> {
+    fn add(&mut self, name: &str, value: &str, now: UnixMillis, zone: &TimeZone) -> Result<(), FilterError> {
         let invalid = |reason: &str| FilterError::new(name, reason);
         let one_of = |known: &[&str]| invalid(&format!("must be one of {}", known.join(", ")));
         if value.is_empty() || value.len() > MAX_VALUE_BYTES {
@@ -96,13 +100,13 @@ impl Filter {
         }
         let mut accept = |values: &[&str]| {
             let accepted = self.keywords.entry(name.to_owned()).or_default();
-            accepted.extend(values.iter().map(|value| (*value).to_owned()));
+            accepted.extend(values.iter().map(|value| value.to_lowercase()));
             false
         };
         let is_repeated = match name {
             "since" | "until" => {
-                let time = parse_time(value, name == "until", now).ok_or_else(|| {
-                    invalid("must be a time (2027-01-31T12:00:00Z), a date (2027-01-31) or a duration before now (7d)")
+                let time = parse_time(value, name == "until", now, zone).ok_or_else(|| {
+                    invalid("must be a time (2027-01-31T12:00:00Z), a date (2027-01-31, today) or a duration before now (7d)")
                 })?;
                 let bound = if name == "since" {
                     &mut self.since
@@ -134,8 +138,8 @@ impl Filter {
             "sha256" if value.len() != 64 || !value.bytes().all(|byte| byte.is_ascii_hexdigit()) => {
                 return Err(invalid("must have 64 hexadecimal digits"));
             }
-            "sha256" => accept(&[&value.to_ascii_lowercase()]),
-            "account" | "provider" | "actor" | "transfer" | "node" | "session" => accept(&[value]),
+            "tracking_id" => self.tracking_id.replace(value.to_lowercase()).is_some(),
+            "sha256" | "account" | "provider" | "actor" | "transfer" | "node" | "session" => accept(&[value]),
             "address" => {
                 let network = value
                     .parse::<Network>()
@@ -166,6 +170,10 @@ impl Filter {
         self.since.is_none_or(|since| record.time() >= Some(since))
             && self.until.is_none_or(|until| record.time() < Some(until))
             && self.id.as_ref().is_none_or(is_id)
+            && self
+                .tracking_id
+                .as_ref()
+                .is_none_or(|id| fields.tracking_id.iter().chain(&fields.members).any(|own| own == id))
             && !self.excluded_types.contains(&*fields.event)
             && keywords(&fields)
                 .into_iter()
@@ -182,11 +190,11 @@ impl Filter {
     /// Returns whether the keyword `name` may have `value`.
     pub fn accepts(&self, name: &str, value: Option<&str>) -> bool {
         let accepted = self.keywords.get(name);
-        accepted.is_none_or(|accepted| value.is_some_and(|value| accepted.contains(value)))
+        accepted.is_none_or(|accepted| value.is_some_and(|value| accepted.contains(&value.to_lowercase())))
     }
 }
 
-/// Returns the fields that are compared exactly, by the names of their parameters.
+/// Returns the fields that are compared as a whole, by the names of their parameters.
 pub fn keywords<'a>(fields: &'a Fields<'_>) -> [(&'static str, Option<&'a str>); 10] {
     [
         ("type", Some(&fields.event)),
@@ -233,7 +241,13 @@ pub fn parse_id(text: &str) -> Option<(JournalId, u64)> {
 }
 
 /// Parses a time, a duration before `now`, or a date. A date stands for its start, or for its end if `is_end` is set.
-fn parse_time(text: &str, is_end: bool, now: UnixMillis) -> Option<UnixMillis> {
+fn parse_time(text: &str, is_end: bool, now: UnixMillis, zone: &TimeZone) -> Option<UnixMillis> {
+    if let Some(age) = ["today", "yesterday"]
+        .iter()
+        .position(|day| text.eq_ignore_ascii_case(day))
+    {
+        return Some(now.start_of_day(zone, i16::from(is_end) - age as i16));
+    }
     if let Ok(age) = text.parse::<TimeSpan>() {
         return Some(UnixMillis(now.0.saturating_sub(age.signed_millis()).max(0)));
     }
@@ -242,15 +256,18 @@ fn parse_time(text: &str, is_end: bool, now: UnixMillis) -> Option<UnixMillis> {
         return UnixMillis::from_rfc3339(&format!("{date}T{time}Z")).ok();
     }
     UnixMillis::from_rfc3339(text).ok().or_else(|| {
-        let start = UnixMillis::from_rfc3339(&format!("{text}T00:00:00Z")).ok()?;
-        Some(UnixMillis(start.0 + TimeSpan::days(is_end.into()).signed_millis()))
+        let start = jiff::civil::Date::strptime("%F", text)
+            .ok()?
+            .to_zoned_datetime(zone.clone())
+            .ok()?;
+        Some(UnixMillis(start.timestamp().as_millisecond()).start_of_day(zone, is_end.into()))
     })
 }
 
 /// The value of `path`. It always matches literally, because file names can contain the characters of a glob.
 #[derive(Debug, Clone)]
 pub struct PathPattern {
-    /// The pattern without leading and trailing slashes.
+    /// The pattern in lower case, without leading and trailing slashes.
     pub text: String,
     /// Whether the pattern had no slash, and so applies to file names.
     pub is_name: bool,
@@ -259,8 +276,9 @@ pub struct PathPattern {
 }
 
 impl PathPattern {
-    fn new(pattern: &str) -> Self {
-        let text = pattern.trim_matches('/');
+    /// Compiles `pattern`.
+    pub fn new(pattern: &str) -> Self {
+        let text = &pattern.trim_matches('/').to_lowercase();
         let compile = || {
             let glob = GlobBuilder::new(text)
                 .literal_separator(true)
@@ -276,8 +294,9 @@ impl PathPattern {
         }
     }
 
-    fn matches(&self, path: &str) -> bool {
-        let path = if self.is_name { file_name(path) } else { path };
+    /// Returns whether `path`, which has no leading slash, matches in any case.
+    pub fn matches(&self, path: &str) -> bool {
+        let path = &if self.is_name { file_name(path) } else { path }.to_lowercase();
         let rest = path.strip_prefix(self.text.as_str());
         rest.is_some_and(|rest| self.text.is_empty() || rest.is_empty() || rest.starts_with('/'))
             || self.glob.as_ref().is_some_and(|glob| glob.is_match(path))

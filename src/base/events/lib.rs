@@ -13,6 +13,7 @@ mod journal;
 mod json;
 pub mod limits;
 pub mod metrics;
+pub mod prose;
 mod reason;
 mod record;
 mod request;
@@ -20,12 +21,13 @@ mod segments;
 mod store;
 pub mod summary;
 mod timestamp;
+pub mod tracking;
 mod transfer;
 pub mod verify;
 
 pub use argosy_model::events::{Outcome, Severity};
 pub use counters::Counters;
-pub use event::{EVENT_NAMES, Event};
+pub use event::{EVENT_NAMES, Event, PresentedCertificate};
 pub use file::{ArrivalRoute, FileDetails, FileOperation, FileVerb};
 pub use hint::event_name_hint;
 pub use journal::{AuditWarning, Journal, JournalError, JournalFailure, Stage};
@@ -34,7 +36,7 @@ pub use record::{ChainHash, Fields, Head, JournalId, Record, RecordError};
 pub use request::{AdminRequest, Requester};
 pub use segments::{Segment, list_segments};
 pub use store::{AppendError, JournalExtent, JournalStore, Reader};
-pub use transfer::{DeadlineProgress, TransferredFile};
+pub use transfer::{DeadlineProgress, FileOrigin, TransferredFile};
 
 #[cfg(test)]
 mod tests;

@@ -317,6 +317,8 @@ pub struct Fields<'a> {
     pub size: Option<u64>,
     pub bytes: Option<u64>,
     pub sha256: Option<Cow<'a, str>>,
+    pub tracking_id: Option<Cow<'a, str>>,
+    pub members: Vec<Cow<'a, str>>,
 }
 
 #[cfg(test)]

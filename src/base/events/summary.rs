@@ -10,7 +10,7 @@ use serde_json::Value;
 const MAX_DETAILS_WIDTH: usize = 300;
 /// The fields that [`details`] omits.
 const NOT_IN_DETAILS: &str = "id time local_time node number event severity outcome reason_code reason account actor \
-    groups peer session service prev_hash hash";
+    groups peer session service prev_hash hash tracking_id sender destinations members pending reminder reminders";
 
 /// Returns a value as one line without control characters.
 pub fn plain(value: &Value) -> String {
@@ -44,7 +44,7 @@ fn other_fields<'a>(event: &'a Value, names: &'a str) -> impl Iterator<Item = (&
 pub fn details(event: &Value) -> String {
     let mut parts = Vec::new();
     let pair = |(name, value): (&String, &Value)| format!("{}={}", sanitize(name), plain(value));
-    if event["path"].is_string() && event["account"].is_string() {
+    if event["path"].is_string() && event["account"].is_string() && event["transfer"].is_null() {
         parts.push(plain(&event["path"]));
         parts.extend(
             event["target"]
@@ -64,7 +64,8 @@ pub fn details(event: &Value) -> String {
                 .then(|| format!("-> {}", file("target_storage", "target"))),
         );
         parts.extend(event["size"].as_u64().map(|size| format!("{size} bytes")));
-        let shown = format!("{NOT_IN_DETAILS} transfer storage path target_storage target size sha256");
+        let shown =
+            format!("{NOT_IN_DETAILS} transfer storage path target_storage target size sha256 destination partial");
         parts.extend(other_fields(event, &shown).map(pair));
     } else if event["event"] == "transfer-step" {
         let [transfer, storage, path, step, detail] =
@@ -93,7 +94,7 @@ pub fn details(event: &Value) -> String {
 }
 
 /// Lists the objects of a `catalog-changed` event, each with the names of its changed fields.
-fn changed_objects(event: &Value) -> String {
+pub fn changed_objects(event: &Value) -> String {
     fn items(list: &Value) -> impl Iterator<Item = &Value> {
         list.as_array().into_iter().flatten()
     }

@@ -64,6 +64,7 @@ fn client_events() -> Vec<(u32, &'static str, Event)> {
     let (account, service, session) = (name(), name(), SessionId(1));
     let (protocol, method) = ("sftp", "key");
     let login = Event::LoginAccepted {
+        certificate: None,
         provider: None,
         account: account.clone(),
         peer: peer(),
@@ -174,6 +175,7 @@ fn client_events() -> Vec<(u32, &'static str, Event)> {
         (33, "file-hashed", operation(FileVerb::Hashed)),
         (34, "file-arrived", operation(FileVerb::Arrived)),
         (35, "file-edited", operation(FileVerb::Edited)),
+        (38, "file-moved", operation(FileVerb::Moved)),
         (
             36,
             "failures-summarized",
@@ -499,6 +501,7 @@ fn node_events() -> Vec<(u32, &'static str, Event)> {
             300,
             "transfer-step",
             Event::TransferStep {
+                origin: FileOrigin::default(),
                 transfer: name(),
                 storage: name(),
                 storage_path: Some(VirtualPath::root()),
@@ -688,11 +691,13 @@ fn handler_events() -> Vec<(u32, &'static str, Event)> {
 #[rustfmt::skip]
 fn transfer_events() -> Vec<(u32, &'static str, Event)> {
     let file = || TransferredFile {
-        transfer: name(), storage: name(), path: VirtualPath::root(), target_storage: Some(name()),
-        target: Some(VirtualPath::root()), size: 1, sha256: None,
+        target_storage: Some(name()), target: Some(VirtualPath::root()),
+        ..TransferredFile::new(name(), argosy_model::catalog::StoragePath::new(&name(), &VirtualPath::root()), 1)
     };
     let (time, reason) = (UnixMillis(0), || "x".repeat(100_000));
-    let progress = || DeadlineProgress { transfer: name(), deadline: name(), due: time, expected: 1, arrived: 0 };
+    let progress = || DeadlineProgress {
+        transfer: Some(name()), account: None, deadline: name(), due: time, expected: 1, arrived: 0, arrived_at: None,
+    };
     let finished = Event::TransferRunFinished { transfer: name(), trigger: "cron", files: 1, bytes: 1, failed: 0 };
     let requested = Event::TransferRequested { request: request(), transfer: name(), action: "run", path: None, count: None };
     vec![
@@ -708,6 +713,20 @@ fn transfer_events() -> Vec<(u32, &'static str, Event)> {
         (279, "transfer-run-missed", Event::TransferRunMissed { transfer: name(), due: time }),
         (280, "deadline-warning", Event::DeadlineWarning { progress: progress() }),
         (281, "deadline-missed", Event::DeadlineMissed { progress: progress() }),
+        (284, "deadline-met", Event::DeadlineMet { progress: progress() }),
+        (285, "file-found", Event::FileFound { file: file() }),
+        (286, "transfer-resending", Event::TransferResending { file: file(), copy: String::new() }),
+        (287, "resend-requested", Event::ResendRequested { request: request(), origin: FileOrigin::default(), destination: None }),
+        (390, "credential-expiring", Event::CredentialExpiring {
+            account: None, kind: "token", name: reason(), expires_at: time, days: 1, reminder: String::new(),
+        }),
+        (391, "quota-nearly-full", Event::QuotaNearlyFull {
+            account: None, storage: name(), folder: reason(), percent: 90, reminder: String::new(),
+        }),
+        (392, "reminder-sent", Event::ReminderSent {
+            account: String::new(), email: String::new(), reminders: Vec::new(), outcome: EventOutcome::Success,
+        }),
+        (393, "scheduled-report", Event::ScheduledReport { schedule: name(), report: String::new(), due: time, rows: 1 }),
         (282, "deadline-recovered", Event::DeadlineRecovered { progress: progress() }),
         (283, "transfer-requested", requested),
     ]

@@ -1,11 +1,44 @@
 //! The fields that the events of transfers share.
 
+use argosy_model::catalog::{StoragePath, View, inherit};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use serde::Serialize;
 
 use crate::json;
+use crate::tracking::{PendingTransfer, Tracking};
+
+/// The identity of a file that a transfer handles.
+#[derive(Debug, Clone, Default, Serialize)]
+pub struct FileOrigin {
+    /// The `tracking_id` of the file and its `sender`.
+    #[serde(flatten)]
+    pub tracking: Option<Tracking>,
+    /// The account that uploaded the file.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub account: Option<String>,
+    /// Its identity provider, if it is an external user.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub provider: Option<String>,
+    /// Its direct and indirect groups, if it is a local account.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub groups: Vec<Name>,
+}
+
+impl FileOrigin {
+    /// Looks up the sender in `view`.
+    pub fn new(tracking: Option<&Tracking>, view: &View) -> Self {
+        let sender = tracking.and_then(|tracking| tracking.sender.as_deref());
+        let (provider, name) = sender.and_then(|sender| sender.split_once('/')).unzip();
+        Self {
+            tracking: tracking.cloned(),
+            account: name.or(sender).map(str::to_owned),
+            provider: provider.map(str::to_owned),
+            groups: inherit::group_names(view, sender.and_then(|sender| view.account(sender))),
+        }
+    }
+}
 
 /// A file that a transfer handles. Paths are relative to the roots of their storages.
 #[derive(Debug, Clone, Serialize)]
@@ -28,14 +61,65 @@ pub struct TransferredFile {
     /// The SHA-256 of the same file in hexadecimal, if it is known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sha256: Option<String>,
+    /// The identity of the file.
+    #[serde(flatten)]
+    pub origin: Box<FileOrigin>,
+    /// The destinations that are to get the file.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub destinations: Vec<String>,
+    /// The one that the event is about.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub destination: Option<String>,
+    /// Whether that destination is to get further files or a marker after `target`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub partial: bool,
+    /// Whether `target` is a marker.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub marker: bool,
+    /// Whether an administrator has asked to send the file again.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub resend: bool,
+    /// For the archive of a batch: the tracking IDs of the files in it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub members: Vec<String>,
+    /// The other transfers that select `target`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub pending: Vec<PendingTransfer>,
+}
+
+impl TransferredFile {
+    /// Describes a source file of which only the size is known.
+    pub fn new(transfer: Name, StoragePath { storage, path }: StoragePath, size: u64) -> Self {
+        Self {
+            transfer,
+            storage,
+            path,
+            target_storage: None,
+            target: None,
+            size,
+            sha256: None,
+            origin: Box::default(),
+            destinations: Vec::new(),
+            destination: None,
+            partial: false,
+            marker: false,
+            resend: false,
+            members: Vec::new(),
+            pending: Vec::new(),
+        }
+    }
 }
 
 /// One due time of a deadline.
 #[derive(Debug, Clone, Serialize)]
 pub struct DeadlineProgress {
-    /// The transfer.
-    pub transfer: Name,
-    /// The name of the deadline.
+    /// The transfer that has the deadline.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub transfer: Option<Name>,
+    /// For an `expected-file`, its account.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub account: Option<Name>,
+    /// The name of the deadline or of the `expected-file`.
     pub deadline: Name,
     /// The time by which the files are expected.
     #[serde(serialize_with = "json::rfc3339")]
@@ -44,4 +128,7 @@ pub struct DeadlineProgress {
     pub expected: u32,
     /// The number of files that have arrived.
     pub arrived: u32,
+    /// When the last of them arrived.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub arrived_at: Option<UnixMillis>,
 }

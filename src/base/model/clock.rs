@@ -11,6 +11,16 @@ use std::time::{SystemTime, UNIX_EPOCH};
 pub struct UnixMillis(pub i64);
 
 impl UnixMillis {
+    /// Returns the start of the day in `zone` that is `days` after that of this time.
+    #[must_use]
+    pub fn start_of_day(self, zone: &jiff::tz::TimeZone, days: i16) -> Self {
+        let date = self.to_timestamp().to_zoned_datetime(zone.clone()).date();
+        let start = date
+            .saturating_add(jiff::Span::new().days(days))
+            .to_zoned_datetime(zone.clone());
+        start.map_or(self, |start| Self(start.timestamp().as_millisecond()))
+    }
+
     /// Converts to a `jiff` timestamp for calendar calculations, clamping values that are out of range.
     pub fn to_timestamp(self) -> jiff::Timestamp {
         jiff::Timestamp::from_millisecond(self.0).unwrap_or(if self.0 < 0 {

@@ -51,6 +51,16 @@ pub enum Credential {
 }
 
 impl Credential {
+    /// Returns the TLS client certificate, if there is one.
+    pub fn client_certificate(&self) -> Option<&ClientCertificate> {
+        match self {
+            Self::ClientCertificate(certificate) => Some(certificate),
+            Self::WithClientCertificate(pair) => Some(&pair.1),
+            Self::Both(both) => both.0.client_certificate().or_else(|| both.1.client_certificate()),
+            _ => None,
+        }
+    }
+
     /// Returns whether the credential is or includes a password.
     pub fn has_password(&self) -> bool {
         match self {

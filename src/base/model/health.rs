@@ -5,6 +5,8 @@ use std::fmt::Display;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::clock::UnixMillis;
+
 /// A request to change or report the drain state of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -114,23 +116,39 @@ impl StorageState {
 }
 
 /// A problem or a warning, with the object that it is about.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Finding {
     /// One line for the operator.
     pub message: String,
     /// `node/NAME`, `job/KIND/NAME` or `KIND/NAME`; `None` if it is about the whole cluster.
     pub subject: Option<String>,
+    /// When it began, if that is known.
+    pub since: Option<UnixMillis>,
+    /// Some of the accounts that it is known to affect.
+    pub affects: Vec<String>,
 }
 
 impl Finding {
     /// Creates a finding about a resource, a `node` or a `job`.
     pub fn about(kind: impl Display, name: impl Display, message: String) -> Self {
         let subject = Some(format!("{kind}/{name}"));
-        Self { message, subject }
+        Self {
+            subject,
+            ..Self::general(message)
+        }
     }
 
     /// Creates a finding about the whole cluster.
     pub fn general(message: String) -> Self {
-        Self { message, subject: None }
+        Self {
+            message,
+            ..Self::default()
+        }
+    }
+
+    /// Adds when it began.
+    #[must_use]
+    pub fn since(self, since: Option<UnixMillis>) -> Self {
+        Self { since, ..self }
     }
 }

@@ -112,3 +112,9 @@ pub const MAX_ACME_REQUEST_BYTES: usize = 8 * 1024;
 /// Maximum number of connections per node that are checked for an ACME validation request at once. At the limit, the
 /// oldest one is treated as an ordinary client.
 pub const MAX_ACME_INSPECTIONS: usize = 256;
+
+/// How long a client may take to read what the sockets have buffered of a download, and to close the connection.
+pub const ORDERLY_CLOSE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How long after a peer has closed a connection its reset may follow, because data was still on its way.
+pub const RESET_DELAY: Duration = Duration::from_millis(500);

@@ -16,7 +16,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::bulk::{BulkReader, BulkTransfers};
-use super::limits::{LINGER_TIMEOUT, MAX_LINGER_BYTES};
+use super::limits::{LINGER_TIMEOUT, MAX_LINGER_BYTES, ORDERLY_CLOSE_TIMEOUT, RESET_DELAY};
 use super::permit::ConnectionGuard;
 use super::proxy::{ProxyError, V1_SIGNATURE, V2_SIGNATURE};
 use super::rejections::{ConnectionRecorder, RejectReason};
@@ -213,6 +213,37 @@ impl Stream {
             Inner::Plain(transport) => &transport.socket,
             Inner::Tls(secured) => &secured.stream.get_ref().0.socket,
         }
+    }
+}
+
+impl<W: AsyncRead + AsyncWrite + AsRef<TcpStream> + Unpin> Stream<W> {
+    /// Waits until the peer closes the connection, and returns whether it had read everything. Otherwise its system
+    /// resets the connection (RFC 1122, section 4.2.2.13). Sends nothing, because that would cause a reset too.
+    pub async fn wait_for_orderly_close(&mut self) -> bool {
+        let read = async {
+            tokio::io::copy(self, &mut tokio::io::sink())
+                .await
+                .map_err(|error| error.kind())
+        };
+        // Many clients close without TLS's close_notify.
+        if !matches!(
+            tokio::time::timeout(ORDERLY_CLOSE_TIMEOUT, read).await,
+            Ok(Ok(_) | Err(io::ErrorKind::UnexpectedEof))
+        ) {
+            return false;
+        }
+        let socket: &TcpStream = (*self.transport_mut()).as_ref();
+        // A socket has no peer once both sides are done.
+        if socket.peer_addr().is_ok() {
+            tokio::time::sleep(RESET_DELAY).await;
+        }
+        matches!(socket.take_error(), Ok(None))
+    }
+}
+
+impl AsRef<TcpStream> for TcpTransport {
+    fn as_ref(&self) -> &TcpStream {
+        &self.socket
     }
 }
 

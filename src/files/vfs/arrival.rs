@@ -4,8 +4,9 @@
 
 use std::sync::Arc;
 
+use argosy_events::tracking::Placement;
 use argosy_events::{ArrivalRoute, Event, FileOperation, FileVerb};
-use argosy_model::catalog::{Operation, SETTINGS_NAME, TemporaryNames};
+use argosy_model::catalog::{Operation, SETTINGS_NAME, StoragePath, TemporaryNames};
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_session::Session;
@@ -28,7 +29,14 @@ impl Inner {
     pub(super) fn record_visible(&self, event: FileOperation) {
         let details = Some(&event.details).filter(|_| event.verb == FileVerb::Arrived);
         let arrival = details.and_then(|details| details.storage.clone().zip(details.storage_path.clone()));
-        self.journal.record(Event::FileOperation(event));
+        let may_move = event.details.tracking.is_some()
+            && event.verb != FileVerb::Downloaded
+            && event.details.via != Some(ArrivalRoute::Upload);
+        let event = Event::FileOperation(event);
+        if let Some(tracker) = self.hooks.tracker.as_ref().filter(|_| may_move) {
+            tracker.observe(&event);
+        }
+        self.journal.record(event);
         if let Some((storage, path)) = arrival {
             self.announce_arrival(&storage, &path);
         }
@@ -73,7 +81,11 @@ impl Vfs {
                     id: None,
                     replaced_size: None,
                 };
-                context.record_arrival(&new_name, ArrivalRoute::Copy, &source).await;
+                context
+                    .about(&new_name.location.path)
+                    .await
+                    .record_arrival(&new_name, ArrivalRoute::Copy, &source)
+                    .await;
                 Ok(())
             })
             .await
@@ -95,23 +107,35 @@ impl OpContext {
     pub(super) fn emit_arrival(&self, mut event: FileOperation, route: ArrivalRoute, source: Option<&VirtualPath>) {
         (event.verb, event.bytes) = (FileVerb::Arrived, 0);
         (event.details.via, event.details.source) = (Some(route), source.cloned());
+        let location = event.details.storage.clone().zip(event.details.storage_path.clone());
+        event.details.pending = self.pending_transfers(
+            location.map(|(storage, path)| StoragePath { storage, path }),
+            event.details.size,
+        );
         self.emit(event);
     }
 
-    /// Records the result of a rename or hard link, and the arrival of the file under its new name.
+    /// Records the result of a rename or hard link, and the arrival of the file under its new name. `placed` was at `from`.
     pub(super) async fn record_new_name(
         &self,
         (verb, route): (FileVerb, ArrivalRoute),
         (from, to): (&VirtualPath, &VirtualPath),
+        placed: Option<Placement>,
         result: Result<NewName, VfsError>,
     ) -> Result<(), VfsError> {
-        let mut event = self.describe(verb, from, Some(to), result.as_ref().err());
         let attributes = result.as_ref().ok().and_then(|new_name| new_name.attributes.as_ref());
-        event.details.size = attributes
-            .filter(|file| file.file_type == FileType::File)
-            .map(|file| file.size);
-        self.emit(event);
-        self.record_arrival(&result?, route, from).await;
+        let (mut context, file) = (self.clone(), attributes.filter(|file| file.file_type == FileType::File));
+        context.tracking = match file {
+            Some(file) => super::tracking::identify(placed, file).or_else(|| self.new_tracking()),
+            None => placed.map(|placed| placed.tracking).filter(|_| result.is_err()),
+        };
+        let mut event = context.describe(verb, from, Some(to), result.as_ref().err());
+        event.details.size = file.map(|file| file.size);
+        self.emit(event.clone());
+        if file.is_none() && verb == FileVerb::Renamed {
+            self.record_moved_files(&event).await;
+        }
+        context.record_arrival(&result?, route, from).await;
         Ok(())
     }
 

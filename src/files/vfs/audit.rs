@@ -5,7 +5,7 @@
 use argosy_events::{EventOutcome, FileDetails, FileOperation, FileVerb, ReasonCode, Stage};
 use argosy_model::catalog::{AuditFailurePolicy, View};
 use argosy_model::path::VirtualPath;
-use argosy_storage::{Location, Policy};
+use argosy_storage::Location;
 
 use super::context::OpContext;
 use super::task::finish_on_drop;
@@ -100,8 +100,15 @@ impl OpContext {
         change: impl FnOnce(Self, VirtualPath) -> F,
     ) -> Result<(), VfsError> {
         let (context, path, change) = (self.clone(), path.clone(), change(self.clone(), path.clone()));
-        self.change(async move { context.record_result(verb, &path, None, change.await) })
-            .await
+        self.change(async move {
+            let context = if verb == FileVerb::AttributesSet {
+                context.about(&path).await
+            } else {
+                context
+            };
+            context.record_result(verb, &path, None, change.await)
+        })
+        .await
     }
 
     /// Records an operation that transfers no data and passes its result through.
@@ -145,10 +152,7 @@ impl OpContext {
         target: Option<&VirtualPath>,
         error: Option<&VfsError>,
     ) -> FileOperation {
-        let locate = |path: &VirtualPath| {
-            let mounted = self.locate(path).ok()??;
-            Some((mounted.storage.name.clone(), mounted.storage_path(path)?))
-        };
+        let locate = |path: &VirtualPath| self.storage_location(path).map(|stored| (stored.storage, stored.path));
         let mut event = self.new_event(verb, path, error);
         event.target = target.cloned();
         let details = &mut *event.details;
@@ -196,6 +200,7 @@ impl OpContext {
                 (None, _) => EventOutcome::Success,
             },
             details: Box::new(FileDetails {
+                tracking: self.tracking.clone(),
                 provider: self.session.provider().cloned(),
                 share: self.session.principal.credential.share().cloned(),
                 groups,

@@ -31,6 +31,8 @@ pub(super) struct OpContext {
     pub(super) denies_overwrite: bool,
     /// A file that the account has just uploaded, and whose attributes it may therefore set.
     pub(super) recent_upload: Option<VirtualPath>,
+    /// The file that the events are about.
+    pub(super) tracking: Option<argosy_events::tracking::Tracking>,
     /// Protocol name recorded in events, together with `peer`.
     pub(super) protocol: &'static str,
     pub(super) peer: SocketAddr,
@@ -119,6 +121,7 @@ impl OpContext {
             records_arrivals: true,
             denies_overwrite: false,
             recent_upload: None,
+            tracking: None,
             protocol,
             peer,
             client,

@@ -25,6 +25,12 @@ pub struct Endpoint(SystemCaller);
 impl Vfs {
     /// Returns the means for the transfer `job` to access `storage`.
     pub fn endpoint(&self, job: &str, storage: &Arc<Object<Storage>>) -> Endpoint {
+        self.inner.endpoint(job, storage)
+    }
+}
+
+impl super::Inner {
+    pub(super) fn endpoint(self: &Arc<Self>, job: &str, storage: &Arc<Object<Storage>>) -> Endpoint {
         // A source is removed after its delivery, which must therefore be durable. The storage's reserve applies.
         let mut strict = Object::clone(storage);
         if let StorageBackend::Posix(posix) = &mut strict.spec.backend {

@@ -64,7 +64,7 @@ impl OpenFile {
         if let Some(pending_hash) = pending_hash {
             pending_hash.finish(offset, chunk.as_ref()).await;
         }
-        file.count_read(chunk.len());
+        file.count_read(offset, chunk.len());
         Ok(chunk)
     }
 
@@ -85,7 +85,7 @@ impl OpenFile {
         if let Some(hash) = &file.download_hash {
             hash.record_read(offset, chunk.as_ref());
         }
-        file.count_read(length);
+        file.count_read(offset, length);
         Some(chunk.into())
     }
 
@@ -151,6 +151,11 @@ impl OpenFile {
     /// complete even if the file is dropped. Only the first call has an effect.
     pub fn set_expected_bytes(&self, bytes: u64) {
         let _ = self.inner().io_state.expected_bytes.set(bytes);
+    }
+
+    /// Returns what the protocol must confirm once the client has the data, if `after_download` applies to the file.
+    pub fn receipt(&self) -> Option<super::Receipt> {
+        self.inner().receipt.clone()
     }
 
     /// Suppresses the download event, for a file that was opened only to be inspected.

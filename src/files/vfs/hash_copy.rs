@@ -68,7 +68,10 @@ impl Vfs {
             }
             Err(error) => Err(error),
         };
-        context.record_result(FileVerb::Hashed, path, None, result)
+        context
+            .about(path)
+            .await
+            .record_result(FileVerb::Hashed, path, None, result)
     }
 
     /// Returns the user ID and group ID that own new files.

@@ -12,6 +12,7 @@
 //!   which asks back for the permissions that depend on what it finds.
 //! - The node's own jobs use a [`SystemCaller`] instead of a session, and transfers an [`Endpoint`].
 
+mod after_download;
 mod arrival;
 mod audit;
 mod backends;
@@ -44,12 +45,14 @@ mod task;
 mod testing;
 #[cfg(test)]
 mod tests;
+mod tracking;
 pub mod tree;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+pub use after_download::Receipt;
 use argosy_events::{ArrivalRoute, FileVerb, Journal};
 use argosy_model::catalog::{AgeSource, Operation, View, ViewSource};
 use argosy_model::clock::Clock;
@@ -87,6 +90,7 @@ pub use scan::{ScanRequest, ScanVerdict, Scanner};
 pub use staged_folder::StagedFolder;
 pub use system::SystemCaller;
 use tokio::sync::Semaphore;
+pub use tracking::PendingTransfers;
 
 /// Entry point for all file operations. There is one per node; clones are cheap.
 #[derive(Clone)]
@@ -114,6 +118,10 @@ pub struct VfsHooks {
     pub scanner: Option<Arc<dyn Scanner>>,
     /// Called for each `file-arrived` on this node, and for each file that a transfer publishes from it.
     pub arrival_hook: Option<ArrivalHook>,
+    /// Knows the tracking IDs of files. Without it, events have none.
+    pub tracker: Option<Arc<dyn argosy_events::tracking::Tracker>>,
+    /// Yields the field `pending` of events.
+    pub pending_transfers: Option<PendingTransfers>,
     /// Gives object storages their keys, memory and metrics.
     pub object_context: Option<ObjectContextSource>,
     /// Enables remote storages, whose operations fail otherwise.
@@ -137,6 +145,7 @@ struct Inner {
     /// Next ID for [`Vfs::for_client`].
     next_client: AtomicU64,
     recent_uploads: recent_uploads::RecentUploads,
+    confirmed_downloads: after_download::ConfirmedDownloads,
     /// Keeps an account from filling the queue of a scanner.
     scan_permits: argosy_session::permits::AccountPermits,
     /// Held while a quarantine is measured and added to.
@@ -196,6 +205,7 @@ impl Vfs {
                 background_hashes: Arc::new(Semaphore::new(limits::MAX_BACKGROUND_HASHES)),
                 next_client: AtomicU64::new(1),
                 recent_uploads: Default::default(),
+                confirmed_downloads: Default::default(),
                 scan_permits: Default::default(),
                 quarantine_lock: Default::default(),
             }),
@@ -327,8 +337,10 @@ impl Vfs {
     ) -> Result<OpenFile, VfsError> {
         let context = self.context(session);
         let result = Self::open_file(&context, path, options).await;
-        if let Err(error) = &result {
-            context.record(FileVerb::OpenFailed, path, None, Some(error));
+        match &result {
+            Err(error) if options.write && options.create => context.record_refused_upload(path, error),
+            Err(error) => context.record(FileVerb::OpenFailed, path, None, Some(error)),
+            Ok(_) => {}
         }
         result
     }
@@ -373,7 +385,14 @@ impl Vfs {
         if file.open_result().is_resumed && !options.write {
             return Err(VfsError::Denied(Operation::Read));
         }
-        let mut file = OpenFileInner::new(context, file, options.append, slot);
+        let (mut context, opened) = (context.clone(), file.open_result());
+        if let Some(attributes) = &opened.attributes {
+            context.tracking = tracking::identify(
+                context.find_placement(tracking::stored_at(&opened.location)).await,
+                attributes,
+            );
+        }
+        let mut file = OpenFileInner::new(&context, file, options.append, slot);
         file.is_reading_partial = options.read && file.file.open_result().is_resumed;
         file.charge_creation().await.map(OpenFile::new)
     }
@@ -482,6 +501,7 @@ impl Vfs {
         context
             .clone()
             .change(async move {
+                let context = context.about(&path).await;
                 let result = Self::remove_file(&context, &path, expected).await;
                 let mut event = context.describe(FileVerb::Deleted, &path, None, result.as_ref().err());
                 event.details.size = result.as_ref().ok().copied().flatten();
@@ -543,7 +563,10 @@ impl Vfs {
                 return Ok(());
             }
             let result = self.rename_by_copy(session, (from, to), overwrite).boxed().await;
-            context.record_result(FileVerb::Renamed, from, Some(to), result)
+            context
+                .about(if result.is_ok() { to } else { from })
+                .await
+                .record_result(FileVerb::Renamed, from, Some(to), result)
         })
     }
 
@@ -564,14 +587,18 @@ impl Vfs {
                 && context.rename_needs_scan(&source, &target) == Ok(true)
             {
                 let result = self.rename_by_copy(session, (&from, &to), overwrite).boxed().await;
-                return context.record_result(FileVerb::Renamed, &from, Some(&to), result);
+                return context
+                    .about(if result.is_ok() { &to } else { &from })
+                    .await
+                    .record_result(FileVerb::Renamed, &from, Some(&to), result);
             }
             context
                 .clone()
                 .change(async move {
+                    let placed = context.find_placement(context.storage_location(&from)).await;
                     let result = Self::rename_entry(&context, &from, &to, overwrite).await;
                     context
-                        .record_new_name((FileVerb::Renamed, ArrivalRoute::Rename), (&from, &to), result)
+                        .record_new_name((FileVerb::Renamed, ArrivalRoute::Rename), (&from, &to), placed, result)
                         .await
                 })
                 .await
@@ -657,7 +684,12 @@ impl Vfs {
             .change(async move {
                 let result = Self::link_file(&context, &existing, &link).await;
                 context
-                    .record_new_name((FileVerb::Linked, ArrivalRoute::Link), (&existing, &link), result)
+                    .record_new_name(
+                        (FileVerb::Linked, ArrivalRoute::Link),
+                        (&existing, &link),
+                        context.find_placement(context.storage_location(&existing)).await,
+                        result,
+                    )
                     .await
             })
             .await

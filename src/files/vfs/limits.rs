@@ -68,3 +68,9 @@ pub const MAX_CLOCK_JUMP: Duration = Duration::from_secs(600);
 pub const CLOCK_JUMP_GRACE_PERIOD: Duration = Duration::from_secs(3 * 24 * 3600);
 /// How long the services wait at startup for leftover staged uploads to be cleaned up.
 pub const STARTUP_CLEANUP_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Maximum number of files that keep their tracking IDs when their folder is renamed.
+pub const MAX_MOVED_FILES: usize = 10_000;
+
+/// How long that rename waits for the account's budget of events. The remaining files lose their IDs.
+pub const MAX_MOVED_FILES_WAIT: Duration = Duration::from_secs(5);

@@ -34,7 +34,7 @@ impl Vfs {
         let context = self.context(session);
         let result = create(&context, new).await;
         if let Err(error) = &result {
-            context.record(FileVerb::OpenFailed, &new.path, None, Some(error));
+            context.record_refused_upload(&new.path, error);
         }
         result
     }

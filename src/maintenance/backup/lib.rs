@@ -278,7 +278,10 @@ impl BackupTimes {
         let warning = |(schedule, age): (&Object<BackupSchedule>, i64)| {
             let (name, missed) = (&schedule.name, age.checked_div(schedule.spec.interval.signed_millis())?);
             let message = format!("backup schedule {name} has missed {missed} backups");
-            (missed >= 2).then(|| Finding::about(Kind::BackupSchedule, name, message))
+            (missed >= 2).then(|| {
+                Finding::about(Kind::BackupSchedule, name, message)
+                    .since(Some(UnixMillis(now.0 - age) + schedule.spec.interval.0))
+            })
         };
         self.ages(view, now).into_iter().filter_map(warning).collect()
     }

@@ -116,7 +116,7 @@ pub fn warnings(view: &View, now: UnixMillis) -> Vec<Finding> {
             "revocation-list" => "authority",
             kind => kind,
         };
-        Some(Finding::about(kind, item.name, message))
+        Some(Finding::about(kind, item.name, message).since(Some(item.expires_at).filter(|time| *time <= now)))
     };
     expiring_items(view).into_iter().filter_map(warning).collect()
 }

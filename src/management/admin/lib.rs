@@ -26,7 +26,7 @@ mod tests;
 use std::sync::Arc;
 
 use argosy_api::Problem;
-use argosy_audit::AuditIndex;
+use argosy_audit::{AuditIndex, SearchError};
 use argosy_automation::engine::Engine;
 use argosy_automation::scan::Scanners;
 use argosy_model::health::{Finding, Readiness};
@@ -35,6 +35,7 @@ use argosy_net::tls::SharedSecret;
 use argosy_node::NodeHandle;
 use argosy_node::supervisor::WorkerStatus;
 use argosy_session::Registry;
+use futures_util::future::BoxFuture;
 use tokio::sync::Semaphore;
 
 use self::changes::watch::{ChangeLog, ChangeRecorder};
@@ -153,6 +154,17 @@ impl AdminApi {
     pub(crate) fn audit(&self) -> Result<&AuditDeps, Problem> {
         let missing = || Problem::failed("this node has no audit log");
         self.audit.as_ref().ok_or_else(missing)
+    }
+
+    /// Reads from the index for a status, which must not depend on it or wait long for it.
+    pub(crate) async fn try_index<'a, T>(
+        &'a self,
+        read: impl FnOnce(&'a Arc<AuditIndex>) -> BoxFuture<'a, Result<T, SearchError>>,
+    ) -> Option<T> {
+        tokio::time::timeout(limits::PEER_DEADLINE, read(&self.audit.as_ref()?.index))
+            .await
+            .ok()?
+            .ok()
     }
 
     pub(crate) fn changes(&self) -> Arc<ChangeLog> {

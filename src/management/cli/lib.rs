@@ -22,6 +22,7 @@ pub mod confirm;
 mod console;
 pub mod error;
 mod events;
+mod file;
 mod health;
 pub mod help;
 pub mod input;
@@ -30,6 +31,7 @@ pub mod limits;
 mod openapi;
 pub mod output;
 pub mod parse;
+mod report;
 mod resource;
 mod status;
 pub mod sys;
@@ -118,6 +120,11 @@ pub enum Command {
     /// Search and follow the events of all nodes
     #[command(subcommand)]
     Events(Box<events::EventsCommand>),
+    /// Follow files from arrival to delivery, and send them again
+    #[command(subcommand)]
+    File(file::FileCommand),
+    /// Print a report on volume, deadlines, accounts, access, credentials or changes
+    Report(report::ReportArgs),
     /// Manage cluster nodes
     #[command(subcommand)]
     Node(node::NodeCommand),
@@ -276,6 +283,8 @@ impl Command {
             Self::Resource(command) => block_on(command.run(&context()?)),
             Self::Session(command) => block_on(command.run(&context()?)),
             Self::Events(command) => block_on(command.run(&context()?)),
+            Self::File(command) => block_on(command.run(&context()?)),
+            Self::Report(command) => block_on(command.run(&context()?)),
             Self::Node(command) => block_on(command.run(&context()?)),
             Self::Access(command) => block_on(command.run(&context()?)),
             Self::Quota(command) => block_on(command.run(&context()?)),

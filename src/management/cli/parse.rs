@@ -97,7 +97,7 @@ pub fn time(text: &str) -> Result<UnixMillis, ValueError> {
 /// Returns a parser for the variants of an enum of the API that have these names.
 pub fn one_of<T: DeserializeOwned + Clone + Send + Sync + 'static>(names: &'static [&'static str]) -> ValueParser {
     PossibleValuesParser::new(names)
-        .try_map(|name| serde_json::from_value::<T>(name.into()))
+        .try_map(|name| serde_json::from_value::<T>(name.to_lowercase().into()))
         .into()
 }
 

@@ -10,7 +10,14 @@ use crate::html::label;
 const SECTIONS: &[(&str, &[(&str, &str)])] = &[
     (
         "",
-        &[("Overview", ""), ("Activity", "/activity"), ("Sessions", "/sessions")],
+        &[
+            ("Overview", ""),
+            ("Files", "/files"),
+            ("Expected files", "/expected"),
+            ("Activity", "/activity"),
+            ("Sessions", "/sessions"),
+            ("Reports", "/reports"),
+        ],
     ),
     (
         "Access",
@@ -67,7 +74,7 @@ impl Context {
         let links = |links: &[(&str, &str)]| -> Vec<Link> {
             let allowed = links
                 .iter()
-                .filter(|(_, path)| *path != "/activity" || self.is_auditor());
+                .filter(|(_, path)| !["/activity", "/files", "/reports"].contains(path) || self.is_auditor());
             allowed
                 .map(|(label, path)| self.link((*label).to_owned(), format!("/console{path}")))
                 .collect()
@@ -80,6 +87,7 @@ impl Context {
         let listed = || SECTIONS.iter().flat_map(|(_, links)| links.iter());
         let mut links = Vec::from(Kind::ALL.map(|kind| self.link(label(kind.metadata().plural), list_url(kind))));
         links.retain(|link| !listed().any(|(_, path)| link.href.strip_prefix("/console") == Some(*path)));
+        links.retain(|link| link.href != list_url(Kind::ExpectedFile));
         links.sort_by_key(|link| link.label.to_lowercase());
         links
     }
@@ -97,7 +105,9 @@ impl Context {
         let kind = Kind::ALL
             .into_iter()
             .find(|kind| Some(kind.metadata().plural) == plural);
-        let page = kind.map_or_else(|| path.replace("/partners", "/accounts"), list_url);
+        let page = kind
+            .map_or_else(|| path.replace("/partners", "/accounts"), list_url)
+            .replace(&list_url(Kind::ExpectedFile), "/console/expected");
         let is_below = href != "/console" && page.starts_with(&format!("{href}/"));
         let is_current = page == href || is_below;
         Link {

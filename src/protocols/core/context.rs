@@ -203,6 +203,18 @@ impl ServiceContext {
                 None => session.principal.credential.describe(),
             },
             fingerprint: session.principal.credential.fingerprint(),
+            certificate: session.principal.credential.client_certificate().map(|certificate| {
+                argosy_events::PresentedCertificate {
+                    subject: certificate.subject.clone(),
+                    algorithm: certificate
+                        .leaf
+                        .metadata()
+                        .map(|leaf| argosy_model::x509::KeyKind::from_spki(&leaf.spki).name())
+                        .unwrap_or_default(),
+                    not_before: certificate.not_before,
+                    not_after: certificate.not_after,
+                }
+            }),
             session: session.id,
         });
         if let Some(folder) = start_folder.filter(|folder| !folder.is_root()) {

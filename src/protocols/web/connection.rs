@@ -32,6 +32,7 @@ use super::limits::{
     CONNECTION_BUFFER_BYTES, CONNECTION_WINDOW_BYTES, DISCARD_TIMEOUT, MAX_DISCARD_BYTES, MAX_HEAD_BYTES, MAX_STREAMS,
     STREAM_WINDOW_BYTES, WATCHDOG_INTERVAL,
 };
+use super::receipts::{Receipts, WatchedStream};
 use super::repoll::Repoller;
 use super::response::{self, Response};
 use super::{HttpService, account_api, dav, files, pages, web_session};
@@ -55,6 +56,7 @@ pub struct Connection {
     /// Whether the connection uses TLS.
     secure: bool,
     activity: Arc<Activity>,
+    receipts: Arc<Receipts>,
     limiter: Arc<RequestLimiter>,
     /// The cache key of the latest request's `Authorization` header, if that header was accepted.
     pub(super) accepted_credentials: Mutex<Option<crate::session_cache::CacheKey>>,
@@ -132,6 +134,17 @@ impl std::ops::Deref for SharedHttpSettings {
 
 /// Serves one connection.
 pub async fn serve(service: Arc<HttpService>, settings: Arc<Object<Service>>, accepted: AcceptedConnection) {
+    let receipts = Arc::<Receipts>::default();
+    serve_requests(service, settings, accepted, receipts.clone()).await;
+    receipts.finish().boxed().await;
+}
+
+async fn serve_requests(
+    service: Arc<HttpService>,
+    settings: Arc<Object<Service>>,
+    accepted: AcceptedConnection,
+    receipts: Arc<Receipts>,
+) {
     let AcceptedConnection {
         mut stream,
         peer,
@@ -172,6 +185,7 @@ pub async fn serve(service: Arc<HttpService>, settings: Arc<Object<Service>>, ac
         peer,
         certificate,
         activity: activity.clone(),
+        receipts: receipts.clone(),
         limiter: RequestLimiter::new(&REQUEST_POOL, Some(permit)),
         accepted_credentials: Mutex::new(None),
         failures: AtomicU32::new(0),
@@ -201,7 +215,10 @@ pub async fn serve(service: Arc<HttpService>, settings: Arc<Object<Service>>, ac
         })
     });
     let serving = builder.serve_connection(
-        TokioIo::new(CountingStream::new(LingeringStream::new(stream), activity.clone())),
+        TokioIo::new(CountingStream::new(
+            LingeringStream::new(WatchedStream::new(stream, receipts)),
+            activity.clone(),
+        )),
         http_service,
     );
     let mut serving = std::pin::pin!(serving);
@@ -285,10 +302,14 @@ async fn handle(connection: Arc<Connection>, request: Request<Incoming>) -> Resp
     let request_guard = connection.activity.start_request();
     let http = connection.http_settings();
     let (head, mut body) = request.into_parts();
+    connection.receipts.note_request(head.version);
     let mut response = match reject_invalid_head(&head) {
         Some(response) => response,
         None => route(&connection, &http, &head, &mut body).await,
     };
+    if let Some(receipt) = response.extensions_mut().remove() {
+        connection.receipts.add(receipt);
+    }
     let must_drain = !response.status().is_success() && !response.headers().contains_key(header::CONNECTION);
     if must_drain && !discard_small_body(&head, &mut body).await {
         let asks_for_credentials = response.headers().contains_key(header::WWW_AUTHENTICATE)

@@ -13,6 +13,7 @@ mod files;
 pub mod limits;
 mod openapi;
 mod pages;
+mod receipts;
 mod repoll;
 mod request;
 mod response;

@@ -173,6 +173,7 @@ impl HttpClient {
             path: VirtualPath::root(),
             storage,
             folder,
+            after_download: default_home.map(|home| home.after_download.clone()).unwrap_or_default(),
             scanner: default_home.and_then(|home| home.scanner.clone()),
             grants: default_home.map(|home| home.grants.clone()).unwrap_or_default(),
             quota: default_home.map(|home| home.quota).unwrap_or_default(),

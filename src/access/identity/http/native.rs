@@ -94,6 +94,7 @@ fn profile(response: Response) -> Result<Profile, ResponseError> {
             storage: fields.storage,
             folder: parse_path(&fields.folder)?,
             scanner: None,
+            after_download: Default::default(),
             grants: Vec::new(),
             quota: Default::default(),
         };

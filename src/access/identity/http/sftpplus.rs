@@ -87,6 +87,7 @@ fn profile(account: AccountFields, folders: &[AllowedFolder]) -> Result<Profile,
             storage,
             folder,
             scanner: None,
+            after_download: Default::default(),
             grants: Vec::new(),
             quota: Default::default(),
         };

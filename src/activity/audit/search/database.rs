@@ -13,9 +13,10 @@ use argosy_model::clock::UnixMillis;
 use rusqlite::{Connection, ErrorCode, params};
 
 use super::{limits, terms};
+use crate::tracking::{self, Update};
 
 /// Changes with the schema and with the terms. An index of another version is rebuilt.
-const VERSION: i64 = 1;
+const VERSION: i64 = 2;
 
 const SCHEMA: &str = "
     CREATE TABLE journals (number INTEGER PRIMARY KEY, id TEXT NOT NULL UNIQUE, sequence INTEGER NOT NULL, time INTEGER);
@@ -25,10 +26,10 @@ const SCHEMA: &str = "
 ";
 
 /// Number of low bits of a key that distinguish the events of one millisecond.
-pub(super) const COUNTER_BITS: u32 = 20;
+pub(crate) const COUNTER_BITS: u32 = 20;
 
 /// Returns the first and last key of the millisecond `time`. Times before 1970 or after 2109 are clamped.
-pub(super) fn keys_at(time: i64) -> (i64, i64) {
+pub(crate) fn keys_at(time: i64) -> (i64, i64) {
     let first = time.clamp(0, 1 << 42) << COUNTER_BITS;
     (first, first + (1 << COUNTER_BITS) - 1)
 }
@@ -56,6 +57,12 @@ impl From<rusqlite::Error> for IndexError {
             }
             _ => Self::Database(error),
         }
+    }
+}
+
+impl From<serde_json::Error> for IndexError {
+    fn from(error: serde_json::Error) -> Self {
+        Self::Unusable(error.to_string())
     }
 }
 
@@ -104,13 +111,17 @@ impl Writer {
     pub fn open(path: &Path) -> Result<Self, IndexError> {
         path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
         let db = Connection::open(path)?;
+        db.set_prepared_statement_cache_capacity(limits::CACHED_STATEMENTS);
         // A power failure can undo the last transactions, whose records are then indexed again.
         db.execute_batch(
             "PRAGMA auto_vacuum = INCREMENTAL; PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL;
              PRAGMA journal_size_limit = 8388608; PRAGMA cache_size = -8192; PRAGMA temp_store = MEMORY;",
         )?;
         match db.pragma_query_value(None, "user_version", |row| row.get(0))? {
-            0_i64 => db.execute_batch(&format!("BEGIN; {SCHEMA} PRAGMA user_version = {VERSION}; COMMIT;"))?,
+            0_i64 => db.execute_batch(&format!(
+                "BEGIN; {SCHEMA} {} PRAGMA user_version = {VERSION}; COMMIT;",
+                tracking::SCHEMA
+            ))?,
             VERSION => {}
             version => return Err(IndexError::Unusable(format!("it has the format version {version}"))),
         }
@@ -143,9 +154,10 @@ impl Writer {
         let mut positions = self.positions()?;
         let (mut is_behind, mut has_removed) = (false, false);
         let transaction = self.db.unchecked_transaction()?;
+        let mut files = Update::new(&self.db);
         for journal in store.journals() {
             let position = positions.remove(journal.id.as_str());
-            is_behind |= self.add_batch(store, &journal, position)?;
+            is_behind |= self.add_batch(store, &journal, position, &mut files)?;
             if let Some(position) = position {
                 has_removed |= self.remove_batch(position.number, journal.first.cast_signed())?;
             }
@@ -158,6 +170,10 @@ impl Writer {
                 self.db.execute("DELETE FROM journals WHERE number = ?", [number])?;
             }
         }
+        files.finish()?;
+        if has_removed || self.needs_compaction {
+            has_removed |= tracking::remove_expired(&self.db)?;
+        }
         transaction.commit()?;
         self.needs_compaction = has_removed || (self.needs_compaction && self.compact()?);
         Ok(is_behind || self.needs_compaction)
@@ -169,6 +185,7 @@ impl Writer {
         store: &JournalStore,
         journal: &JournalExtent,
         position: Option<Position>,
+        files: &mut Update<'_>,
     ) -> Result<bool, IndexError> {
         let (indexed, head) = (position.map_or(0, |position| position.sequence), journal.head.sequence);
         if indexed > head {
@@ -203,6 +220,7 @@ impl Writer {
         let mut add_terms = self
             .db
             .prepare_cached("INSERT INTO terms (rowid, text) VALUES (?, ?)")?;
+        let mut texts = Vec::new();
         for record in &records {
             // `audit verify` reports a damaged record.
             let Ok(fields) = record.fields() else { continue };
@@ -216,7 +234,12 @@ impl Writer {
                 }
             };
             add_event.execute([key, number, record.sequence().cast_signed()])?;
-            add_terms.execute(params![key, terms::of_event(&fields)])?;
+            texts.push((key, terms::of_event(&fields)));
+            files.add(record, &fields, key)?;
+        }
+        // A statement in between could make FTS5 write a segment for each row.
+        for (key, text) in texts {
+            add_terms.execute(params![key, text])?;
         }
         Ok(sequence < head)
     }
@@ -243,12 +266,14 @@ impl Writer {
     /// to do.
     fn compact(&self) -> Result<bool, IndexError> {
         let changes = self.db.total_changes();
-        self.db.execute(
-            "INSERT INTO terms (terms, rank) VALUES ('merge', ?)",
-            [limits::COMPACTION_PAGES],
-        )?;
-        // The command itself counts as one change.
-        let mut has_progressed = self.db.total_changes() - changes > 1;
+        for table in ["terms", "file_terms"] {
+            self.db.execute(
+                &format!("INSERT INTO {table} ({table}, rank) VALUES ('merge', ?)"),
+                [limits::COMPACTION_PAGES],
+            )?;
+        }
+        // Each command counts as one change.
+        let mut has_progressed = self.db.total_changes() - changes > 2;
         // The pragma returns a row for each page that it releases.
         self.db
             .pragma(None, "incremental_vacuum", limits::COMPACTION_PAGES, |_| {

@@ -38,3 +38,9 @@ pub const FOLLOW_BATCH_BYTES: usize = 256 * 1024;
 pub const FOLLOW_INTERVAL: Duration = Duration::from_millis(50);
 /// Number of changed or absent records that one page names.
 pub const MAX_DAMAGED: usize = 100;
+
+/// Time for which a file operation waits to learn a tracking ID.
+pub const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Number of prepared statements that the writer keeps.
+pub const CACHED_STATEMENTS: usize = 64;

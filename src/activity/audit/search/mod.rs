@@ -1,14 +1,14 @@
 //! Searches and follows the events of all journals on this node.
 //!
-//! The index is a SQLite database that only points into the journals, and can be rebuilt from them at any time.
+//! The index is a SQLite database that is derived from the journals, and can be rebuilt from them at any time.
 
 mod database;
 mod follow;
-mod limits;
+pub(crate) mod limits;
 mod query;
-mod terms;
+pub(crate) mod terms;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
@@ -26,12 +26,15 @@ use tokio::sync::{Notify, Semaphore, oneshot, watch};
 use tokio::time::timeout;
 
 pub use self::database::IndexError;
+pub(crate) use self::database::{COUNTER_BITS, keys_at};
 use self::database::{Positions, Writer};
 pub use self::follow::{FollowCursor, Follower};
 pub use self::query::{Cursor, Page, Search};
 use crate::{CompletenessSource, MissingEvents};
 
 const FILE_NAME: &str = "index.sqlite";
+
+type Query = Box<dyn FnOnce(&Connection) -> Result<(), IndexError> + Send>;
 
 /// A failure to search or follow the audit log.
 #[derive(Debug, thiserror::Error)]
@@ -58,6 +61,8 @@ pub struct AuditIndex {
     store: JournalStore,
     completeness: CompletenessSource,
     writer: Mutex<Option<Writer>>,
+    /// The connection for lookups, which must not wait for searches.
+    lookups: Arc<tokio::sync::Mutex<Option<Connection>>>,
     /// `None` while there is no database to search.
     positions: watch::Sender<Option<Positions>>,
     needs_rebuild: AtomicBool,
@@ -89,6 +94,7 @@ impl AuditIndex {
             store,
             completeness,
             writer: Mutex::default(),
+            lookups: Arc::default(),
             positions,
             needs_rebuild: AtomicBool::new(false),
             urgent: Notify::new(),
@@ -141,6 +147,7 @@ impl AuditIndex {
                 let _searches = searches;
                 index.positions.send_replace(None);
                 *index.writer.lock() = None;
+                *index.lookups.blocking_lock() = None;
                 database::delete(&index.path)?;
                 index.needs_rebuild.store(false, Ordering::SeqCst);
                 index.rebuilds.add(1);
@@ -173,8 +180,7 @@ impl AuditIndex {
 
     /// Returns one page of events. Works without a quorum.
     pub async fn search(self: &Arc<Self>, search: Search) -> Result<Page, SearchError> {
-        let mut missing = (self.completeness)();
-        missing.extend(self.wait_until_indexed().await);
+        let mut missing = self.missing(&search.filter).await;
         let journals = self.store.journals();
         for node in search.filter.keywords.get("node").into_iter().flatten() {
             let has_journal = journals.iter().any(|journal| journal.id.node() == node.as_str());
@@ -187,6 +193,72 @@ impl AuditIndex {
             }
         }
         missing.retain(|missing| concerns(&search.filter, missing));
+        let index = self.clone();
+        self.read(move |db| {
+            let page = search.run(db, &index.store, Instant::now() + limits::PAGE_TIME)?;
+            let expired_until = index.path.parent().and_then(crate::expired_until);
+            Ok(Page {
+                missing,
+                expired_until,
+                ..page
+            })
+        })
+        .await
+    }
+
+    /// Waits briefly for the index to catch up, and returns the nodes whose events in the period of `filter` may be missing.
+    pub async fn missing(&self, filter: &Filter) -> Vec<MissingEvents> {
+        let mut missing = (self.completeness)();
+        missing.extend(self.wait_until_indexed().await);
+        missing.retain(|missing| concerns(filter, missing));
+        missing
+    }
+
+    /// Waits until everything that is in the journals now is indexed. That takes as long as a rebuild, if there is one.
+    pub async fn catch_up(&self) {
+        let journals = self.store.journals();
+        let is_indexed = |positions: &Option<Positions>| {
+            let is_done = |journal: &JournalExtent| {
+                lag(journal, positions.as_ref()) == 0 || self.store.extent(&journal.id).is_none()
+            };
+            positions.is_some() && journals.iter().all(is_done)
+        };
+        let _ = self.positions.subscribe().wait_for(is_indexed).await;
+    }
+
+    /// Runs a short query, or gives up soon.
+    pub(crate) async fn look_up<T: Send + 'static>(
+        self: &Arc<Self>,
+        query: impl FnOnce(&Connection) -> Result<T, IndexError> + Send + 'static,
+    ) -> Option<T> {
+        let index = self.clone();
+        let task = async {
+            let mut slot = self.lookups.clone().lock_owned().await;
+            blocking(move || {
+                if slot.is_none() && index.positions.borrow().is_some() {
+                    *slot = Connection::open_with_flags(&index.path, OpenFlags::SQLITE_OPEN_READ_ONLY).ok();
+                }
+                query(slot.as_ref()?)
+                    .inspect_err(|error| index.note_failure(error))
+                    .ok()
+            })
+            .await
+        };
+        timeout(limits::LOOKUP_TIMEOUT, task).await.ok()?.ok()?
+    }
+
+    /// Runs `query` on one state of the index, within the limits on searches.
+    pub(crate) async fn read<T: Send + 'static>(
+        self: &Arc<Self>,
+        query: impl FnOnce(&Connection) -> Result<T, IndexError> + Send + 'static,
+    ) -> Result<T, SearchError> {
+        let (sender, receiver) = oneshot::channel();
+        self.run_query(Box::new(move |db| query(db).map(|value| drop(sender.send(value)))))
+            .await?;
+        receiver.await.map_err(|_| SearchError::NotReady)
+    }
+
+    async fn run_query(self: &Arc<Self>, query: Query) -> Result<(), SearchError> {
         let Ok(Ok(permit)) = timeout(limits::QUEUE_TIMEOUT, self.searches.clone().acquire_owned()).await else {
             return Err(SearchError::Busy(limits::MAX_SEARCHES as usize));
         };
@@ -199,9 +271,7 @@ impl AuditIndex {
             database::check_exists(&index.path)?;
             let db = Connection::open_with_flags(&index.path, OpenFlags::SQLITE_OPEN_READ_ONLY)?;
             let _ = send_interrupt.send(db.get_interrupt_handle());
-            let page = search.run(&db, &index.store, Instant::now() + limits::PAGE_TIME)?;
-            let expired_until = index.path.parent().and_then(crate::expired_until);
-            Ok(Page { expired_until, ..page })
+            query(&*db.unchecked_transaction()?)
         });
         let Ok(result) = timeout(limits::SEARCH_TIMEOUT, task).await else {
             if let Ok(handle) = interrupt.try_recv() {
@@ -210,12 +280,11 @@ impl AuditIndex {
             return Err(SearchError::TimedOut);
         };
         let result = result.map_err(IndexError::from).flatten();
-        let page = result.inspect_err(|error| self.note_failure(error))?;
-        Ok(Page { missing, ..page })
+        Ok(result.inspect_err(|error| self.note_failure(error))?)
     }
 
     /// Waits briefly until everything that is in the journals now is indexed, and returns what is not.
-    async fn wait_until_indexed(&self) -> Vec<MissingEvents> {
+    pub(crate) async fn wait_until_indexed(&self) -> Vec<MissingEvents> {
         let journals = self.store.journals();
         let is_indexed = |positions: &Option<Positions>| {
             positions.is_some() && journals.iter().all(|journal| lag(journal, positions.as_ref()) == 0)

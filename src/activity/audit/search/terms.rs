@@ -15,10 +15,10 @@ const NGRAM_BYTES: usize = 3;
 
 /// Terms separated by spaces. As a query, they must all be present.
 #[derive(Default)]
-struct Terms(String);
+pub(crate) struct Terms(String);
 
 impl Terms {
-    fn add(&mut self, kind: &str, value: &[u8]) {
+    pub fn add(&mut self, kind: &str, value: &[u8]) {
         // FNV-1a, because the hash is stored and must be the same in every release.
         let mut hash: u64 = 0xcbf2_9ce4_8422_2325;
         for byte in kind.as_bytes().iter().chain(value) {
@@ -47,13 +47,13 @@ impl Terms {
         }
     }
 
-    fn add_ngrams(&mut self, text: &str) {
+    pub fn add_ngrams(&mut self, text: &str) {
         for ngram in text.as_bytes().windows(NGRAM_BYTES) {
             self.add("ngram", ngram);
         }
     }
 
-    fn of(add: impl FnOnce(&mut Self)) -> String {
+    pub fn of(add: impl FnOnce(&mut Self)) -> String {
         let mut terms = Self::default();
         add(&mut terms);
         terms.0
@@ -65,18 +65,21 @@ pub(super) fn of_event(fields: &Fields<'_>) -> String {
     let mut terms = Terms::default();
     for (name, value) in filter::keywords(fields) {
         if let Some(value) = value {
-            terms.add(name, value.as_bytes());
+            terms.add(name, value.to_lowercase().as_bytes());
         }
+    }
+    for id in fields.tracking_id.iter().chain(&fields.members) {
+        terms.add("tracking_id", id.as_bytes());
     }
     if let Some(address) = filter::address(fields) {
         terms.add_networks(address.into());
     }
     let mut previous_name = "";
     for path in filter::paths(fields) {
-        terms.add_components(path.split('/'));
+        terms.add_components(path.to_lowercase().split('/'));
         let name = filter::file_name(path);
         if name != previous_name {
-            terms.add_ngrams(name);
+            terms.add_ngrams(&name.to_lowercase());
         }
         previous_name = name;
     }
@@ -96,6 +99,17 @@ pub(super) fn query(filter: &Filter) -> Option<String> {
             .map(|network| vec![Terms::of(|terms| terms.add_networks(network.0))]),
     );
     conditions.extend(filter.path.as_ref().map(path_alternatives));
+    conditions.extend(
+        filter
+            .tracking_id
+            .as_ref()
+            .map(|id| vec![Terms::of(|terms| terms.add("tracking_id", id.as_bytes()))]),
+    );
+    join_conditions(&conditions)
+}
+
+/// Returns the FTS5 query for one alternative of each condition, or `None` if anything may match.
+pub(crate) fn join_conditions(conditions: &[Vec<String>]) -> Option<String> {
     let conditions: Vec<_> = conditions
         .iter()
         .filter(|alternatives| !alternatives.iter().any(String::is_empty))

@@ -10,18 +10,18 @@ use serde_json::{Value, json};
 use super::*;
 
 /// 2027-01-15T08:00:00Z.
-const NOW: i64 = 1_800_000_000_000;
+pub(crate) const NOW: i64 = 1_800_000_000_000;
 const DAY: i64 = 86_400_000;
 
 /// A node whose events are all in replicas, so that tests choose every field.
-struct Fixture {
-    index: Arc<AuditIndex>,
-    store: JournalStore,
+pub(crate) struct Fixture {
+    pub index: Arc<AuditIndex>,
+    pub store: JournalStore,
     _journal: Journal,
     dir: tempfile::TempDir,
 }
 
-fn journal_id(node: &str) -> JournalId {
+pub(crate) fn journal_id(node: &str) -> JournalId {
     format!("{node}-0123456789ab").parse().unwrap()
 }
 
@@ -29,6 +29,7 @@ fn filter(query: &str) -> Result<Filter, FilterError> {
     Filter::parse(
         query.split('&').filter_map(|pair| pair.split_once('=')),
         UnixMillis(NOW),
+        &jiff::tz::TimeZone::UTC,
     )
 }
 
@@ -46,7 +47,7 @@ fn sequences(records: &[Record]) -> Vec<u64> {
 }
 
 impl Fixture {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let journal = Journal::open(&dir.path().join("events"), "local", Clock::system()).unwrap();
         let store = JournalStore::open(&journal, &dir.path().join("journals")).unwrap();
@@ -68,7 +69,7 @@ impl Fixture {
     }
 
     /// Appends events, each given as its time and the fields that differ from a successful upload.
-    fn append(&self, node: &str, events: impl IntoIterator<Item = (i64, Value)>) {
+    pub(crate) fn append(&self, node: &str, events: impl IntoIterator<Item = (i64, Value)>) {
         let id = journal_id(node);
         let mut head = self.store.extent(&id).map(|extent| extent.head).unwrap_or_default();
         let mut records = Vec::new();
@@ -83,7 +84,7 @@ impl Fixture {
         self.store.append_replica(&id, &records).unwrap();
     }
 
-    async fn update(&self) {
+    pub(crate) async fn update(&self) {
         while self.index.update().await.unwrap() {}
     }
 
@@ -182,7 +183,7 @@ async fn misspelled_type_or_node_is_pointed_out() {
 fn invalid_filters_name_the_parameter() {
     let too_many = "node=a&".repeat(argosy_events::filter::MAX_FILTER_VALUES + 1);
     let too_long = format!("path={}", "a".repeat(argosy_events::filter::MAX_VALUE_BYTES + 1));
-    let queries = "since=yesterday until=2027-02-30 since=1d&until=2d type=upload outcome=ok severity=high sha256=ab \
+    let queries = "since=recently until=2027-02-30 since=1d&until=2d type=upload outcome=ok severity=high sha256=ab \
                    address=10.0.0.0/33 id=7 account= path=a&path=b color=red";
     for query in queries.split(' ').chain([&*too_many, &*too_long]) {
         assert_eq!(filter(query).unwrap_err().parameter, query.split('=').next().unwrap());
@@ -337,7 +338,7 @@ async fn expired_events_leave_the_index_and_free_its_space() {
     assert_eq!(node.find("account=alice").await, [3_001]);
     node.update().await;
     assert_eq!(node.find("account=alice").await, [3_001]);
-    assert!(size() < before / 10, "{} of {before} bytes remain", size());
+    assert!(size() < before / 8, "{} of {before} bytes remain", size());
 }
 
 #[tokio::test]

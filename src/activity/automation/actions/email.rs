@@ -1,12 +1,17 @@
 //! Sends events by e-mail, singly or combined.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use argosy_events::Record;
+use argosy_events::prose::{self, Audience};
+use argosy_events::tracking::Tracker;
 use argosy_model::catalog::actions::EmailAction;
-use argosy_model::catalog::{FieldError, Kind};
+use argosy_model::catalog::{FieldError, Kind, ViewSource};
 use argosy_model::ids::Name;
 use futures_util::future::BoxFuture;
+use serde_json::{Map, Value};
 
 use super::{Action, ActionContext, BatchPolicy, DeliveryError, batch_id};
 use crate::mail::{Mail, MailError, Mailer};
@@ -20,9 +25,6 @@ const MAX_BODY_BYTES: usize = 8 * 1024 * 1024;
 const MAX_BURST: u32 = 10;
 /// Number of failed attempts after which a message no longer waits for a recipient whom the server defers.
 const MAX_DEFERRALS: u32 = 6;
-
-const DEFAULT_SUBJECT: &str = "[Argosy] {{ event }}{% if outcome != 'success' %} ({{ outcome }}){% endif %}\
-    {% if path %} {{ path }}{% endif %}{% if account or actor %} by {{ account or actor }}{% else %} on {{ node }}{% endif %}";
 
 pub(super) fn validate(spec: &EmailAction) -> Result<(), FieldError> {
     Content::new(spec).map(drop)
@@ -48,6 +50,9 @@ pub(super) async fn build(spec: &EmailAction, context: &ActionContext) -> Result
         rate: RateLimit::new(spec.max_messages_per_hour, Instant::now()),
         handler: context.handler.clone(),
         failures: 0,
+        views: context.views.clone(),
+        tracker: context.tracker.clone(),
+        sent: BTreeSet::new(),
         spec: spec.clone(),
     }))
 }
@@ -70,6 +75,93 @@ struct Email {
     rate: RateLimit,
     /// Refusals since a message last reached all recipients.
     failures: u32,
+    views: ViewSource,
+    tracker: Option<Arc<dyn Tracker>>,
+    /// The account, if any, and the event of what has been sent from batches that failed later and will be repeated.
+    sent: BTreeSet<(Option<Name>, String)>,
+}
+
+impl Email {
+    /// Returns the fields of an event, with what the default text for an account needs.
+    async fn fields(&mut self, record: &Record, audience: Audience) -> Map<String, Value> {
+        let mut event = record.to_json();
+        let text = |name| {
+            event
+                .get(name)
+                .and_then(Value::as_str)
+                .filter(|_| audience == Audience::Account)
+        };
+        if let Some(id) = text("transfer").and(text("tracking_id")) {
+            // The name that the file has by now is not for its sender to know.
+            let file = match &self.tracker {
+                Some(tracker) => tracker.file(id).await,
+                None => None,
+            };
+            event.insert(
+                "sent_name".to_owned(),
+                file.map_or("Your file".to_owned(), |file| file.name).into(),
+            );
+        } else if let Some(name) = text("deadline").and_then(|name| name.parse::<Name>().ok())
+            && let Some(object) = (self.views)().expected_files.get(&name)
+        {
+            event.insert("expected_in".to_owned(), object.spec.folder.to_string().into());
+            event.insert(
+                "expected_names".to_owned(),
+                serde_json::json!(object.spec)["include"].take(),
+            );
+        }
+        event
+    }
+
+    /// Sends one message, to `to` or else to the addresses in the spec.
+    async fn send(&mut self, to: Option<String>, events: &[Record]) -> Result<(), DeliveryError> {
+        let audience = if to.is_some() {
+            Audience::Account
+        } else {
+            Audience::Administrator
+        };
+        let mut fields = Vec::new();
+        for event in events {
+            fields.push(self.fields(event, audience).await);
+        }
+        let mut mail = Mail {
+            // Mailboxes discard a repeated ID, so two handlers must not share one.
+            id: batch_id(
+                &format!("{}{}", self.handler, to.as_deref().unwrap_or_default()),
+                events,
+            ),
+            to: to.map_or_else(|| self.spec.to.clone(), |to| vec![to]),
+            subject: self.content.subject(&fields, audience)?,
+            body: self.content.body(fields, audience)?,
+            is_html: self.spec.html,
+            waits_for_deferred: self.failures < MAX_DEFERRALS,
+            attachments: Vec::new(),
+        };
+        if audience == Audience::Account {
+            mail = mail.signed(&(self.views)().settings());
+        }
+        let result = self.mailer.send(&mail).await;
+        match &result {
+            Ok(()) => self.failures = 0,
+            Err(MailError::Rejected { .. }) => self.failures = self.failures.saturating_add(1),
+            Err(_) => {}
+        }
+        result.map_err(|error| {
+            let failure = failure(self.spec.smtp_server.name(), &error);
+            // The address of one account must not hold up the mail of the others.
+            match error {
+                _ if audience == Audience::Administrator => failure,
+                MailError::Rejected {
+                    what,
+                    code: code @ ..500,
+                    ..
+                } if mail.to.contains(&what) => DeliveryError::failed(code, failure),
+                MailError::Rejected { what, .. } if mail.to.contains(&what) => DeliveryError::rejected(failure),
+                MailError::Address(_) => DeliveryError::rejected(failure),
+                _ => failure,
+            }
+        })
+    }
 }
 
 impl Action for Email {
@@ -84,32 +176,53 @@ impl Action for Email {
 
     fn deliver<'a>(&'a mut self, events: &'a [Record]) -> BoxFuture<'a, Result<(), DeliveryError>> {
         Box::pin(async move {
-            let mail = Mail {
-                // Mailboxes discard a repeated ID, so two handlers must not share one.
-                id: batch_id(self.handler.as_str(), events),
-                to: self.spec.to.clone(),
-                subject: self.content.subject(events)?,
-                body: self.content.body(events)?,
-                is_html: self.spec.html,
-                waits_for_deferred: self.failures < MAX_DEFERRALS,
-            };
-            let result = self.mailer.send(&mail).await;
-            match result {
-                Ok(()) => self.failures = 0,
-                Err(MailError::Rejected { .. }) => self.failures = self.failures.saturating_add(1),
-                Err(_) => {}
+            let (view, mut messages) = ((self.views)(), BTreeMap::<_, Vec<Record>>::new());
+            for event in events {
+                let fields = event
+                    .fields()
+                    .ok()
+                    .filter(|fields| self.spec.to_account && fields.provider.is_none())
+                    // The result of a resend does not change the first delivery, which was reported to the sender.
+                    .filter(|_| event.to_json().get("resend") != Some(&Value::Bool(true)));
+                let account = fields
+                    .and_then(|fields| view.account(&fields.account?))
+                    .filter(|account| account.spec.email.is_some());
+                let recipients = account.map(|account| (Some(account.name.clone()), account.spec.email.clone()));
+                for (name, to) in recipients
+                    .into_iter()
+                    .chain((!self.spec.to.is_empty()).then_some((None, None)))
+                {
+                    if !self.sent.contains(&(name.clone(), event.id().to_owned())) {
+                        messages.entry((name, to)).or_default().push(event.clone());
+                    }
+                }
             }
-            if matches!(result, Ok(()) | Err(MailError::Partial(_))) {
+            let (mut result, mut has_sent) = (Ok(()), false);
+            for ((name, to), events) in messages {
+                let sent = self.send(to, &events).await;
+                has_sent |= matches!(sent, Ok(()) | Err(DeliveryError::Partial { .. }));
+                match sent {
+                    Ok(()) => self
+                        .sent
+                        .extend(events.iter().map(|event| (name.clone(), event.id().to_owned()))),
+                    Err(DeliveryError::Temporary { .. }) => return sent,
+                    Err(_) => result = sent,
+                }
+            }
+            if has_sent {
                 self.rate.count_message(Instant::now());
             }
-            result.map_err(|error| failure(self.spec.smtp_server.name(), &error))
+            let is_full = self.sent.len() > 10 * MAX_EVENTS_PER_MESSAGE;
+            self.sent
+                .retain(|(_, id)| !is_full && (result.is_err() || events.iter().all(|event| event.id() != id)));
+            result
         })
     }
 }
 
 /// Renders the subject and body of a message.
 struct Content {
-    subject: Template,
+    subject: Option<Template>,
     body: Option<Template>,
 }
 
@@ -121,19 +234,22 @@ impl Content {
             .as_deref()
             .map(|source| Template::parse("body", source, escaping));
         Ok(Self {
-            subject: Template::parse(
-                "subject",
-                spec.subject.as_deref().unwrap_or(DEFAULT_SUBJECT),
-                Escaping::Text,
-            )?,
+            subject: spec
+                .subject
+                .as_deref()
+                .map(|source| Template::parse("subject", source, Escaping::Text))
+                .transpose()?,
             body: body.transpose()?,
         })
     }
 
-    fn subject(&mut self, events: &[Record]) -> Result<String, DeliveryError> {
-        let first = self
-            .subject
-            .render(&events.first().map(Record::to_json).unwrap_or_default());
+    fn subject(&mut self, events: &[Map<String, Value>], audience: Audience) -> Result<String, DeliveryError> {
+        let event = events.first().cloned().unwrap_or_default();
+        let first = match (&mut self.subject, audience) {
+            (Some(template), _) => template.render(&event),
+            (None, Audience::Account) => Ok(prose::headline(&event.into(), audience)),
+            (None, Audience::Administrator) => Ok(format!("[Argosy] {}", prose::headline(&event.into(), audience))),
+        };
         let first = first.map_err(|error| DeliveryError::rejected(FieldError::new("subject", error)))?;
         Ok(match events.len() {
             0 | 1 => first,
@@ -142,12 +258,12 @@ impl Content {
     }
 
     /// Renders each event separately, so that a template for one event omits nothing from a combined message.
-    fn body(&mut self, events: &[Record]) -> Result<String, DeliveryError> {
+    fn body(&mut self, events: Vec<Map<String, Value>>, audience: Audience) -> Result<String, DeliveryError> {
         let mut body = String::new();
-        for event in events.iter().map(Record::to_json) {
+        for event in events {
             let text = match &mut self.body {
                 Some(template) => template.render(&event),
-                None => Ok(format!("{:#}", serde_json::Value::Object(event))),
+                None => Ok(prose::message(&event.into(), audience)),
             };
             body += &text.map_err(|error| DeliveryError::rejected(FieldError::new("body", error)))?;
             body.push('\n');

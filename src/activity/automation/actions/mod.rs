@@ -205,6 +205,8 @@ pub struct ActionContext {
     pub local: Arc<LocalPolicy>,
     /// Decrypts secrets.
     pub unsealer: Unsealer,
+    /// Knows the names that senders gave their files.
+    pub tracker: Option<Arc<dyn argosy_events::tracking::Tracker>>,
 }
 
 impl ActionContext {
@@ -234,6 +236,7 @@ impl ActionContext {
     #[cfg(test)]
     pub(crate) fn for_test(view: View, local: LocalPolicy) -> Self {
         Self {
+            tracker: None,
             node: "node-1".to_owned(),
             handler: Name::parse("test").unwrap(),
             view: Arc::new(view),

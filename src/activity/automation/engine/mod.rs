@@ -81,6 +81,8 @@ pub struct EngineDeps {
     pub local: Arc<LocalPolicy>,
     /// The file that keeps the progress across restarts, for the time without a quorum.
     pub progress_file: PathBuf,
+    /// Knows the names that senders gave their files.
+    pub tracker: Option<Arc<dyn argosy_events::tracking::Tracker>>,
 }
 
 /// The event handlers of one node.
@@ -262,6 +264,7 @@ impl Engine {
             views,
             clock: self.deps.system_clock.clone(),
             local: self.deps.local.clone(),
+            tracker: self.deps.tracker.clone(),
             unsealer,
         }
     }

@@ -153,6 +153,7 @@ impl Fixture {
 
     fn start(&mut self) {
         let engine = Engine::new(EngineDeps {
+            tracker: None,
             node: "node-1".to_owned(),
             journal: self.journal.clone(),
             journals: self.journals.clone(),

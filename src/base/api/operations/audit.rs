@@ -35,7 +35,7 @@ operations! {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct EventFilter {
-    /// The earliest time: RFC 3339, a date in UTC, or a duration before now such as `7d`.
+    /// The earliest time: RFC 3339, a date, `today`, `yesterday`, or a duration before now such as `7d`.
     pub since: Option<String>,
     /// The end of the period, in the same forms. A date includes that day.
     pub until: Option<String>,
@@ -66,19 +66,21 @@ pub struct EventFilter {
     pub node: Vec<String>,
     /// The ID of a session.
     pub session: Vec<String>,
+    /// The tracking ID of a file.
+    pub tracking_id: Option<String>,
     /// The ID of an event.
     pub id: Option<String>,
 }
 
 impl EventFilter {
-    /// Validates the conditions. Durations count back from `now`.
-    pub fn parse(&self, now: UnixMillis) -> Result<Filter, FilterError> {
+    /// Validates the conditions. Durations count back from `now`, and days start in `zone`.
+    pub fn parse(&self, now: UnixMillis, zone: &jiff::tz::TimeZone) -> Result<Filter, FilterError> {
         let members = serde_json::json!(self);
         let pairs = members.as_object().into_iter().flatten().flat_map(|(name, value)| {
             let values = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
             values.iter().filter_map(|value| Some((name.as_str(), value.as_str()?)))
         });
-        Filter::parse(pairs, now)
+        Filter::parse(pairs, now, zone)
     }
 }
 
@@ -126,6 +128,21 @@ pub struct MissingEvents {
     pub since: Option<UnixMillis>,
     /// Why the events are not here.
     pub reason: String,
+}
+
+impl std::fmt::Display for MissingEvents {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let since = self
+            .since
+            .map(|since| format!(" after {}", argosy_events::prose::format_time(since)));
+        write!(
+            f,
+            "events of {}{} may be missing: {}",
+            self.node,
+            since.unwrap_or_default(),
+            self.reason
+        )
+    }
 }
 
 /// The data of the events `begin` and `heartbeat` of [`FollowEvents`].

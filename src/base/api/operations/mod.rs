@@ -7,9 +7,11 @@ pub mod audit;
 pub mod changes;
 pub mod cluster;
 pub mod diagnostics;
+pub mod files;
 pub mod handlers;
 pub mod login;
 pub mod objects;
+pub mod reports;
 pub mod status;
 pub mod transfers;
 pub mod usage;
@@ -22,9 +24,11 @@ pub fn declarations() -> impl Iterator<Item = &'static Declaration> {
         changes::DECLARATIONS,
         cluster::DECLARATIONS,
         diagnostics::DECLARATIONS,
+        files::DECLARATIONS,
         handlers::DECLARATIONS,
         login::DECLARATIONS,
         objects::DECLARATIONS,
+        reports::DECLARATIONS,
         status::DECLARATIONS,
         transfers::DECLARATIONS,
         usage::DECLARATIONS,

@@ -142,6 +142,11 @@ pub struct Finding {
     pub message: String,
     /// `node/NAME`, `job/KIND/NAME` or `KIND/NAME`; null if it is about the whole cluster.
     pub subject: Option<String>,
+    /// When it began, if that is known.
+    pub since: Option<argosy_model::clock::UnixMillis>,
+    /// Some of the accounts that it is known to affect.
+    #[serde(default)]
+    pub affects: Vec<String>,
 }
 
 /// The severity of a finding.
@@ -150,6 +155,8 @@ pub struct Finding {
 pub enum Severity {
     /// The cluster is degraded.
     Problem,
+    /// Files are held up or missing, although the cluster can be healthy.
+    Urgent,
     /// The cluster can still be healthy.
     Warning,
 }

@@ -58,9 +58,22 @@ pub struct TransferStatus {
     pub node: Option<String>,
     /// Why the transfer cannot work at the moment, such as the outage of a storage.
     pub error: Option<String>,
+    /// What the audit log says about its deliveries; null while that cannot be read.
+    pub history: Option<TransferHistory>,
     /// Missing while no node reports on the transfer.
     #[serde(flatten)]
     pub report: Option<TransferReport>,
+}
+
+/// The deliveries of a transfer on all nodes.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct TransferHistory {
+    /// When it last delivered a file.
+    pub last_delivery: Option<UnixMillis>,
+    /// Today's deliveries. A file counts once for each destination.
+    pub delivered_today: u64,
+    /// The number of times that it has given up on a file today.
+    pub failed_today: u64,
 }
 
 /// The summary of the state of a transfer.
@@ -143,6 +156,13 @@ pub enum TransferCommand {
         /// The most files to list; at most [`MAX_FILES`].
         limit: usize,
     },
+    /// Sends a file again, and replies with [`TransferReply::Resending`].
+    Resend {
+        /// The tracking ID.
+        id: String,
+        /// Only to this destination.
+        destination: Option<String>,
+    },
     /// Changes recorded files, and replies with [`TransferReply::Changed`].
     Change {
         /// What to do.
@@ -164,6 +184,8 @@ pub enum TransferReply {
     Files(FilePage),
     /// The number of files that were changed.
     Changed(u64),
+    /// The destinations that will get the file.
+    Resending(Vec<String>),
 }
 
 /// The reason why a [`TransferCommand`] failed.
@@ -176,6 +198,9 @@ pub enum TransferError {
     /// The action does not apply to this file, and no file was changed.
     #[error("the transfer has no {files} file `{0}`, so nothing was changed; use the full path that `argosy transfer file list` shows", files = .1.describe_files())]
     UnknownFile(VirtualPath, FileAction),
+    /// The file cannot be sent again, for this reason.
+    #[error("{0}")]
+    CannotResend(String),
     /// There was no result within [`COMMAND_TIMEOUT`].
     #[error("the request did not finish within {COMMAND_TIMEOUT:?}; see `argosy transfer status` for its effect")]
     TimedOut,

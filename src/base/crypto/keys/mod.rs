@@ -110,6 +110,15 @@ pub fn fingerprint(key: &PublicKey) -> String {
     key.fingerprint(HashAlg::Sha256).to_string()
 }
 
+/// Returns the algorithm of a key in the form `algorithm base64`, with the size of an RSA key.
+pub fn line_algorithm(key: &str) -> String {
+    let name = key.split(' ').next().unwrap_or_default();
+    let bits = PublicKey::from_openssh(key)
+        .ok()
+        .and_then(|key| Some(key.key_data().rsa()?.key_size()));
+    bits.map_or_else(|| name.to_owned(), |bits| format!("{name} ({bits} bits)"))
+}
+
 /// Returns the `SHA256:...` fingerprint of a key in the form `algorithm base64`, or an empty string if the key is
 /// invalid.
 pub fn line_fingerprint(key: &str) -> String {

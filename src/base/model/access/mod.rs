@@ -42,6 +42,7 @@ pub mod limits;
 mod move_check;
 mod path_match;
 mod quotas;
+mod reach;
 mod rename_gain;
 
 use std::collections::BTreeMap;
@@ -52,6 +53,7 @@ pub use file_filters::FileFilterError;
 pub use move_check::may_move_folder;
 use path_match::MatchPath;
 pub use quotas::{configured_quotas, has_inherited_quotas};
+pub use reach::Reach;
 
 use crate::catalog::{
     Account, Grant, GrantScope, GrantSet, Group, Mount, Object, Operation, TokenScope, View, inherit,

@@ -134,6 +134,23 @@ impl View {
         })
     }
 
+    /// Replaces or removes an object, to reconstruct an earlier revision in a copy of the view.
+    pub fn restore(&mut self, key: &ObjectKey, object: Option<&Object<Spec>>) -> serde_json::Result<()> {
+        let objects = self.objects_mut(key.kind);
+        objects.delete(key.name.as_str());
+        if let Some(object) = object {
+            let spec = serde_json::value::to_raw_value(&object.spec.to_value())?;
+            objects.store(object, &super::codec::encode_row(object, &spec));
+        }
+        Ok(())
+    }
+
+    /// Returns the days of the calendar `name`, or none.
+    pub fn holidays(&self, name: Option<&super::Ref<super::Calendar>>) -> super::Calendar {
+        let calendar = name.and_then(|name| self.calendars.get(name.name()));
+        calendar.map(|calendar| calendar.spec.clone()).unwrap_or_default()
+    }
+
     /// Returns a copy of an object of any kind.
     pub fn object(&self, key: &ObjectKey) -> Option<Object<Spec>> {
         self.objects(key.kind).object(key.name.as_str())

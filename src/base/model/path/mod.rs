@@ -176,6 +176,11 @@ impl VirtualPath {
         self.relative_to(ancestor).is_some()
     }
 
+    /// Returns the path that this one gets when the folder `from` becomes `to`. `None` if it is outside `from` or gets too long.
+    pub fn rebase(&self, from: &Self, to: &Self) -> Option<Self> {
+        Self::resolve(to, self.relative_to(from)?).ok()
+    }
+
     /// Returns this path relative to `ancestor`, without a leading `/`. The result is empty if the paths are equal, and
     /// `None` if this path is not within `ancestor`.
     pub fn relative_to(&self, ancestor: &Self) -> Option<&[u8]> {

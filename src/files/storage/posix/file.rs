@@ -582,6 +582,12 @@ impl PosixFile {
         if self.is_strict() && self.has_changed() {
             self.sync()?;
         }
+        // A transfer or `after_download` may have taken the file before the last write.
+        if self.has_changed() && rustix::fs::fstat(self.write_fd()).is_ok_and(|stat| stat.st_nlink == 0) {
+            return Err(StorageError::Forbidden(
+                "the file was deleted or replaced while it was open; send the data again".to_owned(),
+            ));
+        }
         Ok(Committed::InPlace(self.attributes().ok()))
     }
 

@@ -10,6 +10,7 @@ use argosy_storage::{Committed, FileState, Location, PrefixHash};
 use futures_util::FutureExt;
 
 use super::OpenFileInner;
+use crate::context::OpContext;
 use crate::task::start;
 use crate::{Attributes, VfsError};
 
@@ -66,7 +67,9 @@ impl OpenFileInner {
             return Ok(None);
         }
         self.context.set_caching(true);
-        let result = self.publish().await;
+        let mut upload = self.context.clone();
+        upload.tracking = self.io_state.original.get().cloned().or_else(|| upload.new_tracking());
+        let result = self.publish(&upload).await;
         if result.is_err() {
             self.trim_partials().await;
         }
@@ -83,7 +86,7 @@ impl OpenFileInner {
         }
         let is_upload = self.is_upload(&closing, result.as_ref().err());
         if is_upload {
-            self.record_upload(&closing, &result).await;
+            self.record_upload(&upload, &closing, &result).await;
         }
         // Record the download too. Otherwise writing a single byte would hide that the whole file was read.
         if !is_upload || self.bytes_transferred().0 > 0 {
@@ -97,10 +100,10 @@ impl OpenFileInner {
     }
 
     /// Lets the backend commit a writable file, or releases it if it must not be published.
-    async fn publish(&self) -> Result<Committed, VfsError> {
+    async fn publish(&self, upload: &OpContext) -> Result<Committed, VfsError> {
         let check = async {
             self.check_commit()?;
-            self.context.scan(&*self.file).await
+            upload.scan(&*self.file).await
         };
         if let Err(error) = check.await {
             self.file.fail(&error);
@@ -208,17 +211,20 @@ impl OpenFileInner {
     fn upload_event(&self, verb: FileVerb, closing: &Closing, error: Option<&VfsError>) -> FileOperation {
         let mut event = self.context.describe_resolved(verb, &closing.location, error);
         event.bytes = self.bytes_transferred().1;
+        // A refused upload is a file of its own, and an interrupted one is none yet.
+        event.details.tracking = error.and_then(|_| self.context.new_tracking());
         event
     }
 
-    async fn record_upload(&self, closing: &Closing, result: &Result<Committed, VfsError>) {
-        let context = &self.context;
+    async fn record_upload(&self, context: &OpContext, closing: &Closing, result: &Result<Committed, VfsError>) {
         let (verb, attributes) = match result {
             Ok(Committed::Published(published)) => (FileVerb::Uploaded, Some(&published.attributes)),
             Ok(Committed::InPlace(attributes)) => (FileVerb::Edited, attributes.as_ref()),
             Err(_) => (FileVerb::UploadAborted, None),
         };
         let mut event = self.upload_event(verb, closing, result.as_ref().err());
+        (event.details.tracking, event.details.copied) =
+            (context.tracking.clone(), self.io_state.original.get().is_some());
         let Some(attributes) = attributes else {
             return context.emit(event);
         };
@@ -235,6 +241,9 @@ impl OpenFileInner {
                 (is_complete, ArrivalRoute::Edit, prefix)
             }
         };
+        if verb == FileVerb::Edited && !is_complete {
+            event.details.tracking = self.context.tracking.clone();
+        }
         if let Some(prefix) = prefix {
             event.details.sha256 = context.hash_at(&closing.location, attributes, prefix, &event).await;
         }

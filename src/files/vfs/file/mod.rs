@@ -5,6 +5,7 @@ mod close;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use argosy_events::tracking::Tracking;
 use argosy_model::catalog::Operation;
 use argosy_model::path::VirtualPath;
 use argosy_storage::{File, FileState, MountedPath, Policy};
@@ -17,7 +18,7 @@ use super::handle_authz::CachedPermission;
 use super::handle_limits::OpenSlot;
 use super::limits::{MAX_READ_BYTES, MAX_WRITE_BYTES};
 use super::quota::{FileQuota, Growth};
-use super::{AttributeChange, VfsError};
+use super::{AttributeChange, Receipt, VfsError};
 
 /// Shared state of an [`OpenFile`](super::OpenFile).
 pub(super) struct OpenFileInner {
@@ -31,6 +32,8 @@ pub(super) struct OpenFileInner {
     /// Set for a published file that is open only for reading, if files are hashed.
     pub(super) download_hash: Option<Box<DownloadHash>>,
     pub(super) quota: Option<Box<FileQuota>>,
+    pub(super) receipt: Option<Receipt>,
+    _hold: Option<Arc<()>>,
     pub(super) io_state: IoState,
     _slot: OpenSlot,
 }
@@ -46,6 +49,8 @@ pub(super) struct IoState {
     written_end: AtomicU64,
     /// The file from which the server first copied data into this one.
     pub(super) copied_from: OnceLock<VirtualPath>,
+    /// The identity of the file of which this is a complete copy.
+    pub(super) original: OnceLock<Tracking>,
     /// Whether the file was closed explicitly rather than dropped.
     closed: AtomicBool,
 }
@@ -56,9 +61,16 @@ impl OpenFileInner {
         let info = file.open_result();
         slot.add_descriptors(info.extra_descriptors);
         let is_download = info.granted.write().is_none() && info.attributes.is_some();
+        let receipt = info
+            .attributes
+            .as_ref()
+            .filter(|_| is_download)
+            .and_then(|file| Receipt::new(context, &info.location, file));
         let file = Self {
             context: context.clone(),
             quota: FileQuota::new(context, info),
+            _hold: receipt.as_ref().and_then(Receipt::hold_earlier),
+            receipt,
             is_reading_partial: false,
             // The data of an interrupted upload is incomplete and has not been scanned.
             read_permission: (info.granted.read() && !info.is_resumed).then(|| CachedPermission::new(Operation::Read)),
@@ -189,7 +201,10 @@ impl OpenFileInner {
     }
 
     /// Counts bytes sent to the client.
-    pub(super) fn count_read(&self, bytes: usize) {
+    pub(super) fn count_read(&self, offset: u64, bytes: usize) {
+        if let Some(receipt) = &self.receipt {
+            receipt.note_read(offset, bytes);
+        }
         self.io_state.read.fetch_add(bytes as u64, Ordering::Relaxed);
         self.context
             .session

@@ -43,6 +43,7 @@ pub(super) fn mount(virtual_path: &str, folder: &str, grants: Option<Vec<Grant>>
         storage: name("disk").into(),
         folder: path(folder),
         scanner: None,
+        after_download: Default::default(),
         grants: grants.unwrap_or_else(|| Vec::from_iter((virtual_path == "/").then(Grant::full_access))),
         quota: Default::default(),
     }

@@ -38,3 +38,23 @@ async fn concurrent_appends_do_not_overwrite_each_other() {
     }
     assert_eq!(fixture.read_file("log").unwrap(), b"firstsecond");
 }
+
+#[tokio::test]
+async fn append_to_a_file_that_was_taken_away_is_not_acknowledged() {
+    let fixture = Fixture::new();
+    fixture.write_file("log", b"first");
+    let alice = User::alice(&fixture);
+    let file = alice
+        .open(
+            "/log",
+            &OpenOptions {
+                append: true,
+                ..resuming()
+            },
+        )
+        .await
+        .unwrap();
+    std::fs::remove_file(fixture.on_disk("log")).unwrap();
+    file.write_at(5, Bytes::from_static(b"second")).await.unwrap();
+    assert!(file.commit().await.unwrap_err().to_string().contains("deleted"));
+}

@@ -205,7 +205,7 @@ async fn delete_by_another_session_affects_only_an_edit() {
         let file = start(&alice, requests).await;
         User::alice(&fixture).remove("/f").await.unwrap();
         assert_eq!(alice.size("/f").await.is_ok(), expected.is_some());
-        file.commit().await.unwrap();
+        assert_eq!(file.commit().await.is_ok(), expected.is_some());
         assert_eq!(fixture.read_file("f"), expected);
     }
 }

@@ -609,6 +609,9 @@ impl TreeOps<'_> {
         target.check_announced_size(attributes.size).await?;
         source.copy_to(0, None, &target, 0).await?;
         target.copy_xattr_from(&source).await?;
+        if let Some(tracking) = source.inner().context.tracking.clone() {
+            let _ = target.inner().io_state.original.set(tracking);
+        }
         source.commit().await?;
         target.commit().await
     }

@@ -29,11 +29,11 @@ pub(super) fn routes() -> Vec<Route> {
     ]
 }
 
-fn invalid_filter(error: FilterError) -> Problem {
+pub(super) fn invalid_filter(error: FilterError) -> Problem {
     Problem::from_error(ProblemCode::Malformed, &error).with_field(error.parameter)
 }
 
-fn search_failed(error: SearchError) -> Problem {
+pub(super) fn search_failed(error: SearchError) -> Problem {
     let code = match error {
         SearchError::Busy(_) => ProblemCode::TooManySearches,
         SearchError::TimedOut | SearchError::NotReady | SearchError::Index(_) => ProblemCode::NodeOperationFailed,
@@ -42,7 +42,9 @@ fn search_failed(error: SearchError) -> Problem {
 }
 
 fn parse_filter(api: &AdminApi, filter: &EventFilter) -> Result<Filter, Problem> {
-    filter.parse(api.node.clock.now()).map_err(invalid_filter)
+    filter
+        .parse(api.node.clock.now(), &api.node.view().settings().zone())
+        .map_err(invalid_filter)
 }
 
 /// Returns one page of a search, and records the search.
@@ -70,13 +72,20 @@ async fn search(call: Call, SearchEvents { filter, order, page }: SearchEvents) 
     })
 }
 
-fn record<T>(call: &Call, operation: &'static str, result: &Result<T, Problem>) {
+pub(super) fn record<T>(call: &Call, operation: &'static str, result: &Result<T, Problem>) {
     let pairs = query_pairs(&call.head).unwrap_or_default();
     let pairs: Vec<_> = pairs.iter().map(|(name, value)| format!("{name}={value}")).collect();
+    let subject = call
+        .head
+        .uri
+        .path()
+        .rsplit('/')
+        .next()
+        .filter(|_| matches!(operation, "file" | "report"));
     call.node.journal.record(Event::AuditRead {
         request: call.caller.audit(result),
         operation,
-        query: pairs.join("&"),
+        query: Vec::from_iter(subject.map(str::to_owned).into_iter().chain(pairs)).join("&"),
     });
 }
 

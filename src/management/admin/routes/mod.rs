@@ -10,6 +10,7 @@ mod drain;
 mod event_handler;
 mod events;
 mod export;
+mod file;
 mod health;
 mod history;
 mod invitation;
@@ -19,6 +20,7 @@ pub mod login;
 mod node;
 mod object;
 mod quota;
+mod report;
 mod rollback;
 mod session;
 mod share;
@@ -43,6 +45,7 @@ pub fn all() -> Vec<Route> {
         event_handler::routes,
         events::routes,
         export::routes,
+        file::routes,
         health::routes,
         history::routes,
         invitation::routes,
@@ -52,6 +55,7 @@ pub fn all() -> Vec<Route> {
         node::routes,
         object::routes,
         quota::routes,
+        report::routes,
         rollback::routes,
         session::routes,
         share::routes,

@@ -5,12 +5,14 @@ use argosy_api::status::{
     ClusterState, GetStatus, NodeIdentity, NodeReport, NodeRole, NodeState, NodeStatus, RaftHealth, ServiceState,
     ServiceStatus, Severity, Status, StorageStatus, Worker,
 };
+use argosy_audit::tracking::Topic;
 use argosy_cluster::ClusterStatus;
 use argosy_model::catalog::{Object, Service, View};
 use argosy_model::health::Finding;
 use argosy_node::enforcement::EnforcementReport;
 use argosy_node::peers::MemberResponse;
 use argosy_node::supervisor::{WorkerKind, WorkerStatus};
+use futures_util::FutureExt;
 
 use super::node::{describe_member, member_name};
 use crate::limits;
@@ -22,19 +24,15 @@ pub(super) fn routes() -> Vec<Route> {
 
 async fn status(call: Call, _: GetStatus) -> Result<Status, Problem> {
     let (status, revision) = (call.node.status(), call.node.view().revision);
-    let (reports, handler_warnings, transfer_warnings) = tokio::join!(
+    let (reports, handler_warnings, transfer_warnings, file_warnings) = tokio::join!(
         call.node.member_reports(limits::PEER_DEADLINE),
         super::event_handler::warnings(&call),
-        super::transfer::warnings(&call)
+        super::transfer::warnings(&call),
+        super::file::warnings(&call)
     );
     let view = call.node.view();
-    let warnings = [
-        warnings(&status, &reports),
-        handler_warnings,
-        transfer_warnings,
-        (call.health.warnings)(),
-    ]
-    .concat();
+    let warnings = [warnings(&status, &reports), handler_warnings, (call.health.warnings)()].concat();
+    let urgent = [transfer_warnings, file_warnings].concat();
     let mut problems = super::job::problems(&view);
     // A node that has just joined replays the log, whose earlier member lists describe a healthy cluster without it.
     if !reports.iter().any(|report| report.id == status.node) {
@@ -47,25 +45,53 @@ async fn status(call: Call, _: GetStatus) -> Result<Status, Problem> {
         .iter()
         .map(|report| node_status(&status, &view, revision, report))
         .collect();
+    let has_findings =
+        problems.len() + urgent.len() + warnings.len() > 0 || nodes.iter().any(|node| node.state != NodeState::Healthy);
+    let starts = if has_findings {
+        call.try_index(|index| index.latest(Topic::Failure).boxed()).await
+    } else {
+        None
+    };
+    let start = |subject: &str| Some(starts.as_ref()?.get(subject)?.time);
     for node in &nodes {
         let name = &node.member.name;
         let failures = node.report.iter().flat_map(|report| &report.failures);
-        let unreachable = node
-            .unreachable
-            .iter()
-            .map(|reason| format!("{name} is unreachable: {reason}"));
-        let messages = failures.map(|failure| format!("{name}: {failure}")).chain(unreachable);
-        problems.extend(messages.map(|message| Finding::about("node", name, message)));
+        let finding = |message, cause: &str| Finding::about("node", name, message).since(start(cause));
+        problems.extend(failures.map(|failure| {
+            finding(
+                format!("{name}: {failure}"),
+                failure.split(": ").next().unwrap_or_default(),
+            )
+        }));
+        problems.extend(
+            node.unreachable
+                .iter()
+                .map(|reason| finding(format!("{name} is unreachable: {reason}"), &format!("node/{name}"))),
+        );
     }
     let messages = |findings: &[Finding]| findings.iter().map(|finding| finding.message.clone()).collect();
     let rate = |findings: Vec<Finding>, severity| {
-        findings
-            .into_iter()
-            .map(move |Finding { message, subject }| argosy_api::status::Finding {
+        findings.into_iter().map(
+            move |Finding {
+                      message,
+                      subject,
+                      since,
+                      affects,
+                  }| argosy_api::status::Finding {
+                // A node or a storage has findings that are not about its last failure.
+                since: since.or_else(|| {
+                    start(
+                        subject
+                            .as_ref()
+                            .filter(|subject| !subject.starts_with("node/") && !subject.starts_with("storage/"))?,
+                    )
+                }),
+                affects,
                 severity,
                 message,
                 subject,
-            })
+            },
+        )
     };
     let is_reachable = |id| reports.iter().any(|report| report.id == id && report.result.is_ok());
     Ok(Status {
@@ -83,8 +109,9 @@ async fn status(call: Call, _: GetStatus) -> Result<Status, Problem> {
             (true, true) => ClusterState::Healthy,
         },
         problems: messages(&problems),
-        warnings: messages(&warnings),
+        warnings: messages(&[&urgent[..], &warnings].concat()),
         findings: rate(problems, Severity::Problem)
+            .chain(rate(urgent, Severity::Urgent))
             .chain(rate(warnings, Severity::Warning))
             .collect(),
         voters: status.voters(),

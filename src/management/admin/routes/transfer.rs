@@ -3,18 +3,21 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use argosy_api::files::{TrackingFilter, TrackingState};
 use argosy_api::options::{Count, Revision};
 use argosy_api::transfers::{
     FileAction, FilePage, FileSelection, ForgetFiles, GetTransferStatus, ListTransferFiles, ListTransferStatus,
     MAX_FILES, PauseTransfer, ResumeTransfer, RetryFiles, Run, RunTransfer, SkipFiles, TransferCommand, TransferError,
-    TransferReply, TransferReport, TransferState, TransferStatus, TransferStatuses,
+    TransferHistory, TransferReply, TransferReport, TransferState, TransferStatus, TransferStatuses,
 };
 use argosy_api::{Problem, ProblemCode};
+use argosy_audit::tracking::{FileSearch, Scope, Topic};
 use argosy_events::Event;
 use argosy_model::catalog::{AdminRole, Kind, Object, ObjectKey, Precondition, Transaction, Transfer, View};
 use argosy_model::health::Finding;
 use argosy_model::ids::Name;
 use argosy_node::peers::{CallError, MemberResponse};
+use futures_util::FutureExt;
 use tokio::time::Instant;
 
 use crate::changes::propose;
@@ -22,6 +25,9 @@ use crate::peers::{COMMAND_ROUTE, COMMAND_TIMEOUT, REPORTS_ROUTE};
 use crate::request::dispatch::{Call, Route, route, run_to_completion};
 use crate::request::options::{current_view, find, page_size};
 use crate::{AdminApi, limits};
+
+/// Maximum number of files that are read to tell whom a finding affects.
+const MAX_EXAMINED_FILES: u64 = 50;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![
@@ -72,6 +78,7 @@ fn describe(
         node: holder.map(|node| node.member.name.clone()),
         error,
         report,
+        history: None,
     }
 }
 
@@ -87,6 +94,62 @@ async fn statuses(api: &AdminApi, role: AdminRole) -> Vec<TransferStatus> {
         .collect()
 }
 
+async fn add_history(api: &AdminApi, statuses: &mut [TransferStatus]) -> Option<()> {
+    let [start, end] = [0, 1].map(|days| {
+        api.node
+            .clock
+            .now()
+            .start_of_day(&api.node.view().settings().zone(), days)
+    });
+    let today = api
+        .try_index(|index| index.totals(Scope::Transfer, start..end).boxed())
+        .await?;
+    let deliveries = api.try_index(|index| index.latest(Topic::Delivery).boxed()).await?;
+    for status in statuses {
+        let totals = today.get(status.name.as_str()).copied().unwrap_or_default();
+        status.history = Some(TransferHistory {
+            last_delivery: deliveries.get(status.name.as_str()).map(|latest| latest.time),
+            delivered_today: totals.delivered.files,
+            failed_today: totals.failures.files,
+        });
+    }
+    Some(())
+}
+
+/// Adds the senders of the latest `count` files that `transfer` has in one of `states`, and since when the first is held.
+async fn with_files(
+    api: &AdminApi,
+    mut finding: Finding,
+    transfer: Name,
+    states: &[TrackingState],
+    count: u64,
+) -> Finding {
+    let filter = TrackingFilter {
+        transfer: Some(transfer.to_string()),
+        state: states.to_vec(),
+        ..TrackingFilter::default()
+    };
+    let search = FileSearch {
+        filter,
+        limit: count.min(MAX_EXAMINED_FILES) as usize,
+        ..FileSearch::default()
+    };
+    let files = api
+        .try_index(|index| index.files(search).boxed())
+        .await
+        .unwrap_or_default()
+        .files;
+    let held = files
+        .iter()
+        .flat_map(|file| &file.deliveries)
+        .filter(|delivery| delivery.state.is_held());
+    finding.since = held.map(|delivery| delivery.changed_at).min();
+    finding.affects = Vec::from_iter(std::collections::BTreeSet::from_iter(
+        files.into_iter().filter_map(|file| file.sender),
+    ));
+    finding
+}
+
 /// Returns one line for each way in which a transfer needs attention.
 pub(super) async fn warnings(api: &AdminApi) -> Vec<Finding> {
     let mut warnings = Vec::new();
@@ -96,23 +159,37 @@ pub(super) async fn warnings(api: &AdminApi) -> Vec<Finding> {
         };
         let finding = |message| Finding::about(Kind::Transfer, &name, message);
         let error = status.error.filter(|_| status.state == TransferState::Blocked);
-        warnings.extend(error.map(|error| finding(format!("transfer {name} is blocked: {error}"))));
-        if report.failed + report.in_doubt > 0 {
-            warnings.push(finding(format!(
+        if let Some(error) = error {
+            let blocked = finding(format!("transfer {name} is blocked: {error}"));
+            warnings.push(with_files(api, blocked, name.clone(), &[TrackingState::Waiting], u64::MAX).boxed());
+        }
+        if let count @ 1.. = report.failed + report.in_doubt {
+            let held = finding(format!(
                 "transfer {name} holds files ({} failed, {} in doubt); run `argosy transfer file list {name}`",
                 report.failed, report.in_doubt
-            )));
+            ));
+            warnings.push(
+                with_files(
+                    api,
+                    held,
+                    name.clone(),
+                    &[TrackingState::Failed, TrackingState::InDoubt],
+                    count,
+                )
+                .boxed(),
+            );
         }
-        let missed = report.deadlines.iter().filter(|deadline| deadline.missed.is_some());
-        warnings.extend(
-            missed.map(|deadline| finding(format!("transfer {name} has missed its deadline {}", deadline.name))),
-        );
+        for deadline in report.deadlines.iter().filter(|deadline| deadline.missed.is_some()) {
+            let missed = finding(format!("transfer {name} has missed its deadline {}", deadline.name));
+            warnings.push(std::future::ready(missed.since(deadline.missed)).boxed());
+        }
     }
-    warnings
+    futures_util::future::join_all(warnings).await
 }
 
 async fn status_of_all(call: Call, _: ListTransferStatus) -> Result<TransferStatuses, Problem> {
-    let transfers = statuses(&call, call.caller.role).await;
+    let mut transfers = statuses(&call, call.caller.role).await;
+    add_history(&call, &mut transfers).await;
     Ok(TransferStatuses { transfers })
 }
 
@@ -124,7 +201,9 @@ async fn status(call: Call, GetTransferStatus { name }: GetTransferStatus) -> Re
     let view = call.node.view();
     let transfer = find(&view.transfers, &name)?;
     let nodes = call.node.call_all(REPORTS_ROUTE, &(), limits::PEER_DEADLINE).await;
-    Ok(describe(&view, &transfer, &nodes, call.caller.role))
+    let mut status = describe(&view, &transfer, &nodes, call.caller.role);
+    add_history(&call, std::slice::from_mut(&mut status)).await;
+    Ok(status)
 }
 
 async fn find_current(api: &AdminApi, name: &Name) -> Result<Arc<Object<Transfer>>, Problem> {
@@ -132,8 +211,8 @@ async fn find_current(api: &AdminApi, name: &Name) -> Result<Arc<Object<Transfer
 }
 
 /// Has the node that runs the transfer `name` carry out `command`. Waits for a lease that is being assigned or moved.
-async fn execute(api: &AdminApi, name: &Name, command: TransferCommand) -> Result<TransferReply, Problem> {
-    let is_change = matches!(command, TransferCommand::Change { .. });
+pub(super) async fn execute(api: &AdminApi, name: &Name, command: TransferCommand) -> Result<TransferReply, Problem> {
+    let is_change = matches!(command, TransferCommand::Change { .. } | TransferCommand::Resend { .. });
     let request = (name.clone(), command);
     let deadline = Instant::now() + limits::TRANSFER_LEASE_DEADLINE;
     let result = loop {
@@ -171,6 +250,7 @@ async fn execute(api: &AdminApi, name: &Name, command: TransferCommand) -> Resul
     result.map_err(|error| {
         let kind = match error {
             TransferError::NotRunning => ProblemCode::Unavailable,
+            TransferError::CannotResend(_) => ProblemCode::PreconditionFailed,
             TransferError::UnknownFile(..) => ProblemCode::NotFound,
             TransferError::TimedOut if is_change => ProblemCode::OutcomeUnknown,
             TransferError::TimedOut | TransferError::Failed(_) => ProblemCode::NodeOperationFailed,

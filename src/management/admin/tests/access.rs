@@ -215,6 +215,7 @@ fn account_with_home() -> Account {
             storage: name("files").into(),
             folder: VirtualPath::root(),
             scanner: None,
+            after_download: Default::default(),
             grants: vec![argosy_model::catalog::Grant::full_access()],
             quota: Default::default(),
         }),

@@ -297,7 +297,7 @@ async fn status_reports_cluster_state_and_services_per_node() {
         "node-2 is unreachable: connection refused",
     ];
     assert_eq!(status["problems"], json!(problems));
-    let finding = json!({ "severity": "problem", "message": problems[1], "subject": "node/node-2" });
+    let finding = json!({ "severity": "problem", "message": problems[1], "subject": "node/node-2", "since": null, "affects": [] });
     assert_eq!(status["findings"][1], finding);
     assert_eq!(status["nodes"][0]["state"], "unhealthy");
     assert_eq!(status["nodes"][0]["lag"], node.cluster.view().revision - 3);

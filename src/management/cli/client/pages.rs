@@ -2,6 +2,7 @@
 
 use argosy_api::Operation;
 use argosy_api::changes::{ExportPage, HistoryPage, RevisionPage};
+use argosy_api::files::TrackedFiles;
 use argosy_api::objects::ObjectPage;
 use argosy_api::options::Paging;
 use argosy_api::transfers::FilePage;
@@ -49,6 +50,7 @@ pages! {
     QuotaPage: quotas;
     RevisionPage: objects;
     SharePage: shares;
+    TrackedFiles: files;
 }
 
 impl Client {

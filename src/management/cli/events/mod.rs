@@ -64,7 +64,7 @@ pub enum EventsCommand {
 #[derive(Debug, Default, Args)]
 #[command(next_help_heading = "Filters")]
 pub struct FilterArgs {
-    /// Show events from this time on: 2027-01-31T12:00:00Z, a date in UTC, or a duration before now such as 7d
+    /// Show events from this time on: 2027-01-31T12:00:00Z, a date, today, or a duration before now such as 7d
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
     /// Event name, such as file-downloaded; can be repeated
@@ -107,10 +107,13 @@ pub struct FilterArgs {
     /// Session ID
     #[arg(long, value_name = "ID")]
     session: Option<String>,
+    /// Tracking ID of a file
+    #[arg(long, value_name = "ID")]
+    tracking_id: Option<String>,
 }
 
 impl FilterArgs {
-    /// Validates the filters. Times are resolved once, so that all pages cover the same period.
+    /// Validates the filters. Durations are resolved once, so that all pages cover the same period.
     fn into_filter(self, until: Option<String>, id: Option<String>) -> Result<EventFilter, CliError> {
         let mut filter = EventFilter {
             since: self.since,
@@ -128,13 +131,27 @@ impl FilterArgs {
             sha256: Vec::from_iter(self.sha256),
             node: self.node,
             session: Vec::from_iter(self.session),
+            tracking_id: self.tracking_id,
             id,
         };
-        let parsed = filter.parse(Clock::system().now()).map_err(|error| {
-            let message = format!("--{} {}", error.parameter, error.reason);
-            CliError::from_error(Exit::Usage, &message).rename("`until`", "--until")
-        })?;
-        [filter.since, filter.until] = [parsed.since, parsed.until].map(|time| Some(time?.to_rfc3339()));
+        let parsed = filter
+            .parse(
+                Clock::system().now(),
+                &argosy_model::catalog::Settings::default().zone(),
+            )
+            .map_err(|error| {
+                let message = format!("--{} {}", error.parameter, error.reason);
+                CliError::from_error(Exit::Usage, &message).rename("`until`", "--until")
+            })?;
+        for (text, time) in [(&mut filter.since, parsed.since), (&mut filter.until, parsed.until)] {
+            // Only the cluster knows when a day starts.
+            if text
+                .as_ref()
+                .is_some_and(|text| text.parse::<argosy_model::units::TimeSpan>().is_ok())
+            {
+                *text = time.map(|time| time.to_rfc3339());
+            }
+        }
         Ok(filter)
     }
 }

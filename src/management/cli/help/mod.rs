@@ -30,6 +30,7 @@ pub const SUBJECTS: &[(&str, &str)] = &[
         "Configuration commands",
         "apply get export import history diff rollback watch",
     ),
+    ("File commands", "file expected-file report report-schedule"),
     ("Transfer commands", "transfer calendar pgp-key"),
     ("Event commands", "events audit event-handler smtp-server script"),
     ("Backup commands", "backup backup-schedule recover"),

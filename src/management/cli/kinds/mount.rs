@@ -44,6 +44,12 @@ pub enum MountCommand {
         /// Scanner that checks the files that are uploaded to the mount
         #[arg(long, value_name = "SCANNER", value_parser = parse::name)]
         scanner: Option<String>,
+        /// What happens to a file once it has been downloaded completely
+        #[arg(long, value_name = "ACTION", value_parser = ["keep", "delete", "archive"])]
+        after_download_action: Option<String>,
+        /// Virtual path of the folder in the mount to which `archive` moves files
+        #[arg(long, value_name = "PATH", value_parser = parse::virtual_path, requires = "after_download_action")]
+        after_download_archive: Option<VirtualPath>,
         /// Operations to allow in the mount, comma-separated; use `grant add` for further grants
         #[arg(long, value_name = "OPERATIONS", value_delimiter = ',', value_parser = parse::operation)]
         allow: Vec<String>,
@@ -107,12 +113,17 @@ impl MountCommand {
                 storage,
                 folder,
                 scanner,
+                after_download_action,
+                after_download_archive,
                 allow,
                 quota,
             } => {
                 let mut mount = json!({ "path": path.to_string(), "storage": storage, "folder": folder });
                 if let Some(scanner) = scanner {
                     mount["scanner"] = scanner.into();
+                }
+                if let Some(action) = after_download_action {
+                    mount["after_download"] = json!({ "action": action, "archive": after_download_archive });
                 }
                 quota.apply(&mut mount);
                 if !allow.is_empty() {

@@ -47,7 +47,7 @@ pub fn print_table<T>(format: Format, columns: &[ColumnOf<T>], rows: &[T], docum
 pub type Column = (&'static str, &'static str);
 
 /// Prints `rows` as a table, or `document` as JSON or YAML.
-pub fn print_rows(format: Format, columns: &[Column], rows: &[Value], document: &Value) -> Result<(), CliError> {
+pub fn print_rows(format: Format, columns: &[(&str, &str)], rows: &[Value], document: &Value) -> Result<(), CliError> {
     match format {
         Format::Table => emit(&render_table(columns, rows, terminal_width())),
         Format::Json | Format::Yaml => print_value(format, document),

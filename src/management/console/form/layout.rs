@@ -40,9 +40,12 @@ fn main_fields(kind: Kind, spec: &Value) -> &'static str {
              destinations.path destinations.overwrite trigger trigger.cron steps after archive archive.storage \
              archive.path archive.name deadlines.name deadlines.cron deadlines.min_files"
         }
+        (Kind::ExpectedFile, _) => "account folder include cron min_files",
+        (Kind::ReportSchedule, _) => "report cron to storage folder enabled",
         (Kind::SmtpServer, _) => "host port security from from_name username password",
         (Kind::EventHandler, _) => {
-            "filter filter.events action action.smtp_server action.to action.subject action.url action.template \
+            "filter filter.events action action.smtp_server action.to action.to_account action.subject action.url \
+             action.template \
              action.driver action.host action.port action.transport action.format action.database action.username \
              action.password action.stdout enabled"
         }

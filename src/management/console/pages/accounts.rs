@@ -7,6 +7,7 @@ use argosy_util::text::plural;
 use futures_util::future::try_join_all;
 use jiff::Timestamp;
 
+use super::account_activity::AccountActivity;
 use super::partners::{self, Handover};
 use super::resources::form_url;
 use crate::objects;
@@ -211,6 +212,7 @@ struct AccountPage<'a> {
     mounts: Vec<&'a Mount>,
     /// A page of its share links, if the role may see them.
     shares: Option<SharePage>,
+    activity: AccountActivity,
 }
 
 async fn show(ctx: Context, Path(name): Path<String>) -> Result {
@@ -221,9 +223,11 @@ async fn show(ctx: Context, Path(name): Path<String>) -> Result {
         let (filter, page) = (ShareFilter { account }, ctx.paging(PAGE_SIZE));
         shares = Some(ctx.call(ListShares { filter, page }).await?);
     }
+    let activity = AccountActivity::load(&ctx, &account).await?;
     render(&AccountPage {
         ctx: &ctx,
         href: account_url(&name),
+        activity,
         name,
         account: &account,
         mounts: account.spec.home.iter().chain(&account.spec.mounts).collect(),

@@ -2,13 +2,16 @@
 
 // Access.
 mod access;
+mod account_activity;
 mod accounts;
 mod partners;
 mod setup;
 
 // Activity.
 mod activity;
+mod files;
 mod handlers;
+mod reports;
 mod storage_test;
 mod transfers;
 
@@ -38,6 +41,8 @@ pub fn routes() -> Router {
         setup::routes(),
         // Activity.
         activity::routes(),
+        files::routes(),
+        reports::routes(),
         handlers::routes(),
         storage_test::routes(),
         transfers::routes(),

@@ -63,7 +63,12 @@ impl Demo {
     pub(super) fn init_first_node(&self) -> Result<(), DemoError> {
         self.clean_up_unfinished_node(1)?;
         let port = render("--sftp-port={{sftp}}", &self.initial_ports());
-        self.save_token(self.create_node(1, &["init", &port], None)?["token"].as_str())
+        self.save_token(self.create_node(1, &["init", &port], None)?["token"].as_str())?;
+        super::history::write(
+            &NodeConfig::load(&self.data_dir(1), &|_| None)?,
+            &self.dir.join("files"),
+        )
+        .map_err(DemoError::History)
     }
 
     /// Creates and starts another node.
@@ -111,6 +116,7 @@ impl Demo {
         if self.dir.join(PASSWORD_FILE).exists() {
             return Ok(());
         }
+        sys::create_private_dir(&self.dir.join("files/partners"))?;
         let home = self.dir.join("files/demo");
         for folder in ["inbox", "outbox", "uploads"] {
             sys::create_private_dir(&home.join(folder))?;

@@ -4,6 +4,7 @@
 //! `objects.yaml`, a port to [`PORTS`], and commands to try to `instructions.txt`. A system test runs those commands.
 
 mod bootstrap;
+mod history;
 mod nodes;
 
 use std::collections::BTreeMap;
@@ -107,6 +108,8 @@ pub enum DemoError {
     ServicePending,
     #[error("cannot generate the demo account's key")]
     Key(#[source] Box<dyn std::error::Error + Send + Sync>),
+    #[error("cannot write the sample history")]
+    History(#[source] Box<dyn std::error::Error + Send + Sync>),
     #[error("the cluster did not return the new API token")]
     MissingToken,
     #[error("cannot read the output of a command")]

@@ -4,6 +4,8 @@
   name: cluster
   spec:
     public_host: 127.0.0.1
+    organization: Example Ltd
+    audit: { hash_files: true }
 - kind: storage
   name: files
   spec:
@@ -55,3 +57,30 @@
     source: { storage: files, path: /demo/inbox, include: ["*.pdf"] }
     destinations: [{ storage: files, path: /demo/outbox, overwrite: rename }]
     after: delete
+# Two partners, for which history.rs invents a day of orders.
+- kind: account
+  name: acme
+  spec:
+    description: Acme Corp, a sample partner
+    home: { storage: files, folder: /partners/acme, grants: [{allow: [all], deny: [links]}] }
+    password: {{password}}
+- kind: account
+  name: globex
+  spec:
+    description: Globex Inc, a sample partner
+    home: { storage: files, folder: /partners/globex, grants: [{allow: [all], deny: [links]}] }
+    password: {{password}}
+- kind: transfer
+  name: orders
+  spec:
+    source: { storage: files, path: /partners, recursive: true }
+    destinations: [{ storage: files, path: /erp, overwrite: replace }]
+    after: archive
+    archive: { path: /archive }
+    error_folder: { path: /failed }
+- kind: expected-file
+  name: acme-orders
+  spec: { account: acme, include: ["*.csv"], cron: "0 6 * * *", window: 6h }
+- kind: expected-file
+  name: globex-orders
+  spec: { account: globex, include: ["*.csv"], cron: "0 0 * * *", window: 2h }

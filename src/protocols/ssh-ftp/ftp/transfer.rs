@@ -176,8 +176,9 @@ async fn retrieve(task: TransferContext, endpoint: DataEndpoint, path: &VirtualP
     };
     match sent {
         Ok(sent) => {
+            let receipt = file.receipt();
             file.commit().await.map_err(|error| task.vfs_error_reply(&error))?;
-            linger(stream, &task.linger_slots).await;
+            linger(stream, &task.linger_slots, receipt).await;
             Ok(Reply::new(226, format!("Transfer complete: {sent} bytes sent.")))
         }
         Err(error) => Err(task.error_reply(&error)),
@@ -212,7 +213,7 @@ async fn list(
     let listed = listed.await;
     match listed {
         Ok(()) => {
-            linger(stream, &task.linger_slots).await;
+            linger(stream, &task.linger_slots, None).await;
             Ok(Reply::new(226, "Directory listing sent."))
         }
         Err(error) => Err(task.error_reply(&error)),
@@ -376,13 +377,21 @@ async fn close(stream: &mut DataStream) -> std::io::Result<()> {
 ///
 /// If the server closed first, the client's close_notify would trigger a TCP reset, which can discard data that the
 /// client has not read yet. Waits for a free slot if too many connections are lingering.
-async fn linger(mut stream: DataStream, linger_slots: &Arc<Semaphore>) {
-    if stream.tls().is_none() {
+///
+/// How the client closes the connection is also the only evidence for a `receipt`.
+async fn linger(mut stream: DataStream, linger_slots: &Arc<Semaphore>, receipt: Option<argosy_vfs::Receipt>) {
+    if stream.tls().is_none() && receipt.is_none() {
         return;
     }
     let permit = linger_slots.clone().acquire_owned().await;
     spawn(async move {
         let _permit = permit;
+        if let Some(receipt) = receipt {
+            if stream.wait_for_orderly_close().await {
+                receipt.confirm();
+            }
+            return;
+        }
         let mut discarded = [0; 64];
         let wait_for_eof = async {
             while tokio::io::AsyncReadExt::read(&mut stream, &mut discarded)

@@ -268,6 +268,7 @@ impl<C: Channel> Sender<'_, '_, C> {
             return Ok(());
         }
         let sent = self.send_data(&handle, attributes.size).await?;
+        let receipt = handle.receipt();
         let result = match sent {
             Ok(()) => handle.commit().await,
             Err(error) => Err(error),
@@ -276,7 +277,11 @@ impl<C: Channel> Sender<'_, '_, C> {
             Ok(()) => self.send(vec![wire::OK]).await?,
             Err(error) => self.send_vfs_error(path.as_bytes(), &error).await?,
         }
-        self.await_ack().await?;
+        if self.await_ack().await?
+            && let Some(receipt) = receipt
+        {
+            receipt.confirm();
+        }
         Ok(())
     }
 

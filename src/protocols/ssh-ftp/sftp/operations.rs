@@ -179,7 +179,11 @@ async fn close(id: u32, file: Arc<OpenFile>) -> RequestResult {
     let Some(file) = Arc::into_inner(file) else {
         return Err(VfsError::Io("a closed file is still in use".to_owned()));
     };
+    let receipt = file.receipt();
     file.commit().await?;
+    if let Some(receipt) = receipt {
+        receipt.confirm();
+    }
     Ok(ok(id))
 }
 

@@ -1,7 +1,9 @@
 //! Handlers for file downloads, including range requests, and for metadata.
 
 use std::io;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 
 use argosy_model::path::windows;
 use argosy_util::crypto::random;
@@ -145,7 +147,12 @@ pub fn file_response(
                 Method::GET => conditions::ranges(&head.headers, attributes.size, current),
                 _ => Ranges::Full,
             };
-            content_response(file, guard, attributes.size, ranges, head)
+            let receipt = file.receipt().filter(|_| head.method == Method::GET);
+            let mut response = content_response(file, guard, attributes.size, ranges, head);
+            if let Some(receipt) = receipt.filter(|_| response.status().is_success()) {
+                response.extensions_mut().insert(receipt);
+            }
+            response
         }
     };
     response::set_header(&mut response, header::ETAG, &etag);
@@ -287,19 +294,42 @@ fn full_body(file: OpenFile, guard: Arc<SessionGuard>, size: u64, version: Versi
 /// Returns a body with `length` bytes starting at offset `first`. If the file has been truncated since its size was
 /// read, the response is aborted, because the announced length cannot be sent.
 pub fn range_body(file: Arc<OpenFile>, guard: Arc<SessionGuard>, first: u64, length: u64) -> Body {
-    let stream = read_chunks(file, first, length).map(move |chunk| {
-        // Keep the session alive until the body is dropped.
-        let _guard = &guard;
-        chunk.map(Frame::data)
-    });
-    StreamBody::new(stream).boxed_unsync()
+    RangeBody {
+        chunks: read_chunks(file, first, length).boxed(),
+        remaining: length,
+        _guard: guard,
+    }
+    .boxed_unsync()
+}
+
+/// Ends with its last chunk. HTTP/2 would otherwise add an empty frame, which curl leaves unread when it disconnects.
+struct RangeBody {
+    chunks: futures_util::stream::BoxStream<'static, io::Result<Bytes>>,
+    remaining: u64,
+    _guard: Arc<SessionGuard>,
+}
+
+impl hyper::body::Body for RangeBody {
+    type Data = Bytes;
+    type Error = io::Error;
+
+    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
+        self.chunks.poll_next_unpin(context).map_ok(|chunk| {
+            self.remaining = self.remaining.saturating_sub(chunk.len() as u64);
+            Frame::data(chunk)
+        })
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.remaining == 0
+    }
 }
 
 /// Limits read-ahead across all responses on this node, so that many stalled clients cannot exhaust memory.
 static READ_AHEAD_PERMITS: Semaphore = Semaphore::const_new(MAX_TOTAL_READS_AHEAD);
 
 type Chunk = (Bytes, Option<SemaphorePermit<'static>>);
-type ReadFuture = std::pin::Pin<Box<dyn Future<Output = Result<Chunk, VfsError>> + Send>>;
+type ReadFuture = Pin<Box<dyn Future<Output = Result<Chunk, VfsError>> + Send>>;
 
 /// The read-ahead state of one download.
 struct ReadAhead {

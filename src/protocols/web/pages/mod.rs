@@ -25,6 +25,7 @@ pub mod html;
 mod links;
 mod listing;
 mod second_factor;
+mod sent;
 mod sessions;
 pub mod shared;
 mod shares;
@@ -105,6 +106,7 @@ pub async fn handle(connection: &Arc<Connection>, head: &Parts, body: &mut Incom
         argosy_auth::links::PATH => links::set_credentials(connection, head, body).boxed().await,
         "/" => redirect("/files/"),
         "/account" if is_safe_method => account::get(connection, head).boxed().await,
+        sent::PATH => sent::get(connection, head).boxed().await,
         shares::PATH => shares::handle(connection, head, body).boxed().await,
         _ => match (
             account_form,

@@ -85,6 +85,7 @@ fn alice() -> Account {
             storage: name("disk").into(),
             folder: VirtualPath::root(),
             scanner: None,
+            after_download: Default::default(),
             grants: vec![argosy_model::catalog::Grant::full_access()],
             quota: Default::default(),
         }),
@@ -279,6 +280,7 @@ impl Fixture {
                 storage: name("other").into(),
                 folder: VirtualPath::root(),
                 scanner: None,
+                after_download: Default::default(),
                 grants: vec![Grant {
                     scope: GrantScope::Below(VirtualPath::root()),
                     allow: Operations::ALL,

@@ -131,6 +131,7 @@ async fn check_removed_mount_is_not_listed(fixture: &Fixture, cookie: &str) {
                 storage: Name::parse("disk").unwrap().into(),
                 folder: VirtualPath::root(),
                 scanner: None,
+                after_download: Default::default(),
                 grants: vec![argosy_model::catalog::Grant::full_access()],
                 quota: Default::default(),
             }];

@@ -1,10 +1,11 @@
-//! Deadlines: times by which a number of files must have arrived in the source of a transfer.
+//! Deadlines: times by which a number of files must have arrived in the source of a transfer, or in a folder of an account.
 //!
 //! A file is counted before the transfer removes it, and the source is listed before each verdict, so the result does not
 //! depend on whether the transfer has run. Counts are replicated, and each path counts once per due time.
 //!
 //! An event is committed, recorded, and then marked as recorded. Only a failure between the last two steps repeats it.
 
+mod expected;
 #[cfg(test)]
 mod tests;
 
@@ -19,6 +20,7 @@ use argosy_model::ids::Name;
 use argosy_util::crypto::short_hash;
 use serde::{Deserialize, Serialize};
 
+pub use self::expected::ExpectedFileJob;
 use crate::schedule::{ScheduleContext, StateError};
 use crate::select::{Selector, SourceFile};
 
@@ -28,6 +30,46 @@ const NAMES_KEY: &str = "deadlines";
 const RECOVERY_INTERVAL: i64 = 60_000;
 /// Maximum number of past due times that get a verdict after an outage.
 const MAX_OVERDUE: usize = 10;
+
+/// A folder in which files are expected.
+#[async_trait::async_trait]
+pub trait WatchedFolder: Send + Sync {
+    /// Visits at least the files that have arrived after `since` and have not been observed.
+    async fn visit(
+        &self,
+        since: UnixMillis,
+        visit: &mut (dyn for<'a> FnMut(&'a SourceFile) + Send),
+    ) -> Result<(), StateError>;
+}
+
+#[async_trait::async_trait]
+impl WatchedFolder for Selector {
+    async fn visit(
+        &self,
+        _: UnixMillis,
+        visit: &mut (dyn for<'a> FnMut(&'a SourceFile) + Send),
+    ) -> Result<(), StateError> {
+        Ok(self.survey(visit).await?)
+    }
+}
+
+/// The deadlines of one folder.
+pub struct DeadlineSet<'a> {
+    deadlines: &'a [TransferDeadline],
+    time_zone: &'a str,
+    /// Set unless the folder is the source of a transfer.
+    account: Option<Name>,
+}
+
+impl<'a> From<&'a Transfer> for DeadlineSet<'a> {
+    fn from(transfer: &'a Transfer) -> Self {
+        Self {
+            deadlines: &transfer.deadlines,
+            time_zone: &transfer.time_zone,
+            account: None,
+        }
+    }
+}
 
 /// The state of a deadline.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -51,11 +93,14 @@ struct Period {
     due: UnixMillis,
     /// The hashes of at most `min_files` paths.
     files: BTreeSet<u64>,
+    /// When the last of them arrived.
+    arrived_at: Option<UnixMillis>,
 }
 
 #[derive(Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 enum Verdict {
+    Met,
     Warning,
     Missed,
     Recovered,
@@ -66,6 +111,7 @@ struct Notice {
     verdict: Verdict,
     due: UnixMillis,
     arrived: usize,
+    arrived_at: Option<UnixMillis>,
 }
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
@@ -76,9 +122,14 @@ struct Saved {
     is_warning_done: bool,
     missed: Option<Period>,
     unrecorded: Vec<Notice>,
+    /// The last due time that was reported as met.
+    met: Option<UnixMillis>,
+    /// The files up to this time came late for an earlier due time, and do not count for the current one.
+    late_until: Option<UnixMillis>,
 }
 
 struct Tracker {
+    account: Option<Name>,
     spec: TransferDeadline,
     cron: CronSchedule,
     state: Saved,
@@ -88,22 +139,22 @@ struct Tracker {
 /// Watches the deadlines of one configuration of a transfer.
 pub struct Deadlines {
     context: ScheduleContext,
-    selector: Arc<Selector>,
+    folder: Arc<dyn WatchedFolder>,
     trackers: tokio::sync::Mutex<Vec<Tracker>>,
     status: parking_lot::Mutex<Vec<DeadlineStatus>>,
 }
 
 impl Deadlines {
-    /// Continues the deadlines of `transfer` from their recorded state.
+    /// Continues the deadlines from their recorded state.
     pub async fn load(
-        transfer: &Transfer,
-        selector: Arc<Selector>,
+        set: DeadlineSet<'_>,
+        folder: Arc<dyn WatchedFolder>,
         context: ScheduleContext,
     ) -> Result<Self, StateError> {
         let known: Vec<Name> = context.load(NAMES_KEY).await?.unwrap_or_default();
         let mut trackers = Vec::new();
-        for spec in &transfer.deadlines {
-            let source = (spec.cron.clone(), transfer.time_zone.clone());
+        for spec in set.deadlines {
+            let source = (spec.cron.clone(), set.time_zone.to_owned());
             let cron = CronSchedule::parse(&source.0, &source.1).map_err(|error| format!("a deadline {error}"))?;
             let cron = cron.except(&context.holidays);
             let stored: Option<Saved> = context.load(&state_key(spec)).await?;
@@ -114,6 +165,8 @@ impl Deadlines {
                 is_warning_done: false,
                 missed: None,
                 unrecorded: Vec::new(),
+                met: None,
+                late_until: None,
             });
             // The window and the holidays may have been edited.
             let period = period_after(
@@ -124,6 +177,7 @@ impl Deadlines {
             state.is_warning_done &= period.due == state.current.due;
             (state.current.start, state.current.due) = (period.start, period.due);
             let mut tracker = Tracker {
+                account: set.account.clone(),
                 spec: spec.clone(),
                 cron,
                 state,
@@ -132,13 +186,13 @@ impl Deadlines {
             tracker.commit(&context).await?;
             trackers.push(tracker);
         }
-        let names: Vec<_> = transfer.deadlines.iter().map(|spec| spec.name.clone()).collect();
+        let names: Vec<_> = set.deadlines.iter().map(|spec| spec.name.clone()).collect();
         if names != known {
             context.state.store(NAMES_KEY, serde_json::to_value(names)?).await?;
         }
         Ok(Self {
             context,
-            selector,
+            folder,
             status: parking_lot::Mutex::new(trackers.iter().map(Tracker::status).collect()),
             trackers: trackers.into(),
         })
@@ -203,8 +257,13 @@ impl Deadlines {
 
     /// Counts the files that are in the source. Those that cannot be listed count as missing until they can.
     async fn survey(&self, trackers: &mut [Tracker]) {
+        let since = trackers
+            .iter()
+            .map(|tracker| tracker.state.missed.as_ref().unwrap_or(&tracker.state.current).start)
+            .min()
+            .unwrap_or(UnixMillis(0));
         let mut count = |file: &SourceFile| trackers.iter_mut().for_each(|tracker| tracker.count(file));
-        if let Err(error) = self.selector.survey(&mut count).await {
+        if let Err(error) = self.folder.visit(since, &mut count).await {
             tracing::debug!(%error, "failed to count the files for a deadline");
         }
     }
@@ -225,6 +284,7 @@ fn period_after(spec: &TransferDeadline, cron: &CronSchedule, time: UnixMillis) 
         start,
         due,
         files: BTreeSet::new(),
+        arrived_at: None,
     }
 }
 
@@ -244,11 +304,29 @@ impl Tracker {
         if !include.is_empty() && !include.iter().any(|pattern| pattern.matches(file.name())) {
             return;
         }
-        let current = Some(&mut self.state.current).filter(|period| file.arrived <= period.due);
-        for period in current.into_iter().chain(&mut self.state.missed) {
-            if file.arrived > period.start && period.files.len() < self.spec.min_files as usize {
-                period.files.insert(short_hash(file.path.as_bytes()));
-            }
+        let add = |period: &mut Period| {
+            let is_added = file.arrived > period.start
+                && period.files.len() < self.spec.min_files as usize
+                && period.files.insert(short_hash(file.path.as_bytes()));
+            period.arrived_at = period.arrived_at.max(is_added.then_some(file.arrived));
+            is_added
+        };
+        let Saved {
+            current,
+            missed,
+            late_until,
+            ..
+        } = &mut self.state;
+        // If a late file also counted for the next due time, nobody would notice that the next file is missing.
+        if let Some(missed) = missed
+            && add(missed)
+            && file.arrived.0 < missed.due.0.midpoint(current.due.0)
+        {
+            *late_until = Some(file.arrived).max(*late_until);
+        }
+        current.start = current.start.max(late_until.unwrap_or(current.start));
+        if file.arrived <= current.due {
+            add(current);
         }
     }
 
@@ -260,10 +338,13 @@ impl Tracker {
                 false => self.state.missed = Some(missed),
             }
         }
+        let (is_met, due) = (self.is_met(&self.state.current), self.state.current.due);
+        if is_met && self.state.met.replace(due) != Some(due) {
+            self.state.unrecorded.push(notice(Verdict::Met, &self.state.current));
+        }
         if self.next_check() > now {
             return;
         }
-        let (is_met, due) = (self.is_met(&self.state.current), self.state.current.due);
         if !is_met {
             let verdict = if due <= now { Verdict::Missed } else { Verdict::Warning };
             self.state.unrecorded.push(notice(verdict, &self.state.current));
@@ -278,15 +359,24 @@ impl Tracker {
 
     async fn commit(&mut self, context: &ScheduleContext) -> Result<(), StateError> {
         self.store(context).await?;
-        for Notice { verdict, due, arrived } in std::mem::take(&mut self.state.unrecorded) {
+        for Notice {
+            verdict,
+            due,
+            arrived,
+            arrived_at,
+        } in std::mem::take(&mut self.state.unrecorded)
+        {
             let progress = DeadlineProgress {
-                transfer: context.transfer.clone(),
+                transfer: self.account.is_none().then(|| context.transfer.clone()),
+                account: self.account.clone(),
+                arrived_at,
                 deadline: self.spec.name.clone(),
                 due,
                 expected: self.spec.min_files,
                 arrived: arrived as u32,
             };
             (context.record)(match verdict {
+                Verdict::Met => Event::DeadlineMet { progress },
                 Verdict::Warning => Event::DeadlineWarning { progress },
                 Verdict::Missed => Event::DeadlineMissed { progress },
                 Verdict::Recovered => Event::DeadlineRecovered { progress },
@@ -320,5 +410,6 @@ fn notice(verdict: Verdict, period: &Period) -> Notice {
         verdict,
         due: period.due,
         arrived: period.files.len(),
+        arrived_at: period.arrived_at,
     }
 }

@@ -1,11 +1,11 @@
 //! Reads, sets aside, deletes and archives a source file.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use argosy_delivery::{Fault, FaultKind, SetAside, Source};
-use argosy_model::catalog::{OverwriteRule, Storage, TransferDestination};
+use argosy_model::catalog::{OverwriteRule, Storage, StoragePath, TransferDestination};
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_vfs::{CLAIM_PREFIX, Endpoint, FileVersion, Move, VfsError};
@@ -77,6 +77,7 @@ pub struct SourcePath {
     /// What happens to the file if it fails.
     rejection: Disposal,
     known: Arc<Knowledge>,
+    moved_to: OnceLock<StoragePath>,
 }
 
 fn parse_version(text: &str) -> Result<FileVersion, Fault> {
@@ -93,6 +94,7 @@ impl SourcePath {
             disposal,
             rejection: Disposal::Keep,
             known: Arc::default(),
+            moved_to: OnceLock::new(),
         }
     }
 
@@ -133,6 +135,15 @@ impl SourcePath {
     /// Returns the version that the file was last found to have, if only its time differs from the one that was read.
     pub fn retimed_version(&self) -> Option<FileVersion> {
         self.known.alias.lock().map(|(version, _)| version)
+    }
+
+    /// Returns where this attempt has moved the file.
+    pub fn moved_to(&self) -> Option<&StoragePath> {
+        self.moved_to.get()
+    }
+
+    fn note_move(&self, endpoint: &Endpoint, target: &VirtualPath) {
+        let _ = self.moved_to.set(StoragePath::new(&endpoint.storage().name, target));
     }
 
     /// Returns the storage and the path.
@@ -253,7 +264,12 @@ impl SourcePath {
             version: Some(version),
         };
         for target in targets {
-            match self.endpoint.rename(path, target, how).await {
+            match self
+                .endpoint
+                .rename(path, target, how)
+                .await
+                .inspect(|()| self.note_move(&self.endpoint, target))
+            {
                 Ok(()) | Err(VfsError::NotFound) => return Ok(()),
                 Err(VfsError::Exists) => {}
                 Err(error) => return Err(fault(&self.endpoint, error).await),
@@ -305,7 +321,7 @@ impl SourcePath {
                 self.endpoint.create_parent(&target).or_fault(&self.endpoint).await?;
                 moved = self.endpoint.rename(path, &target, how).await;
             }
-            match moved {
+            match moved.inspect(|()| self.note_move(&self.endpoint, &target)) {
                 Ok(()) => return Ok(true),
                 Err(VfsError::Exists) => {}
                 // The copy finds out whether the file is missing.
@@ -336,6 +352,7 @@ impl SourcePath {
             if !written.is_direct() {
                 archive.publish(&written).await?;
             }
+            self.note_move(endpoint, &written.path);
             Ok::<_, Fault>(())
         };
         let result = copy.await;

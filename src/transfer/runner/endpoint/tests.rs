@@ -105,6 +105,8 @@ impl Fixture {
         let announced = arrivals.clone();
         let hooks = VfsHooks {
             leader_contact_age: None,
+            tracker: None,
+            pending_transfers: None,
             object_context: Some(Box::new(move |_| ObjectContext {
                 unseal: unseal(),
                 budget: MemoryBudget::new(64 << 20),

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use argosy_delivery::{Content, Delivery, Fault, FaultKind, Fenced, Hold, Record, Records, SetAside, Source, Stage};
 use argosy_events::TransferredFile;
-use argosy_model::catalog::{AfterDelivery, View};
+use argosy_events::tracking::Tracking;
+use argosy_model::catalog::{AfterDelivery, StoragePath, View};
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_storage::names::UNDELIVERED_FOLDER;
@@ -20,8 +21,8 @@ use tokio::time::Instant;
 
 use super::TransferRun;
 use super::batch::{Batch, Member};
-use super::config::Config;
-use super::ledger::{FileDetails, FileKey, FileRow};
+use super::config::{Config, Route};
+use super::ledger::{FileDetails, FileKey, FileRow, Resend};
 use super::queue::{Dependency, Progress};
 use crate::copy;
 use crate::endpoint::{Backup, Disposal, Handle, SourcePath, copy_name, encode_version};
@@ -66,7 +67,9 @@ pub(super) struct Attempt<'a> {
     pub common_outputs: OnceCell<Result<StepOutputs, Fault>>,
     /// The files to deliver, by the key of the destination.
     pub outputs: Mutex<HashMap<String, Vec<OutputFile>>>,
-    pub sender: OnceCell<String>,
+    /// These never change, and so need no lock.
+    pub tracking: Option<Tracking>,
+    pub resend: Option<Resend>,
 }
 
 pub(super) fn json_length(value: &impl serde::Serialize) -> usize {
@@ -96,13 +99,14 @@ impl<'a> Attempt<'a> {
         saved: Option<Record<Handle>>,
     ) -> Self {
         let (spec, now) = (&config.spec, run.node.clock.now());
+        let is_kept = info.is_batch || info.resend.is_some();
         let disposal = match (spec.archive_destination(), &spec.rename) {
-            _ if info.is_batch || spec.after == AfterDelivery::Keep => Ok(Disposal::Keep),
+            _ if is_kept || spec.after == AfterDelivery::Keep => Ok(Disposal::Keep),
             (Some(archive), _) => config.move_to(&archive, &file, now),
             (None, Some(template)) => config.rename(template, &file, now),
             (None, None) => Ok(Disposal::Delete),
         };
-        let error_folder = spec.error_destination().filter(|_| !info.is_batch);
+        let error_folder = spec.error_destination().filter(|_| !is_kept);
         let rejection = error_folder.and_then(|folder| config.move_to(&folder, &file, now).ok());
         let rejection = rejection.unwrap_or(Disposal::Keep);
         let action = disposal.clone().unwrap_or(Disposal::Keep);
@@ -134,7 +138,9 @@ impl<'a> Attempt<'a> {
         Self {
             run,
             config,
-            key: FileKey::new(&info.storage, &info.path),
+            key: info.key(),
+            tracking: info.tracking.clone(),
+            resend: info.resend.clone(),
             source,
             batch: run
                 .open_batch()
@@ -154,13 +160,13 @@ impl<'a> Attempt<'a> {
             quota: Mutex::default(),
             common_outputs: OnceCell::new(),
             outputs: Mutex::default(),
-            sender: OnceCell::new(),
         }
     }
 
     /// Returns an attempt at a file in an archive. It has no record until the archive has been delivered.
     pub(super) fn for_member(run: &'a TransferRun, config: &'a Config, endpoint: &Endpoint, member: &Member) -> Self {
         let mut info = FileDetails::new(&endpoint.storage().name, &member.file, member.listed);
+        info.tracking = member.tracking.clone();
         info.backup = endpoint.storage().spec.remote().and(config.backup_storage.clone());
         Self::new(run, config, endpoint.clone(), member.file.clone(), info, None)
     }
@@ -178,22 +184,38 @@ impl<'a> Attempt<'a> {
             records: self,
             source: self,
             destinations: self,
-            keep: self.config.spec.after == AfterDelivery::Keep || self.is_batch(),
+            keep: self.config.spec.after == AfterDelivery::Keep || self.is_batch() || self.resend.is_some(),
             has_error_folder: self.source.can_reject(),
             max_attempts: self.config.spec.retry.max_attempts,
         }
     }
 
+    /// Returns the storage from which the transfer took the file.
+    fn source_storage(&self) -> &Name {
+        self.resend
+            .as_ref()
+            .map_or(&self.source.location().0.storage().name, |resend| {
+                &resend.source.location.storage
+            })
+    }
+
     /// Describes the source file for an event, together with `target` if there is one.
     pub(super) fn describe(&self, target: Option<(&Name, &VirtualPath)>) -> TransferredFile {
+        let members = self.batch.iter().flat_map(|batch| &batch.members);
         TransferredFile {
-            transfer: self.run.name.clone(),
-            storage: self.info.lock().storage.clone(),
-            path: self.file.path.clone(),
             target_storage: target.map(|(storage, _)| storage.clone()),
             target: target.map(|(_, path)| path.clone()),
-            size: self.file.version.size,
             sha256: self.source.sha256().map(str::to_owned),
+            destinations: self.routes().map(Route::label).collect(),
+            resend: self.resend.is_some(),
+            members: members
+                .filter_map(|member| Some(member.tracking.as_ref()?.id.clone()))
+                .collect(),
+            ..self.run.describe(
+                StoragePath::new(self.source_storage(), &self.file.path),
+                self.file.version.size,
+                self.tracking.as_ref(),
+            )
         }
     }
 
@@ -250,7 +272,8 @@ impl<'a> Attempt<'a> {
         steps::SourceFile {
             view,
             transfer: &self.run.name,
-            storage: &self.source.location().0.storage().name,
+            storage: self.source_storage(),
+            tracking: self.tracking.as_ref(),
             path: &self.file.path,
             size,
         }
@@ -305,6 +328,8 @@ impl<'a> Attempt<'a> {
 
 impl Records<Handle> for Attempt<'_> {
     async fn save(&self, record: Option<&Record<Handle>>) -> Result<(), Fenced> {
+        // No scan finds the source of a resend, so there is nothing to remember.
+        let record = record.filter(|record| record.stage != Stage::Kept || self.resend.is_none());
         let mut file = self.info.lock().clone();
         let stage = record.map(|record| record.stage);
         // Otherwise a new time cannot be distinguished from a new file with the same content.
@@ -315,7 +340,7 @@ impl Records<Handle> for Attempt<'_> {
         if stage == Some(Stage::Kept) {
             (file.backup, file.sequences) = Default::default();
         }
-        if stage == Some(Stage::Delivered) && self.stage() != stage {
+        if stage == Some(Stage::Delivered) && self.stage() != stage && self.resend.is_none() {
             self.run.note_member_delivered(&file.path).await;
         }
         let row = record.cloned().map(|record| FileRow { file, record });

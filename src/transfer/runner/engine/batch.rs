@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use argosy_api::transfers::FileState;
 use argosy_delivery::{Hold, Record, Stage};
-use argosy_model::catalog::{MAX_BATCH_FILES, NameTemplate, Pattern};
+use argosy_model::catalog::{BATCH_PREFIX, MAX_BATCH_FILES, NameTemplate, Pattern};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
@@ -48,6 +48,9 @@ pub(super) struct Member {
     pub file: SourceFile,
     /// The fingerprint under which scans list it.
     pub listed: u64,
+    /// Set in an archive.
+    #[serde(default)]
+    pub tracking: Option<argosy_events::tracking::Tracking>,
 }
 
 /// The open batch.
@@ -194,6 +197,7 @@ impl TransferRun {
             .into_iter()
             .map(|file| Member {
                 listed: file.fingerprint(),
+                tracking: None,
                 file,
             })
             .collect();
@@ -201,9 +205,12 @@ impl TransferRun {
         {
             return Ok(());
         }
+        for member in members.iter_mut().filter(|_| config.spec.batch.zip.is_some()) {
+            member.tracking = self.identify(config, &member.file).await;
+        }
         let now = self.node.clock.now();
         let name = archive_name(config, now)?.unwrap_or_else(|| "marker".to_owned());
-        let path = format!(".argosy-batch-{:x}{:08x}/{name}", now.0, random_bits()?);
+        let path = format!("{BATCH_PREFIX}{:x}{:08x}/{name}", now.0, random_bits()?);
         self.store_batch(Batch {
             storage: config.source_storage().clone(),
             path: VirtualPath::resolve(&config.spec.source.path, path.as_bytes())?,

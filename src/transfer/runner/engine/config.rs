@@ -32,6 +32,10 @@ pub(super) struct Route {
 }
 
 impl Route {
+    pub(super) fn label(&self) -> String {
+        self.spec.label()
+    }
+
     pub(super) fn has_file_markers(&self) -> bool {
         self.marker.as_ref().is_some_and(NameTemplate::uses_name)
     }
@@ -120,13 +124,13 @@ impl Config {
         let is_own = |name: &&Name| {
             (view.storages.get(*name)).is_some_and(|storage| storage.spec.remote().is_none() && !storage.spec.read_only)
         };
-        let holidays = spec.holidays.as_ref().and_then(|name| view.calendars.get(name.name()));
+
         let schedule = ScheduleContext {
             transfer: run.name.clone(),
             state: run.ledger.clone(),
             record: run.node.record.clone(),
             clock,
-            holidays: holidays.map(|calendar| calendar.spec.clone()).unwrap_or_default(),
+            holidays: view.holidays(spec.holidays.as_ref()),
         };
         let regex = spec.source.pattern()?;
         Ok(Some(Self {
@@ -135,7 +139,7 @@ impl Config {
             routes: routes(&transfer.spec, &spec, regex.as_ref())?,
             endpoints,
             backup_storage: { storages(&spec).chain(view.storages.keys()).find(is_own).cloned() },
-            deadlines: Deadlines::load(&spec, selector.clone(), schedule.clone()).await?,
+            deadlines: Deadlines::load((&spec).into(), selector.clone(), schedule.clone()).await?,
             schedule,
             selector,
             slots: Arc::new(Semaphore::new(slots.max(1) as usize)),

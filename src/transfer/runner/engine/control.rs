@@ -19,7 +19,7 @@ use super::queue::Work;
 use crate::endpoint::decode_version;
 use crate::select::{NameContext, SourceFile};
 
-fn failed(error: impl ToString) -> TransferError {
+pub(super) fn failed(error: impl ToString) -> TransferError {
     TransferError::Failed(error.to_string())
 }
 
@@ -108,6 +108,10 @@ impl TransferRun {
             TransferCommand::List { state, after, limit } => {
                 self.list(state, after, limit).await.map(TransferReply::Files)
             }
+            TransferCommand::Resend { id, destination } => self
+                .resend(&config, &id, destination.as_deref())
+                .await
+                .map(TransferReply::Resending),
             TransferCommand::Change { action, paths } => {
                 self.change(&config, action, paths).await.map(TransferReply::Changed)
             }
@@ -259,7 +263,9 @@ impl TransferRun {
         let find = |path: VirtualPath| {
             // The record may be from before an edit of the source.
             let storages = std::iter::once(config.source_storage()).chain(view.storages.keys());
-            let key = storages.map(|storage| FileKey::new(storage, &path)).find(applies);
+            let key = storages
+                .flat_map(|storage| [FileKey::new(storage, &path), FileKey::of_resend(storage, &path)])
+                .find(applies);
             key.ok_or(TransferError::UnknownFile(path, action))
         };
         paths.into_iter().map(find).collect()

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use argosy_api::transfers::FileState;
 use argosy_delivery::{Hold, Record, Stage};
+use argosy_events::tracking::{DeliverySource, Tracking};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
@@ -53,6 +54,11 @@ impl FileKey {
         Self(hash.as_ref().first_chunk().copied().unwrap_or_default())
     }
 
+    /// Returns the key under which the copy at `path` is sent again.
+    pub(super) fn of_resend(storage: &Name, path: &VirtualPath) -> Self {
+        Self(Self::new(storage, path).0.map(|byte| !byte))
+    }
+
     pub(super) fn from_hex(text: &str) -> Option<Self> {
         Some(Self(hex::decode(text).ok()?.try_into().ok()?))
     }
@@ -98,6 +104,26 @@ pub(super) struct FileDetails {
     /// The published output that waits for its marker, by the key of the destination.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub unmarked: BTreeMap<String, Published>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tracking: Option<Tracking>,
+    /// Set if `path` is a copy of a file that is sent again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resend: Option<Resend>,
+}
+
+/// What an administrator has asked to send again.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Resend {
+    /// The file as it was in the source. Names and events use this path.
+    pub source: DeliverySource,
+    pub destinations: Vec<u64>,
+}
+
+impl Resend {
+    /// Returns the entry of `destinations` for a label, which may be too long for a record.
+    pub(super) fn destination_key(label: &str) -> u64 {
+        argosy_util::crypto::short_hash(label.as_bytes())
+    }
 }
 
 impl FileDetails {
@@ -118,6 +144,15 @@ impl FileDetails {
             backup: None,
             sequences: BTreeMap::new(),
             unmarked: BTreeMap::new(),
+            tracking: None,
+            resend: None,
+        }
+    }
+
+    pub(super) fn key(&self) -> FileKey {
+        match self.resend {
+            Some(_) => FileKey::of_resend(&self.storage, &self.path),
+            None => FileKey::new(&self.storage, &self.path),
         }
     }
 }
@@ -139,7 +174,7 @@ pub(super) struct FileRow {
 
 impl FileRow {
     pub(super) fn key(&self) -> FileKey {
-        FileKey::new(&self.file.storage, &self.file.path)
+        self.file.key()
     }
 
     /// Returns the state that the file has while nothing works on it.

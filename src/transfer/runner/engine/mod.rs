@@ -14,6 +14,7 @@ mod queue;
 mod task;
 #[cfg(test)]
 mod tests;
+mod tracking;
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::convert::Infallible;
@@ -23,15 +24,16 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use argosy_api::transfers::{FileState, RunSummary};
-use argosy_events::{Event, TransferredFile};
-use argosy_model::catalog::{Transfer, TransferRetry, View, ViewSource};
+use argosy_events::Event;
+use argosy_events::tracking::Tracker;
+use argosy_model::catalog::{StoragePath, Transfer, TransferRetry, View, ViewSource};
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_storage::names::random_bits;
 use argosy_util::backoff;
 use argosy_vfs::{Endpoint, Vfs};
-use async_trait::async_trait;
+
 use futures_util::future::join_all;
 use parking_lot::Mutex;
 use serde_json::json;
@@ -67,13 +69,6 @@ const SECRET_KEY: &str = "secret";
 const MARKER_PREFIX: &str = "marker/";
 const SEQUENCE_PREFIX: &str = "sequence/";
 
-/// Tells who has uploaded a file.
-#[async_trait]
-pub trait Senders: Send + Sync {
-    /// Returns the account through which a file last arrived at `path`, unless that was before `since` or is not known yet.
-    async fn find(&self, storage: &Name, path: &VirtualPath, since: UnixMillis) -> Result<Option<String>, StateError>;
-}
-
 /// What the transfers of a node share.
 pub struct TransferNode {
     /// The ID of the cluster.
@@ -94,8 +89,8 @@ pub struct TransferNode {
     pub undelivered_dir: PathBuf,
     /// Records an event.
     pub record: Arc<dyn Fn(Event) + Send + Sync>,
-    /// Yields the value of `{sender}`.
-    pub senders: Arc<dyn Senders>,
+    /// Knows the tracking IDs and the senders of files.
+    pub tracker: Arc<dyn Tracker>,
 }
 
 /// What a run has done so far.
@@ -600,15 +595,7 @@ impl TransferRun {
     fn record_loss(&self, storage: &Name, path: VirtualPath, size: u64, reason: String) {
         tracing::warn!(%path, reason, "failed to transfer a file");
         self.state.lock().totals.failed += 1;
-        let file = TransferredFile {
-            transfer: self.name.clone(),
-            storage: storage.clone(),
-            path,
-            target_storage: None,
-            target: None,
-            size,
-            sha256: None,
-        };
+        let file = self.describe(StoragePath::new(storage, &path), size, None);
         (self.node.record)(Event::TransferFailed {
             file,
             attempts: 0,

@@ -2,12 +2,11 @@
 
 use std::io;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use argosy_delivery::{Completion, Content, Destinations, Fault, FaultKind, InDoubt, Outputs, Probe, Source, Step};
 use argosy_events::{Event, TransferredFile};
-use argosy_model::catalog::{AfterDelivery, InDoubtRule, MarkerContent, NameTemplate, OverwriteRule};
-use argosy_model::clock::UnixMillis;
+use argosy_model::catalog::{AfterDelivery, InDoubtRule, MarkerContent, NameTemplate, OverwriteRule, StoragePath};
+
 use argosy_model::path::VirtualPath;
 use argosy_storage::PrefixHash;
 use argosy_util::crypto::short_hash;
@@ -16,22 +15,17 @@ use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 
 use super::attempt::{Attempt, OutputFile, json_length, step_fault};
 use super::config::Route;
-use super::ledger::Published;
+use super::ledger::{Published, Resend};
 use super::queue::Dependency;
 use crate::copy;
 use crate::endpoint::{Destination, Handle, OrFault};
-use crate::select::{NameContext, SourceFile};
+use crate::select::{NameContext, SourceFile, pending_transfers};
 use crate::steps::{StepError, StepOutputs};
 
 /// The bytes of a record that the paths of its handles may take. A record that is too large would stop the transfer.
 const MAX_HANDLE_PATH_BYTES: usize = 20 * 1024;
 /// The bytes of a record that the list for the script after the delivery may take.
 const MAX_DELIVERED_BYTES: usize = 8 * 1024;
-/// How often and at which interval the sender of an announced file is looked for. Its event may come from another node.
-const SENDER_ATTEMPTS: u32 = 50;
-const SENDER_INTERVAL: Duration = Duration::from_millis(100);
-/// How much earlier than a file's last change its arrival may have been recorded, in milliseconds.
-const SENDER_MARGIN_MILLIS: i64 = 2_000;
 
 /// One of the files that a destination gets.
 enum Output {
@@ -72,8 +66,24 @@ fn checksum_line(file: &Published, depth: usize) -> Result<Vec<u8>, Fault> {
 }
 
 impl Attempt<'_> {
-    fn describe_output(&self, handle: &Handle) -> TransferredFile {
-        let file = self.describe(Some((&handle.storage, &handle.path)));
+    /// Returns the destinations that are to get the file.
+    pub(super) fn routes(&self) -> impl Iterator<Item = &Route> {
+        self.config.routes.iter().filter(|route| match &self.resend {
+            Some(resend) => resend.destinations.contains(&Resend::destination_key(&route.label())),
+            None if self.has_only_markers() => route.has_batch_marker(),
+            None => route.spec.takes(self.file.name()),
+        })
+    }
+
+    fn describe_output(&self, key: &str, handle: &Handle) -> TransferredFile {
+        let mut file = self.describe(Some((&handle.storage, &handle.path)));
+        let progress = self
+            .saved
+            .lock()
+            .as_ref()
+            .and_then(|record| record.destinations.get(key).cloned());
+        file.partial = progress.is_some_and(|progress| progress.done + 1 < progress.outputs.count);
+        (file.destination, file.marker) = (self.route(key).ok().map(Route::label), handle.is_marker);
         match handle.sha256.clone() {
             Some(sha256) => TransferredFile {
                 size: handle.size,
@@ -104,7 +114,7 @@ impl Attempt<'_> {
         let modified = self.file.version.modified;
         Ok(Destination {
             source: Some(&self.source).filter(|_| !self.is_batch()),
-            deletes_source: self.config.spec.after == AfterDelivery::Delete,
+            deletes_source: self.config.spec.after == AfterDelivery::Delete && self.resend.is_none(),
             modified: (route.spec.preserve_time && modified.0 != 0).then_some(modified),
             ..Destination::new(&self.run.endpoints, endpoint, &route.spec)
         })
@@ -190,6 +200,29 @@ impl Attempt<'_> {
         self.watch(Dependency::Steps, source.storage, result.map_err(step_fault))
     }
 
+    async fn hash(&self, content: &copy::Content) -> Result<PrefixHash, Fault> {
+        self.take_slot().await?;
+        let extend = async |mut hash: PrefixHash, data: Bytes| {
+            hash.extend(&data);
+            Ok(hash)
+        };
+        content.stream().try_fold(PrefixHash::default(), extend).await
+    }
+
+    /// Fails if the copy that is to be sent again is not what was delivered before.
+    async fn check_resent_copy(&self, content: Content<'_>) -> Result<(), Fault> {
+        if let Some(expected) = self.resend.as_ref().and_then(|resend| resend.source.sha256.as_deref())
+            && self.source.sha256() != Some(expected)
+            && self.hash(&self.source.content(content)?).await?.finish() != expected
+        {
+            return Err(Fault::new(
+                FaultKind::Permanent,
+                "the remaining copy has been changed, and was not sent; skip it, and ask its sender for the file",
+            ));
+        }
+        Ok(())
+    }
+
     /// Returns the names and the contents of the files for `route`.
     async fn files(&self, route: &Route, content: Content<'_>) -> Result<Vec<OutputFile>, Fault> {
         if self.is_batch() && self.batch.is_none() {
@@ -229,28 +262,8 @@ impl Attempt<'_> {
         Ok(files.collect())
     }
 
-    /// Returns the account that has uploaded the file, or else the name of the source storage.
-    async fn find_sender(&self) -> Result<String, Fault> {
-        let (endpoint, path) = self.source.location();
-        let (storage, is_announced) = (&endpoint.storage().name, self.info.lock().is_announced);
-        // A client can set an earlier modification time, and a later change time by doing so.
-        let changed = crate::endpoint::file_attributes(endpoint, path)
-            .or_fault(endpoint)
-            .await?;
-        let changed = changed.map_or(UnixMillis(0), |found| found.changed.min(self.file.arrived));
-        let since = UnixMillis(changed.0 - SENDER_MARGIN_MILLIS - self.config.spec.source.linger.signed_millis());
-        for _ in 0..SENDER_ATTEMPTS {
-            match self.run.node.senders.find(storage, path, since).await {
-                Ok(Some(sender)) => return Ok(sender),
-                Ok(None) if !is_announced => break,
-                Ok(None) | Err(_) => tokio::time::sleep(SENDER_INTERVAL).await,
-            }
-        }
-        Ok(storage.to_string())
-    }
-
     /// Returns the path of the file with this number and name at `route`.
-    async fn file_target(&self, route: &Route, number: usize, name: &[u8]) -> Result<VirtualPath, Fault> {
+    fn file_target(&self, route: &Route, number: usize, name: &[u8]) -> Result<VirtualPath, Fault> {
         let mut context = NameContext::at(self.run.node.clock.now());
         context.sequence = self
             .info
@@ -258,9 +271,11 @@ impl Attempt<'_> {
             .sequences
             .get(&route.key)
             .map_or(0, |first| first + number as u64);
-        if route.name.as_ref().is_some_and(NameTemplate::uses_sender) {
-            context.sender = self.sender.get_or_try_init(|| self.find_sender().boxed()).await?;
-        }
+        let sender = self
+            .tracking
+            .as_ref()
+            .and_then(|tracking| tracking.sender.as_ref()?.rsplit('/').next());
+        context.sender = sender.unwrap_or(self.config.source_storage().as_str());
         // An archive is named as if it were in the source folder.
         let path = self
             .config
@@ -332,7 +347,7 @@ impl Attempt<'_> {
     ) -> Result<Option<Handle>, Fault> {
         let (destination, OutputFile { name, content }) =
             (self.destination(&route.key, false)?, self.output_file(route, number)?);
-        let target = self.file_target(route, number, &name).await?;
+        let target = self.file_target(route, number, &name)?;
         // A record has two handles for each destination and eight more at most.
         if json_length(&target) > MAX_HANDLE_PATH_BYTES / (2 * self.config.routes.len() + 8) {
             let message = "the path at the destination is too long; rename the file";
@@ -342,17 +357,15 @@ impl Attempt<'_> {
         let handle = destination.reserve(&target, previous).await?;
         if handle.is_none() {
             if destination.deletes_source {
-                self.take_slot().await?;
-                let extend = async |mut hash: PrefixHash, data: Bytes| {
-                    hash.extend(&data);
-                    Ok(hash)
-                };
-                let hash = content.stream().try_fold(PrefixHash::default(), extend).await?;
+                let hash = self.hash(&content).await?;
                 destination
                     .check_skippable(&target, hash.length(), &hash.finish())
                     .await?;
             }
-            self.record_skipped(self.describe(Some((route.spec.storage.name(), &target))));
+            self.record_skipped(TransferredFile {
+                destination: Some(route.label()),
+                ..self.describe(Some((route.spec.storage.name(), &target)))
+            });
         }
         Ok(handle)
     }
@@ -387,15 +400,7 @@ impl Destinations for Attempt<'_> {
     type Handle = Handle;
 
     fn keys(&self) -> Vec<String> {
-        let routes = self.config.routes.iter();
-        let takes = |route: &&Route| {
-            if self.has_only_markers() {
-                route.has_batch_marker()
-            } else {
-                route.spec.takes(self.file.name())
-            }
-        };
-        let keys: Vec<_> = routes.filter(takes).map(|route| route.key.clone()).collect();
+        let keys: Vec<_> = self.routes().map(|route| route.key.clone()).collect();
         // An edit has left the file without a destination. It must fail instead of counting as delivered.
         if keys.is_empty() && !self.config.routes.is_empty() && !self.has_only_markers() {
             return vec![String::new()];
@@ -417,6 +422,7 @@ impl Destinations for Attempt<'_> {
         self.check_available(&Dependency::Destination(key.to_owned()))?;
         // The outputs of the previous destination take space on the node's disk.
         self.outputs.lock().clear();
+        self.check_resent_copy(content).boxed().await?;
         let files = self.files(route, content).boxed().await?;
         let names: Vec<_> = files
             .iter()
@@ -503,7 +509,7 @@ impl Destinations for Attempt<'_> {
                 }
                 _ => "the temporary file is gone, and there is no matching file under the final name",
             };
-            let (file, reason) = (self.describe_output(handle), reason.to_owned());
+            let (file, reason) = (self.describe_output(key, handle), reason.to_owned());
             (self.run.node.record)(Event::TransferInDoubt { file, action, reason });
         }
         Ok(probe)
@@ -526,9 +532,13 @@ impl Destinations for Attempt<'_> {
 
     async fn completed(&self, key: &str, handle: &Handle, completion: Completion) {
         self.run.note_available(&Dependency::Destination(key.to_owned()));
-        let file = self.describe_output(handle);
+        let mut file = self.describe_output(key, handle);
         match completion {
-            Completion::Published => (self.run.node.record)(Event::TransferDelivered { file }),
+            Completion::Published => {
+                let (node, target) = (&self.run.node, StoragePath::new(&handle.storage, &handle.path));
+                file.pending = pending_transfers(&(node.views)(), &target, file.size, node.clock.now());
+                (node.record)(Event::TransferDelivered { file });
+            }
             Completion::Skipped => return self.record_skipped(file),
             Completion::Assumed => {}
         }

@@ -17,6 +17,7 @@ use super::attempt::json_length;
 use super::batch::{Batch, Member};
 use super::config::Config;
 use super::ledger::{FileKey, FileRow};
+use super::tracking::ResendOrder;
 use crate::endpoint::Handle;
 use crate::select::{Scan, SourceFile};
 
@@ -49,6 +50,8 @@ pub(super) enum Work {
     Sweep(VirtualPath, String),
     /// Carry out an operator's request, and reply if it applied.
     Change(FileAction, oneshot::Sender<()>),
+    /// Commit that a file is to be sent again, and reply unless it already is.
+    Resend(Box<ResendOrder>, oneshot::Sender<()>),
 }
 
 /// The part of a record that is kept in memory.
@@ -282,7 +285,7 @@ impl Queue {
     }
 
     pub(super) fn push(&mut self, key: FileKey, work: Work) {
-        let queue = if matches!(work, Work::Change(..)) {
+        let queue = if matches!(work, Work::Change(..) | Work::Resend(..)) {
             &mut self.changes
         } else {
             &mut self.urgent

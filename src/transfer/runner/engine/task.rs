@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use argosy_api::transfers::{FileAction, FileState};
 use argosy_delivery::{FaultKind, Fenced, Hold, Outcome, Record, Records, Source};
-use argosy_events::{Event, EventOutcome, TransferredFile};
+use argosy_events::tracking::Tracking;
+use argosy_events::{Event, EventOutcome, FileOrigin, TransferredFile};
 use argosy_model::catalog::AfterDelivery;
 use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
@@ -21,8 +22,9 @@ use super::batch::{Batch, Member};
 use super::config::Config;
 use super::ledger::{FileDetails, FileKey, FileRow};
 use super::queue::{Dependency, Work};
+use super::tracking::ResendOrder;
 use super::{TransferRun, outage_delay};
-use crate::endpoint::{Disposal, Handle, decode_version, encode_version, file_attributes, is_time_set};
+use crate::endpoint::{Handle, decode_version, encode_version, file_attributes, is_time_set};
 use crate::schedule::StateError;
 use crate::select::SourceFile;
 
@@ -53,12 +55,16 @@ pub(super) fn run(
             Work::Resume => task.resume().await?,
             Work::Sweep(path, id) => task.sweep(path, &id).await?,
             Work::Change(action, reply) => {
-                let is_changed = task.change(action).await?;
-                run.state.lock().queue.finish(key, Duration::ZERO);
-                if is_changed {
-                    let _ = reply.send(());
-                }
-                return Ok(());
+                return task
+                    .change(action)
+                    .await
+                    .map(|is_changed| task.reply(reply, is_changed));
+            }
+            Work::Resend(order, reply) => {
+                return task
+                    .resend(*order)
+                    .await
+                    .map(|is_changed| task.reply(reply, is_changed));
             }
         };
         report_salvaged(&run, &config);
@@ -131,7 +137,11 @@ impl<'a> Task<'a> {
             return Ok(None);
         };
         let version = decode_version(&record.version).unwrap_or(NO_VERSION);
-        let file = SourceFile::with_version(info.path.clone(), version, info.arrived);
+        let path = info
+            .resend
+            .as_ref()
+            .map_or(&info.path, |resend| &resend.source.location.path);
+        let file = SourceFile::with_version(path.clone(), version, info.arrived);
         Ok(Some(Attempt::new(
             self.run,
             self.config,
@@ -143,9 +153,10 @@ impl<'a> Task<'a> {
     }
 
     /// Returns an attempt at a file that has no record, and that scans list under the fingerprint `listed`.
-    fn begin(&self, file: SourceFile, listed: u64) -> Result<Attempt<'a>, StateError> {
+    fn begin(&self, file: SourceFile, listed: u64, tracking: Option<Tracking>) -> Result<Attempt<'a>, StateError> {
         let endpoint = self.config.source_endpoint()?;
         let mut info = FileDetails::new(self.config.source_storage(), &file, listed);
+        info.tracking = tracking;
         let may_be_consumed = self.run.endpoints.may_consume(endpoint, file.version.size);
         info.backup = self.config.backup_storage.clone().filter(|_| may_be_consumed);
         Ok(Attempt::new(self.run, self.config, endpoint.clone(), file, info, None))
@@ -230,7 +241,8 @@ impl<'a> Task<'a> {
         if let Some(delay) = self.finish_earlier(&file, listed).await? {
             return Ok(delay);
         }
-        let (version, attempt) = (encode_version(file.version), self.begin(file, listed)?);
+        let tracking = self.run.identify(self.config, &file).boxed().await;
+        let (version, attempt) = (encode_version(file.version), self.begin(file, listed, tracking)?);
         attempt.show();
         // Only a record tells a successor where the only copy is.
         if attempt.info.lock().backup.is_some() {
@@ -266,7 +278,11 @@ impl<'a> Task<'a> {
         };
         let reason = "the file was not as it was listed, or changed while it was read; raise `stable_for`, or see whether \
                       `argosy storage test --write` suggests an option";
-        let attempt = self.begin(file, listed)?;
+        let tracking = match counted {
+            Some((2.., _)) => self.run.identify(self.config, &file).boxed().await,
+            _ => None,
+        };
+        let attempt = self.begin(file, listed, tracking)?;
         match counted {
             None => {}
             // Files do change, and one change is no failure.
@@ -293,6 +309,9 @@ impl<'a> Task<'a> {
         let (file, endpoint) = (batch.as_file(), self.config.source_endpoint()?.clone());
         let info = FileDetails {
             is_batch: true,
+            tracking: batch
+                .is_archive
+                .then(|| Tracking::derive(batch.opened_at, batch.path.as_bytes())),
             ..FileDetails::new(&batch.storage, &file, 0)
         };
         let (version, attempt) = (
@@ -316,6 +335,7 @@ impl<'a> Task<'a> {
         attempt.save(Some(&record)).await?;
         if let Some(batch) = self.run.open_batch().filter(|_| record.hold.is_none()) {
             (self.run.node.record)(Event::TransferStep {
+                origin: FileOrigin::new(member.tracking.as_ref(), &(self.run.node.views)()),
                 transfer: self.run.name.clone(),
                 storage: batch.storage.clone(),
                 storage_path: Some(member.file.path.clone()),
@@ -339,11 +359,38 @@ impl<'a> Task<'a> {
     async fn sweep(&self, path: VirtualPath, id: &str) -> Result<Duration, StateError> {
         let attempt = match self.load().await? {
             Some(attempt) => attempt,
-            None => self.begin(SourceFile::with_version(path, NO_VERSION, UnixMillis(0)), 0)?,
+            None => self.begin(SourceFile::with_version(path, NO_VERSION, UnixMillis(0)), 0, None)?,
         };
         let record = attempt.saved.lock().clone();
         attempt.delivery().sweep(id, record.as_ref()).await?;
         Ok(self.config.spec.retry.delay.0)
+    }
+
+    /// Ends the work for an operator's request.
+    fn reply(&self, reply: tokio::sync::oneshot::Sender<()>, is_changed: bool) {
+        self.run.state.lock().queue.finish(self.key, Duration::ZERO);
+        if is_changed {
+            let _ = reply.send(());
+        }
+    }
+
+    /// Returns whether `order` still applied.
+    async fn resend(&self, ResendOrder { row, event, is_retry }: ResendOrder) -> Result<bool, StateError> {
+        let is_free = matches!(
+            self.run.state.lock().queue.state(self.key),
+            None | Some(FileState::Skipped)
+        );
+        if is_free && !is_retry {
+            self.run.ledger.save_file(self.key, Some(&row)).await?;
+            self.run.state.lock().queue.set_record(self.key, Some(&row));
+        } else if !is_retry || !self.change(FileAction::Retry).boxed().await? {
+            return Ok(false);
+        }
+        (self.run.node.record)(Event::TransferResending {
+            file: event,
+            copy: format!("{}:{}", row.file.storage, row.file.path),
+        });
+        Ok(true)
     }
 
     /// Returns whether `action` still applied to the file.
@@ -408,6 +455,7 @@ impl Attempt<'_> {
         // The file may be from an earlier date, and its only copy is in no listing.
         let is_selected = is_source && (self.config.dated.is_some() || self.config.selector.watches(&self.file.path))
             || self.is_batch()
+            || self.resend.is_some()
             || self.source.copied_version().await != Ok(None);
         if !record.has_progress() && !is_selected {
             // An edit has deselected the file.
@@ -448,12 +496,15 @@ impl Attempt<'_> {
             Outcome::Rejected { error } => {
                 run.state.lock().totals.failed += 1;
                 tracing::warn!(path = %self.file.path, reason = error, "moved a file to the error folder");
-                let (file, attempts) = (self.describe_moved(&self.rejection), self.earlier_attempts + 1);
+                let (file, attempts) = (self.describe_moved(), self.earlier_attempts + 1);
                 (run.node.record)(Event::TransferFailed {
                     file,
                     attempts,
                     reason: error,
                 });
+            }
+            Outcome::Gone { .. } if self.resend.is_some() => {
+                self.record_failure("the remaining copy was changed or removed before it was sent again", 0)
             }
             Outcome::Gone { incomplete: false } if self.is_batch() => {}
             Outcome::Gone { incomplete: false } => {
@@ -514,25 +565,21 @@ impl Attempt<'_> {
         Ok(Duration::ZERO)
     }
 
-    /// Describes the file together with the place that `disposal` moves it to, unless that name is taken.
-    fn describe_moved(&self, disposal: &Disposal) -> TransferredFile {
-        self.describe(match disposal {
-            Disposal::Archive(endpoint, target) => Some((&endpoint.storage().name, target)),
-            Disposal::Rename(targets) => targets.first().map(|target| (self.config.source_storage(), target)),
-            Disposal::Keep | Disposal::Delete => None,
-        })
+    /// Describes the file together with the place that it was moved to.
+    fn describe_moved(&self) -> TransferredFile {
+        self.describe(self.source.moved_to().map(|target| (&target.storage, &target.path)))
     }
 
     fn record_completion(&self) {
         self.run.note_available(&Dependency::Source);
         let action = match self.config.spec.after {
-            _ if self.is_batch() => return,
+            _ if self.is_batch() || self.resend.is_some() => return,
             AfterDelivery::Keep => "kept",
             AfterDelivery::Delete => "deleted",
             AfterDelivery::Archive => "archived",
             AfterDelivery::Rename => "renamed",
         };
-        let file = self.describe_moved(self.disposal.as_ref().unwrap_or(&Disposal::Keep));
+        let file = self.describe_moved();
         (self.run.node.record)(Event::TransferCompleted { file, action });
         let listed = self.info.lock().listed;
         let mut state = self.run.state.lock();

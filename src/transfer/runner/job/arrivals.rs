@@ -4,24 +4,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use argosy_audit::{AuditIndex, Search};
-use argosy_events::filter::Filter;
-use argosy_model::catalog::Transfer;
-use argosy_model::clock::UnixMillis;
+use argosy_audit::tracking::{FileTracker, Movement};
+use argosy_model::catalog::{StoragePath, Transfer};
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_node::NodeHandle;
 use argosy_node::peers::PeerRoute;
 use parking_lot::Mutex;
-use serde_json::Value;
+
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
-use crate::engine::Senders;
-use crate::schedule::StateError;
-
-/// Peer route whose request is the name of a transfer and paths on its source storage.
-pub(super) const ROUTE: PeerRoute<(Name, Vec<VirtualPath>), ()> = PeerRoute::new("transfer-arrivals");
+/// Peer route whose request is the name of a transfer, paths on its source storage, and which files are there.
+pub(super) const ROUTE: PeerRoute<(Name, Vec<VirtualPath>, Vec<Movement>), ()> = PeerRoute::new("transfer-arrivals");
 /// Maximum number of arrivals that wait to be sent for one transfer.
 const MAX_PENDING: usize = 10_000;
 /// Maximum number of arrivals in one request.
@@ -32,30 +27,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// How long requests are repeated. It outlasts a failover.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(15);
-/// Maximum number of events that are searched for the arrival of one file.
-const MAX_SENDER_EVENTS: usize = 100;
-
-/// Finds the senders of files in the audit log, which every node has.
-pub(super) struct AuditSenders(pub Arc<AuditIndex>);
-
-#[async_trait::async_trait]
-impl Senders for AuditSenders {
-    async fn find(&self, storage: &Name, path: &VirtualPath, since: UnixMillis) -> Result<Option<String>, StateError> {
-        let text = path.to_string();
-        let mut filter = Filter::parse([("type", "file-arrived"), ("path", text.as_str())], since)?;
-        filter.since = Some(since);
-        let search = Search {
-            filter,
-            oldest_first: false,
-            after: None,
-            limit: MAX_SENDER_EVENTS,
-        };
-        let events = self.0.search(search).await?.events.into_iter();
-        let mut events = events.filter_map(|event| serde_json::from_str::<Value>(event.line()).ok());
-        let event = events.find(|event| event["storage"] == storage.as_str() && event["storage_path"] == text);
-        Ok(event.and_then(|event| Some(event["account"].as_str()?.to_owned())))
-    }
-}
 
 /// The arrivals that have not been sent yet.
 #[derive(Default)]
@@ -85,13 +56,18 @@ impl ArrivalForwarder {
     }
 
     /// Sends the arrivals. Each transfer has one request at a time, so a node that is down delays no other.
-    pub async fn run(self: Arc<Self>, node: NodeHandle) {
+    pub async fn run(self: Arc<Self>, node: NodeHandle, tracker: Arc<FileTracker>) {
         let (mut requests, mut sending) = (JoinSet::new(), BTreeSet::new());
         loop {
             self.pending.lock().retain(|transfer, paths| {
                 let is_busy = !sending.insert(transfer.clone());
                 if !is_busy {
-                    requests.spawn(send(node.clone(), transfer.clone(), std::mem::take(paths)));
+                    requests.spawn(send(
+                        node.clone(),
+                        tracker.clone(),
+                        transfer.clone(),
+                        std::mem::take(paths),
+                    ));
                 }
                 is_busy
             });
@@ -103,10 +79,18 @@ impl ArrivalForwarder {
     }
 }
 
-async fn send(node: NodeHandle, transfer: Name, paths: Vec<VirtualPath>) -> Name {
+async fn send(node: NodeHandle, tracker: Arc<FileTracker>, transfer: Name, paths: Vec<VirtualPath>) -> Name {
     let (job, started) = (Transfer::job_id(&transfer), Instant::now());
     for batch in paths.chunks(MAX_BATCH) {
-        let request = (transfer.clone(), batch.to_vec());
+        let storage = node
+            .view()
+            .transfers
+            .get(&transfer)
+            .map(|transfer| transfer.spec.source.storage.name().clone());
+        let movements = batch
+            .iter()
+            .filter_map(|path| tracker.recent(&StoragePath::new(storage.as_ref()?, path)));
+        let request = (transfer.clone(), batch.to_vec(), movements.collect());
         while started.elapsed() < RETRY_TIMEOUT {
             let holder = node.view().operational.leases.get(&job).and_then(|lease| lease.node);
             if let Some(holder) = holder

@@ -8,12 +8,13 @@ use std::path::Path;
 use std::sync::{Arc, Weak};
 
 use argosy_api::transfers::{TransferCommand, TransferError, TransferReply, TransferReport};
-use argosy_audit::AuditIndex;
+use argosy_audit::tracking::FileTracker;
 use argosy_automation::actions::unsealer;
 use argosy_automation::scan::Scanners;
 use argosy_automation::script::ScriptPolicy;
 use argosy_events::Event;
 use argosy_events::metrics::{Metrics, Samples};
+use argosy_events::tracking::Tracker;
 use argosy_model::catalog::{Transfer, View};
 use argosy_model::ids::Name;
 use argosy_node::NodeHandle;
@@ -37,11 +38,16 @@ struct Registration(Arc<TransferRun>);
 
 impl Transfers {
     /// Receives the arrivals that other members forward.
-    pub fn add_route(&self, router: &mut PeerRouter) {
-        router.add(arrivals::ROUTE, self, |transfers, _, (name, paths)| async move {
-            transfers.get(&name).ok_or(TransferError::NotRunning)?.announce(paths);
-            Ok(())
-        });
+    pub fn add_route(&self, router: &mut PeerRouter, tracker: &Arc<FileTracker>) {
+        router.add(
+            arrivals::ROUTE,
+            &(self.clone(), tracker.clone()),
+            |(transfers, tracker), _, (name, paths, movements)| async move {
+                tracker.learn(movements);
+                transfers.get(&name).ok_or(TransferError::NotRunning)?.announce(paths);
+                Ok(())
+            },
+        );
     }
 
     /// Registers the metrics of the transfers.
@@ -148,15 +154,18 @@ pub struct TransferDeps<'a> {
     pub scanners: Arc<Scanners>,
     /// What scripts may do.
     pub scripts: ScriptPolicy,
-    /// The audit log, which names the senders of files.
-    pub index: Arc<AuditIndex>,
+    /// Knows the tracking IDs and the senders of files.
+    pub tracker: Arc<FileTracker>,
 }
 
 impl TransferJob {
     /// Empties the spool folder, and returns the kind of job whose runs appear in `transfers`.
     pub fn new(transfers: Transfers, deps: TransferDeps<'_>) -> io::Result<Self> {
-        let (node, journal) = (deps.node, deps.node.journal.clone());
-        let record: Arc<dyn Fn(Event) + Send + Sync> = Arc::new(move |event| journal.record(event));
+        let (node, journal, tracker) = (deps.node, deps.node.journal.clone(), deps.tracker.clone());
+        let record: Arc<dyn Fn(Event) + Send + Sync> = Arc::new(move |event| {
+            tracker.observe(&event);
+            journal.record(event);
+        });
         let spool_dir = deps.data_dir.join("transfer-spool");
         let pipeline = Pipeline::new(PipelineParts {
             spool_dir: spool_dir.clone(),
@@ -175,7 +184,7 @@ impl TransferJob {
             spool_dir,
             undelivered_dir: deps.data_dir.join("transfer-undelivered"),
             record,
-            senders: Arc::new(arrivals::AuditSenders(deps.index)),
+            tracker: deps.tracker,
         });
         Ok(Self { transfers, node })
     }

@@ -5,6 +5,7 @@
 
 mod marker;
 mod name;
+mod pending;
 mod scan;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -28,6 +29,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::marker::{Marker, MarkerUse, UsedMarkers};
 pub use self::name::{NameContext, NameError, Namer, resolve_name};
+pub use self::pending::pending_transfers;
 use self::scan::Sightings;
 pub use self::scan::{Notes, Scan};
 use self::walk::SourceTree;

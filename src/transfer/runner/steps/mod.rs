@@ -62,6 +62,8 @@ pub struct SourceFile<'a> {
     pub storage: &'a Name,
     /// Its path in that storage.
     pub path: &'a VirtualPath,
+    /// Its identity.
+    pub tracking: Option<&'a argosy_events::tracking::Tracking>,
     /// Its size in bytes. Content of another length is an error.
     pub size: u64,
 }
@@ -351,6 +353,7 @@ impl<'a> Run<'a> {
 
     fn record(&self, step: &'static str, detail: String, outcome: EventOutcome) {
         (self.pipeline.parts.record)(Event::TransferStep {
+            origin: argosy_events::FileOrigin::new(self.source.tracking, self.source.view),
             transfer: self.source.transfer.clone(),
             storage: self.source.storage.clone(),
             storage_path: Some(self.source.path.clone()),

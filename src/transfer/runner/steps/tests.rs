@@ -64,6 +64,7 @@ impl Fixture {
 
     async fn run_sized(&self, name: &str, content: &[u8], size: usize, steps: Value) -> Result<StepOutputs, StepError> {
         let source = SourceFile {
+            tracking: None,
             view: &self.view,
             transfer: &Name::parse("transfer").unwrap(),
             storage: &Name::parse("files").unwrap(),

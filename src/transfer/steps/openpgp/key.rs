@@ -27,6 +27,21 @@ use crate::{TransformError, quote};
 /// The expiry of a key that does not expire.
 const NEVER: i64 = i64::MAX;
 
+/// Returns the algorithms of a public key in ASCII armor and of its subkeys, or an empty string if it is invalid.
+pub fn algorithms(public: &str) -> String {
+    let Ok((key, _)) = SignedPublicKey::from_string(public) else {
+        return String::new();
+    };
+    let subkeys = key.public_subkeys.iter().map(|subkey| subkey.algorithm());
+    Vec::from_iter(
+        [key.algorithm()]
+            .into_iter()
+            .chain(subkeys)
+            .map(|algorithm| format!("{algorithm:?}")),
+    )
+    .join(", ")
+}
+
 /// Why a key cannot be imported or used. A message follows the name of the key.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]

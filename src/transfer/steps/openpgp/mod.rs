@@ -12,7 +12,7 @@ use pgp::ser::Serialize;
 use pgp::types::{Password, SigningKey};
 use rand::rngs::OsRng;
 
-pub use self::key::{Key, KeyAlgorithm, KeyError};
+pub use self::key::{Key, KeyAlgorithm, KeyError, algorithms};
 pub use self::read::{ReadOptions, read_message};
 use crate::TransformError;
 

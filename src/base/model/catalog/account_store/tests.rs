@@ -41,6 +41,7 @@ fn mounts(storages: impl Strategy<Value = Name>) -> impl Strategy<Value = Mount>
         storage: storage.into(),
         folder: VirtualPath::parse(folder.as_bytes()).unwrap(),
         scanner: None,
+        after_download: Default::default(),
         grants: Vec::new(),
         quota: Default::default(),
     })

@@ -14,13 +14,17 @@ pub struct EmailAction {
     /// The mail server.
     pub smtp_server: Ref<SmtpServer>,
     /// The recipients' addresses.
-    #[schemars(length(min = 1, max = 50), inner(email, length(max = 254)), extend("uniqueItems" = true))]
+    #[serde(default)]
+    #[schemars(length(max = 50), inner(email, length(max = 254)), extend("uniqueItems" = true))]
     pub to: Vec<String>,
-    /// A template for the subject. The default names the event, its path and its account.
+    /// Write to the event's account, if it has an address. Its message is separate, and by default has no internal names.
+    #[serde(default)]
+    pub to_account: bool,
+    /// A template for the subject. The default says what happened.
     #[serde(default)]
     #[schemars(length(min = 1, max = 1024))]
     pub subject: Option<String>,
-    /// A template for the body. The default is the event's JSON.
+    /// A template for the body. The default says what happened, and lists the details.
     #[serde(default)]
     #[schemars(length(min = 1, max = MAX_TEMPLATE_CHARS), extend("x-multiline" = true))]
     pub body: Option<String>,
@@ -43,6 +47,9 @@ fn default_rate() -> u32 {
 
 impl EmailAction {
     pub(super) fn validate(&self) -> Result<(), FieldError> {
+        if self.to.is_empty() && !self.to_account {
+            return Err(FieldError::new("to", "is empty; add a recipient, or set `to_account`"));
+        }
         if let Some(index) = self.to.iter().position(|address| !address.is_ascii()) {
             let reason = "must be in ASCII; write an international domain as Punycode";
             return Err(FieldError::new(format!("to[{index}]"), reason));

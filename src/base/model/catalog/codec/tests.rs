@@ -34,6 +34,7 @@ pub fn one_of_each() -> Vec<Object<Spec>> {
             storage: name("files").into(),
             folder: path("/alice"),
             scanner: None,
+            after_download: Default::default(),
             grants: Vec::new(),
             quota: Default::default(),
         }),
@@ -42,6 +43,7 @@ pub fn one_of_each() -> Vec<Object<Spec>> {
             storage: name("files").into(),
             folder: path("/shared"),
             scanner: None,
+            after_download: Default::default(),
             grants: vec![Grant {
                 scope: GrantScope::Below(path("/shared/in")),
                 allow: Operations::ALL,

@@ -1,6 +1,7 @@
 //! Field types that resources are built from.
 
 mod account_token;
+mod after_download;
 mod boxed_default;
 mod client_tls;
 mod cron;
@@ -18,6 +19,7 @@ mod temporary_credential;
 mod temporary_names;
 
 pub use account_token::{AccountToken, CredentialKind, TokenAccess, TokenScope};
+pub use after_download::{AfterDownload, DownloadAction};
 pub use boxed_default::{BoxedDefault, StaticDefault};
 pub use client_tls::ClientTls;
 pub use cron::{CronError, CronSchedule};

@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use super::pattern::{PatternError, Scope, Syntax};
-use super::{Operations, Pattern, Quota, Ref};
+use super::{AfterDownload, Operations, Pattern, Quota, Ref};
 use crate::catalog::limits::MAX_GRANTS;
 use crate::catalog::{FieldError, Scanner, Storage, StoragePath};
 use crate::ids::Name;
@@ -32,6 +32,8 @@ pub struct Mount {
     pub grants: Vec<Grant>,
     /// Limits on what the folder may hold.
     pub quota: Quota,
+    /// What happens to downloaded files.
+    pub after_download: AfterDownload,
 }
 
 impl Mount {
@@ -41,6 +43,14 @@ impl Mount {
             storage: self.storage.name().clone(),
             path: self.folder.clone(),
         }
+    }
+
+    /// Returns where the virtual path `path` is stored, if it is within the mount.
+    pub fn locate(&self, path: &VirtualPath) -> Option<StoragePath> {
+        Some(StoragePath::new(
+            self.storage.name(),
+            &path.rebase(&self.path, &self.folder)?,
+        ))
     }
 
     /// Returns whether the folder contains [`USERNAME_PLACEHOLDER`].
@@ -230,6 +240,10 @@ pub struct Home {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-flag" = "quota-files"))]
     quota_files: Option<u64>,
+    /// What happens to a file once the account has downloaded all of it.
+    #[serde(default, skip_serializing_if = "AfterDownload::is_default")]
+    #[schemars(title = "After a download", extend("x-flag-prefix" = "after-download"))]
+    after_download: AfterDownload,
 }
 
 /// A folder of a storage, made visible at a virtual path.
@@ -254,6 +268,10 @@ struct MountFields {
     /// Maximum number of files in the folder.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     quota_files: Option<u64>,
+    /// What happens to a file once the account has downloaded all of it.
+    #[serde(default, skip_serializing_if = "AfterDownload::is_default")]
+    #[schemars(title = "After a download", extend("x-flag-prefix" = "after-download"))]
+    after_download: AfterDownload,
 }
 
 impl TryFrom<MountFields> for Mount {
@@ -271,6 +289,7 @@ impl TryFrom<MountFields> for Mount {
             storage: fields.storage,
             folder: fields.folder,
             scanner: fields.scanner,
+            after_download: fields.after_download,
             path,
         })
     }
@@ -283,6 +302,7 @@ impl From<Mount> for MountFields {
             storage: mount.storage,
             folder: mount.folder,
             scanner: mount.scanner,
+            after_download: mount.after_download,
             grants: mount.grants.into_iter().map(Into::into).collect(),
             quota_size: mount.quota.size,
             quota_files: mount.quota.files,
@@ -297,6 +317,7 @@ impl Home {
             storage: fields.storage,
             folder: fields.folder,
             scanner: fields.scanner,
+            after_download: fields.after_download,
             grants: fields.grants,
             quota_size: fields.quota_size,
             quota_files: fields.quota_files,
@@ -310,6 +331,7 @@ impl Home {
             storage: home.storage,
             folder: home.folder,
             scanner: home.scanner,
+            after_download: home.after_download,
             grants: home.grants,
             quota_size: home.quota_size,
             quota_files: home.quota_files,
@@ -323,6 +345,9 @@ pub fn validate_mounts(mounts: &[Mount]) -> Result<(), FieldError> {
     let mut paths = BTreeSet::new();
     for (index, mount) in mounts.iter().enumerate() {
         let invalid = |field: &str, reason: &str| Err(FieldError::new(format!("mounts[{index}].{field}"), reason));
+        mount
+            .validate_after_download()
+            .map_err(|error| error.within(format_args!("mounts[{index}]")))?;
         if mount.path.is_root() {
             return invalid("path", "is `/`, which is reserved for `home`");
         }

@@ -165,6 +165,10 @@ Examples:
         }
         self.locked_credentials.sort_unstable();
         self.locked_credentials.dedup();
+        self.home
+            .iter()
+            .try_for_each(Mount::validate_after_download)
+            .map_err(|error| error.within("home"))?;
         validate_mounts(&self.mounts)?;
         self.restrictions.validate()
     }

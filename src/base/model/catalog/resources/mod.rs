@@ -29,6 +29,8 @@ registry! {
     event_handler::EventHandler in event_handlers,
     calendar::Calendar in calendars,
     transfer::Transfer in transfers,
+    expected_file::ExpectedFile in expected_files,
+    report_schedule::ReportSchedule in report_schedules,
     totp::Totp in totps,
     ban::Ban in bans,
     join_token::JoinToken in join_tokens,

@@ -24,6 +24,14 @@ pub struct Settings {
     /// The DNS name or IP address by which partners reach the cluster. It appears in connection details and in links.
     #[schemars(length(min = 1, max = 253))]
     pub public_host: Option<String>,
+    /// The name of your organization, which appears in mail to partners and in reports.
+    #[schemars(length(min = 1, max = 100))]
+    pub organization: Option<String>,
+    /// The IANA time zone in which a day starts, such as Europe/Berlin. It applies to `today`, to dates in searches and to
+    /// scheduled reports.
+    #[default("UTC")]
+    #[schemars(length(max = 64), extend("format" = "time-zone"))]
+    pub time_zone: String,
     /// Delay after the first failed login. It doubles with each further failure.
     #[default(TimeSpan::millis(500))]
     #[schemars(extend("x-max" = "10m"))]
@@ -82,7 +90,7 @@ pub struct Settings {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct MailSettings {
-    /// The server that sends invitations and password reset links.
+    /// The server that sends invitations, password reset links, reminders and reports.
     pub smtp_server: Option<Ref<SmtpServer>>,
     /// Let an account that has a password and an e-mail address request a link at which it sets a new password.
     #[schemars(extend("x-flag" = "password-reset"))]
@@ -171,6 +179,13 @@ pub struct Throttle {
     /// Networks that are never delayed or banned.
     #[schemars(length(max = MAX_NETWORKS), extend("x-flag" = "throttle-allow"))]
     pub allow: Vec<Network>,
+}
+
+impl Settings {
+    /// Returns `time_zone`.
+    pub fn zone(&self) -> jiff::tz::TimeZone {
+        jiff::tz::TimeZone::get(&self.time_zone).unwrap_or(jiff::tz::TimeZone::UTC)
+    }
 }
 
 impl Resource for Settings {

@@ -91,12 +91,22 @@ fn render(status: &TransferStatus) -> String {
         ("Node", one_line(status.node.as_deref().unwrap_or("-"))),
     ];
     lines.extend(status.error.iter().map(|error| ("Error", one_line(error))));
+    if let Some(history) = &status.history {
+        lines.push((
+            "Last delivery",
+            history.last_delivery.map_or("-".to_owned(), format_time),
+        ));
+        lines.push((
+            "Today",
+            format!("{} delivered, {} failed", history.delivered_today, history.failed_today),
+        ));
+    }
     // The counts are missing while no node reports on the transfer.
     let Some(report) = &status.report else {
         return describe::align(&lines, "");
     };
     lines.extend(report.note.iter().map(|note| ("Note", one_line(note))));
-    let completed = format_files(report.completed, report.completed_bytes);
+
     lines.extend([
         ("Pending", report.pending.to_string()),
         ("Waiting", report.waiting.to_string()),
@@ -104,10 +114,6 @@ fn render(status: &TransferStatus) -> String {
         ("Retrying", report.retrying.to_string()),
         ("Failed", report.failed.to_string()),
         ("In doubt", report.in_doubt.to_string()),
-        (
-            "Completed",
-            format!("{completed} since the transfer started on this node"),
-        ),
     ]);
     let has_errors = report.retrying + report.failed + report.in_doubt > 0;
     lines.extend(has_errors.then(|| ("Details", format!("argosy transfer file list {}", status.name))));

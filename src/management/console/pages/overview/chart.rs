@@ -1,6 +1,9 @@
-//! Stacked bar charts with one bar for each minute.
+//! Stacked bar charts with one bar for each minute, hour or day.
 
+use argosy_api::files::Interval;
 use argosy_api::usage::TrafficMinute;
+use argosy_model::clock::UnixMillis;
+use jiff::tz::TimeZone;
 
 use crate::html::size;
 
@@ -9,8 +12,8 @@ const HEIGHT: f64 = 100.0;
 /// Height of the shortest segment, so that a small value next to a large one is still visible.
 const MIN_HEIGHT: f64 = 1.5;
 
-/// A field of the API's minutes, with its label and CSS class.
-type Series = (fn(&TrafficMinute) -> u64, &'static str, &'static str);
+/// A field of the API's minutes or intervals, with its label and CSS class.
+type Series<T = TrafficMinute> = (fn(&T) -> u64, &'static str, &'static str);
 
 const BYTES: &[Series] = &[
     (|minute| minute.bytes_in, "Received", "first"),
@@ -22,20 +25,76 @@ const FAILURES: &[Series] = &[
     (|minute| minute.failed_logins, "Logins", "warning"),
 ];
 
+const FILES: &[Series<Interval>] = &[
+    (|at| at.totals.arrived.files, "Arrived", "first"),
+    (|at| at.totals.downloaded.files, "Downloaded", "second"),
+];
+const VOLUME: &[Series<Interval>] = &[
+    (|at| at.totals.arrived.bytes, "Arrived", "first"),
+    (|at| at.totals.downloaded.bytes, "Downloaded", "second"),
+];
+const FAILED_FILES: &[Series<Interval>] = &[
+    (|at| at.totals.failures.files, "Failed", "danger"),
+    (|at| at.totals.rejected.files, "Rejected", "warning"),
+];
+
+/// The time that the charts cover.
+pub struct Range {
+    /// The value of `tab` in the query.
+    pub name: &'static str,
+    pub length: &'static str,
+    /// The length of a bar, and the format of its start.
+    pub step: &'static str,
+    format: &'static str,
+}
+
+pub const RANGES: [Range; 3] = [
+    Range {
+        name: "",
+        length: "24 hours",
+        step: "an hour",
+        format: "%H:%M %Z",
+    },
+    Range {
+        name: "month",
+        length: "30 days",
+        step: "a day",
+        format: "%F",
+    },
+    Range {
+        name: "hour",
+        length: "60 minutes",
+        step: "a minute",
+        format: "%H:%M %Z",
+    },
+];
+
+impl Range {
+    fn label(&self, start: UnixMillis, zone: &TimeZone) -> String {
+        start
+            .to_timestamp()
+            .to_zoned_datetime(zone.clone())
+            .strftime(self.format)
+            .to_string()
+    }
+}
+
 /// A chart with its headline.
 pub struct Chart {
     pub title: &'static str,
     /// The page with the details.
     pub href: &'static str,
     pub figure: String,
-    pub caption: &'static str,
+    /// What the figure is, unless it is the sum over the range.
+    pub caption: Option<&'static str>,
     /// The value of the tallest bar.
     pub peak: String,
-    pub series: &'static [Series],
+    /// The label and the CSS class of each series.
+    pub series: Vec<(&'static str, &'static str)>,
     pub bars: Vec<Bar>,
 }
 
-/// One minute.
+/// One minute, hour or day.
 pub struct Bar {
     pub tooltip: String,
     /// The CSS class, top and height of each series that is not zero.
@@ -45,11 +104,16 @@ pub struct Bar {
 /// Returns the charts of throughput, sessions and failures. `sessions` are open now.
 pub fn all(minutes: &[TrafficMinute], sessions: u64) -> [Chart; 3] {
     let count = |value: u64| value.to_string();
+    let minutes = &Vec::from_iter(
+        minutes
+            .iter()
+            .map(|minute| (RANGES[2].label(minute.start, &TimeZone::UTC), minute)),
+    );
     [
         Chart::new("Throughput", "/console/activity", BYTES, minutes, size),
         Chart {
             figure: count(sessions),
-            caption: "open now",
+            caption: Some("open now"),
             ..Chart::new("Sessions", "/console/sessions", SESSIONS, minutes, count)
         },
         Chart::new(
@@ -62,21 +126,42 @@ pub fn all(minutes: &[TrafficMinute], sessions: u64) -> [Chart; 3] {
     ]
 }
 
+/// Returns the charts of files, their volume and their failures.
+pub fn of_files(intervals: &[Interval], range: &Range, zone: &TimeZone) -> [Chart; 3] {
+    let count = |value: u64| value.to_string();
+    let points = &Vec::from_iter(
+        intervals
+            .iter()
+            .map(|interval| (range.label(interval.start, zone), interval)),
+    );
+    [
+        Chart::new("Files", "/console/files", FILES, points, count),
+        Chart::new("Volume", "/console/reports", VOLUME, points, size),
+        Chart::new(
+            "Failures",
+            "/console/files?state=failed,in-doubt,rejected",
+            FAILED_FILES,
+            points,
+            count,
+        ),
+    ]
+}
+
 impl Chart {
-    fn new(
+    fn new<T>(
         title: &'static str,
         href: &'static str,
-        series: &'static [Series],
-        minutes: &[TrafficMinute],
+        series: &[Series<T>],
+        points: &[(String, &T)],
         format: fn(u64) -> String,
     ) -> Self {
-        let sum = |minute: &TrafficMinute| series.iter().map(|(field, ..)| field(minute)).sum::<u64>();
-        let peak = minutes.iter().map(sum).max().unwrap_or_default();
-        let bar = |minute: &TrafficMinute| {
-            let mut tooltip = minute.start.to_timestamp().strftime("%H:%M UTC").to_string();
+        let sum = |(_, point): &(String, &T)| series.iter().map(|(field, ..)| field(point)).sum::<u64>();
+        let peak = points.iter().map(sum).max().unwrap_or_default();
+        let bar = |(start, point): &(String, &T)| {
+            let mut tooltip = start.clone();
             let (mut top, mut segments) = (HEIGHT, Vec::new());
             for (field, label, class) in series {
-                let value = field(minute);
+                let value = field(point);
                 tooltip.push_str(&format!("\n{label}: {}", format(value)));
                 if value > 0 {
                     let height = (HEIGHT * value as f64 / peak as f64).max(MIN_HEIGHT);
@@ -89,18 +174,17 @@ impl Chart {
         Self {
             title,
             href,
-            figure: format(minutes.iter().map(sum).sum()),
-            caption: "in the last hour",
+            figure: format(points.iter().map(sum).sum()),
+            caption: None,
             peak: format(peak),
-            series,
-            bars: minutes.iter().map(bar).collect(),
+            series: series.iter().map(|(_, label, class)| (*label, *class)).collect(),
+            bars: points.iter().map(bar).collect(),
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use argosy_model::clock::UnixMillis;
 
     use super::*;
 

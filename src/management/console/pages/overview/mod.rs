@@ -1,19 +1,25 @@
-//! The overview: the health of the cluster, what needs attention, and the traffic of the last hour.
+//! The overview: today's files, what needs attention, the health of the cluster, and charts.
 
 mod chart;
 
 use std::collections::BTreeMap;
 
+use argosy_api::files::{AccountFilter, DeadlineState, DueTime, GetFileCounts, ListDeadlines, Period, Totals};
 use argosy_api::status::{GetStatus, NodeState, NodeStatus, Severity};
 use argosy_api::usage::GetTraffic;
+use argosy_model::clock::UnixMillis;
+use jiff::tz::TimeZone;
 
-use self::chart::Chart;
+use self::chart::{Chart, RANGES, Range};
 use super::cluster::Health;
 use crate::objects::list_local;
 use crate::prelude::*;
 
 /// Maximum number of items that need attention to list.
 const MAX_ATTENTION_ITEMS: usize = 30;
+
+/// Maximum number of due times to list. The most urgent come first.
+const MAX_DUE_TIMES: usize = 8;
 
 /// Returns the route of the overview.
 pub fn routes() -> Router {
@@ -32,13 +38,20 @@ struct OverviewPage<'a> {
     /// The number of further items that need attention.
     omitted: usize,
     charts: [Chart; 3],
-    /// The nodes that are missing from the charts.
-    unreachable: String,
+    range: &'static Range,
+    /// `None` while the audit log cannot be read.
+    today: Option<Totals>,
+    late: usize,
+    deadlines: Vec<DueTime>,
+    /// What the counts and the charts lack.
+    gaps: Vec<String>,
 }
 
 /// Something that an administrator should look at.
 struct Attention {
-    is_problem: bool,
+    severity: Severity,
+    since: Option<UnixMillis>,
+    affects: Vec<String>,
     message: String,
     href: String,
 }
@@ -46,7 +59,9 @@ struct Attention {
 impl Attention {
     fn warning(message: String, href: String) -> Self {
         Self {
-            is_problem: false,
+            severity: Severity::Warning,
+            since: None,
+            affects: Vec::new(),
             message,
             href,
         }
@@ -54,7 +69,20 @@ impl Attention {
 }
 
 async fn overview(ctx: Context) -> Result {
-    let (status, traffic) = tokio::try_join!(ctx.call(GetStatus {}), ctx.call(GetTraffic {}))?;
+    let due_today = ListDeadlines {
+        filter: AccountFilter::default(),
+        period: Period {
+            since: None,
+            until: Some("today".to_owned()),
+        },
+    };
+    let (status, counts, deadlines) =
+        tokio::join!(ctx.call(GetStatus {}), ctx.call(GetFileCounts {}), ctx.call(due_today));
+    let (status, mut deadlines) = (status?, deadlines.unwrap_or_default().deadlines);
+    let late = deadlines.iter().filter(|due| due.state <= DeadlineState::Late).count();
+    deadlines.sort_by_key(|due| due.state);
+    deadlines.truncate(MAX_DUE_TIMES);
+
     let mut is_empty = true;
     for kind in [Kind::Account, Kind::IdentityProvider, Kind::Transfer] {
         is_empty = is_empty && !has_any(&ctx, kind).await?;
@@ -62,17 +90,35 @@ async fn overview(ctx: Context) -> Result {
     let findings = status.findings.iter().map(|finding| {
         let subject = finding.subject.as_deref().unwrap_or_default();
         Attention {
-            is_problem: finding.severity == Severity::Problem,
+            severity: finding.severity,
+            since: finding.since,
+            affects: finding.affects.clone(),
             // A message about a node begins with its name.
             message: if subject.starts_with("node/") {
                 finding.message.clone()
             } else {
-                crate::html::capitalize(&finding.message)
+                // The link leads to the same as the command.
+                crate::html::capitalize(
+                    finding
+                        .message
+                        .split("; run `argosy transfer")
+                        .next()
+                        .unwrap_or_default(),
+                )
             },
             href: link(subject),
         }
     });
     let mut attention: Vec<_> = findings.chain(storage_warnings(&status.nodes)).collect();
+    // A transfer does not report the files that it has moved to its error folder.
+    let today = counts.as_ref().ok().and_then(|counts| Some(counts.days.last()?.totals));
+    if let Some(failed @ 1..) = today.map(|today| today.failed.files) {
+        let href = "/console/files?state=failed,in-doubt".to_owned();
+        attention.push(Attention::warning(
+            format!("{failed} of today’s files could not be delivered"),
+            href,
+        ));
+    }
     if !is_empty && !has_any(&ctx, Kind::BackupSchedule).await? {
         let message = "No backups of the configuration are scheduled".to_owned();
         let href = "/console/resources/backup-schedules".to_owned();
@@ -82,14 +128,60 @@ async fn overview(ctx: Context) -> Result {
     attention.truncate(MAX_ATTENTION_ITEMS);
     let reports = status.nodes.iter().flat_map(|node| &node.report);
     let sessions = reports.map(|report| report.sessions as u64).sum();
+    let mut range = RANGES
+        .iter()
+        .find(|range| ctx.query.is("tab", range.name))
+        .unwrap_or(&RANGES[0]);
+    let mut gaps = counts
+        .as_ref()
+        .map_or_else(|error| vec![error.to_string()], |counts| counts.gaps.clone());
+    let charts = match &counts {
+        Ok(counts) if range.name != "hour" => chart::of_files(
+            if range.name == "month" {
+                &counts.days
+            } else {
+                &counts.hours
+            },
+            range,
+            &TimeZone::get(&counts.time_zone).unwrap_or(TimeZone::UTC),
+        ),
+        _ => {
+            let traffic = ctx.call(GetTraffic {}).await?;
+            gaps.extend(
+                traffic
+                    .unreachable
+                    .iter()
+                    .map(|node| format!("the charts lack the traffic of {node}")),
+            );
+            range = &RANGES[2];
+            chart::all(&traffic.minutes, sessions)
+        }
+    };
+    let mut health = Health::new(&status);
+    if health.tone == "ok"
+        && status
+            .findings
+            .iter()
+            .any(|finding| finding.severity == Severity::Urgent)
+    {
+        health = Health {
+            tone: "warning",
+            headline: "Files are held up or missing".to_owned(),
+            detail: format!("The nodes are working. {}", health.detail),
+        };
+    }
     render(&OverviewPage {
         ctx: &ctx,
-        health: Health::new(&status),
+        health,
         is_empty,
         attention,
         omitted,
-        charts: chart::all(&traffic.minutes, sessions),
-        unreachable: traffic.unreachable.join(", "),
+        charts,
+        range,
+        today,
+        late,
+        deadlines,
+        gaps,
         nodes: &status.nodes,
     })
 }
@@ -108,6 +200,8 @@ fn link(subject: &str) -> String {
         _ => (kind, name),
     };
     match Kind::parse(kind) {
+        Some(Kind::ExpectedFile) => "/console/expected?since=7d".to_owned(),
+        None if kind == "report" => url("/console/reports", &[("tab", name)]),
         Some(kind) => crate::navigation::object_url(kind, name),
         None => "/console/cluster".to_owned(),
     }

@@ -46,10 +46,10 @@ pub fn href(name: impl ToString) -> String {
 /// Returns the tone for the state of a transfer, a file or an event handler.
 pub fn tone(state: impl ToString) -> &'static str {
     match state.to_string().as_str() {
-        "idle" | "running" | "active" => "ok",
-        "waiting" => "info",
-        "retrying" | "unassigned" | "unreachable" | "in-doubt" => "warning",
-        "blocked" | "failed" | "failing" => "danger",
+        "idle" | "running" | "active" | "delivered" | "collected" | "on-time" => "ok",
+        "waiting" | "expected" => "info",
+        "retrying" | "unassigned" | "unreachable" | "in-doubt" | "late" | "rejected" => "warning",
+        "blocked" | "failed" | "failing" | "missed" => "danger",
         _ => "",
     }
 }

@@ -80,11 +80,18 @@ fn fields(source: &str, body: &str) -> Vec<(String, String)> {
             found.push(("reason".to_owned(), String::new()));
             continue;
         } else if preamble.contains("serde(flatten)") {
-            let [_, body] = definition(source, type_name.trim_start_matches("Box<").trim_end_matches('>'));
+            let [_, body] = definition(
+                source,
+                type_name
+                    .trim_start_matches("Box<")
+                    .trim_start_matches("Option<")
+                    .trim_end_matches('>'),
+            );
             found.extend(fields(source, &body));
             continue;
         }
-        found.push((name, doc(&preamble)));
+        let renamed = find_all(r#"rename = "(\w+)""#, &preamble).pop();
+        found.push((renamed.map_or(name, |[name]| name), doc(&preamble)));
     }
     found
 }
@@ -118,7 +125,9 @@ fn reason_codes(source: &str) -> String {
 
 pub fn page() -> String {
     let read = |file: &str| std::fs::read_to_string(repository_path("src/base/events").join(file)).unwrap();
-    let source = ["event.rs", "file.rs", "request.rs", "transfer.rs"].map(read).concat();
+    let source = ["event.rs", "file.rs", "request.rs", "tracking.rs", "transfer.rs"]
+        .map(read)
+        .concat();
     let pattern = r#"((?: *///.*\n)+) *#\[event\((\d+), "([a-z-]+)"(?:, (\w+))?.*\n *\w+(?:,| \{([^}]*)\})"#;
     let mut events = find_all::<5>(pattern, &source);
     assert_eq!(events.len(), argosy_events::EVENT_NAMES.len());

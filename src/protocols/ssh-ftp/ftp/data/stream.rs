@@ -69,6 +69,12 @@ pub struct BufferedSocket {
     progress: Arc<TransferProgress>,
 }
 
+impl AsRef<TcpStream> for BufferedSocket {
+    fn as_ref(&self) -> &TcpStream {
+        &self.socket
+    }
+}
+
 impl BufferedSocket {
     /// Wraps `socket`. `prefetched` is data already read from it. Set `buffer_reads` if the caller issues small reads.
     pub fn new(socket: TcpStream, prefetched: Vec<u8>, progress: Arc<TransferProgress>, buffer_reads: bool) -> Self {

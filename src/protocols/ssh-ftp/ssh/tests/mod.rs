@@ -61,6 +61,7 @@ fn account(key: String) -> Account {
             storage: name("disk").into(),
             folder: VirtualPath::root(),
             scanner: None,
+            after_download: Default::default(),
             grants: vec![argosy_model::catalog::Grant::full_access()],
             quota: Default::default(),
         }),

@@ -12,6 +12,7 @@ use argosy_automation::scan::Scanners;
 use argosy_automation::script::ScriptPolicy;
 use argosy_events::Journal;
 use argosy_events::metrics::Metrics;
+use argosy_events::tracking::{FileCopy, LocationRole, Placement, TrackedFile, TrackedFiles, Tracking};
 use argosy_model::catalog::testing::object;
 use argosy_model::catalog::{Object, Storage};
 use argosy_storage::posix::Faults;
@@ -22,6 +23,7 @@ use tempfile::TempDir;
 use tokio::task::JoinHandle;
 
 use self::server::Server;
+
 use super::*;
 use crate::steps::PipelineParts;
 
@@ -68,12 +70,38 @@ impl StateStore for MapStore {
     }
 }
 
-struct Alice;
+struct Alice(PathBuf);
 
 #[async_trait]
-impl Senders for Alice {
-    async fn find(&self, _: &Name, _: &VirtualPath, _: UnixMillis) -> Result<Option<String>, StateError> {
-        Ok(Some("alice".to_owned()))
+impl Tracker for Alice {
+    fn observe(&self, _: &Event) {}
+
+    async fn find(&self, location: &StoragePath) -> Option<Placement> {
+        let size = std::fs::metadata(self.0.join(format!("{}{}", location.storage, location.path)))
+            .ok()?
+            .len();
+        let copy = FileCopy {
+            location: location.clone(),
+            role: LocationRole::Uploaded,
+            size,
+            since: Clock::system().now(),
+        };
+        Some(Placement {
+            tracking: Tracking::generate(copy.since, "alice".to_owned())?,
+            copy,
+        })
+    }
+
+    async fn find_below(&self, _: &StoragePath, _: usize) -> Vec<Placement> {
+        Vec::new()
+    }
+
+    async fn sent_by(&self, _: &str, _: Option<&str>) -> Option<TrackedFiles> {
+        None
+    }
+
+    async fn file(&self, _: &str) -> Option<TrackedFile> {
+        None
     }
 }
 
@@ -193,7 +221,7 @@ impl Fixture {
         let node = Arc::new(TransferNode {
             cluster: "test".to_owned(),
             vfs,
-            senders: Arc::new(Alice),
+            tracker: Arc::new(Alice(folder.path().to_owned())),
             views,
             revisions,
             clock,

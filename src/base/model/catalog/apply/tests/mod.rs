@@ -32,6 +32,7 @@ fn account(storage: &str) -> Spec {
             storage: name(storage).into(),
             folder: VirtualPath::root(),
             scanner: None,
+            after_download: Default::default(),
             grants: Vec::new(),
             quota: Default::default(),
         }),

@@ -160,6 +160,10 @@ Example:
             );
             return Err(FieldError::new("home.folder", reason));
         }
+        self.home
+            .iter()
+            .try_for_each(Mount::validate_after_download)
+            .map_err(|error| error.within("home"))?;
         validate_mounts(&self.mounts)?;
         let is_empty = |mapping: &GroupMapping| mapping.groups.is_empty() && mapping.admin_role.is_none();
         if let Some(index) = self.group_mappings.iter().position(is_empty) {

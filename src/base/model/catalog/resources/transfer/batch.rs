@@ -10,6 +10,9 @@ use crate::catalog::{FieldError, NameTemplate, Pattern};
 /// Maximum number of files in a batch. Further files form the next one.
 pub const MAX_BATCH_FILES: usize = 10_000;
 
+/// Starts the name of the folder in the path that stands for a batch in records and events. The folder does not exist.
+pub const BATCH_PREFIX: &str = ".argosy-batch-";
+
 /// What a transfer waits for before it takes all files that are ready as one batch.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]

@@ -29,7 +29,7 @@ pub fn expand_folder(field: &str, path: &VirtualPath, time: &ZonedDateTime) -> R
     VirtualPath::parse(expand(field, text, time)?.as_bytes()).map_err(|error| FieldError::new(field, error))
 }
 
-fn expand_globs(field: &str, patterns: &mut [Pattern], time: &ZonedDateTime) -> Result<(), FieldError> {
+pub(crate) fn expand_globs(field: &str, patterns: &mut [Pattern], time: &ZonedDateTime) -> Result<(), FieldError> {
     for pattern in patterns.iter_mut().filter(|pattern| pattern.syntax() == Syntax::Glob) {
         let glob = expand(field, pattern.source(), time)?;
         // Braces with a single alternative are a misspelled placeholder.

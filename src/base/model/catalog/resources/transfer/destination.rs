@@ -144,6 +144,15 @@ pub enum InDoubtRule {
 }
 
 impl TransferDestination {
+    /// Returns what events and commands call the destination: `STORAGE:PATH`, followed by the name template if there is one.
+    pub fn label(&self) -> String {
+        let folder = format!("{}:{}", self.storage, self.path);
+        match &self.name {
+            Some(name) => format!("{}/{name}", folder.trim_end_matches('/')),
+            None => folder,
+        }
+    }
+
     /// Creates a destination with the default options.
     pub fn new(storage: Ref<Storage>, path: VirtualPath) -> Self {
         Self {

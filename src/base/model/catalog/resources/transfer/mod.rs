@@ -16,6 +16,7 @@ use smart_default::SmartDefault;
 
 pub use self::batch::*;
 pub use self::dates::expand_folder;
+pub(crate) use self::dates::expand_globs;
 pub use self::destination::*;
 pub(crate) use self::loops::check_transfers;
 pub use self::schedule::*;
@@ -273,6 +274,9 @@ impl Resource for Transfer {
             ("PENDING", "status.pending"),
             ("FAILED", "status.failed"),
             ("IN-DOUBT", "status.in_doubt"),
+("TODAY", "status.history.delivered_today"),
+("LAST DELIVERY", "status.history.last_delivery"),
+("NEXT RUN", "status.next_run"),
         ],
         example: "\
 Examples:

@@ -87,12 +87,12 @@ pub struct TransferDeadline {
     pub warn_before: Option<TimeSpan>,
 }
 
-fn default_min_files() -> u32 {
+pub(crate) fn default_min_files() -> u32 {
     1
 }
 
 impl TransferDeadline {
-    pub(super) fn validate(&self) -> Result<(), FieldError> {
+    pub(crate) fn validate(&self) -> Result<(), FieldError> {
         if self.window.is_some() && self.warn_before >= self.window {
             return Err(FieldError::new("warn_before", "must be shorter than `window`"));
         }
@@ -101,7 +101,7 @@ impl TransferDeadline {
     }
 }
 
-fn validate_cron(expression: &str) -> Result<(), FieldError> {
+pub(crate) fn validate_cron(expression: &str) -> Result<(), FieldError> {
     let schedule = CronSchedule::parse(expression, "UTC");
     schedule.map(drop).map_err(|error| FieldError::new("cron", error))
 }

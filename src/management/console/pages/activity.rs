@@ -1,7 +1,5 @@
 //! The Activity page: searches, follows and exports the events of all nodes.
 
-mod timeline;
-
 use argosy_api::Operation;
 use argosy_api::audit::{EventFilter, EventOrder, EventPage, FollowEvents, Order, SearchEvents};
 use argosy_api::options::Resume;
@@ -28,7 +26,7 @@ const MAX_LIVE_BATCH: usize = 500;
 /// The filters that are always shown.
 const MAIN_FILTERS: [&str; 4] = ["path", "account", "type", "since"];
 /// The parameter, label and placeholder of the filters that are folded away.
-const MORE_FILTERS: [(&str, &str, &str); 11] = [
+const MORE_FILTERS: [(&str, &str, &str); 12] = [
     ("until", "Until", "2027-01-31 or 1h"),
     ("outcome", "Outcome", "denied,error"),
     ("severity", "Lowest severity", "warning"),
@@ -39,6 +37,7 @@ const MORE_FILTERS: [(&str, &str, &str); 11] = [
     ("node", "Node", ""),
     ("session", "Session ID", ""),
     ("sha256", "SHA-256", ""),
+    ("tracking_id", "Tracking ID", ""),
     ("id", "Event ID", ""),
 ];
 /// The label, `type` and `outcome` of each quick filter.
@@ -63,7 +62,6 @@ pub fn routes() -> Router {
         .route("/console/activity", get(search))
         .route("/console/activity/live", get(follow))
         .route("/console/activity/export", get(export))
-        .route("/console/activity/file", get(timeline::show))
 }
 
 /// One event as a line that expands to all its fields.
@@ -109,7 +107,8 @@ impl<'a> EventRow<'a> {
         summary::address(self.record)
     }
 
-    fn tone(&self) -> &'static str {
+    /// Returns the CSS class for its severity.
+    pub fn tone(&self) -> &'static str {
         match &*self.event.severity {
             "error" | "critical" => "danger",
             "info" if self.is_success() => "",
@@ -117,7 +116,8 @@ impl<'a> EventRow<'a> {
         }
     }
 
-    fn details(&self) -> String {
+    /// Describes what the event is about.
+    pub fn details(&self) -> String {
         let fields = match &*self.event.event {
             "login-accepted" => ["protocol", "credential", "reason"],
             "login-failed" | "session-ended" => ["protocol", "method", "reason"],
@@ -144,6 +144,7 @@ impl<'a> EventRow<'a> {
             ("Same session", "session", text(&self.event.session)),
             ("Same account", "account", text(&self.event.account)),
             ("Same transfer", "transfer", text(&self.event.transfer)),
+            ("Same path", "path", text(&self.event.storage_path)),
             ("Same address", "address", self.address()),
         ];
         let related = related.into_iter().filter(|(_, _, value)| !value.is_empty());
@@ -153,7 +154,7 @@ impl<'a> EventRow<'a> {
     }
 
     fn timeline(&self) -> Option<String> {
-        timeline::subject(self).map(|_| url("/console/activity/file", &[("event", &self.event.id)]))
+        self.event.tracking_id.as_ref().map(super::files::href)
     }
 }
 
@@ -192,6 +193,7 @@ fn event_filter(query: &Fields) -> EventFilter {
         sha256: all("sha256"),
         node: all("node"),
         session: all("session"),
+        tracking_id: query.optional("tracking_id"),
         id: query.optional("id"),
     }
 }

@@ -1,0 +1,199 @@
+//! Searches the files. As for events, an inverted index yields candidates in order of time, and the filter decides.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+use std::time::Instant;
+
+use argosy_api::files::TrackingFilter;
+use argosy_events::filter::PathPattern;
+use argosy_events::tracking::{TrackedFile, TrackedFiles};
+use argosy_model::clock::UnixMillis;
+use rusqlite::types::Value;
+use rusqlite::{Connection, params_from_iter};
+
+use super::state::FileRow;
+use crate::search::terms::{Terms, join_conditions};
+use crate::search::{COUNTER_BITS, keys_at, limits};
+use crate::{AuditIndex, IndexError, SearchError};
+
+/// Number of copies and deliveries at which a page is full.
+const MAX_PAGE_DETAILS: usize = 10_000;
+
+/// The position of a file in the results, which is the same on every node. Written as `MILLISECONDS_ID`.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct FileCursor(i64, String);
+
+impl FileCursor {
+    /// Parses [`TrackedFiles::next`].
+    pub fn parse(text: &str) -> Option<Self> {
+        let (time, id) = text.split_once('_')?;
+        Some(Self(time.parse().ok()?, id.to_owned()))
+    }
+}
+
+/// A request for one page of files.
+#[derive(Debug, Clone, Default)]
+pub struct FileSearch {
+    /// The conditions.
+    pub filter: TrackingFilter,
+    /// Only the files that exactly this account has sent.
+    pub sender: Option<String>,
+    /// The earliest arrival, inclusive.
+    pub since: Option<UnixMillis>,
+    /// The latest arrival, exclusive.
+    pub until: Option<UnixMillis>,
+    /// The end of the previous page.
+    pub after: Option<FileCursor>,
+    /// The maximum number of files.
+    pub limit: usize,
+}
+
+/// Returns the values by which a file is found as a whole, with their kinds.
+fn keywords(file: &TrackedFile) -> Vec<(&'static str, String)> {
+    let mut keywords = vec![("state", file.state.to_string())];
+    keywords.extend(file.sender.clone().map(|sender| ("sender", sender)));
+    for account in file
+        .sender
+        .iter()
+        .chain(file.downloads.iter().map(|download| &download.account))
+    {
+        let without_provider = account.split_once('/').map(|(_, name)| name);
+        keywords.extend(
+            without_provider
+                .into_iter()
+                .chain([account.as_str()])
+                .map(|name| ("account", name.to_lowercase())),
+        );
+    }
+    keywords.extend(
+        file.deliveries
+            .iter()
+            .map(|delivery| ("transfer", delivery.transfer.as_str().to_lowercase())),
+    );
+    keywords
+}
+
+/// Returns the terms of a file that has arrived as `first_name`.
+pub(super) fn terms(file: &TrackedFile, first_name: &str) -> String {
+    Terms::of(|terms| {
+        for (kind, value) in keywords(file) {
+            terms.add(kind, value.as_bytes());
+        }
+        terms.add("id", file.id.as_bytes());
+        terms.add_ngrams(&file.name.to_lowercase());
+        if first_name != file.name {
+            terms.add_ngrams(&first_name.to_lowercase());
+        }
+    })
+}
+
+impl FileSearch {
+    /// Returns the accepted values of each kind of keyword that has a condition.
+    fn conditions(&self) -> Vec<(&'static str, Vec<String>)> {
+        let lower = |value: &Option<String>| Vec::from_iter(value.as_deref().map(str::to_lowercase));
+        let mut conditions = vec![
+            ("state", self.filter.state.iter().map(ToString::to_string).collect()),
+            ("sender", Vec::from_iter(self.sender.clone())),
+            ("account", lower(&self.filter.account)),
+            ("transfer", lower(&self.filter.transfer)),
+        ];
+        conditions.retain(|(_, values)| !values.is_empty());
+        conditions
+    }
+
+    /// Returns the query for `file_terms`, or `None` if any file may match.
+    fn query(&self, name: Option<&PathPattern>) -> Option<String> {
+        let term = |kind: &str, value: &str| Terms::of(|terms| terms.add(kind, value.as_bytes()));
+        let mut conditions = Vec::from_iter(
+            self.conditions()
+                .iter()
+                .map(|(kind, values)| Vec::from_iter(values.iter().map(|value| term(kind, value)))),
+        );
+        if let Some(PathPattern { text, .. }) = name {
+            let literals = text.split(['[', '{']).next().unwrap_or_default().split(['*', '?']);
+            conditions.push(vec![
+                term("id", text),
+                Terms::of(|terms| literals.for_each(|literal| terms.add_ngrams(literal))),
+            ]);
+        }
+        join_conditions(&conditions)
+    }
+
+    pub(super) fn run(&self, db: &Connection) -> Result<TrackedFiles, IndexError> {
+        let (name, conditions) = (self.filter.name.as_deref().map(PathPattern::new), self.conditions());
+        let ends = [
+            self.until.map(|until| keys_at(until.0).0 - 1),
+            self.after.as_ref().map(|after| keys_at(after.0).1),
+        ];
+        let mut parameters = vec![
+            Value::Integer(self.since.map_or(0, |since| keys_at(since.0).0)),
+            Value::Integer(ends.into_iter().flatten().min().unwrap_or(i64::MAX)),
+        ];
+        let mut sql = "SELECT key, id FROM files WHERE key BETWEEN ? AND ? ORDER BY key DESC";
+        if let Some(query) = self.query(name.as_ref()) {
+            parameters.push(Value::Text(query));
+            sql = "SELECT key, id FROM file_terms CROSS JOIN files ON key = file_terms.rowid
+                   WHERE file_terms.rowid BETWEEN ? AND ? AND file_terms MATCH ? ORDER BY file_terms.rowid DESC";
+        }
+        let mut statement = db.prepare(sql)?;
+        let mut candidates = statement
+            .query_map(params_from_iter(parameters), |row| {
+                Ok(FileCursor(row.get::<_, i64>(0)? >> COUNTER_BITS, row.get(1)?))
+            })?
+            .peekable();
+        let (mut page, mut details, deadline) = (TrackedFiles::default(), 0, Instant::now() + limits::PAGE_TIME);
+        while let Some(first) = candidates.next().transpose()? {
+            // The order of keys within a millisecond differs between nodes.
+            let mut group = vec![first];
+            while let Some(next) = candidates.next_if(|next| next.as_ref().is_ok_and(|next| next.0 == group[0].0)) {
+                group.push(next?);
+            }
+            group.retain(|candidate| self.after.as_ref().is_none_or(|after| candidate < after));
+            group.sort_by_key(|candidate| Reverse(candidate.1.clone()));
+            for FileCursor(time, id) in group {
+                if page.next.is_some()
+                    && (page.files.len() >= self.limit || details >= MAX_PAGE_DETAILS || Instant::now() >= deadline)
+                {
+                    return Ok(page);
+                }
+                page.next = Some(format!("{time}_{id}"));
+                let row = FileRow::load(db, &id)?.unwrap_or_default();
+                let Some((file, arrival)) = row.describe(db, &id)?.zip(row.arrival) else {
+                    continue;
+                };
+                let keywords = keywords(&file);
+                let is_met = |(kind, values): &(&str, Vec<String>)| {
+                    keywords
+                        .iter()
+                        .any(|(own, value)| own == kind && values.contains(value))
+                };
+                let has_name = |pattern: &PathPattern| {
+                    pattern.text == id
+                        || [&file.name, &arrival.name]
+                            .iter()
+                            .any(|name| name.to_lowercase().contains(&pattern.text) || pattern.matches(name))
+                };
+                if conditions.iter().all(is_met) && name.as_ref().is_none_or(has_name) {
+                    details += file.copies.len() + file.deliveries.len();
+                    page.files.push(file);
+                }
+            }
+        }
+        Ok(TrackedFiles { next: None, ..page })
+    }
+}
+
+impl AuditIndex {
+    /// Returns one page of the files that have been indexed, without [`TrackedFiles::gaps`].
+    pub async fn files(self: &Arc<Self>, search: FileSearch) -> Result<TrackedFiles, SearchError> {
+        self.read(move |db| search.run(db)).await
+    }
+
+    /// Returns the file with the tracking ID `id`.
+    pub async fn file(self: &Arc<Self>, id: &str) -> Result<Option<TrackedFile>, SearchError> {
+        self.wait_until_indexed().await;
+        let id = id.to_lowercase();
+        self.read(move |db| FileRow::load(db, &id)?.unwrap_or_default().describe(db, &id))
+            .await
+    }
+}

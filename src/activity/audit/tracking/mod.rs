@@ -1,0 +1,100 @@
+//! The state of each file, and totals, derived from the journals.
+//!
+//! A node indexes the journals in no particular order. So every event changes these tables only by taking a minimum, a
+//! maximum or a sum, and the same events give the same rows on every node.
+
+mod event;
+mod latest;
+mod list;
+mod state;
+#[cfg(test)]
+mod tests;
+mod totals;
+mod tracker;
+mod update;
+
+use argosy_model::catalog::StoragePath;
+use argosy_model::clock::UnixMillis;
+use rusqlite::{Connection, Params};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+pub use self::event::Movement;
+pub use self::latest::{Latest, Topic};
+pub use self::list::{FileCursor, FileSearch};
+pub use self::totals::Scope;
+pub use self::tracker::FileTracker;
+pub(crate) use self::update::{Update, remove_expired};
+use crate::IndexError;
+
+/// `first` and `event` are keys of `events`, with which a row expires. `key` is that of a file's arrival, and its row in
+/// `file_terms`. `copies` keeps a row after the copy is gone, because its placement may be indexed later.
+pub(crate) const SCHEMA: &str = "
+    CREATE TABLE files (id TEXT NOT NULL UNIQUE, first INTEGER NOT NULL, key INTEGER, body TEXT NOT NULL);
+    CREATE INDEX files_by_first ON files (first);
+    CREATE INDEX files_by_key ON files (key);
+    CREATE VIRTUAL TABLE file_terms USING fts5 (text, content='', contentless_delete=1, detail=none, tokenize=ascii);
+    CREATE TABLE passes (
+        file TEXT NOT NULL, hash INTEGER NOT NULL, urgency INTEGER NOT NULL, body TEXT NOT NULL, UNIQUE (file, hash)
+    );
+    CREATE TABLE copies (
+        file TEXT NOT NULL, hash INTEGER NOT NULL, placed INTEGER NOT NULL, state INTEGER NOT NULL, body TEXT NOT NULL,
+        current_location BLOB, UNIQUE (file, hash)
+    );
+    CREATE INDEX copies_by_file ON copies (file, placed DESC, hash) WHERE current_location IS NOT NULL;
+    CREATE INDEX passes_by_urgency ON passes (file, urgency, hash);
+    CREATE INDEX copies_by_time ON copies (hash, placed);
+    CREATE INDEX copies_by_location ON copies (current_location) WHERE current_location IS NOT NULL;
+    CREATE TABLE totals (
+        scope INTEGER, time INTEGER, name TEXT, counter INTEGER, files INTEGER, bytes INTEGER,
+        PRIMARY KEY (scope, time, name, counter)
+    ) WITHOUT ROWID;
+    CREATE TABLE latest (
+        topic INTEGER NOT NULL, name TEXT NOT NULL, rank INTEGER NOT NULL, event INTEGER NOT NULL, body TEXT NOT NULL,
+        UNIQUE (topic, name)
+    );
+    CREATE INDEX latest_by_event ON latest (event);
+";
+
+/// Orders events in the same way on every node: by time, and then by sequence number. The default precedes all events.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, serde::Deserialize)]
+struct Stamp(i64);
+
+impl Stamp {
+    /// Leaves one bit free.
+    const SEQUENCE_BITS: u32 = 19;
+
+    fn new(time: UnixMillis, sequence: u64) -> Self {
+        Self((time.0.clamp(1, 1 << 42) << Self::SEQUENCE_BITS) | (sequence % (1 << Self::SEQUENCE_BITS)).cast_signed())
+    }
+
+    fn time(self) -> UnixMillis {
+        UnixMillis(self.0 >> Self::SEQUENCE_BITS)
+    }
+}
+
+/// Returns a key under which the files of a folder are adjacent.
+fn location_key(location: &StoragePath) -> Vec<u8> {
+    [location.storage.as_str().as_bytes(), location.path.as_bytes()].concat()
+}
+
+/// Returns the keys of everything below `folder`.
+fn keys_below(folder: &StoragePath) -> std::ops::Range<Vec<u8>> {
+    let key = location_key(folder);
+    let key = key.strip_suffix(b"/").unwrap_or(&key);
+    [key, b"/"].concat()..[key, &[b'/' + 1]].concat()
+}
+
+fn encode(value: &impl Serialize) -> Result<String, IndexError> {
+    Ok(serde_json::to_string(value)?)
+}
+
+/// Runs a query for one column of JSON.
+fn select<T: DeserializeOwned>(db: &Connection, sql: &str, parameters: impl Params) -> Result<Vec<T>, IndexError> {
+    let mut statement = db.prepare_cached(sql)?;
+    let (mut rows, mut values) = (statement.query(parameters)?, Vec::new());
+    while let Some(row) = rows.next()? {
+        values.push(serde_json::from_str(&row.get::<_, String>(0)?)?);
+    }
+    Ok(values)
+}

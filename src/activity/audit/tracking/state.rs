@@ -1,0 +1,378 @@
+//! What the index keeps about a file, and how its state follows from that.
+
+use std::collections::BTreeMap;
+
+use argosy_events::filter::file_name;
+use argosy_events::tracking::{Delivery, DeliverySource, Download, FileCopy, Placement, TrackedFile, TrackingState};
+use argosy_model::catalog::StoragePath;
+use argosy_model::ids::Name;
+use rusqlite::Connection;
+use serde::{Deserialize, Serialize};
+
+use super::event::FileEvent;
+use super::{Stamp, select};
+use crate::IndexError;
+
+/// Maximum number of downloads that are kept for a file. The audit log has all of them.
+const MAX_DOWNLOADS: usize = 16;
+
+fn keep_min<T: Ord>(slot: &mut Option<T>, value: T) {
+    *slot = slot.take().into_iter().chain([value]).min();
+}
+
+fn keep_max<T: Ord>(slot: &mut Option<T>, value: T) {
+    *slot = slot.take().max(Some(value));
+}
+
+/// The event with which a file came to be known.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct Arrival {
+    /// Set if a transfer's event replaces the arrival, which may have been lost with its node.
+    is_implied: bool,
+    stamp: Stamp,
+    pub name: String,
+    sender: Option<String>,
+    storage: Option<Name>,
+    size: u64,
+    rejection: Option<String>,
+    /// Whether it is the archive of a batch, whose files are counted instead.
+    pub is_batch: bool,
+    /// The key of the event on this node.
+    pub key: i64,
+}
+
+/// The row of `files`. A file without an arrival, such as one that still has a temporary name, is not listed.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct FileRow {
+    pub arrival: Option<Arrival>,
+    renamed: Option<(Stamp, String)>,
+    sha256: Option<(Stamp, String)>,
+    downloads: Vec<Download>,
+}
+
+/// Returns the hash of the file itself. A delivery has that of the steps' output, but each step has an earlier event.
+fn source_hash(event: &FileEvent) -> Option<String> {
+    event
+        .sha256
+        .clone()
+        .filter(|hash| !hash.is_empty() && !event.marker && event.event != "file-edited")
+}
+
+impl FileRow {
+    pub fn load(db: &Connection, id: &str) -> Result<Option<Self>, IndexError> {
+        Ok(select(db, "SELECT body FROM files WHERE id = ?", [id])?.pop())
+    }
+
+    /// Adds an event, whose key in `events` is `key`.
+    pub fn add(&mut self, event: &FileEvent, stamp: Stamp, key: i64) {
+        let name = file_name(event.path.as_deref().unwrap_or_default()).to_owned();
+        let is_arrival = matches!(event.event.as_str(), "file-arrived" | "file-found");
+        let is_rejection =
+            matches!(event.event.as_str(), "upload-aborted" | "file-open-failed") && event.outcome != "aborted";
+        if event.via == "rename" && event.account() == event.sender {
+            keep_max(&mut self.renamed, (stamp, name.clone()));
+        }
+        if is_arrival || is_rejection || !event.destinations.is_empty() {
+            let arrival = Arrival {
+                is_implied: !is_arrival && !is_rejection,
+                stamp,
+                name,
+                sender: event.sender.clone(),
+                storage: event.storage.clone(),
+                size: event.size.unwrap_or(event.bytes),
+                rejection: event.reason.clone().filter(|_| is_rejection),
+                is_batch: !event.members.is_empty(),
+                key,
+            };
+            keep_min(&mut self.arrival, arrival);
+        }
+        if let Some(hash) = source_hash(event) {
+            keep_min(&mut self.sha256, (stamp, hash));
+        }
+        if event.is_complete_download()
+            && let Some((account, location)) = event.account().zip(event.location())
+        {
+            self.downloads.push(Download {
+                account,
+                location,
+                time: stamp.time(),
+            });
+            self.downloads
+                .sort_by(|a, b| (&a.account, &a.location, b.time).cmp(&(&b.account, &b.location, a.time)));
+            self.downloads
+                .dedup_by(|a, b| a.account == b.account && a.location == b.location);
+            self.downloads.truncate(MAX_DOWNLOADS);
+        }
+    }
+
+    /// Combines the row with the copies and the passes of the file `id`.
+    pub fn describe(&self, db: &Connection, id: &str) -> Result<Option<TrackedFile>, IndexError> {
+        let Some(arrival) = &self.arrival else { return Ok(None) };
+        let sql = "SELECT body FROM copies WHERE file = ? AND current_location IS NOT NULL ORDER BY placed DESC, hash LIMIT 100";
+        let copies = Vec::from_iter(
+            select::<Placement>(db, sql, [id])?
+                .into_iter()
+                .map(|placement| placement.copy),
+        );
+        let passes: Vec<Pass> = select(
+            db,
+            "SELECT body FROM passes WHERE file = ? ORDER BY urgency, hash LIMIT 100",
+            [id],
+        )?;
+        let current = passes
+            .iter()
+            .filter(|pass| arrival.is_implied || !pass.is_obsolete(&passes, &copies));
+        let mut deliveries: Vec<_> = current.flat_map(Pass::deliveries).collect();
+        for delivery in deliveries
+            .iter_mut()
+            .filter(|delivery| delivery.state == TrackingState::Delivered)
+        {
+            if self.downloads.iter().any(|download| {
+                Some(&download.location) == delivery.target.as_ref() && Some(download.time) > delivery.resent_at
+            }) {
+                delivery.state = TrackingState::Collected;
+            }
+        }
+        deliveries.sort_by_key(|delivery| delivery.changed_at);
+        // A delivery into the source of another transfer is only a step on the way.
+        let is_passed_on = |delivery: &Delivery| {
+            delivery.state == TrackingState::Delivered
+                && deliveries
+                    .iter()
+                    .any(|next| Some(&next.source.location) == delivery.target.as_ref())
+        };
+        let (state, reason) = match deliveries
+            .iter()
+            .min_by_key(|delivery| (is_passed_on(delivery), delivery.state))
+        {
+            _ if arrival.rejection.is_some() => (TrackingState::Rejected, arrival.rejection.clone()),
+            Some(delivery) => (delivery.state, delivery.reason.clone()),
+            None if !self.downloads.is_empty() => (TrackingState::Collected, None),
+            None if copies.is_empty() => (TrackingState::Deleted, None),
+            None => (TrackingState::Arrived, None),
+        };
+        Ok(Some(TrackedFile {
+            id: id.to_owned(),
+            name: self.renamed.as_ref().map_or(&arrival.name, |(_, name)| name).clone(),
+            sender: arrival.sender.clone(),
+            storage: arrival.storage.clone(),
+            size: arrival.size,
+            sha256: self.sha256.clone().map(|(_, hash)| hash),
+            arrived_at: arrival.stamp.time(),
+            state,
+            reason,
+            copies,
+            deliveries,
+            downloads: self.downloads.clone(),
+        }))
+    }
+}
+
+/// A state, the event that reported it, and its reason.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+struct Report(Stamp, TrackingState, Option<String>);
+
+/// The events of a pass that concern one destination.
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Progress {
+    resent: Option<Stamp>,
+    first: Option<Stamp>,
+    target: Option<(Stamp, StoragePath)>,
+    /// The latest success, doubt, and other result. The last kind is about all destinations that do not have the file.
+    done: Option<Report>,
+    doubt: Option<Report>,
+    trouble: Option<Report>,
+}
+
+/// The way of one source file through one transfer.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Pass {
+    transfer: Name,
+    source: StoragePath,
+    size: Option<(Stamp, u64)>,
+    sha256: Option<(Stamp, String)>,
+    /// Whether the transfer itself has named the destinations, when, and which.
+    wanted: Option<(bool, Stamp, Vec<String>)>,
+    completed: Option<Stamp>,
+    moved_to: Option<(Stamp, StoragePath)>,
+    destinations: BTreeMap<String, Progress>,
+}
+
+impl Pass {
+    pub fn new(transfer: &Name, source: &StoragePath) -> Self {
+        Self {
+            transfer: transfer.clone(),
+            source: source.clone(),
+            size: None,
+            sha256: None,
+            wanted: None,
+            completed: None,
+            moved_to: None,
+            destinations: BTreeMap::new(),
+        }
+    }
+
+    /// Notes that the transfer selects the file.
+    pub fn expect(&mut self, destinations: &[String], size: u64, stamp: Stamp) {
+        keep_min(&mut self.size, (stamp, size));
+        keep_max(&mut self.wanted, (false, stamp, destinations.to_vec()));
+        for name in destinations {
+            self.destinations.entry(name.clone()).or_default();
+        }
+    }
+
+    /// Adds an event of the transfer.
+    pub fn add(&mut self, event: &FileEvent, stamp: Stamp) {
+        use TrackingState::{Delivered, Failed, InDoubt, Skipped, Waiting};
+
+        keep_min(&mut self.size, (stamp, event.size.unwrap_or_default()));
+        if let Some(hash) = source_hash(event) {
+            keep_min(&mut self.sha256, (stamp, hash));
+        }
+        if !event.resend && !event.destinations.is_empty() {
+            keep_max(&mut self.wanted, (true, stamp, event.destinations.clone()));
+        }
+        let target = event.target().filter(|_| !event.marker);
+        match (event.event.as_str(), &target) {
+            ("transfer-completed", _) => keep_max(&mut self.completed, stamp),
+            ("transfer-failed", Some(target)) => keep_max(&mut self.moved_to, (stamp, target.clone())),
+            _ => {}
+        }
+        for name in &event.destinations {
+            let at = self.destinations.entry(name.clone()).or_default();
+            if event.destination.as_ref().is_some_and(|only| only != name) {
+                continue;
+            }
+            let report = |state| Report(stamp, state, event.reason.clone());
+            match (event.event.as_str(), event.action.as_str()) {
+                ("transfer-resending", _) => keep_max(&mut at.resent, stamp),
+                ("transfer-delivered", _) | (_, "assume-delivered") => {
+                    at.target = at.target.take().max(target.clone().map(|target| (stamp, target)));
+                    if !event.partial {
+                        keep_min(&mut at.first, stamp);
+                        keep_max(&mut at.done, report(Delivered));
+                    }
+                }
+                ("transfer-skipped", _) if event.destination.is_some() => keep_max(&mut at.done, report(Skipped)),
+                ("transfer-skipped", _) => keep_max(&mut at.trouble, report(Skipped)),
+                ("transfer-in-doubt", "hold") => keep_max(&mut at.doubt, report(InDoubt)),
+                ("transfer-in-doubt" | "transfer-retrying", _) => keep_max(&mut at.trouble, report(Waiting)),
+                ("transfer-failed", _) => keep_max(&mut at.trouble, report(Failed)),
+                _ => {}
+            }
+        }
+    }
+
+    /// Returns the state at a destination, or `None` if the transfer has not reported one.
+    fn report(&self, at: &Progress) -> Option<Report> {
+        // Trouble after the completion means that the file was taken again.
+        let retaken = self.completed.filter(|completed| {
+            [&at.trouble, &at.doubt]
+                .into_iter()
+                .flatten()
+                .any(|report| report.0 > *completed)
+        });
+        let start = at.resent.max(retaken);
+        // The event of a delivery can be lost with its node.
+        let completed = self
+            .completed
+            .map(|stamp| Report(stamp, TrackingState::Delivered, None));
+        let given_up = at
+            .trouble
+            .clone()
+            .filter(|report| report.1 == TrackingState::Skipped && Some(report) > at.doubt.as_ref());
+        [&at.done, &completed, &given_up, &at.doubt, &at.trouble]
+            .into_iter()
+            .flatten()
+            .find(|report| Some(report.0) > start)
+            .cloned()
+    }
+
+    fn deliveries(&self) -> Vec<Delivery> {
+        let (_, since, wanted) = self.wanted.clone().unwrap_or_default();
+        let shown = self
+            .destinations
+            .iter()
+            .filter(|(name, at)| wanted.contains(name) || at.done.is_some() || at.resent.is_some());
+        let describe = |(name, at): (&String, &Progress)| {
+            let Report(stamp, state, reason) =
+                self.report(at)
+                    .unwrap_or(Report(at.resent.unwrap_or(since), TrackingState::Waiting, None));
+            // A resend that was given up does not undo the first delivery.
+            let state = match state {
+                TrackingState::Skipped if at.first.is_some() => TrackingState::Delivered,
+                other => other,
+            };
+            Delivery {
+                transfer: self.transfer.clone(),
+                destination: name.clone(),
+                state,
+                reason,
+                changed_at: stamp.time(),
+                delivered_at: at
+                    .first
+                    .or((state == TrackingState::Delivered).then_some(stamp))
+                    .map(Stamp::time),
+                resent_at: at.resent.map(Stamp::time),
+                target: at.target.clone().map(|(_, target)| target),
+                source: DeliverySource {
+                    location: self.source.clone(),
+                    size: self.size.map_or(0, |(_, size)| size),
+                    sha256: self.sha256.clone().map(|(_, hash)| hash),
+                },
+            }
+        };
+        shown.map(describe).collect()
+    }
+
+    fn has_started(&self) -> bool {
+        self.destinations
+            .values()
+            .any(|at| at.resent.is_some() || at.target.is_some() || self.report(at).is_some())
+    }
+
+    /// Returns a number that is lower for the passes that must be shown if a file has too many.
+    pub fn urgency(&self) -> u8 {
+        let states = self.deliveries().into_iter().map(|delivery| delivery.state as u8);
+        states.min().filter(|_| self.has_started()).unwrap_or(u8::MAX)
+    }
+
+    /// Returns whether the pass says nothing about the file any more.
+    fn is_obsolete(&self, all: &[Self], copies: &[FileCopy]) -> bool {
+        let mut others = all
+            .iter()
+            .filter(|other| other.transfer == self.transfer && other.source != self.source && other.has_started());
+        if self
+            .destinations
+            .values()
+            .any(|at| at.target.is_some() || at.resent.is_some())
+        {
+            return false;
+        }
+        // The pass of a batch stands for those of its files, and for an earlier batch that was abandoned.
+        if others
+            .clone()
+            .any(|other| other.is_batch() && (!self.is_batch() || other.wanted > self.wanted))
+        {
+            return true;
+        }
+        let is_there = |copy: &FileCopy| {
+            copy.location == self.source || self.moved_to.as_ref().is_some_and(|(_, to)| *to == copy.location)
+        };
+        let is_waiting = self
+            .deliveries()
+            .iter()
+            .all(|delivery| delivery.state == TrackingState::Waiting);
+        // The file was withdrawn, or has been taken under another name.
+        !self.is_batch()
+            && !copies.iter().any(is_there)
+            && (is_waiting || others.any(|other| other.wanted > self.wanted))
+    }
+
+    fn is_batch(&self) -> bool {
+        self.source
+            .path
+            .components()
+            .any(|name| name.starts_with(argosy_model::catalog::BATCH_PREFIX.as_bytes()))
+    }
+}

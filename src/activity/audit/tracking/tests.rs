@@ -1,0 +1,198 @@
+//! Tests of the rows that follow from events, in any order of indexing.
+
+use argosy_api::files::TrackingFilter;
+use argosy_events::tracking::TrackedFile;
+use serde_json::{Value, json};
+
+use super::*;
+use crate::search::tests::{Fixture, NOW, journal_id};
+
+/// Returns the events of one step in the life of the file `id`, which arrives as `/in/ID`.
+fn events(id: &str, step: &str) -> Vec<Value> {
+    let (path, (step, to)) = (format!("/in/{id}"), step.split_once(':').unwrap_or((step, "")));
+    let pending = json!([{"transfer": "t", "destinations": ["a", "b"]}]);
+    let target = format!("/{to}/{id}");
+    let mut events = match step {
+        "upload" => vec![json!({}), json!({"event": "file-arrived"})],
+        "select" => vec![json!({}), json!({"event": "file-arrived", "pending": pending})],
+        "replace" => vec![json!({"tracking_id": format!("{id}-next")})],
+        "refuse" => vec![json!({"event": "upload-aborted", "outcome": "denied", "reason": "infected"})],
+        "delete" => vec![json!({"event": "file-deleted"})],
+        "rename" => vec![json!({"event": "renamed", "target_storage_path": target})],
+        "get" => vec![json!({"event": "file-downloaded", "account": "bob", "bytes": 5, "storage_path": target})],
+        "peek" => vec![json!({"event": "file-downloaded", "bytes": 4})],
+        "delivered" => vec![json!({"destination": to, "target": target})],
+        "part" => vec![json!({"event": "transfer-delivered", "destination": to, "target": target, "partial": true})],
+        "in-doubt" => vec![json!({"destination": to, "action": "hold"})],
+        "completed" => vec![json!({"action": "archived", "target": format!("/archive/{id}")})],
+        "resending" => vec![json!({"resend": true, "destinations": [to]})],
+        _ => vec![json!({})],
+    };
+    let mut common = json!({"tracking_id": id, "sender": "Acme", "account": "Acme", "storage": "s", "target_storage": "s", "path": path, "size": 5});
+    if [
+        "upload", "select", "replace", "refuse", "delete", "rename", "get", "peek",
+    ]
+    .contains(&step)
+    {
+        common["storage_path"] = json!(path);
+    } else {
+        (common["event"], common["transfer"], common["destinations"]) =
+            (json!(format!("transfer-{step}")), json!("t"), json!(["a", "b"]));
+    }
+    for event in &mut events {
+        for (name, value) in common.as_object().unwrap() {
+            event.as_object_mut().unwrap().entry(name).or_insert(value.clone());
+        }
+    }
+    events
+}
+
+/// The steps, the state, and the folders that have a copy.
+const CASES: &[(&str, &str, &str)] = &[
+    ("upload peek", "arrived", "in"),
+    ("refuse", "rejected", ""),
+    ("upload get:in delete", "collected", ""),
+    ("upload replace", "deleted", ""),
+    ("select", "waiting", "in"),
+    ("select delete", "deleted", ""),
+    ("select rename:other", "arrived", "other"),
+    ("select delivered:a retrying", "waiting", "a in"),
+    ("select delivered:a part:b failed", "failed", "b a in"),
+    ("select in-doubt:a retrying delivered:b", "in-doubt", "b in"),
+    ("select in-doubt:a skipped", "skipped", "in"),
+    (
+        "select failed delivered:a delivered:b completed get:a",
+        "delivered",
+        "archive b a",
+    ),
+    ("select delivered:a delivered:b get:a get:b", "collected", "b a in"),
+    (
+        "select delivered:a delivered:b completed resending:a",
+        "waiting",
+        "archive b a",
+    ),
+    (
+        "select delivered:a delivered:b completed resending:a delivered:a",
+        "delivered",
+        "a archive b",
+    ),
+    (
+        "select delivered:a delivered:b get:a get:b resending:a delivered:a",
+        "delivered",
+        "a b in",
+    ),
+    // Events that were lost with their node, and a clock that is behind.
+    ("delivered:a completed", "delivered", "archive a"),
+    ("delete upload", "deleted", ""),
+];
+
+fn history() -> Vec<(i64, Value)> {
+    let cases = CASES.iter().enumerate().map(|(number, (steps, ..))| {
+        Vec::from_iter(
+            steps
+                .split(' ')
+                .flat_map(|step| events(&format!("file{number:02}"), step)),
+        )
+    });
+    cases.flat_map(|events| (NOW..).zip(events)).collect()
+}
+
+async fn list(node: &Fixture, filter: Value) -> Vec<TrackedFile> {
+    let filter: TrackingFilter = serde_json::from_value(filter).unwrap();
+    let (mut search, mut files) = (
+        FileSearch {
+            filter,
+            limit: 4,
+            ..FileSearch::default()
+        },
+        Vec::new(),
+    );
+    loop {
+        let page = node.index.files(search.clone()).await.unwrap();
+        files.extend(page.files);
+        let Some(next) = page.next else { return files };
+        search.after = FileCursor::parse(&next);
+    }
+}
+
+#[tokio::test]
+async fn rows_follow_from_events_in_any_order() {
+    let mut results = Vec::new();
+    for order in 0..4_usize {
+        let (node, mut events) = (Fixture::new(), history());
+        match order {
+            0 => {}
+            1 => events.reverse(),
+            _ => events
+                .sort_by_cached_key(|event| argosy_util::crypto::short_hash(format!("{order}{event:?}").as_bytes())),
+        }
+        for batch in events.chunks([1000, 1, 3, 20][order]) {
+            node.append("a", batch.to_vec());
+            node.update().await;
+        }
+        let totals = node
+            .index
+            .totals(Scope::Account, UnixMillis(0)..UnixMillis(i64::MAX))
+            .await
+            .unwrap();
+        results.push((
+            list(&node, json!({})).await,
+            list(&node, json!({"state": ["waiting"]})).await,
+            totals,
+        ));
+        assert_eq!(results[order], results[0], "order {order}");
+    }
+    let (files, waiting, totals) = &results[0];
+    assert_eq!((files.len(), waiting.len()), (CASES.len(), 3));
+    for file in files {
+        let (steps, state, folders) = CASES[file.id[4..].parse::<usize>().unwrap()];
+        let copies = Vec::from_iter(
+            file.copies
+                .iter()
+                .map(|copy| copy.location.path.parent().unwrap().to_string().replace('/', "")),
+        );
+        assert_eq!(
+            (&*file.state.to_string(), &*copies.join(" ")),
+            (state, folders),
+            "{steps}"
+        );
+    }
+    let acme = totals["Acme"];
+    assert_eq!(
+        [
+            acme.arrived,
+            acme.rejected,
+            acme.delivered,
+            acme.failed,
+            acme.failures,
+            totals["bob"].downloaded
+        ]
+        .map(|amount| amount.files),
+        [17, 1, 6, 2, 2, 6]
+    );
+}
+
+#[tokio::test]
+async fn filters_ignore_case_and_rows_expire_with_their_events() {
+    let node = Fixture::new();
+    node.append("a", history());
+    node.update().await;
+    for (filter, count) in [
+        (json!({"account": "aCME"}), 18),
+        (json!({"account": "bob"}), 4),
+        (json!({"name": "LE1"}), 8),
+        (json!({"name": "3"}), 2),
+        (json!({"name": "F*0[12]"}), 2),
+        (json!({"transfer": "T", "state": ["failed", "in-doubt", "rejected"]}), 2),
+    ] {
+        assert_eq!(list(&node, filter.clone()).await.len(), count, "{filter}");
+    }
+    node.store.remove_replica(&journal_id("a")).unwrap();
+    node.update().await;
+    for table in ["files", "file_terms", "passes", "copies", "totals", "latest"] {
+        let has_rows = node
+            .index
+            .read(move |db| Ok(db.prepare(&format!("SELECT 1 FROM {table}"))?.exists([])?));
+        assert!(!has_rows.await.unwrap(), "{table}");
+    }
+}

@@ -1,0 +1,220 @@
+//! The numbers and sizes of files over time.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use argosy_api::files::{Interval, Totals};
+use argosy_events::tracking::{TrackedFile, TrackingState};
+use argosy_model::clock::UnixMillis;
+use rusqlite::{Connection, params};
+
+use super::event::FileEvent;
+use crate::{AuditIndex, IndexError, SearchError};
+
+/// A quarter of an hour in milliseconds. In every time zone, a day starts at a multiple of it.
+const QUARTER: i64 = 900_000;
+
+/// What the totals are about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Scope {
+    /// All files, by quarter of an hour.
+    Cluster,
+    /// The deliveries and failures of each transfer, by quarter of an hour.
+    Transfer,
+    /// The files of each account, to the millisecond.
+    Account,
+    /// The files without a sender on each storage, to the millisecond.
+    Storage,
+}
+
+/// The fields of [`Totals`], in their order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Counter {
+    Arrived,
+    Delivered,
+    Downloaded,
+    Rejected,
+    Failed,
+    Failures,
+}
+
+/// The numbers of files and bytes to add to the rows of `totals`.
+#[derive(Default)]
+pub(super) struct Changes(BTreeMap<(Scope, i64, String, Counter), [i64; 2]>);
+
+/// Something that has happened to a file of a size at a time.
+#[derive(Clone, Copy)]
+struct Occurrence {
+    counter: Counter,
+    time: UnixMillis,
+    size: u64,
+    /// -1 to take it back.
+    times: i64,
+}
+
+impl Changes {
+    fn add(
+        &mut self,
+        scope: Scope,
+        name: &str,
+        Occurrence {
+            counter,
+            time,
+            size,
+            times,
+        }: Occurrence,
+    ) {
+        let time = time.0 - if scope < Scope::Account { time.0 % QUARTER } else { 0 };
+        let [files, bytes] = self.0.entry((scope, time, name.to_owned(), counter)).or_default();
+        *files += times;
+        // A sparse file can have any size, and must not make a sum overflow.
+        *bytes += times * size.min(1 << 44).cast_signed();
+    }
+
+    fn add_for_partner(
+        &mut self,
+        account: Option<&str>,
+        storage: Option<&argosy_model::ids::Name>,
+        occurrence: Occurrence,
+    ) {
+        self.add(Scope::Cluster, "", occurrence);
+        match account {
+            Some(account) => self.add(Scope::Account, account, occurrence),
+            None => self.add(Scope::Storage, storage.map_or("", |name| name.as_str()), occurrence),
+        }
+    }
+
+    /// Counts what follows from the state of a file.
+    pub fn add_file(&mut self, file: &TrackedFile, times: i64) {
+        let first = if file.state == TrackingState::Rejected {
+            Counter::Rejected
+        } else {
+            Counter::Arrived
+        };
+        let held = file.deliveries.iter().filter(|delivery| delivery.state.is_held());
+        let failed_at = held.map(|delivery| delivery.changed_at).max();
+        for (counter, time) in [
+            (first, Some(file.arrived_at)),
+            (Counter::Delivered, file.delivered_at()),
+            (Counter::Failed, failed_at),
+        ] {
+            if let Some(time) = time {
+                self.add_for_partner(
+                    file.sender.as_deref(),
+                    file.storage.as_ref(),
+                    Occurrence {
+                        counter,
+                        time,
+                        size: file.size,
+                        times,
+                    },
+                );
+            }
+        }
+    }
+
+    /// Counts what follows from one event.
+    pub fn add_event(&mut self, event: &FileEvent, time: UnixMillis) {
+        let counter = match event.event.as_str() {
+            "transfer-delivered" if !event.partial => Counter::Delivered,
+            "transfer-failed" => Counter::Failures,
+            _ if event.is_complete_download() => Counter::Downloaded,
+            _ => return,
+        };
+        let occurrence = Occurrence {
+            counter,
+            time,
+            size: event.size.unwrap_or_default(),
+            times: 1,
+        };
+        if let Some(transfer) = &event.transfer {
+            self.add(Scope::Transfer, transfer.as_str(), occurrence);
+        }
+        if counter != Counter::Delivered {
+            self.add_for_partner(event.account().as_deref(), event.storage.as_ref(), occurrence);
+        }
+    }
+
+    pub fn write(self, db: &Connection) -> Result<(), IndexError> {
+        let mut add = db.prepare_cached(
+            "INSERT INTO totals VALUES (?1, ?2, ?3, ?4, ?5, ?6)
+             ON CONFLICT DO UPDATE SET files = files + ?5, bytes = CAST(bytes + ?6 AS INTEGER)",
+        )?;
+        for ((scope, time, name, counter), [files, bytes]) in self.0.into_iter().filter(|(_, change)| *change != [0; 2])
+        {
+            add.execute(params![scope as u8, time, name, counter as u8, files, bytes])?;
+        }
+        Ok(())
+    }
+}
+
+/// Removes the totals before the millisecond `time`.
+pub(super) fn remove_before(db: &Connection, time: i64) -> Result<(), IndexError> {
+    for (scope, length) in [
+        (Scope::Cluster, QUARTER),
+        (Scope::Transfer, QUARTER),
+        (Scope::Account, 1),
+        (Scope::Storage, 1),
+    ] {
+        db.execute(
+            "DELETE FROM totals WHERE scope = ? AND time <= ?",
+            [scope as i64, time - length],
+        )?;
+    }
+    Ok(())
+}
+
+fn sum(db: &Connection, scope: Scope, period: Range<UnixMillis>) -> Result<BTreeMap<String, Totals>, IndexError> {
+    let mut select = db.prepare_cached(
+        "SELECT name, counter, files, bytes FROM totals WHERE scope = ? AND time >= ? AND time < ? AND files > 0",
+    )?;
+    let (mut rows, mut sums) = (
+        select.query([scope as i64, period.start.0, period.end.0])?,
+        BTreeMap::new(),
+    );
+    while let Some(row) = rows.next()? {
+        let Totals {
+            arrived,
+            delivered,
+            downloaded,
+            rejected,
+            failed,
+            failures,
+        } = sums.entry(row.get(0)?).or_default();
+        if let Some(amount) =
+            [arrived, delivered, downloaded, rejected, failed, failures].get_mut(usize::from(row.get::<_, u8>(1)?))
+        {
+            amount.files += row.get::<_, i64>(2)?.unsigned_abs();
+            amount.bytes = amount.bytes.saturating_add(row.get::<_, i64>(3)?.unsigned_abs());
+        }
+    }
+    Ok(sums)
+}
+
+impl AuditIndex {
+    /// Returns the totals of `period` for each name in `scope`.
+    pub async fn totals(
+        self: &Arc<Self>,
+        scope: Scope,
+        period: Range<UnixMillis>,
+    ) -> Result<BTreeMap<String, Totals>, SearchError> {
+        self.read(move |db| sum(db, scope, period)).await
+    }
+
+    /// Returns the totals of the cluster between each two of `times`, which are whole quarters of an hour.
+    pub async fn intervals(self: &Arc<Self>, times: Vec<UnixMillis>) -> Result<Vec<Interval>, SearchError> {
+        self.read(move |db| {
+            let interval = |pair: &[UnixMillis]| {
+                Ok(Interval {
+                    start: pair[0],
+                    totals: sum(db, Scope::Cluster, pair[0]..pair[1])?
+                        .remove("")
+                        .unwrap_or_default(),
+                })
+            };
+            times.windows(2).map(interval).collect()
+        })
+        .await
+    }
+}

@@ -1,0 +1,292 @@
+//! Tells sessions and transfers which file is at a location, so that their events can carry its tracking ID.
+//!
+//! The index is about a second behind. So each node remembers the latest movements, and sends its own to the other nodes at
+//! once. Nothing waits for that, and nothing is lost with it that the journals do not bring later.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use argosy_cluster::NodeId;
+use argosy_events::tracking::{Placement, TrackedFile, TrackedFiles, Tracker};
+use argosy_events::{Event, Stage};
+use argosy_model::catalog::StoragePath;
+use argosy_node::NodeHandle;
+use argosy_node::peers::{PeerRoute, PeerRouter};
+use async_trait::async_trait;
+use parking_lot::Mutex;
+use rusqlite::params;
+use tokio::sync::Notify;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::event::{FileEvent, Movement};
+use super::{FileCursor, FileSearch, Topic, keys_below, latest, location_key, select};
+use crate::AuditIndex;
+use crate::search::limits::QUEUE_TIMEOUT;
+
+const ROUTE: PeerRoute<Vec<Movement>, ()> = PeerRoute::new("file-movements");
+
+/// How long a movement is remembered.
+const MAX_AGE: Duration = Duration::from_secs(60);
+
+/// Maximum [size](size_of_movement) of the movements that are remembered, and of those that wait for one member.
+const MAX_RECENT_BYTES: usize = 16 << 20;
+const MAX_UNSENT_BYTES: usize = 256 << 10;
+
+/// Timeout of a request, and the pause after one that has failed.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Minimum time between two requests to a member.
+const REQUEST_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Number of files on a page for an account.
+const ACCOUNT_PAGE_SIZE: usize = 50;
+
+/// Estimates the memory for a movement whose location has `key`.
+fn size_of_movement(key: &[u8]) -> usize {
+    3 * key.len() + 256
+}
+
+#[derive(Default)]
+struct Recent {
+    by_location: BTreeMap<Vec<u8>, (Instant, Movement)>,
+    by_age: VecDeque<(Instant, Vec<u8>)>,
+    bytes: usize,
+}
+
+impl Recent {
+    fn expire(&mut self) -> &mut Self {
+        while let Some((time, key)) = self
+            .by_age
+            .pop_front_if(|(time, _)| self.bytes > MAX_RECENT_BYTES || time.elapsed() > MAX_AGE)
+        {
+            self.bytes -= size_of_movement(&key);
+            if self.by_location.get(&key).is_some_and(|(latest, _)| *latest == time) {
+                self.by_location.remove(&key);
+            }
+        }
+        self
+    }
+
+    fn add(&mut self, movement: Movement, is_own: bool) {
+        let (new, key) = (&movement.placement, location_key(&movement.placement.copy.location));
+        if let Some((_, Movement { placement: known, .. })) = self.expire().by_location.get(&key) {
+            let is_outdated = if movement.is_present {
+                !is_own && new.copy.since <= known.copy.since
+            } else {
+                new.tracking != known.tracking
+            };
+            if is_outdated {
+                return;
+            }
+        }
+        let now = Instant::now();
+        self.bytes += size_of_movement(&key);
+        self.by_age.push_back((now, key.clone()));
+        self.by_location.insert(key, (now, movement));
+    }
+}
+
+/// The movements that wait to be sent.
+#[derive(Default)]
+struct Unsent {
+    movements: Vec<Movement>,
+    bytes: usize,
+}
+
+impl Unsent {
+    fn extend(&mut self, movements: &[Movement]) {
+        for movement in movements {
+            self.bytes += size_of_movement(movement.placement.copy.location.path.as_bytes());
+            self.movements
+                .extend((self.bytes <= MAX_UNSENT_BYTES).then(|| movement.clone()));
+        }
+    }
+}
+
+/// The [`Tracker`] of a node.
+pub struct FileTracker {
+    node: NodeHandle,
+    index: Arc<AuditIndex>,
+    recent: Mutex<Recent>,
+    unsent: Mutex<Unsent>,
+    has_unsent: Notify,
+    /// Accounts take turns, so that they leave the other searches to administrators.
+    account_turn: tokio::sync::Mutex<()>,
+}
+
+impl FileTracker {
+    /// Creates a tracker. It tells other nodes only while [`run`](Self::run) runs.
+    pub fn new(node: NodeHandle, index: Arc<AuditIndex>) -> Arc<Self> {
+        Arc::new(Self {
+            node,
+            index,
+            recent: Mutex::default(),
+            unsent: Mutex::default(),
+            has_unsent: Notify::new(),
+            account_turn: tokio::sync::Mutex::default(),
+        })
+    }
+
+    /// Receives the movements of the other members.
+    pub fn add_route(self: &Arc<Self>, router: &mut PeerRouter) {
+        router.add(ROUTE, self, |tracker, _, movements| async move {
+            tracker.learn(movements);
+            Ok(())
+        });
+    }
+
+    /// Remembers movements that another node has observed.
+    pub fn learn(&self, movements: Vec<Movement>) {
+        let mut recent = self.recent.lock();
+        movements.into_iter().for_each(|movement| recent.add(movement, false));
+    }
+
+    /// Returns the last movement at `location`, if it is recent.
+    pub fn recent(&self, location: &StoragePath) -> Option<Movement> {
+        Some(
+            self.recent
+                .lock()
+                .expire()
+                .by_location
+                .get(&location_key(location))?
+                .1
+                .clone(),
+        )
+    }
+
+    /// Returns the last movement at each location below `folder`, if it is recent.
+    pub fn recent_below(&self, folder: &StoragePath) -> Vec<Movement> {
+        self.recent
+            .lock()
+            .expire()
+            .by_location
+            .range(keys_below(folder))
+            .map(|(_, (_, movement))| movement.clone())
+            .collect()
+    }
+
+    /// Sends this node's movements. Each member has one request at a time, so one that is down delays no other.
+    pub async fn run(self: Arc<Self>) {
+        let (mut requests, mut busy) = (JoinSet::new(), BTreeMap::<NodeId, Unsent>::new());
+        let send = |member, movements: Vec<Movement>| {
+            let node = self.node.clone();
+            async move {
+                let started = tokio::time::Instant::now();
+                let result = node.call(member, ROUTE, &movements, REQUEST_TIMEOUT).await;
+                tokio::time::sleep_until(
+                    started
+                        + if result.is_ok() {
+                            REQUEST_INTERVAL
+                        } else {
+                            REQUEST_TIMEOUT
+                        },
+                )
+                .await;
+                member
+            }
+        };
+        loop {
+            let finished = tokio::select! {
+                Some(Ok(member)) = requests.join_next() => Some(member),
+                () = self.has_unsent.notified() => None,
+            };
+            let mut ready = Vec::from_iter(finished);
+            if finished.is_none() {
+                let new = std::mem::take(&mut *self.unsent.lock()).movements;
+                for member in self
+                    .node
+                    .status()
+                    .members
+                    .into_keys()
+                    .filter(|member| *member != self.node.id())
+                {
+                    ready.extend((!busy.contains_key(&member)).then_some(member));
+                    busy.entry(member).or_default().extend(&new);
+                }
+            }
+            for member in ready {
+                if let Some(unsent) = busy.remove(&member).filter(|unsent| !unsent.movements.is_empty()) {
+                    busy.insert(member, Unsent::default());
+                    requests.spawn(send(member, unsent.movements));
+                }
+            }
+        }
+    }
+}
+
+#[async_trait]
+impl Tracker for FileTracker {
+    fn observe(&self, event: &Event) {
+        let Ok(mut fields) = serde_json::to_string(event).and_then(|json| serde_json::from_str::<FileEvent>(&json))
+        else {
+            return;
+        };
+        (fields.event, fields.outcome) = (event.name().to_owned(), event.outcome().as_str().to_owned());
+        for movement in fields.movements(self.node.clock.now()) {
+            self.unsent.lock().extend(std::slice::from_ref(&movement));
+            self.recent.lock().add(movement, true);
+            self.has_unsent.notify_one();
+        }
+    }
+
+    async fn find(&self, location: &StoragePath) -> Option<Placement> {
+        if let Some(movement) = self.recent(location) {
+            return movement.is_present.then_some(movement.placement);
+        }
+        let key = location_key(location);
+        self.index
+            .look_up(move |db| select(db, "SELECT body FROM copies WHERE current_location = ?", [key]))
+            .await?
+            .pop()
+    }
+
+    async fn find_below(&self, folder: &StoragePath, limit: usize) -> Vec<Placement> {
+        let (keys, sql) = (
+            keys_below(folder),
+            "SELECT body FROM copies WHERE current_location >= ? AND current_location < ? LIMIT ?",
+        );
+        let indexed = self
+            .index
+            .look_up(move |db| select::<Placement>(db, sql, params![keys.start, keys.end, limit as u32]))
+            .await;
+        let indexed = indexed
+            .into_iter()
+            .flatten()
+            .filter(|placement| self.recent(&placement.copy.location).is_none());
+        let recent = self
+            .recent_below(folder)
+            .into_iter()
+            .filter(|movement| movement.is_present);
+        recent
+            .map(|movement| movement.placement)
+            .chain(indexed)
+            .take(limit)
+            .collect()
+    }
+
+    async fn sent_by(&self, account: &str, after: Option<&str>) -> Option<TrackedFiles> {
+        let _turn = timeout(QUEUE_TIMEOUT, self.account_turn.lock()).await.ok()?;
+        let (account, after) = (account.to_owned(), after.and_then(FileCursor::parse));
+        let search = move |db: &rusqlite::Connection| {
+            // An earlier account of the same name may have belonged to someone else.
+            let deletion =
+                latest::select(db, Topic::Deletion, account.clone()..format!("{account}\u{1}"))?.remove(&account);
+            FileSearch {
+                sender: Some(account),
+                since: deletion.map(|deletion| deletion.time),
+                after,
+                limit: ACCOUNT_PAGE_SIZE,
+                ..FileSearch::default()
+            }
+            .run(db)
+        };
+        self.index.read(search).await.ok()
+    }
+
+    async fn file(&self, id: &str) -> Option<TrackedFile> {
+        let _ = self.node.journal.wait_until(Stage::Synced).await;
+        self.index.file(id).await.ok()?
+    }
+}

@@ -1,0 +1,240 @@
+//! Adds events to the tables of files, and removes the rows that have expired.
+
+use std::collections::btree_map::{BTreeMap, Entry};
+
+use argosy_events::tracking::TrackedFile;
+use argosy_events::{Fields, Record};
+use argosy_model::catalog::StoragePath;
+use argosy_model::clock::UnixMillis;
+use argosy_model::ids::Name;
+use argosy_util::crypto::short_hash;
+use rusqlite::{Connection, OptionalExtension, params};
+
+use super::event::{FileEvent, Movement};
+use super::state::{FileRow, Pass};
+use super::totals::{self, Changes};
+use super::{Stamp, encode, latest, list, location_key, select};
+use crate::IndexError;
+use crate::search::limits::INDEX_BATCH_RECORDS;
+
+/// A file that the events of this transaction change.
+struct Changed {
+    row: FileRow,
+    /// The lowest key of those events.
+    first: i64,
+    /// Its key and its terms before them.
+    indexed: Option<(i64, String)>,
+    passes: BTreeMap<i64, Pass>,
+}
+
+/// The changes of one transaction. Each file is read and written once, however many events it has.
+pub(crate) struct Update<'a> {
+    db: &'a Connection,
+    files: BTreeMap<String, Changed>,
+    totals: Changes,
+}
+
+/// Adds `file` to the totals `times` times, and returns its key and its terms.
+fn count(totals: &mut Changes, row: &FileRow, file: Option<TrackedFile>, times: i64) -> Option<(i64, String)> {
+    let (file, arrival) = file.zip(row.arrival.as_ref())?;
+    if !arrival.is_batch {
+        totals.add_file(&file, times);
+    }
+    Some((arrival.key, list::terms(&file, &arrival.name)))
+}
+
+impl<'a> Update<'a> {
+    pub fn new(db: &'a Connection) -> Self {
+        Self {
+            db,
+            files: BTreeMap::new(),
+            totals: Changes::default(),
+        }
+    }
+
+    /// Adds the record that has `key` in `events`.
+    pub fn add(&mut self, record: &Record, fields: &Fields<'_>, key: i64) -> Result<(), IndexError> {
+        let stamp = Stamp::new(record.time().unwrap_or(UnixMillis(0)), record.sequence());
+        latest::add(self.db, record, fields, stamp, key)?;
+        if fields.tracking_id.is_none() && !matches!(&*fields.event, "file-downloaded" | "transfer-failed") {
+            return Ok(());
+        }
+        let Ok(event) = serde_json::from_str::<FileEvent>(record.line()) else {
+            return Ok(());
+        };
+        self.totals.add_event(&event, stamp.time());
+        let Some(id) = &event.tracking_id else { return Ok(()) };
+        for id in [id].into_iter().chain(&event.members) {
+            let file = self.file(id)?;
+            file.first = file.first.min(key);
+            if let Some((transfer, source)) = event
+                .transfer
+                .as_ref()
+                .and_then(|transfer| Some((transfer, event.location()?)))
+            {
+                self.pass(id, transfer, &source)?.add(&event, stamp);
+            }
+        }
+        self.file(id)?.row.add(&event, stamp, key);
+        for pending in &event.pending {
+            if let Some(source) = event.target().or_else(|| event.location()) {
+                self.pass(id, &pending.transfer, &source)?.expect(
+                    &pending.destinations,
+                    event.size.unwrap_or_default(),
+                    stamp,
+                );
+            }
+        }
+        for movement in event.movements(stamp.time()) {
+            // Whatever the clocks of two nodes say, a file is removed only after its upload.
+            let order = if event.event == "file-uploaded" && !event.copied {
+                Stamp::default()
+            } else {
+                stamp
+            };
+            self.add_movement(&movement, stamp, order)?;
+        }
+        Ok(())
+    }
+
+    /// Must precede every change to the rows of the file `id`.
+    fn file(&mut self, id: &str) -> Result<&mut Changed, IndexError> {
+        Ok(match self.files.entry(id.to_owned()) {
+            Entry::Occupied(entry) => entry.into_mut(),
+            Entry::Vacant(entry) => {
+                let row = FileRow::load(self.db, id)?.unwrap_or_default();
+                let indexed = count(&mut self.totals, &row, row.describe(self.db, id)?, -1);
+                entry.insert(Changed {
+                    row,
+                    first: i64::MAX,
+                    indexed,
+                    passes: BTreeMap::new(),
+                })
+            }
+        })
+    }
+
+    fn pass(&mut self, id: &str, transfer: &Name, source: &StoragePath) -> Result<&mut Pass, IndexError> {
+        let (db, hash) = (
+            self.db,
+            short_hash(&[transfer.as_str().as_bytes(), b"/", &location_key(source)].concat()).cast_signed(),
+        );
+        Ok(match self.file(id)?.passes.entry(hash) {
+            Entry::Occupied(entry) => entry.into_mut(),
+            Entry::Vacant(entry) => {
+                let stored = select(
+                    db,
+                    "SELECT body FROM passes WHERE file = ? AND hash = ?",
+                    params![id, hash],
+                )?
+                .pop();
+                entry.insert(stored.unwrap_or_else(|| Pass::new(transfer, source)))
+            }
+        })
+    }
+
+    /// A location holds the file that was placed there last, unless that has left. The lowest bit of `state` tells whether
+    /// the movement with the highest `order` was a placement.
+    fn add_movement(
+        &mut self,
+        Movement { placement, is_present }: &Movement,
+        stamp: Stamp,
+        order: Stamp,
+    ) -> Result<(), IndexError> {
+        let (db, location) = (self.db, location_key(&placement.copy.location));
+        let hash = short_hash(&location).cast_signed();
+        let mut occupant = db.prepare_cached("SELECT file FROM copies WHERE current_location = ?")?;
+        if let Some(id) = occupant
+            .query_row([&location], |row| row.get::<_, String>(0))
+            .optional()?
+        {
+            self.file(&id)?;
+            db.prepare_cached("UPDATE copies SET current_location = NULL WHERE current_location = ?")?
+                .execute([&location])?;
+        }
+        let (placed, state) = (
+            if *is_present { stamp.0 } else { 0 },
+            2 * order.0 + i64::from(*is_present),
+        );
+        db.prepare_cached(
+            "INSERT INTO copies VALUES (?1, ?2, ?3, ?4, ?5, NULL) ON CONFLICT DO UPDATE
+             SET body = iif(?3 > placed, ?5, body), placed = max(placed, ?3), state = max(state, ?4)",
+        )?
+        .execute(params![placement.tracking.id, hash, placed, state, encode(placement)?])?;
+        db.prepare_cached(
+            "UPDATE copies SET current_location = ? WHERE state & 1
+             AND rowid = (SELECT rowid FROM copies WHERE hash = ? ORDER BY placed DESC, file LIMIT 1)",
+        )?
+        .execute(params![location, hash])?;
+        Ok(())
+    }
+
+    /// Writes the changed files and the totals.
+    pub fn finish(mut self) -> Result<(), IndexError> {
+        let db = self.db;
+        // In the order of their keys, FTS5 writes all rows as one segment.
+        let mut terms = BTreeMap::<i64, (bool, Option<String>)>::new();
+        for (
+            id,
+            Changed {
+                row,
+                first,
+                indexed,
+                passes,
+            },
+        ) in self.files
+        {
+            for (hash, pass) in passes {
+                db.prepare_cached(
+                    "INSERT INTO passes VALUES (?1, ?2, ?3, ?4) ON CONFLICT DO UPDATE SET urgency = ?3, body = ?4",
+                )?
+                .execute(params![id, hash, pass.urgency(), encode(&pass)?])?;
+            }
+            let current = count(&mut self.totals, &row, row.describe(db, &id)?, 1);
+            db.prepare_cached(
+                "INSERT INTO files VALUES (?1, ?2, ?3, ?4)
+                 ON CONFLICT DO UPDATE SET first = min(first, ?2), key = ?3, body = ?4",
+            )?
+            .execute(params![id, first, current.as_ref().map(|(key, _)| key), encode(&row)?])?;
+            if current != indexed {
+                if let Some((key, _)) = indexed {
+                    terms.entry(key).or_default().0 = true;
+                }
+                if let Some((key, text)) = current {
+                    terms.entry(key).or_default().1 = Some(text);
+                }
+            }
+        }
+        for (key, (exists, text)) in terms {
+            if exists {
+                db.prepare_cached("DELETE FROM file_terms WHERE rowid = ?")?
+                    .execute([key])?;
+            }
+            if let Some(text) = text {
+                db.prepare_cached("INSERT INTO file_terms (rowid, text) VALUES (?, ?)")?
+                    .execute(params![key, text])?;
+            }
+        }
+        self.totals.write(db)
+    }
+}
+
+/// Removes some of the rows that are older than every event, and returns whether there were any.
+pub(crate) fn remove_expired(db: &Connection) -> Result<bool, IndexError> {
+    let oldest = db
+        .query_row("SELECT min(key) FROM events", [], |row| row.get::<_, Option<i64>>(0))?
+        .unwrap_or(i64::MAX);
+    let expired = format!("FROM files WHERE first < ?1 ORDER BY first, rowid LIMIT {INDEX_BATCH_RECORDS}");
+    let mut removed = 0;
+    for sql in [
+        format!("DELETE FROM file_terms WHERE rowid IN (SELECT key {expired})"),
+        format!("DELETE FROM passes WHERE file IN (SELECT id {expired})"),
+        format!("DELETE FROM copies WHERE file IN (SELECT id {expired})"),
+        format!("DELETE FROM files WHERE id IN (SELECT id {expired})"),
+        "DELETE FROM latest WHERE event < ?1".to_owned(),
+    ] {
+        removed += db.execute(&sql, [oldest])?;
+    }
+    totals::remove_before(db, oldest >> crate::search::COUNTER_BITS)?;
+    Ok(removed > 0)
+}

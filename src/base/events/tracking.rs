@@ -1,0 +1,273 @@
+//! The tracking IDs that events carry, and the state of a file that follows from its events.
+
+use argosy_model::catalog::StoragePath;
+use argosy_model::clock::UnixMillis;
+use argosy_model::ids::Name;
+use argosy_util::crypto::{random, sha256};
+use async_trait::async_trait;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::Event;
+
+/// How long after its placement a file may have been modified and still be the same, in milliseconds. Clients set times
+/// afterwards, and a storage has its own clock.
+const MODIFICATION_MARGIN: i64 = 60_000;
+
+/// What every event about a file says about its identity.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tracking {
+    /// 20 hexadecimal digits. They start with the time, so that the IDs of recent files are close together in the index.
+    #[serde(rename = "tracking_id")]
+    pub id: String,
+    /// The account that uploaded the file, or `PROVIDER/NAME` for an external user.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sender: Option<String>,
+}
+
+impl Tracking {
+    /// Identifies a new file from `sender`. Returns `None` if the system has no random numbers.
+    pub fn generate(now: UnixMillis, sender: String) -> Option<Self> {
+        Some(Self {
+            sender: Some(sender),
+            ..Self::derive(now, &random::<8>().ok()?)
+        })
+    }
+
+    /// Identifies a file without a sender, in the same way on every node.
+    pub fn derive(arrived: UnixMillis, identity: &[u8]) -> Self {
+        let id = format!(
+            "{:08x}{}",
+            (arrived.0 / 1000) as u32,
+            hex::encode(&sha256(identity)[..6])
+        );
+        Self { id, sender: None }
+    }
+
+    /// Returns whether both were derived from the same identity, at any time.
+    pub fn is_derived_like(&self, other: &Self) -> bool {
+        self.id.get(8..) == other.id.get(8..)
+    }
+}
+
+/// A transfer whose source selects a file that has just appeared.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PendingTransfer {
+    /// The transfer.
+    pub transfer: Name,
+    /// The destinations that are to get the file.
+    pub destinations: Vec<String>,
+}
+
+/// Why a file is at a location.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum LocationRole {
+    /// An account uploaded or moved it there.
+    Uploaded,
+    /// A transfer found it there.
+    Found,
+    /// A transfer delivered it there.
+    Delivered,
+    /// It was moved there after its delivery, its failure or its download.
+    Archived,
+}
+
+/// A copy of a tracked file.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct FileCopy {
+    /// Where it is.
+    pub location: StoragePath,
+    /// Why it is there.
+    pub role: LocationRole,
+    /// Its size in bytes.
+    pub size: u64,
+    /// When it got there.
+    pub since: UnixMillis,
+}
+
+impl FileCopy {
+    /// Returns whether a file of `size` that was last written at `written` can be this copy. Otherwise another program has
+    /// replaced it.
+    pub fn matches(&self, size: u64, written: UnixMillis) -> bool {
+        self.size == size && written.0 <= self.since.0 + MODIFICATION_MARGIN
+    }
+}
+
+/// The file that is at a location.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Placement {
+    /// The file.
+    pub tracking: Tracking,
+    /// Its copy there.
+    pub copy: FileCopy,
+}
+
+/// Knows which file is where. A lookup that fails finds nothing, because no file operation may depend on tracking.
+#[async_trait]
+pub trait Tracker: Send + Sync {
+    /// Learns from an event that this node records. Does not block.
+    fn observe(&self, event: &Event);
+
+    /// Returns the file at `location`.
+    async fn find(&self, location: &StoragePath) -> Option<Placement>;
+
+    /// Returns up to `limit` of the files below `folder`.
+    async fn find_below(&self, folder: &StoragePath, limit: usize) -> Vec<Placement>;
+
+    /// Returns a page of the files that exactly this account has sent, or `None` if they cannot be listed at the moment.
+    async fn sent_by(&self, account: &str, after: Option<&str>) -> Option<TrackedFiles>;
+
+    /// Returns the file `id`, with everything that this node has recorded so far.
+    async fn file(&self, id: &str) -> Option<TrackedFile>;
+}
+
+/// The state of a file, or of its delivery to one destination. The most urgent comes first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum TrackingState {
+    /// The upload was refused.
+    Rejected,
+    /// It is unknown whether the destination has the file.
+    InDoubt,
+    /// A transfer has given up.
+    Failed,
+    /// A transfer has yet to deliver it.
+    Waiting,
+    /// The destination has it.
+    Delivered,
+    /// It was downloaded completely.
+    Collected,
+    /// It was not sent, because the destination had a file of that name or an administrator skipped it.
+    Skipped,
+    /// It is stored, and no transfer selects it.
+    Arrived,
+    /// It was deleted or replaced without having been delivered or collected.
+    Deleted,
+}
+
+impl TrackingState {
+    /// All states, in the order in which a file usually reaches them.
+    pub const ALL: [Self; 9] = [
+        Self::Arrived,
+        Self::Rejected,
+        Self::Waiting,
+        Self::Delivered,
+        Self::Failed,
+        Self::InDoubt,
+        Self::Skipped,
+        Self::Collected,
+        Self::Deleted,
+    ];
+
+    /// Returns whether a transfer waits for an operator.
+    pub fn is_held(self) -> bool {
+        matches!(self, Self::InDoubt | Self::Failed)
+    }
+}
+
+impl std::fmt::Display for TrackingState {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.serialize(f)
+    }
+}
+
+/// A file, from its arrival on.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct TrackedFile {
+    /// The tracking ID.
+    pub id: String,
+    /// The last name that its sender gave it.
+    pub name: String,
+    /// The account that uploaded it; null if a transfer found it.
+    pub sender: Option<String>,
+    /// The storage on which it arrived.
+    pub storage: Option<Name>,
+    /// The size in bytes. For a rejected file, the bytes that were received.
+    pub size: u64,
+    /// The SHA-256 in hexadecimal, once a transfer has read the file or if `audit.hash_files` is on.
+    pub sha256: Option<String>,
+    /// When it arrived.
+    pub arrived_at: UnixMillis,
+    /// The most urgent state among its deliveries, if it has any.
+    pub state: TrackingState,
+    /// Why it has that state, if something went wrong.
+    pub reason: Option<String>,
+    /// Up to 100 of its copies, the latest first. Changes made outside Argosy are not known.
+    pub copies: Vec<FileCopy>,
+    /// The state for each destination.
+    pub deliveries: Vec<Delivery>,
+    /// Up to 16 of the accounts that have downloaded all of it.
+    pub downloads: Vec<Download>,
+}
+
+impl TrackedFile {
+    /// Returns when the last destination first got the file, if every destination has it.
+    pub fn delivered_at(&self) -> Option<UnixMillis> {
+        let needed = self
+            .deliveries
+            .iter()
+            .filter(|delivery| delivery.state != TrackingState::Skipped || delivery.delivered_at.is_some());
+        needed
+            .map(|delivery| delivery.delivered_at)
+            .collect::<Option<Vec<_>>>()?
+            .into_iter()
+            .max()
+    }
+}
+
+/// The delivery of a file to one destination of a transfer.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Delivery {
+    /// The transfer.
+    pub transfer: Name,
+    /// The destination as `STORAGE:PATH`, followed by its name template if it has one.
+    pub destination: String,
+    /// The state.
+    pub state: TrackingState,
+    /// Why the last attempt failed, or why the file was skipped.
+    pub reason: Option<String>,
+    /// When the state last changed.
+    pub changed_at: UnixMillis,
+    /// When the destination first got the file.
+    pub delivered_at: Option<UnixMillis>,
+    /// When an administrator last had it sent again.
+    pub resent_at: Option<UnixMillis>,
+    /// The last file that was published there.
+    pub target: Option<StoragePath>,
+    /// What the transfer took from its source. It differs from what arrived if an earlier transfer has steps.
+    pub source: DeliverySource,
+}
+
+/// A file in the source of a transfer.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+pub struct DeliverySource {
+    /// Where it was.
+    pub location: StoragePath,
+    /// The size in bytes.
+    pub size: u64,
+    /// The SHA-256 in hexadecimal, if it is known.
+    pub sha256: Option<String>,
+}
+
+/// The last complete download of a copy by an account.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+pub struct Download {
+    /// The account, or the owner of the share link.
+    pub account: String,
+    /// The copy.
+    pub location: StoragePath,
+    /// When the download ended.
+    pub time: UnixMillis,
+}
+
+/// One page of files, the newest first.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct TrackedFiles {
+    /// The files.
+    pub files: Vec<TrackedFile>,
+    /// Why files may be missing or out of date, such as a node whose latest events are not here.
+    pub gaps: Vec<String>,
+    /// The value of `after` for the next page, if there may be one.
+    pub next: Option<String>,
+}

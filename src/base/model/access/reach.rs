@@ -1,0 +1,51 @@
+//! Lists the folders of an account with what it may do in them.
+
+use std::collections::BTreeSet;
+
+use super::{Access, Decision, PLACEHOLDER_NAME};
+use crate::catalog::{Grant, GrantScope, Operation, StoragePath};
+use crate::path::VirtualPath;
+
+/// The permissions in a folder and below it, down to the next folder that has its own entry.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Reach {
+    /// The folder as the account sees it.
+    pub path: VirtualPath,
+    /// Where it is stored.
+    pub location: StoragePath,
+    /// What the account may do with a file whose name no grant singles out.
+    pub operations: Vec<Operation>,
+    /// The grants with a glob or a regular expression that apply in the folder's mount.
+    pub exceptions: Vec<Grant>,
+}
+
+impl Access {
+    /// Returns an entry for each mount and for each path that a grant names, in the order of their paths.
+    pub fn reach(&self) -> Vec<Reach> {
+        let mut paths: BTreeSet<_> = self.mounts().map(|mount| &mount.path).collect();
+        paths.extend(self.grants().filter_map(|grant| match &grant.scope {
+            GrantScope::Below(path) => Some(path),
+            GrantScope::Matching(_) => None,
+        }));
+        let describe = |path: &VirtualPath| {
+            let (effective, file) = (
+                self.innermost_mount(path)?,
+                path.join(PLACEHOLDER_NAME).unwrap_or_else(|_| path.clone()),
+            );
+            let is_allowed = |operation: &Operation| {
+                self.decide(*operation, if *operation == Operation::List { path } else { &file }) == Decision::Allow
+            };
+            let grants = self.account_grants(effective).chain(self.group_grants(effective));
+            Some(Reach {
+                path: path.clone(),
+                location: effective.mount.locate(path)?,
+                operations: Operation::ALL.into_iter().filter(is_allowed).collect(),
+                exceptions: grants
+                    .filter(|grant| matches!(grant.scope, GrantScope::Matching(_)))
+                    .cloned()
+                    .collect(),
+            })
+        };
+        paths.into_iter().filter_map(describe).collect()
+    }
+}

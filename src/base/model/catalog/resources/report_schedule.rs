@@ -1,0 +1,120 @@
+//! The `report-schedule` resource.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::transfer::validate_cron;
+use crate::catalog::{FieldError, KindMetadata, Ref, Resource, Storage};
+use crate::ids::Name;
+use crate::path::VirtualPath;
+use crate::units::TimeSpan;
+
+/// A report.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum ReportName {
+    /// Volume and failures by partner.
+    Volume,
+    /// Deadlines met.
+    Deadlines,
+    /// Dormant accounts.
+    DormantAccounts,
+    /// Who can reach which folder.
+    Access,
+    /// Keys, certificates and tokens.
+    Credentials,
+    /// Changes by administrator.
+    Changes,
+}
+
+impl ReportName {
+    /// All reports.
+    pub const ALL: [Self; 6] = [
+        Self::Volume,
+        Self::Deadlines,
+        Self::DormantAccounts,
+        Self::Access,
+        Self::Credentials,
+        Self::Changes,
+    ];
+
+    /// Returns the heading of the report.
+    pub fn title(self) -> &'static str {
+        match self {
+            Self::Volume => "Volume and failures by partner",
+            Self::Deadlines => "Deadlines met",
+            Self::DormantAccounts => "Dormant accounts",
+            Self::Access => "Who can reach which folder",
+            Self::Credentials => "Keys, certificates and tokens",
+            Self::Changes => "Changes by administrator",
+        }
+    }
+
+    /// Returns whether the report covers a period. The others show the configuration at one revision.
+    pub fn has_period(self) -> bool {
+        !matches!(self, Self::Access | Self::Credentials)
+    }
+}
+
+impl std::fmt::Display for ReportName {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.serialize(f)
+    }
+}
+
+/// Sends a report by e-mail or writes it to a storage, as CSV and as HTML.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ReportSchedule {
+    /// A disabled schedule produces no reports.
+    #[serde(default = "crate::catalog::resource::enabled")]
+    #[schemars(extend("x-filter" = true))]
+    pub enabled: bool,
+    /// The report.
+    pub report: ReportName,
+    /// When to produce it, in the time zone of the settings, such as `0 0 1 * *` for the start of each month.
+    #[schemars(length(min = 1, max = 256))]
+    pub cron: String,
+    /// The time that a report covers, up to its scheduled time. By default, the time since the previous one.
+    #[serde(default)]
+    #[schemars(extend("x-min" = "1s", "x-max" = "3650d"))]
+    pub period: Option<TimeSpan>,
+    /// Only the rows about this account.
+    #[serde(default)]
+    pub account: Option<Name>,
+    /// The recipients' addresses. The mail goes through the SMTP server of the settings.
+    #[serde(default)]
+    #[schemars(length(max = 50), inner(email, length(max = 254)), extend("uniqueItems" = true))]
+    pub to: Vec<String>,
+    /// The storage that receives the reports.
+    #[serde(default)]
+    pub storage: Option<Ref<Storage>>,
+    /// The folder within the storage, created on first use.
+    #[serde(default)]
+    pub folder: VirtualPath,
+}
+
+impl Resource for ReportSchedule {
+    const METADATA: KindMetadata = KindMetadata {
+        columns: &[
+            ("NAME", "name"),
+            ("REPORT", "spec.report"),
+            ("CRON", "spec.cron"),
+            ("TO", "spec.to"),
+            ("STORAGE", "spec.storage"),
+            ("ENABLED", "spec.enabled"),
+        ],
+        example: "\
+Examples:
+  argosy report-schedule create monthly --report volume --cron '0 0 1 * *' --to audit@example.com
+  argosy report-schedule create access --report access --cron '0 6 * * MON' --storage files --folder /reports",
+        ..KindMetadata::new("report-schedule", "report-schedules", "Manage scheduled reports")
+    };
+
+    fn validate(&mut self) -> Result<(), FieldError> {
+        if self.to.is_empty() && self.storage.is_none() {
+            return Err(FieldError::new("to", "is empty; add a recipient, or set `storage`"));
+        }
+        validate_cron(&self.cron)
+    }
+}

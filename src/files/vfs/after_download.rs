@@ -1,0 +1,191 @@
+//! Deletes or archives a file that a client has downloaded completely.
+//!
+//! That needs two things: one handle has read every byte, and the protocol has seen the client finish in good order.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use argosy_events::FileVerb;
+use argosy_model::catalog::{AfterDownload, DownloadAction, StoragePath};
+use argosy_model::path::VirtualPath;
+use argosy_storage::{Location, WrittenRanges};
+use argosy_util::task::spawn;
+use parking_lot::Mutex;
+
+use super::context::{OpContext, is_mounted};
+use super::tracking::stored_at;
+use super::{Attributes, FileVersion, Move, VfsError};
+
+/// How long a file stays while the session that has downloaded it continues. rclone asks for the hash after the close,
+/// on any of its connections, and deletes its own copy if the file is gone.
+const GRACE_PERIOD: Duration = Duration::from_secs(5);
+
+/// The downloads that are in their grace period.
+pub(super) type ConfirmedDownloads = Mutex<BTreeMap<StoragePath, Receipt>>;
+
+/// A download to which `after_download` applies. Dropping it leaves the file where it is. Clones are cheap.
+#[derive(Clone)]
+pub struct Receipt(Arc<Download>);
+
+struct Download {
+    context: OpContext,
+    location: Location,
+    rule: AfterDownload,
+    version: FileVersion,
+    read: Mutex<WrittenRanges>,
+    completed_at: OnceLock<Instant>,
+    /// Has a clone in each handle that has opened the file during the grace period.
+    readers: Arc<()>,
+}
+
+/// Returns the rule that applies to `location` now.
+fn rule(context: &OpContext, location: &Location) -> Option<AfterDownload> {
+    let access = context
+        .access()
+        .ok()
+        .filter(|access| is_mounted(access, &location.mounted) && !context.session.is_visitor())?;
+    let rule = &access.mount_of(&location.mounted.path)?.after_download;
+    rule.applies_to(&location.path).then(|| rule.clone())
+}
+
+impl Receipt {
+    pub(super) fn new(context: &OpContext, location: &Location, attributes: &Attributes) -> Option<Self> {
+        let receipt = Self(Arc::new(Download {
+            rule: rule(context, location)?,
+            context: context.clone(),
+            location: location.clone(),
+            version: FileVersion::of(attributes),
+            read: Mutex::default(),
+            completed_at: OnceLock::new(),
+            readers: Arc::default(),
+        }));
+        receipt.note_read(0, 0);
+        Some(receipt)
+    }
+
+    /// Returns a value that extends the grace period of an earlier download of the file, for as long as it exists.
+    pub(super) fn hold_earlier(&self) -> Option<Arc<()>> {
+        let confirmed = self.0.context.inner.confirmed_downloads.lock();
+        Some(confirmed.get(&stored_at(&self.0.location)?)?.0.readers.clone())
+    }
+
+    pub(super) fn note_read(&self, offset: u64, length: usize) {
+        let mut read = self.0.read.lock();
+        if length > 0 {
+            read.insert(offset, offset + length as u64);
+        }
+        if read.contiguous_len() == self.size() {
+            self.0.completed_at.get_or_init(Instant::now);
+        }
+    }
+
+    /// Returns the size of the file.
+    pub fn size(&self) -> u64 {
+        self.0.version.size
+    }
+
+    /// Returns when the last missing byte was read, if it has been.
+    pub fn completed_at(&self) -> Option<Instant> {
+        self.0.completed_at.get().copied()
+    }
+
+    /// States that the client has received what was read. If that is the whole file, the rule is applied after a grace
+    /// period, unless the file has changed by then. An event reports the result.
+    pub fn confirm(self) {
+        let Some(key) = self.completed_at().and(stored_at(&self.0.location)) else {
+            return;
+        };
+        {
+            let mut confirmed = self.0.context.inner.confirmed_downloads.lock();
+            if confirmed
+                .get(&key)
+                .is_some_and(|earlier| earlier.0.version == self.0.version)
+            {
+                return;
+            }
+            confirmed.insert(key.clone(), self.clone());
+        }
+        spawn(async move {
+            let Download { context, readers, .. } = &*self.0;
+            let _ = tokio::time::timeout(GRACE_PERIOD, context.session.ended()).await;
+            while Arc::strong_count(readers) > 1 {
+                tokio::time::sleep(GRACE_PERIOD).await;
+            }
+            self.0.apply().await;
+            let mut confirmed = context.inner.confirmed_downloads.lock();
+            if confirmed.get(&key).is_some_and(|last| Arc::ptr_eq(&last.0, &self.0)) {
+                confirmed.remove(&key);
+            }
+        });
+    }
+}
+
+impl Download {
+    async fn apply(&self) {
+        let (context, path) = (self.context.for_new_operation(), &self.location.path);
+        let rule = &self.rule;
+        let mut target = None;
+        let result = self.remove(rule, &mut target).await;
+        if result != Err(VfsError::NotFound) {
+            let verb = if rule.action == DownloadAction::Archive {
+                FileVerb::Renamed
+            } else {
+                FileVerb::Deleted
+            };
+            let mut event = context.describe_resolved(verb, &self.location, result.as_ref().err());
+            let details = &mut *event.details;
+            details.target_storage_path = target
+                .as_ref()
+                .and_then(|target| self.location.mounted.storage_path(target));
+            details.target_storage = target.as_ref().and(details.storage.clone());
+            (details.size, details.after_download) = (Some(self.version.size), true);
+            (event.path, event.target) = (path.clone(), target);
+            context.emit(event);
+        }
+    }
+
+    /// Fails with `NotFound` if the version that was downloaded is gone. Sets `target` to its path in the archive.
+    async fn remove(&self, rule: &AfterDownload, target: &mut Option<VirtualPath>) -> Result<(), VfsError> {
+        let Location { mounted, path } = &self.location;
+        let too_long = || VfsError::InvalidName("the path in the archive is too long".to_owned());
+        let stored = |path: &VirtualPath| mounted.storage_path(path).ok_or_else(too_long);
+        let (endpoint, source) = (
+            self.context.inner.endpoint("after-download", &mounted.storage),
+            stored(path)?,
+        );
+        if endpoint.version(&source).await? != Some(self.version) {
+            return Err(VfsError::NotFound);
+        }
+        let Some(archive) = &rule.archive else {
+            return endpoint.remove(&source, self.version, true).await;
+        };
+        let plain = path
+            .rebase(rule.path.as_ref().unwrap_or(&mounted.mount_point), archive)
+            .ok_or_else(too_long)?;
+        let time = self
+            .context
+            .inner
+            .clock
+            .now()
+            .to_timestamp()
+            .strftime("%Y%m%dT%H%M%S%3fZ-")
+            .to_string();
+        let dated = plain
+            .parent()
+            .unwrap_or_default()
+            .join(&[time.as_bytes(), plain.file_name().unwrap_or_default()].concat());
+        endpoint.create_parent(&stored(&plain)?).await?;
+        for candidate in [plain].into_iter().chain(dated) {
+            let how = Move {
+                is_unused: false,
+                version: Some(self.version),
+            };
+            match endpoint.rename(&source, &stored(target.insert(candidate))?, how).await {
+                Err(VfsError::Exists) => {}
+                result => return result,
+            }
+        }
+        Err(VfsError::Exists)
+    }
+}

@@ -1,0 +1,242 @@
+//! Lists the keys, certificates, passwords and tokens of the cluster.
+
+use std::sync::Arc;
+
+use argosy_audit::tracking::Topic;
+use argosy_audit::{AuditIndex, SearchError};
+use argosy_crypto::keys::{line_algorithm, line_fingerprint};
+use argosy_events::PresentedCertificate;
+use argosy_model::catalog::{Account, CertificateRule, Kind, Object, ObjectKey, View};
+use argosy_model::clock::UnixMillis;
+use argosy_model::ids::Name;
+use argosy_model::units::TimeSpan;
+use argosy_model::x509::{CertificateMetadata, KeyKind};
+use serde::Deserialize;
+use serde_json::Value;
+
+const TOKEN_ALGORITHM: &str = "random, stored as SHA-256";
+
+/// A credential, or an account that expires.
+#[derive(Debug, Clone)]
+pub struct Credential {
+    /// The object that has it.
+    pub owner: ObjectKey,
+    pub kind: &'static str,
+    /// What identifies it within its owner and kind.
+    pub name: String,
+    pub algorithm: String,
+    pub created_at: Option<UnixMillis>,
+    pub expires_at: Option<UnixMillis>,
+}
+
+/// Creates the credentials of one object.
+struct Owner<'a>(Kind, &'a Name);
+
+impl Owner<'_> {
+    fn has(&self, kind: &'static str, name: impl ToString, algorithm: &str) -> Credential {
+        Credential {
+            owner: ObjectKey {
+                kind: self.0,
+                name: self.1.clone(),
+            },
+            kind,
+            name: name.to_string(),
+            algorithm: algorithm.to_owned(),
+            created_at: None,
+            expires_at: None,
+        }
+    }
+
+    fn ssh_key(&self, kind: &'static str, line: &str) -> Credential {
+        self.has(kind, line_fingerprint(line), &line_algorithm(line))
+    }
+
+    fn certificate(&self, kind: &'static str, certificate: &CertificateMetadata) -> Credential {
+        self.has(
+            kind,
+            &certificate.subject,
+            &KeyKind::from_spki(&certificate.spki).name(),
+        )
+        .valid(Some(certificate.not_before), Some(certificate.not_after))
+    }
+}
+
+impl Credential {
+    fn valid(self, created_at: Option<UnixMillis>, expires_at: Option<UnixMillis>) -> Self {
+        Self {
+            created_at,
+            expires_at,
+            ..self
+        }
+    }
+}
+
+/// Returns what the configuration says about an account's credentials.
+pub fn of_account(account: &Object<Account>, max_password_age: Option<TimeSpan>) -> Vec<Credential> {
+    let (owner, spec) = (Owner(Kind::Account, &account.name), &account.spec);
+    let changed_at = spec.password_state.changed_at;
+    let mut all = Vec::from_iter(
+        spec.expires_at
+            .map(|time| owner.has("account", &account.name, "").valid(None, Some(time))),
+    );
+    all.extend(spec.password.as_ref().map(|_| {
+        owner.has("password", &account.name, "").valid(
+            changed_at,
+            changed_at.zip(max_password_age).map(|(time, age)| time + age.0),
+        )
+    }));
+    all.extend(
+        spec.keys
+            .iter()
+            .map(|key| owner.ssh_key("ssh-key", &key.key).valid(None, key.expires_at)),
+    );
+    all.extend(spec.tokens.iter().map(|token| {
+        owner
+            .has("token", &token.name, TOKEN_ALGORITHM)
+            .valid(Some(token.created_at), token.expires_at)
+    }));
+    for temporary in &spec.temporary_credentials {
+        let algorithm = temporary
+            .key
+            .as_deref()
+            .map_or(TOKEN_ALGORITHM.to_owned(), line_algorithm);
+        all.push(
+            owner
+                .has("temporary-credential", &temporary.name, &algorithm)
+                .valid(Some(temporary.created_at), Some(temporary.expires_at)),
+        );
+    }
+    all.extend(spec.certificates.iter().map(|rule| match rule {
+        CertificateRule::Subject(name) | CertificateRule::AlternativeName(name) => {
+            owner.has("certificate-rule", name, "")
+        }
+        CertificateRule::Fingerprint(fingerprint) => owner.has("certificate-rule", hex::encode(fingerprint), ""),
+    }));
+    all
+}
+
+/// Returns the client certificates with which accounts have logged in. The configuration has only rules that select them.
+pub async fn presented(index: &Arc<AuditIndex>, view: &View) -> Result<Vec<Credential>, SearchError> {
+    #[derive(Deserialize)]
+    struct Login {
+        account: Name,
+        provider: Option<Name>,
+        certificate: PresentedCertificate,
+    }
+
+    let logins = index
+        .latest(Topic::Certificate)
+        .await?
+        .into_values()
+        .filter_map(|latest| serde_json::from_str::<Login>(&latest.record).ok());
+    let current = logins.filter(|login| login.provider.is_none() && view.accounts.contains_key(&login.account));
+    Ok(current
+        .map(
+            |Login {
+                 account, certificate, ..
+             }| {
+                Owner(Kind::Account, &account)
+                    .has("client-certificate", certificate.subject, &certificate.algorithm)
+                    .valid(Some(certificate.not_before), Some(certificate.not_after))
+            },
+        )
+        .collect())
+}
+
+/// Returns the API tokens and the OpenPGP keys.
+pub fn of_administrators(view: &View) -> Vec<Credential> {
+    let tokens = view.api_tokens.iter().map(|(name, token)| {
+        Owner(Kind::ApiToken, name)
+            .has("api-token", name, TOKEN_ALGORITHM)
+            .valid(None, token.spec.expires_at)
+    });
+    let keys = view.pgp_keys.iter().map(|(name, key)| {
+        Owner(Kind::PgpKey, name)
+            .has(
+                "pgp-key",
+                &key.spec.fingerprint,
+                &argosy_steps::openpgp::algorithms(&key.spec.public),
+            )
+            .valid(Some(key.spec.created_at), key.spec.expires_at)
+    });
+    tokens.chain(keys).collect()
+}
+
+/// Returns the keys and certificates with which the cluster identifies itself or verifies others.
+pub fn of_cluster(view: &View) -> Vec<Credential> {
+    let mut all = Vec::new();
+    for (name, key) in view.host_keys.iter() {
+        let key_only = Owner(Kind::HostKey, name)
+            .ssh_key("host-key", &key.spec.public)
+            .valid(Some(key.spec.created_at), None);
+        let certificate = key
+            .spec
+            .certificate
+            .as_deref()
+            .and_then(argosy_auth::host_certificate_expiry);
+        all.extend(certificate.map(|(name, expiry)| {
+            Credential {
+                kind: "host-certificate",
+                name,
+                ..key_only.clone()
+            }
+            .valid(None, Some(expiry))
+        }));
+        all.push(key_only);
+    }
+    for (name, certificate) in view.certificates.iter() {
+        let chain = certificate.spec.issued.iter().flat_map(|issued| &issued.chain);
+        all.extend(
+            chain.filter_map(|link| Some(Owner(Kind::Certificate, name).certificate("certificate", link.metadata()?))),
+        );
+    }
+    for (name, authority) in view.authorities.iter() {
+        let owner = Owner(Kind::Authority, name);
+        all.extend(authority.spec.keys.iter().map(|key| owner.ssh_key("ssh-ca-key", key)));
+        all.extend(
+            authority
+                .spec
+                .certificates
+                .iter()
+                .filter_map(|ca| Some(owner.certificate("ca-certificate", ca.metadata()?))),
+        );
+    }
+    all.extend(view.join_tokens.iter().map(|(name, token)| {
+        Owner(Kind::JoinToken, name)
+            .has("join-token", name, "random")
+            .valid(None, Some(token.spec.expires_at))
+    }));
+    for kind in Kind::ALL
+        .into_iter()
+        .filter(|kind| !matches!(kind, Kind::Account | Kind::Totp | Kind::Ban))
+    {
+        let objects = view.objects(kind);
+        for object in objects.names(None).filter_map(|name| objects.object(name)) {
+            add_outbound(&mut all, &Owner(kind, &object.name), &object.spec.to_value());
+        }
+    }
+    all
+}
+
+/// Adds the keys and certificates for outbound connections. Every kind has the same names for these fields.
+fn add_outbound(all: &mut Vec<Credential>, owner: &Owner<'_>, spec: &Value) {
+    for (field, value) in spec.as_object().into_iter().flatten() {
+        match (field.as_str(), value.as_str()) {
+            ("public_key", Some(key)) => all.push(owner.ssh_key("ssh-key", key)),
+            ("client_certificate" | "ca_certificates", Some(pem)) => {
+                let kind = if field == "ca_certificates" {
+                    "ca-certificate"
+                } else {
+                    "client-certificate"
+                };
+                let certificates = argosy_crypto::certificates::pem::parse_certificates(pem).unwrap_or_default();
+                all.extend(
+                    certificates
+                        .iter()
+                        .filter_map(|certificate| Some(owner.certificate(kind, certificate.metadata()?))),
+                );
+            }
+            _ => add_outbound(all, owner, value),
+        }
+    }
+}

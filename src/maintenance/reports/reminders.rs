@@ -1,0 +1,488 @@
+//! Warns before credentials expire and before quotas are full.
+//!
+//! Every node works out what is due, for its status. Only the leader records events and sends mail. It learns from the audit
+//! log what its predecessors have done, so a reminder is repeated only if its event is lost with a node.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use argosy_audit::AuditIndex;
+use argosy_audit::tracking::Topic;
+use argosy_automation::mail::{Mail, send_once};
+use argosy_events::metrics::Samples;
+use argosy_events::prose::format_time;
+use argosy_events::{Event, EventOutcome, ReasonCode};
+use argosy_model::access::Access;
+use argosy_model::catalog::tables::quota_usage::FolderUsage;
+use argosy_model::catalog::{Kind, View};
+use argosy_model::clock::UnixMillis;
+use argosy_model::health::Finding;
+use argosy_model::ids::Name;
+use argosy_node::NodeHandle;
+use argosy_util::crypto::short_hash;
+use argosy_util::task::blocking;
+use parking_lot::Mutex;
+
+use crate::credentials::{self, Credential};
+use crate::deadlines;
+
+const DAY: Duration = Duration::from_secs(24 * 3600);
+
+/// The days before an expiry at which there is a reminder.
+const THRESHOLDS: [u32; 4] = [0, 1, 7, 30];
+
+/// The days for which something that has expired is still reported, and after which the reminder of a quota is repeated.
+const WEEK: u32 = 7;
+
+/// The percentage from which a quota is nearly full.
+const QUOTA_PERCENT: u32 = 90;
+
+/// The shortest time between two checks.
+const INTERVAL: Duration = Duration::from_secs(2);
+
+/// Maximum number of reminders in the status.
+const MAX_FINDINGS: usize = 20;
+
+/// Maximum number of events and mails for one account in a day, because it can create tokens at will.
+const MAX_DAILY: u32 = 50;
+
+/// Maximum number of accounts that are dealt with after one check.
+const MAX_ACCOUNTS_PER_ROUND: usize = 100;
+
+/// Something that is due.
+struct Reminder {
+    /// Identifies the credential and the threshold, or the folder.
+    key: String,
+    kind: &'static str,
+    account: Option<String>,
+    finding: Finding,
+    /// The paragraph for the account.
+    text: String,
+    event: Event,
+}
+
+/// Returns the lowest threshold that a credential has reached. One that lasts less than a day is meant to expire.
+fn threshold(created_at: Option<UnixMillis>, expires_at: UnixMillis, now: UnixMillis) -> Option<u32> {
+    let applies = created_at.is_none_or(|created_at| created_at + DAY <= expires_at) && now < expires_at + DAY * WEEK;
+    THRESHOLDS
+        .into_iter()
+        .find(|days| applies && expires_at <= now + DAY * *days)
+}
+
+fn of_credential(credential: &Credential, now: UnixMillis) -> Option<Reminder> {
+    let (Credential { owner, kind, name, .. }, expires_at) = (credential, credential.expires_at?);
+    let days = threshold(credential.created_at, expires_at, now)?;
+    // Otherwise changing the password would cause the next reminder at once.
+    if *kind == "password" && days > WEEK && now < credential.created_at? + DAY * WEEK {
+        return None;
+    }
+    let (noun, advice) = match *kind {
+        "account" => ("account".to_owned(), "Contact us if you still need it."),
+        "password" => ("password".to_owned(), "Change it in the web client, or contact us."),
+        "ssh-key" => (
+            format!("SSH key {name}"),
+            "Add a new key in the web client, or send us one.",
+        ),
+        "client-certificate" => (format!("client certificate {name}"), "Replace it with a new one."),
+        "token" => (format!("token {name}"), "Create a new one in the web client."),
+        "temporary-credential" => return None,
+        _ => (String::new(), ""),
+    };
+    let when = format!(
+        "{} at {}",
+        if days == 0 { "expired" } else { "expires" },
+        format_time(expires_at)
+    );
+    let part = if *kind == owner.kind.as_str() {
+        String::new()
+    } else {
+        format!("the {noun} of ")
+    };
+    let account = (owner.kind == Kind::Account).then(|| owner.name.to_string());
+    let key = format!(
+        "{:016x}",
+        short_hash(format!("{owner}/{kind}/{name}/{}/{days}", expires_at.0).as_bytes())
+    );
+    Some(Reminder {
+        finding: Finding {
+            affects: Vec::from_iter(account.clone()),
+            since: (days == 0).then_some(expires_at),
+            ..Finding::about(
+                owner.kind,
+                &owner.name,
+                format!("{part}{} {} {when}", owner.kind, owner.name),
+            )
+        },
+        text: format!("Your {noun} {when}. {advice}"),
+        event: Event::CredentialExpiring {
+            account: account.clone(),
+            kind,
+            name: name.clone(),
+            expires_at,
+            days,
+            reminder: key.clone(),
+        },
+        key,
+        kind,
+        account,
+    })
+}
+
+fn of_quota(
+    view: &Arc<View>,
+    FolderUsage {
+        folder, label, used, ..
+    }: &FolderUsage,
+) -> Option<Reminder> {
+    let limit = label.limit.amount();
+    let percent = |used: i64, max: i64| u32::try_from((100 * i128::from(used)).checked_div(max.into())?).ok();
+    let percent = percent(used.bytes, limit.bytes)
+        .max(percent(used.files, limit.files))
+        .filter(|percent| *percent >= QUOTA_PERCENT)?;
+    let (account, key) = (
+        label.account.clone(),
+        format!(
+            "{:016x}",
+            short_hash(format!("{folder}/{}/{}", limit.bytes, limit.files).as_bytes())
+        ),
+    );
+    let local = account.as_deref().and_then(|name| view.account(name));
+    let message = format!("the folder {folder} uses {percent}% of its quota");
+    let finding = match &local {
+        Some(local) => Finding::about(Kind::Account, &local.name, format!("account {}: {message}", local.name)),
+        None => Finding::about(Kind::Storage, &folder.storage, message),
+    };
+    let path = local.and_then(|local| {
+        Some(
+            Access::new(view.clone(), local)
+                .mounts()
+                .find(|mount| mount.location() == *folder)?
+                .path
+                .clone(),
+        )
+    });
+    let place = path
+        .filter(|path| !path.is_root())
+        .map_or("home folder".to_owned(), |path| format!("folder {path}"));
+    Some(Reminder {
+        finding: Finding {
+            affects: Vec::from_iter(account.clone()),
+            ..finding
+        },
+        text: format!(
+            "Your {place} uses {percent}% of its quota. Uploads fail once it is full, so delete files or contact us."
+        ),
+        event: Event::QuotaNearlyFull {
+            account: account.clone(),
+            storage: folder.storage.clone(),
+            folder: folder.path.to_string(),
+            percent,
+            reminder: key.clone(),
+        },
+        key,
+        kind: "quota",
+        account,
+    })
+}
+
+/// The credentials of enabled accounts that have an expiry. Only accounts that have changed are decoded again.
+#[derive(Default)]
+struct Expiries {
+    view: Arc<View>,
+    by_account: BTreeMap<Name, Vec<Credential>>,
+}
+
+impl Expiries {
+    fn due(&mut self, view: Arc<View>, mut others: Vec<Credential>, now: UnixMillis) -> Vec<Reminder> {
+        let max_age = view.settings().passwords.max_age;
+        if max_age != self.view.settings().passwords.max_age {
+            *self = Self::default();
+        }
+        let changed: Box<dyn Iterator<Item = _>> = if self.view.accounts.is_empty() {
+            Box::new(view.accounts.iter())
+        } else {
+            let names = self.view.changed(&view, Kind::Account);
+            for (name, _) in &names {
+                self.by_account.remove(name);
+            }
+            Box::new(names.into_iter().filter_map(|(name, _)| view.accounts.get(&name)))
+        };
+        for account in changed.filter(|account| account.spec.enabled) {
+            let mut expiring = credentials::of_account(&account, max_age);
+            expiring.retain(|credential| {
+                credential
+                    .expires_at
+                    .is_some_and(|time| account.spec.expires_at.is_none_or(|end| time <= end))
+            });
+            self.by_account
+                .extend((!expiring.is_empty()).then(|| (account.name.clone(), expiring)));
+        }
+        others.extend(credentials::of_administrators(&view));
+        let mut due: Vec<_> = self
+            .by_account
+            .values()
+            .flatten()
+            .chain(&others)
+            .filter_map(|credential| Some((credential.expires_at, of_credential(credential, now)?)))
+            .collect();
+        due.sort_by_key(|(expires_at, _)| *expires_at);
+        self.view = view;
+        let quotas = self
+            .view
+            .operational
+            .quotas
+            .folders
+            .values()
+            .filter_map(|usage| of_quota(&self.view, usage));
+        quotas.chain(due.into_iter().map(|(_, reminder)| reminder)).collect()
+    }
+}
+
+/// What the leader has done for one account today.
+#[derive(Default)]
+struct Today {
+    actions: u32,
+    failures: u32,
+    retry_at: Option<UnixMillis>,
+}
+
+/// What the leader knows to have been done.
+#[derive(Default)]
+struct Done {
+    times: BTreeMap<String, UnixMillis>,
+    day: i64,
+    accounts: BTreeMap<Option<String>, Today>,
+}
+
+#[derive(Default)]
+struct Status {
+    findings: Vec<Finding>,
+    counts: BTreeMap<&'static str, usize>,
+    overdue: Vec<Name>,
+}
+
+/// The reminders of the cluster, as this node sees them. Clones share the state.
+#[derive(Clone, Default)]
+pub struct Reminders(Arc<Mutex<Status>>);
+
+impl Reminders {
+    /// Returns the lines for the status.
+    pub fn warnings(&self) -> Vec<Finding> {
+        self.0.lock().findings.clone()
+    }
+
+    /// Reports what is due and what is overdue. Every node reports the same values.
+    pub fn report_metrics(&self, samples: &mut Samples, view: &View) {
+        let status = self.0.lock();
+        for (kind, count) in &status.counts {
+            samples.gauge(
+                "argosy_reminders",
+                "Accounts and credentials that expire soon or have just expired, and quotas that are nearly full.",
+                &[("kind", kind)],
+                *count as f64,
+            );
+        }
+        for name in view.expected_files.keys() {
+            samples.gauge(
+                "argosy_expected_file_overdue",
+                "1 if the files of an expected-file were due and have not arrived.",
+                &[("expected_file", name.as_str())],
+                status.overdue.contains(name),
+            );
+        }
+    }
+
+    /// Checks indefinitely.
+    pub fn run(self, node: NodeHandle, index: Arc<AuditIndex>) -> futures_util::future::BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let (mut expiries, mut done, mut pause) = (Expiries::default(), None, INTERVAL);
+            loop {
+                let (term, was_leader) = (node.status().term, node.is_confirmed_leader());
+                tokio::time::sleep(pause).await;
+                let (view, now, started) = (node.view(), node.clock.now(), tokio::time::Instant::now());
+                let presented = if view.authorities.is_empty() {
+                    Vec::new()
+                } else {
+                    credentials::presented(&index, &view).await.unwrap_or_default()
+                };
+                if let Ok(overdue) = deadlines::overdue(&index, &view).await {
+                    self.0.lock().overdue = overdue.into_iter().map(|due| due.deadline).collect();
+                }
+                let Ok((due, updated)) = blocking(move || (expiries.due(view, presented, now), expiries)).await else {
+                    return;
+                };
+                (expiries, pause) = (updated, (started.elapsed() * 20).clamp(INTERVAL, INTERVAL * 30));
+                self.publish(&due);
+                // During the pause, the last events of the previous leader have arrived.
+                if !was_leader
+                    || !node.is_confirmed_leader()
+                    || node.view().operational.pause.is_some()
+                    || due.is_empty()
+                    || node.status().term != term
+                {
+                    continue;
+                }
+                if done.as_ref().is_none_or(|(known, _)| *known != term) {
+                    index.catch_up().await;
+                    let Ok(latest) = index.latest(Topic::Reminder).await else {
+                        continue;
+                    };
+                    done = Some((
+                        term,
+                        Done {
+                            times: latest.into_iter().map(|(key, latest)| (key, latest.time)).collect(),
+                            ..Done::default()
+                        },
+                    ));
+                }
+                if let Some((_, done)) = &mut done {
+                    done.remind(&node, &due, now).await;
+                }
+            }
+        })
+    }
+
+    fn publish(&self, due: &[Reminder]) {
+        let mut status = self.0.lock();
+        // One account must not displace the others.
+        let mut shown = BTreeMap::<_, usize>::new();
+        let fair = due.iter().filter(|reminder| {
+            *shown
+                .entry(&reminder.finding.subject)
+                .and_modify(|count| *count += 1)
+                .or_default()
+                < MAX_FINDINGS / 4
+        });
+        status.findings = fair
+            .take(MAX_FINDINGS)
+            .map(|reminder| reminder.finding.clone())
+            .collect();
+        let more = due.len() - status.findings.len();
+        status.findings.extend((more > 0).then(|| Finding::about("report", "credentials", format!("{more} more credentials expire soon or quotas are nearly full; see `argosy report credentials` and `argosy quota list`"))));
+        status.counts.values_mut().for_each(|count| *count = 0);
+        for reminder in due {
+            *status.counts.entry(reminder.kind).or_default() += 1;
+        }
+    }
+}
+
+impl Done {
+    /// Records the events and sends the mails that are outstanding. An account gets one mail for all of its reminders.
+    async fn remind(&mut self, node: &NodeHandle, due: &[Reminder], now: UnixMillis) {
+        let (view, day) = (node.view(), now.0 / DAY.as_millis() as i64);
+        if std::mem::replace(&mut self.day, day) != day {
+            self.accounts.clear();
+            self.times.retain(|_, time| now < *time + DAY * THRESHOLDS[3]);
+        }
+        let (mut by_account, mut handled) = (BTreeMap::<_, Vec<_>>::new(), 0);
+        due.iter()
+            .for_each(|reminder| by_account.entry(&reminder.account).or_default().push(reminder));
+        let can_send = view.settings().mail.smtp_server.is_some();
+        for (account, mut reminders) in by_account {
+            if handled == MAX_ACCOUNTS_PER_ROUND || !node.is_confirmed_leader() {
+                return;
+            }
+            let today = self.accounts.entry(account.clone()).or_default();
+            let before = today.actions;
+            let is_done = |time: Option<&UnixMillis>, reminder: &Reminder| {
+                time.is_some_and(|time| reminder.kind != "quota" || now < *time + DAY * WEEK)
+            };
+            for reminder in &reminders {
+                if today.actions < MAX_DAILY && !is_done(self.times.get(&reminder.key), reminder) {
+                    node.journal.record(reminder.event.clone());
+                    self.times.insert(reminder.key.clone(), now);
+                    today.actions += 1;
+                }
+            }
+            reminders.retain(|reminder| {
+                self.times.contains_key(&reminder.key)
+                    && !is_done(self.times.get(&format!("mail/{}", reminder.key)), reminder)
+            });
+            if can_send
+                && !reminders.is_empty()
+                && today.retry_at < Some(now)
+                && let Some(account) = account.as_deref().and_then(|name| view.account(name))
+                && let Some(email) = account.spec.email.clone().filter(|_| account.spec.enabled)
+            {
+                let keys = Vec::from_iter(reminders.iter().map(|reminder| reminder.key.clone()));
+                let outcome = match send_once(node.clone(), mail(&account.name, &email, &reminders)).await {
+                    Ok(()) => {
+                        self.times.extend(keys.iter().map(|key| (format!("mail/{key}"), now)));
+                        EventOutcome::Success
+                    }
+                    Err(error) => {
+                        tracing::warn!(account = %account.name, %error, "failed to send a reminder; will retry");
+                        today.failures += 1;
+                        today.retry_at =
+                            Some(now + argosy_util::backoff::jittered(INTERVAL * 15, DAY / 4, today.failures));
+                        EventOutcome::Failed(ReasonCode::DeliveryFailed, error.to_string())
+                    }
+                };
+                today.actions += 1;
+                node.journal.record(Event::ReminderSent {
+                    account: account.name.to_string(),
+                    email,
+                    reminders: keys,
+                    outcome,
+                });
+            }
+            handled += usize::from(today.actions > before);
+        }
+    }
+}
+
+fn mail(account: &Name, email: &str, reminders: &[&Reminder]) -> Mail {
+    let topic = match reminders {
+        [
+            Reminder {
+                event: Event::CredentialExpiring { kind, days, .. },
+                ..
+            },
+        ] => format!(
+            "Your {} {}",
+            kind.replace("ssh", "SSH").replace('-', " "),
+            if *days == 0 { "has expired" } else { "expires soon" }
+        ),
+        [_] => "Your quota is nearly full".to_owned(),
+        _ => "Your account needs attention".to_owned(),
+    };
+    let paragraphs = Vec::from_iter(
+        reminders
+            .iter()
+            .map(|reminder| argosy_util::text::visible(&reminder.text)),
+    )
+    .join("\n\n");
+    Mail {
+        to: vec![email.to_owned()],
+        subject: format!("{topic} (file transfer account {account})"),
+        body: format!("This is about your file transfer account \"{account}\".\n\n{paragraphs}\n"),
+        ..Mail::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn thresholds_follow_the_remaining_time() {
+        let at = |hours: i64| UnixMillis(1_800_000_000_000 + hours * 3_600_000);
+        for (created, expires, expected) in [
+            (None, 721, None),
+            (None, 720, Some(30)),
+            (None, 100, Some(7)),
+            (None, 1, Some(1)),
+            (None, -1, Some(0)),
+            (None, -169, None),
+            (Some(0), 72, Some(7)),
+            (Some(-2), -1, None),
+        ] {
+            assert_eq!(
+                threshold(created.map(at), at(expires), at(0)),
+                expected,
+                "{created:?} {expires}"
+            );
+        }
+    }
+}

@@ -1,0 +1,474 @@
+//! Produces the rows of each report.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+use argosy_api::files::{AccountFilter, DeadlineState};
+use argosy_api::reports::{Report, ReportName};
+use argosy_audit::tracking::Scope;
+use argosy_audit::{AuditIndex, IndexError, Search, SearchError};
+use argosy_events::filter::Filter;
+use argosy_events::prose::format_time;
+use argosy_events::summary::{self, plain};
+use argosy_model::access::{Access, Reach};
+use argosy_model::catalog::{Account, Grant, GrantScope, Kind, Object, Operation, USERNAME_PLACEHOLDER, View};
+use argosy_model::clock::UnixMillis;
+use argosy_model::ids::Name;
+use argosy_model::units::TimeSpan;
+use argosy_util::task::blocking;
+use futures_util::future::BoxFuture;
+use serde_json::{Value, json};
+
+use crate::credentials::{self, Credential};
+use crate::deadlines;
+
+/// Maximum size of the rows of a report as JSON, in bytes.
+const MAX_REPORT_BYTES: usize = 16 << 20;
+
+/// Number of events that are read at once.
+const PAGE_SIZE: usize = 1000;
+
+/// Maximum number of gaps of one kind that a report lists.
+const MAX_GAPS: usize = 50;
+
+/// What to report.
+pub struct ReportRequest {
+    /// The report.
+    pub name: ReportName,
+    /// The period, if the report has one.
+    pub period: Range<UnixMillis>,
+    /// Selects rows.
+    pub filter: AccountFilter,
+    /// The configuration.
+    pub view: Arc<View>,
+    /// The current time.
+    pub now: UnixMillis,
+}
+
+struct Builder {
+    request: ReportRequest,
+    index: Arc<AuditIndex>,
+    report: Report,
+    bytes: usize,
+}
+
+/// Produces a report from this node's copy of the audit log.
+pub fn produce(index: Arc<AuditIndex>, request: ReportRequest) -> BoxFuture<'static, Result<Report, SearchError>> {
+    Box::pin(async move {
+        let (name, view) = (request.name, request.view.clone());
+        let (since, until) = name
+            .has_period()
+            .then_some((request.period.start, request.period.end))
+            .unzip();
+        let report = Report {
+            report: name,
+            organization: view.settings().organization,
+            created_at: request.now,
+            since,
+            until,
+            revision: view.revision,
+            gaps: Vec::new(),
+            notes: Vec::from_iter(
+                request
+                    .filter
+                    .account
+                    .iter()
+                    .map(|account| format!("Only the account {account}.")),
+            ),
+            columns: Vec::new(),
+            rows: Vec::new(),
+        };
+        let (mut builder, mut presented) = (
+            Builder {
+                request,
+                index,
+                report,
+                bytes: 0,
+            },
+            Vec::new(),
+        );
+        if name.has_period() {
+            builder.find_gaps().await?;
+        }
+        match name {
+            ReportName::Volume => builder.volume().await?,
+            ReportName::Deadlines => builder.deadlines().await?,
+            ReportName::Changes => builder.changes().await?,
+            ReportName::Credentials => presented = credentials::presented(&builder.index, &view).await?,
+            ReportName::DormantAccounts | ReportName::Access => {}
+        }
+        // These decode every account.
+        let finish = move || {
+            match name {
+                ReportName::DormantAccounts => builder.dormant_accounts(),
+                ReportName::Access => builder.access(),
+                ReportName::Credentials => builder.credentials(presented),
+                ReportName::Volume | ReportName::Deadlines | ReportName::Changes => {}
+            }
+            if builder.bytes > MAX_REPORT_BYTES {
+                builder
+                    .report
+                    .gaps
+                    .push("the report is too long, and was cut off; choose one account or a shorter period".to_owned());
+            }
+            builder.report
+        };
+        Ok(blocking(finish).await.map_err(IndexError::from)?)
+    })
+}
+
+fn names(operations: impl Iterator<Item = Operation>) -> String {
+    Vec::from_iter(operations.map(Operation::as_str)).join(", ")
+}
+
+fn describe_exception(grant: &Grant) -> Vec<String> {
+    let GrantScope::Matching(pattern) = &grant.scope else {
+        return Vec::new();
+    };
+    let parts = [("allow", names(grant.allow.iter())), ("deny", names(grant.deny.iter()))]
+        .into_iter()
+        .filter(|(_, names)| !names.is_empty());
+    parts
+        .map(|(verb, names)| format!("{verb} {names} on {}", pattern.source()))
+        .collect()
+}
+
+impl Builder {
+    fn begin(&mut self, columns: &str, note: &str) {
+        self.report.columns = columns.split(' ').map(str::to_owned).collect();
+        self.report.notes.push(note.to_owned());
+    }
+
+    /// Adds a row, which is an array with a value for each column.
+    fn push(&mut self, row: Value) {
+        self.bytes += row.to_string().len() + self.report.columns.iter().map(|name| name.len() + 3).sum::<usize>();
+        if let Value::Array(cells) = row
+            && self.bytes <= MAX_REPORT_BYTES
+        {
+            self.report
+                .rows
+                .push(self.report.columns.iter().cloned().zip(cells).collect());
+        }
+    }
+
+    fn search(&self, event: &str, limit: usize) -> Search {
+        let mut filter = Filter::default();
+        (filter.since, filter.until) = (self.report.since, self.report.until);
+        filter
+            .keywords
+            .insert("type".to_owned(), event.split(',').map(str::to_owned).collect());
+        Search {
+            filter,
+            oldest_first: true,
+            after: None,
+            limit,
+        }
+    }
+
+    fn accounts(&self) -> Vec<Name> {
+        let names = self.request.view.objects(Kind::Account).names(None);
+        names
+            .filter(|name| self.request.filter.accepts(name))
+            .filter_map(|name| Name::parse(name).ok())
+            .collect()
+    }
+
+    async fn find_gaps(&mut self) -> Result<(), SearchError> {
+        let page = self
+            .index
+            .search(self.search("events-lost,audit-conflict,audit-verification-failed", MAX_GAPS))
+            .await?;
+        let gaps = &mut self.report.gaps;
+        gaps.extend(
+            page.expired_until
+                .filter(|time| *time >= self.request.period.start)
+                .map(|time| format!("the events up to {} have expired", format_time(time))),
+        );
+        gaps.extend(page.missing.iter().map(ToString::to_string));
+        for record in &page.events {
+            let (event, time) = (
+                Value::Object(record.to_json()),
+                record.time().map(format_time).unwrap_or_default(),
+            );
+            let [node, reason] = ["node", "reason"].map(|field| plain(&event[field]));
+            gaps.push(match (event["event"] == "events-lost", event["count"].as_u64()) {
+                (true, Some(count)) => format!("{node} lost {count} events before {time}: {reason}"),
+                (true, None) => format!("{node} may have lost events before {time}: {reason}"),
+                (false, _) => format!(
+                    "{node} found the audit log altered at {time}; see the event {}",
+                    record.id()
+                ),
+            });
+        }
+        gaps.extend(
+            page.next
+                .map(|_| "there may be more; search for `events-lost`".to_owned()),
+        );
+        Ok(())
+    }
+
+    async fn volume(&mut self) -> Result<(), SearchError> {
+        self.begin(
+            "partner type received received_bytes delivered downloaded downloaded_bytes rejected failures still_failed",
+            "Files that a transfer has found count for their storage. Failures include files that were delivered later.",
+        );
+        for (scope, kind) in [(Scope::Account, "account"), (Scope::Storage, "storage")] {
+            for (name, sum) in self.index.totals(scope, self.request.period.clone()).await? {
+                if self
+                    .request
+                    .filter
+                    .accepts(if scope == Scope::Account { &name } else { "" })
+                {
+                    self.push(json!([
+                        name,
+                        kind,
+                        sum.arrived.files,
+                        sum.arrived.bytes,
+                        sum.delivered.files,
+                        sum.downloaded.files,
+                        sum.downloaded.bytes,
+                        sum.rejected.files,
+                        sum.failures.files,
+                        sum.failed.files
+                    ]));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn deadlines(&mut self) -> Result<(), SearchError> {
+        self.begin(
+            "deadline account transfer due on_time late missed percent_on_time",
+            "Late files arrived after their due time. Missed files had not arrived by the next one, or by now.",
+        );
+        let ReportRequest {
+            period,
+            view,
+            now,
+            filter,
+            ..
+        } = &self.request;
+        let (found, mut states) = (
+            deadlines::list(&self.index, view, period.start..period.end.min(*now), *now).await?,
+            BTreeMap::<_, Vec<_>>::new(),
+        );
+        self.report.gaps.extend(found.gaps);
+        for due in found
+            .deadlines
+            .into_iter()
+            .filter(|due| filter.accepts(due.account.as_ref().map_or("", Name::as_str)))
+        {
+            states
+                .entry((due.deadline, due.account, due.transfer))
+                .or_default()
+                .push(due.state);
+        }
+        for ((deadline, account, transfer), states) in states {
+            let [on_time, late, missed] = [DeadlineState::OnTime, DeadlineState::Late, DeadlineState::Missed]
+                .map(|wanted| states.iter().filter(|state| **state == wanted).count());
+            self.push(json!([
+                deadline,
+                account,
+                transfer,
+                states.len(),
+                on_time,
+                late,
+                missed,
+                100 * on_time / states.len()
+            ]));
+        }
+        Ok(())
+    }
+
+    async fn changes(&mut self) -> Result<(), SearchError> {
+        self.begin(
+            "administrator time address revision objects changes",
+            "The history of changes has the old and new values of each revision.",
+        );
+        let mut search = self.search("catalog-changed", PAGE_SIZE);
+        let wanted = self
+            .request
+            .filter
+            .account
+            .as_ref()
+            .map(|name| format!(" account `{}`", name.to_lowercase()));
+        loop {
+            let page = self.index.search(search.clone()).await?;
+            self.report.gaps.extend(
+                page.damaged
+                    .iter()
+                    .take(MAX_GAPS)
+                    .map(|id| format!("the event {id} was changed or removed")),
+            );
+            for record in page.events {
+                let event = Value::Object(record.to_json());
+                let changes = summary::changed_objects(&event);
+                if wanted
+                    .as_ref()
+                    .is_none_or(|wanted| changes.to_lowercase().contains(wanted))
+                {
+                    self.push(json!([
+                        summary::user(&event),
+                        record.time(),
+                        summary::address(&event),
+                        event["revision"],
+                        event["object_count"],
+                        changes.replace('`', "")
+                    ]));
+                }
+            }
+            search.after = page.next;
+            if search.after.is_none() || self.bytes > MAX_REPORT_BYTES {
+                break;
+            }
+        }
+        self.report
+            .rows
+            .sort_by_cached_key(|row| row.get("administrator").map(plain));
+        Ok(())
+    }
+
+    fn dormant_accounts(&mut self) {
+        self.begin(
+            "account last_login enabled expires_at changed_at email description",
+            "These local accounts have not logged in since the start of the period. Logins are tracked in whole days.",
+        );
+        let (view, day) = (self.request.view.clone(), TimeSpan::days(1).signed_millis());
+        for name in self.accounts() {
+            let last = view
+                .last_used
+                .get(&name)
+                .map(|last| UnixMillis(i64::from(last.0) * day));
+            if last.is_none_or(|last| last.0 + day <= self.request.period.start.0)
+                && let Some(account) = view.accounts.get(&name)
+            {
+                let (last, spec) = (
+                    last.map_or("never".to_owned(), |last| {
+                        last.to_timestamp().strftime("%F").to_string()
+                    }),
+                    &account.spec,
+                );
+                self.push(json!([
+                    name,
+                    last,
+                    spec.enabled,
+                    spec.expires_at,
+                    account.changed_at,
+                    spec.email,
+                    spec.description.replace('\n', " ")
+                ]));
+            }
+        }
+    }
+
+    fn access(&mut self) {
+        self.begin(
+            "storage folder account path permissions exceptions enabled expires_at",
+            "A row applies to its folder and everything below it, unless the account has a row for a subfolder.",
+        );
+        let view = self.request.view.clone();
+        for account in self.accounts().iter().filter_map(|name| view.accounts.get(name)) {
+            self.add_reach(&account.name.to_string(), account);
+        }
+        let Some(anyone) = Name::parse(USERNAME_PLACEHOLDER)
+            .ok()
+            .filter(|_| self.request.filter.account.is_none())
+        else {
+            return;
+        };
+        for provider in view.identity_providers.values() {
+            let spec = &provider.spec;
+            let mapped = spec
+                .group_mappings
+                .iter()
+                .filter(|mapping| !mapping.groups.is_empty())
+                .map(|mapping| (format!(" in {}", mapping.external), &mapping.groups[..]));
+            for (which, groups) in [(String::new(), &[][..])].into_iter().chain(mapped) {
+                let account = Account {
+                    enabled: spec.enabled,
+                    home: spec.home.clone(),
+                    mounts: spec.mounts.clone(),
+                    groups: [&spec.groups[..], groups].concat(),
+                    ..Account::default()
+                };
+                self.add_reach(
+                    &format!("users of {}{which}", provider.name),
+                    Arc::new(Object {
+                        name: anyone.clone(),
+                        ..Object::clone(provider).map_spec(|_| account)
+                    }),
+                );
+            }
+        }
+        self.report
+            .rows
+            .sort_by_cached_key(|row| ["storage", "folder"].map(|column| row.get(column).map(plain)));
+    }
+
+    fn add_reach(&mut self, who: &str, account: Arc<Object<Account>>) {
+        for Reach {
+            path,
+            location,
+            operations,
+            exceptions,
+        } in Access::new(self.request.view.clone(), account.clone()).reach()
+        {
+            let permissions = if operations.is_empty() {
+                "none".to_owned()
+            } else {
+                names(operations.into_iter())
+            };
+            let exceptions = Vec::from_iter(exceptions.iter().flat_map(describe_exception)).join("; ");
+            self.push(json!([
+                location.storage,
+                location.path.to_string(),
+                who,
+                path.to_string(),
+                permissions,
+                exceptions,
+                account.spec.enabled,
+                account.spec.expires_at
+            ]));
+        }
+    }
+
+    fn credentials(&mut self, mut all: Vec<Credential>) {
+        self.begin(
+            "kind owner name algorithm created_at expires_at",
+            "The client certificates of accounts are those with which they have logged in.",
+        );
+        let view = self.request.view.clone();
+        all.retain(|credential| self.request.filter.accepts(credential.owner.name.as_str()));
+        if self.request.filter.account.is_none() {
+            all.extend([credentials::of_administrators(&view), credentials::of_cluster(&view)].concat());
+        }
+        let max_age = view.settings().passwords.max_age;
+        all.extend(
+            self.accounts()
+                .iter()
+                .filter_map(|name| view.accounts.get(name))
+                .flat_map(|account| credentials::of_account(&account, max_age)),
+        );
+        all.sort_by_key(|credential| credential.expires_at.unwrap_or(UnixMillis(i64::MAX)));
+        for Credential {
+            owner,
+            kind,
+            name,
+            algorithm,
+            created_at,
+            expires_at,
+        } in all
+        {
+            self.push(json!([
+                kind,
+                format!("{} {}", owner.kind, owner.name),
+                name,
+                algorithm,
+                created_at,
+                expires_at
+            ]));
+        }
+    }
+}

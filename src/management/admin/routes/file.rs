@@ -1,0 +1,300 @@
+//! The routes of tracked files, their counts and their deadlines. They read this node's index of the audit log.
+
+use std::collections::BTreeSet;
+
+use argosy_api::files::{
+    DueTimes, FileCounts, GetFile, GetFileCounts, ListDeadlines, ListFiles, Period, Resend, ResendFiles,
+    ResendSelection, Resends, TrackedFile, TrackedFiles,
+};
+use argosy_api::transfers::{TransferCommand, TransferReply};
+use argosy_api::{Problem, ProblemCode};
+use argosy_audit::tracking::{FileCursor, FileSearch};
+use argosy_events::filter::Filter;
+use argosy_events::prose::format_time;
+use argosy_events::tracking::Tracking;
+use argosy_events::{Event, FileOrigin};
+use argosy_model::catalog::Kind;
+use argosy_model::clock::UnixMillis;
+use argosy_model::health::Finding;
+use argosy_model::ids::Name;
+use argosy_reports::deadlines;
+use futures_util::{FutureExt, StreamExt, stream};
+
+use super::events::{invalid_filter, record, search_failed};
+use crate::AdminApi;
+use crate::request::dispatch::{Call, Route, route, run_to_completion};
+use crate::request::options::{self, page_size};
+
+const HOUR_MILLIS: i64 = 3_600_000;
+
+/// Number of files of a selection that are sent again at the same time.
+const CONCURRENT_RESENDS: usize = 8;
+
+/// Maximum number of due times in a response.
+const MAX_DUE_TIMES: usize = 10_000;
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![
+        route(|call, request| run_to_completion(list(call, request))),
+        route(show),
+        route(resend),
+        route(counts),
+        route(due_times),
+    ]
+}
+
+pub(super) fn parse_period(api: &AdminApi, period: &Period) -> Result<Filter, Problem> {
+    period
+        .parse(api.node.clock.now(), &api.node.view().settings().zone())
+        .map_err(invalid_filter)
+}
+
+/// Waits briefly for the index, and says what it lacks.
+async fn gaps(api: &AdminApi) -> Result<Vec<String>, Problem> {
+    Ok(api
+        .audit()?
+        .index
+        .missing(&Filter::default())
+        .await
+        .iter()
+        .map(ToString::to_string)
+        .collect())
+}
+
+async fn list(call: Call, ListFiles { filter, period, page }: ListFiles) -> Result<TrackedFiles, Problem> {
+    let Filter { since, until, .. } = parse_period(&call, &period)?;
+    let search = FileSearch {
+        filter,
+        sender: None,
+        since,
+        until,
+        after: options::cursor(&page, FileCursor::parse)?,
+        limit: page_size(&page),
+    };
+    let gaps = gaps(&call).await?;
+    let page = call.audit()?.index.files(search).await.map_err(search_failed);
+    record(&call, "files", &page);
+    Ok(TrackedFiles { gaps, ..page? })
+}
+
+async fn find(api: &AdminApi, id: &str) -> Result<TrackedFile, Problem> {
+    let missing = || {
+        Problem::new(
+            ProblemCode::NotFound,
+            "no file has this tracking ID, or its events have expired",
+        )
+        .with_hint("see `argosy file list`")
+    };
+    api.audit()?
+        .index
+        .file(id)
+        .await
+        .map_err(search_failed)?
+        .ok_or_else(missing)
+}
+
+async fn show(call: Call, GetFile { id }: GetFile) -> Result<TrackedFile, Problem> {
+    let file = find(&call, &id).await;
+    record(&call, "file", &file);
+    file
+}
+
+async fn resend(call: Call, ResendFiles { selection }: ResendFiles) -> Result<Resends, Problem> {
+    call.confirm_role().await?;
+    let ids = BTreeSet::from_iter(selection.ids.iter().map(|id| id.to_lowercase()));
+    let requests: Vec<_> = ids
+        .into_iter()
+        .map(|id| resend_one(&call, &selection, id).boxed())
+        .collect();
+    Ok(Resends {
+        files: stream::iter(requests).buffered(CONCURRENT_RESENDS).collect().await,
+    })
+}
+
+async fn resend_one(call: &Call, selection: &ResendSelection, id: String) -> Resend {
+    let (mut reply, mut tracking) = (
+        Resend {
+            id: id.clone(),
+            name: id.clone(),
+            ..Resend::default()
+        },
+        None,
+    );
+    let result = async {
+        let file = find(call, &id).await?;
+        (reply.name, tracking) = (
+            file.name.clone(),
+            Some(Tracking {
+                id: id.clone(),
+                sender: file.sender.clone(),
+            }),
+        );
+        let mut results = Vec::new();
+        for transfer in resending_transfers(&file, selection)? {
+            let command = TransferCommand::Resend {
+                id: id.clone(),
+                destination: selection.destination.clone(),
+            };
+            options::find(&call.node.view().transfers, transfer)?;
+            match super::transfer::execute(call, transfer, command).await {
+                Ok(TransferReply::Resending(to)) => reply.destinations.extend(to),
+                other => results.push(other.map(drop)),
+            }
+        }
+        results.into_iter().collect::<Result<(), Problem>>()
+    }
+    .await;
+    call.node.journal.record(Event::ResendRequested {
+        request: call.caller.audit(&result),
+        origin: FileOrigin::new(tracking.as_ref(), &call.node.view()),
+        destination: selection.destination.clone(),
+    });
+    Resend {
+        error: result.err().map(|problem| problem.to_string()),
+        ..reply
+    }
+}
+
+/// Returns the transfers that must send `file` again. One that gets it from another of them would send it twice.
+fn resending_transfers<'a>(file: &'a TrackedFile, selection: &ResendSelection) -> Result<BTreeSet<&'a Name>, Problem> {
+    let mut selected: Vec<_> = file
+        .deliveries
+        .iter()
+        .filter(|delivery| {
+            selection
+                .transfer
+                .as_ref()
+                .is_none_or(|name| *name == delivery.transfer)
+                && selection
+                    .destination
+                    .as_ref()
+                    .is_none_or(|name| *name == delivery.destination)
+        })
+        .collect();
+    if selected.iter().any(|delivery| delivery.state.is_held()) {
+        selected.retain(|delivery| delivery.state.is_held());
+    } else if let Some(&first) = selected
+        .iter()
+        .min_by_key(|delivery| delivery.delivered_at.unwrap_or(delivery.changed_at))
+    {
+        // A later transfer may have got the file by way of a rename.
+        selected.retain(|other| other.transfer == first.transfer || other.source.location == first.source.location);
+    }
+    let passed_on: BTreeSet<_> = selected
+        .iter()
+        .filter(|next| {
+            selected
+                .iter()
+                .any(|first| first.target.as_ref() == Some(&next.source.location))
+        })
+        .map(|next| &next.transfer)
+        .collect();
+    let transfers: BTreeSet<_> = selected
+        .iter()
+        .map(|delivery| &delivery.transfer)
+        .filter(|name| !passed_on.contains(name))
+        .collect();
+    if transfers.is_empty() {
+        let known = Vec::from_iter(
+            file.deliveries
+                .iter()
+                .map(|delivery| format!("{} of transfer {}", delivery.destination, delivery.transfer)),
+        )
+        .join(", ");
+        return Err(Problem::new(
+            ProblemCode::NotFound,
+            if known.is_empty() {
+                "no transfer has handled the file".to_owned()
+            } else {
+                format!("the destinations of the file are {known}")
+            },
+        ));
+    }
+    Ok(transfers)
+}
+
+async fn counts(call: Call, _: GetFileCounts) -> Result<FileCounts, Problem> {
+    let (index, settings, now, gaps) = (
+        &call.audit()?.index,
+        call.node.view().settings(),
+        call.node.clock.now(),
+        gaps(&call).await?,
+    );
+    let zone = settings.zone();
+    let hour = now.0 - (now.0 - now.start_of_day(&zone, 0).0) % HOUR_MILLIS;
+    Ok(FileCounts {
+        hours: index
+            .intervals((-23..=1).map(|hours| UnixMillis(hour + hours * HOUR_MILLIS)).collect())
+            .await
+            .map_err(search_failed)?,
+        days: index
+            .intervals((-29..=1).map(|days| now.start_of_day(&zone, days)).collect())
+            .await
+            .map_err(search_failed)?,
+        time_zone: settings.time_zone,
+        gaps,
+    })
+}
+
+async fn due_times(call: Call, ListDeadlines { filter, period }: ListDeadlines) -> Result<DueTimes, Problem> {
+    let (period, view, now, gaps) = (
+        parse_period(&call, &period)?,
+        call.node.view(),
+        call.node.clock.now(),
+        gaps(&call).await?,
+    );
+    let period = period
+        .since
+        .unwrap_or_else(|| now.start_of_day(&view.settings().zone(), 0))
+        ..period.until.unwrap_or(UnixMillis(i64::MAX));
+    let mut found = deadlines::list(&call.audit()?.index, &view, period, now)
+        .await
+        .map_err(search_failed)?;
+    found
+        .deadlines
+        .retain(|due| filter.accepts(due.account.as_ref().map_or("", Name::as_str)));
+    found.gaps.extend(gaps);
+    found.gaps.extend(
+        (found.deadlines.len() > MAX_DUE_TIMES)
+            .then(|| format!("only the last {MAX_DUE_TIMES} due times are listed; choose a shorter period")),
+    );
+    found.deadlines.truncate(MAX_DUE_TIMES);
+    Ok(found)
+}
+
+/// Returns a finding for each `expected-file` whose files are overdue or cannot arrive.
+pub(super) async fn warnings(api: &AdminApi) -> Vec<Finding> {
+    let view = api.node.view();
+    let overdue = api
+        .try_index(|index| deadlines::overdue(index, &view).boxed())
+        .await
+        .unwrap_or_default();
+    let overdue = overdue.into_iter().map(|due| Finding {
+        affects: Vec::from_iter(due.account.as_ref().map(Name::to_string)),
+        since: Some(due.due),
+        ..Finding::about(
+            Kind::ExpectedFile,
+            &due.deadline,
+            format!(
+                "the expected files {} were due at {} and have not arrived",
+                due.deadline,
+                format_time(due.due)
+            ),
+        )
+    });
+    let unmounted = view
+        .expected_files
+        .values()
+        .filter(|object| object.spec.location(&view).is_none());
+    let unmounted = unmounted.map(|object| {
+        Finding::about(
+            Kind::ExpectedFile,
+            &object.name,
+            format!(
+                "the folder of the expected files {} is in no home or mount of account {}",
+                object.name, object.spec.account
+            ),
+        )
+    });
+    overdue.chain(unmounted).collect()
+}

@@ -1,0 +1,74 @@
+//! `GET /api/v1/reports/NAME`.
+
+use std::sync::Arc;
+
+use argosy_api::Problem;
+use argosy_api::reports::{GetReport, Report, ReportName};
+use argosy_model::catalog::View;
+use argosy_model::units::TimeSpan;
+use argosy_reports::{ReportRequest, produce};
+
+use super::events::{record, search_failed};
+use super::file::parse_period;
+use crate::changes::history;
+use crate::request::dispatch::{Call, Route, route, run_to_completion};
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![route(|call, request| run_to_completion(report(call, request)))]
+}
+
+async fn report(
+    call: Call,
+    GetReport {
+        report: name,
+        period,
+        filter,
+        at,
+    }: GetReport,
+) -> Result<Report, Problem> {
+    let (period, now, mut view) = (parse_period(&call, &period)?, call.node.clock.now(), call.node.view());
+    let unused = [
+        ("revision", at.revision.is_some() && name.has_period()),
+        ("since", period.since.is_some() && !name.has_period()),
+        (
+            "until",
+            period.until.is_some() && (!name.has_period() || name == ReportName::DormantAccounts),
+        ),
+    ];
+    if let Some((field, _)) = unused.into_iter().find(|(_, is_unused)| *is_unused) {
+        return Err(Problem::invalid(
+            field,
+            format!("does not apply to the report `{name}`"),
+        ));
+    }
+    if let Some(revision) = at.revision {
+        let mut earlier = View {
+            revision,
+            ..View::clone(&view)
+        };
+        for (key, changed) in history::changed_since(&call, revision, &[]).await? {
+            earlier
+                .restore(&key, changed.original.as_ref())
+                .map_err(Problem::internal)?;
+        }
+        view = Arc::new(earlier);
+    }
+    let until = period.until.unwrap_or(now);
+    let since = period
+        .since
+        .unwrap_or(until - TimeSpan::days(if name == ReportName::DormantAccounts { 90 } else { 30 }).0);
+    let report = produce(
+        call.audit()?.index.clone(),
+        ReportRequest {
+            name,
+            period: since..until,
+            filter,
+            view,
+            now,
+        },
+    )
+    .await
+    .map_err(search_failed);
+    record(&call, "report", &report);
+    report
+}

@@ -1,0 +1,260 @@
+//! `argosy file ...`: follows files, and sends them again.
+
+use argosy_api::files::{
+    AccountFilter, Delivery, DueTime, GetFile, ListDeadlines, ListFiles, MAX_RESENT_FILES, Period, ResendFiles,
+    ResendSelection, TrackedFile, TrackingFilter, TrackingState,
+};
+use argosy_model::ids::Name;
+use argosy_util::text::{compact_size, plural};
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+
+use crate::confirm::ConfirmArgs;
+use crate::error::CliError;
+use crate::output::{self, ColumnOf, Format, describe, format_time, one_line};
+use crate::{Context, Run, parse};
+
+const STATES: &[&str] = &[
+    "arrived",
+    "rejected",
+    "waiting",
+    "delivered",
+    "failed",
+    "in-doubt",
+    "skipped",
+    "collected",
+    "deleted",
+];
+
+const COLUMNS: &[ColumnOf<TrackedFile>] = &[
+    ("ID", |file| json!(file.id)),
+    ("ARRIVED", |file| json!(file.arrived_at)),
+    ("SENDER", |file| json!(file.sender)),
+    ("NAME", |file| json!(file.name)),
+    ("SIZE", |file| json!(compact_size(file.size))),
+    ("STATE", |file| json!(file.state)),
+    ("NOW AT", |file| {
+        file.copies.iter().map(|copy| copy.location.to_string()).collect()
+    }),
+    ("REASON", |file| json!(file.reason)),
+];
+
+const DUE_COLUMNS: &[ColumnOf<DueTime>] = &[
+    ("DUE", |due| json!(due.due)),
+    ("NAME", |due| json!(due.deadline)),
+    ("ACCOUNT", |due| json!(due.account)),
+    ("TRANSFER", |due| json!(due.transfer)),
+    ("STATE", |due| json!(due.state)),
+    ("EXPECTED", |due| json!(due.expected)),
+    ("ARRIVED", |due| json!(due.arrived)),
+    ("LAST ARRIVAL", |due| json!(due.arrived_at)),
+];
+
+/// The flags of a period.
+#[derive(Debug, Args)]
+pub struct PeriodArgs {
+    /// Start of the period: an RFC 3339 time, a date, `today`, `yesterday`, or a duration before now such as `7d`
+    #[arg(long, value_name = "TIME")]
+    since: Option<String>,
+    /// End of the period, in the same forms; a date includes that day
+    #[arg(long, value_name = "TIME")]
+    until: Option<String>,
+}
+
+impl From<PeriodArgs> for Period {
+    fn from(PeriodArgs { since, until }: PeriodArgs) -> Self {
+        Self { since, until }
+    }
+}
+
+/// Subcommands of `argosy file`.
+#[derive(Debug, Subcommand)]
+pub enum FileCommand {
+    /// List the files that have arrived on any node, the newest first
+    ///
+    /// Names are compared without regard to case.
+    List {
+        /// Only files that this account sent or downloaded
+        #[arg(long, value_name = "NAME")]
+        account: Option<String>,
+        /// Only files that this transfer handles
+        #[arg(long, value_name = "NAME")]
+        transfer: Option<String>,
+        /// Only files in these states, comma-separated
+        #[arg(long, value_name = "STATES", value_delimiter = ',', ignore_case = true, value_parser = parse::one_of::<TrackingState>(STATES))]
+        state: Vec<TrackingState>,
+        /// Only files whose name contains this text or matches this glob
+        #[arg(long, value_name = "TEXT")]
+        name: Option<String>,
+        #[command(flatten)]
+        period: PeriodArgs,
+        /// Maximum number of files
+        #[arg(long, value_name = "NUMBER", default_value = "100")]
+        limit: std::num::NonZeroUsize,
+    },
+    /// Show where a file is, and its state for each destination
+    Show {
+        /// The tracking ID, as shown by `argosy file list`
+        #[arg(value_parser = parse::name)]
+        id: String,
+    },
+    /// Deliver files again, from the source or the archive
+    ///
+    /// A file that a transfer holds as failed or in doubt goes only to the destinations that are not known to have it. The
+    /// `overwrite` rule of each destination applies.
+    Resend {
+        /// The tracking IDs
+        #[arg(value_name = "ID", required = true, num_args = 1..=MAX_RESENT_FILES)]
+        ids: Vec<String>,
+        /// Only to this destination, as shown by `argosy file show`
+        #[arg(long, value_name = "STORAGE:PATH")]
+        destination: Option<String>,
+        /// Only through this transfer
+        #[arg(long, value_name = "NAME")]
+        transfer: Option<Name>,
+        #[command(flatten)]
+        confirm: ConfirmArgs,
+    },
+    /// Show whether expected files came in time
+    ///
+    /// Lists the due times of each expected-file and of the deadlines of transfers: by default those of today, and the next.
+    Expected {
+        /// Only the expected files of this account
+        #[arg(long, value_name = "NAME")]
+        account: Option<String>,
+        #[command(flatten)]
+        period: PeriodArgs,
+    },
+}
+
+impl Run for FileCommand {
+    async fn run(self, context: &Context) -> Result<(), CliError> {
+        match self {
+            Self::List {
+                account,
+                transfer,
+                state,
+                name,
+                period,
+                limit,
+            } => {
+                let (filter, period) = (
+                    TrackingFilter {
+                        account,
+                        transfer,
+                        state,
+                        name,
+                    },
+                    Period::from(period),
+                );
+                let mut list = context
+                    .client
+                    .list_first(limit.get(), |page| ListFiles {
+                        filter: filter.clone(),
+                        period: period.clone(),
+                        page,
+                    })
+                    .await?;
+                list.gaps.iter().for_each(output::warn);
+                if list.next.take().is_some() || list.files.len() > limit.get() {
+                    output::warn("more files may match; raise --limit");
+                }
+                list.files.truncate(limit.get());
+                output::print_table(context.format, COLUMNS, &list.files, &json!(list))
+            }
+            Self::Show { id } => {
+                let file = context.call(GetFile { id }).await?;
+                match context.format {
+                    Format::Table => output::emit(&render(&file)),
+                    format => output::print_value(format, &file.json),
+                }
+            }
+            Self::Resend {
+                ids,
+                destination,
+                transfer,
+                confirm,
+            } => {
+                confirm.confirm(&format!("Deliver {} again?", plural(ids.len() as u64, "file")))?;
+                let reply = context
+                    .call(ResendFiles {
+                        selection: ResendSelection {
+                            ids,
+                            transfer,
+                            destination,
+                        },
+                    })
+                    .await?;
+                let queued = reply.files.iter().filter(|file| !file.destinations.is_empty());
+                let lines = queued.map(|file| {
+                    one_line(&format!(
+                        "queued {} for {}; see `argosy file show {}`",
+                        file.name,
+                        file.destinations.join(", "),
+                        file.id
+                    )) + "\n"
+                });
+                match context.format {
+                    Format::Table => output::emit(&String::from_iter(lines))?,
+                    format => output::print_value(format, &reply.json)?,
+                }
+                let mut errors = Vec::from_iter(
+                    reply
+                        .files
+                        .iter()
+                        .filter_map(|file| Some(format!("cannot send {} again: {}", file.name, file.error.as_ref()?))),
+                );
+                let last = errors.pop();
+                errors.iter().for_each(output::warn);
+                last.map_or(Ok(()), |error| Err(CliError::other(one_line(&error))))
+            }
+            Self::Expected { account, period } => {
+                let list = context
+                    .call(ListDeadlines {
+                        filter: AccountFilter { account },
+                        period: period.into(),
+                    })
+                    .await?;
+                list.gaps.iter().for_each(output::warn);
+                output::print_table(context.format, DUE_COLUMNS, &list.deadlines, &list.json)
+            }
+        }
+    }
+}
+
+fn render(file: &TrackedFile) -> String {
+    let optional = |text: &Option<String>| one_line(text.as_deref().unwrap_or("-"));
+    let mut lines = vec![
+        ("Tracking ID", one_line(&file.id)),
+        ("Name", one_line(&file.name)),
+        ("Sender", optional(&file.sender)),
+        ("Arrived", format_time(file.arrived_at)),
+        ("Size", compact_size(file.size)),
+        ("SHA-256", optional(&file.sha256)),
+        ("State", file.state.to_string()),
+    ];
+    lines.extend(file.reason.iter().map(|reason| ("Reason", one_line(reason))));
+    lines.extend(file.copies.iter().map(|copy| {
+        (
+            "Now at",
+            one_line(&format!(
+                "{} ({})",
+                copy.location,
+                output::format_scalar(&json!(copy.role))
+            )),
+        )
+    }));
+    lines.extend(file.downloads.iter().map(|download| {
+        (
+            "Downloaded",
+            one_line(&format!("{} by {}", format_time(download.time), download.account)),
+        )
+    }));
+    lines.push((
+        "Events",
+        format!("argosy events search --tracking-id {}", one_line(&file.id)),
+    ));
+    let delivery = |to: &Delivery| json!({ "transfer": to.transfer, "destination": to.destination, "state": to.state, "time": to.changed_at, "resent": to.resent_at, "reason": to.reason });
+    describe::align(&lines, "")
+        + &describe::render(&json!({ "deliveries": Value::from_iter(file.deliveries.iter().map(delivery)) }))
+}

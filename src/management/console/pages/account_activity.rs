@@ -1,0 +1,158 @@
+//! What the page of an account shows besides its own configuration.
+
+use std::collections::BTreeSet;
+
+use argosy_api::files::{AccountFilter, DueTime, ListDeadlines, ListFiles, Period, TrackedFile, TrackingFilter};
+use argosy_api::reports::{AtRevision, GetReport, ReportName};
+use argosy_api::transfers::{ListTransferStatus, TransferStatus};
+use argosy_api::usage::{ListQuotas, QuotaFilter, QuotaUsage};
+use argosy_model::catalog::actions::ActionSpec;
+use argosy_model::catalog::{Account, EventHandler, Group, Mount, StoragePath, TotpOwner, Transfer};
+
+use crate::objects::list_local;
+use crate::prelude::*;
+
+/// Number of files and of due times that are shown.
+const RECENT: usize = 8;
+
+/// Maximum number of transfers and of handlers that are examined.
+const MAX_OBJECTS: usize = 1000;
+
+/// The files, transfers and notifications of an account.
+#[derive(Default)]
+pub struct AccountActivity {
+    pub has_second_factor: bool,
+    /// The mounts that it has through a group, with the name of that group.
+    pub inherited: Vec<(String, Mount)>,
+    /// `None` if the role may not see them, or if they cannot be read.
+    pub files: Option<Vec<TrackedFile>>,
+    pub deadlines: Vec<DueTime>,
+    /// Each transfer, and how it concerns the account.
+    pub transfers: Vec<(TransferStatus, &'static str)>,
+    pub handlers: Vec<Typed<EventHandler>>,
+    pub quotas: Vec<QuotaUsage>,
+    /// The rows of the report on credentials that have an expiry.
+    pub expiring: Vec<Value>,
+}
+
+impl AccountActivity {
+    /// Collects the parts. Those that need the audit log are empty while it cannot be read.
+    pub async fn load(ctx: &Context, account: &Typed<Account>) -> Result<Self> {
+        let (mut this, name) = (Self::default(), Some(account.name.to_string()));
+        let owner = TotpOwner {
+            is_administrator: false,
+            provider: None,
+            name: account.name.clone(),
+        };
+        this.has_second_factor = ctx.object(Kind::Totp, &owner.to_string()).await.is_ok();
+        let (mut groups, mut pending) = (BTreeSet::new(), account.spec.groups.clone());
+        while let Some(group) = pending.pop() {
+            if groups.insert(group.to_string()) {
+                let group = ctx.read::<Group>(group.as_str()).await?;
+                this.inherited.extend(
+                    group
+                        .spec
+                        .mounts
+                        .iter()
+                        .filter_map(|mount| Some((group.name.to_string(), mount.for_user(&account.name)?))),
+                );
+                pending.extend(group.spec.groups.clone());
+            }
+        }
+        let filter = AccountFilter { account: name.clone() };
+        if ctx.is_auditor() {
+            let list = ListFiles {
+                filter: TrackingFilter {
+                    account: name.clone(),
+                    ..TrackingFilter::default()
+                },
+                period: Period::default(),
+                page: first(RECENT),
+            };
+            this.files = ctx.call(list).await.ok().map(|page| page.files);
+            let report = ctx
+                .call(GetReport {
+                    report: ReportName::Credentials,
+                    period: Period::default(),
+                    filter: filter.clone(),
+                    at: AtRevision::default(),
+                })
+                .await;
+            this.expiring = report
+                .into_iter()
+                .flat_map(|report| report.rows)
+                .map(Value::Object)
+                .filter(|row| row["expires_at"].is_string())
+                .collect();
+        }
+        let period = Period {
+            since: Some("7d".to_owned()),
+            until: None,
+        };
+        this.deadlines = ctx
+            .call(ListDeadlines { filter, period })
+            .await
+            .unwrap_or_default()
+            .deadlines;
+        this.deadlines.truncate(RECENT);
+        this.quotas = ctx
+            .call(ListQuotas {
+                filter: QuotaFilter {
+                    account: name,
+                    ..QuotaFilter::default()
+                },
+                page: Paging::default(),
+            })
+            .await?
+            .quotas;
+
+        this.handlers = Typed::all(
+            ctx.call(list_local(Kind::EventHandler, first(MAX_OBJECTS)))
+                .await?
+                .objects,
+        )?;
+        this.handlers.retain(|handler| {
+            let filter = &handler.spec.filter;
+            let is_for_all = filter.accounts.is_empty() && filter.groups.is_empty();
+            filter.accounts.contains(&account.name)
+                || filter.groups.iter().any(|group| groups.contains(group.as_str()))
+                || is_for_all && matches!(&handler.spec.action, ActionSpec::Email(email) if email.to_account)
+        });
+
+        let mounts = account
+            .spec
+            .home
+            .iter()
+            .chain(&account.spec.mounts)
+            .chain(this.inherited.iter().map(|(_, mount)| mount));
+        let folders = Vec::from_iter(mounts.map(Mount::location));
+        let transfers =
+            Typed::<Transfer>::all(ctx.call(list_local(Kind::Transfer, first(MAX_OBJECTS))).await?.objects)?;
+        for status in ctx.call(ListTransferStatus {}).await?.transfers {
+            let transfer = transfers.iter().find(|transfer| transfer.name == status.name);
+            this.transfers.extend(
+                transfer
+                    .and_then(|transfer| relation(&transfer.spec, &folders))
+                    .map(|relation| (status, relation)),
+            );
+        }
+        Ok(this)
+    }
+}
+
+fn relation(transfer: &Transfer, folders: &[StoragePath]) -> Option<&'static str> {
+    let source = StoragePath::new(transfer.source.storage.name(), &transfer.source.fixed_path());
+    if folders
+        .iter()
+        .any(|folder| source.is_within(folder) || transfer.source.recursive && folder.is_within(&source))
+    {
+        return Some("Takes its files");
+    }
+    let mut targets = transfer
+        .destinations
+        .iter()
+        .map(|to| StoragePath::new(to.storage.name(), &to.path));
+    targets
+        .any(|target| folders.iter().any(|folder| target.is_within(folder)))
+        .then_some("Delivers to it")
+}

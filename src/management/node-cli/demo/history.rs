@@ -1,0 +1,178 @@
+//! A day of invented events and their files, so that the demo's pages about files are not empty.
+
+use std::error::Error;
+use std::path::Path;
+use std::time::Duration;
+
+use argosy_cli::sys;
+use argosy_events::tracking::Tracking;
+use argosy_events::{
+    ArrivalRoute, DeadlineProgress, Event, EventOutcome, FileDetails, FileOperation, FileOrigin, FileVerb, Journal,
+    ReasonCode, TransferredFile,
+};
+use argosy_model::catalog::{StoragePath, View};
+use argosy_model::clock::{Clock, UnixMillis};
+use argosy_model::ids::{Name, SessionId};
+use argosy_model::path::VirtualPath;
+use argosy_server::config::NodeConfig;
+use argosy_util::crypto::sha256;
+
+const HOUR: Duration = Duration::from_secs(3600);
+
+/// The number of orders. They get more frequent towards the present, so that some are from today at any time.
+const ORDERS: u32 = 60;
+
+type Result<T = ()> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
+
+struct History<'a> {
+    root: &'a Path,
+    events: Vec<(UnixMillis, Event)>,
+}
+
+/// Writes the events to the journal of a node that has never run, and the files below `root`. They match `objects.yaml`.
+pub fn write(node: &NodeConfig, root: &Path) -> Result {
+    let (now, mut history) = (
+        Clock::system().now(),
+        History {
+            root,
+            events: Vec::new(),
+        },
+    );
+    for age in 1..=ORDERS {
+        history.order(now - Duration::from_secs(26) * age * age, age)?;
+    }
+    for days in [-1, 0] {
+        let midnight = now.start_of_day(&jiff::tz::TimeZone::UTC, days);
+        history.deadline("acme", midnight + HOUR * 6, midnight + HOUR * 11 / 2)?;
+        history.deadline("globex", midnight, midnight + HOUR * 2 / 3)?;
+    }
+    history.events.retain(|(time, _)| *time < now);
+    history.events.sort_by_key(|(time, _)| *time);
+    let clock = Clock::fixed(now);
+    let journal = Journal::open(&node.events_dir(), &node.name, clock.clone())?;
+    for (time, event) in history.events {
+        clock.set(time);
+        journal.record(event);
+    }
+    journal.stop_after(Event::NodeStopped {
+        reason: "end of the demo's sample history".to_owned(),
+    });
+    Ok(())
+}
+
+impl History<'_> {
+    fn deadline(&mut self, account: &str, due: UnixMillis, arrival: UnixMillis) -> Result {
+        let missing = DeadlineProgress {
+            transfer: None,
+            account: Some(account.parse()?),
+            deadline: format!("{account}-orders").parse()?,
+            due,
+            expected: 1,
+            arrived: 0,
+            arrived_at: None,
+        };
+        let progress = DeadlineProgress {
+            arrived: 1,
+            arrived_at: Some(arrival),
+            ..missing.clone()
+        };
+        if arrival <= due {
+            self.events.push((arrival, Event::DeadlineMet { progress }));
+        } else {
+            self.events.extend([
+                (due, Event::DeadlineMissed { progress: missing }),
+                (arrival, Event::DeadlineRecovered { progress }),
+            ]);
+        }
+        Ok(())
+    }
+
+    fn order(&mut self, time: UnixMillis, age: u32) -> Result {
+        let (account, is_rejected, has_failed) = (
+            if age.is_multiple_of(3) { "globex" } else { "acme" },
+            age % 40 == 9,
+            age % 40 == 4,
+        );
+        let name = format!("PO-{}.{}", 7700 - age, if is_rejected { "exe" } else { "csv" });
+        let content = format!(
+            "order,article,quantity\n{}",
+            format!("{},A-{age},12\n", 7700 - age).repeat((age * 37 % 400 + 20) as usize)
+        );
+        let (size, sha256, storage) = (
+            content.len() as u64,
+            Some(hex::encode(sha256(content.as_bytes()))),
+            Name::parse("files")?,
+        );
+        let path = |folder: &str| VirtualPath::parse(format!("{folder}/{account}/{name}").as_bytes());
+        let (tracking, source) = (Tracking::generate(time, account.to_owned()), path("/partners")?);
+        let mut upload = FileOperation {
+            verb: FileVerb::Uploaded,
+            account: account.parse()?,
+            peer: ([192, 0, 2, account.len() as u8], 50_000).into(),
+            service: "sftp".parse()?,
+            protocol: "sftp",
+            session: SessionId(age.into()),
+            bytes: size,
+            duration_us: 40_000,
+            outcome: EventOutcome::Success,
+            path: VirtualPath::parse(name.as_bytes())?,
+            target: None,
+            details: Box::new(FileDetails {
+                tracking: tracking.clone(),
+                storage: Some(storage.clone()),
+                storage_path: Some(source.clone()),
+                size: Some(size),
+                sha256: sha256.clone(),
+                ..FileDetails::default()
+            }),
+        };
+        if is_rejected {
+            (upload.verb, upload.outcome) = (
+                FileVerb::UploadAborted,
+                EventOutcome::Failed(
+                    ReasonCode::Infected,
+                    "the file contains Eicar-Test-Signature".to_owned(),
+                ),
+            );
+            self.events.push((time, Event::FileOperation(upload)));
+            return Ok(());
+        }
+        self.events.push((time, Event::FileOperation(upload.clone())));
+        (upload.verb, upload.details.via) = (FileVerb::Arrived, Some(ArrivalRoute::Upload));
+        self.events.push((time, Event::FileOperation(upload)));
+
+        let put = |folder: &str| -> Result<TransferredFile> {
+            let stored = self.root.join(folder).join(account);
+            sys::create_private_dir(&stored)?;
+            std::fs::write(stored.join(&name), &content)?;
+            std::fs::File::open(stored.join(&name))?
+                .set_modified(std::time::UNIX_EPOCH + Duration::from_millis(time.0.try_into()?))?;
+            Ok(TransferredFile {
+                target_storage: Some(storage.clone()),
+                target: Some(path(folder)?),
+                sha256: sha256.clone(),
+                origin: Box::new(FileOrigin::new(tracking.as_ref(), &View::default())),
+                destinations: vec!["files:/erp".to_owned()],
+                ..TransferredFile::new("orders".parse()?, StoragePath::new(&storage, &source), size)
+            })
+        };
+        let events = if has_failed {
+            vec![Event::TransferFailed {
+                file: put("failed")?,
+                attempts: 5,
+                reason: "storage `files`: permission denied".to_owned(),
+            }]
+        } else {
+            vec![
+                Event::TransferDelivered { file: put("erp")? },
+                Event::TransferCompleted {
+                    file: put("archive")?,
+                    action: "archived",
+                },
+            ]
+        };
+        self.events
+            .extend(events.into_iter().map(|event| (time + Duration::from_secs(1), event)));
+        Ok(())
+    }
+}

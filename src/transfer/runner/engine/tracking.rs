@@ -1,0 +1,301 @@
+//! Finds the tracking ID of a source file, and sends a tracked file again.
+//!
+//! A resend has its own record, and follows the delivery protocol with a remaining copy as its source. That copy stays.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use argosy_api::transfers::{FileAction, FileState, TransferError};
+use argosy_delivery::Record;
+use argosy_events::tracking::{Delivery, FileCopy, LocationRole, TrackedFile, Tracking, TrackingState};
+use argosy_events::{Event, FileOrigin, TransferredFile};
+use argosy_model::catalog::{OverwriteRule, StoragePath, TransferDestination};
+use argosy_model::clock::UnixMillis;
+use argosy_vfs::FileVersion;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use super::config::{Config, Route};
+use super::control::failed;
+use super::ledger::{FileDetails, FileKey, FileRow, Resend};
+use super::queue::Work;
+use super::{MAX_ARRIVAL_AGE, TransferRun};
+use crate::endpoint::{encode_version, file_attributes};
+use crate::select::SourceFile;
+
+/// How long after its announcement the ID of a file may become known. Its event may come from another node.
+const MAX_EVENT_DELAY: Duration = Duration::from_secs(3);
+
+/// How long a resend waits for a delivered file to reach the archive.
+const MAX_SETTLE_TIME: Duration = Duration::from_secs(10);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
+
+fn refuse<T>(reason: impl ToString) -> Result<T, TransferError> {
+    Err(TransferError::CannotResend(reason.to_string()))
+}
+
+fn tracking_of(file: &TrackedFile) -> Tracking {
+    Tracking {
+        id: file.id.clone(),
+        sender: file.sender.clone(),
+    }
+}
+
+impl TransferRun {
+    /// Describes a source file for an event.
+    pub(super) fn describe(&self, location: StoragePath, size: u64, tracking: Option<&Tracking>) -> TransferredFile {
+        TransferredFile {
+            origin: Box::new(FileOrigin::new(tracking, &(self.node.views)())),
+            ..TransferredFile::new(self.name.clone(), location, size)
+        }
+    }
+
+    /// Returns the identity of a file in the source. One that is to be delivered gets an identity if it has none.
+    pub(super) async fn identify(&self, config: &Config, file: &SourceFile) -> Option<Tracking> {
+        let (location, started) = (StoragePath::new(config.source_storage(), &file.path), Instant::now());
+        let placed = loop {
+            let placed = self.node.tracker.find(&location).await;
+            let placed = placed.filter(|placed| {
+                placed
+                    .copy
+                    .matches(file.version.size, file.version.modified.min(file.arrived))
+            });
+            let is_new = placed
+                .as_ref()
+                .is_some_and(|placed| placed.copy.since + MAX_ARRIVAL_AGE >= file.arrived);
+            if is_new
+                || !file.is_announced
+                || started.elapsed() > MAX_EVENT_DELAY
+                || self.node.clock.now() > file.arrived + MAX_EVENT_DELAY
+            {
+                break placed;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        };
+        // Only its version tells a found file from the previous one, because another program has put both there.
+        let derived = Tracking::derive(
+            file.arrived,
+            format!("{}/{}", location.storage, file.fingerprint()).as_bytes(),
+        );
+        if config.routes.is_empty()
+            || placed.as_ref().is_some_and(|placed| {
+                placed.copy.role != LocationRole::Found || placed.tracking.is_derived_like(&derived)
+            })
+        {
+            return placed.map(|placed| placed.tracking);
+        }
+        let mut found = self.describe(location, file.version.size, Some(&derived));
+        found.destinations = config
+            .routes
+            .iter()
+            .filter(|route| route.spec.takes(file.name()))
+            .map(Route::label)
+            .collect();
+        (self.node.record)(Event::FileFound { file: found });
+        Some(derived)
+    }
+
+    /// Durably queues the file `id` for `destination` or for all of its destinations, and returns those.
+    pub(super) async fn resend(
+        &self,
+        config: &Config,
+        id: &str,
+        destination: Option<&str>,
+    ) -> Result<Vec<String>, TransferError> {
+        if config.spec.batch.zip.is_some()
+            || config
+                .spec
+                .destinations
+                .iter()
+                .any(TransferDestination::has_batch_marker)
+        {
+            return refuse(format!(
+                "transfer `{}` delivers only whole batches; copy the files of the batch to its source again",
+                self.name
+            ));
+        }
+        let load = async || {
+            self.node
+                .tracker
+                .file(id)
+                .await
+                .ok_or_else(|| failed("the file is not in the audit index of the transfer's node; try again"))
+        };
+        let deadline = Instant::now() + MAX_SETTLE_TIME;
+        for delivery in load().await?.deliveries {
+            let key = FileKey::new(&delivery.source.location.storage, &delivery.source.location.path);
+            while self.state.lock().queue.active.contains_key(&key) && Instant::now() < deadline {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        }
+        let (file, mut by_source) = (load().await?, BTreeMap::<_, Vec<_>>::new());
+        let is_selected = |delivery: &&Delivery| {
+            delivery.transfer == self.name
+                && destination.is_none_or(|wanted| wanted == delivery.destination)
+                && config.routes.iter().any(|route| route.label() == delivery.destination)
+        };
+        for delivery in file.deliveries.iter().filter(is_selected) {
+            self.check_target(config, id, delivery).await?;
+            by_source.entry(&delivery.source).or_default().push(delivery);
+        }
+        if by_source.is_empty() {
+            return refuse(format!(
+                "transfer `{}` no longer has the destination of the file",
+                self.name
+            ));
+        }
+        // Nothing is queued unless everything can be.
+        let mut orders = BTreeMap::new();
+        for deliveries in by_source.values() {
+            let order = self.plan_resend(&file, deliveries, by_source.len() == 1).await?;
+            orders.insert(order.row.key(), order);
+        }
+        let mut destinations = Vec::new();
+        for (key, order) in orders {
+            destinations.extend(order.event.destinations.clone());
+            let (reply, receiver) = oneshot::channel();
+            self.push(key, Work::Resend(Box::new(order), reply));
+            if receiver.await.is_err() {
+                return refuse("the file is already being sent again");
+            }
+        }
+        destinations.sort();
+        destinations.dedup();
+        Ok(destinations)
+    }
+
+    /// Refuses to repeat a delivery of the file `id` if that would replace a later file.
+    async fn check_target(&self, config: &Config, id: &str, delivery: &Delivery) -> Result<(), TransferError> {
+        let replaces =
+            |route: &Route| route.label() == delivery.destination && route.spec.overwrite == OverwriteRule::Replace;
+        if let Some(target) = delivery.target.as_ref().filter(|_| config.routes.iter().any(replaces))
+            && let Some(later) = self
+                .node
+                .tracker
+                .find(target)
+                .await
+                .filter(|placed| placed.tracking.id != id)
+            && let Some(endpoint) = self.endpoint(&(self.node.views)(), &target.storage)
+            && file_attributes(&endpoint, &target.path)
+                .await
+                .map_err(|error| failed(format!("failed to look for {target}: {error}")))?
+                .is_some()
+        {
+            return refuse(format!(
+                "the file would replace the later file {} at {target}; try again once that has been moved away",
+                later.tracking.id
+            ));
+        }
+        Ok(())
+    }
+
+    /// Plans to repeat `deliveries`, which have the same source. Unless `is_only_source`, the file has several parts.
+    async fn plan_resend(
+        &self,
+        file: &TrackedFile,
+        deliveries: &[&Delivery],
+        is_only_source: bool,
+    ) -> Result<ResendOrder, TransferError> {
+        let (source, tracking) = (&deliveries[0].source, tracking_of(file));
+        let is_unfinished = |delivery: &&Delivery| delivery.state <= TrackingState::Waiting;
+        let mut event = self.describe(source.location.clone(), source.size, Some(&tracking));
+        event.resend = true;
+        let is_candidate = |copy: &&FileCopy| {
+            copy.location == source.location
+                || copy.role != LocationRole::Delivered
+                    && (is_only_source || copy.location.path.file_name() == source.location.path.file_name())
+        };
+        let copies: Vec<_> = file.copies.iter().filter(is_candidate).collect();
+        let resends = copies
+            .iter()
+            .map(|copy| FileKey::of_resend(&copy.location.storage, &copy.location.path));
+        for key in resends
+            .chain([FileKey::new(&source.location.storage, &source.location.path)])
+            .filter(|_| deliveries.iter().any(is_unfinished))
+        {
+            let row = self.ledger.file(key).await.map_err(failed)?;
+            let Some(row) = row.filter(|row| {
+                row.file.tracking.as_ref() == Some(&tracking) && FileAction::Retry.applies_to(row.state())
+            }) else {
+                continue;
+            };
+            // A second record would deliver the file twice, so this one gets new attempts.
+            let open = file
+                .deliveries
+                .iter()
+                .filter(|other| other.transfer == self.name && other.source == *source)
+                .filter(is_unfinished);
+            if row.state() == FileState::InDoubt
+                && open
+                    .clone()
+                    .any(|other| other.state == TrackingState::InDoubt && !deliveries.contains(&other))
+            {
+                return refuse(
+                    "the file is in doubt at another destination; send it to all destinations, or skip it first",
+                );
+            }
+            event.destinations = open.map(|delivery| delivery.destination.clone()).collect();
+            return Ok(ResendOrder {
+                row,
+                event,
+                is_retry: true,
+            });
+        }
+        if deliveries
+            .iter()
+            .any(|delivery| delivery.state == TrackingState::Waiting && delivery.resent_at.is_none())
+        {
+            return refuse("the file is still waiting for its delivery");
+        }
+        event.destinations = deliveries.iter().map(|delivery| delivery.destination.clone()).collect();
+        for copy in copies.into_iter().filter(|copy| copy.size == source.size) {
+            let StoragePath { storage, path } = &copy.location;
+            let Some(endpoint) = self.endpoint(&(self.node.views)(), storage) else {
+                continue;
+            };
+            let found = file_attributes(&endpoint, path)
+                .await
+                .map_err(|error| failed(format!("failed to look for {}: {error}", copy.location)))?;
+            let Some(found) = found.filter(|found| copy.matches(found.size, found.modified.min(found.changed))) else {
+                continue;
+            };
+            let version = FileVersion::of(&found);
+            let file = FileDetails {
+                tracking: Some(tracking),
+                resend: Some(Resend {
+                    source: source.clone(),
+                    destinations: event
+                        .destinations
+                        .iter()
+                        .map(|label| Resend::destination_key(label))
+                        .collect(),
+                }),
+                ..FileDetails::new(
+                    storage,
+                    &SourceFile::with_version(path.clone(), version, UnixMillis(0)),
+                    0,
+                )
+            };
+            return Ok(ResendOrder {
+                row: FileRow {
+                    file,
+                    record: Record::new(&encode_version(version)),
+                },
+                event,
+                is_retry: false,
+            });
+        }
+        refuse(
+            "no copy of the file remains unchanged in the source or the archive; ask its sender for it, and keep files with `after: archive`",
+        )
+    }
+}
+
+/// A file to send again.
+pub(super) struct ResendOrder {
+    pub row: FileRow,
+    pub event: TransferredFile,
+    /// Whether `row` exists already, and is to get new attempts.
+    pub is_retry: bool,
+}
