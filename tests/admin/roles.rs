@@ -17,6 +17,8 @@ const KINDS: &[(&str, &str)] = &[
     ("group", "operator"),
     ("ban", "operator"),
     ("totp", "operator"),
+    ("expected-file", "operator"),
+    ("report-schedule", "owner"),
     ("grant-set", "owner"),
     ("event-handler", "owner"),
     ("identity-provider", "owner"),
@@ -194,6 +196,7 @@ fn every_route_requires_expected_role() {
         // the overlap lets these clients continue.
         let uri = path
             .replace("{name}", "nobody")
+            .replace("{report}", "volume")
             .replace("{id}", &"0".repeat(32))
             .replace("{revision}", "1");
         // A valid request for a stream would never finish.

@@ -145,8 +145,8 @@ fn hostile_names_are_inert_in_pages_and_exports() {
         );
     }
     let viewer = Client::sign_in(&cluster, "viewer");
-    for page in ["", "/export", "/live", "/file?event=x"] {
-        assert_eq!(viewer.get(&format!("/console/activity{page}")).status, 403, "{page}");
+    for page in ["activity", "activity/export", "activity/live", "files", "files/x"] {
+        assert_eq!(viewer.get(&format!("/console/{page}")).status, 403, "{page}");
     }
 }
 
