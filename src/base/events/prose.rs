@@ -97,7 +97,7 @@ fn text(value: &Value) -> String {
     }
 }
 
-/// Formats a time for people: `2027-01-31 12:00:00 UTC`.
+/// Formats a time for display: `2027-01-31 12:00:00 UTC`.
 pub fn format_time(time: UnixMillis) -> String {
     time.to_timestamp().strftime("%F %T UTC").to_string()
 }

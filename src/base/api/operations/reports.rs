@@ -88,7 +88,7 @@ impl Report {
             .is_some_and(Value::is_number)
     }
 
-    /// Formats a cell for people.
+    /// Formats a cell for display.
     pub fn cell(row: &Map<String, Value>, column: &str) -> String {
         let value = row.get(column).unwrap_or(&Value::Null);
         let size = value.as_u64().filter(|_| column.ends_with("_bytes")).map(format_size);
