@@ -38,6 +38,8 @@ impl Components {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             sessions,
             clock_offset_seconds: self.clocks.offset_millis() / 1000,
+            runs_scripts: self.scanners.runs_scripts(),
+            resources: *self.resources.borrow(),
         }
     }
 
@@ -53,7 +55,7 @@ impl Components {
             age,
         ));
         reasons.extend(self.supervisor.not_ready_reasons());
-        reasons.extend(self.probes.not_ready_reasons());
+        reasons.extend(self.probes.not_ready_reasons(&view));
         reasons.extend(ready::journal_refusal(&view, &node.journal));
         Readiness { reasons }
     }

@@ -163,5 +163,5 @@ fn searches_do_not_fill_the_list() {
         (searches == Some(50)).then_some(()).ok_or(format!("{searches:?}"))
     });
     assert!(count("", "data-event=") > 0);
-    assert_eq!(count("", "</span>Audit read"), 0);
+    assert_eq!(count("", "read the audit log"), 0);
 }

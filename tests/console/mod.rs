@@ -12,7 +12,9 @@ mod transfers;
 mod operations;
 
 // Resources.
+mod everyday;
 mod resources;
+mod review;
 
 // Signing in and search.
 mod every_page;

@@ -8,7 +8,7 @@ use crate::support::cluster::{Cluster, shared_cluster};
 
 const SECRET: &str = "never-in-a-page-4711";
 
-fn object(cluster: &Cluster, path: &str) -> Value {
+pub(super) fn object(cluster: &Cluster, path: &str) -> Value {
     cluster.api(0).get(&format!("/api/v1/{path}")).assert_ok().json()
 }
 
@@ -24,7 +24,7 @@ pub(super) fn review_and_confirm(client: &Client, path: &str, fields: &[(&str, &
 impl Console {
     /// Reviews and saves the generated form, and leaves the dialog.
     #[track_caller]
-    fn save_form(&mut self) {
+    pub(super) fn save_form(&mut self) {
         self.click_text("Review and save");
         self.click_text("Save");
         self.wait_for_text("Applied on");
@@ -206,7 +206,7 @@ fn newcomer_creates_a_storage_a_transfer_and_a_mail_handler() {
     console.fill("Type", "sftp");
     console.fill("Host", "127.0.0.1");
     console.fill("Name", "acme");
-    console.fill("Username", "mft");
+    console.fill("User name", "mft");
     console.fill("Generate key", "ed25519");
     console.fill("Password", SECRET);
     console.fill("Port", "70000");
@@ -224,9 +224,11 @@ fn newcomer_creates_a_storage_a_transfer_and_a_mail_handler() {
     assert_eq!(object(&cluster, "storages/acme")["spec"]["password_set"], true);
 
     console.open("/console/resources/transfers/new?name=push&source.storage=files&back=/console/changes");
+    console.click_text("Steps");
     console.click_text("Add step");
     console.fill("Type", "zip");
     console.wait_for_text("Level");
+    console.click_text("Route");
     console.click("[name='spec.destinations.0.storage']");
     console.wait_until("document.querySelector('datalist option[value=acme]')");
     console.type_text("acme");
@@ -240,14 +242,18 @@ fn newcomer_creates_a_storage_a_transfer_and_a_mail_handler() {
     assert_eq!(object(&cluster, "transfers/push")["spec"]["steps"][0]["type"], "zip");
 
     console.open("/console/resources/smtp-servers/new");
-    for (label, value) in [("Name", "mail"), ("Host", "127.0.0.1"), ("From", "mft@example.org")] {
+    for (label, value) in [
+        ("Name", "mail"),
+        ("Host", "127.0.0.1"),
+        ("Sender address", "mft@example.org"),
+    ] {
         console.fill(label, value);
     }
     console.save_form();
 
     // An edit is moved on top of a concurrent one, with the secret that was typed.
     console.open("/console/resources/smtp-servers/mail");
-    console.fill("Username", "mine");
+    console.fill("User name", "mine");
     console.fill("Password", SECRET);
     let theirs = json!({ "host": "localhost", "from": "mft@example.org" });
     cluster.api(0).put("/api/v1/smtp-servers/mail", &theirs).assert_ok();
@@ -267,8 +273,8 @@ fn newcomer_creates_a_storage_a_transfer_and_a_mail_handler() {
     let fields = [
         ("Name", "alert"),
         ("Event 1", "login-failed"),
-        ("SMTP server", "mail"),
-        ("To", "ops@example.org"),
+        ("Mail server", "mail"),
+        ("Send to", "ops@example.org"),
     ];
     for (label, value) in fields {
         console.fill(label, value);
@@ -317,6 +323,8 @@ fn samples(cluster: &Cluster) -> Vec<(&'static str, &'static str, Value)> {
         ("event-handlers", "hook", json!({ "enabled": false, "filter": { "events": ["login-failed"] }, "action": { "type": "webhook", "url": "https://127.0.0.1:1", "allow_private_network": true, "secret_path": "/x", "headers": ["A: b"] } })),
         ("transfers", "push", json!({ "paused": true, "source": { "storage": "files", "path": "/out", "include": ["*.csv"] }, "steps": [{ "type": "pgp-encrypt", "recipients": ["pgp"] }], "destinations": [{ "storage": "sftp", "resume": false }], "after": "archive", "archive": { "path": "/old" } })),
         ("totp-enrollments", "account:account", json!({ "secret": "JBSWY3DPEHPK3PXPJBSWY3DPEHPK3PXP" })),
+        ("expected-files", "daily", json!({ "account": "account", "cron": "30 6 * * MON-FRI" })),
+        ("report-schedules", "odd", json!({ "report": "volume", "cron": "0 5 6,18 * * *", "storage": "files", "folder": "/reports" })),
         ("bans", "ban", json!({ "network": "192.0.2.0/24", "reason": " padded " })),
     ];
     samples

@@ -91,7 +91,7 @@ fn set_up_a_push_with_an_email_on_failure() {
     console.click_text("Start the transfer");
 
     await_file(&partner.home().join("inbox/1.pdf"), b"1.pdf");
-    console.wait_for_text("Completed\n1");
+    console.wait_for_text("Delivered today\n1");
     assert_eq!(mail.drain().len(), 0);
 
     drop(partner);

@@ -4,6 +4,7 @@ mod delivery;
 mod email;
 mod links;
 mod reports;
+mod shares;
 mod webhook;
 
 use serde_json::{Value, json};

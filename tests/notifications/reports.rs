@@ -5,9 +5,10 @@ use argosy_model::units::TimeSpan;
 use serde_json::{Value, json};
 
 use super::Fixture;
-use crate::support::{Account, concurrent_guard, eventually, limits};
+use crate::support::{Account, Service, concurrent_guard, eventually, limits, process};
+use crate::web::file_api::curl_response;
 
-fn start() -> Fixture {
+pub(super) fn start() -> Fixture {
     let mut fixture = Fixture::start();
     let port = &fixture.ports["none"];
     fixture
@@ -27,7 +28,7 @@ fn start() -> Fixture {
 }
 
 /// Waits for the next message to the account, and returns its subject and body.
-fn next_mail(fixture: &mut Fixture) -> String {
+pub(super) fn next_mail(fixture: &mut Fixture) -> String {
     let message = fixture.servers.expect("recipients");
     assert_eq!(message["recipients"], json!(["partner@example.org"]));
     format!(
@@ -79,6 +80,69 @@ fn account_is_reminded_once_and_learns_nothing_internal() {
             .count(),
         1
     );
+}
+
+#[test]
+#[ignore = "full: waits for the next pass of the reminders"]
+fn client_certificates_and_openpgp_keys_are_reminded_of() {
+    let _guard = concurrent_guard();
+    let mut fixture = start();
+    for options in [
+        "-subj /CN=ca -days 90 -keyout own-ca.key -out own-ca.crt",
+        "-subj /CN=partner -days 5 -keyout own.key -out own.crt -CA own-ca.crt -CAkey own-ca.key -addext basicConstraints=CA:false",
+    ] {
+        let mut openssl = process::command("openssl");
+        openssl
+            .current_dir(fixture.path(""))
+            .args(format!("req -x509 -newkey rsa:2048 -noenc {options}").split(' '));
+        process::run(openssl, b"").assert_ok();
+    }
+    let api = fixture.cluster.api(0);
+    api.put(
+        "/api/v1/authorities/own",
+        &json!({"kind": "tls-client", "certificates": [fixture.read("own-ca.crt")]}),
+    )
+    .assert_ok();
+    fixture.account.update(
+        &fixture.cluster,
+        0,
+        json!({"certificates": [{"subject": "CN=partner"}]}),
+    );
+    let mut https = Service::create_with_tls(&fixture.cluster, "https", &json!({}));
+    https.update(
+        &json!({"tls": {"certificates": ["ftp-test"], "client_certificates": "optional", "authorities": ["own"]}}),
+    );
+    let tree = format!(
+        "https://{}/api/files/v1/tree/",
+        fixture.cluster.nodes[0].socket_addr(https.port)
+    );
+    assert_eq!(
+        curl_response(&[
+            "--cert",
+            &fixture.path("own.crt"),
+            "--key",
+            &fixture.path("own.key"),
+            "-u",
+            &format!("{}:", fixture.account.name),
+            &tree
+        ])
+        .0,
+        200
+    );
+    drop(https);
+    api.put(
+        "/api/v1/pgp-keys/own",
+        &json!({"user_id": "A <a@example.org>", "valid_for": "5d"}),
+    )
+    .assert_ok();
+    eventually("both reminders", std::time::Duration::from_secs(180), || {
+        let events = api.get("/api/v1/events?type=credential-expiring").text();
+        (events.contains("client-certificate") && events.contains("pgp-key"))
+            .then_some(())
+            .ok_or(events)
+    });
+    let mail = next_mail(&mut fixture);
+    assert!(mail.contains("certificate") && mail.contains("CN=partner"), "{mail}");
 }
 
 #[test]

@@ -305,7 +305,7 @@ struct Inner {
     password_resets: links::PasswordResets,
     /// For each account, the start of its rate limit window and the number of self-service changes since then.
     self_service_counts: self_service::HourlyCounts<Name>,
-    share_counts: self_service::HourlyCounts<Name>,
+    shares: shares::ShareState,
 }
 
 impl Authenticator {
@@ -327,7 +327,7 @@ impl Authenticator {
                 second_factors: totp::SecondFactors::new(&node),
                 account_writer: deps.account_writer,
                 password_resets: links::PasswordResets::new(),
-                share_counts: self_service::HourlyCounts::new(limits::MAX_NEW_SHARES),
+                shares: shares::ShareState::new(),
                 self_service_counts: self_service::HourlyCounts::new(limits::MAX_SELF_SERVICE_CHANGES),
                 node,
             }),

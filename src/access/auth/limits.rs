@@ -27,6 +27,22 @@ pub const MAX_SELF_SERVICE_ATTEMPTS: usize = 5;
 pub const MAX_SELF_SERVICE_CHANGES: u32 = 100;
 /// Maximum number of share links that an account can create per hour and node.
 pub const MAX_NEW_SHARES: u32 = 300;
+/// Maximum number of recipients of a share link.
+pub const MAX_SHARE_RECIPIENTS: usize = 10;
+/// Maximum number of recipients to whom an account can send links per hour and node.
+pub const MAX_SHARE_MAILS: u32 = 100;
+/// Maximum number of codes for one recipient of a link, per hour and node.
+pub const MAX_CODES_PER_RECIPIENT: u32 = 10;
+/// Maximum number of codes for all links of an account, per hour and node.
+pub const MAX_CODES_PER_ACCOUNT: u32 = 300;
+/// Maximum number of attempts to enter one code, per node.
+pub const MAX_CODE_ATTEMPTS: u32 = 5;
+/// Maximum number of codes that are being sent at the same time.
+pub const MAX_PENDING_CODES: usize = 512;
+/// How long a code works.
+pub const CODE_MINUTES: i64 = 15;
+/// Time for which a node collects the uses of links without a limit before it commits them.
+pub const SHARE_COUNT_DELAY: std::time::Duration = std::time::Duration::from_secs(1);
 /// Maximum length of the comment on a key that an account adds, in bytes.
 pub const MAX_KEY_COMMENT_BYTES: usize = 256;
 /// Length of the rate limit window for [`MAX_SELF_SERVICE_CHANGES`].

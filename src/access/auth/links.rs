@@ -52,6 +52,17 @@ pub struct AccountMail {
     pub body: String,
 }
 
+/// Returns a person's message as a quoted paragraph, so that it cannot pass for our own text. Empty text stays empty.
+pub fn quote(message: &str) -> String {
+    let lines = String::from_iter(
+        message
+            .trim()
+            .lines()
+            .map(|line| format!("> {}\n", argosy_util::text::visible(line))),
+    );
+    if lines.is_empty() { lines } else { lines + "\n" }
+}
+
 /// Sends a message through the SMTP server of the settings.
 pub type AccountMailer = Box<dyn Fn(AccountMail) -> BoxFuture<'static, Result<(), Reason>> + Send + Sync>;
 

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use argosy_model::catalog::{Kind, Secret, Settings, SmtpSecurity, SmtpServer};
+use argosy_model::catalog::{Kind, Object, Secret, Settings, SmtpSecurity, SmtpServer};
 use argosy_model::ids::Name;
 use argosy_model::units::TimeSpan;
 use argosy_net::dial::{self, Stream};
@@ -17,6 +17,7 @@ use argosy_node::NodeHandle;
 use argosy_util::text::{excerpt, truncate};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use futures_util::future::BoxFuture;
 use lettre::message::header::{ContentTransferEncoding, ContentType, HeaderName, HeaderValue, MIME_VERSION_1_0};
 use lettre::message::{Mailbox, Message, MultiPart, SinglePart};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -98,7 +99,7 @@ pub enum SendError {
 }
 
 /// Signs `mail` and sends it through the SMTP server of the settings, without retrying. An empty ID is generated.
-pub fn send_once(node: NodeHandle, mut mail: Mail) -> futures_util::future::BoxFuture<'static, Result<(), SendError>> {
+pub fn send_once(node: NodeHandle, mut mail: Mail) -> BoxFuture<'static, Result<(), SendError>> {
     Box::pin(async move {
         let view = node.view();
         let settings = view.settings();
@@ -109,23 +110,59 @@ pub fn send_once(node: NodeHandle, mut mail: Mail) -> futures_util::future::BoxF
             .and_then(|name| view.smtp_servers.get(name.name()))
             .ok_or(SendError::NoServer)?;
         let send = async {
-            let (context, mut spec) = (Secret::context(Kind::SmtpServer, &server.name), server.spec.clone());
-            spec.timeout = spec.timeout.min(MAX_SEND_TIME);
-            let (mut password, mut key) = (None, None);
-            for (secret, plaintext) in [(&spec.password, &mut password), (&spec.tls.client_key, &mut key)] {
-                if let Some(secret) = secret {
-                    *plaintext = Some(node.unseal(&context, &secret.sealed).await.map_err(io::Error::other)?);
-                }
-            }
             if mail.id.is_empty() {
-                mail.id = hex::encode(argosy_util::crypto::random::<16>().map_err(io::Error::other)?);
+                mail.id = new_id()?;
             }
-            Mailer::new(&spec, password, key.as_ref().map(|key| key.as_slice()))?
-                .send(&mail.signed(&settings))
-                .await
+            unsealed(&node, server).await?.send(&mail.signed(&settings)).await
         };
         send.await
             .map_err(|error| SendError::Failed(server.name.clone(), error))
+    })
+}
+
+fn new_id() -> io::Result<String> {
+    Ok(hex::encode(
+        argosy_util::crypto::random::<16>().map_err(io::Error::other)?,
+    ))
+}
+
+async fn unsealed(node: &NodeHandle, server: &Object<SmtpServer>) -> Result<Mailer, MailError> {
+    let (context, mut spec) = (Secret::context(Kind::SmtpServer, &server.name), server.spec.clone());
+    spec.timeout = spec.timeout.min(MAX_SEND_TIME);
+    let (mut password, mut key) = (None, None);
+    for (secret, plaintext) in [(&spec.password, &mut password), (&spec.tls.client_key, &mut key)] {
+        if let Some(secret) = secret {
+            *plaintext = Some(node.unseal(&context, &secret.sealed).await.map_err(io::Error::other)?);
+        }
+    }
+    Mailer::new(&spec, password, key.as_ref().map(|key| key.as_slice()))
+}
+
+/// Logs in to `server`, and sends a message if there is a recipient. Adds what has succeeded to `steps`.
+pub fn test<'a>(
+    node: &'a NodeHandle,
+    server: &'a Object<SmtpServer>,
+    to: Option<String>,
+    steps: &'a mut Vec<String>,
+) -> BoxFuture<'a, Result<(), MailError>> {
+    Box::pin(async move {
+        let mailer = unsealed(node, server).await?;
+        let timeout = mailer.server.timeout.0;
+        let mut session = tokio::time::timeout(timeout, mailer.begin(steps))
+            .await
+            .map_err(|_| MailError::Timeout(timeout))??;
+        let _ = tokio::time::timeout(QUIT_TIMEOUT, session.command("QUIT", 2, "QUIT")).await;
+        let Some(to) = to else { return Ok(()) };
+        let mail = Mail {
+            id: new_id()?,
+            to: vec![to.clone()],
+            subject: "Test message".to_owned(),
+            body: format!("Argosy can send mail through the SMTP server {}.\n", server.name),
+            ..Mail::default()
+        };
+        mailer.send(&mail.signed(&node.view().settings())).await?;
+        steps.push(format!("sent a message to {to}"));
+        Ok(())
     })
 }
 
@@ -240,19 +277,32 @@ impl Mailer {
         Ok(String::from_utf8_lossy(&message).replace("\n.", "\n..") + "\r\n.")
     }
 
+    /// Connects, logs in and names the sender. Adds what has succeeded to `steps`.
+    async fn begin(&self, steps: &mut Vec<String>) -> Result<Session<Box<dyn Stream>>, MailError> {
+        let (mut session, extensions) = self.connect().await?;
+        steps.push(format!(
+            "connected to {} {} encryption",
+            self.server.host,
+            if self.tls.is_some() { "with" } else { "without" }
+        ));
+        if let (Some(username), Some(password)) = (&self.server.username, &self.password) {
+            session.authenticate(&extensions, username, password).await?;
+            steps.push(format!("logged in as {username}"));
+        }
+        session
+            .command(&format!("MAIL FROM:<{}>", self.server.from), 2, "the sender")
+            .await?;
+        steps.push(format!("the server accepts the sender {}", self.server.from));
+        Ok(session)
+    }
+
     /// Returns the session, and the refusal of a recipient if there was one.
     async fn submit(
         &self,
         mail: &Mail,
         message: &str,
     ) -> Result<(Session<Box<dyn Stream>>, Option<MailError>), MailError> {
-        let (mut session, extensions) = self.connect().await?;
-        if let (Some(username), Some(password)) = (&self.server.username, &self.password) {
-            session.authenticate(&extensions, username, password).await?;
-        }
-        session
-            .command(&format!("MAIL FROM:<{}>", self.server.from), 2, "the sender")
-            .await?;
+        let mut session = self.begin(&mut Vec::new()).await?;
         let (mut refusal, mut has_recipient) = (None, false);
         for address in &mail.to {
             match session.command(&format!("RCPT TO:<{address}>"), 2, address).await {

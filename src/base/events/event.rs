@@ -475,6 +475,8 @@ events! {
     #[event(310, "share-created", Info, Success)]
     ShareCreated {
         share: Name,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        provider: Option<Name>,
         account: Name,
         peer: SocketAddr,
         kind: &'static str,
@@ -489,6 +491,8 @@ events! {
     #[event(311, "share-revoked", Info, Success)]
     ShareRevoked {
         share: Name,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        provider: Option<Name>,
         #[serde(flatten)]
         requester: Requester,
         #[serde(flatten, serialize_with = "json::path")]
@@ -499,6 +503,8 @@ events! {
     #[event(312, "share-denied", Warning, *code)]
     ShareDenied {
         share: Name,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        provider: Option<Name>,
         account: Name,
         peer: SocketAddr,
         service: Name,
@@ -506,6 +512,30 @@ events! {
         code: ReasonCode,
         #[serde(serialize_with = "json::truncated")]
         reason: String,
+    },
+    /// The share link `share`, or a code for it, was sent to `email` or could not be sent. `content` is `link` or `code`.
+    #[event(313, "share-mailed", Info, outcome.code())]
+    ShareMailed {
+        share: Name,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        provider: Option<Name>,
+        account: Name,
+        #[serde(serialize_with = "json::truncated")]
+        email: String,
+        content: &'static str,
+        #[serde(flatten)]
+        outcome: EventOutcome,
+    },
+    /// A recipient of the share link `share` entered the code that was sent to `email`.
+    #[event(314, "share-confirmed", Info, Success)]
+    ShareConfirmed {
+        share: Name,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        provider: Option<Name>,
+        account: Name,
+        #[serde(serialize_with = "json::truncated")]
+        email: String,
+        peer: SocketAddr,
     },
     /// An account's imported password hash was replaced with an Argon2id hash after a login.
     #[event(220, "password-rehashed", Info, Success)]
@@ -759,6 +789,24 @@ events! {
         #[serde(flatten)]
         request: AdminRequest,
         scanner: Name,
+    },
+    /// An administrator tested an SMTP server, and had a message sent to `email` if one was given.
+    #[event(332, "smtp-server-tested", Info, request.outcome.code())]
+    SmtpServerTested {
+        #[serde(flatten)]
+        request: AdminRequest,
+        smtp_server: Name,
+        #[serde(serialize_with = "json::truncated")]
+        email: String,
+    },
+    /// An administrator listed a folder of a storage.
+    #[event(262, "storage-listed", Info, request.outcome.code())]
+    StorageListed {
+        #[serde(flatten)]
+        request: AdminRequest,
+        storage: Name,
+        #[serde(serialize_with = "json::truncated")]
+        folder: String,
     },
     /// An administrator tested a storage. `write` tells whether the test was to create and remove a file.
     #[event(261, "storage-tested", Info, request.outcome.code())]

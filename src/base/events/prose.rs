@@ -55,6 +55,59 @@ const SENTENCES: &[(&str, &str, &str)] = &[
     ("catalog-changed", "{user} changed the configuration", ""),
     ("peer-down", "{node} cannot reach {target}", ""),
     ("storage-unhealthy", "Storage {storage} is failing on {node}", ""),
+    ("storage-recovered", "Storage {storage} works again on {node}", ""),
+    ("storage-tested", "{user} tested storage {storage}", ""),
+    ("storage-listed", "{user} browsed {storage}:{folder}", ""),
+    ("scanner-tested", "{user} tested scanner {scanner}", ""),
+    ("smtp-server-tested", "{user} tested SMTP server {smtp_server}", ""),
+    ("provider-tested", "{user} tested identity provider {provider}", ""),
+    ("provider-unavailable", "{node} cannot use identity provider {provider}", ""),
+    ("provider-recovered", "Identity provider {provider} works again on {node}", ""),
+    ("handler-tested", "{user} tested event handler {handler}", ""),
+    ("handler-failed", "Event handler {handler} is failing", ""),
+    ("handler-recovered", "Event handler {handler} works again", ""),
+    ("handler-dead-letter", "Event handler {handler} gave up on an event", ""),
+    ("download-aborted", "The download of {file} by {user} did not finish", ""),
+    ("folder-created", "{user} created the folder {file}", ""),
+    ("folder-removed", "{user} deleted the folder {file}", ""),
+    ("account-folder-created", "{user} created the folder {path} for {owner}", ""),
+    ("session-ended", "A session of {user} ended", ""),
+    ("connection-rejected", "A connection from {peer} to {service} ended before a login", ""),
+    ("connection-banned", "A connection from the banned address {peer} was refused", ""),
+    ("admin-login", "Administrator {user} signed in", ""),
+    ("admin-logout", "Administrator {user} signed out", ""),
+    ("admin-login-failed", "A sign-in as an administrator from {peer} failed", ""),
+    ("admin-link-created", "{user} created a sign-in link for the console", ""),
+    ("admin-request-denied", "A request of {user} was denied", ""),
+    ("change-rejected", "A change by {user} was rejected", ""),
+    ("audit-read", "{user} read the audit log", ""),
+    ("credential-changed", "{user} changed a password, key or token", ""),
+    ("invitation-sent", "An invitation for {account} was sent to {email}", ""),
+    ("reminder-sent", "A reminder for {account} was sent to {email}", ""),
+    ("share-created", "{account} created a link to {path}", ""),
+    ("share-revoked", "A link of {account} to {path} was revoked", ""),
+    ("share-denied", "The use of a link of {account} was refused", ""),
+    ("share-mailed", "A {content} from {account} was sent to {email}", ""),
+    ("share-confirmed", "{email} confirmed the code for a link of {account}", ""),
+    ("quota-exceeded", "{user} has reached the quota of {storage}:{folder}", ""),
+    ("ban-started", "{node} is enforcing a ban on {target}", ""),
+    ("ban-ended", "The ban on {target} has ended on {node}", ""),
+    ("transfer-requested", "{user} asked transfer {transfer} to {action}", ""),
+    ("transfer-run-finished", "A run of transfer {transfer} finished with {files} completed and {failed} failed", ""),
+    ("job-failed", "The job {job} failed", ""),
+    ("service-opened", "Service {service} is listening on {address}", ""),
+    ("service-closed", "Service {service} has stopped listening on {address}", ""),
+    ("service-failed", "Service {service} cannot listen on {address}", ""),
+    ("node-started", "{node} started with version {version}", ""),
+    ("node-stopped", "{node} stopped", ""),
+    ("drain-requested", "{user} asked to {action} {target}", ""),
+    ("leader-changed", "{leader} is the leader", ""),
+    ("quorum-lost", "{node} has lost contact with the quorum", ""),
+    ("quorum-regained", "{node} has contact with the quorum again", ""),
+    ("peer-up", "{node} can reach {target} again", ""),
+    ("folder-listed", "{user} listed {path}", ""),
+    ("attributes-set", "{user} set the attributes of {file}", ""),
+    ("file-not-scanned", "{file} from {user} could not be scanned", ""),
 ];
 
 /// The fields that come first, with their labels. An account sees only the first [`ACCOUNT_FIELDS`] of them.
@@ -102,7 +155,8 @@ pub fn format_time(time: UnixMillis) -> String {
     time.to_timestamp().strftime("%F %T UTC").to_string()
 }
 
-fn field(event: &Value, name: &str) -> String {
+/// Returns the field `name` for display.
+pub fn field(event: &Value, name: &str) -> String {
     match name {
         "file" if event["sent_name"].is_string() => plain(&event["sent_name"]),
         "expires" => if event["days"] == 0 { "expired" } else { "expires" }.to_owned(),
@@ -128,7 +182,20 @@ pub fn headline(event: &Value, audience: Audience) -> String {
     let name = plain(&event["event"]);
     let can_fail = matches!(
         &*name,
-        "file-downloaded" | "file-deleted" | "renamed" | "transfer-step" | "resend-requested"
+        "file-downloaded"
+            | "file-deleted"
+            | "renamed"
+            | "transfer-step"
+            | "resend-requested"
+            | "folder-created"
+            | "folder-removed"
+            | "account-folder-created"
+            | "admin-link-created"
+            | "invitation-sent"
+            | "reminder-sent"
+            | "share-mailed"
+            | "folder-listed"
+            | "attributes-set"
     );
     let has_failed = event["outcome"] != "success";
     let known = SENTENCES

@@ -678,6 +678,24 @@ fn handler_events() -> Vec<(u32, &'static str, Event)> {
         (252, "scanner-tested", scanner_tested),
         (260, "storage-banner", storage_banner),
         (261, "storage-tested", storage_tested),
+        (
+            262,
+            "storage-listed",
+            Event::StorageListed {
+                request: request(),
+                storage: name(),
+                folder: "x".repeat(100_000),
+            },
+        ),
+        (
+            332,
+            "smtp-server-tested",
+            Event::SmtpServerTested {
+                request: request(),
+                smtp_server: name(),
+                email: String::new(),
+            },
+        ),
         (370, "account-folder-created", folder_created),
         (170, "handler-failed", failed),
         (171, "handler-recovered", Event::HandlerRecovered { handler: name() }),
@@ -736,14 +754,18 @@ fn transfer_events() -> Vec<(u32, &'static str, Event)> {
 fn share_events() -> Vec<(u32, &'static str, Event)> {
     let (peer, path): (SocketAddr, _) = ("192.0.2.7:50000".parse().unwrap(), VirtualPath::root);
     let created = Event::ShareCreated {
-        share: name(), account: name(), peer, kind: "download", path: path(), expires_at: UnixMillis(0),
+        share: name(), provider: None, account: name(), peer, kind: "download", path: path(), expires_at: UnixMillis(0),
         max_uses: None, has_password: true,
     };
     let (code, reason) = (ReasonCode::Limit, "x".repeat(100_000));
     vec![
         (310, "share-created", created),
-        (311, "share-revoked", Event::ShareRevoked { share: name(), requester: request().requester, path: path() }),
-        (312, "share-denied", Event::ShareDenied { share: name(), account: name(), peer, service: name(), code, reason }),
+        (313, "share-mailed", Event::ShareMailed {
+            share: name(), provider: None, account: name(), email: reason.clone(), content: "link", outcome: EventOutcome::Success,
+        }),
+        (314, "share-confirmed", Event::ShareConfirmed { share: name(), provider: None, account: name(), email: reason.clone(), peer }),
+        (311, "share-revoked", Event::ShareRevoked { share: name(), provider: None, requester: request().requester, path: path() }),
+        (312, "share-denied", Event::ShareDenied { share: name(), provider: None, account: name(), peer, service: name(), code, reason }),
     ]
 }
 

@@ -30,6 +30,28 @@ pub struct DrainProgress {
     pub connections: Option<usize>,
 }
 
+/// What a node uses of its machine. Sizes are in bytes, and 0 if they are unknown.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct NodeResources {
+    /// The time since the node started.
+    pub uptime_seconds: u64,
+    /// The resident memory of its process.
+    pub memory: u64,
+    /// The memory of the machine.
+    pub total_memory: u64,
+    /// The file system of its data directory.
+    pub disk: DiskSpace,
+}
+
+/// The size of a file system, in bytes.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct DiskSpace {
+    /// What can still be used.
+    pub free: u64,
+    /// The capacity.
+    pub total: u64,
+}
+
 /// Readiness of the node to accept clients.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Readiness {

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use argosy_model::health::StorageReport;
+use argosy_model::health::{NodeResources, StorageReport};
 use argosy_model::ids::Name;
 use serde::{Deserialize, Serialize};
 
@@ -66,6 +66,12 @@ pub struct EnforcementReport {
     /// The offset of the system clock from cluster time, positive if it is ahead. Offsets up to a minute are ignored.
     #[serde(default)]
     pub clock_offset_seconds: i64,
+    /// Whether the node's own configuration lets scripts run.
+    #[serde(default)]
+    pub runs_scripts: bool,
+    /// Its uptime, memory and disk.
+    #[serde(default)]
+    pub resources: NodeResources,
 }
 
 /// Callback that returns this node's report. Must be cheap.

@@ -53,6 +53,25 @@ pub fn plural(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 
+/// Joins words as a sentence does: `a, b and c`.
+pub fn enumerate<'a>(words: impl IntoIterator<Item = &'a str>) -> String {
+    match Vec::from_iter(words).as_slice() {
+        [first @ .., last] if !first.is_empty() => format!("{} and {last}", first.join(", ")),
+        words => words.concat(),
+    }
+}
+
+/// Accepts the `dot-atom@dot-atom` form of an address (RFC 5322, section 3.4.1), with non-ASCII letters (RFC 6532).
+pub fn is_email(text: &str) -> bool {
+    let is_dot_atom = |text: &str, symbols: &str| {
+        let is_valid = |character: char| character.is_alphanumeric() || symbols.contains(character);
+        text.split('.')
+            .all(|atom| !atom.is_empty() && atom.chars().all(is_valid))
+    };
+    text.split_once('@')
+        .is_some_and(|(local, domain)| is_dot_atom(local, "!#$%&'*+-/=?^_`{|}~") && is_dot_atom(domain, "-"))
+}
+
 /// Formats a size in binary units, rounded down: `512 B`, `1.5 MiB`, `117 GiB`. `server.js` in the web client does the same.
 pub fn format_size(bytes: u64) -> String {
     let power = bytes.max(1).ilog(1024);

@@ -8,7 +8,8 @@ use std::time::Duration;
 use argosy_model::catalog::{Object, Storage, StorageBackend};
 use argosy_model::ids::Name;
 use argosy_storage::object::{ObjectBackend, ObjectContext};
-use argosy_storage::{Backend, Environment};
+use argosy_storage::posix::Posix;
+use argosy_storage::{Backend, Environment, Monitor, Observation};
 use futures_util::future::join_all;
 use parking_lot::RwLock;
 
@@ -59,7 +60,8 @@ impl Inner {
         }
         let view = (self.view)();
         let mut by_name = self.backends.by_name.write();
-        let backend = find(&by_name).unwrap_or_else(|| self.build_backend(storage));
+        let backend = find(&by_name)
+            .unwrap_or_else(|| self.build_backend(storage, &self.posix, self.backends.environment.clone()));
         by_name.retain(|name, _| view.storages.get(name).is_some());
         // An operation that started before a change must not displace the newer backend.
         if by_name
@@ -77,17 +79,39 @@ impl Inner {
         backend
     }
 
-    fn build_backend(&self, storage: &Arc<Object<Storage>>) -> Arc<dyn Backend> {
+    /// Returns a backend that shares no state with that of a saved storage, and whose failures are not reported.
+    pub(super) fn draft_backend(&self, storage: &Arc<Object<Storage>>) -> Arc<dyn Backend> {
+        struct Unmonitored;
+        impl Monitor for Unmonitored {
+            fn observe(&self, _: &Name, _: Observation<'_>) {}
+        }
+        let environment = Environment {
+            monitor: Arc::new(Unmonitored),
+            ..self.backends.environment.clone()
+        };
+        self.build_backend(
+            storage,
+            &Posix::new(environment.clone(), Default::default()),
+            environment,
+        )
+    }
+
+    fn build_backend(
+        &self,
+        storage: &Arc<Object<Storage>>,
+        posix: &Arc<Posix>,
+        environment: Environment,
+    ) -> Arc<dyn Backend> {
         match (&storage.spec.backend, self.hooks.remote_factory.as_ref()) {
-            (StorageBackend::Posix(_), _) => self.posix.backend(storage.clone()),
-            (_, Some(build)) if storage.spec.remote().is_some() => build(storage, self.backends.environment.clone()),
+            (StorageBackend::Posix(_), _) => posix.backend(storage.clone()),
+            (_, Some(build)) if storage.spec.remote().is_some() => build(storage, environment),
             _ => {
                 let context = self
                     .hooks
                     .object_context
                     .as_ref()
                     .map_or_else(ObjectContext::default, |source| source(storage));
-                Arc::new(ObjectBackend::new(storage, self.backends.environment.clone(), context))
+                Arc::new(ObjectBackend::new(storage, environment, context))
             }
         }
     }

@@ -67,6 +67,16 @@ impl Permissions {
         self.access.may_within(operation, folder)
     }
 
+    /// Returns whether a grant allows `operation` in some folder other than `folder`, not counting those that inherit from it.
+    pub fn allows_elsewhere(&self, operation: Operation, folder: &VirtualPath) -> bool {
+        self.uses_patterns()
+            || self
+                .access
+                .reach()
+                .iter()
+                .any(|reach| reach.path != *folder && reach.operations.contains(&operation))
+    }
+
     /// Returns whether the account has a mount anywhere below `folder`.
     pub fn has_mounts_in(&self, folder: &VirtualPath) -> bool {
         let mut mounts = self.access.mounts();

@@ -197,14 +197,15 @@ impl StorageProbes {
         self.0.borrow().entries.get(storage)?.result.as_ref()?.reason.clone()
     }
 
-    /// Returns a reason for each required storage that has failed here and is healthy on another node.
-    pub fn not_ready_reasons(&self) -> Vec<String> {
+    /// Returns a reason for each required storage that is in use, has failed here and is healthy on another node.
+    pub fn not_ready_reasons(&self, view: &View) -> Vec<String> {
         let storages = self.0.borrow();
         let required = storages.entries.iter().filter(|(_, entry)| entry.storage.spec.required);
         let reasons = required.filter_map(|(name, entry)| {
             let result = entry.result.as_ref()?;
             let (state, peer) = (result.state.as_str(), entry.healthy_peer.as_ref()?);
-            Some(format!("storage/{name}: {state} on this node, but healthy on {peer}"))
+            view.uses_storage(name)
+                .then(|| format!("storage/{name}: {state} on this node, but healthy on {peer}"))
         });
         reasons.collect()
     }

@@ -106,10 +106,29 @@ impl Vfs {
     pub fn for_job(&self, job: &str, storage: &Arc<Object<Storage>>) -> SystemCaller {
         self.inner.for_job(job, storage)
     }
+
+    /// Like [`Self::for_job`], for a request of an administrator. `storage` can be a draft.
+    pub fn for_administrator(&self, storage: &Arc<Object<Storage>>) -> SystemCaller {
+        let backend = if storage.is_draft() {
+            self.inner.draft_backend(storage)
+        } else {
+            self.inner.backend(storage)
+        };
+        self.inner.with_backend("admin", storage, backend)
+    }
 }
 
 impl Inner {
     pub(super) fn for_job(self: &Arc<Self>, job: &str, storage: &Arc<Object<Storage>>) -> SystemCaller {
+        self.with_backend(job, storage, self.backend(storage))
+    }
+
+    fn with_backend(
+        self: &Arc<Self>,
+        job: &str,
+        storage: &Arc<Object<Storage>>,
+        backend: Arc<dyn Backend>,
+    ) -> SystemCaller {
         // These settings describe the uploads of clients.
         let mut for_jobs = Object::clone(storage);
         if let StorageBackend::Posix(posix) = &mut for_jobs.spec.backend {
@@ -119,7 +138,7 @@ impl Inner {
         SystemCaller {
             inner: self.clone(),
             job: job.into(),
-            backend: self.backend(storage),
+            backend,
             storage: Arc::new(for_jobs),
         }
     }
@@ -152,6 +171,17 @@ impl SystemCaller {
             true => Err(VfsError::Forbidden("the storage is read-only".to_owned())),
             false => self.request(path),
         }
+    }
+
+    /// Returns the means to probe the storage.
+    pub fn probe_target(&self) -> Arc<dyn super::ProbeTarget> {
+        self.backend.clone().probe()
+    }
+
+    /// Returns the statistics of the storage's file system.
+    pub async fn space(&self) -> Result<argosy_storage::FsStats, VfsError> {
+        let (backend, request) = self.request(&VirtualPath::root())?;
+        backend.space(&request).await
     }
 
     /// Returns the attributes of `path`.

@@ -77,7 +77,7 @@ pub struct AdminApiDeps {
     pub scanners: Arc<Scanners>,
     /// Tests a storage from this node.
     pub storage_tester: StorageTester,
-    /// The files of accounts. Only tests have none.
+    /// The files of accounts and storages. Only tests have none.
     pub files: Option<Arc<dyn AccountFiles>>,
     /// The node's authenticator.
     pub authenticator: argosy_auth::Authenticator,
@@ -107,6 +107,7 @@ pub struct AdminApi {
     pub(crate) token_throttle: TokenThrottle,
     access_log: security::access_log::AccessLog,
     pub(crate) hash_permits: Arc<Semaphore>,
+    pub(crate) review_permits: Arc<Semaphore>,
     pub(crate) watch_permits: Arc<Semaphore>,
     pub(crate) watch_timing: changes::watch::WatchTiming,
     /// Must be run by the owner of the API, or watches report no changes.
@@ -134,6 +135,7 @@ impl AdminApi {
             token_throttle: TokenThrottle::default(),
             access_log: security::access_log::AccessLog::default(),
             hash_permits: Arc::new(Semaphore::new(limits::MAX_CONCURRENT_HASHES)),
+            review_permits: Arc::new(Semaphore::new(limits::MAX_CONCURRENT_REVIEWS)),
             watch_permits: Arc::new(Semaphore::new(limits::MAX_WATCHERS)),
             watch_timing: changes::watch::WatchTiming::default(),
         })

@@ -79,6 +79,10 @@ pub const DEFAULT_PAGE_SIZE: usize = 1_000;
 
 /// Time allowed for creating one of them.
 pub const FOLDER_DEADLINE: Duration = Duration::from_secs(10);
+/// Time allowed for looking up the sources of the transfers in a dry run.
+pub const SOURCE_DEADLINE: Duration = Duration::from_secs(5);
+/// Maximum number of changes whose effect on access is computed at the same time.
+pub const MAX_CONCURRENT_REVIEWS: usize = 2;
 /// Maximum number of objects scanned for one page. A selective filter can therefore produce short pages.
 pub const MAX_SCANNED_OBJECTS: usize = 20_000;
 

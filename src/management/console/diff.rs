@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 
 use argosy_api::changes::{self, Action};
+use argosy_model::catalog::Operation;
 use argosy_util::text::visible;
 
 use crate::form::compact_spec;
 use crate::form::draft::plain_text;
-use crate::form::layout::field_label;
-use crate::html::{ValueExt, label};
+use crate::form::labels::field_label;
+use crate::html::ValueExt;
 use crate::prelude::*;
 
 /// The effect of a change on one object.
@@ -18,8 +19,9 @@ pub struct ObjectDiff {
     action: Action,
     /// The changed fields.
     pub fields: Vec<FieldDiff>,
-    warnings: Vec<String>,
-    kind: String,
+    /// Consequences that the fields do not show.
+    pub warnings: Vec<String>,
+    kind: Kind,
     name: String,
 }
 
@@ -32,12 +34,15 @@ pub struct FieldDiff {
 }
 
 impl FieldDiff {
-    fn label(&self) -> String {
-        let part = |part: &str| {
-            part.parse::<usize>()
-                .map_or_else(|_| field_label(part), |index| (index + 1).to_string())
+    fn label(&self, kind: Kind) -> String {
+        let parts = Vec::from_iter(self.path.split('.'));
+        let label = |(end, part): (usize, &&str)| {
+            part.parse::<usize>().map_or_else(
+                |_| field_label(&format!("{kind}.{}", parts[..=end].join("."))),
+                |index| (index + 1).to_string(),
+            )
         };
-        visible(self.path.split('.').map(part).collect::<Vec<_>>().join(" › "))
+        visible(Vec::from_iter(parts.iter().enumerate().map(label)).join(" › "))
     }
 }
 
@@ -72,7 +77,7 @@ impl ObjectDiff {
             action,
             warnings: change.warnings.clone(),
             fields,
-            kind: label(change.kind),
+            kind: change.kind,
             name: change.name.to_string(),
         }
     }
@@ -109,6 +114,14 @@ fn compare(path: &str, before: &Value, after: &Value, fields: &mut Vec<FieldDiff
         }
     } else {
         let [before, after] = sides.map(|side| match side {
+            Value::Bool(flag) => if *flag { "Yes" } else { "No" }.to_owned(),
+            Value::Array(items) if path.contains("grants.") => Vec::from_iter(
+                items
+                    .iter()
+                    .filter_map(Value::as_str)
+                    .map(|name| Operation::parse(name).map_or(name, |operation| operation.verb())),
+            )
+            .join(", "),
             Value::Array(_) => visible(side.text("")),
             _ => plain_text(side).lines().map(visible).collect::<Vec<_>>().join("\n"),
         });
@@ -133,7 +146,7 @@ mod tests {
         compare("grants", &json!([a, b, c]), &json!([a, c]), &mut fields);
         let shown: Vec<_> = fields
             .iter()
-            .map(|field| [field.label(), field.before.clone(), field.after.clone()])
+            .map(|field| [field.label(Kind::Account), field.before.clone(), field.after.clone()])
             .collect();
         assert_eq!(shown, [["Grants › 2 › Path", "/b⟨U+202E⟩", ""]]);
     }

@@ -66,10 +66,11 @@ impl Error {
     /// `objects[0].spec.mounts[1].path`, that is `spec.mounts.1.path`.
     pub fn field(&self) -> String {
         let field = self.members.field.as_deref().unwrap_or_default();
-        match field.split_once("].") {
-            Some((_, relative)) => relative.replace('[', ".").replace(']', ""),
-            None => field.to_owned(),
-        }
+        let relative = field
+            .split_once("].")
+            .filter(|_| !field.starts_with("spec"))
+            .map_or(field, |(_, relative)| relative);
+        relative.replace('[', ".").replace(']', "")
     }
 }
 

@@ -70,16 +70,59 @@ pub fn capitalize(text: impl Display) -> String {
 
 /// Turns an identifier such as `smtp-servers` or `max_sessions` into a label.
 pub fn label(identifier: impl Display) -> String {
-    const ACRONYMS: &str = "acme api ca crl csr csv dn dsa eab epsv ftp ftps gcs hsts html http https icap id ip json kms ldap mfa oidc \
-         pgp pkcs12 posix rsa s3 san scp sftp smtp ssh starttls tcp tls totp udp url xml zip";
+    const SPELLINGS: &str = "ACME API ASCII CA CEF CRL CRLs CSR CSV DN DSA EAB ECDSA EPSV FTP FTPS GCS HSTS HTML HTTP HTTPS ICAP ID IDs IP JSON \
+        KMS LDAP MACs MFA MySQL OIDC OpenLDAP PKCS12 POSIX PostgreSQL RSA S3 SAN SCP SFTP SFTPPlus SMTP SQLite SSH STARTTLS TCP \
+        TLS TOTP UDP URL WebDAV XML ZIP";
     let identifier = identifier.to_string();
-    let words = identifier
-        .split(['-', '_'])
-        .map(|word| match ACRONYMS.split(' ').any(|acronym| acronym == word) {
-            true => word.to_ascii_uppercase(),
-            false => word.to_owned(),
-        });
+    let words = identifier.split(['-', '_']).map(|word| match word {
+        "max" => "maximum",
+        "min" => "minimum",
+        "email" => "e-mail",
+        "pgp" => "OpenPGP",
+        "username" => "user name",
+        _ => SPELLINGS
+            .split(' ')
+            .find(|known| known.eq_ignore_ascii_case(word))
+            .unwrap_or(word),
+    });
     capitalize(words.collect::<Vec<_>>().join(" "))
+}
+
+/// Adapts a message of the API to the console: it loses the numbers of system errors and the advice to run a command, and
+/// names options as their forms do. Names stay between backticks.
+pub fn prose(message: impl Display) -> String {
+    let mut message = message.to_string();
+    while let Some((before, rest)) = message.split_once(" (os error ")
+        && let Some((_, after)) = rest.split_once(')')
+    {
+        message = format!("{before}{after}");
+    }
+    for separator in [", or ", "; "] {
+        let mut clauses = message.split(separator);
+        let first = clauses.next();
+        message = Vec::from_iter(
+            first
+                .into_iter()
+                .chain(clauses.filter(|clause| !clause.contains("`argosy "))),
+        )
+        .join(separator);
+    }
+    let parts = message.split('`').map(
+        |part| match part.strip_prefix("--").and_then(|flag| flag.split_once(' ')) {
+            Some((name, value)) => format!(
+                "{}: {}",
+                label(name),
+                value.replace("true", "on").replace("false", "off")
+            ),
+            None => part.to_owned(),
+        },
+    );
+    Vec::from_iter(parts).join("`")
+}
+
+/// Like [`prose`], for places without markup.
+pub fn sentence(message: impl Display) -> String {
+    capitalize(prose(message).replace('`', ""))
 }
 
 /// Formats a number of bytes: `1.5 MiB`. Text that is not a number is kept.
@@ -103,16 +146,21 @@ pub fn relative_time(timestamp: impl Display) -> String {
         return text;
     };
     let seconds = Timestamp::now().as_second() - time.as_second();
-    let units = [(86_400, "day"), (3_600, "hour"), (60, "minute"), (1, "second")];
-    let Some((length, unit)) = units.into_iter().find(|(length, _)| seconds.abs() >= *length) else {
-        return "just now".to_owned();
-    };
-    let span = plural((seconds / length).unsigned_abs(), unit);
-    if seconds > 0 {
-        format!("{span} ago")
-    } else {
-        format!("in {span}")
+    match seconds {
+        0 => "just now".to_owned(),
+        1.. => format!("{} ago", duration(seconds.unsigned_abs())),
+        _ => format!("in {}", duration(seconds.unsigned_abs())),
     }
+}
+
+/// Formats seconds in their largest whole unit: `3 days`.
+pub fn duration(seconds: u64) -> String {
+    let units = [(86_400, "day"), (3_600, "hour"), (60, "minute")];
+    let (length, unit) = units
+        .into_iter()
+        .find(|(length, _)| seconds >= *length)
+        .unwrap_or((1, "second"));
+    plural(seconds / length, unit)
 }
 
 #[cfg(test)]

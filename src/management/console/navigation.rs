@@ -1,119 +1,199 @@
-//! The links of the sidebar, which are also the pages that the search finds.
+//! The pages of the sidebar, with their guides and the words by which the search finds them.
 
 use argosy_model::catalog::Kind;
 use argosy_util::percent::encode;
 
 use crate::context::Context;
-use crate::html::label;
 
-/// The heading of each section, and the label and path of its links.
-const SECTIONS: &[(&str, &[(&str, &str)])] = &[
-    (
-        "",
-        &[
-            ("Overview", ""),
-            ("Files", "/files"),
-            ("Expected files", "/expected"),
-            ("Activity", "/activity"),
-            ("Sessions", "/sessions"),
-            ("Reports", "/reports"),
-        ],
-    ),
-    (
-        "Access",
-        &[
-            ("Accounts", "/accounts"),
-            ("Groups", "/resources/groups"),
-            ("Access check", "/access"),
-        ],
-    ),
-    (
-        "Automation",
-        &[("Transfers", "/transfers"), ("Event handlers", "/handlers")],
-    ),
-    (
-        "System",
-        &[
-            ("Cluster", "/cluster"),
-            ("Storages", "/resources/storages"),
-            ("Services", "/resources/services"),
-            ("Changes", "/changes"),
-            ("Settings", "/resources/settings"),
-        ],
-    ),
+/// A group of links.
+pub struct Section {
+    /// Empty for the first one.
+    pub heading: &'static str,
+    /// Whether it is closed unless it has the current page.
+    pub is_folded: bool,
+    pages: &'static [Page],
+}
+
+/// A page of the sidebar.
+pub struct Page {
+    /// The visible text.
+    pub label: &'static str,
+    /// The path below `/console`.
+    pub path: &'static str,
+    /// The page of the documentation, without `.md`.
+    pub guide: &'static str,
+    /// Other words for its subject, in lower case.
+    pub keywords: &'static str,
+}
+
+const fn page(label: &'static str, path: &'static str, guide: &'static str, keywords: &'static str) -> Page {
+    Page {
+        label,
+        path,
+        guide,
+        keywords,
+    }
+}
+
+/// The sections of the sidebar.
+#[rustfmt::skip]
+pub const SECTIONS: &[Section] = &[
+    Section { heading: "", is_folded: false, pages: &[
+        page("Overview", "", "how-to/console", "dashboard home today"),
+        page("Files", "/files", "how-to/files", "tracking resend delivered"),
+        page("Expected files", "/expected", "how-to/files", "deadline sla late missing"),
+        page("Activity", "/activity", "how-to/audit", "audit log events"),
+        page("Sessions", "/sessions", "concepts/connections", "connections online disconnect"),
+        page("Reports", "/reports", "how-to/reports", "volume compliance csv"),
+    ] },
+    Section { heading: "Partners", is_folded: false, pages: &[
+        page("Accounts", "/accounts", "how-to/partner-drop-box", "users partners password quota permissions invitation"),
+        page("Groups", "/resources/groups", "how-to/shared-folder", "shared folder team"),
+        page("Partner servers", "/servers", "how-to/remote-storage", "remote location sftp ftps webdav"),
+        page("Transfers", "/transfers", "how-to/transfers", "push pull move dispatch schedule retention job"),
+        page("Event handlers", "/handlers", "how-to/email-on-arrival", "email e-mail notification alert webhook siem syslog splunk"),
+    ] },
+    Section { heading: "System", is_folded: false, pages: &[
+        page("Cluster", "/cluster", "operations/nodes", "nodes health drain disk memory"),
+        page("Storages", "/resources/storages", "how-to/object-storage", "s3 azure gcs bucket disk nfs"),
+        page("Services", "/resources/services", "concepts/connections", "sftp scp ftps https webdav port protocol branding logo"),
+        page("Changes", "/changes", "operations/history", "history undo rollback"),
+        page("Settings", "/resources/settings", "operations/production-checklist", "mfa 2fa password policy organization time zone lockout"),
+    ] },
+    Section { heading: "Security", is_folded: true, pages: &[
+        page("Access check", "/access", "concepts/accounts-and-permissions", "permissions failed login why"),
+        page("Directory users", "/directory", "concepts/identity-providers", "external ldap sso"),
+        page("Share links", "/links", "how-to/share-links", "upload request"),
+        page("Grant sets", "/resources/grant-sets", "concepts/accounts-and-permissions", "roles permissions"),
+        page("Second factors", "/resources/totp-enrollments", "how-to/mfa", "mfa 2fa totp authenticator"),
+        page("Bans", "/resources/bans", "concepts/authentication", "block ip lockout"),
+        page("Administrators", "/resources/administrators", "how-to/administrator-sign-in", "roles"),
+        page("API tokens", "/resources/api-tokens", "how-to/scripting", "rest"),
+        page("Certificates", "/resources/certificates", "how-to/acme", "tls ssl acme let's encrypt"),
+        page("Authorities", "/resources/authorities", "concepts/tls", "ca crl client certificates"),
+        page("Host keys", "/resources/host-keys", "reference/sftp", "ssh fingerprint"),
+        page("OpenPGP keys", "/resources/pgp-keys", "how-to/pgp-keys", "gpg encryption"),
+        page("Join tokens", "/resources/join-tokens", "operations/nodes", "add node"),
+    ] },
+    Section { heading: "Integrations", is_folded: true, pages: &[
+        page("Identity providers", "/resources/identity-providers", "how-to/ldap", "ldap sso openldap active directory single sign-on oidc entra okta"),
+        page("Mail servers", "/resources/smtp-servers", "how-to/email-on-arrival", "email e-mail smtp"),
+        page("Virus scanners", "/resources/scanners", "how-to/virus-scanning", "antivirus malware clamav icap quarantine"),
+        page("Scripts", "/resources/scripts", "how-to/run-scripts", "command hook"),
+    ] },
+    Section { heading: "Schedules", is_folded: true, pages: &[
+        page("Backup schedules", "/resources/backup-schedules", "operations/backup", "backups restore"),
+        page("Report schedules", "/resources/report-schedules", "how-to/reports", "monthly"),
+        page("Calendars", "/resources/calendars", "how-to/transfer-schedules", "holidays"),
+    ] },
 ];
 
-/// A link to a page.
-pub struct Link {
-    /// The visible text.
-    pub label: String,
-    /// The URL.
-    pub href: String,
-    /// Whether the requested page is this one or below it.
-    pub is_current: bool,
+/// The pages that read the audit log.
+const FOR_AUDITORS: [&str; 5] = ["/activity", "/files", "/reports", "/directory", "/links"];
+/// Paths, and the page of the sidebar to which they belong.
+const ALIASES: [(&str, &str); 8] = [
+    ("/partners", "/accounts"),
+    ("/recipes", "/handlers"),
+    ("/storages", "/resources/storages"),
+    ("/services", "/resources/services"),
+    ("/resources/accounts", "/accounts"),
+    ("/resources/transfers", "/transfers"),
+    ("/resources/event-handlers", "/handlers"),
+    ("/resources/expected-files", "/expected"),
+];
+
+/// Returns the page of the sidebar to which the path of a URL belongs.
+pub fn page_of(path: &str) -> Option<&'static Page> {
+    let is_within =
+        |path: &str, parent: &str| path == parent || !parent.is_empty() && path.starts_with(&format!("{parent}/"));
+    let path = path.strip_prefix("/console")?;
+    let path = ALIASES
+        .iter()
+        .find(|(alias, _)| is_within(path, alias))
+        .map_or(path, |(_, page)| page);
+    SECTIONS
+        .iter()
+        .flat_map(|section| section.pages)
+        .find(|page| is_within(path, page.path))
+}
+
+/// Returns the URL of the generated list of `kind`, to which its forms are posted.
+pub fn collection_url(kind: Kind) -> String {
+    format!("/console/resources/{}", kind.metadata().plural)
 }
 
 /// Returns the URL of the page that lists the objects of `kind`.
 pub fn list_url(kind: Kind) -> String {
     match kind {
-        Kind::Account => "/console/accounts".to_owned(),
-        Kind::Transfer => "/console/transfers".to_owned(),
+        Kind::Account | Kind::Transfer => format!("/console/{}", kind.metadata().plural),
         Kind::EventHandler => "/console/handlers".to_owned(),
-        _ => format!("/console/resources/{}", kind.metadata().plural),
+        _ => collection_url(kind),
     }
 }
 
-/// Returns the URL of the page of an object.
+/// Returns the URL of the page that shows an object, which is its form unless the kind has its own page.
 pub fn object_url(kind: Kind, name: &str) -> String {
-    format!("{}/{}", list_url(kind), encode(name))
+    match kind {
+        Kind::Storage | Kind::Service => format!("/console/{}/{}", kind.metadata().plural, segment(name)),
+        _ => format!("{}/{}", list_url(kind), segment(name)),
+    }
+}
+
+/// Returns the URL of the form for an object.
+pub fn form_url(kind: Kind, name: &str) -> String {
+    format!("{}/{}", collection_url(kind), segment(name))
+}
+
+/// Encodes a name so that it cannot be taken for the page `new`.
+fn segment(name: &str) -> String {
+    if name == "new" {
+        "%6Eew".to_owned()
+    } else {
+        encode(name)
+    }
 }
 
 impl Context {
-    /// Returns the headings and links that the administrator's role can use.
-    pub fn sections(&self) -> Vec<(&'static str, Vec<Link>)> {
-        let links = |links: &[(&str, &str)]| -> Vec<Link> {
-            let allowed = links
-                .iter()
-                .filter(|(_, path)| !["/activity", "/files", "/reports"].contains(path) || self.is_auditor());
-            allowed
-                .map(|(label, path)| self.link((*label).to_owned(), format!("/console{path}")))
-                .collect()
-        };
-        SECTIONS.iter().map(|(heading, all)| (*heading, links(all))).collect()
+    /// Returns the pages of `section` that the administrator's role can use.
+    pub fn pages(&self, section: &Section) -> Vec<&'static Page> {
+        section
+            .pages
+            .iter()
+            .filter(|page| self.is_auditor() || !FOR_AUDITORS.contains(&page.path))
+            .collect()
     }
 
-    /// Returns links to the kinds that are in no section, in alphabetical order.
-    pub fn other_kinds(&self) -> Vec<Link> {
-        let listed = || SECTIONS.iter().flat_map(|(_, links)| links.iter());
-        let mut links = Vec::from(Kind::ALL.map(|kind| self.link(label(kind.metadata().plural), list_url(kind))));
-        links.retain(|link| !listed().any(|(_, path)| link.href.strip_prefix("/console") == Some(*path)));
-        links.retain(|link| link.href != list_url(Kind::ExpectedFile));
-        links.sort_by_key(|link| link.label.to_lowercase());
-        links
+    /// Returns whether the requested page is `page` or belongs to it.
+    pub fn is_on(&self, page: &Page) -> bool {
+        page_of(self.uri.path()).is_some_and(|current| current.path == page.path)
     }
 
-    /// Returns whether the requested page belongs to one of [`Self::other_kinds`].
-    pub fn is_in_other_kinds(&self) -> bool {
-        self.other_kinds().iter().any(|link| link.is_current)
+    /// Returns whether the requested page belongs to `section`.
+    pub fn is_in(&self, section: &Section) -> bool {
+        section.pages.iter().any(|page| self.is_on(page))
     }
 
-    fn link(&self, label: String, href: String) -> Link {
-        let path = self.uri.path();
-        let plural = path
-            .strip_prefix("/console/resources/")
-            .and_then(|rest| rest.split('/').next());
-        let kind = Kind::ALL
-            .into_iter()
-            .find(|kind| Some(kind.metadata().plural) == plural);
-        let page = kind
-            .map_or_else(|| path.replace("/partners", "/accounts"), list_url)
-            .replace(&list_url(Kind::ExpectedFile), "/console/expected");
-        let is_below = href != "/console" && page.starts_with(&format!("{href}/"));
-        let is_current = page == href || is_below;
-        Link {
-            label,
-            href,
-            is_current,
+    /// Returns the URL of the guide for the requested page.
+    pub fn guide(&self) -> Option<String> {
+        page_of(self.uri.path()).map(|page| format!("/console/docs/{}.md", page.guide))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_kind_has_a_page_and_every_page_a_guide() {
+        for kind in Kind::ALL {
+            assert!(page_of(&collection_url(kind)).is_some(), "{kind}");
+        }
+        for page in SECTIONS.iter().flat_map(|section| section.pages) {
+            assert!(
+                crate::pages::docs::find(&format!("{}.md", page.guide)).is_some(),
+                "{}",
+                page.guide
+            );
         }
     }
 }

@@ -98,6 +98,7 @@ impl Context {
             kind,
             name: name.parse()?,
             write: Default::default(),
+            dry_run: Default::default(),
             idempotency: Default::default(),
             preconditions: Preconditions {
                 if_match,

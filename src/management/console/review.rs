@@ -3,10 +3,12 @@
 //! The dialog is placed inside the form, and its button submits the form again with the field `confirm`. So no node
 //! keeps state between the two requests, and no response contains the secrets in the form.
 
+use std::collections::BTreeSet;
+
 use argosy_api::Problem;
 use argosy_api::changes::{
-    Action, Apply, ApplyDocument, Changed, CompareRevisions, ComparisonQuery, DesiredObject, Enforcement, Expected,
-    HistoryEntry, Plan, Planned,
+    AccessReview, Action, Apply, ApplyDocument, Changed, CompareRevisions, ComparisonQuery, DesiredObject, Enforcement,
+    Expected, HistoryEntry, Plan, Planned,
 };
 use argosy_api::options::DryRun;
 use argosy_model::catalog::ObjectKey;
@@ -99,6 +101,8 @@ pub struct Review {
     /// The value of the field `confirm`. See [`confirmation`].
     pub confirmation: String,
     diffs: Vec<ObjectDiff>,
+    warnings: BTreeSet<String>,
+    access: AccessReview,
     count: usize,
     yaml: String,
 }
@@ -106,7 +110,10 @@ pub struct Review {
 impl Review {
     /// Describes a plan. `objects` have the specs of those that are created.
     pub fn new(plan: &Plan, objects: &[DesiredObject]) -> Self {
-        let mut review = Self::default();
+        let mut review = Self {
+            access: plan.access.clone(),
+            ..Self::default()
+        };
         for change in plan.changes.iter().filter(|change| change.action != Action::Unchanged) {
             review.count += 1;
             if review.count > MAX_SHOWN_OBJECTS {
@@ -118,6 +125,13 @@ impl Review {
                 .find(|object| object.kind == kind && object.name == *name);
             let spec = object.map_or(&Value::Null, |object| &object.spec);
             let mut diff = ObjectDiff::new(change, spec);
+            review.warnings.extend(diff.warnings.drain(..).map(|warning| {
+                if plan.changes.len() > 2 {
+                    format!("{kind} `{name}`: {warning}")
+                } else {
+                    warning
+                }
+            }));
             // Computed fields, such as a generated key, get other values when the change is saved.
             let schema = form_schema(kind, spec);
             diff.fields
@@ -218,7 +232,7 @@ pub fn reject(error: Error, inputs: &[(&str, &str)]) -> Result {
 
 /// Shows `error` at the input with the ID `input`.
 pub fn reject_input(error: &Error, input: &str) -> Result {
-    let reason = crate::html::capitalize(error.message.replace(&format!("`{}`", error.field()), "this"));
+    let reason = crate::html::sentence(error.message.replace(&format!("`{}`", error.field()), "this"));
     render(&InvalidInput { input, reason })
 }
 

@@ -159,7 +159,7 @@ fn error_page(ctx: &Context, error: &Error) -> Response {
     if ctx.is_script() {
         // `console.js` shows the text as a toast, and the page keeps its content.
         let headers = [("argosy-error", "true")];
-        return (error.status, headers, crate::html::capitalize(error)).into_response();
+        return (error.status, headers, crate::html::sentence(error)).into_response();
     }
     (error.status, render(&ErrorPage { ctx, error })).into_response()
 }

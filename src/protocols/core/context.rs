@@ -265,6 +265,7 @@ impl ServiceContext {
     ) {
         limiter.record(&self.journal, reason.text, |text| Event::ShareDenied {
             share: share.id.clone(),
+            provider: share.owner().provider,
             account: share.account.clone(),
             peer,
             service: service.clone(),

@@ -60,6 +60,7 @@ fn detail(error: &VfsError, session: &Session) -> String {
             "storage error; the details are in the server log".to_owned()
         }
         VfsError::Revoked(_) => "the session has ended; sign in again".to_owned(),
+        VfsError::Denied(operation) => format!("you cannot {} here", operation.verb()),
         other => other.to_string(),
     }
 }

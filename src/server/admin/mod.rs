@@ -19,7 +19,7 @@ pub use self::ports::open;
 use crate::components::Components;
 use crate::{object_stores, services};
 
-/// Starts to sample the traffic, and returns the routes on which the admin API of any member queries this node.
+/// Starts to sample traffic and resources, and returns the routes on which the admin API of any member queries this node.
 pub fn peer_routes(cx: &Components, stop: StopSignal) -> PeerRouter {
     let (mut router, traffic) = (PeerRouter::default(), Arc::<TrafficSampler>::default());
     argosy_admin::peers::add_routes(&mut router, &cx.registry, &traffic);
@@ -34,6 +34,9 @@ pub fn peer_routes(cx: &Components, stop: StopSignal) -> PeerRouter {
     router.add(COMMAND_ROUTE, &cx.transfers, |runs, _, (name, command)| async move {
         let result = tokio::time::timeout(COMMAND_TIMEOUT, runs.execute(name, command)).await;
         Ok(result.unwrap_or(Err(TransferError::TimedOut)))
+    });
+    cx.workers(stop.clone()).spawn("resources", |cx| {
+        crate::metrics::process::sample(cx.data_dirs.first().cloned().unwrap_or_default(), cx.resources)
     });
     cx.workers(stop).spawn("traffic", move |cx| {
         traffic.clone().run(cx.registry, cx.node.journal, cx.node.clock)

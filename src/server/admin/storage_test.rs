@@ -84,7 +84,8 @@ impl Test {
 
     /// Tests a folder or a bucket.
     async fn own(&self, vfs: &Vfs, storage: &Arc<Object<Storage>>, write: bool) -> Result<(), TestError> {
-        let probe = vfs.probe_target(storage);
+        let files = vfs.for_administrator(storage);
+        let probe = files.probe_target();
         probe.check().await?;
         self.step("the storage responds");
         if let Some(store) = probe.object_store() {
@@ -95,7 +96,7 @@ impl Test {
             };
             self.step(format!("this node uses {}{cause}", store.endpoint));
         }
-        let mut folder = vfs.for_job("storage-test", storage).list(&VirtualPath::root()).await?;
+        let mut folder = files.list(&VirtualPath::root()).await?;
         self.listed(folder.next(MAX_STORAGE_TEST_ENTRIES).await?.len());
         if write {
             let marker = probe.create_marker().await?;

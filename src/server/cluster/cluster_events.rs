@@ -26,10 +26,11 @@ pub async fn record(mut cx: Components) {
         let status = node.status();
         let mut current = replica_problems(&status.health);
         for storage in vfs.unhealthy_storages() {
-            // The outage of a partner's server is not a problem of this node, unless the storage is required.
+            // The outage of a partner's server is not a problem of this node, unless the storage is required. Neither is a
+            // storage that nothing uses.
             let view = node.view();
             let spec = view.storages.get(&storage).map(|storage| &storage.spec);
-            if spec.is_some_and(|spec| spec.required || spec.remote().is_none()) {
+            if spec.is_some_and(|spec| spec.required || spec.remote().is_none()) && view.uses_storage(&storage) {
                 let cause = probes.problem(&storage);
                 let cause = cause.as_deref().unwrap_or("the node's log has the cause");
                 current.push(format!("storage/{storage}: unhealthy: {cause}"));

@@ -1,9 +1,17 @@
 //! The process metrics that Prometheus client libraries export under standard names.
 
+use std::path::PathBuf;
+use std::time::{Duration, Instant};
+
 use argosy_events::metrics::Metrics;
 use argosy_model::clock::Clock;
+use argosy_model::health::{DiskSpace, NodeResources};
 use rustix::process::{Resource, getrlimit};
 use rustix::time::{ClockId, clock_gettime};
+use tokio::sync::watch;
+
+/// Time between two samples for the status.
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Registers the metrics. Those that come from `/proc` are omitted if it is not mounted.
 pub fn register(metrics: &Metrics) {
@@ -29,10 +37,7 @@ pub fn register(metrics: &Metrics) {
             samples.gauge("process_open_fds", "Open file descriptors.", &[], count as f64);
         }
         let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-        let field = |name: &str| {
-            let value = status.lines().find_map(|line| line.strip_prefix(name))?;
-            value.split_whitespace().next()?.parse::<f64>().ok()
-        };
+        let field = |name| field(&status, name).map(|value| value as f64);
         if let Some(kib) = field("VmRSS:") {
             samples.gauge("process_resident_memory_bytes", "Resident memory.", &[], kib * 1024.0);
         }
@@ -43,6 +48,40 @@ pub fn register(metrics: &Metrics) {
             samples.gauge("process_threads", "Operating system threads.", &[], count);
         }
     });
+}
+
+/// Reads a number from a file of `/proc` that has one named value in each line.
+fn field(text: &str, name: &str) -> Option<u64> {
+    text.lines()
+        .find_map(|line| line.strip_prefix(name))?
+        .split_whitespace()
+        .next()?
+        .parse()
+        .ok()
+}
+
+/// Keeps `resources` up to date for ever.
+pub async fn sample(data_dir: PathBuf, resources: watch::Sender<NodeResources>) {
+    let started = Instant::now();
+    loop {
+        let (data_dir, resources) = (data_dir.clone(), resources.clone());
+        let _ = argosy_util::task::blocking(move || {
+            let bytes =
+                |file, name| field(&std::fs::read_to_string(file).unwrap_or_default(), name).unwrap_or_default() * 1024;
+            let disk = rustix::fs::statvfs(data_dir).map(|disk| DiskSpace {
+                free: disk.f_bavail.saturating_mul(disk.f_frsize),
+                total: disk.f_blocks.saturating_mul(disk.f_frsize),
+            });
+            resources.send_replace(NodeResources {
+                uptime_seconds: started.elapsed().as_secs(),
+                memory: bytes("/proc/self/status", "VmRSS:"),
+                total_memory: bytes("/proc/meminfo", "MemTotal:"),
+                disk: disk.unwrap_or_default(),
+            });
+        })
+        .await;
+        tokio::time::sleep(SAMPLE_INTERVAL).await;
+    }
 }
 
 fn open_descriptors() -> Option<u64> {

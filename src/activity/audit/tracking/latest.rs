@@ -31,6 +31,10 @@ pub enum Topic {
     Certificate,
     /// The event of each `reminder`, and under `mail/REMINDER` that of its mail.
     Reminder,
+    /// The last login of each local account.
+    Login,
+    /// The last login of each `PROVIDER/NAME`.
+    ExternalLogin,
 }
 
 /// The latest event about a subject.
@@ -58,8 +62,7 @@ pub(super) fn add(
     let items = |field: &str| event[field].as_array().into_iter().flatten().filter_map(Value::as_str);
     let time = |value: &Value| UnixMillis::from_rfc3339(&plain(value)).unwrap_or(UnixMillis(0));
     let failure = |kind: &str, field: &str| vec![(Topic::Failure, format!("{kind}/{}", plain(&event[field])))];
-    let mut rank = stamp.0;
-    let subjects = match &*fields.event {
+    let mut subjects = match &*fields.event {
         "transfer-delivered" => {
             Vec::from_iter(fields.transfer.as_ref().map(|name| (Topic::Delivery, name.to_string())))
         }
@@ -82,7 +85,6 @@ pub(super) fn add(
             ]
         }
         "login-accepted" if record.line().contains("\"certificate\":{") => {
-            rank = time(&event["certificate"]["not_after"]).0;
             vec![(
                 Topic::Certificate,
                 [&event["provider"], &event["account"], &event["certificate"]["subject"]]
@@ -96,7 +98,21 @@ pub(super) fn add(
             .collect(),
         _ => Vec::new(),
     };
+    if fields.event == "login-accepted"
+        && !record.line().contains(r#""method":"share-link""#)
+        && let Some(account) = &fields.account
+    {
+        subjects.push(match &fields.provider {
+            Some(provider) => (Topic::ExternalLogin, format!("{provider}/{account}")),
+            None => (Topic::Login, account.to_string()),
+        });
+    }
     for (topic, name) in subjects {
+        let rank = if topic == Topic::Certificate {
+            time(&event["certificate"]["not_after"]).0
+        } else {
+            stamp.0
+        };
         let body = if matches!(topic, Topic::Deadline | Topic::DueTime | Topic::Certificate) {
             record.line()
         } else {
@@ -142,6 +158,14 @@ impl AuditIndex {
     pub async fn latest(self: &Arc<Self>, topic: Topic) -> Result<BTreeMap<String, Latest>, SearchError> {
         self.read(move |db| select(db, topic, String::new()..char::MAX.to_string()))
             .await
+    }
+
+    /// Returns the time of the latest event about one subject.
+    pub async fn latest_time(self: &Arc<Self>, topic: Topic, name: String) -> Result<Option<UnixMillis>, SearchError> {
+        let found = self
+            .read(move |db| select(db, topic, name.clone()..format!("{name}\u{1}")))
+            .await?;
+        Ok(found.values().next().map(|latest| latest.time))
     }
 
     /// Returns the last verdict for each due time in `period`.

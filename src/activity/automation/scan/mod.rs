@@ -177,6 +177,11 @@ impl Scanners {
         })
     }
 
+    /// Returns whether this node runs scripts.
+    pub fn runs_scripts(&self) -> bool {
+        self.scripts.enabled
+    }
+
     /// Returns one line for each scanner whose latest scan failed.
     pub fn warnings(&self) -> Vec<String> {
         let failures = self.recent_failures().into_iter();

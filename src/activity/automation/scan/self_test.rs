@@ -45,7 +45,15 @@ impl Scanners {
     /// Scans a clean file, the EICAR test file, and an archive of `max_size` that contains the latter.
     pub async fn test(&self, context: &ScanContext<'_>) -> TestReport {
         let mut steps = Vec::new();
-        let result = tokio::time::timeout(TEST_TIMEOUT.0, self.send_samples(context, &mut steps)).await;
+        let detached = context
+            .scanner
+            .is_draft()
+            .then(|| Self::new(self.scripts.clone(), &Default::default()));
+        let result = tokio::time::timeout(
+            TEST_TIMEOUT.0,
+            detached.as_deref().unwrap_or(self).send_samples(context, &mut steps),
+        )
+        .await;
         let error = result
             .unwrap_or(Err(TestError::Timeout))
             .err()

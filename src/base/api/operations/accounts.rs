@@ -1,6 +1,7 @@
 //! Operations on accounts beyond those of every kind: access, invitations and credentials.
 
 use argosy_model::access::Explanation;
+use argosy_model::catalog::limits::MAX_MESSAGE_CHARS;
 use argosy_model::catalog::{Operation, TokenAccess};
 use argosy_model::clock::UnixMillis;
 use argosy_model::endpoints::Endpoint;
@@ -12,13 +13,25 @@ use serde::{Deserialize, Serialize};
 
 use crate::changes::Changed;
 use crate::limits::MAX_CREATED_FOLDERS;
-use crate::options::WriteOptions;
+use crate::objects::NamePattern;
+use crate::options::{Paging, WriteOptions};
 
 operations! {
     /// Check whether an account may log in and perform an operation, as this node would decide.
     CheckAccess: GET "/api/v1/accounts/{name}/access", Viewer {
         Path name: Name, Query query: AccessQuery,
     } -> AccessReport;
+    /// Get the time of an account's last login from the audit log.
+    GetLastLogin: GET "/api/v1/accounts/{name}/last-login", Viewer { Path name: Name } -> LastLogin;
+
+    /// List the users of identity providers who have logged in, as far back as the audit log reaches.
+    ///
+    /// The pattern is matched against `PROVIDER/NAME`.
+    ListExternalUsers: GET "/api/v1/external-users", Auditor {
+        Query pattern: NamePattern,
+        Query page: Paging,
+    } -> ExternalUsers;
+
     /// Create folders at paths as an account sees them.
     CreateFolders: POST "/api/v1/accounts/{name}/folders", Operator {
         Path name: Name, Body folders: Folders,
@@ -51,6 +64,26 @@ operations! {
     ///
     /// Enrolling an administrator requires the owner role.
     EnrollTotp: POST "/api/v1/totp-enrollments/{name}/enroll", Operator { Path name: String } -> TotpEnrollment;
+}
+
+/// The last login of a user.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct LastLogin {
+    /// The name of the account or user.
+    pub name: String,
+    /// The identity provider of an external user.
+    pub provider: Option<String>,
+    /// Null if the audit log has no login.
+    pub time: Option<UnixMillis>,
+}
+
+/// One page of external users.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct ExternalUsers {
+    /// The users, ordered by provider and name.
+    pub users: Vec<LastLogin>,
+    /// The value of `after` for the next page, if there may be one.
+    pub next: Option<String>,
 }
 
 /// The request to check.
@@ -124,6 +157,12 @@ pub struct InvitationOptions {
     /// Whether to send the link by e-mail if the account has an address and the settings name an SMTP server. The
     /// default is true.
     pub send: Option<bool>,
+    /// Who invites, as the partner knows them. The default is the administrator's name.
+    #[schemars(length(max = 100))]
+    pub sender: Option<String>,
+    /// A message for the mail and the page of the link.
+    #[schemars(length(max = MAX_MESSAGE_CHARS), extend("x-multiline" = true))]
+    pub message: Option<String>,
 }
 
 /// An invitation that was created.

@@ -131,6 +131,77 @@ pub struct Plan {
     /// The number of objects for each action.
     #[schemars(with = "BTreeMap<String, usize>")]
     pub counts: BTreeMap<Action, usize>,
+    /// The effect on what users may do. Only a dry run reports it.
+    #[serde(default)]
+    pub access: AccessReview,
+}
+
+/// How a change affects what users may do.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+pub struct AccessReview {
+    /// The number of local accounts whose access changes.
+    pub accounts: usize,
+    /// Whether anyone may do something that they could not do before.
+    pub widens: bool,
+    /// One entry for each set of users who are affected alike. Those that widen access come first.
+    pub changes: Vec<AccessChange>,
+    /// The number of affected users that `changes` leaves out.
+    pub omitted: usize,
+}
+
+impl AccessReview {
+    /// Summarizes the review in a sentence.
+    pub fn headline(&self) -> String {
+        let verb = if self.widens { "widens" } else { "narrows" };
+        match self.accounts {
+            0 => format!("This change {verb} access."),
+            count => format!(
+                "This change {verb} access, and affects {}.",
+                argosy_util::text::plural(count as u64, "account")
+            ),
+        }
+    }
+}
+
+/// The same change to the access of one or more users.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+pub struct AccessChange {
+    /// The first of them: accounts, administrators, or the users of an identity provider.
+    pub users: Vec<String>,
+    /// The number of further ones.
+    pub more: usize,
+    /// What changes.
+    pub effects: Vec<Effect>,
+    /// The permissions in each folder in which they change.
+    pub folders: Vec<FolderChange>,
+}
+
+impl AccessChange {
+    /// Names the users: `acme, bob and 12 more`.
+    pub fn subject(&self) -> String {
+        let more = (self.more > 0).then(|| format!("{} more", self.more));
+        argosy_util::text::enumerate(self.users.iter().chain(&more).map(String::as_str))
+    }
+}
+
+/// One consequence for a user.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+pub struct Effect {
+    /// What follows the user's name: `can now download from /inbox`.
+    pub text: String,
+    /// Whether it allows something new.
+    pub widens: bool,
+}
+
+/// The effective permissions in a folder, in words.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+pub struct FolderChange {
+    /// The folder as the user sees it.
+    pub folder: String,
+    /// The permissions before the change.
+    pub before: String,
+    /// The permissions after the change.
+    pub after: String,
 }
 
 /// What a change does to an object.
@@ -383,6 +454,9 @@ pub struct Comparison {
     pub from: u64,
     /// The second revision.
     pub to: u64,
+    /// The effect of the difference on what users may do, with all other objects as they are now.
+    #[serde(default)]
+    pub access: AccessReview,
 }
 
 display_as_serialized!(Action);

@@ -1,11 +1,13 @@
-//! Tests of the systems that resources connect to.
+//! Tests of the systems that resources connect to, and the contents of storages.
 
-use argosy_model::catalog::AdminRole;
+use argosy_model::catalog::{AdminRole, ObjectKey};
 use argosy_model::clock::UnixMillis;
+use argosy_model::health::DiskSpace;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 operations! {
     /// Test a storage from this node, step by step.
@@ -13,7 +15,27 @@ operations! {
         Path name: Name, Body options: StorageTestOptions,
     } -> StorageTest;
     /// Send a clean file and the EICAR test file from this node to a scanner.
-    TestScanner: POST "/api/v1/scanners/{name}/test", Owner { Path name: Name } -> TestReport;
+    TestScanner: POST "/api/v1/scanners/{name}/test", Owner {
+        Path name: Name,
+        OptionalBody options: ScannerTestOptions,
+    } -> TestReport;
+
+    /// Log in to an SMTP server from this node, and optionally send a message.
+    TestSmtpServer: POST "/api/v1/smtp-servers/{name}/test", Owner {
+        Path name: Name,
+        OptionalBody options: SmtpTestOptions,
+    } -> TestReport;
+
+    /// Get the free space of a storage, and the objects that use it.
+    GetStorageUsage: GET "/api/v1/storages/{name}/usage", Viewer { Path name: Name } -> StorageUsage;
+
+    /// List a folder of a storage.
+    ///
+    /// A restricted storage requires the owner role.
+    ListFolder: GET "/api/v1/storages/{name}/entries", Operator {
+        Path name: Name,
+        Query query: FolderQuery,
+    } -> FolderListing;
     /// Test an identity provider from this node, and show a user's access.
     TestProvider: POST "/api/v1/identity-providers/{name}/test", Owner {
         Path name: Name, Body login: TestLogin,
@@ -32,13 +54,16 @@ pub struct TestReport {
 }
 
 /// The options of the test of a storage.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct StorageTestOptions {
     /// Also create and remove a file.
     pub write: bool,
     /// The folder of a remote storage in which to create the file.
     pub folder: VirtualPath,
+    /// Test these fields instead of the saved ones, as a PUT would set them. Nothing is saved.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub spec: Option<Value>,
 }
 
 /// The result of the test of a storage.
@@ -62,6 +87,9 @@ pub struct TestLogin {
     pub password: Option<String>,
     /// One of the user's SSH public keys.
     pub key: Option<String>,
+    /// Test these fields instead of the saved ones, as a PUT would set them. Nothing is saved.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub spec: Option<Value>,
 }
 
 /// The result of the test of an identity provider.
@@ -110,4 +138,64 @@ pub struct MountAccess {
     pub folder: VirtualPath,
     /// The operations that are allowed on a file in it.
     pub permissions: Vec<String>,
+}
+
+/// The options of the test of a scanner.
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct ScannerTestOptions {
+    /// Test these fields instead of the saved ones, as a PUT would set them. Nothing is saved.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub spec: Option<Value>,
+}
+
+/// The options of the test of an SMTP server.
+#[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct SmtpTestOptions {
+    /// Also send a message to this address.
+    #[schemars(length(max = 254), extend("format" = "email"))]
+    pub to: Option<String>,
+    /// Test these fields instead of the saved ones, as a PUT would set them. Nothing is saved.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub spec: Option<Value>,
+}
+
+/// The free space of a storage, and what uses it.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct StorageUsage {
+    /// Null unless the storage is a file system that responds.
+    pub space: Option<DiskSpace>,
+    /// Up to 20 objects of each kind that refer to it.
+    pub used_by: Vec<ObjectKey>,
+    /// The number of further ones.
+    pub more: usize,
+}
+
+/// Selects entries of a folder.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct FolderQuery {
+    /// The folder within the storage. The default is `/`.
+    pub path: Option<String>,
+    /// Only the entries whose name contains this text. Case is ignored.
+    pub contains: Option<String>,
+}
+
+/// The entries of a folder.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+pub struct FolderListing {
+    /// Up to 1,000 entries, in the order of their names and with folders first.
+    pub entries: Vec<FolderEntry>,
+    /// Whether the folder may have further matching entries.
+    pub truncated: bool,
+}
+
+/// A file or folder.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct FolderEntry {
+    /// The name. Bytes that are not UTF-8 are replaced.
+    pub name: String,
+    /// The size in bytes, or null for a folder.
+    pub size: Option<u64>,
+    /// The time of the last change.
+    pub modified: UnixMillis,
 }

@@ -9,9 +9,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::changes::Changed;
+use crate::changes::{Changed, Planned};
 use crate::limits::MAX_FILTER_BYTES;
-use crate::options::{EventStream, Idempotency, Paging, ReadOptions, Resume, WriteOptions};
+use crate::options::{DryRun, EventStream, Idempotency, Paging, ReadOptions, Resume, WriteOptions};
 
 operations! {
     /// List every {kind}.
@@ -25,21 +25,24 @@ operations! {
     } -> Object;
     /// Create or replace one {kind}.
     PutObject: PUT "/api/v1/{kind}/{name}", WriteRole {
-        Path kind: Kind, Path name: Name, Query write: WriteOptions, Headers idempotency: Idempotency,
+        Path kind: Kind, Path name: Name, Query write: WriteOptions,
+        Query dry_run: DryRun, Headers idempotency: Idempotency,
         Headers preconditions: Preconditions, Body body: ObjectPut,
-    } -> Changed;
+    } -> Changed<Planned>;
     /// Update fields of one {kind}.
     ///
     /// The body is a JSON merge patch (RFC 7396) of the form `{"spec": {...}}`.
     PatchObject: PATCH "/api/v1/{kind}/{name}", WriteRole {
-        Path kind: Kind, Path name: Name, Query write: WriteOptions, Headers idempotency: Idempotency,
+        Path kind: Kind, Path name: Name, Query write: WriteOptions,
+        Query dry_run: DryRun, Headers idempotency: Idempotency,
         Headers preconditions: Preconditions, Body patch: Value,
-    } -> Changed;
+    } -> Changed<Planned>;
     /// Delete one {kind}.
     DeleteObject: DELETE "/api/v1/{kind}/{name}", WriteRole {
-        Path kind: Kind, Path name: Name, Query write: WriteOptions, Headers idempotency: Idempotency,
+        Path kind: Kind, Path name: Name, Query write: WriteOptions,
+        Query dry_run: DryRun, Headers idempotency: Idempotency,
         Headers preconditions: Preconditions,
-    } -> Changed;
+    } -> Changed<Planned>;
     /// Watch changes as server-sent events.
     Watch: GET "/api/v1/watch", Viewer { Query query: WatchQuery, Headers resume: Resume } -> EventStream;
 }
@@ -48,7 +51,7 @@ operations! {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct NamePattern {
-    /// Only names that match this pattern, which may contain `*` and `?`.
+    /// Only names that match this pattern, which may contain `*` and `?`. Case is ignored.
     #[schemars(length(min = 1, max = MAX_FILTER_BYTES))]
     pub name: Option<String>,
 }

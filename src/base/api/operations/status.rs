@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use argosy_model::health::ObjectStoreReport;
+use argosy_model::health::{NodeResources, ObjectStoreReport};
 use argosy_model::ids::Name;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -230,6 +230,9 @@ pub struct NodeReport {
     pub clock_offset_seconds: i64,
     /// Why it is unhealthy.
     pub failures: Vec<String>,
+    /// Its uptime, memory and disk.
+    #[serde(default)]
+    pub resources: NodeResources,
 }
 
 /// The summary of the state of a member.
@@ -295,6 +298,9 @@ pub struct StorageStatus {
     pub state: String,
     /// The details of a failure.
     pub reason: Option<String>,
+    /// Whether the storage is on a remote server.
+    #[serde(default)]
+    pub remote: bool,
     /// How the node uses the storage, if it is an object store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub object_store: Option<ObjectStoreReport>,

@@ -178,8 +178,8 @@ pub struct Rescan {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ShareFilter {
-    /// Only the links of this account.
-    pub account: Option<Name>,
+    /// Only the links of this account, or of the external user `PROVIDER/NAME`.
+    pub account: Option<String>,
 }
 
 /// One page of share links.

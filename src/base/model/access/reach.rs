@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{Access, Decision, PLACEHOLDER_NAME};
-use crate::catalog::{Grant, GrantScope, Operation, StoragePath};
+use crate::catalog::{Grant, GrantScope, Operation, Operations, Pattern, StoragePath};
 use crate::path::VirtualPath;
 
 /// The permissions in a folder and below it, down to the next folder that has its own entry.
@@ -20,6 +20,23 @@ pub struct Reach {
 }
 
 impl Access {
+    /// Returns what the grants allow for a file in `folder` that matches `pattern`, if one is given, and no other pattern.
+    pub fn granted_in(&self, folder: &VirtualPath, pattern: Option<&Pattern>) -> Operations {
+        let (Some(effective), path) = self.locate(folder) else {
+            return Operations::NONE;
+        };
+        let covers = |scope: &GrantScope, denies| match scope {
+            GrantScope::Below(_) => path.is_covered_by(scope, denies),
+            GrantScope::Matching(own) => Some(own) == pattern,
+        };
+        let is_allowed = |operation: &Operation| {
+            self.is_valid
+                && !self.is_read_only_for(effective.mount, *operation)
+                && self.evaluate(effective, *operation, covers) == Some(true)
+        };
+        Operation::ALL.into_iter().filter(is_allowed).collect()
+    }
+
     /// Returns an entry for each mount and for each path that a grant names, in the order of their paths.
     pub fn reach(&self) -> Vec<Reach> {
         let mut paths: BTreeSet<_> = self.mounts().map(|mount| &mount.path).collect();

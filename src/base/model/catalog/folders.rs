@@ -40,7 +40,7 @@ pub(crate) fn overlap(view: &View, mount: &Mount, storage: &Name, folder: &Virtu
 }
 
 /// Returns whether the root of one storage is or contains that of the other.
-pub(crate) fn storages_overlap(view: &View, left: &Name, right: &Name) -> bool {
+pub fn storages_overlap(view: &View, left: &Name, right: &Name) -> bool {
     let root = VirtualPath::root();
     compare(view, [(left, &root), (right, &root)]).is_some()
 }
@@ -65,6 +65,27 @@ fn compare(view: &View, folders: [(&Name, &VirtualPath); 2]) -> Option<Overlap> 
     })
 }
 
+/// Returns an account or identity provider other than `owner` whose home the folder of `mount` is or contains.
+pub fn home_within(view: &View, mount: &Mount, owner: &ObjectKey) -> Option<ObjectKey> {
+    let key = |kind, name: &Name| ObjectKey {
+        kind,
+        name: name.clone(),
+    };
+    let accounts = view
+        .accounts
+        .with_home(mount)
+        .chain(view.accounts.with_home_below(mount));
+    let providers = view
+        .identity_providers
+        .values()
+        .filter(|provider| provider.spec.home.iter().any(|home| contains(mount, home)));
+    let providers = providers.map(|provider| key(Kind::IdentityProvider, &provider.name));
+    accounts
+        .map(|name| key(Kind::Account, name))
+        .chain(providers)
+        .find(|other| other != owner)
+}
+
 /// Returns a backup schedule whose files `mount` reaches.
 pub(crate) fn backups_in<'a>(view: &'a View, mount: &Mount) -> Option<&'a Name> {
     let found = view.backup_schedules.values().find(|schedule| {
@@ -74,7 +95,7 @@ pub(crate) fn backups_in<'a>(view: &'a View, mount: &Mount) -> Option<&'a Name> 
 }
 
 /// Iterates over the home and the mounts that `spec` itself defines.
-pub(crate) fn own_mounts(spec: &Spec) -> impl Iterator<Item = &Mount> {
+pub fn own_mounts(spec: &Spec) -> impl Iterator<Item = &Mount> {
     let (home, mounts): (_, &[Mount]) = match spec {
         Spec::Account(account) => (account.home.as_ref(), &account.mounts),
         Spec::IdentityProvider(provider) => (provider.home.as_ref(), &provider.mounts),

@@ -5,7 +5,9 @@ pub const MAX_KEYS: usize = 100;
 /// Maximum encoded size to which an account can grow its own keys and tokens, in bytes.
 pub const MAX_SELF_SERVICE_BYTES: usize = 32 * 1024;
 /// Maximum encoded size of a share link, in bytes.
-pub const MAX_SHARE_BYTES: usize = 4 * 1024;
+pub const MAX_SHARE_BYTES: usize = 6 * 1024;
+/// Maximum length of the message of a share link or an invitation, in characters.
+pub const MAX_MESSAGE_CHARS: usize = 500;
 /// Maximum number of tokens per account.
 pub const MAX_TOKENS: usize = 50;
 /// Maximum number of temporary credentials per account.

@@ -10,7 +10,7 @@ pub mod codec;
 pub mod command;
 pub mod feature_level;
 pub mod fields;
-pub(crate) mod folders;
+pub mod folders;
 pub mod history;
 pub mod inherit;
 pub mod limits;

@@ -40,6 +40,11 @@ pub struct Object<T> {
 }
 
 impl<T> Object<T> {
+    /// Returns whether the object is only being reviewed or tested. It must not affect the state of a saved one.
+    pub fn is_draft(&self) -> bool {
+        self.revision == 0
+    }
+
     /// Converts the spec and keeps the name and metadata.
     pub fn map_spec<U>(self, convert: impl FnOnce(T) -> U) -> Object<U> {
         let converted: Result<_, std::convert::Infallible> = self.try_map_spec(|spec| Ok(convert(spec)));
@@ -143,6 +148,16 @@ impl View {
             objects.store(object, &super::codec::encode_row(object, &spec));
         }
         Ok(())
+    }
+
+    /// Returns whether any object refers to the storage `name`.
+    pub fn uses_storage(&self, name: &Name) -> bool {
+        self.referrers(&ObjectKey {
+            kind: Kind::Storage,
+            name: name.clone(),
+        })
+        .next()
+        .is_some()
     }
 
     /// Returns the days of the calendar `name`, or none.

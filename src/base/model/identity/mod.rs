@@ -10,8 +10,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{
-    Account, CredentialKind, IdentityProvider, Kind, Mount, Object, ObjectKey, ProviderSource, Service, View, folders,
-    inherit,
+    Account, IdentityProvider, Kind, Mount, Object, ObjectKey, ProviderSource, Service, View, folders, inherit,
 };
 use crate::clock::UnixMillis;
 use crate::ids::{Name, NameError, imitates};
@@ -207,8 +206,8 @@ impl ExternalIdentity {
         if !self.home.iter().chain(&self.mounts).all(is_allowed) {
             return Err(NoAccount::FolderNotAllowed);
         }
-        let groups = spec.groups_of(self);
-        let inherited = inherit::groups_from(view, groups.iter()).map_err(|_| NoAccount::TooManyGroups)?;
+        let template = spec.account_template(self);
+        let inherited = inherit::groups(view, &template).map_err(|_| NoAccount::TooManyGroups)?;
         let expand = |mount: &Mount| self.expand(view, spec, mount);
         // A response that only limits the operations repeats the expanded home.
         let home = self.home.as_ref().zip(default_home.as_ref());
@@ -223,18 +222,9 @@ impl ExternalIdentity {
         }
         let mounts = self.mounts.iter().chain(&spec.mounts);
         let account = Account {
-            email: self.email.clone(),
-            expires_at: self.expires_at,
-            required_auth: spec.required_auth,
             home: self.home.as_ref().or(spec.home.as_ref()).map(expand).transpose()?,
             mounts: mounts.map(expand).collect::<Result<_, _>>()?,
-            groups,
-            allowed_networks: spec.allowed_networks.clone(),
-            max_sessions: spec.max_sessions,
-            start_folder: spec.start_folder.clone(),
-            restrictions: spec.restrictions.clone(),
-            locked_credentials: CredentialKind::ALL.to_vec(),
-            ..Account::default()
+            ..template
         };
         Ok(Arc::new(Object {
             name: self.username.clone(),

@@ -1,9 +1,11 @@
 //! Proposes, plans, compares, reverts and watches changes to the catalog.
 
+pub mod access;
 pub mod build;
 pub mod diff;
 pub mod enforced;
 mod events;
+mod hazards;
 pub mod history;
 pub mod merge;
 pub mod plan;

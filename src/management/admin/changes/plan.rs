@@ -3,12 +3,15 @@
 //! The catalog itself validates a dry run, on a copy of the current state.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use argosy_api::Problem;
 use argosy_api::changes::{Action, Changed, Plan, Planned};
-use argosy_model::catalog::{ObjectKey, Outcome, Transaction, View};
+use argosy_model::catalog::{Object, ObjectKey, Outcome, Spec, Transaction, View};
+use argosy_model::clock::UnixMillis;
+use futures_util::FutureExt;
 
-use super::propose;
+use super::{access, hazards, propose};
 use crate::AdminApi;
 use crate::changes::diff;
 use crate::security::authn::Caller;
@@ -32,28 +35,81 @@ pub fn of(view: &View, transaction: &Transaction) -> Plan {
     plan
 }
 
-/// Responds with the plan of `transaction` without applying it. A rejection produces the same problem as a real change.
-pub async fn dry_run(
+/// Replaces or removes an object in a copy of the view. The new one [is a draft](Object::is_draft).
+pub fn substitute(view: &mut View, key: &ObjectKey, spec: Option<Spec>) -> Result<(), Problem> {
+    let object = spec.map(|spec| Object {
+        name: key.name.clone(),
+        spec,
+        revision: 0,
+        changed_by: String::new(),
+        changed_at: UnixMillis(0),
+    });
+    view.restore(key, object.as_ref()).map_err(Problem::internal)
+}
+
+/// Returns the objects as they would be after `transaction`. A rejection produces the same problem as a real change.
+pub async fn preview(
     api: &AdminApi,
     caller: &Caller,
     view: &View,
     transaction: Transaction,
-) -> Result<Changed<Planned>, Problem> {
-    let plan = of(view, &transaction);
-    if let Err(problem) = propose::check_safety(api, caller, &transaction).await {
-        return Err(problem.with_plan(plan));
-    }
+) -> Result<Arc<View>, Problem> {
+    propose::check_safety(api, caller, &transaction).await?;
     let proposal = api.node.propose(transaction.clone());
-    match proposal.by(caller.actor.clone(), caller.origin.address()).dry_run(view) {
-        Outcome::Rejected(rejection) => Err(propose::rejection_to_problem(&rejection, &transaction).with_plan(plan)),
-        Outcome::Applied => Ok(Changed {
-            revision: view.revision,
-            details: Planned {
-                dry_run: true,
-                plan: Some(plan),
-                skipped: None,
-            },
-            ..Changed::default()
-        }),
+    if let Outcome::Rejected(rejection) = proposal.by(caller.actor.clone(), caller.origin.address()).dry_run(view) {
+        return Err(propose::rejection_to_problem(&rejection, &transaction));
     }
+    let mut after = view.clone();
+    for key in &transaction.deletes {
+        substitute(&mut after, key, None)?;
+    }
+    for (name, spec) in transaction.puts {
+        substitute(
+            &mut after,
+            &ObjectKey {
+                kind: spec.kind(),
+                name,
+            },
+            Some(spec),
+        )?;
+    }
+    Ok(Arc::new(after))
+}
+
+/// Responds with the plan of `transaction` and its consequences, without applying it.
+pub async fn dry_run(
+    api: &AdminApi,
+    caller: &Caller,
+    view: &Arc<View>,
+    transaction: Transaction,
+) -> Result<Changed<Planned>, Problem> {
+    let mut plan = of(view, &transaction);
+    let after = preview(api, caller, view, transaction)
+        .boxed()
+        .await
+        .map_err(|problem| problem.with_plan(plan.clone()))?;
+    let changed = plan.changes.iter().filter(|change| change.action != Action::Unchanged);
+    let changed = Vec::from_iter(changed.map(|change| ObjectKey {
+        kind: change.kind,
+        name: change.name.clone(),
+    }));
+    for (key, warning) in hazards::all(api, [view, &after], &changed).boxed().await {
+        if let Some(change) = plan
+            .changes
+            .iter_mut()
+            .find(|change| change.kind == key.kind && change.name == key.name)
+        {
+            change.warnings.push(warning);
+        }
+    }
+    plan.access = access::review(api, [view.clone(), after], changed).await?;
+    Ok(Changed {
+        revision: view.revision,
+        details: Planned {
+            dry_run: true,
+            plan: Some(plan),
+            skipped: None,
+        },
+        ..Changed::default()
+    })
 }

@@ -201,12 +201,23 @@ async fn propose(
 /// Proposes a change like [`commit`], and returns the revision, any new secrets and, if requested, the enforcement state
 /// of each member.
 pub async fn commit_and_respond(api: &Arc<AdminApi>, caller: &Caller, change: Change) -> Result<Changed, Problem> {
-    let warnings = warnings(&api.node.view(), &change.transaction);
+    let mut warnings = warnings(&api.node.view(), &change.transaction);
+    let written = Vec::from_iter(change.transaction.puts.iter().map(|(name, spec)| ObjectKey {
+        kind: spec.kind(),
+        name: name.clone(),
+    }));
     let waited_for = change.wait.map(|wait| (wait, change.transaction.clone()));
     let revision = propose(api, caller, change.transaction, change.request, change.will_retry)
         .boxed()
         .await?;
     let view = api.node.view();
+    let hazards = super::hazards::scripts(api, &view, &written).boxed().await;
+    warnings.extend(
+        hazards
+            .iter()
+            .take(limits::MAX_WARNINGS)
+            .map(|(key, warning)| format!("{key}: {warning}")),
+    );
     let mut changed = Changed {
         revision,
         request: Some(change.request.original_id.to_string()),

@@ -194,23 +194,12 @@ fn check_string(schema: &Value, text: &str, path: &str, verbatim: bool) -> Resul
         "glob" => pattern(Syntax::Glob).map(drop),
         "byte-regex" => pattern(Syntax::Regex).map(drop),
         "time-zone" if jiff::tz::TimeZone::get(text).is_err() => invalid("is not a time zone such as Europe/Berlin"),
-        "email" if !is_email(text) => invalid("must be an e-mail address such as alice@example.org"),
+        "email" if !argosy_util::text::is_email(text) => invalid("must be an e-mail address such as alice@example.org"),
         "http-url" if !text.parse().is_ok_and(|uri| is_http_url(&uri)) => {
             invalid("must be an `http://` or `https://` URL without a user name")
         }
         _ => Ok(()),
     }
-}
-
-/// Accepts the `dot-atom@dot-atom` form of an address (RFC 5322, section 3.4.1), with non-ASCII letters (RFC 6532).
-fn is_email(text: &str) -> bool {
-    let is_dot_atom = |text: &str, symbols: &str| {
-        let is_valid = |character: char| character.is_alphanumeric() || symbols.contains(character);
-        text.split('.')
-            .all(|atom| !atom.is_empty() && atom.chars().all(is_valid))
-    };
-    text.split_once('@')
-        .is_some_and(|(local, domain)| is_dot_atom(local, "!#$%&'*+-/=?^_`{|}~") && is_dot_atom(domain, "-"))
 }
 
 /// Credentials in a URL are rejected because every viewer could read them.

@@ -143,20 +143,28 @@ fn validate_filter_value(name: &str, value_type: FilterType, value: &str) -> Res
     }
 }
 
-/// A name pattern. `*` matches any sequence of characters, `?` matches one character, and anything else is literal.
+/// A name pattern. `*` matches any sequence of characters, `?` matches one character, and case is ignored.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Glob(Vec<char>);
 
 impl From<NamePattern> for Glob {
     fn from(pattern: NamePattern) -> Self {
-        Self(pattern.name.as_deref().unwrap_or("*").chars().collect())
+        Self(
+            pattern
+                .name
+                .as_deref()
+                .unwrap_or("*")
+                .chars()
+                .flat_map(char::to_lowercase)
+                .collect(),
+        )
     }
 }
 
 impl Glob {
     /// Returns `true` if the pattern matches all of `text`. The worst-case time is O(pattern length × text length).
     pub fn matches(&self, text: &str) -> bool {
-        let text: Vec<char> = text.chars().collect();
+        let text: Vec<char> = text.chars().flat_map(char::to_lowercase).collect();
         let (mut text_pos, mut pattern_pos) = (0, 0);
         // The position of the last `*` in the pattern, and the end of the text that it has matched so far.
         let mut star: Option<(usize, usize)> = None;

@@ -1,35 +1,57 @@
-//! The routes that check what an account may do, and that create its folders.
+//! The routes that check what an account may do, create its folders and report last logins.
 
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use argosy_api::accounts::{AccessReport, CheckAccess, CreateFolders, Folders, ServiceAccess};
+use argosy_api::accounts::{
+    AccessReport, CheckAccess, CreateFolders, ExternalUsers, Folders, GetLastLogin, LastLogin, ListExternalUsers,
+    ServiceAccess,
+};
+use argosy_api::diagnostics::FolderListing;
 use argosy_api::{Problem, ProblemCode};
+use argosy_audit::tracking::Topic;
 use argosy_events::Event;
 use argosy_model::access::{Access, Explanation};
 use argosy_model::catalog::{Kind, Object, ObjectKey, Operation, Storage};
+use argosy_model::health::DiskSpace;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use futures_util::future::BoxFuture;
 
+use super::events::search_failed;
 use crate::request::dispatch::{Call, Route, route};
-use crate::request::options::{current_view, find_account};
+use crate::request::list_query::Glob;
+use crate::request::options::{current_view, cut_page, find_account, page_size};
 use crate::{AdminApi, limits};
 
-/// This node's access to the files of accounts.
+/// This node's access to the files of accounts and storages.
 pub trait AccountFiles: Send + Sync {
     /// Decides on `operation` as a session on `service` would.
     fn explain(&self, access: Access, service: &Name, operation: Operation, path: &VirtualPath) -> Explanation;
 
     /// Creates the folder `path` of `storage` and its ancestors, unless they exist.
     fn create_folder(&self, storage: Arc<Object<Storage>>, path: VirtualPath) -> BoxFuture<'_, std::io::Result<()>>;
+
+    /// Checks that `path` exists.
+    fn look_up(&self, storage: Arc<Object<Storage>>, path: VirtualPath) -> BoxFuture<'_, std::io::Result<()>>;
+
+    /// Lists the entries of a folder whose name contains `text`, without regard to case.
+    fn list(
+        &self,
+        storage: Arc<Object<Storage>>,
+        path: VirtualPath,
+        text: String,
+    ) -> BoxFuture<'_, std::io::Result<FolderListing>>;
+
+    /// Returns the size of the file system of `storage`.
+    fn space(&self, storage: Arc<Object<Storage>>) -> BoxFuture<'_, Option<DiskSpace>>;
 }
 
 pub(super) fn routes() -> Vec<Route> {
-    vec![route(check), route(create)]
+    vec![route(check), route(create), route(last_login), route(external_users)]
 }
 
-fn files(api: &AdminApi) -> Result<&dyn AccountFiles, Problem> {
+pub(super) fn files(api: &AdminApi) -> Result<&dyn AccountFiles, Problem> {
     let missing = || Problem::failed("this node serves no files");
     api.files.as_deref().ok_or_else(missing)
 }
@@ -139,5 +161,56 @@ async fn create_folder(api: &AdminApi, access: &Access, path: &VirtualPath) -> R
     created.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(|error| {
         let detail = format!("failed to create {path}: {error}");
         Problem::failed(detail).with_hint("check the storage")
+    })
+}
+
+async fn last_login(call: Call, GetLastLogin { name }: GetLastLogin) -> Result<LastLogin, Problem> {
+    let (name, index) = (
+        find_account(&call.node.view(), &name)?.name.to_string(),
+        &call.audit()?.index,
+    );
+    let login = index
+        .latest_time(Topic::Login, name.clone())
+        .await
+        .map_err(search_failed)?;
+    let deletion = index
+        .latest_time(Topic::Deletion, name.clone())
+        .await
+        .map_err(search_failed)?;
+    Ok(LastLogin {
+        name,
+        provider: None,
+        time: login.filter(|_| login > deletion),
+    })
+}
+
+async fn external_users(
+    call: Call,
+    ListExternalUsers { pattern, page }: ListExternalUsers,
+) -> Result<ExternalUsers, Problem> {
+    let (logins, pattern) = (
+        call.audit()?
+            .index
+            .latest(Topic::ExternalLogin)
+            .await
+            .map_err(search_failed)?,
+        Glob::from(pattern),
+    );
+    let matching = logins
+        .iter()
+        .filter(|(id, _)| Some(*id) > page.after.as_ref() && pattern.matches(id));
+    let mut found = Vec::from_iter(matching.take(page_size(&page) + 1));
+    let next = cut_page(&mut found, page_size(&page)).map(|(id, _)| id.to_string());
+    let users = found.iter().filter_map(|(id, login)| {
+        let (provider, name) = id.split_once('/')?;
+        Some(LastLogin {
+            name: name.to_owned(),
+            provider: Some(provider.to_owned()),
+            time: Some(login.time),
+        })
+    });
+    Ok(ExternalUsers {
+        users: users.collect(),
+        next,
     })
 }

@@ -1,4 +1,4 @@
-//! Tests storages, scanners and identity providers from this node.
+//! Tests storages, scanners, SMTP servers and identity providers from this node, also before they are saved.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use argosy_api::Problem;
 use argosy_api::diagnostics::{
     MountAccess, ProviderTest, StorageTest, StorageTestOptions, TestLogin, TestProvider, TestReport, TestScanner,
-    TestStorage, UserAccess,
+    TestSmtpServer, TestStorage, UserAccess,
 };
 use argosy_auth::provider::{ExternalIdentity, LoginCredential, ProviderError};
 use argosy_auth::{AuthError, LoginClient};
@@ -15,17 +15,28 @@ use argosy_automation::scan::ScanContext;
 use argosy_crypto::keys;
 use argosy_events::{AdminRequest, Event};
 use argosy_model::access::{Access, Decision};
-use argosy_model::catalog::{IdentityProvider, Object, Operation, Storage, View, inherit};
+use argosy_model::catalog::{
+    IdentityProvider, Kind, Object, ObjectKey, Operation, Storage, Transaction, View, inherit,
+};
 use argosy_model::identity::NoAccount;
 use argosy_model::ids::Name;
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use serde_json::Value;
 use zeroize::Zeroizing;
 
+use crate::changes::build::{DesiredSpec, add_puts, build};
+use crate::changes::plan;
 use crate::request::dispatch::{Call, Route, route};
 use crate::request::options::{current_view, find};
 
 pub(super) fn routes() -> Vec<Route> {
-    vec![route(test_storage), route(test_scanner), route(test_provider)]
+    vec![
+        route(test_storage),
+        route(test_scanner),
+        route(test_provider),
+        route(test_smtp_server),
+    ]
 }
 
 /// Tests a storage from this node, within a bounded time.
@@ -38,9 +49,60 @@ fn audit(call: &Call, report: &TestReport) -> AdminRequest {
         .audit(&report.error.as_ref().map(Problem::failed).map_or(Ok(()), Err))
 }
 
-async fn test_storage(call: Call, TestStorage { name, options }: TestStorage) -> Result<StorageTest, Problem> {
+/// Returns the current view, in which the object has `spec` if that is given.
+async fn view_with(call: &Call, kind: Kind, name: &Name, spec: Option<Value>) -> Result<Arc<View>, Problem> {
+    let Some(spec) = spec else {
+        return current_view(call).await;
+    };
+    let (key, mut transaction) = (
+        ObjectKey {
+            kind,
+            name: name.clone(),
+        },
+        Transaction::default(),
+    );
+    add_puts(
+        &mut transaction,
+        build(
+            call,
+            &call.caller,
+            vec![(key, DesiredSpec::Full(spec), "spec".to_owned())],
+            false,
+        )
+        .boxed()
+        .await?,
+    );
+    plan::preview(call, &call.caller, &call.node.view(), transaction)
+        .boxed()
+        .await
+}
+
+async fn test_smtp_server(call: Call, TestSmtpServer { name, options }: TestSmtpServer) -> Result<TestReport, Problem> {
     call.confirm_role().await?;
-    let (storage, write) = (find(&current_view(&call).await?.storages, &name)?, options.write);
+    let server = find(
+        &view_with(&call, Kind::SmtpServer, &name, options.spec)
+            .await?
+            .smtp_servers,
+        &name,
+    )?;
+    let mut report = TestReport {
+        node: call.node.name.clone(),
+        ..TestReport::default()
+    };
+    let result = argosy_automation::mail::test(&call.node, &server, options.to.clone(), &mut report.steps).await;
+    report.error = result.err().map(|error| error.to_string());
+    call.node.journal.record(Event::SmtpServerTested {
+        request: audit(&call, &report),
+        smtp_server: name,
+        email: options.to.unwrap_or_default(),
+    });
+    Ok(report)
+}
+
+async fn test_storage(call: Call, TestStorage { name, mut options }: TestStorage) -> Result<StorageTest, Problem> {
+    call.confirm_role().await?;
+    let view = view_with(&call, Kind::Storage, &name, options.spec.take()).await?;
+    let (storage, write) = (find(&view.storages, &name)?, options.write);
     if write && storage.spec.read_only {
         return Err(Problem::invalid("write", "cannot be used with a read-only storage"));
     }
@@ -57,9 +119,9 @@ async fn test_storage(call: Call, TestStorage { name, options }: TestStorage) ->
     Ok(test)
 }
 
-async fn test_scanner(call: Call, TestScanner { name }: TestScanner) -> Result<TestReport, Problem> {
+async fn test_scanner(call: Call, TestScanner { name, options }: TestScanner) -> Result<TestReport, Problem> {
     call.confirm_role().await?;
-    let view = current_view(&call).await?;
+    let view = view_with(&call, Kind::Scanner, &name, options.spec).await?;
     let scanner = find(&view.scanners, &name)?;
     let context = ScanContext {
         view: &view,
@@ -97,7 +159,7 @@ fn take_credentials(login: &mut TestLogin) -> Result<Vec<LoginCredential>, Probl
 async fn test_provider(call: Call, TestProvider { name, mut login }: TestProvider) -> Result<ProviderTest, Problem> {
     call.confirm_role().await?;
     let credentials = take_credentials(&mut login)?;
-    let view = current_view(&call).await?;
+    let view = view_with(&call, Kind::IdentityProvider, &name, login.spec.take()).await?;
     let (provider, user) = (find(&view.identity_providers, &name)?, login.user.as_deref());
     let client = LoginClient {
         service: services(&view, &name).first().unwrap_or(&name).clone(),

@@ -9,7 +9,7 @@ use argosy_api::{Problem, ProblemCode};
 use argosy_model::catalog::history::Record;
 use argosy_model::catalog::{Kind, ObjectKey, Spec};
 
-use crate::changes::{diff, history};
+use crate::changes::{access, diff, history, plan};
 use crate::request::dispatch::{Call, Route, route};
 use crate::request::list_query::Glob;
 use crate::request::options;
@@ -127,8 +127,13 @@ async fn compare(call: Call, CompareRevisions { query }: CompareRevisions) -> Re
         let detail = format!("{key} did not exist at revision {from} or at revision {to}");
         return Err(Problem::new(ProblemCode::NotFound, detail));
     }
-    let diff = diff::between(key, before.as_ref(), after.as_ref());
-    Ok(Comparison { diff, from, to })
+    let diff = diff::between(key.clone(), before.as_ref(), after.as_ref());
+    let mut views = [call.node.view(), call.node.view()];
+    for (view, spec) in views.iter_mut().zip([before, after]) {
+        plan::substitute(std::sync::Arc::make_mut(view), &key, spec)?;
+    }
+    let access = access::review(&call, views, vec![key]).await?;
+    Ok(Comparison { diff, from, to, access })
 }
 
 /// Returns the spec that an object had at `revision`, or `None` if it did not exist.

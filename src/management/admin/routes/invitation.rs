@@ -40,13 +40,24 @@ async fn create(call: Call, request: CreateInvitation) -> Result<Changed<NewInvi
     let token = token.map_err(Problem::internal)?;
     let url = format!("{}{}?token={token}", web_url(&view, &account)?, links::PATH);
     let expires_at = call.node.clock.now() + options.lifetime.unwrap_or(DEFAULT_LIFETIME).0;
+    let requester = call.caller.requester();
+    let sender = options
+        .sender
+        .or(requester.local_user.is_none().then_some(requester.actor))
+        .unwrap_or_default();
+    let message = options.message.unwrap_or_default();
     let invite = |current: &mut Account| {
         if current.email != account.spec.email {
             let detail = "the account's e-mail address has just changed";
             return Err(Problem::new(ProblemCode::Invalid, detail).with_hint("try again"));
         }
         let token_hash = sha256(token.as_bytes());
-        current.invitation = Some(Invitation { token_hash, expires_at });
+        current.invitation = Some(Invitation {
+            token_hash,
+            expires_at,
+            sender: sender.clone(),
+            message: message.clone(),
+        });
         Ok(())
     };
     let mut response = update(&call, &name, &write, &invite).await?.with(NewInvitation {
@@ -64,8 +75,10 @@ async fn create(call: Call, request: CreateInvitation) -> Result<Changed<NewInvi
         to: email.clone(),
         subject: "Set up your file transfer account".to_owned(),
         body: format!(
-            "The file transfer account \"{name}\" has been created for you.\n\n\
+            "{} has created the file transfer account \"{name}\" for you.\n\n{}\
              To set it up and see how to connect, open this link. It works once, until {} UTC.\n\n{url}\n",
+            view.settings().introduce(&sender),
+            links::quote(&message),
             expires_at.to_timestamp().strftime("%F %H:%M")
         ),
     };

@@ -25,6 +25,7 @@ mod rollback;
 mod session;
 mod share;
 mod status;
+mod storage;
 mod temporary_credential;
 mod totp;
 mod transfer;
@@ -60,6 +61,7 @@ pub fn all() -> Vec<Route> {
         session::routes,
         share::routes,
         status::routes,
+        storage::routes,
         temporary_credential::routes,
         totp::routes,
         transfer::routes,

@@ -1,9 +1,9 @@
 //! `/api/v1/KINDS` and `/api/v1/KINDS/NAME`: list, read, put, patch and delete objects of any kind.
 
-use argosy_api::changes::Changed;
+use argosy_api::changes::{Changed, Planned};
 use argosy_api::kinds::input_schema;
 use argosy_api::objects::{DeleteObject, GetObject, ListObjects, ObjectPage, ObjectStatus, PatchObject, PutObject};
-use argosy_api::options::WriteOptions;
+use argosy_api::options::{DryRun, WriteOptions};
 use argosy_api::{Problem, objects};
 use argosy_model::catalog::{JobId, Kind, ObjectKey, Precondition, Transaction, View};
 use axum::response::{IntoResponse, Response};
@@ -12,7 +12,7 @@ use http::{StatusCode, header};
 use crate::changes::build::{DesiredSpec, add_puts, build, current_object};
 use crate::changes::propose::Change;
 use crate::changes::retry::Retries;
-use crate::changes::{merge, propose};
+use crate::changes::{merge, plan, propose};
 use crate::request::dispatch::{Call, Route, change_route, raw_route, respond, route};
 use crate::request::list_query::ListQuery;
 use crate::request::options::read_view;
@@ -68,7 +68,7 @@ fn add_status(view: &View, object: &mut objects::Object) {
     }
 }
 
-async fn put(call: Call, request: PutObject) -> Result<Changed, Problem> {
+async fn put(call: Call, request: PutObject) -> Result<Changed<Planned>, Problem> {
     let PutObject { kind, name, body, .. } = request;
     for (field, given, value) in [("kind", body.kind, kind.as_str()), ("name", body.name, name.as_str())] {
         if given.is_some_and(|given| given != value) {
@@ -83,19 +83,26 @@ async fn put(call: Call, request: PutObject) -> Result<Changed, Problem> {
         ObjectKey { kind, name },
         DesiredSpec::Full(body.spec),
         &request.write,
+        request.dry_run,
     )
     .await
 }
 
 /// With `If-Match`, a patch applies to that revision or is rejected. Without it, it applies to the current revision.
-async fn patch(call: Call, request: PatchObject) -> Result<Changed, Problem> {
+async fn patch(call: Call, request: PatchObject) -> Result<Changed<Planned>, Problem> {
     let PatchObject { kind, name, patch, .. } = request;
     let patch = DesiredSpec::Patch(merge::extract_patch(patch, input_schema(kind))?);
-    write(&call, ObjectKey { kind, name }, patch, &request.write).await
+    write(&call, ObjectKey { kind, name }, patch, &request.write, request.dry_run).await
 }
 
 /// Writes an object, and retries a few times after a concurrent change.
-async fn write(call: &Call, key: ObjectKey, desired: DesiredSpec, options: &WriteOptions) -> Result<Changed, Problem> {
+async fn write(
+    call: &Call,
+    key: ObjectKey,
+    desired: DesiredSpec,
+    options: &WriteOptions,
+    DryRun { dry_run }: DryRun,
+) -> Result<Changed<Planned>, Problem> {
     let (wait, precondition) = (options::wait(options)?, etag::parse_precondition(&call.head.headers)?);
     let (method, max_attempts) = match desired {
         DesiredSpec::Full(_) => ("put", limits::MAX_PUT_ATTEMPTS),
@@ -103,12 +110,13 @@ async fn write(call: &Call, key: ObjectKey, desired: DesiredSpec, options: &Writ
     };
     let request = call.fingerprint(&format!("{method} {key}")).await?;
     let mut retries = Retries::new(request, wait, precondition, max_attempts);
-    if call.body.len() <= limits::MAX_QUICK_BODY_BYTES
+    if !dry_run
+        && call.body.len() <= limits::MAX_QUICK_BODY_BYTES
         && let Some(result) = retries
             .try_fast_path(call, &call.caller, &key, desired.clone(), precondition)
             .await
     {
-        return result;
+        return Ok(result?.with(Planned::default()));
     }
     loop {
         let objects = vec![(key.clone(), desired.clone(), "spec".to_owned())];
@@ -123,13 +131,25 @@ async fn write(call: &Call, key: ObjectKey, desired: DesiredSpec, options: &Writ
         let mut transaction = Transaction::default();
         transaction.expected.extend(expected.map(|state| (key.clone(), state)));
         let secrets = add_puts(&mut transaction, built);
+        if dry_run {
+            return plan::dry_run(call, &call.caller, &call.node.view(), transaction).await;
+        }
         if let Some(result) = retries.attempt(call, &call.caller, transaction, secrets).await {
-            return result;
+            return Ok(result?.with(Planned::default()));
         }
     }
 }
 
-async fn remove(call: Call, DeleteObject { kind, name, write, .. }: DeleteObject) -> Result<Changed, Problem> {
+async fn remove(
+    call: Call,
+    DeleteObject {
+        kind,
+        name,
+        write,
+        dry_run,
+        ..
+    }: DeleteObject,
+) -> Result<Changed<Planned>, Problem> {
     let key = ObjectKey { kind, name };
     let expected = etag::parse_precondition(&call.head.headers)?.unwrap_or(Precondition::Present);
     let change = Change {
@@ -143,5 +163,16 @@ async fn remove(call: Call, DeleteObject { kind, name, write, .. }: DeleteObject
         secrets: Vec::new(),
         will_retry: false,
     };
-    propose::commit_and_respond(&call, &call.caller, change).await
+    if dry_run.dry_run {
+        return plan::dry_run(
+            &call,
+            &call.caller,
+            &options::current_view(&call).await?,
+            change.transaction,
+        )
+        .await;
+    }
+    Ok(propose::commit_and_respond(&call, &call.caller, change)
+        .await?
+        .with(Planned::default()))
 }

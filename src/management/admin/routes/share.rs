@@ -28,7 +28,11 @@ async fn list(call: Call, ListShares { filter, page }: ListShares) -> Result<Sha
     let selected: Box<dyn Iterator<Item = &Arc<Share>>> = match &filter.account {
         Some(account) => Box::new(
             shares
-                .of_account(account)
+                .of_account(
+                    &account
+                        .parse()
+                        .map_err(|error| Problem::malformed(format!("`account` is not acceptable: {error}")))?,
+                )
                 .filter(|share| Some(&share.id) > after.as_ref()),
         ),
         None => Box::new(shares.all().range((from, Bound::Unbounded)).map(|(_, share)| share)),
@@ -48,6 +52,7 @@ async fn revoke(call: Call, RevokeShare { name }: RevokeShare) -> Result<Revisio
     let revision = propose::commit_operations(&call, &call.caller, vec![revoke]).await?;
     call.node.journal.record(Event::ShareRevoked {
         share: share.id.clone(),
+        provider: share.owner().provider,
         requester: Requester {
             account: Some(share.account.clone()),
             ..call.caller.requester()

@@ -161,7 +161,7 @@ fn node_status(
         .services
         .iter()
         .map(|(name, service)| (name.clone(), service_state(service, &member.name, report)));
-    let storages = view.storages.keys().map(|name| {
+    let storages = view.storages.iter().map(|(name, storage)| {
         let (state, reason) = match report.map(|report| report.storages.get(name)) {
             Some(Some(storage)) => (storage.state.as_str().to_owned(), storage.reason.clone()),
             Some(None) => ("pending".to_owned(), None),
@@ -173,6 +173,7 @@ fn node_status(
             StorageStatus {
                 state,
                 reason,
+                remote: storage.spec.remote().is_some(),
                 object_store,
             },
         )
@@ -206,6 +207,7 @@ fn node_status(
             enforced: report.revision,
             lag: revision.saturating_sub(report.revision),
             clock_offset_seconds: report.clock_offset_seconds,
+            resources: report.resources,
             failures,
         }),
         unreachable: response.result.as_ref().err().map(ToString::to_string),

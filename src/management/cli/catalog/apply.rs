@@ -28,9 +28,7 @@ pub struct ApplyArgs {
     /// JSON or YAML file with one object, a list of objects or several YAML documents; `-` for standard input
     #[arg(short, long, value_name = "FILE")]
     file: PathBuf,
-    /// Show the changes without applying them
-    #[arg(long)]
-    dry_run: bool,
+
     /// Split a large file into several changes; if one is rejected, the earlier ones remain applied
     #[arg(long, conflicts_with_all = ["dry_run", "request_id"])]
     batched: bool,
@@ -60,7 +58,7 @@ impl Run for ApplyArgs {
                 ..error
             })?;
         let body = json!({ "objects": manifest.objects, "deletes": manifest.deletes, "expected": manifest.expected });
-        if self.dry_run {
+        if self.change.dry_run {
             return edit::print_plan(context, &send(context, &body, None).await?);
         }
         if !manifest.deletes.is_empty() {

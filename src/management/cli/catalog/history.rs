@@ -99,7 +99,9 @@ impl Run for DiffArgs {
         let query = ComparisonQuery { kind, name, from, to };
         let comparison = context.call(CompareRevisions { query }).await?;
         match context.format {
-            Format::Table => output::emit(&diff::render_change(&comparison.diff, None)),
+            Format::Table => {
+                output::emit(&(diff::render_change(&comparison.diff, None) + &diff::render_access(&comparison.access)))
+            }
             format => output::print_value(format, &comparison.json),
         }
     }

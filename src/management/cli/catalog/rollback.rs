@@ -22,9 +22,7 @@ pub struct RollbackArgs {
     /// Also roll back passwords, keys, tokens, trusted CAs, bans and `enabled` flags
     #[arg(long)]
     with_credentials: bool,
-    /// Show the changes without applying them
-    #[arg(long)]
-    dry_run: bool,
+
     /// Do not prompt for confirmation; required without a terminal
     #[arg(short, long)]
     yes: bool,
@@ -52,7 +50,7 @@ impl Run for RollbackArgs {
                 with_credentials: self.with_credentials,
             },
         };
-        if self.dry_run {
+        if self.change.dry_run {
             return edit::print_plan(context, &context.call(rollback).await?);
         }
         if !self.yes {

@@ -2,7 +2,7 @@
 
 use argosy_api::usage::{ListShares, RevokeShare, ShareFilter};
 use argosy_model::catalog::tables::shares::ShareSummary;
-use argosy_model::ids::Name;
+
 use clap::Subcommand;
 use serde_json::json;
 
@@ -27,11 +27,11 @@ const COLUMNS: &[ColumnOf<ShareSummary>] = &[
 pub enum ShareCommand {
     /// List the unexpired download links and upload requests
     ///
-    /// Accounts create links in the web client. Allow that with --share-allow on an account or a group.
+    /// Accounts create links in the web client. Allow that with --share-allow on an account, a group or an identity provider.
     List {
-        /// Only the links of this account
+        /// Only the links of this account, or of the external user PROVIDER/NAME
         #[arg(long, value_name = "NAME")]
-        account: Option<Name>,
+        account: Option<String>,
     },
     /// Revoke a link, and end its downloads and uploads
     Revoke {

@@ -71,6 +71,12 @@ pub struct InviteArgs {
     /// How long the link works, at most 30d
     #[arg(long, value_name = "DURATION", default_value = "7d")]
     lifetime: TimeSpan,
+    /// Your name as the partner knows it [default: the administrator's name]
+    #[arg(long, value_name = "NAME")]
+    sender: Option<String>,
+    /// A message for the mail and the page of the link
+    #[arg(long, value_name = "TEXT")]
+    message: Option<String>,
     /// Print the link instead of sending it
     #[arg(long)]
     print: bool,
@@ -89,6 +95,8 @@ impl Run for InviteArgs {
         let options = InvitationOptions {
             lifetime: Some(self.lifetime),
             send: Some(!self.print),
+            sender: self.sender,
+            message: self.message,
         };
         let changed = context.call(CreateInvitation { name, write, options }).await;
         let changed = changed.map_err(|error| error.rename("`lifetime`", "--lifetime"))?;

@@ -253,6 +253,9 @@ impl Run for CertificateCommand {
                 put(&mut spec, "algorithm", params.algorithm.clone());
                 put(&mut spec, "request", Some(params.into_fields(names)));
                 let changed = target.replace(context, kind, spec).await?;
+                if changed.details.dry_run {
+                    return edit::print_plan(context, &changed);
+                }
                 let object = read::get(context, kind, &target.name).await;
                 let object = object.map_err(|error| csr_fetch_error(&target.name, error))?;
                 match (context.format, object.spec[field!(Output, csr)].as_str()) {

@@ -21,6 +21,7 @@ mod pgp_key;
 mod scanner;
 mod script;
 mod service;
+mod smtp_server;
 mod storage;
 mod temporary_credential;
 mod totp;
@@ -117,6 +118,7 @@ pub fn extension(kind: Kind) -> Extension {
             extension.set = CustomFlags::of::<storage::StorageArgs>();
             extension.verbs = CustomVerbs::of::<storage::StorageCommand>();
         }
+        Kind::SmtpServer => extension.verbs = CustomVerbs::of::<smtp_server::SmtpServerCommand>(),
         Kind::Totp => extension.verbs = CustomVerbs::of::<totp::TotpCommand>(),
         Kind::Transfer => transfer::customize(&mut extension),
         Kind::Settings => extension.headings = SETTINGS_HEADINGS,

@@ -20,7 +20,12 @@ pub enum ScannerCommand {
 impl Run for ScannerCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
         let Self::Test(target) = self;
-        let report = context.call(TestScanner { name: target.name }).await?;
+        let report = context
+            .call(TestScanner {
+                name: target.name,
+                options: Default::default(),
+            })
+            .await?;
         super::print_test(context, &report, "", &report.json)
     }
 }

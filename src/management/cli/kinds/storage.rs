@@ -1,12 +1,13 @@
 //! Additional flags and subcommands of `argosy storage`.
 
-use argosy_api::diagnostics::{StorageTestOptions, TestStorage};
+use argosy_api::diagnostics::{FolderEntry, FolderQuery, ListFolder, StorageTestOptions, TestStorage};
 use argosy_crypto::host_key::HostKeyAlgorithm;
 use argosy_model::path::VirtualPath;
 use clap::{Args, Subcommand};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::error::CliError;
+use crate::output::{self, ColumnOf};
 use crate::resource::{Fields, NameArg, ToPatch, put};
 use crate::{Context, Run, parse};
 
@@ -35,6 +36,16 @@ impl ToPatch for StorageArgs {
 /// Additional subcommands of `argosy storage`.
 #[derive(Debug, Subcommand)]
 pub enum StorageCommand {
+    /// List a folder of a storage
+    Browse {
+        #[command(flatten)]
+        target: NameArg,
+        /// The folder within the storage [default: /]
+        path: Option<String>,
+        /// Only the entries whose name contains this text
+        #[arg(long, value_name = "TEXT")]
+        contains: Option<String>,
+    },
     /// Check step by step that a storage can be reached and listed
     ///
     /// The test runs on the node that you are connected to. For a remote storage, it opens a new connection, logs in,
@@ -53,8 +64,27 @@ pub enum StorageCommand {
 
 impl Run for StorageCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
-        let Self::Test { target, write, folder } = self;
-        let (name, options) = (target.name.clone(), StorageTestOptions { write, folder });
+        let (target, write, folder) = match self {
+            Self::Test { target, write, folder } => (target, write, folder),
+            Self::Browse { target, path, contains } => {
+                return browse(
+                    context,
+                    ListFolder {
+                        name: target.name,
+                        query: FolderQuery { path, contains },
+                    },
+                )
+                .await;
+            }
+        };
+        let (name, options) = (
+            target.name.clone(),
+            StorageTestOptions {
+                write,
+                folder,
+                spec: None,
+            },
+        );
         let test = context.call(TestStorage { name, options }).await?;
         let mut notes = String::new();
         if let Some(fingerprint) = &test.unpinned_host_key {
@@ -66,4 +96,19 @@ impl Run for StorageCommand {
         }
         super::print_test(context, &test.report, &notes, &test.json)
     }
+}
+
+async fn browse(context: &Context, operation: ListFolder) -> Result<(), CliError> {
+    const COLUMNS: &[ColumnOf<FolderEntry>] = &[
+        ("NAME", |row| {
+            json!(format!("{}{}", row.name, if row.size.is_none() { "/" } else { "" }))
+        }),
+        ("BYTES", |row| json!(row.size)),
+        ("MODIFIED", |row| json!(row.modified)),
+    ];
+    let listing = context.call(operation).await?;
+    if listing.truncated {
+        output::warn("the folder has more entries; narrow the list with --contains");
+    }
+    output::print_table(context.format, COLUMNS, &listing.entries, &listing.json)
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use argosy_api::changes::{Action, FieldDiff, ObjectDiff, Planned};
+use argosy_api::changes::{AccessReview, Action, FieldDiff, ObjectDiff, Planned};
 use serde_json::Value;
 
 use crate::output;
@@ -51,7 +51,36 @@ pub fn render_plan(planned: &Planned) -> String {
         (false, 0) => {}
         (false, unchanged) => text.push_str(&format!("{unchanged} unchanged.\n")),
     }
+    text.extend(planned.plan.iter().map(|plan| render_access(&plan.access)));
     text
+}
+
+/// Renders the effect of a change on access. `+` marks what widens it.
+pub fn render_access(review: &AccessReview) -> String {
+    if review.changes.is_empty() {
+        return String::new();
+    }
+    let mut lines = vec![String::new(), review.headline()];
+    for change in &review.changes {
+        lines.push(format!("  {}", change.subject()));
+        lines.extend(
+            change
+                .effects
+                .iter()
+                .map(|effect| format!("    {} {}", if effect.widens { '+' } else { '-' }, effect.text)),
+        );
+        lines.extend(
+            change
+                .folders
+                .iter()
+                .map(|row| format!("    {}: {} -> {}", row.folder, row.before, row.after)),
+        );
+    }
+    lines.extend((review.omitted > 0).then(|| format!("  {} more users are affected in other ways", review.omitted)));
+    lines
+        .iter()
+        .map(|line| output::sanitize(&line.replace('\n', " ")) + "\n")
+        .collect()
 }
 
 fn diff_value(field: &str, before: &Value, after: &Value, rows: &mut Vec<(String, String)>) {

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use argosy_api::ProblemCode;
 use argosy_api::changes::{
     Apply, ApplyDocument, Changed, DesiredObject, Enforcement, Expected, HistoryFilter, ListHistory, NewSecret, Planned,
 };
 use argosy_api::objects::{DeleteObject, NamePattern, Object, ObjectPut, PatchObject, Preconditions, PutObject};
 use argosy_api::options::{DryRun, Idempotency, Wait, WriteOptions};
-use argosy_api::{Operation, ProblemCode};
 use argosy_model::catalog::Kind;
 use argosy_model::ids::Name;
 use clap::Args;
@@ -23,6 +23,9 @@ use crate::{Context, limits, sys};
 /// Options of every command that makes a change.
 #[derive(Debug, Clone, Default, Args)]
 pub struct ChangeArgs {
+    /// Show the change and its effect on access without applying it
+    #[arg(long, help_heading = HEADING)]
+    pub dry_run: bool,
     /// Wait until every node enforces the change; otherwise list the nodes that do not and exit with code 6
     #[arg(long, help_heading = HEADING)]
     wait: bool,
@@ -70,6 +73,10 @@ impl ChangeArgs {
         u64::from_str_radix(self.request_id.as_ref()?.get(16..)?, 16).ok()
     }
 
+    fn mode(&self) -> DryRun {
+        DryRun { dry_run: self.dry_run }
+    }
+
     /// Returns the options of the request.
     pub fn options(&self) -> WriteOptions {
         WriteOptions {
@@ -104,7 +111,12 @@ pub struct Target {
 
 impl Target {
     /// Creates the object, or replaces it.
-    pub async fn replace(&self, context: &Context, kind: Kind, spec: Fields) -> Result<Reply<Changed>, CliError> {
+    pub async fn replace(
+        &self,
+        context: &Context,
+        kind: Kind,
+        spec: Fields,
+    ) -> Result<Reply<Changed<Planned>>, CliError> {
         let mut operation = creation(kind, &self.name, spec.into(), &self.write.change)?;
         operation.preconditions = if_match(self.write.if_revision);
         context.call(operation).await
@@ -119,6 +131,7 @@ impl Target {
             kind,
             name: self.name.clone(),
             write: self.write.change.options(),
+            dry_run: self.write.change.mode(),
             idempotency: self.write.change.idempotency()?,
             preconditions: if_match(self.write.if_revision),
             patch: json!({ "spec": fields }),
@@ -145,13 +158,20 @@ impl Target {
             kind,
             name: self.name.clone(),
             write: self.write.change.options(),
+            dry_run: self.write.change.mode(),
             idempotency: self.write.change.idempotency()?,
             preconditions: if_match(self.write.if_revision),
         };
         self.print(context, kind, outcome, &context.call(operation).await?)
     }
 
-    fn print(&self, context: &Context, kind: Kind, outcome: &str, changed: &Reply<Changed>) -> Result<(), CliError> {
+    fn print(
+        &self,
+        context: &Context,
+        kind: Kind,
+        outcome: &str,
+        changed: &Reply<Changed<Planned>>,
+    ) -> Result<(), CliError> {
         print_result(
             context,
             &format!("{} {outcome}", super::label(kind, &self.name)),
@@ -173,6 +193,7 @@ pub fn creation(kind: Kind, name: &Name, spec: Value, change: &ChangeArgs) -> Re
         kind,
         name: name.clone(),
         write: change.options(),
+        dry_run: change.mode(),
         idempotency: change.idempotency()?,
         preconditions: Preconditions {
             if_match: None,
@@ -197,7 +218,7 @@ pub async fn modify(
     names: &[Name],
     write: &WriteArgs,
     change: ChangeSpec<'_>,
-) -> Result<Reply<Changed>, CliError> {
+) -> Result<Reply<Changed<Planned>>, CliError> {
     let mut attempts = 0;
     loop {
         attempts += 1;
@@ -230,7 +251,7 @@ async fn write_back(
     kind: Kind,
     change: &ChangeArgs,
     objects: Vec<Object>,
-) -> Result<Reply<Changed>, CliError> {
+) -> Result<Reply<Changed<Planned>>, CliError> {
     let newest = objects.iter().map(|object| object.revision).max();
     let idempotency = change.idempotency_at(newest.unwrap_or_default())?;
     if let [object] = &objects[..] {
@@ -252,15 +273,12 @@ async fn write_back(
     }
     let operation = Apply {
         write: change.options(),
-        dry_run: DryRun::default(),
+        dry_run: change.mode(),
+
         idempotency,
         document,
     };
-    // Without a dry run, the response has no plan.
-    context
-        .client
-        .request(operation.to_request(), PutObject::decode_response)
-        .await
+    context.call(operation).await
 }
 
 /// Returns the current objects or, when retrying with `--request-id`, the versions that the earlier attempt read.
@@ -321,6 +339,16 @@ async fn object_at_revision(
 /// Prints any generated secrets, then `message` with the new revision and, with `--wait`, each node's enforcement
 /// state.
 pub fn print_result<T>(context: &Context, message: &str, changed: &Reply<Changed<T>>) -> Result<(), CliError> {
+    if changed.json["dry_run"] == true {
+        let value = serde_json::from_value(changed.json.clone()).map_err(crate::client::unexpected_response)?;
+        return print_plan(
+            context,
+            &Reply {
+                value,
+                json: changed.json.clone(),
+            },
+        );
+    }
     let is_table = context.format == Format::Table;
     // Print secrets first, before anything else can fail.
     for NewSecret { name, secret, .. } in changed.secrets.iter().filter(|_| is_table) {

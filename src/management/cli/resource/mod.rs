@@ -198,7 +198,12 @@ impl Run for ResourceCommand {
             verbs.push(verb);
             matches = inner;
         }
-        if let Some(action) = verbs.last().and_then(|verb| destructive_action(verb)) {
+        let is_dry_run = matches!(matches.try_get_one("dry_run"), Ok(Some(true)));
+        if let Some(action) = verbs
+            .last()
+            .and_then(|verb| destructive_action(verb))
+            .filter(|_| !is_dry_run)
+        {
             let label = label(self.kind, &extract_args::<NameArg>(matches)?.name);
             extract_args::<ConfirmArgs>(matches)?.confirm(&match verbs[..] {
                 [part, _] => format!("{action} this {part} from {label}?"),

@@ -19,6 +19,7 @@ if (list) {
     const row = Object.assign(document.createElement("template"), { innerHTML: JSON.parse(data) }).content.firstElementChild;
     if (!row || list.querySelector(`[data-event="${CSS.escape(row.dataset.event)}"]`)) return;
     list.prepend(row);
+    row.dispatchEvent(new Event("argosy:updated", { bubbles: true }));
     list.children[MAX_ROWS]?.remove();
   });
 }

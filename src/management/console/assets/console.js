@@ -1,6 +1,6 @@
 // The behavior that pages request with data attributes. README.md lists them.
 
-const $ = (selector, root = document) => root.querySelector(selector);
+export const $ = (selector, root = document) => root.querySelector(selector);
 const TOAST_MILLIS = 8000;
 
 function toast(text, tone = "") {
@@ -12,7 +12,7 @@ const initialToast = $(".toast");
 setTimeout(() => initialToast?.remove(), TOAST_MILLIS);
 
 /** Calls `handler` with the closest element that matches `selector`, also in content that is added later. */
-function on(type, selector, handler) {
+export function on(type, selector, handler) {
   document.addEventListener(type, (event) => {
     const element = event.target.closest?.(selector);
     if (element) handler(element, event);
@@ -146,3 +146,32 @@ document.addEventListener("close", ({ target: dialog }) => {
   const done = $("[data-done]", dialog);
   if (done) location.assign(done.href);
 }, true);
+
+// The link Delete of a row's menu leads to the review.
+if (location.hash === "#delete") $("form#delete")?.requestSubmit();
+$(".sidebar details [aria-current]")?.scrollIntoView({ block: "nearest" });
+
+on("click", ".row-menu > button", (button) => {
+  const { top, bottom, right } = button.getBoundingClientRect();
+  const side = `${document.documentElement.clientWidth - right}px`;
+  button.nextElementSibling.style.inset = bottom < innerHeight - 200 ? `${bottom}px ${side} auto auto` : `auto ${side} ${innerHeight - top}px auto`;
+});
+
+function showTimes() {
+  const isLocal = localStorage.timeZone !== "UTC";
+  const timeZone = isLocal ? undefined : "UTC";
+  // Swedish dates have the order of ISO 8601.
+  const date = new Intl.DateTimeFormat("sv", { dateStyle: "short", timeStyle: "medium", timeZone });
+  const zone = new Intl.DateTimeFormat("en", { timeZoneName: "short", timeZone });
+  for (const box of document.querySelectorAll("[data-local-time]")) box.checked = isLocal;
+  for (const element of document.querySelectorAll("time[datetime*=T]")) {
+    const time = new Date(element.dateTime);
+    if (!isNaN(time)) element[element.title ? "title" : "textContent"] = `${date.format(time)} ${zone.formatToParts(time).at(-1).value}`;
+  }
+}
+on("change", "[data-local-time]", (box) => {
+  localStorage.timeZone = box.checked ? "" : "UTC";
+  showTimes();
+});
+document.addEventListener("argosy:updated", showTimes);
+showTimes();

@@ -15,6 +15,7 @@ pub const PREFIX: &str = "/console/assets/";
 const FILES: &[(&str, &str)] = &[
     ("requests.js", include_str!("requests.js")),
     ("console.js", include_str!("console.js")),
+    ("forms.js", include_str!("forms.js")),
     ("activity.js", include_str!("activity.js")),
     ("console.css", include_str!("console.css")),
     ("icon.svg", include_str!("icon.svg")),

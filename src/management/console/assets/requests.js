@@ -1,7 +1,7 @@
 // Sends the requests that pages declare with `data-post` and `data-get`, and puts the responses into the page.
 // README.md lists the attributes, headers and events.
 
-const TIMEOUT_MILLIS = 60_000;
+const TIMEOUT_MILLIS = 130_000;
 const TYPING_MILLIS = 120;
 
 /** The `AbortController` of each element's running request. */
@@ -10,17 +10,17 @@ const running = new WeakMap();
 const notify = (element, type, detail) => element.dispatchEvent(new CustomEvent(type, { bubbles: true, detail }));
 
 /** Sends the request of `source`. A control cancels its previous request, and any other element lets it finish instead. */
-async function send(source, fields) {
-  if (running.has(source) && !source.matches("input, select, textarea")) return;
+export async function send(source, fields, get = source.dataset.get) {
+  if (running.has(source) && !source.matches("input, select, textarea, output")) return;
   running.get(source)?.abort();
   const controller = new AbortController();
   running.set(source, controller);
   const timeout = setTimeout(() => controller.abort(), TIMEOUT_MILLIS);
 
-  const { post, get } = source.dataset;
+  const { post } = source.dataset;
   const url = new URL(post ?? get, location.href);
   const body = new URLSearchParams(fields);
-  if (!post && fields) url.search = body;
+  if (!post) body.forEach((value, name) => url.searchParams.set(name, value));
   notify(source, "argosy:busy", true);
   let response, text;
   try {
@@ -140,12 +140,17 @@ for (const [type, selector] of [["click", "button[data-post]"], ["change", "[dat
   });
 }
 
+document.addEventListener("click", ({ target }) => {
+  const button = target.closest("button[data-get]");
+  if (button) send(button);
+});
+
 let typing;
 // Only the first focus asks for suggestions. A later response would replace the one that has the focus by then.
 const asked = new WeakSet();
 for (const [type, delay] of [["focusin", 0], ["input", TYPING_MILLIS]]) {
   document.addEventListener(type, ({ target: input }) => {
-    if (!input.matches("input[data-get]") || (type === "focusin" && asked.has(input))) return;
+    if (!input.matches("input[data-get]") || (type === "focusin" && (asked.has(input) || input.matches("[data-lazy]")))) return;
     asked.add(input);
     clearTimeout(typing);
     typing = setTimeout(() => send(input, [[input.name, input.value]]), delay);

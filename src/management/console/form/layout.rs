@@ -1,4 +1,4 @@
-//! What a schema does not say about a form: labels, the order of fields, and which of them most people need.
+//! What a schema does not say about a form: its tabs, the order of fields, and which of them most people need.
 
 use std::collections::BTreeSet;
 
@@ -7,10 +7,9 @@ use argosy_model::catalog::Kind;
 use argosy_model::schema::is_required;
 use serde_json::{Value, json};
 
-use crate::html::label;
-
 /// The main fields of objects that several kinds contain, in order.
-const SHARED_FIELDS: &str = "home.storage home.folder mounts.path mounts.storage mounts.folder \
+const SHARED_FIELDS: &str = "home.storage home.folder home.grants home.quota_size mounts.path mounts.storage mounts.folder mounts.grants quarantine.storage \
+    quarantine.folder \
     grants.path grants.allow hours.days hours.from hours.to hours.zone";
 
 /// Fields that only exports and imports use, or that have their own page. A form leaves them unchanged.
@@ -29,37 +28,40 @@ const SSH_KEY_TYPES: [&str; 5] = [
 fn main_fields(kind: Kind, spec: &Value) -> &'static str {
     let variant = spec["type"].as_str().or(spec["kind"].as_str()).unwrap_or_default();
     match (kind, variant) {
-        (Kind::Storage, "" | "posix") => "root",
+        (Kind::Storage, "" | "posix") => "root scanner",
         (Kind::Storage, "sftp") => "host port username password generate_key private_key root host_keys",
         (Kind::Storage, _) => {
             "host port url security username password root account container bucket region endpoint prefix \
-             access_key_id secret_access_key access_key service_account_key"
+             access_key_id secret_access_key access_key service_account_key scanner"
         }
         (Kind::Transfer, _) => {
             "source source.storage source.path source.include source.recursive destinations destinations.storage \
              destinations.path destinations.overwrite trigger trigger.cron steps after archive archive.storage \
              archive.path archive.name deadlines.name deadlines.cron deadlines.min_files"
         }
-        (Kind::ExpectedFile, _) => "account folder include cron min_files",
+        (Kind::ExpectedFile, _) => "account folder include cron time_zone min_files",
         (Kind::ReportSchedule, _) => "report cron to storage folder enabled",
         (Kind::SmtpServer, _) => "host port security from from_name username password",
         (Kind::EventHandler, _) => {
-            "filter filter.events action action.smtp_server action.to action.to_account action.subject action.url \
-             action.template \
+            "filter filter.events filter.accounts action action.smtp_server action.to action.to_account action.url action.allow_private_network \
+             action.script \
              action.driver action.host action.port action.transport action.format action.database action.username \
              action.password action.stdout enabled"
         }
-        (Kind::Account, _) => "description email enabled password keys keys.key home grants groups mounts",
-        (Kind::Group | Kind::GrantSet, _) => "description grants mounts grant_sets",
+        (Kind::Account, _) => "description email groups expires_at enabled keys.key",
+        (Kind::Group, _) => "description mounts",
+        (Kind::GrantSet, _) => "description grants grant_sets",
         (Kind::Service, "" | "sftp") => "kind port host_keys enabled",
         (Kind::Service, "ftp") => "kind port ftp ftp.passive_address ftp.passive_ports enabled",
         (Kind::Service, "ftps" | "ftps-implicit") => {
             "kind port tls tls.certificates ftp ftp.passive_address ftp.passive_ports enabled"
         }
-        (Kind::Service, "https") => "kind port tls tls.certificates enabled",
+        (Kind::Service, "https") => {
+            "kind port tls tls.certificates enabled http.portal_name http.portal_color http.portal_logo http.file_manager http.webdav"
+        }
         (Kind::Service, _) => "kind port enabled",
         (Kind::IdentityProvider, _) => {
-            "preset servers base_dn bind_dn bind_password url issuer client_id client_secret display_name home \
+            "preset servers base_dn bind_dn bind_password url issuer client_id client_secret display_name allow_private_network home \
              groups group_mappings group_mappings.external group_mappings.groups group_mappings.admin_role enabled"
         }
         (Kind::Certificate, _) => {
@@ -67,7 +69,7 @@ fn main_fields(kind: Kind, spec: &Value) -> &'static str {
         }
         (Kind::Authority, "tls-client") => "kind certificates crls revocation_source",
         (Kind::Authority, _) => "kind keys",
-        (Kind::Settings, _) => "public_host mail passwords mfa throttle",
+        (Kind::Settings, _) => "organization public_host time_zone mail",
         (Kind::Administrator, _) => "role password enabled",
         (Kind::ApiToken, _) => "administrator expires_at",
         (Kind::HostKey, _) => "algorithm",
@@ -75,9 +77,64 @@ fn main_fields(kind: Kind, spec: &Value) -> &'static str {
         (Kind::BackupSchedule, _) => "storage folder passphrase interval retention enabled",
         (Kind::Calendar, _) => "dates",
         (Kind::Script, _) => "source timeout",
-        (Kind::Scanner, _) => "address url script on_failure max_size",
+        (Kind::Scanner, _) => "address url script on_failure max_size quarantine",
         (Kind::Ban, _) => "network account reason until",
         _ => "",
+    }
+}
+
+/// Returns the label and the fields of each tab. Main fields that are in none go to the first, and all others to "Advanced".
+pub fn tabs(kind: Kind) -> &'static [(&'static str, &'static str)] {
+    match kind {
+        Kind::Account => &[
+            ("General", ""),
+            ("Folders", "home mounts"),
+            ("Login", "password password_must_change keys required_auth certificates"),
+            ("Limits", "allowed_networks max_sessions restrictions"),
+            ("Sharing", "sharing"),
+        ],
+        Kind::Group => &[
+            ("Folders", ""),
+            ("Permissions", "grants grant_sets groups"),
+            ("Quotas", "quota_size quota_files"),
+            ("Sharing", "sharing"),
+        ],
+        Kind::IdentityProvider => &[
+            ("Connection", ""),
+            ("Folders", "home mounts"),
+            ("Groups", "allowed_groups group_mappings groups"),
+            ("Limits", "allowed_networks max_sessions restrictions"),
+            ("Sharing", "sharing"),
+        ],
+        Kind::Transfer => &[
+            ("Route", ""),
+            ("Schedule", "trigger time_zone holidays paused deadlines"),
+            ("Steps", "steps batch"),
+            ("Afterwards", "after archive rename after_script"),
+            ("Failures", "retry error_folder"),
+        ],
+        Kind::Service => &[
+            ("General", "address public_port banner"),
+            ("Protocol", "ssh user_authorities http"),
+            (
+                "Access",
+                "accounts groups identity_providers allowed_networks proxy_networks",
+            ),
+            (
+                "Limits",
+                "max_sessions max_connections max_connections_per_address max_login_attempts idle restrictions",
+            ),
+        ],
+        Kind::Settings => &[
+            ("General", ""),
+            ("Passwords", "passwords max_inactivity"),
+            ("Second factor", "mfa"),
+            ("Failed logins", "login_delay max_login_delay failure_window throttle"),
+            ("Audit log", "audit"),
+            ("Uploads", "temporary_names max_staged_age object_store_memory"),
+        ],
+        Kind::Storage => &[("Connection", "")],
+        _ => &[],
     }
 }
 
@@ -97,8 +154,18 @@ pub fn initial_spec(kind: Kind) -> Value {
 pub fn schema(kind: Kind, input: &Value, spec: &Value) -> Value {
     let mut schema = input.clone();
     let own = main_fields(kind, spec).split_whitespace();
-    let main: Vec<_> = own.chain(SHARED_FIELDS.split_whitespace()).collect();
+    let main: Vec<_> = own
+        .chain(tabs(kind).iter().flat_map(|(_, fields)| fields.split_whitespace()))
+        .chain(SHARED_FIELDS.split_whitespace())
+        .collect();
     annotate(kind, &mut schema, "", &main, &kind.dependent_defaults(spec));
+    if kind == Kind::Storage && spec["type"] != "sftp" {
+        argosy_model::schema::for_each_node(&mut schema, &mut |node| {
+            if let Some(field) = node.pointer_mut("/properties/generate_key") {
+                field["x-unused"] = true.into();
+            }
+        });
+    }
     if kind == Kind::Service {
         for name in unused_service_fields(spec["kind"].as_str().unwrap_or("sftp")) {
             schema["properties"][name]["x-unused"] = true.into();
@@ -151,41 +218,36 @@ fn annotate(kind: Kind, schema: &mut Value, path: &str, main: &[&str], defaults:
             (Kind::Storage, "host_keys") => {
                 field["description"] =
                     "The fingerprints (`SHA256:...`) or public keys that the server may present. If \
-                    you do not have them, save the storage and test the connection, which shows the server's key."
+                    you do not have them, choose Test, which shows the server's key."
                         .into();
             }
+            (Kind::Account, "folder") if path == ".home.folder" => {
+                field["description"] = "If empty, `/` followed by the name of the account.".into()
+            }
+            (Kind::IdentityProvider, "folder") if path == ".home.folder" => {
+                field["description"] = "`{username}` stands for the name of each user.".into()
+            }
+            (_, "home" | "allow" | "deny" | "action" | "filter")
+                if !path.contains("sharing") && !path.contains("throttle") =>
+            {
+                field["description"] = "".into()
+            }
+            (Kind::EventHandler, "transfers") => field["items"]["x-ref"] = "transfer".into(),
+            (_, "cron") => field["description"] = "".into(),
             (Kind::HostKey, "algorithm") => field["enum"] = json!(SSH_KEY_TYPES),
             (Kind::EventHandler, "events" | "exclude_events") => {
-                field["items"]["enum"] = json!(BTreeSet::from_iter(EVENT_NAMES))
+                field["items"]["enum"] = json!(BTreeSet::from_iter(EVENT_NAMES));
+                field["items"]["x-events"] = true.into();
+                field["description"] = if name == "events" {
+                    "If none is chosen, all are delivered."
+                } else {
+                    ""
+                }
+                .into();
             }
             (Kind::EventHandler | Kind::Service, "accounts") => field["items"]["x-ref"] = "account".into(),
             _ => {}
         }
         annotate(kind, field, &path, main, &defaults[name]);
-    }
-}
-
-/// Returns the label of the field `name`.
-pub fn field_label(name: &str) -> String {
-    label(match name {
-        "after" => "after delivery",
-        "cron" => "schedule (cron)",
-        "include" => "file patterns",
-        "overwrite" => "if the file exists",
-        "private" => "private key",
-        "public" => "public key",
-        "recursive" => "include subfolders",
-        "root" => "root folder",
-        "rotate" => "replace the secret",
-        name => name.strip_suffix("_at").unwrap_or(name),
-    })
-}
-
-/// Returns the name of a kind or list for the middle of a sentence: `SMTP server` or `event handler`.
-pub fn noun(identifier: &str) -> String {
-    let label = label(identifier);
-    match label.chars().nth(1).is_some_and(char::is_lowercase) {
-        true => label.to_lowercase(),
-        false => label,
     }
 }

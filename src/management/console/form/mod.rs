@@ -1,6 +1,7 @@
 //! Forms that are generated from the schemas of the admin API.
 
 pub mod draft;
+pub mod labels;
 pub mod layout;
 pub mod widgets;
 

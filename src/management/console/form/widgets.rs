@@ -1,10 +1,12 @@
 //! Builds the controls of a form from a schema and a draft.
 
+use argosy_model::catalog::Operation;
 use argosy_model::schema::{properties, variant};
 
 use super::draft::{self, Control, alternative_name, alternatives, has_switch, plain_text, shown_text};
-use super::layout::{field_label, noun};
-use crate::html::{ValueExt, capitalize, label};
+use super::labels::{choice_label, custom_label, event_groups, field_label, hint, noun};
+use super::layout;
+use crate::html::{ValueExt, capitalize};
 use crate::prelude::*;
 
 /// The secrets that span several lines.
@@ -17,6 +19,26 @@ const MULTILINE_SECRETS: [&str; 7] = [
     "service_account_key",
     "signing_secret",
 ];
+
+/// The label and the operations of each choice in a table of permissions.
+pub const PRESETS: [(&str, &str); 5] = [
+    ("List only", "list"),
+    ("Upload only", "list write rename"),
+    ("Download only", "read list"),
+    ("Download and delete", "read list delete"),
+    (
+        "Full",
+        "read list write overwrite append rename delete mkdir rmdir set-attributes",
+    ),
+];
+
+/// The fields of a form that are shown together.
+pub struct Tab<'a> {
+    /// Empty if the form has no other tab.
+    pub label: &'static str,
+    /// The group of its fields.
+    pub content: Widget<'a>,
+}
 
 /// One control, or a group of them.
 #[derive(Template)]
@@ -35,11 +57,13 @@ pub struct Widget<'a> {
     choices: Vec<Choice>,
     /// The kind of object that the text names.
     picker: Option<Kind>,
+    /// The ID of the control with the storage, if the text is a folder on it.
+    storage_input: Option<String>,
     /// Whether a list or group that can be absent is present.
     switch: Option<bool>,
     /// The entries of a list, or the main fields of a group.
     children: Vec<Self>,
-    /// The fields of a group under "Advanced".
+    /// The fields of a group under "More options".
     advanced: Vec<Self>,
     /// The nested groups that are folded away, each under its own label.
     sections: Vec<Self>,
@@ -58,6 +82,8 @@ struct Choice {
     value: String,
     label: String,
     is_selected: bool,
+    /// The heading of a group that starts with this choice.
+    heading: Option<&'static str>,
 }
 
 impl Widget<'_> {
@@ -68,6 +94,19 @@ impl Widget<'_> {
             Some(stem) => format!("{stem}y"),
             None => plural.strip_suffix('s').unwrap_or("entry").to_owned(),
         }
+    }
+
+    /// Returns whether the widget or a part of it shows an error.
+    pub fn has_error(&self) -> bool {
+        !self.error.is_empty() || self.parts().any(Self::has_error)
+    }
+
+    fn parts(&self) -> impl Iterator<Item = &Self> {
+        self.children.iter().chain(&self.advanced).chain(&self.sections)
+    }
+
+    fn name(&self) -> &str {
+        self.path.rsplit('.').next().unwrap_or_default()
     }
 
     fn has_advanced_values(&self) -> bool {
@@ -81,16 +120,46 @@ pub struct Builder<'a> {
     pub action: &'a str,
     /// Whether the object exists.
     pub exists: bool,
+    /// Its kind.
+    pub kind: Kind,
     /// The API's objection to the form, until a widget has taken it.
     pub error: Option<Error>,
 }
 
 impl<'a> Builder<'a> {
-    /// Returns the widget for a whole spec.
-    pub fn build(&mut self, schema: &Value, spec: &Value) -> Widget<'a> {
-        let mut root = self.widget(schema, spec, "spec", String::new());
+    /// Returns the widgets for a whole spec.
+    pub fn build(&mut self, schema: &Value, spec: &Value) -> Vec<Tab<'a>> {
+        let (mut root, mut tabs) = (self.widget(schema, spec, "spec", String::new()), Vec::new());
         root.help.clear();
-        root
+        let mut add = |label, children: Vec<_>| {
+            tabs.extend((!children.is_empty()).then(|| Tab {
+                label,
+                content: Widget {
+                    children,
+                    ..self.empty(Control::Group, "spec", String::new())
+                },
+            }))
+        };
+        let Some(((label, _), others)) = layout::tabs(self.kind).split_first() else {
+            return vec![Tab {
+                label: "",
+                content: root,
+            }];
+        };
+        for (label, fields) in others {
+            add(
+                label,
+                root.children
+                    .extract_if(.., |child| fields.split(' ').any(|name| name == child.name()))
+                    .collect(),
+            );
+        }
+        add(
+            "Advanced",
+            root.advanced.drain(..).chain(root.sections.drain(..)).collect(),
+        );
+        tabs.insert(0, Tab { label, content: root });
+        tabs
     }
 
     fn empty(&self, control: Control, path: &str, label: String) -> Widget<'a> {
@@ -104,6 +173,7 @@ impl<'a> Builder<'a> {
             placeholder: String::new(),
             choices: Vec::new(),
             picker: None,
+            storage_input: None,
             switch: None,
             children: Vec::new(),
             advanced: Vec::new(),
@@ -119,7 +189,7 @@ impl<'a> Builder<'a> {
 
     fn widget(&mut self, schema: &Value, value: &Value, path: &str, label: String) -> Widget<'a> {
         let mut widget = self.empty(Control::of(schema), path, label);
-        widget.help = help(schema);
+        widget.help = hint(&schema.text("description"), &widget.label);
         widget.is_required = schema.flag("x-required");
         widget.switch = has_switch(schema).then_some(!value.is_null());
         let is_blank = [Value::Null, json!(""), json!([]), json!({})].contains(value);
@@ -133,16 +203,17 @@ impl<'a> Builder<'a> {
         }
         // Nested widgets come first, so the most specific one takes the error.
         if let Some(error) = self.error.take_if(|error| concerns(error, &widget)) {
-            let detail = error.to_string();
+            let detail = crate::html::prose(&error);
             let field = format!("`{}` ", error.field());
             widget.error = match detail.strip_prefix(&field) {
                 Some(reason) if field == format!("`{path}` ") && path != "spec" => format!("{} {reason}", widget.label),
                 _ => capitalize(detail.replace("`spec.", "`").replace("`spec`", "The form")),
             };
         }
-        let mut nested = widget.children.iter().chain(&widget.advanced).chain(&widget.sections);
+
         // The entries of a list have no defaults of their own.
-        let has_set_part = !(value.is_array() && *value == schema["default"]) && nested.any(|child| child.is_set);
+        let has_set_part =
+            !(value.is_array() && *value == schema["default"]) && widget.parts().any(|child| child.is_set);
         widget.is_set |= !widget.error.is_empty() || widget.switch == Some(true) || has_set_part;
         widget
     }
@@ -156,8 +227,15 @@ impl<'a> Builder<'a> {
         group.is_set = false;
         for (name, field) in fields {
             // The title of a struct is a heading that was written for it.
-            let label = field["title"].as_str().map_or_else(|| field_label(name), str::to_owned);
+            let path = format!("{}.{name}", group.path.replacen("spec", self.kind.as_str(), 1));
+            let label = custom_label(&path)
+                .or(field["title"].as_str())
+                .map_or_else(|| field_label(name), str::to_owned);
             let mut widget = self.widget(field, &value[name], &format!("{}.{name}", group.path), label);
+            let is_folder = matches!(name.as_str(), "folder" | "path")
+                && (name == "folder" || schema["properties"]["folder"].is_null());
+            widget.storage_input =
+                (is_folder && schema["properties"]["storage"].is_object()).then(|| format!("{}.storage", group.path));
             widget.redraws = widget.path == "spec.kind";
             widget.is_multiline |= name == "key" && widget.picker.is_none();
             if widget.control == Control::Secret {
@@ -202,7 +280,7 @@ impl<'a> Builder<'a> {
             Control::Group => self.add_fields(group, chosen, value),
             Control::Union => {}
             _ => {
-                let input = self.widget(chosen, value, &group.path, label(chosen.text("format")));
+                let input = self.widget(chosen, value, &group.path, choice_label(&chosen.text("format")));
                 group.children.push(input);
             }
         }
@@ -286,32 +364,41 @@ fn describe_input(widget: &mut Widget<'_>, schema: &Value, value: &Value) {
         .iter()
         .map(|name| choice(name, describe(name), selected.contains(name)));
     widget.choices = choices.collect();
+    if schema.flag("x-bitmask") {
+        widget
+            .choices
+            .retain(|choice| choice.is_selected || choice.value != "all");
+        for choice in &mut widget.choices {
+            choice.label = capitalize(Operation::parse(&choice.value).map_or("all", Operation::verb));
+        }
+    } else if constants.flag("x-events") {
+        for (heading, names) in event_groups() {
+            let mut group = Vec::from_iter(
+                widget
+                    .choices
+                    .extract_if(.., |choice| names.contains(&choice.value.as_str())),
+            );
+            group.iter_mut().take(1).for_each(|first| first.heading = Some(heading));
+            widget.choices.append(&mut group);
+        }
+    }
 }
 
 fn choice(name: &str, description: &Value, is_selected: bool) -> Choice {
     let description = description.text("").replace('\n', " ").replace('`', "");
     let summary = description.split(". ").next().unwrap_or_default().trim_end_matches('.');
-    let label = match name {
-        "" => "Not set".to_owned(),
-        "true" => "Yes".to_owned(),
-        "false" => "No".to_owned(),
-        _ if summary.is_empty() => label(name),
-        _ => format!("{}: {summary}", label(name)),
+    let label = choice_label(name);
+    let label = if hint(summary, &label).is_empty() {
+        label
+    } else if summary.starts_with(&label) {
+        summary.to_owned()
+    } else {
+        format!("{label}: {summary}")
     };
     Choice {
         value: name.to_owned(),
         label,
         is_selected,
+        heading: None,
     }
-}
-
-/// Returns the description of a field, without the sentences that apply only to JSON.
-fn help(schema: &Value) -> String {
-    let description = schema.text("description").replace('\n', " ");
-    // "The storage." only repeats the label.
-    if description.split(' ').count() <= 2 {
-        return String::new();
-    }
-    let sentences = description.split_inclusive(". ");
-    sentences.filter(|sentence| !sentence.starts_with("Omit it")).collect()
 }

@@ -8,7 +8,7 @@ use jiff::Timestamp;
 
 use super::accounts::account_url;
 use super::activity::{self, EventRow};
-use super::resources::form_url;
+use crate::navigation::form_url;
 use crate::prelude::*;
 
 /// Number of login attempts that are shown.

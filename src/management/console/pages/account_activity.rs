@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use argosy_api::accounts::GetLastLogin;
 use argosy_api::files::{AccountFilter, DueTime, ListDeadlines, ListFiles, Period, TrackedFile, TrackingFilter};
 use argosy_api::reports::{AtRevision, GetReport, ReportName};
 use argosy_api::transfers::{ListTransferStatus, TransferStatus};
@@ -22,6 +23,7 @@ const MAX_OBJECTS: usize = 1000;
 #[derive(Default)]
 pub struct AccountActivity {
     pub has_second_factor: bool,
+    pub last_login: Option<argosy_model::clock::UnixMillis>,
     /// The mounts that it has through a group, with the name of that group.
     pub inherited: Vec<(String, Mount)>,
     /// `None` if the role may not see them, or if they cannot be read.
@@ -39,12 +41,14 @@ impl AccountActivity {
     /// Collects the parts. Those that need the audit log are empty while it cannot be read.
     pub async fn load(ctx: &Context, account: &Typed<Account>) -> Result<Self> {
         let (mut this, name) = (Self::default(), Some(account.name.to_string()));
-        let owner = TotpOwner {
-            is_administrator: false,
-            provider: None,
-            name: account.name.clone(),
-        };
-        this.has_second_factor = ctx.object(Kind::Totp, &owner.to_string()).await.is_ok();
+        this.has_second_factor = second_factor(ctx, account.name.as_str()).await.is_ok();
+        this.last_login = ctx
+            .call(GetLastLogin {
+                name: account.name.clone(),
+            })
+            .await
+            .unwrap_or_default()
+            .time;
         let (mut groups, mut pending) = (BTreeSet::new(), account.spec.groups.clone());
         while let Some(group) = pending.pop() {
             if groups.insert(group.to_string()) {
@@ -138,6 +142,16 @@ impl AccountActivity {
         }
         Ok(this)
     }
+}
+
+/// Reads the second factor of the account `name`.
+pub async fn second_factor(ctx: &Context, name: &str) -> Result<Object> {
+    let owner = TotpOwner {
+        is_administrator: false,
+        provider: None,
+        name: name.parse()?,
+    };
+    ctx.object(Kind::Totp, &owner.to_string()).await
 }
 
 fn relation(transfer: &Transfer, folders: &[StoragePath]) -> Option<&'static str> {

@@ -1,7 +1,7 @@
 //! The list of accounts with its bulk actions, and the page of one account.
 
 use argosy_api::objects::ObjectStatus;
-use argosy_api::usage::{ListShares, RevokeShare, ShareFilter, SharePage};
+use argosy_api::usage::{ListShares, ShareFilter, SharePage};
 use argosy_model::catalog::{Account, GrantScope, Mount, Operations};
 use argosy_util::text::plural;
 use futures_util::future::try_join_all;
@@ -9,7 +9,7 @@ use jiff::Timestamp;
 
 use super::account_activity::AccountActivity;
 use super::partners::{self, Handover};
-use super::resources::form_url;
+use crate::navigation::form_url;
 use crate::objects;
 use crate::prelude::*;
 use crate::review::{self, Change, Step};
@@ -26,7 +26,6 @@ pub fn routes() -> Router {
     Router::new()
         .route("/console/accounts", get(list).post(change_selected))
         .route("/console/accounts/{name}", get(show).post(change_one))
-        .route("/console/accounts/{name}/shares/{id}/revoke", post(revoke_share))
 }
 
 /// Returns the URL of an account's page.
@@ -219,7 +218,7 @@ async fn show(ctx: Context, Path(name): Path<String>) -> Result {
     let account = ctx.read::<Account>(&name).await?;
     let mut shares = None;
     if ctx.is_auditor() {
-        let account = Some(account.name.clone());
+        let account = Some(account.name.to_string());
         let (filter, page) = (ShareFilter { account }, ctx.paging(PAGE_SIZE));
         shares = Some(ctx.call(ListShares { filter, page }).await?);
     }
@@ -235,11 +234,6 @@ async fn show(ctx: Context, Path(name): Path<String>) -> Result {
     })
 }
 
-async fn revoke_share(ctx: Context, Path((name, id)): Path<(String, String)>) -> Result {
-    ctx.call(RevokeShare { name: id }).await?;
-    Ok(ctx.redirect(&account_url(&name), "Revoked the link"))
-}
-
 async fn change_one(ctx: Context, Path(name): Path<String>) -> Result {
     let action = match ctx.form.get("action") {
         "invite" => {
@@ -248,6 +242,13 @@ async fn change_one(ctx: Context, Path(name): Path<String>) -> Result {
                 ..Handover::default()
             };
             return partners::hand_over(&ctx, &name, handover).await;
+        }
+        "reset-second-factor" => {
+            let factor = super::account_activity::second_factor(&ctx, &name).await?;
+            let mut change = Change::new(format!("Reset the second factor of {name}"), account_url(&name));
+            change.notice = "Whoever has the password can then log in or enroll another app. Make sure that the request is genuine.";
+            change.delete(Kind::Totp, factor.name.as_str(), factor.revision);
+            return review::respond(&ctx, &change).await;
         }
         "generate-password" => Action::SetPassword(Some(partners::generate_password(&ctx).await?)),
         _ => Action::parse(&ctx.form)?,

@@ -3,6 +3,7 @@
 use argosy_api::Operation;
 use argosy_api::audit::{EventFilter, EventOrder, EventPage, FollowEvents, Order, SearchEvents};
 use argosy_api::options::Resume;
+use argosy_events::prose::{self, Audience};
 use argosy_events::{EVENT_NAMES, Outcome, csv, summary};
 use argosy_util::text::sanitize;
 use axum::body::Body;
@@ -11,7 +12,7 @@ use http::header;
 use jiff::Timestamp;
 use serde::Deserialize;
 
-use crate::html::{label, text};
+use crate::html::{label, sentence, text};
 use crate::prelude::*;
 
 /// Number of events on a page.
@@ -24,7 +25,7 @@ const NAME_PART_BYTES: std::ops::RangeInclusive<usize> = 3..=254;
 const MAX_LIVE_BATCH: usize = 500;
 
 /// The filters that are always shown.
-const MAIN_FILTERS: [&str; 4] = ["path", "account", "type", "since"];
+const MAIN_FILTERS: [&str; 5] = ["path", "account", "type", "since", "routine"];
 /// The parameter, label and placeholder of the filters that are folded away.
 const MORE_FILTERS: [(&str, &str, &str); 12] = [
     ("until", "Until", "2027-01-31 or 1h"),
@@ -40,6 +41,11 @@ const MORE_FILTERS: [(&str, &str, &str); 12] = [
     ("tracking_id", "Tracking ID", ""),
     ("id", "Event ID", ""),
 ];
+/// The events that are listed only on request, because they repeat another one or are routine.
+const ROUTINE: &str = "file-arrived file-hashed folder-listed attributes-set session-ended transfer-completed storage-listed \
+    node-started node-stopped service-opened service-closed leader-changed peer-down peer-up";
+/// The filters that ask for routine events too.
+const SPECIFIC_FILTERS: [&str; 6] = ["routine", "outcome", "severity", "session", "sha256", "tracking_id"];
 /// The label, `type` and `outcome` of each quick filter.
 const QUICK_FILTERS: [(&str, &str, &str); 8] = [
     ("All", "", ""),
@@ -87,19 +93,7 @@ impl<'a> EventRow<'a> {
     }
 
     fn title(&self) -> String {
-        if self.event.event == "drain-requested" && self.record["action"] == "undrain" {
-            return "Undrain requested".to_owned();
-        }
-        label(&self.event.event)
-    }
-
-    fn user(&self) -> String {
-        let user = summary::user(self.record);
-        // The account only owns the link, which anybody may have used.
-        if self.record["share"].is_string() && self.event.protocol.is_some() {
-            return format!("a share link of {user}");
-        }
-        user
+        prose::headline(self.record, Audience::Administrator)
     }
 
     /// Returns the client's IP address, or an empty string.
@@ -118,16 +112,38 @@ impl<'a> EventRow<'a> {
 
     /// Describes what the event is about.
     pub fn details(&self) -> String {
-        let fields = match &*self.event.event {
-            "login-accepted" => ["protocol", "credential", "reason"],
-            "login-failed" | "session-ended" => ["protocol", "method", "reason"],
-            "admin-login" | "admin-login-failed" => ["method", "role", "reason"],
-            "connection-rejected" => ["protocol", "service", "reason"],
-            _ => return summary::details(self.record),
+        let field = |name| prose::field(self.record, name);
+        let after = |word: &str, text: String| {
+            if text.is_empty() {
+                text
+            } else {
+                format!("{word} {text}")
+            }
         };
-        let mut parts = Vec::from(fields.map(|field| text(&self.record[field])));
+        let target = Some(field("target_storage"))
+            .filter(|storage| !storage.is_empty())
+            .map(|storage| format!("{storage}:{}", field("target")));
+        let changes = summary::changed_objects(self.record)
+            .replace("put ", "saved ")
+            .replace("delete ", "deleted ");
+        let protocol = if self.event.account.is_some() {
+            label(field("protocol"))
+        } else {
+            String::new()
+        };
+        let mut parts = vec![
+            field("path"),
+            after("to", target.unwrap_or_default()),
+            field("size"),
+            after("over", protocol),
+            after("with", text(&self.record["credential"])),
+            field("detail"),
+            sentence(changes),
+            after("attempt", field("attempts")),
+            sentence(field("reason")),
+        ];
         parts.retain(|part| !part.is_empty());
-        parts.join(", ")
+        parts.join(" · ")
     }
 
     fn fields(&self) -> Vec<(&'a str, String)> {
@@ -203,6 +219,9 @@ fn list_filter(query: &Fields) -> EventFilter {
     let mut filter = event_filter(query);
     if filter.types.is_empty() && filter.actor.is_empty() && filter.id.is_none() {
         filter.exclude_type.push("audit-read".to_owned());
+        if !SPECIFIC_FILTERS.iter().any(|name| query.has(name)) {
+            filter.exclude_type.extend(ROUTINE.split(' ').map(str::to_owned));
+        }
     }
     filter
 }
@@ -277,16 +296,16 @@ impl SearchPage<'_> {
         tabs.into()
     }
 
-    /// Returns the value and label of each choice of `type`.
-    fn types(&self) -> Vec<(&str, String)> {
-        let mut types: Vec<_> = EVENT_NAMES.iter().map(|name| (*name, label(name))).collect();
-        types.sort();
-        let current = self.ctx.query.get("type");
-        if !current.is_empty() && !EVENT_NAMES.contains(&current) {
-            let quick = QUICK_FILTERS.iter().find(|filter| filter.1 == current);
-            types.insert(0, (current, quick.map_or(current, |filter| filter.0).to_owned()));
-        }
-        types
+    /// Returns the label of the query's `type`, if that is not a single event.
+    fn other_type(&self) -> Option<&str> {
+        let current =
+            Some(self.ctx.query.get("type")).filter(|current| !current.is_empty() && !EVENT_NAMES.contains(current))?;
+        Some(
+            QUICK_FILTERS
+                .iter()
+                .find(|filter| filter.1 == current)
+                .map_or(current, |filter| filter.0),
+        )
     }
 
     fn is_filtered(&self) -> bool {

@@ -12,7 +12,7 @@ use argosy_model::catalog::limits::MAX_TRANSACTION_STEPS;
 
 use crate::api::write_options;
 use crate::diff::ObjectDiff;
-use crate::form::layout::field_label;
+use crate::form::labels::field_label;
 use crate::prelude::*;
 use crate::review::{self, Change, Review};
 
@@ -34,7 +34,13 @@ struct ListPage<'a> {
 
 /// Returns the labels of the fields that an entry of the history changed.
 fn changed_fields(entry: &HistoryEntry) -> String {
-    let label = |path: &String| field_label(path.split('.').next().unwrap_or_default());
+    let label = |path: &String| {
+        field_label(&format!(
+            "{}.{}",
+            entry.kind,
+            path.split('.').next().unwrap_or_default()
+        ))
+    };
     let mut labels: Vec<_> = entry.changed_fields.iter().map(label).collect();
     labels.dedup();
     labels.join(", ")

@@ -177,6 +177,15 @@ impl<'a> Card<'a> {
         }
     }
 
+    /// Returns the number of remote storages, and of those that the node cannot use.
+    fn servers(&self) -> (usize, usize) {
+        let servers = || self.node.storages.values().filter(|storage| storage.remote);
+        (
+            servers().count(),
+            servers().filter(|storage| tone(&storage.state) == "danger").count(),
+        )
+    }
+
     fn is_draining(&self) -> bool {
         self.drain.as_ref().is_some_and(|drain| !drain.waiting_for.is_empty())
     }
@@ -201,7 +210,7 @@ impl<'a> Card<'a> {
                 add(name, &service.state.to_string(), detail);
             }
         } else {
-            for (name, storage) in &self.node.storages {
+            for (name, storage) in self.node.storages.iter().filter(|(_, storage)| !storage.remote) {
                 add(name, &storage.state, storage.reason.as_ref());
             }
         }

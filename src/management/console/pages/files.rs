@@ -34,7 +34,7 @@ pub fn href(id: impl ToString) -> String {
 pub fn deadline_href(due: &DueTime) -> String {
     match &due.transfer {
         Some(transfer) => super::transfers::href(transfer),
-        None => super::resources::object_url(Kind::ExpectedFile, due.deadline.as_str()),
+        None => crate::navigation::object_url(Kind::ExpectedFile, due.deadline.as_str()),
     }
 }
 

@@ -57,7 +57,7 @@ async fn list(ctx: Context) -> Result {
 fn action_label(action: &ActionSpec) -> &'static str {
     match action {
         ActionSpec::Webhook(_) => "Webhook",
-        ActionSpec::Email(_) => "Email",
+        ActionSpec::Email(_) => "E-mail",
         ActionSpec::Syslog(_) => "Syslog",
         ActionSpec::Database(_) => "Database",
         ActionSpec::File(_) => "File",

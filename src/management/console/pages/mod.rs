@@ -4,6 +4,7 @@
 mod access;
 mod account_activity;
 mod accounts;
+mod directory;
 mod partners;
 mod setup;
 
@@ -11,8 +12,8 @@ mod setup;
 mod activity;
 mod files;
 mod handlers;
+mod recipes;
 mod reports;
-mod storage_test;
 mod transfers;
 
 // Operations.
@@ -23,8 +24,12 @@ mod sessions;
 // Resources.
 mod changes;
 pub mod resources;
+pub mod schedule;
+mod services;
+mod storages;
 
 // Signing in and search.
+pub mod docs;
 mod profile;
 mod search;
 mod sign_in;
@@ -37,6 +42,7 @@ pub fn routes() -> Router {
         // Access.
         access::routes(),
         accounts::routes(),
+        directory::routes(),
         partners::routes(),
         setup::routes(),
         // Activity.
@@ -44,7 +50,7 @@ pub fn routes() -> Router {
         files::routes(),
         reports::routes(),
         handlers::routes(),
-        storage_test::routes(),
+        recipes::routes(),
         transfers::routes(),
         // Operations.
         cluster::routes(),
@@ -53,8 +59,12 @@ pub fn routes() -> Router {
         // Resources.
         changes::routes(),
         resources::routes(),
+        schedule::routes(),
+        services::routes(),
+        storages::routes(),
         // Signing in and search.
         profile::routes(),
+        docs::routes(),
         search::routes(),
         sign_in::routes(),
     ];

@@ -1,7 +1,7 @@
 //! The new-partner wizard, and the connection sheet that it ends with.
 
 use argosy_api::accounts::{
-    CreateFolders, CreateInvitation, EndpointQuery, Endpoints, Folders, ListEndpoints, NewInvitation,
+    CreateFolders, CreateInvitation, EndpointQuery, Endpoints, Folders, InvitationOptions, ListEndpoints, NewInvitation,
 };
 use argosy_model::catalog::{Account, GrantScope, Operations, SETTINGS_NAME, Settings, Storage};
 use argosy_model::endpoints::{Endpoint, Fingerprint};
@@ -100,7 +100,13 @@ struct WizardPage<'a> {
 
 async fn form(ctx: Context) -> Result {
     let mut storages = Typed::<Storage>::all(ctx.objects(Kind::Storage, MAX_STORAGES).await?)?;
-    storages.sort_by_key(|storage| (storage.spec.read_only, !storage.spec.required));
+    storages.sort_by_key(|storage| {
+        (
+            storage.spec.read_only,
+            !storage.spec.required,
+            storage.name.as_str() != "files",
+        )
+    });
     let storages = storages.iter().map(|storage| storage.name.to_string()).collect();
     let can_invite = settings(&ctx).await?.spec.public_host.is_some();
     render(&WizardPage {
@@ -151,9 +157,21 @@ async fn create(ctx: Context) -> Result {
         change.notice = "An account with this name was deleted, but its files were not. If it had the same folder, the \
             new partner gets access to them.";
     }
+    if folder.trim_matches('/').eq_ignore_ascii_case("partners") {
+        change.notice = "The folder /partners is meant to contain the homes of all partners. Leave the field empty to give this one its own.";
+    }
     let reply = match review::submit(&ctx, &change).await {
         Ok(Step::Dialog(response)) => return Ok(response),
         Ok(Step::Applied(reply)) => reply,
+        Err(error) if error.message.contains("allow_nested_homes") => {
+            return review::reject_input(
+                &Error::invalid(format!(
+                    "{}; choose another folder",
+                    error.message.split("; ").next().unwrap_or_default()
+                )),
+                "folder",
+            );
+        }
         Err(error) => return review::reject(error, INPUTS),
     };
     // The account exists now, so a later failure must not hide its password.
@@ -196,7 +214,12 @@ pub async fn generate_password(ctx: &Context) -> Result<String> {
 
 /// Invites the owner of an account to choose a password.
 pub async fn invite(ctx: &Context, name: &str) -> Result<NewInvitation> {
-    let (name, write, options) = (name.parse()?, Default::default(), Default::default());
+    let options = InvitationOptions {
+        sender: ctx.form.trimmed("sender"),
+        message: ctx.form.trimmed("message"),
+        ..Default::default()
+    };
+    let (name, write) = (name.parse()?, Default::default());
     Ok(ctx.call(CreateInvitation { name, write, options }).await?.details)
 }
 

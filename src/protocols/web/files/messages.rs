@@ -174,7 +174,7 @@ pub enum ShareKind {
 #[serde(deny_unknown_fields)]
 pub struct CreateShare {
     pub kind: ShareKind,
-    /// The file to download, or the folder to upload into.
+    /// The file or folder to download, or the folder to upload into.
     #[schemars(with = "String")]
     pub path: VirtualPath,
     /// How long the link is valid, such as `12h`. The default is `7d`.
@@ -188,6 +188,15 @@ pub struct CreateShare {
     /// Maximum size of each uploaded file. The default is `1GB`.
     #[schemars(with = "Option<String>")]
     pub max_file_size: Option<ByteSize>,
+    /// A message of up to 500 characters for the link's page and mail.
+    #[serde(default)]
+    pub message: String,
+    /// Send the link to these e-mail addresses, at most 10.
+    #[serde(default)]
+    pub recipients: Vec<String>,
+    /// Only the recipients can use the link, after they have entered a code that is sent to them.
+    #[serde(default)]
+    pub restricted: bool,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -196,6 +205,8 @@ pub struct CreatedShare {
     pub share: ShareSummary,
     /// The link. It is returned only once.
     pub url: String,
+    /// The recipients to whom it could not be sent.
+    pub not_sent_to: Vec<String>,
 }
 
 #[derive(Serialize, JsonSchema)]

@@ -18,7 +18,7 @@
 //!
 //! The `auth` module authenticates requests, and the VFS checks permissions.
 
-mod archive;
+pub mod archive;
 mod change;
 mod list;
 mod messages;

@@ -4,7 +4,7 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use argosy_auth::SelfServiceError;
-use argosy_auth::shares::{NewShare, link_owner};
+use argosy_auth::shares::{NewShare, link_owner, owned_by};
 use argosy_model::catalog::Operation;
 use argosy_model::catalog::tables::shares::{FileVersion, ShareSummary, ShareTarget};
 use argosy_model::endpoints::web_url;
@@ -62,8 +62,8 @@ pub(super) async fn handle(
 pub fn list(connection: &Connection, session: &Session) -> Result<Vec<ShareSummary>, SelfServiceError> {
     let node = &connection.service.node;
     let (view, now) = ((node.views)(), node.clock.now());
-    let owner = link_owner(&view, session)?;
-    let shares = view.operational.shares.of_account(&owner.name);
+    link_owner(&view, session)?;
+    let shares = owned_by(&view, session);
     let mut shares: Vec<_> = shares.filter(|share| now < share.expires_at).collect();
     shares.sort_by_key(|share| std::cmp::Reverse(share.created_at));
     Ok(shares.iter().map(|share| share.summary(&view, now)).collect())
@@ -102,6 +102,9 @@ async fn create(
         lifetime: request.lifetime,
         password: request.password.map(Zeroizing::new),
         max_uses: request.max_uses.map(NonZeroU32::get).or(default_uses),
+        message: request.message,
+        recipients: request.recipients.clone(),
+        restricted: request.restricted,
     };
     let node = &connection.service.node;
     let created = node.authenticator.create_share(session, &node.name, new).await;
@@ -112,9 +115,18 @@ async fn create(
         let host = head.uri.authority().map(http::uri::Authority::as_str).or(host);
         format!("{}://{}", connection.protocol(), host.unwrap_or("localhost"))
     });
-    let share = share.summary(&view, node.clock.now());
+
     let url = format!("{origin}{}{}", pages::shared::PREFIX, token.as_str());
-    Ok(response::json(StatusCode::CREATED, &CreatedShare { share, url }))
+    let not_sent_to = node.authenticator.send_share(&share, &url, &request.recipients).await;
+    let share = share.summary(&view, node.clock.now());
+    Ok(response::json(
+        StatusCode::CREATED,
+        &CreatedShare {
+            share,
+            url,
+            not_sent_to,
+        },
+    ))
 }
 
 /// Checks that the account itself can do what the link is to allow.
@@ -138,6 +150,18 @@ async fn inspect(
                 version => Ok(ShareTarget::Download(version)),
             }
         }
+        (ShareKind::Download, FileType::Folder) => {
+            let permissions = vfs.permissions(session).map_err(failed)?;
+            if !permissions.allows(Operation::List, path) || !permissions.allows_within(Operation::Read, path) {
+                return Err(failed(VfsError::Denied(Operation::Read)));
+            }
+            if permissions.has_mounts_in(path) {
+                return Err(invalid(
+                    "This folder leads to other storage locations. Share one of its subfolders instead",
+                ));
+            }
+            Ok(ShareTarget::Folder)
+        }
         (ShareKind::Upload, FileType::Folder) => {
             if !vfs
                 .permissions(session)
@@ -149,7 +173,7 @@ async fn inspect(
             let max_file_size = request.max_file_size.map_or(DEFAULT_SHARE_FILE_BYTES, |size| size.0);
             Ok(ShareTarget::Upload { max_file_size })
         }
-        (ShareKind::Download, _) => Err(invalid("Only regular files can be shared for download")),
+        (ShareKind::Download, _) => Err(invalid("Only regular files and folders can be shared for download")),
         (ShareKind::Upload, _) => Err(invalid("Uploads can be requested only for a folder")),
     }
 }

@@ -4,12 +4,13 @@
 
 use std::fmt::Display;
 
+use argosy_model::access::Access;
 use argosy_model::catalog::Operation;
 use argosy_model::catalog::tables::shares::SharePolicy;
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
-use argosy_session::Session;
+use argosy_session::{Principal, Session};
 use argosy_util::percent::encode_path;
 use argosy_util::text::format_size;
 use argosy_vfs::{Entry, FileType, Permissions, QuotaStatus, VfsError};
@@ -59,6 +60,26 @@ fn icon(name: &[u8]) -> &'static str {
     found.map_or("", |(icon, _)| icon)
 }
 
+/// Returns `next`, or instead of the root, the account's start folder or else the first folder in which it may upload.
+pub(super) fn landing(connection: &Connection, principal: &Principal, next: &str) -> String {
+    let view = (connection.service.node.views)();
+    let folder = principal
+        .effective_account(&view)
+        .ok()
+        .filter(|_| next == "/files/")
+        .and_then(|account| {
+            let mut reach = Access::new(view.clone(), account.clone()).reach().into_iter();
+            let writable = reach
+                .find(|reach| reach.operations.contains(&Operation::Write))
+                .map(|reach| reach.path);
+            [Some(account.spec.start_folder.clone()), writable]
+                .into_iter()
+                .flatten()
+                .find(|folder| !folder.is_root())
+        });
+    folder.map_or_else(|| next.to_owned(), |folder| folder_url(&folder) + "?start")
+}
+
 /// Handles `GET /files...`. `rest` is the part of the path after `/files`.
 pub(super) async fn get(connection: &Connection, head: &Parts, rest: &str) -> Response {
     let (_, guard) = match require_session(connection, head).await {
@@ -77,6 +98,9 @@ pub(super) async fn get(connection: &Connection, head: &Parts, rest: &str) -> Re
     let _busy = connection.mark_busy();
     let render_folder = async {
         let attributes = vfs.attributes(session, &target.path, true).await?;
+        if attributes.file_type != FileType::Folder && query.get("start").is_some() {
+            return Err(VfsError::NotFolder);
+        }
         if attributes.file_type != FileType::Folder {
             return Ok(redirect(&format!(
                 "{}/tree{}",
@@ -114,6 +138,7 @@ pub(super) async fn get(connection: &Connection, head: &Parts, rest: &str) -> Re
             account: session.account(),
             upload_only,
             sharing: super::shares::policy(connection, session),
+            can_mail_links: (connection.service.node.views)().settings().can_mail_links(),
             quota_bars: vfs.quota(session, &target.path).map(quota_bars).unwrap_or_default(),
             path: &target.path,
             permissions,
@@ -122,9 +147,11 @@ pub(super) async fn get(connection: &Connection, head: &Parts, rest: &str) -> Re
         };
         Ok(render(&folder, StatusCode::OK))
     };
-    render_folder
-        .await
-        .unwrap_or_else(|error| error_page(connection, &error, session))
+    render_folder.await.unwrap_or_else(|error| match query.get("start") {
+        // The folder that `landing` chose may not exist.
+        Some(_) => redirect("/files/"),
+        None => error_page(connection, &error, session),
+    })
 }
 
 fn error_page(connection: &Connection, error: &VfsError, session: &Session) -> Response {
@@ -173,6 +200,7 @@ struct FolderPage<'a> {
     upload_only: bool,
     /// The share links that the account may create, if any.
     sharing: Option<SharePolicy>,
+    can_mail_links: bool,
     quota_bars: Vec<QuotaBar>,
 }
 
@@ -264,6 +292,22 @@ impl FolderPage<'_> {
         self.permissions.allows_within(Operation::Write, &VirtualPath::root())
     }
 
+    fn can_replace(&self) -> bool {
+        self.permissions
+            .allows_within(Operation::Overwrite, &VirtualPath::root())
+    }
+
+    /// Returns whether there can be another folder to move entries to.
+    fn can_move(&self) -> bool {
+        self.can_mkdir()
+            || self.permissions.allows_elsewhere(Operation::Rename, self.path)
+            || self
+                .listing
+                .rows
+                .iter()
+                .any(|entry| entry.attributes.file_type == FileType::Folder)
+    }
+
     /// Returns the link and the name of each component of the path.
     fn breadcrumbs(&self) -> impl Iterator<Item = (String, &[u8])> {
         self.path.components().scan("/files/".to_owned(), |href, component| {
@@ -339,7 +383,8 @@ impl FolderPage<'_> {
         let can_download = can_open && (kind != "folder" || permissions.allows_within(Operation::Read, &path));
         let letters = [
             can_download.then_some('r'),
-            (can_open && kind == "file" && self.sharing.is_some_and(|policy| policy.downloads)).then_some('s'),
+            (can_download && matches!(kind, "file" | "folder") && self.sharing.is_some_and(|policy| policy.downloads))
+                .then_some('s'),
             permissions.allows(Operation::Rename, &path).then_some('n'),
             permissions.allows(remove, &path).then_some('d'),
         ];

@@ -34,6 +34,8 @@ struct SetCredentialsPage<'a> {
     layout: Layout<'a>,
     link: &'a Link,
     token: &'a str,
+    /// Who has sent the invitation.
+    sender: String,
     key: &'a str,
     error: Option<String>,
 }
@@ -103,6 +105,13 @@ pub(super) async fn set_credentials(connection: &Connection, head: &Parts, body:
             layout: Layout::new(connection, None),
             link: &link,
             token: &token,
+            sender: (node.views)().settings().introduce(
+                link.account
+                    .spec
+                    .invitation
+                    .as_ref()
+                    .map_or("", |invitation| &invitation.sender),
+            ),
             // A private key that was pasted by mistake is not sent back.
             key: if key.contains("PRIVATE KEY") || key.contains("PuTTY-User-Key") {
                 ""

@@ -47,6 +47,7 @@ enum Step<'a> {
     Code,
     Enroll {
         secret: &'a str,
+        uri: zeroize::Zeroizing<String>,
         width: usize,
         path: String,
     },
@@ -106,9 +107,11 @@ impl CodeForm<'_> {
     fn to_response(&self, connection: &Connection, status: StatusCode, message: &str) -> Response {
         let text = self.secret.map(TotpSecret::to_base32).unwrap_or_default();
         let step = self.secret.map_or(Step::Code, |secret| {
-            let (width, path) = qr_path(&secret.uri(&TotpUser::of(self.principal).owner));
+            let uri = secret.uri(&TotpUser::of(self.principal).owner);
+            let (width, path) = qr_path(&uri);
             Step::Enroll {
                 secret: &text,
+                uri,
                 width,
                 path,
             }

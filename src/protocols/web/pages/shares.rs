@@ -37,7 +37,7 @@ fn expiry(share: &ShareSummary) -> UnixMillis {
 /// Returns which links the session may create, or `None` if it may create none.
 pub(super) fn policy(connection: &Connection, session: &Session) -> Option<SharePolicy> {
     let view = (connection.service.node.views)();
-    let policy = SharePolicy::of(&view, &link_owner(&view, session).ok()?.spec);
+    let policy = argosy_auth::shares::policy(&view, session, &link_owner(&view, session).ok()?.spec);
     (policy.downloads || policy.uploads).then_some(policy)
 }
 

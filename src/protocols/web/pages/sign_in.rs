@@ -184,6 +184,7 @@ pub(super) async fn start_session(
     method: &'static str,
     location: &str,
 ) -> Result<Response, LoginError> {
+    let location = &super::folder::landing(connection, principal, location);
     if let Some(page) = second_factor::challenge(connection, principal, location) {
         return page;
     }

@@ -163,6 +163,7 @@ async fn start_session(
     if let Some(certificate) = &connection.certificate {
         principal = principal.with_client_certificate(certificate);
     }
+    let next = &super::folder::landing(connection, &principal, next);
     if let Some(page) = second_factor::challenge(connection, &principal, next) {
         return page;
     }

@@ -47,7 +47,7 @@ async fn cookie_carries_the_identity() {
     assert_eq!(get(&fixture, &format!("{TREE}/a"), &portal).await.status, 404);
 
     let links = get(&fixture, "/api/files/v1/shares", &corp).await;
-    assert_eq!(links.status, 403, "an external user may have share links");
+    assert_eq!(links.status, 200);
 
     let page = super::pages::account_tabs(&fixture, &corp).await;
     assert!(page.contains("You sign in through"), "{page}");

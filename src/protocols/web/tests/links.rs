@@ -146,6 +146,8 @@ async fn invitation_expires_and_asks_for_the_required_credentials() {
         fixture.change_alice(|alice| {
             alice.required_auth = RequiredAuth::PasswordAndKey;
             alice.invitation = Some(Invitation {
+                sender: String::new(),
+                message: String::new(),
                 token_hash: argosy_util::crypto::sha256(token.as_bytes()),
                 expires_at: UnixMillis(Clock::system().now().0 + millis),
             });

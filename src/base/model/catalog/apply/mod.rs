@@ -353,11 +353,17 @@ fn change_operational(
     for key in touched.keys().filter(|key| key.kind == Kind::Account) {
         let shares = &mut next.operational.shares;
         let accounts = || before.accounts.get(&key.name).zip(next.accounts.get(&key.name));
-        if shares.of_account(&key.name).next().is_some()
+        if shares.of_account(&key.name.clone().into()).next().is_some()
             && accounts().is_none_or(|(old, new)| new.spec.ends_password_of(&old.spec))
         {
-            shares.remove_account(&key.name, &mut changes);
+            shares.remove_account(&key.name.clone().into(), &mut changes);
         }
+    }
+    for (key, _) in touched
+        .iter()
+        .filter(|(key, put)| key.kind == Kind::IdentityProvider && put.is_none())
+    {
+        next.operational.shares.remove_provider(&key.name, &mut changes);
     }
     for operation in &command.transaction.operational {
         next.operational.apply(operation, revision, command.at, &mut changes)?;

@@ -57,6 +57,11 @@ impl CronSchedule {
         Self { holidays, ..self }
     }
 
+    /// Describes the expression in English, without its time zone.
+    pub fn describe(&self) -> String {
+        self.cron.describe().trim_end_matches('.').to_owned()
+    }
+
     /// Returns the first match after `time`.
     pub fn after(&self, time: UnixMillis) -> Option<UnixMillis> {
         let start = UnixMillis(time.0 - time.0.rem_euclid(1000)).to_timestamp();

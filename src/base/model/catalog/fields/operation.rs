@@ -65,6 +65,23 @@ impl Operation {
         }
     }
 
+    /// Returns what the operation lets someone do, as it follows "can".
+    pub fn verb(self) -> &'static str {
+        match self {
+            Self::Read => "download",
+            Self::List => "list files",
+            Self::Write => "upload",
+            Self::Overwrite => "replace files",
+            Self::Append => "append to files",
+            Self::Rename => "rename",
+            Self::Delete => "delete files",
+            Self::MakeFolder => "create folders",
+            Self::RemoveFolder => "delete folders",
+            Self::SetAttributes => "set times and modes",
+            Self::Links => "create symbolic links",
+        }
+    }
+
     /// Returns the operation with this name.
     pub fn parse(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|operation| operation.as_str() == name)
@@ -93,6 +110,21 @@ impl Operations {
     /// Returns whether the set contains `operation`.
     pub fn contains(self, operation: Operation) -> bool {
         self.0 & (1 << operation as u16) != 0
+    }
+
+    /// Returns the operations that are not in `other`.
+    #[must_use]
+    pub fn without(self, other: Self) -> Self {
+        Self(self.0 & !other.0)
+    }
+
+    /// Describes the set as a noun phrase or a list of verbs: `full access`, `list files and upload`.
+    pub fn describe(self) -> String {
+        match self {
+            Self::NONE => "no access".to_owned(),
+            Self::FULL_ACCESS => "full access".to_owned(),
+            _ => argosy_util::text::enumerate(self.iter().map(Operation::verb)),
+        }
     }
 
     /// Iterates over the set in the order of [`Operation::ALL`].

@@ -13,7 +13,7 @@ use crate::units::TimeSpan;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Sharing {
-    /// The kinds of links that a local account may give to people without an account. If unset everywhere, none.
+    /// The kinds of links that may be given to people without an account. If unset everywhere, none.
     pub allow: Option<AllowedShares>,
     /// Maximum lifetime of a link, which also shortens existing ones. If unset everywhere, 30 days.
     #[schemars(extend("x-min" = "1m", "x-max" = "3650d"))]
@@ -36,7 +36,7 @@ impl StaticDefault for Sharing {
 pub enum AllowedShares {
     /// No links.
     None,
-    /// Links to download a file.
+    /// Links to download a file or folder.
     Downloads,
     /// Requests to upload files into a folder.
     Uploads,

@@ -211,6 +211,12 @@ pub struct Invitation {
     pub token_hash: [u8; 32],
     /// The link is rejected from this time on.
     pub expires_at: UnixMillis,
+    /// Who invites, as the invited person knows them. May be empty.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub sender: String,
+    /// The sender's message. May be empty.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub message: String,
 }
 
 /// The credentials required to log in. An SSH or TLS certificate from a trusted CA counts as a key.

@@ -24,7 +24,7 @@ pub struct Settings {
     /// The DNS name or IP address by which partners reach the cluster. It appears in connection details and in links.
     #[schemars(length(min = 1, max = 253))]
     pub public_host: Option<String>,
-    /// The name of your organization, which appears in mail to partners and in reports.
+    /// The name of your organization, which appears in mail to partners, on the pages of links and in reports.
     #[schemars(length(min = 1, max = 100))]
     pub organization: Option<String>,
     /// The IANA time zone in which a day starts, such as Europe/Berlin. It applies to `today`, to dates in searches and to
@@ -90,7 +90,7 @@ pub struct Settings {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct MailSettings {
-    /// The server that sends invitations, password reset links, reminders and reports.
+    /// The server that sends invitations, share links, password reset links, reminders and reports.
     pub smtp_server: Option<Ref<SmtpServer>>,
     /// Let an account that has a password and an e-mail address request a link at which it sets a new password.
     #[schemars(extend("x-flag" = "password-reset"))]
@@ -182,6 +182,20 @@ pub struct Throttle {
 }
 
 impl Settings {
+    /// Names a sender to people outside: `anna at Example Corp`. Either part may be missing.
+    pub fn introduce(&self, sender: &str) -> String {
+        match self.organization.as_ref().or(self.public_host.as_ref()) {
+            None => sender.to_owned(),
+            Some(organization) if sender.is_empty() => organization.clone(),
+            Some(organization) => format!("{sender} at {organization}"),
+        }
+    }
+
+    /// Returns whether links to the web client can be sent by e-mail.
+    pub fn can_mail_links(&self) -> bool {
+        self.public_host.is_some() && self.mail.smtp_server.is_some()
+    }
+
     /// Returns `time_zone`.
     pub fn zone(&self) -> jiff::tz::TimeZone {
         jiff::tz::TimeZone::get(&self.time_zone).unwrap_or(jiff::tz::TimeZone::UTC)
@@ -209,7 +223,7 @@ impl Resource for Settings {
             let reason = "must be a DNS name or an IP address, without a scheme or port";
             return Err(FieldError::new("public_host", reason));
         }
-        if self.mail.password_reset && (self.public_host.is_none() || self.mail.smtp_server.is_none()) {
+        if self.mail.password_reset && !self.can_mail_links() {
             let reason = "requires `public_host` and `mail.smtp_server`";
             return Err(FieldError::new("mail.password_reset", reason));
         }

@@ -389,7 +389,7 @@ fn check_trust(view: &View) -> Result<(), Violation> {
 
 impl View {
     /// Iterates over the objects that refer to `key`.
-    pub(crate) fn referrers<'a>(&'a self, key: &'a ObjectKey) -> impl Iterator<Item = ObjectKey> + 'a {
+    pub fn referrers<'a>(&'a self, key: &'a ObjectKey) -> impl Iterator<Item = ObjectKey> + 'a {
         let kinds = Kind::ALL
             .into_iter()
             .filter(|kind| kind.referenced_kinds().contains(&key.kind));

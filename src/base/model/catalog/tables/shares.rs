@@ -1,4 +1,4 @@
-//! Share links, with which people without an account download one file or upload into one folder.
+//! Share links, with which people without an account download a file or folder, or upload into a folder.
 //!
 //! Links are operational state. They have no history, so uses do not fill it and a rollback cannot restore a revoked link.
 
@@ -16,6 +16,7 @@ use crate::catalog::{
     Account, AllowedShares, PasswordHash, Sharing, StoragePath, TokenAccess, TokenScope, View, Violation, inherit,
 };
 use crate::clock::UnixMillis;
+use crate::identity::{AccountId, ExternalIdentity, effective_account};
 use crate::ids::Name;
 use crate::path::VirtualPath;
 use crate::units::TimeSpan;
@@ -26,6 +27,8 @@ use crate::units::TimeSpan;
 pub enum ShareTarget {
     /// Download one version of a file.
     Download(FileVersion),
+    /// List and download what a folder holds at the time.
+    Folder,
     /// Create new files in a folder.
     Upload {
         /// Maximum size of each file in bytes.
@@ -37,7 +40,7 @@ impl ShareTarget {
     /// Returns `download` or `upload`.
     pub fn kind(&self) -> &'static str {
         match self {
-            Self::Download(_) => "download",
+            Self::Download(_) | Self::Folder => "download",
             Self::Upload { .. } => "upload",
         }
     }
@@ -45,7 +48,7 @@ impl ShareTarget {
     /// Returns the maximum size of each uploaded file in bytes.
     pub fn max_file_size(&self) -> Option<u64> {
         match self {
-            Self::Download(_) => None,
+            Self::Download(_) | Self::Folder => None,
             Self::Upload { max_file_size } => Some(*max_file_size),
         }
     }
@@ -72,8 +75,17 @@ pub struct Share {
     /// SHA-256 of the token in the URL, which has 192 random bits.
     #[serde(with = "hex")]
     pub token_hash: [u8; 32],
-    /// The local account that created the link.
+    /// The account or external user that created the link.
     pub account: Name,
+    /// What the identity provider said about an external user at that time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub external: Option<ExternalIdentity>,
+    /// The owner's message. May be empty.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub message: String,
+    /// If not empty, the holder must confirm one of these e-mail addresses with a code.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub restricted_to: Vec<String>,
     /// The file or folder as the account sees it.
     pub path: VirtualPath,
     /// Where `path` led when the link was created.
@@ -88,7 +100,7 @@ pub struct Share {
     pub expires_at: UnixMillis,
     /// Maximum number of downloads or uploads.
     pub max_uses: Option<u32>,
-    /// The number of uses so far. They are counted only if there is a maximum.
+    /// The number of uses so far. Without a maximum, it lags by a moment and omits uses without a quorum.
     pub uses: u32,
 }
 
@@ -103,6 +115,20 @@ impl Share {
         Name::parse(&hex::encode(&token_hash[..8])).ok()
     }
 
+    /// Returns who created the link.
+    pub fn owner(&self) -> AccountId {
+        self.external
+            .as_ref()
+            .map_or_else(|| self.account.clone().into(), ExternalIdentity::id)
+    }
+
+    /// Names the owner to the holder: `anna (anna@example.org) at Example Corp`.
+    pub fn sender(&self, view: &View, owner: &Account) -> String {
+        let email = owner.email.as_ref().filter(|email| **email != self.account.as_str());
+        let email = email.map(|email| format!(" ({email})")).unwrap_or_default();
+        view.settings().introduce(&format!("{}{email}", self.account))
+    }
+
     /// Returns whether the maximum number of uses has been reached.
     pub fn is_used_up(&self) -> bool {
         self.max_uses.is_some_and(|max| self.uses >= max)
@@ -111,7 +137,7 @@ impl Share {
     /// Returns the limits that apply in addition to the owner's own permissions.
     pub fn scope(&self) -> TokenScope {
         let access = match self.target {
-            ShareTarget::Download(_) => TokenAccess::Read,
+            ShareTarget::Download(_) | ShareTarget::Folder => TokenAccess::Read,
             ShareTarget::Upload { .. } => TokenAccess::Upload,
         };
         let folder = self.path.clone();
@@ -130,12 +156,15 @@ impl Share {
     /// Describes the link for its owner and for administrators.
     pub fn summary(&self, view: &View, now: UnixMillis) -> ShareSummary {
         let is_usable = |owner: &Account| owner.enabled && owner.expires_at.is_none_or(|expiry| now < expiry);
-        let owner = view.accounts.get(&self.account).filter(|owner| is_usable(&owner.spec));
+        let owner = effective_account(view, &self.account, self.external.as_ref())
+            .ok()
+            .filter(|owner| is_usable(&owner.spec));
         let until = owner.and_then(|owner| self.valid_until(view, &owner.spec));
         let expires_at = until.unwrap_or(self.expires_at);
         ShareSummary {
             id: self.id.to_string(),
-            account: self.account.to_string(),
+            account: self.owner().to_string(),
+            restricted_to: self.restricted_to.clone(),
             kind: self.target.kind().to_owned(),
             path: String::from_utf8_lossy(self.path.as_bytes()).into_owned(),
             state: match until {
@@ -148,7 +177,7 @@ impl Share {
             has_password: self.password.is_some(),
             created_at: self.created_at.to_rfc3339(),
             expires_at: expires_at.to_rfc3339(),
-            uses: self.max_uses.map(|_| self.uses),
+            uses: self.uses,
             max_uses: self.max_uses,
             max_file_size: self.target.max_file_size(),
         }
@@ -160,8 +189,10 @@ impl Share {
 pub struct ShareSummary {
     /// Identifies the link in lists and events.
     pub id: String,
-    /// The account that created the link.
+    /// The account that created the link, or `PROVIDER/NAME`.
     pub account: String,
+    /// If not empty, the link works only for those who confirm one of these e-mail addresses.
+    pub restricted_to: Vec<String>,
     /// `download` or `upload`.
     #[schemars(extend("enum" = ["download", "upload"]))]
     pub kind: String,
@@ -176,8 +207,8 @@ pub struct ShareSummary {
     pub created_at: String,
     /// Expiry time (RFC 3339).
     pub expires_at: String,
-    /// The number of downloads or uploads so far. They are counted only if there is a maximum.
-    pub uses: Option<u32>,
+    /// The number of downloads or uploads so far. Without a maximum, it lags by a moment and omits uses without a quorum.
+    pub uses: u32,
     /// Maximum number of downloads or uploads.
     pub max_uses: Option<u32>,
     /// Maximum size of each uploaded file in bytes.
@@ -217,7 +248,7 @@ impl SharePolicy {
     /// Returns whether links of this kind are allowed.
     pub fn allows(&self, target: &ShareTarget) -> bool {
         match target {
-            ShareTarget::Download(_) => self.downloads,
+            ShareTarget::Download(_) | ShareTarget::Folder => self.downloads,
             ShareTarget::Upload { .. } => self.uploads,
         }
     }
@@ -236,6 +267,8 @@ pub enum ShareOp {
     },
     /// Counts one use of the link with this ID.
     Use(Name),
+    /// Adds past uses to links without a maximum. Links that no longer exist are skipped.
+    Count(Vec<(Name, u32)>),
     /// Removes the link with this ID.
     Revoke(Name),
 }
@@ -244,7 +277,7 @@ pub enum ShareOp {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Shares {
     by_id: Table<Share, Arc<Share>>,
-    by_account: OrdMap<Name, OrdSet<Name>>,
+    by_account: OrdMap<AccountId, OrdSet<Name>>,
     by_expiry: OrdSet<(UnixMillis, Name)>,
 }
 
@@ -255,7 +288,7 @@ impl Shares {
     }
 
     /// Iterates over the links of `account`, ordered by ID.
-    pub fn of_account<'a>(&'a self, account: &Name) -> impl Iterator<Item = &'a Arc<Share>> + use<'a> {
+    pub fn of_account<'a>(&'a self, account: &AccountId) -> impl Iterator<Item = &'a Arc<Share>> + use<'a> {
         let ids = self.by_account.get(account).into_iter().flatten();
         ids.filter_map(|id| self.by_id.get(id))
     }
@@ -272,7 +305,7 @@ impl Shares {
                 let expired = self.by_expiry.iter().take_while(|(expiry, _)| *expiry <= now);
                 let expired: Vec<Name> = expired.take(PURGE_BATCH_SIZE).map(|(_, id)| id.clone()).collect();
                 changes.extend(expired.iter().map(|id| self.remove(id)));
-                let own = self.of_account(&share.account).filter(|own| now < own.expires_at);
+                let own = self.of_account(&share.owner()).filter(|own| now < own.expires_at);
                 if own.count() >= *max_links as usize {
                     return Err(Violation::TooManyAccountShares { max: *max_links });
                 }
@@ -290,6 +323,14 @@ impl Shares {
                 share.uses = share.uses.saturating_add(1);
                 changes.push(self.insert(share));
             }
+            ShareOp::Count(counts) => {
+                for (id, count) in counts {
+                    if let Some(mut share) = self.by_id.get(id).map(|share| Share::clone(share)) {
+                        share.uses = share.uses.saturating_add(*count);
+                        changes.push(self.insert(share));
+                    }
+                }
+            }
             ShareOp::Revoke(id) if self.by_id.contains_key(id) => changes.push(self.remove(id)),
             ShareOp::Revoke(_) => return Err(Violation::ShareRevoked),
         }
@@ -297,9 +338,21 @@ impl Shares {
     }
 
     /// Removes the links of an account.
-    pub(crate) fn remove_account(&mut self, account: &Name, changes: &mut Vec<Change>) {
+    pub(crate) fn remove_account(&mut self, account: &AccountId, changes: &mut Vec<Change>) {
         let ids = self.by_account.get(account).cloned().unwrap_or_default();
         changes.extend(ids.iter().map(|id| self.remove(id)));
+    }
+
+    /// Removes the links of all users of an identity provider.
+    pub(crate) fn remove_provider(&mut self, provider: &Name, changes: &mut Vec<Change>) {
+        for owner in self
+            .by_account
+            .clone()
+            .keys()
+            .filter(|owner| owner.provider.as_ref() == Some(provider))
+        {
+            self.remove_account(owner, changes);
+        }
     }
 
     /// Removes all links, because a recovered or restored cluster may lack revocations and uses.
@@ -314,7 +367,7 @@ impl Shares {
 
     fn insert(&mut self, share: Share) -> Change {
         let id = share.id.clone();
-        let own = self.by_account.entry(share.account.clone()).or_default();
+        let own = self.by_account.entry(share.owner()).or_default();
         own.insert(id.clone());
         self.by_expiry.insert((share.expires_at, id.clone()));
         self.by_id.put(id, share)
@@ -323,9 +376,9 @@ impl Shares {
     fn remove(&mut self, id: &Name) -> Change {
         if let Some(share) = self.by_id.get(id) {
             self.by_expiry.remove(&(share.expires_at, id.clone()));
-            let own = self.by_account.remove(&share.account).unwrap_or_default().without(id);
+            let own = self.by_account.remove(&share.owner()).unwrap_or_default().without(id);
             if !own.is_empty() {
-                self.by_account.insert(share.account.clone(), own);
+                self.by_account.insert(share.owner(), own);
             }
         }
         self.by_id.delete(id)

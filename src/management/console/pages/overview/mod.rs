@@ -97,14 +97,7 @@ async fn overview(ctx: Context) -> Result {
             message: if subject.starts_with("node/") {
                 finding.message.clone()
             } else {
-                // The link leads to the same as the command.
-                crate::html::capitalize(
-                    finding
-                        .message
-                        .split("; run `argosy transfer")
-                        .next()
-                        .unwrap_or_default(),
-                )
+                crate::html::capitalize(&finding.message)
             },
             href: link(subject),
         }

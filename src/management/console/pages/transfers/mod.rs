@@ -1,6 +1,6 @@
 //! The pages that show and control transfers.
 
-mod new;
+mod wizard;
 
 use argosy_api::options::DryRun;
 use argosy_api::transfers::{
@@ -31,7 +31,8 @@ const FILE_TABS: [(&str, &str); 5] = [
 pub fn routes() -> Router {
     Router::new()
         .route("/console/transfers", get(list))
-        .route("/console/transfers/new", get(new::show).post(new::create))
+        .route("/console/transfers/new", get(wizard::show).post(wizard::submit))
+        .route("/console/transfers/{name}/edit", get(wizard::show).post(wizard::submit))
         .route("/console/transfers/{name}", get(show))
         .route("/console/transfers/{name}/", get(show))
         .route("/console/transfers/{name}/{action}", post(act))
@@ -107,7 +108,7 @@ impl TransferPage<'_> {
         let trigger = &self.transfer.spec.trigger;
         let scans = format!("a scan every {}", trigger.interval);
         match &trigger.cron {
-            Some(cron) => format!("On the schedule {cron} ({})", self.transfer.spec.time_zone),
+            Some(cron) => format!("{} ({})", super::schedule::describe(cron), self.transfer.spec.time_zone),
             None if trigger.manual => "Only on request".to_owned(),
             None if trigger.on_arrival => format!("As files arrive, and with {scans}"),
             None => format!("With {scans}"),

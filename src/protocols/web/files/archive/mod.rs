@@ -8,7 +8,7 @@
 
 mod format;
 mod names;
-mod plan;
+pub mod plan;
 
 use std::io;
 use std::pin::Pin;
@@ -67,30 +67,44 @@ pub(super) async fn handle(
         _ => parse_roots(head.uri.query().unwrap_or_default())?,
     };
     let vfs = &connection.vfs;
-    let name = archive_name(&roots);
+
     let items = {
         let _busy = connection.mark_busy();
-        plan::collect_items(vfs, guard.session(), roots).await
+        plan::collect_items(vfs, guard.session(), roots.clone()).await
     };
     let items =
         items.map_err(|(path, error)| Box::new(status::error_response_for_path(&path, &error, guard.session())))?;
-    let body = match head.method {
-        Method::HEAD => response::empty_body(),
-        _ => {
-            let streamer = ArchiveStreamer {
-                vfs: vfs.clone(),
-                guard,
-                items: items.into_iter(),
-                archive: ZipEncoder::default(),
-                current: None,
-                _permit: permit,
-            };
-            StreamBody::new(streamer.into_stream().map(|bytes| bytes.map(Frame::data))).boxed_unsync()
-        }
-    };
-    let mut response = response::uncached(StatusCode::OK, "application/zip", body);
-    response::set_header(&mut response, header::CONTENT_DISPOSITION, &content_disposition(&name));
+    let mut response = respond(vfs, guard, permit, &roots, items);
+    if head.method == Method::HEAD {
+        *response.body_mut() = response::empty_body();
+    }
     Ok(response)
+}
+
+/// Streams the `items` that were collected from `roots`.
+pub fn respond(
+    vfs: &Vfs,
+    guard: Arc<SessionGuard>,
+    permit: OwnedSemaphorePermit,
+    roots: &[VirtualPath],
+    items: Vec<ArchiveItem>,
+) -> Response {
+    let streamer = ArchiveStreamer {
+        vfs: vfs.clone(),
+        guard,
+        items: items.into_iter(),
+        archive: ZipEncoder::default(),
+        current: None,
+        _permit: permit,
+    };
+    let body = StreamBody::new(streamer.into_stream().map(|bytes| bytes.map(Frame::data))).boxed_unsync();
+    let mut response = response::uncached(StatusCode::OK, "application/zip", body);
+    response::set_header(
+        &mut response,
+        header::CONTENT_DISPOSITION,
+        &content_disposition(&archive_name(roots)),
+    );
+    response
 }
 
 async fn read_form(body: &mut Incoming) -> Result<String, ErrorResponse> {

@@ -11,21 +11,22 @@ use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
 use argosy_session::Session;
 use argosy_vfs::tree::{self, too_large_error};
-use argosy_vfs::{Entry, FileType, Permissions, Vfs, VfsError};
+use argosy_vfs::{Attributes, Entry, FileType, Permissions, Vfs, VfsError};
 
 use super::names::unique_names;
 use crate::limits::{LISTING_BATCH_ENTRIES, MAX_ARCHIVE_NAMES_BYTES};
 
 /// The name used for the root folder, which has none of its own.
-pub(super) const ROOT_NAME: &[u8] = b"files";
+pub const ROOT_NAME: &[u8] = b"files";
 
 /// A file or folder to add to the archive.
-pub(super) struct ArchiveItem {
-    pub(super) path: VirtualPath,
+pub struct ArchiveItem {
+    pub path: VirtualPath,
     /// The path inside the archive.
-    pub(super) name: String,
-    pub(super) is_folder: bool,
-    pub(super) modified: UnixMillis,
+    pub name: String,
+    pub is_folder: bool,
+    pub modified: UnixMillis,
+    pub size: u64,
 }
 
 /// The path that could not be added, and the cause.
@@ -45,7 +46,7 @@ struct Planner<'a> {
 ///
 /// Each root must exist and be readable, and a root that is a symbolic link is followed. Unreadable entries inside
 /// folders are skipped.
-pub(super) async fn collect_items(
+pub async fn collect_items(
     vfs: &Vfs,
     session: &Arc<Session>,
     roots: Vec<VirtualPath>,
@@ -77,7 +78,7 @@ impl Planner<'_> {
         &mut self,
         path: VirtualPath,
         name: String,
-        modified: UnixMillis,
+        attributes: &Attributes,
         depth: Option<usize>,
     ) -> Result<(), VfsError> {
         self.name_bytes += path.as_bytes().len() + name.len();
@@ -91,7 +92,8 @@ impl Planner<'_> {
             path,
             name,
             is_folder: depth.is_some(),
-            modified,
+            modified: attributes.modified,
+            size: attributes.size,
         });
         Ok(())
     }
@@ -106,7 +108,7 @@ impl Planner<'_> {
                 return Err(VfsError::Unsupported("not a regular file or folder".to_owned()));
             }
         };
-        self.add_item(root.clone(), name, attributes.modified, depth)
+        self.add_item(root.clone(), name, &attributes, depth)
     }
 
     async fn add_children(&mut self, folder: &VirtualPath, name: &str, depth: usize) -> Result<(), VfsError> {
@@ -127,7 +129,7 @@ impl Planner<'_> {
                 FileType::File if self.permissions.can_read(&path) => None,
                 FileType::File | FileType::Link | FileType::Other => continue,
             };
-            self.add_item(path, format!("{name}/{child_name}"), entry.attributes.modified, depth)?;
+            self.add_item(path, format!("{name}/{child_name}"), &entry.attributes, depth)?;
         }
         Ok(())
     }

@@ -48,7 +48,7 @@ const actions = {
     // If the new name no longer matches the search, show the item in its folder.
     if (isSearch && !rows.items().some((other) => other.path === path)) await rows.load(`/files${dirname(path)}/`, { focus: path, highlight: [path] });
   },
-  share: () => shares.create('download', rows.targetItems()[0].path),
+  share: () => shares.create(rows.targetItems()[0].kind, rows.targetItems()[0].path),
   'request-files': () => shares.create('upload', rows.currentFolder()),
   move: () => moveOrCopy('move-to'),
   copy: () => moveOrCopy('copy-to'),

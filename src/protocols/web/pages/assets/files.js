@@ -13,7 +13,6 @@ function isSafePath(encoded) {
 /** Replaces the most frequent API errors with friendlier messages. */
 function friendlyError(error, name) {
   if (error.code === 'exists') return new Error(`An item named “${displayName(name)}” already exists.`);
-  if (error.code === 'denied') return new Error('You don’t have permission to do this.');
   return error;
 }
 

@@ -85,7 +85,7 @@ export function actionsFor(row) {
 
 /** Adds a hint next to the item count that names the actions available for a selection. */
 function showHint() {
-  const isAvailable = (action) => rows().some((row) => row.dataset.permissions.includes(PERMISSION_LETTERS[action]));
+  const isAvailable = (action) => main()?.querySelector(`[data-action=${action}]`) && rows().some((row) => row.dataset.permissions.includes(PERMISSION_LETTERS[action]));
   const editActions = document.querySelector('#read-only') ? [] : ['rename', 'move', 'delete'].filter(isAvailable);
   const available = editActions.length ? editActions : ['download'].filter(isAvailable);
   const list = new Intl.ListFormat('en-GB', { type: 'disjunction' }).format(available);

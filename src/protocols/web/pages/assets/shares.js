@@ -5,10 +5,16 @@ import { API, basename, decodePath, encodeName, formatSize, parseProblem, reques
 
 const LIFETIMES = [[3600, '1 hour'], [86400, '1 day'], [604800, '7 days'], [2592000, '30 days'], [7776000, '90 days']];
 
+const EFFECTS = {
+  file: 'The link lets people download this file until it is changed or moved.',
+  folder: 'The link lets people download everything in this folder, including files that are added later.',
+  upload: 'The link lets people add files to this folder, but not see or replace any.',
+};
+
 const labeled = (label, control) => [element('label', { for: control.id }, label), control];
 const count = (id, value) => element('input', { type: 'number', id, min: 1, max: 1e9, value, required: value !== '' });
 
-/** Prompts for the settings of a link of `kind` (`download` or `upload`), creates it and shows its URL. */
+/** Prompts for the settings of a link of `kind` (`file`, `folder` or `upload`), creates it and shows its URL. */
 export async function create(kind, path) {
   const isUpload = kind === 'upload';
   const max = Number(document.querySelector('[data-share-lifetime]').dataset.shareLifetime);
@@ -18,29 +24,37 @@ export async function create(kind, path) {
   lifetime.value = Math.min(604800, max);
   const password = element('input', { type: 'password', id: 'share-password', autocomplete: 'new-password' });
   const [uses, size] = [count('share-uses', isUpload ? 20 : ''), count('share-size', 1000)];
+  const message = element('textarea', { id: 'share-message', rows: 2, maxlength: 500 });
+  const to = element('input', { type: 'text', id: 'share-to', inputmode: 'email', placeholder: 'E-mail addresses, separated by commas' });
+  const restricted = element('input', { type: 'checkbox', id: 'share-restricted' });
+  const mailFields = [...labeled('Send to (optional)', to), element('label', {}, restricted, ' Only these people, who confirm a mailed code')];
   const name = displayName(decodePath(basename(path))) || 'Files';
   const share = await showDialog({
     title: isUpload ? `Request files for “${name}”` : `Share “${name}”`,
     submitLabel: 'Create link',
     fields: [element('div', { class: 'share-fields' },
-      element('p', {}, isUpload ? 'Anyone with the link can add files to this folder, but not see or replace any.' : 'Anyone with the link can download this file until it is changed or moved.'),
+      element('p', {}, EFFECTS[kind]),
+      ...(document.querySelector('[data-share-mail]') ? mailFields : []),
+      ...labeled('Message (optional)', message),
       ...labeled('Expires after', lifetime),
       ...labeled('Password (optional)', password),
       ...labeled(isUpload ? 'Maximum number of files' : 'Download limit (optional)', uses),
       ...(isUpload ? labeled('Maximum size of each file, in MiB', size) : []))],
     onSubmit: async () => {
-      const body = { kind, path: decodePath(path) || '/', lifetime: `${lifetime.value}s`, password: password.value || null, max_uses: Number(uses.value) || null };
+      const body = { kind: isUpload ? kind : 'download', path: decodePath(path) || '/', lifetime: `${lifetime.value}s`, password: password.value || null, max_uses: Number(uses.value) || null };
+      Object.assign(body, { message: message.value, recipients: to.value.split(/[\s,;]+/).filter(Boolean), restricted: restricted.checked });
       if (isUpload) body.max_file_size = `${size.value}MiB`;
       return (await request('POST', `${API}/shares`, { headers: { 'Content-Type': 'application/json' }, body: JSON.stringify(body) })).json();
     },
   });
   if (!share) return;
   const url = element('input', { type: 'text', id: 'share-url', readonly: true, value: share.url });
+  const failure = share.not_sent_to.length ? [element('p', { class: 'alert' }, `It could not be sent to ${share.not_sent_to.join(', ')}.`)] : [];
   await showDialog({
-    title: 'Link created',
+    title: to.value.trim() && !failure.length ? 'Link sent' : 'Link created',
     submitLabel: 'Copy link',
     cancelLabel: 'Close',
-    fields: [...labeled('Link', url), element('p', {}, 'Copy it now: it won’t be shown again. You can revoke it under ', element('a', { href: '/account/shares' }, 'Links'), '.')],
+    fields: [...failure, ...labeled('Link', url), element('p', {}, 'Copy it now: it won’t be shown again. You can revoke it under ', element('a', { href: '/account/shares' }, 'Links'), '.')],
     onSubmit: async () => {
       url.select();
       // The clipboard API is not available over plain HTTP.

@@ -73,7 +73,7 @@ function enableDragAndDrop(getDropFolder) {
     event.preventDefault();
     changeDepth(-depth);
     const folder = getDropFolder();
-    if (folder === null) return notify('You don’t have permission to upload to this folder.');
+    if (folder === null) return notify('You cannot upload here.');
     // Read the entries synchronously, because the browser clears `dataTransfer` at the first `await`.
     const entries = [...event.dataTransfer.items].map((item) => item.webkitGetAsEntry?.()).filter(Boolean);
     const files = [...event.dataTransfer.files].map((file) => ({ relativePath: file.name, file }));
@@ -103,13 +103,14 @@ async function walk(entry) {
 async function promptConflict(job) {
   const checkbox = element('input', { type: 'checkbox' });
   const isLast = !queue.jobs.some((other) => other !== job && ['queued', 'running', 'conflict'].includes(other.state));
+  const canReplace = Boolean(document.querySelector('[data-replaces]'));
   const choice = await showDialog({
     title: 'An item with this name already exists',
     fields: [element('p', {}, nameElement(job.name)), element('label', { hidden: isLast }, checkbox, ' Apply to all conflicts')],
-    submitLabel: 'Replace',
+    submitLabel: canReplace ? 'Replace' : 'Keep both',
     cancelLabel: 'Skip',
-    extraButtons: [['Keep both', 'both']],
-    onSubmit: () => 'replace',
+    extraButtons: canReplace ? [['Keep both', 'both']] : [],
+    onSubmit: () => (canReplace ? 'replace' : 'both'),
   });
   return { choice: choice || 'skip', applyToAll: checkbox.checked };
 }

@@ -13,6 +13,9 @@ fn share(id: &str, expires_at: i64) -> Share {
     Share {
         id: name(id),
         token_hash: [0; 32],
+        external: None,
+        message: String::new(),
+        restricted_to: Vec::new(),
         account: name("alice"),
         path: VirtualPath::root(),
         location: StoragePath {

@@ -17,7 +17,8 @@ use crate::catalog::limits::{
     MAX_TEXT_BYTES,
 };
 use crate::catalog::{
-    AdminRole, BoxedDefault, FieldError, Group, KindMetadata, Mount, Network, Ref, RequiredAuth, Resource, Restrictions,
+    Account, AdminRole, BoxedDefault, CredentialKind, FieldError, Group, KindMetadata, Mount, Network, Ref,
+    RequiredAuth, Resource, Restrictions, Sharing,
 };
 use crate::identity::ExternalIdentity;
 use crate::path::VirtualPath;
@@ -69,6 +70,9 @@ pub struct IdentityProvider {
     /// Restrictions on the file names, file sizes, login hours and bandwidth of each user.
     #[schemars(title = "Restrictions")]
     pub restrictions: BoxedDefault<Restrictions>,
+    /// The share links that each user may create.
+    #[schemars(title = "Share links", extend("x-flag-prefix" = "share"))]
+    pub sharing: BoxedDefault<Sharing>,
     /// Time allowed for the provider to answer.
     #[default(TimeSpan::secs(10))]
     #[schemars(extend("x-min" = "100ms", "x-max" = "2m"))]
@@ -190,6 +194,26 @@ impl IdentityProvider {
         Self {
             source,
             ..Self::default()
+        }
+    }
+
+    /// Returns the account of a user, with `{username}` still in its folders. It does not check that the user is admitted.
+    pub fn account_template(&self, identity: &ExternalIdentity) -> Account {
+        Account {
+            enabled: self.enabled,
+            email: identity.email.clone(),
+            expires_at: identity.expires_at,
+            required_auth: self.required_auth,
+            home: self.home.clone(),
+            mounts: self.mounts.clone(),
+            groups: self.groups_of(identity),
+            allowed_networks: self.allowed_networks.clone(),
+            max_sessions: self.max_sessions,
+            start_folder: self.start_folder.clone(),
+            restrictions: self.restrictions.clone(),
+            sharing: self.sharing.clone(),
+            locked_credentials: CredentialKind::ALL.to_vec(),
+            ..Account::default()
         }
     }
 

@@ -72,6 +72,7 @@ async fn test(ctx: Context, Path(name): Path<String>) -> Result {
     let options = StorageTestOptions {
         write: ctx.form.has("write"),
         folder: page.folder(),
+        spec: None,
     };
     let name = page.storage.name.clone();
     page.test = Some(ctx.call(TestStorage { name, options }).await?);

@@ -3,10 +3,12 @@
 //! | Request | Effect |
 //! |---|---|
 //! | `GET /s/TOKEN` | Shows a page. It touches no file and counts no use, so link scanners do no harm. |
-//! | `POST /s/TOKEN` | Downloads the file. |
+//! | `POST /s/TOKEN` | Downloads the file, or the folder as a ZIP archive. In a folder, the field `list` lists the files, and `file` selects one. |
 //! | `PUT /s/TOKEN/NAME` | Uploads a new file. |
 //!
 //! The password is the form field `password`, or the password of Basic authentication.
+
+mod pass;
 
 use std::sync::Arc;
 
@@ -14,25 +16,32 @@ use argosy_auth::AuthError;
 use argosy_auth::reason::{Reason, ReasonCode};
 use argosy_auth::shares::{self, ShareCommitError};
 use argosy_model::catalog::Operation;
-use argosy_model::catalog::tables::shares::{FileVersion, Share, ShareTarget};
+use argosy_model::catalog::tables::shares::{Share, ShareTarget};
 use argosy_model::clock::UnixMillis;
+use argosy_model::identity::effective_account;
+use argosy_model::path::VirtualPath;
 use argosy_session::{Principal, Session};
+use argosy_util::percent::encode_path;
 use argosy_util::text::format_size;
 use argosy_vfs::{OpenFile, OpenOptions, VfsError};
 use askama::Template;
+use futures_util::FutureExt;
 use http::request::Parts;
 use http::{HeaderName, Method, StatusCode, header};
 use hyper::body::Incoming;
 use zeroize::Zeroizing;
 
+use self::pass::Pass;
 use super::html::{Layout, display_name, render};
 use super::{field, parse_form};
 use crate::auth::{self, LoginError};
 use crate::connection::Connection;
-use crate::limits::MAX_SHARE_NAME_BYTES;
+use crate::files::archive;
+use crate::files::archive::plan::{ArchiveItem, collect_items};
+use crate::limits::{MAX_SHARE_NAME_BYTES, PAGE_ROWS};
 use crate::response::{self, Response};
 use crate::session_cache::SessionGuard;
-use crate::uri::Target;
+use crate::uri::{Query, Target};
 use crate::{files, status, web_session};
 
 /// The start of the path of every link. The token follows.
@@ -44,7 +53,21 @@ struct SharedPage<'a> {
     layout: Layout<'a>,
     /// The link and its expiry time, unless it cannot be used.
     link: Option<(&'a Share, UnixMillis)>,
+    sender: String,
+    step: Step<'a>,
     message: &'a str,
+}
+
+/// What the page of a valid link shows.
+enum Step<'a> {
+    /// Asks for the recipient's address.
+    Address,
+    /// Asks for the code of this sealed challenge.
+    Code(&'a str),
+    /// Offers the download or the upload.
+    Start,
+    /// Lists the files of a folder.
+    Files(Vec<ArchiveItem>),
 }
 
 /// The reason why a request was refused. Only the journal gets the details, which could describe the owner.
@@ -55,17 +78,45 @@ impl Refusal {
         Self(Reason::new(code, text))
     }
 
+    fn unconfirmed() -> Self {
+        Self::new(
+            ReasonCode::MethodNotAllowed,
+            "the holder has not confirmed an e-mail address",
+        )
+    }
+
+    fn record(&self, connection: &Connection, share: &Share) {
+        let service = &connection.service;
+        service.node.record_share_denied(
+            &service.failed_login_log,
+            share,
+            &service.name,
+            connection.peer,
+            self.0.clone(),
+        );
+    }
+
     /// Returns the status, the problem type and the message for the client.
     fn describe(&self) -> (StatusCode, &'static str, &'static str) {
         use ReasonCode as Code;
         match self.0.code {
             Code::WrongPassword => (StatusCode::FORBIDDEN, "wrong-password", "The password is incorrect."),
+            Code::MethodNotAllowed => (
+                StatusCode::FORBIDDEN,
+                "unconfirmed",
+                "Open the link and confirm your e-mail address first.",
+            ),
             Code::Throttled | Code::Banned => (
                 StatusCode::TOO_MANY_REQUESTS,
                 "throttled",
                 "There have been too many failed attempts. Try again later.",
             ),
-            Code::Busy | Code::Stale | Code::Internal | Code::Unavailable | Code::StorageError => (
+            Code::Busy
+            | Code::Stale
+            | Code::Internal
+            | Code::Unavailable
+            | Code::StorageError
+            | Code::ProviderUnavailable => (
                 StatusCode::SERVICE_UNAVAILABLE,
                 "unavailable",
                 "The server can’t handle this request right now. Try again in a moment.",
@@ -121,23 +172,43 @@ pub async fn handle(connection: &Connection, head: &Parts, body: &mut Incoming, 
         return auth::RequestAuthError::CrossSite.to_response();
     }
     let (token, name) = rest.split_once('/').unwrap_or((rest, ""));
-    let (service, node) = (&connection.service, &connection.service.node);
+    let node = &connection.service.node;
     let Some(share) = shares::find(&(node.views)(), token) else {
         return refuse(connection, head, None, &Refusal::new(ReasonCode::InvalidToken, ""));
     };
+    let is_confirmed = share.restricted_to.is_empty() || Pass::of(connection, head, &share).is_some();
     let result = match (&head.method, share.target) {
         (&Method::GET | &Method::HEAD, _) => {
-            admit(connection, &share).map(|_| page(connection, StatusCode::OK, Some(&share), ""))
+            let step = if is_confirmed { Step::Start } else { Step::Address };
+            admit(connection, &share)
+                .await
+                .map(|_| page(connection, StatusCode::OK, Some(&share), step, ""))
         }
-        (&Method::POST, ShareTarget::Download(version)) => download(connection, head, body, &share, version).await,
-        (&Method::PUT, ShareTarget::Upload { .. }) => upload(connection, head, body, &share, name).await,
-        (_, ShareTarget::Download(_)) => Ok(response::method_not_allowed("GET, HEAD, POST")),
+        (&Method::POST, _) if !is_confirmed => {
+            let form = parse_form(body).await.unwrap_or_default();
+            admit(connection, &share)
+                .await
+                .and_then(|_| pass::confirm(connection, &share, token, &form))
+        }
+        _ if !is_confirmed => Err(Refusal::unconfirmed()),
+        (&Method::POST, ShareTarget::Download(_) | ShareTarget::Folder) => {
+            download(
+                connection,
+                head,
+                &parse_form(body).await.unwrap_or_default(),
+                &share,
+                token,
+            )
+            .boxed()
+            .await
+        }
+        (&Method::PUT, ShareTarget::Upload { .. }) => upload(connection, head, body, &share, name).boxed().await,
+        (_, ShareTarget::Download(_) | ShareTarget::Folder) => Ok(response::method_not_allowed("GET, HEAD, POST")),
         (_, ShareTarget::Upload { .. }) => Ok(response::method_not_allowed("GET, HEAD, PUT")),
     };
     result.unwrap_or_else(|refusal| {
         if !web_session::is_safe_method(&head.method) {
-            let (log, reason) = (&service.failed_login_log, refusal.0.clone());
-            node.record_share_denied(log, &share, &service.name, connection.peer, reason);
+            refusal.record(connection, &share);
         }
         refuse(connection, head, Some(&share), &refusal)
     })
@@ -148,27 +219,43 @@ fn refuse(connection: &Connection, head: &Parts, share: Option<&Share>, refusal:
     if head.method == Method::PUT {
         return response::problem(status, code, message);
     }
-    let can_retry = refusal.0.code == ReasonCode::WrongPassword;
-    page(connection, status, share.filter(|_| can_retry), message)
+    match refusal.0.code {
+        ReasonCode::WrongPassword => page(connection, status, share, Step::Start, message),
+        ReasonCode::MethodNotAllowed => page(connection, status, share, Step::Address, ""),
+        _ => page(connection, status, None, Step::Start, message),
+    }
 }
 
-fn page(connection: &Connection, status: StatusCode, share: Option<&Share>, message: &str) -> Response {
+fn page(connection: &Connection, status: StatusCode, share: Option<&Share>, step: Step<'_>, message: &str) -> Response {
     let view = (connection.service.node.views)();
+    let mut sender = String::new();
     let link = share.and_then(|share| {
-        let owner = view.accounts.get(&share.account)?;
+        let owner = effective_account(&view, &share.account, share.external.as_ref()).ok()?;
+        sender = share.sender(&view, &owner.spec);
         Some((share, share.valid_until(&view, &owner.spec)?))
     });
     let layout = Layout::new(connection, None);
-    let mut response = render(&SharedPage { layout, link, message }, status);
+    let mut response = render(
+        &SharedPage {
+            layout,
+            link,
+            sender,
+            step,
+            message,
+        },
+        status,
+    );
     response::set_static_header(&mut response, HeaderName::from_static("x-robots-tag"), "noindex");
     response
 }
 
 /// Checks everything that needs neither the password nor the storage.
-fn admit(connection: &Connection, share: &Share) -> Result<Principal, Refusal> {
+async fn admit(connection: &Connection, share: &Share) -> Result<Principal, Refusal> {
     let service = &connection.service;
     let authenticator = &service.node.authenticator;
-    let principal = authenticator.authenticate_share(share, &service.name, connection.peer.ip())?;
+    let principal = authenticator
+        .authenticate_share(share, &service.name, connection.peer.ip())
+        .await?;
     if share.is_used_up() {
         return Err(Refusal::new(ReasonCode::Limit, "the share link has been used up"));
     }
@@ -187,17 +274,19 @@ async fn start_session(
 ) -> Result<Arc<SessionGuard>, Refusal> {
     let (node, _busy) = (&connection.service.node, connection.mark_busy());
     let _buffer_limit = connection.limit_buffering();
-    admit(connection, share)?;
-    let basic = || auth::basic_credentials(&head.headers).map(|(_, password)| password);
-    let password = password.map(Zeroizing::new).or_else(basic).unwrap_or_default();
-    let verified = node
-        .authenticator
-        .verify_share_password(share, password, connection.peer.ip())
-        .await;
-    verified.inspect_err(|_| connection.count_failed_login())?;
+    admit(connection, share).await?;
+    if !Pass::of(connection, head, share).is_some_and(|pass| pass.knows_password) {
+        let basic = || auth::basic_credentials(&head.headers).map(|(_, password)| password);
+        let password = password.map(Zeroizing::new).or_else(basic).unwrap_or_default();
+        let verified = node
+            .authenticator
+            .verify_share_password(share, password, connection.peer.ip())
+            .await;
+        verified.inspect_err(|_| connection.count_failed_login())?;
+    }
     // Learn of a revocation that another node has just confirmed.
     node.locks.catch_up().await;
-    let guard = auth::start_session(connection, admit(connection, share)?, "share-link", 0).await;
+    let guard = auth::start_session(connection, admit(connection, share).await?, "share-link", 0).await;
     let guard = guard.map_err(|error| match error {
         LoginError::Rejected(reason) => Refusal(reason),
         LoginError::TooManySessions(text) => Refusal::new(ReasonCode::Busy, text),
@@ -209,38 +298,84 @@ async fn start_session(
 async fn download(
     connection: &Connection,
     head: &Parts,
-    body: &mut Incoming,
+    form: &Query,
     share: &Share,
-    version: FileVersion,
+    token: &str,
 ) -> Result<Response, Refusal> {
-    let form = parse_form(body).await.unwrap_or_default();
-    let password = form.get("password").map(|_| field(&form, "password"));
+    let password = form.get("password").map(|_| field(form, "password"));
     let guard = start_session(connection, head, share, password).await?;
-    let _busy = connection.mark_busy();
+    let (vfs, _busy) = (&connection.vfs, connection.mark_busy());
+    if share.target != ShareTarget::Folder {
+        return send_file(connection, head, guard, share, &share.path).await;
+    }
+    if vfs.permissions(guard.session())?.has_mounts_in(&share.path) {
+        return Err(AuthError::ShareMoved.into());
+    }
+    if form.get("file").is_some() {
+        let target = Target::parse(&field(form, "file")).ok();
+        let path = target
+            .and_then(|target| target.path.rebase(&VirtualPath::root(), &share.path))
+            .ok_or(VfsError::NotFound)?;
+        return send_file(connection, head, guard, share, &path).await;
+    }
+    let permit = guard
+        .try_acquire_archive_permit()
+        .ok_or_else(|| Refusal::new(ReasonCode::Busy, "too many archives are being downloaded"))?;
+    let roots = [share.path.clone()];
+    let mut items = collect_items(vfs, guard.session(), roots.to_vec())
+        .await
+        .map_err(|(_, error)| error)?;
+    if form.get("list").is_none() {
+        connection.service.node.authenticator.count_share_use(share).await?;
+        return Ok(archive::respond(vfs, guard, permit, &roots, items));
+    }
+    items.retain(|item| !item.is_folder);
+    items.sort_unstable_by(|left, right| left.name.cmp(&right.name));
+    let mut pass = Pass::of(connection, head, share).unwrap_or_else(|| Pass::new(connection));
+    pass.knows_password = true;
+    pass.attach(
+        connection,
+        share,
+        token,
+        page(connection, StatusCode::OK, Some(share), Step::Files(items), ""),
+    )
+}
+
+async fn send_file(
+    connection: &Connection,
+    head: &Parts,
+    guard: Arc<SessionGuard>,
+    share: &Share,
+    path: &VirtualPath,
+) -> Result<Response, Refusal> {
+    let range = head.headers.get(header::RANGE).filter(|_| share.max_uses.is_none());
     let changed = || {
         Refusal::new(
             ReasonCode::Conflict,
             "the file was changed or replaced after it was shared",
         )
     };
-    let file = connection.vfs.open_unless_folder(guard.session(), &share.path).await?;
+    let file = connection.vfs.open_unless_folder(guard.session(), path).await?;
     let file = file.ok_or_else(changed)?;
     let admitted = async {
         let attributes = file.attributes_at_open().await?;
-        if files::shares::file_version(&attributes) != version {
+        if matches!(share.target, ShareTarget::Download(version) if files::shares::file_version(&attributes) != version)
+        {
             return Err(changed());
         }
-        connection.service.node.authenticator.count_share_use(share).await?;
+        if range.is_none_or(|range| range.as_bytes().starts_with(b"bytes=0-")) {
+            connection.service.node.authenticator.count_share_use(share).await?;
+        }
         Ok(attributes)
     };
     let attributes = admitted.await.inspect_err(|_| file.suppress_event())?;
-    // Every counted download gets the whole file, so that ranges neither waste a limit nor bypass it.
+    // With a limit, every download gets the whole file, so that ranges neither waste a limit nor bypass it.
     let (mut get, ()) = http::Request::new(()).into_parts();
     get.version = head.version;
-    if let Some(range) = head.headers.get(header::RANGE).filter(|_| share.max_uses.is_none()) {
+    if let Some(range) = range {
         get.headers.insert(header::RANGE, range.clone());
     }
-    let name = share.path.file_name().unwrap_or_default();
+    let name = path.file_name().unwrap_or_default();
     let mut response = files::file_response(file, guard, name, &attributes, &get);
     response::set_static_header(&mut response, header::CACHE_CONTROL, "no-store");
     if share.max_uses.is_some() {

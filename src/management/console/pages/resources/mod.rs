@@ -1,17 +1,22 @@
 //! The generated lists and forms of all kinds.
 
+mod trial;
+mod uses;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use argosy_api::status::{GetStatus, NodeStatus};
 use argosy_model::health::Coordination;
 use argosy_model::schema::{properties, variant};
 
+use super::storages;
 use crate::form::draft::{self, Submission};
-use crate::form::layout::{self, noun};
-use crate::form::widgets::{Builder, Widget};
+use crate::form::labels::{choice_label, field_label, noun};
+use crate::form::layout;
+use crate::form::widgets::{Builder, Tab};
 use crate::form::{form_schema, to_yaml};
 use crate::html::{ValueExt, capitalize, label};
-use crate::navigation::list_url;
+use crate::navigation::{collection_url, form_url, list_url, object_url, page_of};
 use crate::objects;
 use crate::prelude::*;
 use crate::review::{self, Change};
@@ -30,32 +35,39 @@ const MAX_PREFILLED_VALUES: usize = 100;
 pub fn routes() -> Router {
     Router::new()
         .route("/console/options/{plural}", get(options))
+        .route(storages::SERVERS, get(|ctx| list(ctx, Path("storages".to_owned()))))
         .route("/console/resources/{plural}", get(list).post(submit))
         .route("/console/resources/{plural}/new", get(create))
         .route("/console/resources/{plural}/{name}", get(edit))
         .route("/console/resources/{plural}/{name}/delete", post(delete))
 }
 
-/// Returns the URL of the form for an object.
-pub fn form_url(kind: Kind, name: &str) -> String {
-    format!("{}/{}", collection_url(kind), segment(name))
+/// Returns the label that the sidebar has for the requested page.
+fn title(ctx: &Context) -> &'static str {
+    page_of(ctx.uri.path()).map_or("", |page| page.label)
 }
 
-/// Returns the URL of the page that shows an object, which is its form unless the kind has its own page.
-pub fn object_url(kind: Kind, name: &str) -> String {
-    format!("{}/{}", list_url(kind), segment(name))
-}
-
-fn collection_url(kind: Kind) -> String {
-    format!("/console/resources/{}", kind.metadata().plural)
-}
-
-/// Encodes a name so that it cannot be taken for the page `new`.
-fn segment(name: &str) -> String {
-    if name == "new" {
-        "%6Eew".to_owned()
-    } else {
-        encode(name)
+/// Returns what an empty list advises.
+fn first_step(kind: Kind) -> &'static str {
+    match kind {
+        Kind::Group => {
+            "Create a group to give several accounts the same folder, and then add them to it under Accounts."
+        }
+        Kind::GrantSet => "Create one to reuse the same permissions in several accounts and groups.",
+        Kind::IdentityProvider => "Add one to let your staff log in with LDAP, Active Directory or single sign-on.",
+        Kind::SmtpServer => "Add one to send notifications, invitations, links and reports.",
+        Kind::Scanner => "Connect ClamAV or an ICAP server to check uploads before they become visible.",
+        Kind::Script => "Add one to run your own program for events, transfer steps or scans.",
+        Kind::Totp => "Users enroll an authenticator app in the web client. You can require that under Settings.",
+        Kind::Ban => "Addresses are banned automatically after failed logins. You can also ban one yourself.",
+        Kind::PgpKey => "Generate your own key or import a partner’s, and then use it in a step of a transfer.",
+        Kind::Authority => "Add a CA to let clients log in with its SSH or TLS certificates.",
+        Kind::BackupSchedule => "Schedule one, so that you can restore accounts and keys after the loss of every node.",
+        Kind::ReportSchedule => "Schedule a report to have it mailed or stored regularly.",
+        Kind::Calendar => "List your holidays, so that schedules and deadlines can skip them.",
+        Kind::ApiToken => "Create one for each program that manages the cluster.",
+        Kind::JoinToken => "A token is created when you add a node.",
+        _ => "Add the first one with the button above.",
     }
 }
 
@@ -97,8 +109,32 @@ struct ListPage<'a> {
 }
 
 impl ListPage<'_> {
+    fn is_for_servers(&self) -> bool {
+        self.ctx.uri.path() == storages::SERVERS
+    }
+
+    fn noun(&self) -> String {
+        noun(if self.is_for_servers() {
+            "partner server"
+        } else {
+            self.kind.as_str()
+        })
+    }
+
+    fn new_url(&self) -> String {
+        url(
+            &format!("{}/new", collection_url(self.kind)),
+            &[("type", if self.is_for_servers() { "sftp" } else { "" })],
+        )
+    }
+
     /// Returns the first sentence of the description of the kind.
     fn summary(&self) -> String {
+        if self.is_for_servers() {
+            return "Other people’s servers that transfers push to and pull from.".to_owned();
+        } else if self.kind == Kind::Storage {
+            return "The file systems and buckets that hold your files.".to_owned();
+        }
         let description = self
             .kind
             .schema()
@@ -146,7 +182,11 @@ impl ListPage<'_> {
     }
 
     fn link(&self, object: &Object) -> String {
-        object_url(self.kind, object.name.as_str())
+        if self.is_for_servers() {
+            format!("{}/{}", storages::SERVERS, encode(&object.name))
+        } else {
+            object_url(self.kind, object.name.as_str())
+        }
     }
 }
 
@@ -155,11 +195,19 @@ async fn list(ctx: Context, Path(plural): Path<String>) -> Result {
     if let Some(name) = kind.metadata().singleton {
         return edit(ctx, Path((plural, name.to_owned()))).await;
     }
-    let (list, text) = (objects::list(kind, ctx.paging(PAGE_SIZE)), ctx.query.get("q").trim());
-    let ObjectPage { objects, next, .. } = ctx.search(list, text, MAX_SEARCH_REQUESTS).await?;
+    let limit = if kind == Kind::Storage {
+        storages::MAX_STORAGES
+    } else {
+        PAGE_SIZE
+    };
+    let (list, text) = (objects::list(kind, ctx.paging(limit)), ctx.query.get("q").trim());
+    let ObjectPage { mut objects, next, .. } = ctx.search(list, text, MAX_SEARCH_REQUESTS).await?;
+    objects.retain(|object| {
+        kind != Kind::Storage || storages::is_remote(&object.spec) == (ctx.uri.path() == storages::SERVERS)
+    });
     // The other columns of the CLI are computed there.
     let mut columns = kind.metadata().columns.to_vec();
-    columns.retain(|(_, path)| path.starts_with("spec."));
+    columns.retain(|(_, path)| path.starts_with("spec.") && (kind != Kind::Storage || *path == "spec.type"));
     columns.extend_from_slice(match kind {
         Kind::Storage => &[("LOCATION", "spec.host spec.url spec.bucket spec.container spec.root")],
         Kind::Service => &[("PORT", "spec.port")],
@@ -187,6 +235,12 @@ fn cell(spec: &Value, paths: &str) -> String {
     match values.find(|value| !value.is_null()).unwrap_or(&Value::Null) {
         Value::Bool(flag) => if *flag { "Yes" } else { "No" }.to_owned(),
         Value::Array(items) if items.iter().any(Value::is_object) => items.len().to_string(),
+        Value::String(cron) if paths == "spec.cron" => super::schedule::describe(cron),
+        Value::String(name)
+            if ["spec.type", "spec.kind", "spec.role", "spec.report", "spec.on_failure"].contains(&paths) =>
+        {
+            choice_label(name)
+        }
         value => crate::html::time(value.text("")),
     }
 }
@@ -197,7 +251,9 @@ struct Form<'a> {
     ctx: &'a Context,
     action: &'a str,
     state: &'a FormState,
-    widget: Widget<'a>,
+    tabs: Vec<Tab<'a>>,
+    /// The index of the tab that is shown.
+    current: usize,
     name_error: String,
     cancel_url: String,
 }
@@ -213,6 +269,7 @@ struct FormState {
     /// The draft of `revision` without any edit, as JSON.
     base: String,
     draft: Value,
+    uses: Vec<uses::Use>,
 }
 
 impl FormState {
@@ -235,9 +292,19 @@ impl FormState {
         let mut builder = Builder {
             action: &action,
             exists: self.exists(),
+            kind: self.kind,
             error,
         };
-        let widget = builder.build(&form_schema(self.kind, &self.draft), &self.draft);
+        let tabs = builder.build(&form_schema(self.kind, &self.draft), &self.draft);
+        let chosen = || {
+            tabs.iter()
+                .position(|tab| ctx.form.is("tab", tab.label) || ctx.query.is("tab", tab.label))
+        };
+        let current = tabs
+            .iter()
+            .position(|tab| tab.content.has_error())
+            .or_else(chosen)
+            .unwrap_or_default();
         let name_error = builder
             .error
             .map(|error| capitalize(error.to_string().replace('`', "")))
@@ -251,7 +318,8 @@ impl FormState {
             ctx,
             action: &action,
             state: self,
-            widget,
+            tabs,
+            current,
             name_error,
             cancel_url,
         };
@@ -295,18 +363,41 @@ async fn create(ctx: Context, Path(plural): Path<String>) -> Result {
     if !kind.metadata().is_declarative || kind.metadata().singleton.is_some() {
         return Ok(ctx.redirect(&list_url(kind), ""));
     }
-    show(&ctx, kind, None)
+    show(&ctx, kind, None).await
+}
+
+/// Returns the spec of a new object, with the cluster's storage or mail server filled in.
+async fn initial_spec(ctx: &Context, kind: Kind) -> Result<Value> {
+    let mut spec = layout::initial_spec(kind);
+    match kind {
+        Kind::Account | Kind::IdentityProvider => {
+            if let Some(storage) = storages::own(ctx).await?.first() {
+                let folder = (kind == Kind::IdentityProvider).then_some("/users/{username}");
+                spec["home"] = json!({ "storage": storage.name, "folder": folder, "grants": [argosy_model::catalog::Grant::full_access()] });
+            }
+        }
+        Kind::EventHandler => {
+            spec["action"]["smtp_server"] = json!(
+                ctx.objects(Kind::SmtpServer, 1)
+                    .await?
+                    .first()
+                    .map(|server| &server.name)
+            )
+        }
+        _ => {}
+    }
+    Ok(spec)
 }
 
 async fn edit(ctx: Context, Path((plural, name)): Path<(String, String)>) -> Result {
     let kind = parse_kind(&plural)?;
-    show(&ctx, kind, Some(&ctx.object(kind, &name).await?))
+    show(&ctx, kind, Some(&ctx.object(kind, &name).await?)).await
 }
 
 /// Renders the form for `object`, or for a new one, with the values that the query gives.
-fn show(ctx: &Context, kind: Kind, object: Option<&Object>) -> Result {
+async fn show(ctx: &Context, kind: Kind, object: Option<&Object>) -> Result {
     let (name, spec) = match object {
-        None => (ctx.query.get("name").to_owned(), layout::initial_spec(kind)),
+        None => (ctx.query.get("name").to_owned(), initial_spec(ctx, kind).await?),
         Some(object) => (object.name.to_string(), object.spec.clone()),
     };
     let schema = form_schema(kind, &spec);
@@ -322,6 +413,7 @@ fn show(ctx: &Context, kind: Kind, object: Option<&Object>) -> Result {
         name,
         revision: object.map_or(0, |object| object.revision),
         back: back(&ctx.query),
+        uses: uses::load(ctx, kind, object.map(|object| object.name.as_str())).await?,
         base: unedited_draft(kind, &spec).to_string(),
         draft,
     };
@@ -329,7 +421,7 @@ fn show(ctx: &Context, kind: Kind, object: Option<&Object>) -> Result {
         properties(variant(&schema, &spec)).filter(|(name, field)| field.flag("readOnly") && !name.ends_with("_set"));
     let fact = |(name, _): (&String, _)| match &spec[name] {
         list if list.at("0").is_object() => (label(name), serde_yaml_ng::to_string(list).unwrap_or_default()),
-        _ => (layout::field_label(name), cell(&spec, name)),
+        _ => (field_label(name), cell(&spec, name)),
     };
     let facts = computed.map(fact).filter(|(_, text)| !text.is_empty()).collect();
     render(&FormPage {
@@ -367,29 +459,50 @@ async fn submit(ctx: Context, Path(plural): Path<String>) -> Result {
         name: ctx.form.get("name").trim().to_owned(),
         revision: ctx.form.get("revision").parse().unwrap_or_default(),
         back: back(&ctx.form),
+        uses: Vec::new(),
         base: ctx.form.get("base").to_owned(),
         draft: submission.apply(&schema, &shown),
     };
-    let mut error = None;
+    state.uses = uses::load(&ctx, kind, state.exists().then_some(&state.name)).await?;
+    let (mut error, spec) = (None, submission.to_spec(&schema, &shown));
     if ctx.query.has("rebase") {
         state.rebase(&ctx).await?;
-    } else if ctx.query.0.is_empty() {
-        let title = format!(
-            "{} {} {}",
-            if state.exists() { "Change" } else { "Create" },
-            noun(kind.as_str()),
-            state.name
-        );
-        let done = Some(state.back.clone()).filter(|back| !back.is_empty());
-        let mut change = Change::new(title, done.unwrap_or_else(|| object_url(kind, &state.name)));
-        change.put(kind, &state.name, submission.to_spec(&schema, &shown), state.revision);
-        match review::respond(&ctx, &change).await {
+    } else if ctx.query.0.is_empty() || ctx.query.has("test") {
+        let response = if ctx.query.has("test") {
+            trial::run(&ctx, kind, &state.name, spec)
+                .await
+                .and_then(|trial| render(&trial))
+        } else {
+            save(&ctx, &state, spec).await
+        };
+        match response {
             Err(rejection) if rejection.status.is_client_error() => error = Some(rejection),
             response => return response,
         }
     }
     let headers = [("argosy-replace", "#resource")];
     Ok((headers, axum::response::Html(state.render(&ctx, error)?)).into_response())
+}
+
+/// Reviews or saves the object together with its uses.
+async fn save(ctx: &Context, state: &FormState, spec: Value) -> Result {
+    let (kind, name) = (state.kind, &state.name);
+    let title = format!(
+        "{} {} {name}",
+        if state.exists() { "Change" } else { "Create" },
+        noun(kind.as_str())
+    );
+    let done = Some(state.back.clone()).filter(|back| !back.is_empty());
+    let mut change = Change::new(title, done.unwrap_or_else(|| object_url(kind, name)));
+    if kind == Kind::Scanner
+        && !ctx.form.has("confirm")
+        && trial::run(ctx, kind, name, spec.clone()).await?.report.error.is_some()
+    {
+        change.notice = "This scanner has just failed its test, so the uploads that it checks may fail. To see why, choose Cancel and then Test.";
+    }
+    change.put(kind, name, spec, state.revision);
+    state.uses.iter().for_each(|usage| usage.add_to(&mut change, name));
+    review::respond(ctx, &change).await
 }
 
 fn count_values(value: &Value) -> usize {

@@ -3,19 +3,23 @@
 //! A holder gets a session of the link's owner, which the link's scope restricts. The owner's current permissions,
 //! restrictions and quotas therefore apply, and the session ends when the link is revoked.
 
+mod recipients;
+
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use argosy_events::{Event, Requester};
 use argosy_model::access::Access;
 use argosy_model::catalog::codec::encoded_len;
-use argosy_model::catalog::limits::MAX_SHARE_BYTES;
+use argosy_model::catalog::limits::{MAX_MESSAGE_CHARS, MAX_SHARE_BYTES};
 use argosy_model::catalog::tables::shares::{Share, ShareOp, SharePolicy, ShareTarget};
 use argosy_model::catalog::{
-    Account, Object, OperationalOp, Outcome, PasswordHash, Precondition, Rejection, StoragePath, Transaction, View,
-    Violation,
+    Account, Object, OperationalOp, Outcome, PasswordHash, Precondition, ProviderSource, Rejection, StoragePath,
+    Transaction, View, Violation,
 };
 use argosy_model::clock::UnixMillis;
+use argosy_model::identity::AccountId;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_model::units::TimeSpan;
@@ -24,16 +28,39 @@ use argosy_util::crypto::sha256;
 use argosy_util::task::spawn;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use parking_lot::Mutex;
 use zeroize::Zeroizing;
 
-use super::limits::SELF_SERVICE_TIMEOUT;
-use crate::limits::{DEFAULT_SHARE_LIFETIME, MAX_NEW_SHARES, MAX_PASSWORD_BYTES};
+pub use self::recipients::Challenge;
+use self::recipients::MailLimits;
+use crate::limits::{
+    DEFAULT_SHARE_LIFETIME, MAX_NEW_SHARES, MAX_PASSWORD_BYTES, SELF_SERVICE_TIMEOUT, SHARE_COUNT_DELAY,
+};
 use crate::lockout::throttle::{AuthMethod, Lockout};
 use crate::pool::VerifyResult;
+use crate::self_service::HourlyCounts;
 use crate::{AuthError, Authenticator, SelfServiceError};
 
 /// Starts the name under which the wrong passwords for a link are counted. No account's name contains a slash.
 pub(crate) const LOCKOUT_PREFIX: &str = "Share/";
+
+/// What a node counts about links.
+pub(crate) struct ShareState {
+    created: HourlyCounts<AccountId>,
+    /// The uses of links without a limit that have not been committed yet.
+    uses: Mutex<BTreeMap<Name, u32>>,
+    mail: MailLimits,
+}
+
+impl ShareState {
+    pub(crate) fn new() -> Self {
+        Self {
+            created: HourlyCounts::new(MAX_NEW_SHARES),
+            uses: Mutex::default(),
+            mail: MailLimits::new(),
+        }
+    }
+}
 
 /// A failure to change a share link.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -78,13 +105,18 @@ pub struct NewShare {
     pub password: Option<Zeroizing<String>>,
     /// Maximum number of downloads or uploads.
     pub max_uses: Option<u32>,
+    /// Shown on the link's page and in its mail.
+    pub message: String,
+    /// The addresses to which the caller will [send the link](Authenticator::send_share).
+    pub recipients: Vec<String>,
+    /// Whether only the recipients can use the link.
+    pub restricted: bool,
 }
 
 /// Returns the account whose links `session` may list, create and revoke.
 ///
 /// # Errors
-/// Fails for a token or temporary credential, which a link could outlive, and for an external user, whose removal from
-/// the provider would go unnoticed.
+/// Fails for a token or temporary credential, which a link could outlive.
 pub fn link_owner(view: &View, session: &Session) -> Result<Arc<Object<Account>>, SelfServiceError> {
     let forbidden = |message: &str| SelfServiceError::Forbidden(message.to_owned());
     let credential = &session.principal.credential;
@@ -93,11 +125,34 @@ pub fn link_owner(view: &View, session: &Session) -> Result<Arc<Object<Account>>
             "Links cannot be managed with a token or temporary credential. Use the account's own password",
         ));
     }
-    let account = session
-        .account_id()
-        .local_name()
-        .and_then(|name| view.accounts.get(name));
-    account.ok_or_else(|| forbidden("Only local accounts can share links"))
+    session
+        .effective_account(view)
+        .map_err(|_| forbidden("Your session has expired. Sign in again"))
+}
+
+/// Iterates over the links of the session's user, without those of an earlier external user who had the same name.
+pub fn owned_by<'a>(view: &'a View, session: &Session) -> impl Iterator<Item = &'a Arc<Share>> + use<'a> {
+    let subject = session.identity().map(|identity| identity.subject.clone());
+    view.operational
+        .shares
+        .of_account(&session.principal.id())
+        .filter(move |share| share.external.as_ref().map(|identity| &identity.subject) == subject.as_ref())
+}
+
+/// Returns the links that `account`, which is that of `session`, may create.
+///
+/// Only a directory with a service account tells us that a user has left, so the links of other external users are short-lived.
+pub fn policy(view: &View, session: &Session, account: &Account) -> SharePolicy {
+    let (mut policy, provider) = (
+        SharePolicy::of(view, account),
+        session.provider().and_then(|name| view.identity_providers.get(name)),
+    );
+    if provider
+        .is_some_and(|provider| !matches!(&provider.spec.source, ProviderSource::Ldap(ldap) if ldap.bind_dn.is_some()))
+    {
+        policy.max_lifetime = policy.max_lifetime.min(DEFAULT_SHARE_LIFETIME);
+    }
+    policy
 }
 
 /// Returns the link that has `token`, whether or not it is still valid.
@@ -132,7 +187,7 @@ impl Authenticator {
         let account = link_owner(&view, session)?;
         let session_expired = |_| SelfServiceError::Forbidden("Your session has expired. Sign in again".to_owned());
         self.validate_new_session(session, node).map_err(session_expired)?;
-        let policy = SharePolicy::of(&view, &account.spec);
+        let policy = policy(&view, session, &account.spec);
         if !policy.allows(&new.target) {
             let message = format!("You may not create {} links. Ask an administrator", new.target.kind());
             return Err(SelfServiceError::Forbidden(message));
@@ -145,7 +200,13 @@ impl Authenticator {
         }
         let location = locate(&view, &account, &new.path);
         let location = location.ok_or_else(|| SelfServiceError::Invalid("This path cannot be shared".to_owned()))?;
-        if !self.inner.share_counts.try_count(&account.name, now) {
+        if new.message.chars().count() > MAX_MESSAGE_CHARS {
+            return Err(SelfServiceError::Invalid(format!(
+                "The message can have at most {MAX_MESSAGE_CHARS} characters"
+            )));
+        }
+        self.admit_recipients(&session.principal.id(), &new)?;
+        if !self.inner.shares.created.try_count(&session.principal.id(), now) {
             let message = format!("You have reached the limit of {MAX_NEW_SHARES} new links per hour. Try again later");
             return Err(SelfServiceError::RateLimited(message));
         }
@@ -157,6 +218,9 @@ impl Authenticator {
             id: Share::id_of(&token_hash).ok_or_else(not_found)?,
             token_hash,
             account: account.name.clone(),
+            external: session.identity().as_deref().cloned(),
+            message: new.message,
+            restricted_to: if new.restricted { new.recipients } else { Vec::new() },
             path: new.path,
             location,
             target: new.target,
@@ -171,11 +235,12 @@ impl Authenticator {
         };
         if encoded_len(&share) > MAX_SHARE_BYTES {
             return Err(SelfServiceError::Invalid(
-                "This path is too long to be shared".to_owned(),
+                "The path, the message and the recipients are too long for one link".to_owned(),
             ));
         }
         let event = Event::ShareCreated {
             share: share.id.clone(),
+            provider: share.owner().provider,
             account: share.account.clone(),
             peer: session.peer,
             kind: share.target.kind(),
@@ -201,13 +266,13 @@ impl Authenticator {
     /// See [`SelfServiceError`].
     pub async fn revoke_share(&self, session: &Session, id: &str) -> Result<(), SelfServiceError> {
         let view = self.inner.node.view();
-        let account = link_owner(&view, session)?;
-        let share = view.operational.shares.all().get(id);
-        let share = share
-            .filter(|share| share.account == account.name)
+        link_owner(&view, session)?;
+        let share = owned_by(&view, session)
+            .find(|share| share.id.as_str() == id)
             .ok_or_else(not_found)?;
         let event = Event::ShareRevoked {
             share: share.id.clone(),
+            provider: share.owner().provider,
             requester: Requester {
                 account: Some(share.account.clone()),
                 peer: Some(session.peer),
@@ -220,24 +285,44 @@ impl Authenticator {
         Ok(self.commit_share(transaction, Some(event)).await?)
     }
 
-    /// Counts one download or upload, if `share` has a limit. Only then does this need a quorum.
+    /// Counts one download or upload. This waits for a quorum only if `share` has a limit.
     ///
     /// # Errors
     /// Fails if the link has been used up or revoked on any node, or if that is unknown.
     pub async fn count_share_use(&self, share: &Share) -> Result<(), ShareCommitError> {
-        match share.max_uses {
-            Some(_) => self.commit_share(only(ShareOp::Use(share.id.clone())), None).await,
-            None => Ok(()),
+        if share.max_uses.is_some() {
+            return self.commit_share(only(ShareOp::Use(share.id.clone())), None).await;
         }
+        let (this, mut uses) = (self.clone(), self.inner.shares.uses.lock());
+        if uses.is_empty() {
+            spawn(async move {
+                tokio::time::sleep(SHARE_COUNT_DELAY).await;
+                let counts = Vec::from_iter(std::mem::take(&mut *this.inner.shares.uses.lock()));
+                if let Err(error) = this.commit_share(only(ShareOp::Count(counts)), None).await {
+                    tracing::debug!(%error, "failed to count the uses of share links");
+                }
+            });
+        }
+        *uses.entry(share.id.clone()).or_default() += 1;
+        Ok(())
     }
 
     /// Checks that `share` and its owner may be used on `service` from `client_ip` now. The caller must also
     /// [verify the password](Self::verify_share_password).
-    pub fn authenticate_share(&self, share: &Share, service: &Name, client_ip: IpAddr) -> Result<Principal, AuthError> {
+    pub async fn authenticate_share(
+        &self,
+        share: &Share,
+        service: &Name,
+        client_ip: IpAddr,
+    ) -> Result<Principal, AuthError> {
         self.check_key_lockout(share.account.as_str(), client_ip)?;
         self.check_staleness()?;
+        let credential = Credential::Share(share.id.clone());
+        let principal = match &share.external {
+            Some(identity) => Principal::external(Box::pin(self.recheck(identity)).await?, credential),
+            None => Principal::local(share.account.clone(), credential),
+        };
         let view = self.inner.node.view();
-        let principal = Principal::local(share.account.clone(), Credential::Share(share.id.clone()));
         let context = self.auth_context(&view, service, client_ip);
         let account = context.check_principal(&principal)?;
         if locate(&view, &account, &share.path).as_ref() != Some(&share.location) {

@@ -1,0 +1,230 @@
+//! Sends a link to its recipients, and the codes with which they confirm their addresses.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use argosy_events::prose::format_time;
+use argosy_events::{Event, EventOutcome, ReasonCode};
+use argosy_model::catalog::tables::shares::{Share, ShareTarget};
+use argosy_model::clock::UnixMillis;
+use argosy_model::identity::{AccountId, effective_account};
+use argosy_model::ids::Name;
+use argosy_util::crypto::{RandomError, random};
+use argosy_util::task::spawn;
+use argosy_util::text::{is_email, visible};
+use aws_lc_rs::constant_time::verify_slices_are_equal;
+use futures_util::future::join_all;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Semaphore;
+
+use super::NewShare;
+use crate::limits::{
+    CODE_MINUTES, MAX_CODE_ATTEMPTS, MAX_CODES_PER_ACCOUNT, MAX_CODES_PER_RECIPIENT, MAX_PENDING_CODES,
+    MAX_SHARE_MAILS, MAX_SHARE_RECIPIENTS,
+};
+use crate::links::{AccountMail, quote};
+use crate::reason::Reason;
+use crate::self_service::HourlyCounts;
+use crate::{Authenticator, SelfServiceError};
+
+/// Keeps accounts and the holders of links from flooding mailboxes and from guessing codes.
+pub(super) struct MailLimits {
+    links: HourlyCounts<AccountId>,
+    codes_by_account: HourlyCounts<AccountId>,
+    codes_by_recipient: HourlyCounts<(Name, String)>,
+    attempts: HourlyCounts<String>,
+    pending: Semaphore,
+}
+
+impl MailLimits {
+    pub(super) fn new() -> Self {
+        Self {
+            links: HourlyCounts::new(MAX_SHARE_MAILS),
+            codes_by_account: HourlyCounts::new(MAX_CODES_PER_ACCOUNT),
+            codes_by_recipient: HourlyCounts::new(MAX_CODES_PER_RECIPIENT),
+            attempts: HourlyCounts::new(MAX_CODE_ATTEMPTS),
+            pending: Semaphore::new(MAX_PENDING_CODES),
+        }
+    }
+}
+
+/// A code that was requested. The caller seals it for the browser, so that any node can check the answer.
+#[derive(Serialize, Deserialize)]
+pub struct Challenge {
+    email: String,
+    /// Eight digits, or [`NO_CODE`].
+    code: String,
+    expires_at: UnixMillis,
+}
+
+/// The code of a challenge for which nothing was sent. It is as long as a real one, so the sealed form does not reveal that.
+const NO_CODE: &str = "--------";
+
+impl Authenticator {
+    /// Checks the recipients of a new link, and counts them towards the owner's limit.
+    pub(super) fn admit_recipients(&self, owner: &AccountId, new: &NewShare) -> Result<(), SelfServiceError> {
+        let (settings, now, recipients) = (
+            self.inner.node.view().settings(),
+            self.inner.node.clock.now(),
+            &new.recipients,
+        );
+        let problem = match recipients
+            .iter()
+            .find(|address| !is_email(address) || !address.is_ascii() || address.len() > 254)
+        {
+            Some(address) => format!("“{}” is not an e-mail address", visible(address)),
+            None if recipients.is_empty() && new.restricted => {
+                "Name the recipients to whom the link is restricted".to_owned()
+            }
+            None if recipients.is_empty() => return Ok(()),
+            None if recipients.len() > MAX_SHARE_RECIPIENTS => {
+                format!("A link can have at most {MAX_SHARE_RECIPIENTS} recipients")
+            }
+            None if !settings.can_mail_links() => {
+                "Links cannot be sent until an administrator sets a mail server and a public host name".to_owned()
+            }
+            None if recipients
+                .iter()
+                .all(|_| self.inner.shares.mail.links.try_count(owner, now)) =>
+            {
+                return Ok(());
+            }
+            None => {
+                return Err(SelfServiceError::RateLimited(format!(
+                    "You have reached the limit of {MAX_SHARE_MAILS} recipients per hour. Try again later"
+                )));
+            }
+        };
+        Err(SelfServiceError::Invalid(problem))
+    }
+
+    /// Sends the `url` of a new link to each recipient separately. Returns those to whom that failed.
+    pub async fn send_share(&self, share: &Share, url: &str, recipients: &[String]) -> Vec<String> {
+        let view = self.inner.node.view();
+        let Ok(owner) = effective_account(&view, &share.account, share.external.as_ref()) else {
+            return recipients.to_vec();
+        };
+        let action = match share.target {
+            ShareTarget::Download(_) => "has shared a file with you",
+            ShareTarget::Folder => "has shared a folder with you",
+            ShareTarget::Upload { .. } => "asks you to send files",
+        };
+        let password = if share.password.is_some() {
+            " You also need a password from the sender."
+        } else {
+            ""
+        };
+        let body = format!(
+            "{} {action}.\n\n{}The link works until {}.{password}\n\n{url}\n",
+            share.sender(&view, &owner.spec),
+            quote(&share.message),
+            format_time(share.expires_at)
+        );
+        let send = |to: &String| {
+            self.send_mail(AccountMail {
+                to: to.clone(),
+                subject: format!("{} {action}", share.account),
+                body: body.clone(),
+            })
+        };
+        let mut failed = Vec::new();
+        for (result, to) in join_all(Vec::from_iter(recipients.iter().map(send)))
+            .await
+            .into_iter()
+            .zip(recipients)
+        {
+            failed.extend(result.is_err().then(|| to.clone()));
+            self.record_mail(share, to.clone(), "link", result);
+        }
+        failed
+    }
+
+    fn record_mail(&self, share: &Share, email: String, content: &'static str, result: Result<(), Reason>) {
+        let outcome = result.map_or_else(
+            |reason| EventOutcome::Failed(reason.code, reason.text),
+            |()| EventOutcome::Success,
+        );
+        self.inner.node.journal.record(Event::ShareMailed {
+            share: share.id.clone(),
+            provider: share.owner().provider,
+            account: share.account.clone(),
+            email,
+            content,
+            outcome,
+        });
+    }
+
+    /// Starts to send a code if `email` is a recipient of `share`. Neither the result nor its timing shows whether it is.
+    ///
+    /// # Errors
+    /// Fails if the random number generator fails.
+    pub fn challenge_recipient(&self, share: &Arc<Share>, email: &str) -> Result<Challenge, RandomError> {
+        let (limits, now) = (&self.inner.shares.mail, self.inner.node.clock.now());
+        let code = format!("{:08}", u64::from_le_bytes(random()?) % 100_000_000);
+        let recipient = share
+            .restricted_to
+            .iter()
+            .find(|known| known.eq_ignore_ascii_case(email))
+            .cloned();
+        let recipient = recipient.filter(|to| {
+            limits
+                .codes_by_recipient
+                .try_count(&(share.id.clone(), to.clone()), now)
+                && limits.codes_by_account.try_count(&share.owner(), now)
+        });
+        let expires_at = UnixMillis(now.0.saturating_add(CODE_MINUTES * 60_000));
+        let Some(email) = recipient else {
+            return Ok(Challenge {
+                email: email.to_owned(),
+                code: NO_CODE.to_owned(),
+                expires_at,
+            });
+        };
+        let body = format!(
+            "Your code for the link from {} is:\n\n{code}\n\nIt works for {CODE_MINUTES} minutes. If you did not ask for it, ignore this message.\n",
+            share.account
+        );
+        let (this, share, to) = (self.clone(), share.clone(), email.clone());
+        spawn(async move {
+            let result = match this.inner.shares.mail.pending.try_acquire() {
+                Ok(_permit) => {
+                    this.send_mail(AccountMail {
+                        to: to.clone(),
+                        subject: "Your confirmation code".to_owned(),
+                        body,
+                    })
+                    .await
+                }
+                Err(_) => Err(Reason::new(
+                    ReasonCode::Busy,
+                    "too many messages are waiting for the SMTP server",
+                )),
+            };
+            this.record_mail(&share, to, "code", result);
+        });
+        Ok(Challenge {
+            email,
+            code,
+            expires_at,
+        })
+    }
+
+    /// Returns whether `code` answers a `challenge` that was issued for `share`.
+    pub fn confirm_recipient(&self, share: &Share, challenge: Challenge, code: &str, peer: SocketAddr) -> bool {
+        let now = self.inner.node.clock.now();
+        let is_confirmed = challenge.code != NO_CODE
+            && now < challenge.expires_at
+            && self.inner.shares.mail.attempts.try_count(&challenge.code, now)
+            && verify_slices_are_equal(challenge.code.as_bytes(), code.as_bytes()).is_ok();
+        if is_confirmed {
+            self.inner.node.journal.record(Event::ShareConfirmed {
+                share: share.id.clone(),
+                provider: share.owner().provider,
+                account: share.account.clone(),
+                email: challenge.email,
+                peer,
+            });
+        }
+        is_confirmed
+    }
+}

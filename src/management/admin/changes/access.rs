@@ -1,0 +1,507 @@
+//! Compares what users may do in two views, and describes the difference in words.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use argosy_api::Problem;
+use argosy_api::changes::{AccessChange, AccessReview, Effect, FolderChange};
+use argosy_model::access::Access;
+use argosy_model::catalog::fields::pattern::Syntax;
+use argosy_model::catalog::tables::shares::SharePolicy;
+use argosy_model::catalog::{
+    Account, AdminRole, GrantScope, Hours, Kind, Network, Object, ObjectKey, Operation, Operations, Pattern,
+    RequiredAuth, USERNAME_PLACEHOLDER, View, inherit,
+};
+use argosy_model::clock::UnixMillis;
+use argosy_model::identity::ExternalIdentity;
+use argosy_model::ids::Name;
+use argosy_model::path::VirtualPath;
+use argosy_util::text::enumerate;
+use serde_json::json;
+
+use crate::AdminApi;
+
+/// Maximum number of different changes that widen access, and of those that narrow it, in one review.
+const MAX_CHANGES: usize = 20;
+/// Maximum number of users that one change names.
+const MAX_NAMES: usize = 5;
+/// Maximum number of effects, and of folders, of one change.
+const MAX_LINES: usize = 100;
+
+/// Reviews the step from the first view to the second. They differ only in the objects `changed`.
+pub async fn review(api: &AdminApi, views: [Arc<View>; 2], changed: Vec<ObjectKey>) -> Result<AccessReview, Problem> {
+    let permit = api.review_permits.clone().acquire_owned().await;
+    let review = argosy_util::task::blocking(move || {
+        let _permit = permit;
+        compare(views.each_ref(), &changed)
+    });
+    review
+        .await
+        .map_err(|_| Problem::internal("failed to review the change"))
+}
+
+fn compare(views: [&Arc<View>; 2], changed: &[ObjectKey]) -> AccessReview {
+    let mut review = AccessReview::default();
+    let named = |kind| {
+        BTreeSet::from_iter(
+            changed
+                .iter()
+                .filter(|key| key.kind == kind)
+                .map(|key| key.name.as_str()),
+        )
+    };
+    let is_shared = changed.iter().any(|key| match key.kind {
+        Kind::Group | Kind::GrantSet | Kind::Storage => views.iter().all(|view| view.revision_of(key).is_some()),
+        kind => matches!(kind, Kind::Service | Kind::Settings),
+    });
+    let candidates = |kind| {
+        let mut names = named(kind);
+        names.extend(views[1].objects(kind).names(None).take_while(|_| is_shared));
+        names
+    };
+    for name in named(Kind::Administrator) {
+        let mut change = Difference::default();
+        change.role(views.map(|view| {
+            view.administrators
+                .get(name)
+                .filter(|object| object.spec.enabled)
+                .map(|object| object.spec.role)
+        }));
+        change.add_to(&mut review, format!("administrator {name}"));
+    }
+    for name in candidates(Kind::IdentityProvider) {
+        compare_provider(&mut review, views, name);
+    }
+    let edited = named(Kind::Account);
+    for name in candidates(Kind::Account) {
+        let users = views.map(|view| Some(User::new(view, view.accounts.get(name)?, None)));
+        let mut change = Difference {
+            placeholder_for: (!edited.contains(name)).then_some(name),
+            ..Difference::default()
+        };
+        change.users(users);
+        review.accounts += usize::from(!change.effects.is_empty());
+        change.add_to(&mut review, name.to_owned());
+    }
+    review.changes.sort_by_key(|change| !widens(&change.effects));
+    review
+}
+
+/// Compares a user in no mapped group, and one in each of them.
+fn compare_provider(review: &mut AccessReview, views: [&Arc<View>; 2], name: &str) {
+    let (Ok(name), Ok(anyone)) = (Name::parse(name), Name::parse(USERNAME_PLACEHOLDER)) else {
+        return;
+    };
+    let providers = views.map(|view| view.identity_providers.get(&name));
+    let mappings = providers
+        .iter()
+        .flatten()
+        .flat_map(|provider| &provider.spec.group_mappings);
+    let mut common = Vec::new();
+    for group in BTreeSet::from_iter(mappings.map(|mapping| Some(&mapping.external)).chain([None])) {
+        let identity = ExternalIdentity {
+            groups: group.into_iter().cloned().collect(),
+            ..ExternalIdentity::new(name.clone(), anyone.clone(), UnixMillis(0))
+        };
+        let mut change = Difference::default();
+        change.users(views.map(|view| {
+            let account =
+                Object::clone(view.identity_providers.get(&name)?).map_spec(|spec| spec.account_template(&identity));
+            Some(User::new(
+                view,
+                Arc::new(Object {
+                    name: anyone.clone(),
+                    ..account
+                }),
+                Some(&name),
+            ))
+        }));
+        change.role(providers.map(|provider| {
+            let spec = &provider.filter(|provider| provider.spec.enabled)?.spec;
+            spec.group_mappings
+                .iter()
+                .filter(|mapping| Some(&mapping.external) == group)
+                .filter_map(|mapping| mapping.admin_role)
+                .max()
+        }));
+        if let [Some(old), Some(new)] = providers {
+            let groups = [old, new].map(|provider| &provider.spec.allowed_groups[..]);
+            change.allow_list(groups, ["log in as members of", "any group"], String::eq, String::clone);
+        }
+        match group {
+            None => {
+                common.clone_from(&change.effects);
+                change.add_to(review, format!("users of {name}"));
+            }
+            Some(group) if change.effects != common => change.add_to(review, format!("users of {name} in {group}")),
+            Some(_) => {}
+        }
+    }
+}
+
+fn widens(effects: &[Effect]) -> bool {
+    effects.iter().any(|effect| effect.widens)
+}
+
+/// A user in one view.
+struct User {
+    access: Access,
+    /// What the user can do besides file operations, each as it follows "can".
+    abilities: BTreeSet<String>,
+    /// The same for what a rule prevents.
+    limits: BTreeSet<String>,
+}
+
+impl User {
+    fn new(view: &Arc<View>, object: Arc<Object<Account>>, provider: Option<&Name>) -> Self {
+        let (account, groups) = (&object.spec, inherit::group_names(view, Some(object.clone())));
+        let (sharing, auth) = (SharePolicy::of(view, account), account.required_auth);
+        let has_password = provider.is_some() || account.password.is_some();
+        let abilities = [
+            (sharing.downloads, "share files with people who have no account"),
+            (sharing.uploads, "request files from people who have no account"),
+            (
+                has_password && matches!(auth, RequiredAuth::Any | RequiredAuth::Password),
+                "log in with a password alone",
+            ),
+            (
+                matches!(auth, RequiredAuth::Any | RequiredAuth::Key),
+                "log in with a key alone",
+            ),
+        ];
+        let mut abilities = BTreeSet::from_iter(
+            abilities
+                .iter()
+                .filter(|(has, _)| *has)
+                .map(|(_, text)| text.to_string()),
+        );
+        abilities.extend(account.keys.iter().map(|key| {
+            format!(
+                "log in with the key {}",
+                argosy_crypto::keys::line_fingerprint(&key.key)
+            )
+        }));
+        abilities.extend(account.certificates.iter().map(|rule| {
+            format!(
+                "log in with the certificate {}",
+                json!(rule).to_string().replace(['{', '}', '"'], "")
+            )
+        }));
+        abilities.extend(
+            account
+                .principals
+                .iter()
+                .map(|name| format!("log in with an SSH certificate for {name}")),
+        );
+        for (name, service) in view.services.iter().map(|(name, service)| (name, &service.spec)) {
+            let is_listed = service.accounts.is_empty() && service.groups.is_empty()
+                || service.accounts.contains(&object.name)
+                || service.groups.iter().any(|group| groups.contains(group.name()));
+            if service.enabled && is_listed && provider.is_none_or(|provider| service.uses_provider(provider)) {
+                abilities.insert(format!("use the service {name}"));
+            }
+        }
+        let denied = account.restrictions.files_denied.iter();
+        let mut limits = BTreeSet::from_iter(denied.map(|pattern| format!("use files named {}", pattern.source())));
+        for rule in view
+            .settings
+            .values()
+            .flat_map(|settings| &settings.spec.mfa.required_for)
+        {
+            if rule.groups.is_empty() || rule.groups.iter().any(|group| groups.contains(group.name())) {
+                let list = |word: &str, list| {
+                    Some(list_text(&list))
+                        .filter(|text| !text.is_empty())
+                        .map(|text| format!(" {word} {text}"))
+                        .unwrap_or_default()
+                };
+                limits.insert(format!(
+                    "log in{}{} without a second factor",
+                    list("over", json!(rule.protocols)),
+                    list("from outside", json!(rule.except_networks))
+                ));
+            }
+        }
+        Self {
+            access: Access::new(view.clone(), object),
+            abilities,
+            limits,
+        }
+    }
+
+    /// Returns where `folder` is stored, as `STORAGE:PATH`, and where that storage is.
+    fn location(&self, folder: &VirtualPath) -> Option<[String; 2]> {
+        let place = self.access.mount_of(folder)?.locate(folder)?;
+        let root = self
+            .access
+            .view()
+            .storages
+            .get(&place.storage)?
+            .spec
+            .location()
+            .to_string();
+        Some([format!("{}:{}", place.storage, place.path), root])
+    }
+
+    fn is_scanned(&self, folder: &VirtualPath) -> bool {
+        self.access.mount_of(folder).is_some_and(|mount| {
+            mount.scanner.is_some()
+                || self
+                    .access
+                    .view()
+                    .storages
+                    .get(mount.storage.name())
+                    .is_some_and(|storage| storage.spec.scanner.is_some())
+        })
+    }
+}
+
+fn list_text(list: &serde_json::Value) -> String {
+    enumerate(list.as_array().into_iter().flatten().filter_map(|item| item.as_str()))
+}
+
+/// What changes for one user.
+#[derive(Default)]
+struct Difference<'a> {
+    /// This name is replaced in locations, so that the members of a group have the same effects.
+    placeholder_for: Option<&'a str>,
+    effects: Vec<Effect>,
+    folders: Vec<FolderChange>,
+}
+
+impl Difference<'_> {
+    fn add_to(mut self, review: &mut AccessReview, user: String) {
+        self.effects.sort_by_key(|effect| !effect.widens);
+        if let Some(next) = self.effects.get(MAX_LINES) {
+            let rest = Effect {
+                text: format!("and {} more", self.effects.len() - MAX_LINES),
+                widens: next.widens,
+            };
+            self.effects.splice(MAX_LINES.., [rest]);
+        }
+        self.folders.truncate(MAX_LINES);
+        let Self { effects, folders, .. } = self;
+        review.widens |= widens(&effects);
+        let listed = review
+            .changes
+            .iter()
+            .filter(|change| widens(&change.effects) == widens(&effects))
+            .count();
+        match review
+            .changes
+            .iter_mut()
+            .find(|change| change.effects == effects && change.folders == folders)
+        {
+            _ if effects.is_empty() => {}
+            Some(same) if same.users.len() < MAX_NAMES => same.users.push(user),
+            Some(same) => same.more += 1,
+            None if listed < MAX_CHANGES => review.changes.push(AccessChange {
+                users: vec![user],
+                more: 0,
+                effects,
+                folders,
+            }),
+            None => review.omitted += 1,
+        }
+    }
+
+    fn say(&mut self, text: String, widens: bool) {
+        self.effects.push(Effect { text, widens });
+    }
+
+    fn can(&mut self, is_gained: bool, what: &str) {
+        self.say(
+            format!("can {} {what}", if is_gained { "now" } else { "no longer" }),
+            is_gained,
+        );
+    }
+
+    fn role(&mut self, [old, new]: [Option<AdminRole>; 2]) {
+        if let Some(role) = old.max(new).filter(|_| old != new) {
+            self.can(new > old, &format!("administer the cluster as {}", role.as_str()));
+        }
+    }
+
+    /// Compares lists that allow everything while they are empty. `covers` tells whether its first entry includes the second.
+    fn allow_list<T>(
+        &mut self,
+        [old, new]: [&[T]; 2],
+        [verb, everything]: [&str; 2],
+        covers: fn(&T, &T) -> bool,
+        show: fn(&T) -> String,
+    ) {
+        let includes = |outer: &[T], inner: &[T]| {
+            outer.is_empty()
+                || !inner.is_empty() && inner.iter().all(|entry| outer.iter().any(|known| covers(known, entry)))
+        };
+        let entries = Vec::from_iter(new.iter().map(show));
+        let entries = if new.is_empty() {
+            everything.to_owned()
+        } else {
+            enumerate(entries.iter().map(String::as_str))
+        };
+        if !includes(old, new) {
+            self.say(format!("can now {verb} {entries}"), true);
+        } else if !includes(new, old) {
+            self.say(format!("can now only {verb} {entries}"), false);
+        }
+    }
+
+    fn users(&mut self, users: [Option<User>; 2]) {
+        let mut users = users.each_ref().map(Option::as_ref);
+        if let [Some(old), Some(new)] = users {
+            self.rules(old, new);
+        }
+        // The changes to a user who stays disabled are shown as they will apply later.
+        let enabled = users.map(|user| user.filter(|user| user.access.account().enabled));
+        if enabled[0].is_some() != enabled[1].is_some() {
+            self.can(enabled[1].is_some(), "log in");
+            users = enabled;
+        }
+        let mut folders = BTreeMap::<_, Vec<Pattern>>::new();
+        for reach in users.iter().flatten().flat_map(|user| user.access.reach()) {
+            let patterns = folders.entry(reach.path).or_default();
+            for grant in reach.exceptions {
+                if let GrantScope::Matching(pattern) = grant.scope
+                    && !patterns.contains(&pattern)
+                {
+                    patterns.push(pattern);
+                }
+            }
+        }
+        for (folder, patterns) in &folders {
+            self.folder(users, folder, patterns);
+        }
+    }
+
+    /// Compares everything but folders.
+    fn rules(&mut self, old: &User, new: &User) {
+        for (is_gained, from, to) in [(true, old, new), (false, new, old)] {
+            for what in to
+                .abilities
+                .difference(&from.abilities)
+                .chain(from.limits.difference(&to.limits))
+            {
+                self.can(is_gained, what);
+            }
+        }
+        let accounts = [old, new].map(|user| user.access.account());
+        let within = |outer: &Network, inner: &Network| outer.contains(&**inner);
+        self.allow_list(
+            accounts.map(|account| &account.allowed_networks[..]),
+            ["log in from", "any address"],
+            within,
+            Network::to_string,
+        );
+        self.allow_list(
+            accounts.map(|account| &account.restrictions.files_allowed[..]),
+            ["use files named", "anything"],
+            Pattern::eq,
+            |pattern| pattern.source().to_owned(),
+        );
+        let show = |hours: &Hours| {
+            let hours = json!(hours);
+            format!(
+                "from {} to {} {} on {}",
+                hours["from"],
+                hours["to"],
+                hours["zone"],
+                list_text(&hours["days"])
+            )
+            .replace('"', "")
+        };
+        self.allow_list(
+            accounts.map(|account| &account.restrictions.hours[..]),
+            ["log in", "at any time"],
+            Hours::eq,
+            show,
+        );
+        self.allow_list(
+            accounts.map(|account| account.expires_at.as_slice()),
+            ["log in until", "further notice"],
+            UnixMillis::ge,
+            |time| argosy_events::prose::format_time(*time),
+        );
+        self.allow_list(
+            accounts.map(|account| account.restrictions.max_upload_size.as_slice()),
+            ["upload files up to", "any size"],
+            |outer, inner| outer.0 >= inner.0,
+            ToString::to_string,
+        );
+    }
+
+    fn folder(&mut self, users: [Option<&User>; 2], folder: &VirtualPath, patterns: &[Pattern]) {
+        let granted =
+            |pattern| users.map(|user| user.map_or(Operations::NONE, |user| user.access.granted_in(folder, pattern)));
+        let steps = |[old, new]: [Operations; 2]| [new.without(old), old.without(new)];
+        let ([old, new], usual) = (users.map(|user| user?.location(folder)), granted(None));
+        let mounts = users.map(|user| user?.access.mount_of(folder));
+        let is_mount_point = mounts.iter().flatten().any(|mount| mount.path == *folder);
+        if let Some([place, root]) = new.as_ref().filter(|_| is_mount_point && old != new) {
+            let place = if old.is_some_and(|[same, _]| same == *place) {
+                root
+            } else {
+                place
+            };
+            let place = Vec::from_iter(place.split('/').map(|part| {
+                if Some(part) == self.placeholder_for {
+                    USERNAME_PLACEHOLDER
+                } else {
+                    part
+                }
+            }));
+            self.can(true, &format!("reach {} through {folder}", place.join("/")));
+        }
+        if let [Some(old), Some(new)] = users
+            && usual.iter().all(|all| all.contains(Operation::Write))
+            && old.is_scanned(folder) != new.is_scanned(folder)
+        {
+            self.can(
+                old.is_scanned(folder),
+                &format!("upload to {folder} without a virus scan"),
+            );
+        }
+        self.permissions(folder.to_string(), usual);
+        for pattern in patterns.iter().filter(|pattern| may_match(pattern, folder)) {
+            let special = granted(Some(pattern));
+            if steps(special) != steps(usual) {
+                self.permissions(format!("{folder} (paths that match {})", pattern.source()), special);
+            }
+        }
+    }
+
+    fn permissions(&mut self, folder: String, [old, new]: [Operations; 2]) {
+        for (is_gained, operations) in [(true, new.without(old)), (false, old.without(new))] {
+            let phrases = [(Operation::Read, "download from"), (Operation::Write, "upload to")];
+            for (_, phrase) in phrases.iter().filter(|(operation, _)| operations.contains(*operation)) {
+                self.can(is_gained, &format!("{phrase} {folder}"));
+            }
+            let others = operations.without(phrases.iter().map(|(operation, _)| *operation).collect());
+            if others != Operations::NONE {
+                self.can(is_gained, &format!("{} in {folder}", others.describe()));
+            }
+        }
+        if old != new {
+            self.folders.push(FolderChange {
+                folder,
+                before: old.describe(),
+                after: new.describe(),
+            });
+        }
+    }
+}
+
+/// Returns `false` if the fixed start of a glob rules out everything in `folder`.
+fn may_match(pattern: &Pattern, folder: &VirtualPath) -> bool {
+    let start = pattern
+        .source()
+        .split(['*', '?', '[', '{', '\\'])
+        .next()
+        .unwrap_or_default()
+        .to_lowercase();
+    let folder = format!("{}/", String::from_utf8_lossy(folder.as_bytes()).trim_end_matches('/')).to_lowercase();
+    pattern.syntax() != Syntax::Glob
+        || !start.starts_with('/')
+        || start.starts_with(&folder)
+        || folder.starts_with(&start)
+}

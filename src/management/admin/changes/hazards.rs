@@ -1,0 +1,147 @@
+//! Finds what is valid in a change but will not work, or will do more than the administrator expects.
+
+use std::collections::BTreeSet;
+use std::io::ErrorKind;
+
+use argosy_model::catalog::{Kind, ObjectKey, ProviderSource, Spec, View, folders};
+use argosy_util::text::enumerate;
+use futures_util::{StreamExt, stream};
+
+use crate::{AdminApi, limits};
+
+/// Number of sources that are looked up at the same time.
+const CONCURRENT_LOOKUPS: usize = 8;
+
+/// An object, and a warning about it.
+pub type Hazard = (ObjectKey, String);
+
+/// Returns the warnings about the objects that were `changed` between two views.
+pub async fn all(api: &AdminApi, [before, after]: [&View; 2], changed: &[ObjectKey]) -> Vec<Hazard> {
+    let mut hazards = scripts(api, after, changed).await;
+    for key in changed {
+        hazards.extend(
+            homes(before, after, key)
+                .into_iter()
+                .map(|warning| (key.clone(), warning)),
+        );
+    }
+    let deadline = tokio::time::Instant::now() + limits::SOURCE_DEADLINE;
+    let mut lookups = Vec::new();
+    for key in changed.iter().filter(|key| key.kind == Kind::Transfer) {
+        lookups.push(async move {
+            let warning = tokio::time::timeout_at(deadline, source(api, before, after, key)).await;
+            Some((
+                key.clone(),
+                warning.unwrap_or_else(|_| Some("the source did not respond in time to be checked".to_owned()))?,
+            ))
+        });
+    }
+    let sources: Vec<_> = stream::iter(lookups).buffered(CONCURRENT_LOOKUPS).collect().await;
+    hazards.extend(sources.into_iter().flatten());
+    hazards
+}
+
+fn homes(before: &View, after: &View, key: &ObjectKey) -> Vec<String> {
+    let (old, Some(new)) = (before.object(key), after.object(key)) else {
+        return Vec::new();
+    };
+    let known = Vec::from_iter(
+        old.iter()
+            .flat_map(|old| folders::own_mounts(&old.spec))
+            .map(|mount| mount.location()),
+    );
+    let mut warnings = Vec::new();
+    for mount in folders::own_mounts(&new.spec).filter(|mount| !known.contains(&mount.location())) {
+        let place = format!(
+            "the {} {}:{}",
+            if mount.path.is_root() { "home" } else { "folder" },
+            mount.storage,
+            mount.folder
+        );
+        if let Some(other) = folders::home_within(after, mount, key) {
+            warnings.push(format!(
+                "{place} contains the home of {other}, and gives access to its files"
+            ));
+        } else if mount.folder.is_root() {
+            warnings.push(format!(
+                "{place} is the entire storage, and will contain every home that is created there"
+            ));
+        }
+    }
+    if let Spec::IdentityProvider(provider) = &new.spec
+        && provider.home.is_none()
+        && !matches!(&provider.source, ProviderSource::Http(http) if !http.allowed_folders.is_empty())
+    {
+        warnings.push(
+            "the provider gives its users no home, so they see no files unless a mount or a group adds some".to_owned(),
+        );
+    }
+    warnings
+}
+
+async fn source(api: &AdminApi, before: &View, after: &View, key: &ObjectKey) -> Option<String> {
+    let source = &after.transfers.get(&key.name)?.spec.source;
+    let (storage, path) = (after.storages.get(source.storage.name())?, source.fixed_path());
+    let saved = before
+        .storages
+        .get(&storage.name)
+        .filter(|saved| saved.spec == storage.spec);
+    // A new server may not trust us yet, and plain HTTP has no folders.
+    if storage
+        .spec
+        .remote()
+        .is_some_and(|remote| saved.is_none() || !remote.stat)
+        || matches!(storage.spec.backend, argosy_model::catalog::StorageBackend::Http(_))
+    {
+        return None;
+    }
+    let place = format!("the source {}:{path}", storage.name);
+    let error = api
+        .files
+        .as_ref()?
+        .look_up(saved.unwrap_or(storage).clone(), path)
+        .await
+        .err()?;
+    Some(match error.kind() {
+        ErrorKind::NotFound => {
+            format!("{place} does not exist, so nothing is transferred until it does; check the folder")
+        }
+        _ => format!("{place} could not be checked: {error}"),
+    })
+}
+
+/// Warns of each script that a `changed` object needs and that some node will not run.
+pub async fn scripts(api: &AdminApi, view: &View, changed: &[ObjectKey]) -> Vec<Hazard> {
+    let mut needs = BTreeSet::new();
+    for key in changed.iter().filter(|_| !view.scripts.is_empty()) {
+        let (mut pending, mut seen) = (vec![(key.clone(), false)], BTreeSet::new());
+        while let Some((next, is_for_scans)) = pending.pop() {
+            let Some(object) = view.object(&next).filter(|_| seen.insert(next.clone())) else {
+                continue;
+            };
+            if next.kind == Kind::Script {
+                needs.insert((key, next.name, is_for_scans));
+                continue;
+            }
+            let references = object
+                .spec
+                .references()
+                .into_iter()
+                .filter(|to| matches!(to.kind, Kind::Script | Kind::Scanner | Kind::Storage | Kind::Group));
+            pending.extend(references.map(|to| (to, next.kind == Kind::Scanner)));
+        }
+    }
+    if needs.is_empty() {
+        return Vec::new();
+    }
+    let reports = api.node.member_reports(limits::PEER_DEADLINE).await;
+    let refusing = reports
+        .iter()
+        .filter(|response| response.result.as_ref().is_ok_and(|report| !report.runs_scripts));
+    let nodes = enumerate(refusing.map(|response| response.member.name.as_str()));
+    let hazards = needs.into_iter().filter(|_| !nodes.is_empty()).map(|(key, script, is_for_scans)| {
+let consequence = if is_for_scans { ", so every scan of an upload fails there" } else { "" };
+(key.clone(), format!("{nodes} will not run the script `{script}`{consequence}; set `enable_scripts = true` in argosy.toml there and restart"))
+});
+    hazards.collect()
+}

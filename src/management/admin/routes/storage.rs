@@ -1,0 +1,86 @@
+//! The contents and the users of a storage.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+
+use argosy_api::diagnostics::{FolderListing, GetStorageUsage, ListFolder, StorageUsage};
+use argosy_api::{Problem, ProblemCode};
+use argosy_events::Event;
+use argosy_model::catalog::{AdminRole, Kind, ObjectKey, folders};
+use argosy_model::path::VirtualPath;
+use tokio::time::timeout;
+
+use super::access::files;
+use crate::limits;
+use crate::request::dispatch::{Call, Route, route};
+use crate::request::options::find;
+
+/// Maximum number of objects of one kind that are listed as users of a storage.
+const MAX_USERS_PER_KIND: usize = 20;
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![route(usage), route(list)]
+}
+
+async fn usage(call: Call, GetStorageUsage { name }: GetStorageUsage) -> Result<StorageUsage, Problem> {
+    let (view, mut usage) = (call.node.view(), StorageUsage::default());
+    let storage = find(&view.storages, &name)?;
+    if storage.spec.posix().is_some() {
+        usage.space = timeout(limits::PEER_DEADLINE, files(&call)?.space(storage))
+            .await
+            .ok()
+            .flatten();
+    }
+    let permit = call.review_permits.clone().acquire_owned().await;
+    let search = argosy_util::task::blocking(move || {
+        let (_permit, mut counts) = (permit, BTreeMap::<Kind, usize>::new());
+        for user in view.referrers(&ObjectKey {
+            kind: Kind::Storage,
+            name,
+        }) {
+            let count = counts.entry(user.kind).or_default();
+            *count += 1;
+            if *count <= MAX_USERS_PER_KIND {
+                usage.used_by.push(user);
+            } else {
+                usage.more += 1;
+            }
+        }
+        usage
+    });
+    search
+        .await
+        .map_err(|_| Problem::internal("failed to find the users of the storage"))
+}
+
+async fn list(call: Call, ListFolder { name, query }: ListFolder) -> Result<FolderListing, Problem> {
+    let view = call.node.view();
+    let storage = find(&view.storages, &name)?;
+    if view
+        .storages
+        .values()
+        .any(|other| other.spec.restricted && folders::storages_overlap(&view, &name, &other.name))
+    {
+        call.caller.require_role(AdminRole::Owner)?;
+    }
+    let path = VirtualPath::resolve(&VirtualPath::root(), query.path.as_deref().unwrap_or("/").as_bytes());
+    let path = path.map_err(|error| Problem::invalid("path", format!("is not valid: {error}")))?;
+    let folder = path.to_string();
+    let listing = timeout(
+        limits::FOLDER_DEADLINE,
+        files(&call)?.list(storage, path, query.contains.unwrap_or_default()),
+    )
+    .await;
+    let listing = listing
+        .unwrap_or_else(|elapsed| Err(elapsed.into()))
+        .map_err(|error| match error.kind() {
+            ErrorKind::NotFound => Problem::new(ProblemCode::NotFound, format!("the folder {folder} does not exist")),
+            _ => Problem::failed(format!("failed to list {folder}: {error}")),
+        });
+    call.node.journal.record(Event::StorageListed {
+        request: call.caller.audit(&listing),
+        storage: name,
+        folder,
+    });
+    listing
+}

@@ -1,0 +1,199 @@
+//! The words of a form: labels, hints and the groups of event types.
+
+use crate::html::{label, prose};
+
+/// The end of a field's path, and its label. The path starts with the kind and has no indexes. The longest match applies.
+#[rustfmt::skip]
+const FIELDS: &[(&str, &str)] = &[
+    ("account.certificates", "Client certificates"), ("account.keys", "SSH keys"), ("acct", "FTP account (ACCT)"),
+    ("acme", "Get it from Let's Encrypt or another ACME CA"), ("action.to", "Send to"),
+    ("action.to_account", "Also write to the account concerned"), ("admin_certificate", "Certificate of the console"),
+    ("admin_role", "Administrator role"), ("admin_session_lifetime", "Length of an administrator's session"),
+    ("after", "After delivery"), ("after_script", "Script after delivery"),
+    ("allow_missing_close_notify", "Accept uploads without a TLS close notification"),
+    ("ambient_credentials", "Use the node's own cloud credentials"), ("armor", "ASCII armor"), ("ascii", "ASCII mode"),
+    ("bind_dn", "Service account"), ("bind_password", "Password of the service account"),
+    ("body_idle", "Idle timeout of a request body"), ("cron", "Schedule"),
+    ("data_idle", "Idle timeout of data connections"), ("data_peer", "Allowed source of data connections"),
+    ("drain", "Time to finish when stopping"), ("eab_key", "External account key"),
+    ("eab_key_id", "External account key ID"), ("email", "E-mail address"), ("exclude", "Excluded file patterns"),
+    ("external", "Group at the provider"), ("file_manager", "Web client"), ("files_allowed", "Allowed file patterns"),
+    ("files_denied", "Denied file patterns"), ("filter.path", "Files"), ("filter", "Which events"),
+    ("from_name", "Sender name"), ("ftp.active", "Allow active mode"), ("glob", "Wildcard pattern"),
+    ("grants.path", "Folder"), ("grants", "Permissions in every folder"), ("history_count", "Remembered passwords"),
+    ("home.grants", "Permissions"), ("home", "Home folder"), ("hours", "Login hours"), ("idle", "Idle timeout"),
+    ("in_doubt", "If a delivery is in doubt"), ("include", "File patterns"), ("kind", "Type"),
+    ("login_grace", "Time allowed for logging in"), ("max_inactivity", "Lock unused accounts after"),
+    ("max_staged_age", "Keep unfinished uploads for"), ("max_staleness", "Stop serving without a leader after"),
+    ("mfa.required_for", "Rules"), ("mounts.grants", "Permissions"), ("mounts.path", "Appears as"),
+    ("mounts", "Additional folders"), ("on_arrival", "Start when a file arrives"), ("on_failure", "If it fails"),
+    ("overwrite", "If the name exists"), ("parallel", "Files at a time"), ("path", "Folder"),
+    ("path_regex", "Files by regular expression"), ("preset", "Directory"),
+    ("principals", "SSH certificate principals"), ("private", "Private key"), ("public", "Public key"),
+    ("public_host", "Public host name"), ("quota_files", "Quota (files)"), ("quota_size", "Quota (size)"),
+    ("recursive", "Include subfolders"), ("regex", "Regular expression"), ("report-schedule.to", "Send to"),
+    ("request", "Generate a signing request"), ("required", "Required for a node to be ready"),
+    ("required_auth", "Logs in with"), ("reserve", "Space to keep free"), ("restricted", "Only owners may use it"),
+    ("root", "Root folder"), ("rotate", "Replace the secret"), ("scanner", "Virus scanner"),
+    ("script.source", "Script"), ("security", "Encryption"), ("self_signed", "Generate a self-signed certificate"),
+    ("service.kind", "Protocol"), ("setstat", "Set times (setstat)"), ("settings.mail", "Mail to accounts"),
+    ("sharing.allow", "Allowed links"), ("smtp-server.from", "Sender address"), ("smtp_server", "Mail server"),
+    ("stable_for", "Unchanged for"), ("start_tls", "Use STARTTLS"), ("stat", "Look up single files (stat)"),
+    ("stdout", "Write to standard output"), ("throttle.allow", "Exempt networks"),
+    ("trigger.manual", "Only on request"), ("zone", "Time zone"),
+];
+
+#[rustfmt::skip]
+const CHOICES: &[(&str, &str)] = &[
+    ("", "Not set"), ("active-directory", "Active Directory"), ("azure", "Azure Blob Storage"), ("clamd", "ClamAV"),
+    ("false", "No"), ("ftps-implicit", "Implicit FTPS"), ("gcs", "Google Cloud Storage"), ("glob", "Wildcard pattern"),
+    ("oidc", "Single sign-on (OpenID Connect)"), ("password+key", "Password and key"), ("posix", "File system"),
+    ("regex", "Regular expression"), ("san", "Alternative name"), ("true", "Yes"),
+];
+
+/// Each group of event types, and how the names in it start.
+const EVENT_GROUPS: [(&str, &str); 9] = [
+    (
+        "Files",
+        "file- folder- upload- download- renamed linked attributes- quota-",
+    ),
+    ("Transfers and deadlines", "transfer- deadline- resend-"),
+    (
+        "Logins and accounts",
+        "login- session- connection- ban- account- failures- credential- password- invitation- reminder- second- recovery-",
+    ),
+    ("Share links", "share-"),
+    (
+        "Administration",
+        "admin- catalog- change- credentials- backup- scheduled-",
+    ),
+    (
+        "Storages and integrations",
+        "storage- provider- scanner- smtp- handler-",
+    ),
+    ("Certificates", "certificate- revocation-"),
+    ("Audit log", "audit- events-"),
+    ("Cluster", ""),
+];
+
+/// Returns the label that was written for the field at the dotted `path`.
+pub fn custom_label(path: &str) -> Option<&'static str> {
+    let path = String::from_iter(
+        path.split('.')
+            .filter(|part| part.parse::<usize>().is_err())
+            .flat_map(|part| [".", part]),
+    );
+    let matching = FIELDS
+        .iter()
+        .filter(|(end, _)| path.strip_suffix(end).is_some_and(|rest| rest.ends_with('.')));
+    matching.max_by_key(|(end, _)| end.len()).map(|(_, label)| *label)
+}
+
+/// Returns the label of the field at the dotted `path`.
+pub fn field_label(path: &str) -> String {
+    let name = path.rsplit('.').next().unwrap_or_default();
+    custom_label(path).map_or_else(|| label(name.strip_suffix("_at").unwrap_or(name)), str::to_owned)
+}
+
+/// Returns the label of a constant.
+pub fn choice_label(name: &str) -> String {
+    CHOICES
+        .iter()
+        .find(|(known, _)| *known == name)
+        .map_or_else(|| label(name), |(_, label)| label.to_string())
+}
+
+/// Returns the name of a kind or list for the middle of a sentence: `API token` or `event handler`.
+pub fn noun(identifier: &str) -> String {
+    let label = label(match identifier {
+        "totp" => "second factor",
+        "smtp-server" => "mail server",
+        "scanner" => "virus scanner",
+        other => other,
+    });
+    let first_word = label.split(' ').next().unwrap_or_default();
+    if first_word.chars().skip(1).any(char::is_uppercase) {
+        label
+    } else {
+        label.to_lowercase()
+    }
+}
+
+/// Turns the description of a field into its hint, without the sentences that apply only to JSON or repeat `label`.
+pub fn hint(description: &str, label: &str) -> String {
+    const FILLERS: &str = "a an the of to for in s is its that be which with as free form number name user server tcp";
+    let (description, label) = (description.replace('\n', " "), label.to_lowercase());
+    let is_new =
+        |word: &str| !label.contains(word.trim_end_matches('s')) && !FILLERS.split(' ').any(|filler| filler == word);
+    let adds_something = |sentence: &&str| {
+        sentence
+            .to_lowercase()
+            .split(|character: char| !character.is_alphanumeric())
+            .any(is_new)
+    };
+    let sentences = description
+        .split(". ")
+        .filter(adds_something)
+        .filter(|sentence| !sentence.starts_with("Omit it") && !sentence.starts_with("In Rust"));
+    let sentences = sentences
+        .map(|sentence| prose(sentence.trim_end_matches('.')) + ".")
+        .filter(|sentence| !sentence.contains("`argosy "));
+    let text = Vec::from_iter(sentences).join(" ");
+    let is_field = |code: &str| {
+        code.chars()
+            .all(|character| character.is_ascii_lowercase() || "_.".contains(character))
+            && !code.ends_with('.')
+            && (code.contains('_') && code != "authorized_keys" || custom_label(code).is_some())
+    };
+    let parts = text.split('`').enumerate().map(|(index, part)| match index % 2 {
+        0 => part.to_owned(),
+        _ if is_field(part) => format!("“{}”", field_label(part)),
+        _ => format!("`{part}`"),
+    });
+    parts.collect()
+}
+
+/// Returns the heading and the sorted names of each group of event types.
+pub fn event_groups() -> Vec<(&'static str, Vec<&'static str>)> {
+    let mut rest = argosy_events::EVENT_NAMES.to_vec();
+    rest.sort_unstable();
+    EVENT_GROUPS
+        .map(|(heading, starts)| {
+            (
+                heading,
+                rest.extract_if(.., |name| starts.split(' ').any(|start| name.starts_with(start)))
+                    .collect(),
+            )
+        })
+        .into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hints_add_something_and_use_the_words_of_the_form() {
+        for (description, label, expected) in [
+            ("Free-form description.", "Description", ""),
+            (
+                "The sender's address. It must exist.",
+                "Sender address",
+                "It must exist.",
+            ),
+            (
+                "Below `bind_dn`; `argosy scanner test` checks it.",
+                "Base",
+                "Below “Service account”.",
+            ),
+            (
+                "Refused (os error 111), such as `*.csv`.",
+                "Files",
+                "Refused, such as `*.csv`.",
+            ),
+        ] {
+            assert_eq!(hint(description, label), expected);
+        }
+        assert_eq!(field_label("account.mounts.0.grants"), "Permissions");
+    }
+}

@@ -1,0 +1,72 @@
+//! The common uses of event handlers. Each opens a form that is filled in.
+
+use crate::prelude::*;
+
+struct Recipe {
+    title: &'static str,
+    description: &'static str,
+    /// The proposed name of the handler.
+    name: &'static str,
+    /// The types of events, or none for all.
+    events: &'static str,
+    /// Further fields, as a query. The action is an e-mail unless they set its type.
+    fields: &'static str,
+}
+
+#[rustfmt::skip]
+const RECIPES: [Recipe; 6] = [
+    Recipe { title: "Tell someone when a partner uploads", description: "An e-mail for each file that has arrived.",
+        name: "arrival-mail", events: "file-arrived", fields: "" },
+    Recipe { title: "Tell someone when something fails", description: "An e-mail for failed transfers, missing files and viruses.",
+        name: "failure-mail", events: "transfer-failed transfer-blocked transfer-in-doubt deadline-missed file-infected", fields: "" },
+    Recipe { title: "Confirm receipt to the partner", description: "An e-mail to the account that sent the file.",
+        name: "receipt", events: "file-arrived", fields: "action.to_account=true" },
+    Recipe { title: "Send to a SIEM", description: "Every event, by syslog over TLS, as JSON or CEF.",
+        name: "siem", events: "", fields: "action.type=syslog&action.transport=tls" },
+    Recipe { title: "Call a webhook when a file arrives", description: "An HTTP request that starts work in another system.",
+        name: "arrival-webhook", events: "file-arrived", fields: "action.type=webhook" },
+    Recipe { title: "Record events in a database", description: "Every event, in PostgreSQL, MySQL or SQLite.",
+        name: "database", events: "", fields: "action.type=database" },
+];
+
+/// Returns the route.
+pub fn routes() -> Router {
+    Router::new().route("/console/recipes", get(show))
+}
+
+#[derive(Template)]
+#[template(path = "handlers/recipes.html")]
+struct RecipesPage<'a> {
+    ctx: &'a Context,
+    has_mail_server: bool,
+}
+
+impl RecipesPage<'_> {
+    fn needs_mail_server(&self, recipe: &Recipe) -> bool {
+        !self.has_mail_server && !recipe.fields.contains("action.type")
+    }
+
+    fn href(&self, recipe: &Recipe) -> String {
+        let events = Vec::from_iter(recipe.events.split(' ').map(|event| ("filter.events", event)));
+        let form = url(
+            &format!(
+                "/console/resources/event-handlers/new?name={}&{}",
+                recipe.name, recipe.fields
+            ),
+            &events,
+        );
+        if self.needs_mail_server(recipe) {
+            url("/console/resources/smtp-servers/new?name=mail", &[("back", &form)])
+        } else {
+            form
+        }
+    }
+}
+
+async fn show(ctx: Context) -> Result {
+    let has_mail_server = !ctx.objects(Kind::SmtpServer, 1).await?.is_empty();
+    render(&RecipesPage {
+        ctx: &ctx,
+        has_mail_server,
+    })
+}

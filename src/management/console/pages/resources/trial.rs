@@ -1,0 +1,97 @@
+//! Tests the fields of a form before they are saved.
+
+use argosy_api::diagnostics::{
+    ScannerTestOptions, SmtpTestOptions, StorageTestOptions, TestLogin, TestProvider, TestReport, TestScanner,
+    TestSmtpServer, TestStorage, UserAccess,
+};
+use argosy_model::catalog::{Operation, Operations};
+
+use crate::prelude::*;
+
+/// The kinds that can be tested.
+pub const KINDS: [Kind; 4] = [Kind::Storage, Kind::Scanner, Kind::SmtpServer, Kind::IdentityProvider];
+
+/// The dialog with the result. It can repeat the test with a user or a recipient.
+#[derive(Template)]
+#[template(path = "resources/trial.html")]
+pub struct Trial<'a> {
+    ctx: &'a Context,
+    kind: Kind,
+    spec: Value,
+    /// The steps and the error.
+    pub report: TestReport,
+    unpinned_host_key: Option<String>,
+    is_key_refused: bool,
+    access: Option<UserAccess>,
+}
+
+fn permissions(names: &[String]) -> String {
+    Operations::from_iter(names.iter().filter_map(|name| Operation::parse(name))).describe()
+}
+
+/// Runs the test. Fails if the API rejects the spec.
+pub async fn run<'a>(ctx: &'a Context, kind: Kind, name: &str, spec: Value) -> Result<Trial<'a>> {
+    let mut trial = Trial {
+        ctx,
+        kind,
+        spec,
+        report: TestReport::default(),
+        unpinned_host_key: None,
+        is_key_refused: false,
+        access: None,
+    };
+    let (name, spec, form) = (name.parse()?, Some(trial.spec.clone()), &ctx.form);
+    trial.report = match kind {
+        Kind::Storage => {
+            // A test file on a partner's server could be processed there.
+            let write = !crate::pages::storages::is_remote(&trial.spec) && trial.spec["read_only"] != true;
+            let test = ctx
+                .call(TestStorage {
+                    name,
+                    options: StorageTestOptions {
+                        spec,
+                        write,
+                        ..Default::default()
+                    },
+                })
+                .await?;
+            (trial.unpinned_host_key, trial.is_key_refused) =
+                (test.unpinned_host_key, test.refused_public_key.is_some());
+            test.report
+        }
+        Kind::Scanner => {
+            ctx.call(TestScanner {
+                name,
+                options: ScannerTestOptions { spec },
+            })
+            .await?
+        }
+        Kind::SmtpServer => {
+            ctx.call(TestSmtpServer {
+                name,
+                options: SmtpTestOptions {
+                    spec,
+                    to: form.trimmed("test-to"),
+                },
+            })
+            .await?
+        }
+        Kind::IdentityProvider => {
+            let test = ctx
+                .call(TestProvider {
+                    name,
+                    login: TestLogin {
+                        spec,
+                        user: form.trimmed("test-user"),
+                        password: form.optional("test-password"),
+                        key: None,
+                    },
+                })
+                .await?;
+            trial.access = test.access;
+            test.report
+        }
+        _ => return Err(Error::not_found()),
+    };
+    Ok(trial)
+}

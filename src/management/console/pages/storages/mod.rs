@@ -1,0 +1,192 @@
+//! The page of a storage or a partner's server, and the dialog in which a form chooses a folder.
+
+mod connection_test;
+
+use std::collections::BTreeMap;
+
+use argosy_api::diagnostics::{FolderListing, FolderQuery, GetStorageUsage, ListFolder, StorageUsage};
+use argosy_api::status::{GetStatus, NodeStatus};
+use argosy_model::catalog::{Account, GrantScope, Storage, StoragePath};
+
+use crate::navigation::{form_url, object_url};
+use crate::objects::list_local;
+use crate::prelude::*;
+
+/// The list of remote storages.
+pub const SERVERS: &str = "/console/servers";
+/// Maximum number of storages that a page reads.
+pub const MAX_STORAGES: usize = 1000;
+/// Number of accounts whose folders the picker offers at a time.
+const MAX_ACCOUNTS: usize = 8;
+/// Maximum number of requests with which it searches for them.
+const MAX_SEARCH_REQUESTS: usize = 6;
+
+/// Returns the routes.
+pub fn routes() -> Router {
+    connection_test::routes()
+        .route("/console/storages/{name}", get(show))
+        .route("/console/servers/{name}", get(show))
+        .route("/console/folders", get(pick))
+}
+
+/// Returns whether a spec, which may be incomplete, is that of a remote storage.
+pub fn is_remote(spec: &Value) -> bool {
+    matches!(spec["type"].as_str(), Some("sftp" | "ftp" | "webdav" | "http"))
+}
+
+/// Returns the cluster's own storages. Those that suit the files of accounts come first.
+pub async fn own(ctx: &Context) -> Result<Vec<Typed<Storage>>> {
+    let mut storages = Typed::<Storage>::all(ctx.objects(Kind::Storage, MAX_STORAGES).await?)?;
+    storages.retain(|storage| storage.spec.remote().is_none());
+    storages.sort_by_key(|storage| {
+        (
+            storage.spec.read_only,
+            storage.spec.restricted,
+            storage.name.as_str() != "files",
+        )
+    });
+    Ok(storages)
+}
+
+/// The folder that the query selects with `path` and `q`.
+struct Folder {
+    storage: String,
+    path: String,
+    listing: Result<FolderListing>,
+}
+
+impl Folder {
+    async fn read(ctx: &Context, storage: &str) -> Result<Self> {
+        let path = format!("/{}", ctx.query.get("path").trim_matches('/'));
+        let query = FolderQuery {
+            path: Some(path.clone()),
+            contains: ctx.query.trimmed("q"),
+        };
+        Ok(Self {
+            listing: ctx
+                .call(ListFolder {
+                    name: storage.parse()?,
+                    query,
+                })
+                .await,
+            storage: storage.to_owned(),
+            path,
+        })
+    }
+
+    fn query_for(&self, path: &str) -> String {
+        url("", &[("storage", &self.storage), ("path", path)])
+    }
+
+    fn child_query(&self, name: &str) -> String {
+        self.query_for(&format!("{}/{name}", self.path.trim_end_matches('/')))
+    }
+
+    /// Returns the name and the query of the storage and of each folder down to this one.
+    fn trail(&self) -> Vec<(&str, String)> {
+        let (mut trail, mut path) = (vec![(self.storage.as_str(), self.query_for("/"))], String::new());
+        for name in self.path.split('/').filter(|name| !name.is_empty()) {
+            path = format!("{path}/{name}");
+            trail.push((name, self.query_for(&path)));
+        }
+        trail
+    }
+}
+
+#[derive(Template)]
+#[template(path = "storages/show.html")]
+struct StoragePage<'a> {
+    ctx: &'a Context,
+    storage: Typed<Storage>,
+    usage: StorageUsage,
+    nodes: Vec<NodeStatus>,
+    folder: Option<Folder>,
+}
+
+async fn show(ctx: Context, Path(name): Path<String>) -> Result {
+    let storage = ctx.read::<Storage>(&name).await?;
+    if storage.spec.remote().is_some() && !ctx.uri.path().starts_with(SERVERS) {
+        return Ok(ctx.redirect(&format!("{SERVERS}/{}", encode(&name)), ""));
+    }
+    let (usage, status) = tokio::try_join!(
+        ctx.call(GetStorageUsage {
+            name: storage.name.clone()
+        }),
+        ctx.call(GetStatus {})
+    )?;
+    // A partner's server or a failed storage can take long, and is listed only on request.
+    let is_quick = storage.spec.remote().is_none()
+        && status
+            .nodes
+            .iter()
+            .filter_map(|node| node.storages.get(&storage.name))
+            .all(|state| state.state != "unreachable");
+    let is_listed = ctx.role >= AdminRole::Operator && (is_quick || ctx.query.has("path"));
+    let folder = if is_listed {
+        Some(Folder::read(&ctx, &name).await?)
+    } else {
+        None
+    };
+    render(&StoragePage {
+        ctx: &ctx,
+        storage,
+        usage,
+        nodes: status.nodes,
+        folder,
+    })
+}
+
+/// Shows a folder, or else the storages and accounts to start from.
+#[derive(Template)]
+#[template(path = "storages/picker.html")]
+struct Picker {
+    folder: Option<Folder>,
+    storages: Vec<Typed<Storage>>,
+    accounts: Vec<Typed<Account>>,
+}
+
+/// Returns the mounts and the granted folders of an account, by the path at which it sees them.
+fn folders_of(account: &Typed<Account>) -> BTreeMap<String, StoragePath> {
+    let mut folders = BTreeMap::new();
+    for mount in account.spec.home.iter().chain(&account.spec.mounts) {
+        let granted = mount
+            .grants
+            .iter()
+            .chain(&account.spec.grants)
+            .filter_map(|grant| match &grant.scope {
+                GrantScope::Below(path) => Some(path),
+                GrantScope::Matching(_) => None,
+            });
+        folders.extend(
+            granted
+                .chain([&mount.path])
+                .filter_map(|path| Some((path.to_string(), mount.locate(path)?))),
+        );
+    }
+    folders
+}
+
+async fn pick(ctx: Context) -> Result {
+    let mut picker = Picker {
+        folder: None,
+        storages: own(&ctx).await?,
+        accounts: Vec::new(),
+    };
+    let is_own = |name: &String| picker.storages.iter().any(|storage| storage.name.as_str() == name);
+    match ctx
+        .query
+        .trimmed("storage")
+        .filter(|name| ctx.query.has("path") || !is_own(name))
+    {
+        Some(storage) => picker.folder = Some(Folder::read(&ctx, &storage).await?),
+        None => {
+            let list = list_local(Kind::Account, first(MAX_ACCOUNTS));
+            picker.accounts = Typed::all(
+                ctx.search(list, ctx.query.get("q").trim(), MAX_SEARCH_REQUESTS)
+                    .await?
+                    .objects,
+            )?;
+        }
+    }
+    render(&picker)
+}

@@ -1,0 +1,182 @@
+//! What a review says about a change, and tests before saving.
+
+use serde_json::{Value, json};
+
+use super::Console;
+use super::resources::object;
+use crate::support::{Cluster, concurrent_guard, eventually, limits};
+
+fn put(cluster: &Cluster, path: &str, spec: Value) {
+    cluster.api(0).put(&format!("/api/v1/{path}"), &spec).assert_ok();
+}
+
+/// Starts a node with the accounts `acme` and `bolt` in the group `partners`, which denies reading keys.
+fn start() -> Cluster {
+    let cluster = Cluster::start(1);
+    cluster.create_storage("files", "relaxed");
+    put(&cluster, "grant-sets/extra", json!({}));
+    put(
+        &cluster,
+        "groups/partners",
+        json!({"grant_sets": ["extra"], "grants": [{"path": "/outbox", "allow": ["read"]}, {"glob": "/outbox/*.key", "deny": ["read"]}]}),
+    );
+    for name in ["acme", "bolt"] {
+        let grants =
+            json!([{"path": "/", "allow": ["list"]}, {"path": "/inbox", "allow": ["list", "write", "rename"]}]);
+        put(
+            &cluster,
+            &format!("accounts/{name}"),
+            json!({"groups": ["partners"], "allowed_networks": ["10.0.0.0/8"], "home": {"storage": "files", "folder": format!("/partners/{name}"), "grants": grants}}),
+        );
+    }
+    cluster
+}
+
+#[test]
+fn dry_run_marks_every_way_to_widen_access() {
+    let _guard = concurrent_guard();
+    let cluster = start();
+    put(
+        &cluster,
+        "settings/cluster",
+        json!({"mfa": {"required_for": [{"groups": ["partners"]}]}}),
+    );
+    put(&cluster, "administrators/ann", json!({"role": "viewer"}));
+    put(
+        &cluster,
+        "identity-providers/corp",
+        json!({"type": "http", "url": "https://127.0.0.1:1/", "allow_private_network": true, "allowed_groups": ["staff"], "home": {"storage": "files", "folder": "/corp/{username}"}, "group_mappings": [{"external": "buyers", "groups": ["partners"]}]}),
+    );
+    let cli = |line: &str| cluster.cli(0, &Vec::from_iter(line.split(' ')), b"").assert_ok().stdout;
+    let before = cli("history");
+    #[rustfmt::skip]
+    let cases = [
+        ("account grant add acme --path /inbox --allow read", "widens access, and affects 1 account|+ can now download from /inbox"),
+        ("account grant add acme --path /outbox --allow read", "+ can now download from /outbox (paths that match /outbox/*.key)"),
+        ("grant-set grant add extra --path /inbox --allow delete", "2 accounts|acme and bolt|users of corp in buyers|+ can now delete files in /inbox"),
+        ("group mount add partners --path /own --storage files --folder /own/{username} --allow read", "acme and bolt|reach files:/own/{username} through /own"),
+        ("group member remove partners acme", "+ can now log in without a second factor|- can no longer download from /outbox"),
+        ("group set partners --share-allow downloads", "+ can now share files"),
+        ("account set acme --allowed-network 10.1.0.0/16", "narrows|- can now only log in from 10.1.0.0/16"),
+        ("account set acme --allowed-network 192.0.2.0/24", "+ can now log in from 192.0.2.0/24"),
+        ("account set acme --home-folder /partners/bolt", "+ can now reach files:/partners/bolt|contains the home of account `bolt`"),
+        ("account create all --home-storage files --home-folder /", "no access -> full access|contains the home of"),
+        ("account delete acme", "narrows|- can no longer log in"),
+        ("storage set files --read-only true", "2 accounts|- can no longer upload to /inbox"),
+        ("administrator set ann --role owner", "+ can now administer the cluster as owner"),
+        ("identity-provider set corp --allowed-group guests", "+ can now log in as members of guests"),
+    ];
+    for (line, expected) in cases {
+        let output = cli(&format!("{line} --dry-run"));
+        assert!(
+            expected.split('|').all(|part| output.contains(part)),
+            "{line}: {output}"
+        );
+    }
+    assert!(!cli("group set partners --description x --dry-run").contains("access"));
+    assert_eq!(cli("history"), before);
+
+    let revision = object(&cluster, "accounts/acme")["revision"].take();
+    cli(cases[0].0);
+    assert!(cli(&format!("diff account acme {revision}")).contains("+ can now download from /inbox"));
+}
+
+#[test]
+fn review_shows_consequences() {
+    let _guard = concurrent_guard();
+    let cluster = start();
+    put(&cluster, "scripts/check", json!({"source": "#!/bin/sh\n"}));
+    put(&cluster, "scanners/check", json!({"type": "script", "script": "check"}));
+    let mut console = Console::sign_in(&cluster, "owner");
+
+    // The row of /inbox still says "Upload only", and must not inherit the full access of its parent.
+    console.open("/console/resources/accounts/acme");
+    console.click_text("Folders");
+    console.fill("Access", "Full");
+    console.click_text("Review and save");
+    console.wait_for_text("widens access, and affects 1 account");
+    console.wait_for_text("can now download from / Wider");
+    assert_eq!(
+        console.evaluate("document.querySelector('.access').innerText.includes('/inbox')"),
+        false
+    );
+    console.assert_accessible();
+
+    #[rustfmt::skip]
+    let cases = [
+        ("groups/partners?grants.0.path=/inbox", "affects 2 accounts"),
+        ("accounts/new?name=a&home.folder=/partners&allow_nested_homes=true", "contains the home of account acme"),
+        ("transfers/new?name=t&source.storage=files&source.path=/acme/inbox&destinations.0.storage=files&destinations.0.path=/erp", "files:/acme/inbox does not exist"),
+        ("identity-providers/new?name=p&type=http&url=https://example.org/&home.$on=false", "gives its users no home"),
+        ("scanners/new?name=s&address=127.0.0.1:1", "has just failed its test"),
+        ("storages/files?scanner=check", "will not run the script check, so every scan"),
+    ];
+    for (form, warning) in cases {
+        console.open(&format!("/console/resources/{form}"));
+        console.click_text("Review and save");
+        console.wait_for_text(warning);
+    }
+    console.click_text("Save");
+    console.wait_for_text("Applied on");
+    console.wait_for_text("will not run the script");
+
+    console.open("/console/partners/new");
+    console.fill("User name", "cole");
+    console.fill("Folder on the storage", "/partners");
+    console.click_text("Generated password");
+    console.click_text("Review");
+    console.wait_until("document.querySelector('#folder').validationMessage.includes('would contain the home')");
+    assert_eq!(console.page_errors(), [""; 0]);
+}
+
+#[test]
+fn failed_tests_and_unused_storages_leave_the_cluster_healthy() {
+    let _guard = concurrent_guard();
+    let cluster = start();
+    let (mut console, revision) = (
+        Console::sign_in(&cluster, "owner"),
+        object(&cluster, "history")["entries"][0].take(),
+    );
+    for (form, result) in [
+        ("storages/files", "The test succeeded"),
+        ("storages/files?root=/missing/folder", "The test failed"),
+        ("scanners/new?name=s&address=127.0.0.1:1", "Connection refused"),
+        (
+            "smtp-servers/new?name=m&host=127.0.0.1&port=1&from=a@example.org",
+            "Connection refused",
+        ),
+        (
+            "identity-providers/new?name=p&preset=openldap&servers=ldap://127.0.0.1:1&base_dn=dc%3Da&bind_template={username}@a",
+            "The test failed",
+        ),
+    ] {
+        console.open(&format!("/console/resources/{form}"));
+        console.click_text("Test");
+        console.wait_for_text(result);
+        assert_eq!(
+            console.evaluate("/os error|`/.test(document.querySelector('dialog[open]').innerText)"),
+            false
+        );
+    }
+    assert_eq!(object(&cluster, "history")["entries"][0], revision);
+    assert_eq!(object(&cluster, "status")["findings"], json!([]));
+    assert_eq!(object(&cluster, "events?type=storage-unhealthy")["events"], json!([]));
+
+    for name in ["unused", "used"] {
+        put(
+            &cluster,
+            &format!("storages/{name}?wait=enforced"),
+            json!({"root": format!("/missing/{name}")}),
+        );
+    }
+    put(&cluster, "accounts/cole", json!({"home": {"storage": "used"}}));
+    let problems = eventually("the problem", limits::LINE, || {
+        let problems = object(&cluster, "status")["problems"].to_string();
+        if problems.contains("storage/used") {
+            Ok(problems)
+        } else {
+            Err(problems)
+        }
+    });
+    assert!(!problems.contains("storage/unused"), "{problems}");
+}

@@ -1,0 +1,104 @@
+//! A directory user sends a folder to a recipient, who confirms a mailed code.
+
+use serde_json::{Value, json};
+
+use super::reports::{next_mail, start};
+use crate::support::ldap::{Slapd, put_provider};
+use crate::support::{Service, concurrent_guard, eventually, limits};
+use crate::web::file_api::curl_response;
+
+#[test]
+fn restricted_folder_link_of_a_directory_user() {
+    let _guard = concurrent_guard();
+    let (mut fixture, slapd) = (start(), Slapd::start());
+    let (user, mut provider) = (slapd.add_user(&fixture.cluster, "carol"), slapd.provider_spec());
+    (provider["sharing"], provider["recheck_interval"]) = (json!({"allow": "all"}), json!("1s"));
+    put_provider(&fixture.cluster, "corp", &provider);
+    fixture
+        .cli("settings set --public-host mft.example.org", "")
+        .assert_ok();
+    std::fs::create_dir_all(user.home.join("out/sub")).unwrap();
+    std::fs::write(user.home.join("out/sub/a.txt"), "shared content").unwrap();
+    std::fs::write(user.home.join("private"), "private content").unwrap();
+    std::os::unix::fs::symlink("../private", user.home.join("out/link")).unwrap();
+    let port = std::mem::ManuallyDrop::new(Service::create_as(&fixture.cluster, "http", &json!({}))).port;
+    let origin = format!("http://{}", fixture.cluster.nodes[0].socket_addr(port));
+
+    let request = json!({"kind": "download", "path": "/out", "message": "For <May>", "password": "sesame", "recipients": ["partner@example.org"], "restricted": true});
+    let (status, created) = curl_response(&[
+        "-u",
+        &format!("carol:{}", user.password),
+        "--json",
+        &request.to_string(),
+        &format!("{origin}/api/files/v1/shares"),
+    ]);
+    assert_eq!(status, 201, "{created}");
+    let mail = next_mail(&mut fixture);
+    assert!(
+        mail.contains("at Initech has shared a folder") && mail.contains("> For <May>") && !mail.contains("sesame"),
+        "{mail}"
+    );
+    let path = mail
+        .lines()
+        .find_map(|line| line.strip_prefix(&format!("http://mft.example.org:{port}")))
+        .unwrap();
+    let (url, jar) = (format!("{origin}{path}"), fixture.path("cookies"));
+    let post = |form: &str| curl_response(&["-b", &jar, "-c", &jar, "-d", form, &url]);
+    let ticket = |email: &str| {
+        post(&format!("email={email}"))
+            .1
+            .split_once("name=\"ticket\" value=\"")
+            .unwrap()
+            .1
+            .split('"')
+            .next()
+            .unwrap()
+            .to_owned()
+    };
+    let mut answer = || {
+        let (ticket, mail) = (ticket("Partner@example.org"), next_mail(&mut fixture));
+        format!(
+            "ticket={ticket}&code={}",
+            mail.lines().find(|line| line.len() == 8).unwrap()
+        )
+    };
+
+    let page = curl_response(&[&url]).1;
+    assert!(
+        page.contains("carol") && page.contains("Initech") && !page.contains("May"),
+        "{page}"
+    );
+    assert_eq!(post("password=sesame").0, 403);
+    assert_eq!(
+        post(&format!("ticket={}&code=--------", ticket("eve@example.org"))).0,
+        403
+    );
+    let guessed = answer();
+    for suffix in ["1", "2", "3", "4", "5", ""] {
+        assert_eq!(post(&format!("{guessed}{suffix}")).0, 403);
+    }
+    assert_eq!(post(&answer()).0, 303);
+    assert_ne!(post("file=/sub/a.txt").0, 200, "the code replaced the password");
+    assert!(post("list=1&password=sesame").1.contains("sub/a.txt"));
+    for form in ["file=/sub/a.txt", ""] {
+        let content = post(form).1;
+        assert!(
+            content.contains("shared content") && !content.contains("private"),
+            "{content}"
+        );
+    }
+    for file in ["/../private", "/%252e%252e/private", "/link"] {
+        assert_eq!(post(&format!("file={file}")).0, 404, "{file}");
+    }
+
+    let links = || fixture.cluster.api(0).get("/api/v1/shares?account=corp/carol").json()["shares"].take();
+    eventually("the uses are counted", limits::LINE, || {
+        (links()[0]["uses"] == 2).then_some(()).ok_or(links().to_string())
+    });
+    slapd.disable("carol");
+    eventually("the link ends", limits::LINE, || {
+        (post("").0 == 404).then_some(()).ok_or(String::new())
+    });
+    fixture.cli("identity-provider delete corp", "").assert_ok();
+    assert_eq!(links(), Value::Array(Vec::new()));
+}
