@@ -78,7 +78,7 @@ fn dispatch_with_an_arrival_mail() {
     console.click_text("Test again");
     console.wait_for_text("Sent a message");
     assert_eq!(mail.expect("recipients")["recipients"], json!(["me@example.org"]));
-    for text in ["Close", "Review and save", "Save", "Done"] {
+    for text in ["Close", "Review and save", "Save", "Continue"] {
         console.click_text(text);
     }
     console.fill("Send to", "ops@example.org");
@@ -151,9 +151,10 @@ fn dispatch_with_an_arrival_mail() {
     cluster.api(0).post(&format!("{factor}/enroll"), &json!({})).assert_ok();
     console.open(&format!("/console/accounts/{}", account.name));
     console.wait_until("document.querySelector('.facts > dd:nth-child(2) time')");
-    for text in ["Reset", "Delete", "Done"] {
-        console.click_text(text);
-    }
+    console.click_text("Reset");
+    console.wait_for_text("request is genuine");
+    console.click_text("Reset");
+    console.wait_for_text("Applied on");
     assert_eq!(cluster.api(0).get(&factor).status, 404);
     assert_eq!(console.page_errors(), [""; 0]);
 }

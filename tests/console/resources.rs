@@ -215,10 +215,11 @@ fn newcomer_creates_a_storage_a_transfer_and_a_mail_handler() {
     console.assert_accessible();
     console.fill("Port", "1");
     console.click_text("Review and save");
-    console.wait_for_text("Create storage acme");
+    console.wait_for_text("Create partner server acme");
     console.assert_accessible();
-    console.click_text("Cancel");
-    console.save_form();
+    for text in ["Cancel", "Review and save", "Save"] {
+        console.click_text(text);
+    }
     console.wait_for_text("ssh-ed25519 ");
     console.assert_accessible();
     assert_eq!(object(&cluster, "storages/acme")["spec"]["password_set"], true);

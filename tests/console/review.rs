@@ -39,7 +39,7 @@ fn dry_run_marks_every_way_to_widen_access() {
     put(
         &cluster,
         "settings/cluster",
-        json!({"mfa": {"required_for": [{"groups": ["partners"]}]}}),
+        json!({"mfa": {"required_for_administrators": true, "required_for": [{"groups": ["partners"]}]}}),
     );
     put(&cluster, "administrators/ann", json!({"role": "viewer"}));
     put(
@@ -48,12 +48,29 @@ fn dry_run_marks_every_way_to_widen_access() {
         json!({"type": "http", "url": "https://127.0.0.1:1/", "allow_private_network": true, "allowed_groups": ["staff"], "home": {"storage": "files", "folder": "/corp/{username}"}, "group_mappings": [{"external": "buyers", "groups": ["partners"]}]}),
     );
     let cli = |line: &str| cluster.cli(0, &Vec::from_iter(line.split(' ')), b"").assert_ok().stdout;
+    put(
+        &cluster,
+        "storages/vault",
+        json!({"root": "/missing/vault", "restricted": true}),
+    );
+    put(
+        &cluster,
+        "groups/secrecy",
+        json!({"grants": [{"glob": "/secret/**", "deny": ["read"]}]}),
+    );
+    put(
+        &cluster,
+        "groups/tables",
+        json!({"grants": [{"glob": "/**/*.csv", "allow": ["read"]}]}),
+    );
+    cli("group member add secrecy bolt");
+    cli("group member add tables bolt");
     let before = cli("history");
     #[rustfmt::skip]
     let cases = [
         ("account grant add acme --path /inbox --allow read", "widens access, and affects 1 account|+ can now download from /inbox"),
         ("account grant add acme --path /outbox --allow read", "+ can now download from /outbox (paths that match /outbox/*.key)"),
-        ("grant-set grant add extra --path /inbox --allow delete", "2 accounts|acme and bolt|users of corp in buyers|+ can now delete files in /inbox"),
+        ("grant-set grant add extra --path /inbox --allow delete", "2 accounts|acme|bolt|users of corp in buyers|+ can now delete files in /inbox"),
         ("group mount add partners --path /own --storage files --folder /own/{username} --allow read", "acme and bolt|reach files:/own/{username} through /own"),
         ("group member remove partners acme", "+ can now log in without a second factor|- can no longer download from /outbox"),
         ("group set partners --share-allow downloads", "+ can now share files"),
@@ -64,6 +81,13 @@ fn dry_run_marks_every_way_to_widen_access() {
         ("account delete acme", "narrows|- can no longer log in"),
         ("storage set files --read-only true", "2 accounts|- can no longer upload to /inbox"),
         ("administrator set ann --role owner", "+ can now administer the cluster as owner"),
+        ("api-token create job --administrator ann", "+ can now act as its administrator"),
+        ("identity-provider set corp --url https://127.0.0.1:2/", "+ may now admit other users"),
+        ("account set acme --share-max-lifetime 300d", "+ can now keep links"),
+        ("storage set vault --restricted false", "+ can now be mounted"),
+        ("settings set --mfa-required-for-administrators false", "+ administrators no longer need"),
+        ("account grant add bolt --path /outbox --allow write", "other permissions also apply to /outbox"),
+        ("group member remove secrecy bolt", "+ can now download from / (some paths that match /secret/**)"),
         ("identity-provider set corp --allowed-group guests", "+ can now log in as members of guests"),
     ];
     for (line, expected) in cases {
@@ -101,13 +125,30 @@ fn review_shows_consequences() {
         false
     );
     console.assert_accessible();
+    console.click_text("Cancel");
+    console.click_text("Add permission");
+    console.wait_until("document.getElementById('spec.home.grants.2.path')");
+    console.click("[name='spec.home.grants.2.path']");
+    console.type_text("/reports");
+    for text in ["Review and save", "Save"] {
+        console.click_text(text);
+    }
+    console.wait_for_text("Applied on");
+    assert!(cluster.path("files/partners/acme/reports").is_dir());
+    put(
+        &cluster,
+        "transfers/sweep",
+        json!({"paused": true, "source": {"storage": "files", "path": "/in", "recursive": true}, "destinations": [{"storage": "files", "path": "/out"}], "after": "delete"}),
+    );
 
     #[rustfmt::skip]
     let cases = [
-        ("groups/partners?grants.0.path=/inbox", "affects 2 accounts"),
+        ("groups/partners?sharing.allow=all", "affects 2 accounts"),
         ("accounts/new?name=a&home.folder=/partners&allow_nested_homes=true", "contains the home of account acme"),
         ("transfers/new?name=t&source.storage=files&source.path=/acme/inbox&destinations.0.storage=files&destinations.0.path=/erp", "files:/acme/inbox does not exist"),
         ("identity-providers/new?name=p&type=http&url=https://example.org/&home.$on=false", "gives its users no home"),
+        ("transfers/new?name=t&source.storage=files&source.path=/in/a&destinations.0.storage=files&destinations.0.path=/erp", "sweep may take the same files"),
+        ("scanners/check?max_size=1MiB", "Uploads larger than 1MiB"),
         ("scanners/new?name=s&address=127.0.0.1:1", "has just failed its test"),
         ("storages/files?scanner=check", "will not run the script check, so every scan"),
     ];

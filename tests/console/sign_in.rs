@@ -224,7 +224,7 @@ fn first_administrator_uses_the_link_of_init_and_enrolls() {
     console.wait_for_text("Operator on n1");
 
     console.press_with_control("k", 75);
-    console.wait_for_text("SMTP servers");
+    console.wait_for_text("Mail servers");
     console.assert_accessible();
     console.screenshots("search");
     console.type_text("profile");

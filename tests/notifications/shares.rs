@@ -73,9 +73,12 @@ fn restricted_folder_link_of_a_directory_user() {
         post(&format!("ticket={}&code=--------", ticket("eve@example.org"))).0,
         403
     );
-    let guessed = answer();
+    let (guessed, stranger) = (answer(), crate::support::address::allocate_client().to_string());
     for suffix in ["1", "2", "3", "4", "5", ""] {
-        assert_eq!(post(&format!("{guessed}{suffix}")).0, 403);
+        assert_eq!(
+            curl_response(&["--interface", &stranger, "-d", &format!("{guessed}{suffix}"), &url]).0,
+            403
+        );
     }
     assert_eq!(post(&answer()).0, 303);
     assert_ne!(post("file=/sub/a.txt").0, 200, "the code replaced the password");
@@ -99,6 +102,12 @@ fn restricted_folder_link_of_a_directory_user() {
     eventually("the link ends", limits::LINE, || {
         (post("").0 == 404).then_some(()).ok_or(String::new())
     });
-    fixture.cli("identity-provider delete corp", "").assert_ok();
+    // Without lookups, the link would work again.
+    (
+        provider["bind_dn"],
+        provider["bind_password"],
+        provider["bind_template"],
+    ) = (Value::Null, Value::Null, json!("{username}@example.org"));
+    put_provider(&fixture.cluster, "corp", &provider);
     assert_eq!(links(), Value::Array(Vec::new()));
 }

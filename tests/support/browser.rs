@@ -97,6 +97,13 @@ impl Browser {
     /// Sends a DevTools command and returns its result. Panics if the browser reports an error.
     #[track_caller]
     pub fn command(&mut self, method: &str, params: Value) -> Value {
+        let mut response = self.exchange(method, params);
+        assert!(response["error"].is_null(), "{method}: {}", response["error"]);
+        response["result"].take()
+    }
+
+    #[track_caller]
+    fn exchange(&mut self, method: &str, params: Value) -> Value {
         self.last_id += 1;
         let mut message = json!({"id": self.last_id, "method": method, "params": params});
         let is_page_command = !method.starts_with("Target.") && !method.starts_with("Browser.");
@@ -112,8 +119,7 @@ impl Browser {
                 panic!("{method}: no response from the browser");
             };
             if response["id"] == json!(self.last_id) {
-                assert!(response["error"].is_null(), "{method}: {}", response["error"]);
-                return response["result"].clone();
+                return response;
             }
             self.events.push(response);
         }
@@ -136,11 +142,11 @@ impl Browser {
     pub fn wait_until(&mut self, expression: &str) {
         let start = Instant::now();
         loop {
-            // The expression can throw during a navigation.
+            // The expression can throw, and the command can fail, during a navigation.
             let guarded =
                 format!("(() => {{ try {{ return Boolean({expression}) }} catch (e) {{ return false }} }})()");
             let params = json!({"expression": guarded, "returnByValue": true});
-            if self.command("Runtime.evaluate", params)["result"]["value"] == json!(true) {
+            if self.exchange("Runtime.evaluate", params)["result"]["result"]["value"] == json!(true) {
                 return;
             }
             if start.elapsed() > PAGE_TIMEOUT {

@@ -181,6 +181,31 @@ fn download_limit_is_exact_across_nodes() {
 }
 
 #[test]
+fn stalled_archives_of_a_folder_link_are_limited() {
+    use std::io::{Read, Write};
+
+    let shared = shared_cluster();
+    let site = Site::new(&shared);
+    site.account.write_sparse_file("in/large", 1 << 30);
+    let link = site.create(&json!({"kind": "download", "path": "/in"}));
+    let visitors = [(); 7].map(|()| {
+        let (mut socket, mut status) = (
+            std::net::TcpStream::connect(shared.nodes[0].socket_addr(site.service.port)).unwrap(),
+            [0; 12],
+        );
+        write!(
+            socket,
+            "POST {} HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n",
+            link.path
+        )
+        .unwrap();
+        socket.read_exact(&mut status).unwrap();
+        (socket, status)
+    });
+    assert_eq!([&visitors[5].1, &visitors[6].1], [b"HTTP/1.1 200", b"HTTP/1.1 503"]);
+}
+
+#[test]
 fn link_grants_no_more_than_its_owner_has_now() {
     let shared = shared_cluster();
     let mut site = Site::new(&shared);
@@ -253,7 +278,11 @@ fn creation_follows_the_policy_and_only_the_owner_revokes() {
     for (invalid, status) in [
         (json!({"kind": "upload", "path": "/in", "lifetime": "2h"}), 422),
         (json!({"kind": "upload", "path": "/report.html"}), 422),
-        (json!({"kind": "download", "path": "/in"}), 422),
+        (json!({"kind": "download", "path": "/in", "restricted": true}), 422),
+        (
+            json!({"kind": "download", "path": "/in", "recipients": ["a@b\r\nDATA"]}),
+            422,
+        ),
         (json!({"kind": "download", "path": "/missing"}), 404),
     ] {
         assert_eq!(site.try_create(&invalid).status, status, "{invalid}");

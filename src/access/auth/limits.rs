@@ -31,12 +31,14 @@ pub const MAX_NEW_SHARES: u32 = 300;
 pub const MAX_SHARE_RECIPIENTS: usize = 10;
 /// Maximum number of recipients to whom an account can send links per hour and node.
 pub const MAX_SHARE_MAILS: u32 = 100;
-/// Maximum number of codes for one recipient of a link, per hour and node.
-pub const MAX_CODES_PER_RECIPIENT: u32 = 10;
+/// Maximum number of times that a node sends the same code.
+pub const MAX_MAILS_PER_CODE: u32 = 3;
 /// Maximum number of codes for all links of an account, per hour and node.
 pub const MAX_CODES_PER_ACCOUNT: u32 = 300;
-/// Maximum number of attempts to enter one code, per node.
+/// Maximum number of attempts to enter one code, per client network and node.
 pub const MAX_CODE_ATTEMPTS: u32 = 5;
+/// The same for all networks together.
+pub const MAX_TOTAL_CODE_ATTEMPTS: u32 = 100;
 /// Maximum number of codes that are being sent at the same time.
 pub const MAX_PENDING_CODES: usize = 512;
 /// How long a code works.

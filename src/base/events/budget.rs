@@ -65,7 +65,7 @@ fn cause(event: &Event) -> Option<Payer> {
     let (name, provider): (&Name, &Option<Name>) = match event {
         Event::FileOperation(operation) => (&operation.account, &operation.details.provider),
         Event::LoginAccepted { account, provider, .. } => (account, provider),
-        Event::ShareCreated { account, .. } => (account, &None),
+        Event::ShareCreated { account, provider, .. } => (account, provider),
         _ => return None,
     };
     let account = AccountId {

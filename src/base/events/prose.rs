@@ -167,7 +167,7 @@ pub fn field(event: &Value, name: &str) -> String {
         },
         "file" => file_name(&plain(event.get("path").unwrap_or(&event["storage_path"]))).to_owned(),
         "user" if event["after_download"] == true => "The rule for downloaded files".to_owned(),
-        "user" if event["share"].is_string() && event["protocol"].is_string() => {
+        "user" if event["share"].is_string() && event["protocol"].is_string() || event["method"] == "share-link" => {
             format!("a share link of {}", summary::user(event))
         }
         "user" => summary::user(event),

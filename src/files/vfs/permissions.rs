@@ -20,6 +20,23 @@ pub struct Permissions {
 }
 
 impl Vfs {
+    /// Returns the user's start folder, or else the first folder in which the user may upload, unless that is the root.
+    pub fn working_folder(&self, principal: &argosy_session::Principal) -> Option<VirtualPath> {
+        let view = (self.inner.view)();
+        let account = principal.effective_account(&view).ok()?;
+        let writable = Access::new(view, account.clone())
+            .reach()
+            .into_iter()
+            .find(|reach| reach.operations.contains(&Operation::Write));
+        [
+            Some(account.spec.start_folder.clone()),
+            writable.map(|reach| reach.path),
+        ]
+        .into_iter()
+        .flatten()
+        .find(|folder| !folder.is_root())
+    }
+
     /// Returns whether a session on `service` may perform `operation` at `path`, and the rule that decides.
     ///
     /// The storage is not consulted, so symbolic links, quotas and scanners are not considered.

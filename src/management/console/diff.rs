@@ -8,7 +8,7 @@ use argosy_util::text::visible;
 
 use crate::form::compact_spec;
 use crate::form::draft::plain_text;
-use crate::form::labels::field_label;
+use crate::form::labels::{choice_label, field_label};
 use crate::html::ValueExt;
 use crate::prelude::*;
 
@@ -114,6 +114,11 @@ fn compare(path: &str, before: &Value, after: &Value, fields: &mut Vec<FieldDiff
         }
     } else {
         let [before, after] = sides.map(|side| match side {
+            Value::Object(fields) if fields.is_empty() && path.ends_with("after_download") => String::new(),
+            Value::String(cron) if path.ends_with("cron") => {
+                format!("{} ({})", crate::pages::schedule::describe(cron), visible(cron))
+            }
+            Value::String(name) if matches!(path, "type" | "preset" | "action.type") => choice_label(name),
             Value::Bool(flag) => if *flag { "Yes" } else { "No" }.to_owned(),
             Value::Array(items) if path.contains("grants.") => Vec::from_iter(
                 items
@@ -148,6 +153,6 @@ mod tests {
             .iter()
             .map(|field| [field.label(Kind::Account), field.before.clone(), field.after.clone()])
             .collect();
-        assert_eq!(shown, [["Grants › 2 › Path", "/b⟨U+202E⟩", ""]]);
+        assert_eq!(shown, [["Permissions in every folder › 2 › Folder", "/b⟨U+202E⟩", ""]]);
     }
 }

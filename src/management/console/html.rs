@@ -59,10 +59,12 @@ impl ValueExt for Value {
     }
 }
 
-/// Starts `text` with a capital letter.
+/// Starts `text` with a capital letter, unless it starts with a URL.
 pub fn capitalize(text: impl Display) -> String {
     let mut text = text.to_string();
-    if let Some(first) = text.get_mut(..1) {
+    if !text.split(' ').next().is_some_and(|word| word.contains("://"))
+        && let Some(first) = text.get_mut(..1)
+    {
         first.make_ascii_uppercase();
     }
     text
@@ -114,6 +116,13 @@ pub fn prose(message: impl Display) -> String {
                 label(name),
                 value.replace("true", "on").replace("false", "off")
             ),
+            None if matches!(
+                part,
+                "security" | "private_key" | "bind_dn" | "bind_password" | "max_size"
+            ) =>
+            {
+                crate::form::labels::field_label(part)
+            }
             None => part.to_owned(),
         },
     );

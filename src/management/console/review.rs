@@ -27,10 +27,14 @@ const MAX_SHOWN_OBJECTS: usize = 50;
 
 /// Objects to write and delete in one transaction.
 pub struct Change {
+    /// The label of the button that confirms.
+    pub verb: &'static str,
     /// A warning for the dialog, or nothing.
     pub notice: &'static str,
     title: String,
-    done: String,
+
+    /// The URL to open after saving.
+    pub done: String,
     document: ApplyDocument,
     /// The first invalid name, which [`submit`] reports like an objection of the API.
     invalid_name: Option<Problem>,
@@ -41,6 +45,7 @@ impl Change {
     pub fn new(title: impl ToString, done: impl ToString) -> Self {
         Self {
             notice: "",
+            verb: "Save",
             title: title.to_string(),
             done: done.to_string(),
             document: ApplyDocument::default(),
@@ -57,6 +62,7 @@ impl Change {
 
     /// Deletes an object, provided that it still has `revision`.
     pub fn delete(&mut self, kind: Kind, name: &str, revision: u64) {
+        self.verb = "Delete";
         if let Some(name) = self.expect_revision(kind, name, revision) {
             self.document.deletes.push(ObjectKey { kind, name });
         }
@@ -187,7 +193,7 @@ pub async fn submit(ctx: &Context, change: &Change) -> Result<Step> {
             let review = Review {
                 title: change.title.clone(),
                 notice: change.notice,
-                verb: if document.objects.is_empty() { "Delete" } else { "Save" },
+                verb: change.verb,
                 confirmation,
                 ..Review::new(&reply.details.plan.unwrap_or_default(), &document.objects)
             };

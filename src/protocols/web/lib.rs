@@ -43,6 +43,8 @@ pub struct HttpService {
     tls: TlsSource,
     sessions: SessionCache,
     page_cache: PageCache,
+    /// The listings and archives of each account's folder links.
+    shared_archives: argosy_session::permits::AccountPermits,
     rejection_log: LogLimiter,
     failed_login_log: LogLimiter,
 }
@@ -67,6 +69,7 @@ impl HttpService {
             tls,
             sessions,
             page_cache: PageCache::default(),
+            shared_archives: Default::default(),
             rejection_log: LogLimiter::default(),
             failed_login_log: LogLimiter::default(),
         });

@@ -85,6 +85,10 @@ pub const MAX_ARCHIVE_FORM_BYTES: usize = 2 * 1024 * 1024;
 pub const MAX_ARCHIVE_NAMES_BYTES: usize = 32 * 1024 * 1024;
 /// Maximum number of concurrent archive downloads in one session.
 pub const MAX_CONCURRENT_ARCHIVES: usize = 4;
+/// The same for all visitors of one account's folder links on one service.
+pub const MAX_SHARED_ARCHIVES: usize = 6;
+/// How long a visitor waits for one of those to end.
+pub const SHARED_ARCHIVE_WAIT: Duration = Duration::from_secs(2);
 /// Maximum size of the client metadata of a resumable upload.
 pub const MAX_UPLOAD_METADATA_BYTES: usize = 8 * 1024;
 /// How long a resumable upload is retained after its last change.

@@ -15,8 +15,8 @@ use argosy_model::catalog::codec::encoded_len;
 use argosy_model::catalog::limits::{MAX_MESSAGE_CHARS, MAX_SHARE_BYTES};
 use argosy_model::catalog::tables::shares::{Share, ShareOp, SharePolicy, ShareTarget};
 use argosy_model::catalog::{
-    Account, Object, OperationalOp, Outcome, PasswordHash, Precondition, ProviderSource, Rejection, StoragePath,
-    Transaction, View, Violation,
+    Account, Object, OperationalOp, Outcome, PasswordHash, Precondition, Rejection, StoragePath, Transaction, View,
+    Violation,
 };
 use argosy_model::clock::UnixMillis;
 use argosy_model::identity::AccountId;
@@ -147,9 +147,7 @@ pub fn policy(view: &View, session: &Session, account: &Account) -> SharePolicy 
         SharePolicy::of(view, account),
         session.provider().and_then(|name| view.identity_providers.get(name)),
     );
-    if provider
-        .is_some_and(|provider| !matches!(&provider.spec.source, ProviderSource::Ldap(ldap) if ldap.bind_dn.is_some()))
-    {
+    if provider.is_some_and(|provider| !provider.spec.can_look_up()) {
         policy.max_lifetime = policy.max_lifetime.min(DEFAULT_SHARE_LIFETIME);
     }
     policy

@@ -1,6 +1,6 @@
 //! Sends a link to its recipients, and the codes with which they confirm their addresses.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use argosy_events::prose::format_time;
@@ -8,19 +8,20 @@ use argosy_events::{Event, EventOutcome, ReasonCode};
 use argosy_model::catalog::tables::shares::{Share, ShareTarget};
 use argosy_model::clock::UnixMillis;
 use argosy_model::identity::{AccountId, effective_account};
-use argosy_model::ids::Name;
-use argosy_util::crypto::{RandomError, random};
+
+use argosy_util::address::client_network;
 use argosy_util::task::spawn;
 use argosy_util::text::{is_email, visible};
 use aws_lc_rs::constant_time::verify_slices_are_equal;
+use aws_lc_rs::hmac;
 use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 
 use super::NewShare;
 use crate::limits::{
-    CODE_MINUTES, MAX_CODE_ATTEMPTS, MAX_CODES_PER_ACCOUNT, MAX_CODES_PER_RECIPIENT, MAX_PENDING_CODES,
-    MAX_SHARE_MAILS, MAX_SHARE_RECIPIENTS,
+    CODE_MINUTES, MAX_CODE_ATTEMPTS, MAX_CODES_PER_ACCOUNT, MAX_MAILS_PER_CODE, MAX_PENDING_CODES, MAX_SHARE_MAILS,
+    MAX_SHARE_RECIPIENTS, MAX_TOTAL_CODE_ATTEMPTS,
 };
 use crate::links::{AccountMail, quote};
 use crate::reason::Reason;
@@ -31,7 +32,8 @@ use crate::{Authenticator, SelfServiceError};
 pub(super) struct MailLimits {
     links: HourlyCounts<AccountId>,
     codes_by_account: HourlyCounts<AccountId>,
-    codes_by_recipient: HourlyCounts<(Name, String)>,
+    mails_by_code: HourlyCounts<String>,
+    attempts_by_network: HourlyCounts<(String, IpAddr)>,
     attempts: HourlyCounts<String>,
     pending: Semaphore,
 }
@@ -41,8 +43,9 @@ impl MailLimits {
         Self {
             links: HourlyCounts::new(MAX_SHARE_MAILS),
             codes_by_account: HourlyCounts::new(MAX_CODES_PER_ACCOUNT),
-            codes_by_recipient: HourlyCounts::new(MAX_CODES_PER_RECIPIENT),
-            attempts: HourlyCounts::new(MAX_CODE_ATTEMPTS),
+            mails_by_code: HourlyCounts::new(MAX_MAILS_PER_CODE),
+            attempts_by_network: HourlyCounts::new(MAX_CODE_ATTEMPTS),
+            attempts: HourlyCounts::new(MAX_TOTAL_CODE_ATTEMPTS),
             pending: Semaphore::new(MAX_PENDING_CODES),
         }
     }
@@ -57,7 +60,7 @@ pub struct Challenge {
     expires_at: UnixMillis,
 }
 
-/// The code of a challenge for which nothing was sent. It is as long as a real one, so the sealed form does not reveal that.
+/// The code of a challenge for someone who is not a recipient. It is as long as a real one, so the sealed form does not reveal that.
 const NO_CODE: &str = "--------";
 
 impl Authenticator {
@@ -156,30 +159,40 @@ impl Authenticator {
 
     /// Starts to send a code if `email` is a recipient of `share`. Neither the result nor its timing shows whether it is.
     ///
-    /// # Errors
-    /// Fails if the random number generator fails.
-    pub fn challenge_recipient(&self, share: &Arc<Share>, email: &str) -> Result<Challenge, RandomError> {
-        let (limits, now) = (&self.inner.shares.mail, self.inner.node.clock.now());
-        let code = format!("{:08}", u64::from_le_bytes(random()?) % 100_000_000);
-        let recipient = share
+    /// The code stays the same for [`CODE_MINUTES`], so that the requests of a stranger cannot leave the recipient without one.
+    /// Returns `None` if the cluster's key is unavailable.
+    pub fn challenge_recipient(&self, share: &Arc<Share>, email: &str) -> Option<Challenge> {
+        let (limits, now, lifetime) = (
+            &self.inner.shares.mail,
+            self.inner.node.clock.now(),
+            CODE_MINUTES * 60_000,
+        );
+        let key = hmac::Key::new(hmac::HMAC_SHA256, &self.inner.node.derive(b"share code 1")?[..]);
+        let mac = hmac::sign(
+            &key,
+            format!("{} {} {}", share.id, now.0 / lifetime, email.to_ascii_lowercase()).as_bytes(),
+        );
+        let code = format!("{:08}", u64::from_le_bytes(*mac.as_ref().first_chunk()?) % 100_000_000);
+        let expires_at = UnixMillis(now.0.saturating_add(lifetime));
+        let Some(email) = share
             .restricted_to
             .iter()
             .find(|known| known.eq_ignore_ascii_case(email))
-            .cloned();
-        let recipient = recipient.filter(|to| {
-            limits
-                .codes_by_recipient
-                .try_count(&(share.id.clone(), to.clone()), now)
-                && limits.codes_by_account.try_count(&share.owner(), now)
-        });
-        let expires_at = UnixMillis(now.0.saturating_add(CODE_MINUTES * 60_000));
-        let Some(email) = recipient else {
-            return Ok(Challenge {
+            .cloned()
+        else {
+            return Some(Challenge {
                 email: email.to_owned(),
                 code: NO_CODE.to_owned(),
                 expires_at,
             });
         };
+        if !limits.mails_by_code.try_count(&code, now) || !limits.codes_by_account.try_count(&share.owner(), now) {
+            return Some(Challenge {
+                email,
+                code,
+                expires_at,
+            });
+        }
         let body = format!(
             "Your code for the link from {} is:\n\n{code}\n\nIt works for {CODE_MINUTES} minutes. If you did not ask for it, ignore this message.\n",
             share.account
@@ -202,7 +215,7 @@ impl Authenticator {
             };
             this.record_mail(&share, to, "code", result);
         });
-        Ok(Challenge {
+        Some(Challenge {
             email,
             code,
             expires_at,
@@ -211,10 +224,13 @@ impl Authenticator {
 
     /// Returns whether `code` answers a `challenge` that was issued for `share`.
     pub fn confirm_recipient(&self, share: &Share, challenge: Challenge, code: &str, peer: SocketAddr) -> bool {
-        let now = self.inner.node.clock.now();
+        let (limits, now) = (&self.inner.shares.mail, self.inner.node.clock.now());
         let is_confirmed = challenge.code != NO_CODE
             && now < challenge.expires_at
-            && self.inner.shares.mail.attempts.try_count(&challenge.code, now)
+            && limits
+                .attempts_by_network
+                .try_count(&(challenge.code.clone(), client_network(peer.ip()).addr()), now)
+            && limits.attempts.try_count(&challenge.code, now)
             && verify_slices_are_equal(challenge.code.as_bytes(), code.as_bytes()).is_ok();
         if is_confirmed {
             self.inner.node.journal.record(Event::ShareConfirmed {

@@ -20,14 +20,16 @@ pub struct Reach {
 }
 
 impl Access {
-    /// Returns what the grants allow for a file in `folder` that matches `pattern`, if one is given, and no other pattern.
-    pub fn granted_in(&self, folder: &VirtualPath, pattern: Option<&Pattern>) -> Operations {
+    /// Returns what the grants allow for a file in `folder` if it `matches` these patterns.
+    ///
+    /// The second argument of `matches` is true for the pattern of a denial.
+    pub fn granted_in(&self, folder: &VirtualPath, matches: &dyn Fn(&Pattern, bool) -> bool) -> Operations {
         let (Some(effective), path) = self.locate(folder) else {
             return Operations::NONE;
         };
         let covers = |scope: &GrantScope, denies| match scope {
             GrantScope::Below(_) => path.is_covered_by(scope, denies),
-            GrantScope::Matching(own) => Some(own) == pattern,
+            GrantScope::Matching(pattern) => matches(pattern, denies),
         };
         let is_allowed = |operation: &Operation| {
             self.is_valid

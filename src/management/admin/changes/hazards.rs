@@ -2,8 +2,13 @@
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
+use std::sync::Arc;
 
-use argosy_model::catalog::{Kind, ObjectKey, ProviderSource, Spec, View, folders};
+use argosy_model::access::Access;
+use argosy_model::catalog::{
+    Account, AfterDelivery, Grant, GrantScope, Kind, ObjectKey, Operations, ProviderSource, Spec, StoragePath,
+    Transfer, View, folders,
+};
 use argosy_util::text::enumerate;
 use futures_util::{StreamExt, stream};
 
@@ -16,13 +21,23 @@ const CONCURRENT_LOOKUPS: usize = 8;
 pub type Hazard = (ObjectKey, String);
 
 /// Returns the warnings about the objects that were `changed` between two views.
-pub async fn all(api: &AdminApi, [before, after]: [&View; 2], changed: &[ObjectKey]) -> Vec<Hazard> {
+pub async fn all(api: &AdminApi, [before, after]: [&Arc<View>; 2], changed: &[ObjectKey]) -> Vec<Hazard> {
     let mut hazards = scripts(api, after, changed).await;
     for key in changed {
+        let specific = match key.kind {
+            Kind::Account => inherited(before, after, key),
+            Kind::Transfer => competitors(after, key),
+            _ => None,
+        };
         hazards.extend(
-            homes(before, after, key)
-                .into_iter()
-                .map(|warning| (key.clone(), warning)),
+            [
+                homes(before, after, key),
+                specific.unwrap_or_default(),
+                scan_limits(before, after, key),
+            ]
+            .concat()
+            .into_iter()
+            .map(|warning| (key.clone(), warning)),
         );
     }
     let deadline = tokio::time::Instant::now() + limits::SOURCE_DEADLINE;
@@ -58,6 +73,11 @@ fn homes(before: &View, after: &View, key: &ObjectKey) -> Vec<String> {
             mount.storage,
             mount.folder
         );
+        if !mount.path.is_root() && mount.grants.is_empty() {
+            warnings.push(format!(
+                "{place} has no permissions of its own, so only other grants can allow anything in it"
+            ));
+        }
         if let Some(other) = folders::home_within(after, mount, key) {
             warnings.push(format!(
                 "{place} contains the home of {other}, and gives access to its files"
@@ -77,6 +97,95 @@ fn homes(before: &View, after: &View, key: &ObjectKey) -> Vec<String> {
         );
     }
     warnings
+}
+
+/// Warns of each new grant of an account that looks like a restriction, but is none.
+fn inherited(before: &View, after: &Arc<View>, key: &ObjectKey) -> Option<Vec<String>> {
+    fn grants(account: &Account) -> Vec<&Grant> {
+        account
+            .home
+            .iter()
+            .chain(&account.mounts)
+            .flat_map(|mount| &mount.grants)
+            .chain(&account.grants)
+            .collect()
+    }
+    let (old, new) = (before.accounts.get(&key.name), after.accounts.get(&key.name)?);
+    let (known, access) = (
+        old.as_ref().map(|old| grants(&old.spec)).unwrap_or_default(),
+        Access::new(after.clone(), new.clone()),
+    );
+    let added = grants(&new.spec)
+        .into_iter()
+        .filter(|grant| grant.allow != Operations::NONE && !known.contains(grant));
+    let warnings = added.filter_map(|grant| {
+        let GrantScope::Below(folder) = &grant.scope else {
+            return None;
+        };
+        let more = access.granted_in(folder, &|_, _| false).without(grant.allow);
+        (more != Operations::NONE).then(|| {
+            format!(
+                "other permissions also apply to {folder}, and allow this there: {}",
+                more.describe()
+            )
+        })
+    });
+    Some(warnings.collect())
+}
+
+/// Warns of each transfer that may take the same files, if one of the two removes them.
+fn competitors(view: &View, key: &ObjectKey) -> Option<Vec<String>> {
+    let own = &view.transfers.get(&key.name)?.spec;
+    let place = |transfer: &Transfer| StoragePath::new(transfer.source.storage.name(), &transfer.source.fixed_path());
+    let covers = |outer: &Transfer, inner: &Transfer| {
+        place(inner) == place(outer) || outer.source.recursive && place(inner).is_within(&place(outer))
+    };
+    let competes = |other: &Transfer| {
+        let (ours, theirs) = (&own.source.include, &other.source.include);
+        other.mode == own.mode
+            && (covers(own, other) || covers(other, own))
+            && [own.after, other.after] != [AfterDelivery::Keep; 2]
+            && (ours.is_empty() || theirs.is_empty() || ours.iter().any(|pattern| theirs.contains(pattern)))
+    };
+    let others = view
+        .transfers
+        .values()
+        .filter(|other| other.name != key.name && competes(&other.spec));
+    let warning = |name| {
+        format!(
+            "transfer `{name}` may take the same files, and one of the two can remove a file before the other has it; use one transfer with several destinations"
+        )
+    };
+    Some(
+        others
+            .take(limits::MAX_WARNINGS)
+            .map(|other| warning(&other.name))
+            .collect(),
+    )
+}
+
+/// Warns of the size limit of a scanner that is changed, or that an object starts to use.
+fn scan_limits(before: &View, after: &View, key: &ObjectKey) -> Vec<String> {
+    let [old, new] = [before, after]
+        .map(|view| Vec::from_iter(view.object(key).into_iter().flat_map(|object| object.spec.references())));
+    let scanners = new
+        .iter()
+        .filter(|to| !old.contains(to))
+        .chain([key])
+        .filter(|to| to.kind == Kind::Scanner)
+        .filter_map(|to| after.scanners.get(&to.name));
+    let warnings = scanners.map(|scanner| {
+        let outcome = if scanner.spec.on_failure == Default::default() {
+            "refused"
+        } else {
+            "accepted without a scan"
+        };
+        format!(
+            "uploads larger than {}, the maximum size of scanner `{}`, are {outcome}",
+            scanner.spec.max_size, scanner.name
+        )
+    });
+    warnings.collect()
 }
 
 async fn source(api: &AdminApi, before: &View, after: &View, key: &ObjectKey) -> Option<String> {

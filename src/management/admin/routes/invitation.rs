@@ -40,11 +40,14 @@ async fn create(call: Call, request: CreateInvitation) -> Result<Changed<NewInvi
     let token = token.map_err(Problem::internal)?;
     let url = format!("{}{}?token={token}", web_url(&view, &account)?, links::PATH);
     let expires_at = call.node.clock.now() + options.lifetime.unwrap_or(DEFAULT_LIFETIME).0;
-    let requester = call.caller.requester();
-    let sender = options
-        .sender
-        .or(requester.local_user.is_none().then_some(requester.actor))
-        .unwrap_or_default();
+    let actor = call.caller.requester().actor;
+    let is_local_user = call
+        .node
+        .status()
+        .members
+        .values()
+        .any(|member| actor.ends_with(&format!("@{}", member.name)));
+    let sender = options.sender.or((!is_local_user).then_some(actor)).unwrap_or_default();
     let message = options.message.unwrap_or_default();
     let invite = |current: &mut Account| {
         if current.email != account.spec.email {

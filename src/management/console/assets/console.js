@@ -149,7 +149,7 @@ document.addEventListener("close", ({ target: dialog }) => {
 
 // The link Delete of a row's menu leads to the review.
 if (location.hash === "#delete") $("form#delete")?.requestSubmit();
-$(".sidebar details [aria-current]")?.scrollIntoView({ block: "nearest" });
+if ($(".sidebar details[open]")) $("#navigation").scrollTop = $("#navigation").scrollHeight;
 
 on("click", ".row-menu > button", (button) => {
   const { top, bottom, right } = button.getBoundingClientRect();

@@ -31,6 +31,9 @@ on("keydown", ".trial input", (_, event) => {
   byId("test-again").click();
 });
 
+// Once the host key is in the form, the test continues with the login.
+on("click", "[data-retest]", () => document.addEventListener("argosy:updated", () => byId("run-test").click(), { once: true }));
+
 /** The controls for the storage and the folder that the picker fills in. */
 let picked;
 on("click", "[data-folder]", (button) => {
@@ -49,19 +52,26 @@ on("click", "[data-pick]", ({ dataset, value }) => {
 });
 
 // A folder inherits what the rows above it allow, so a preset also denies the rest of that.
-const boxes = (row, list) => all(`[type=checkbox][name$=".${list}"]`, row);
+// No preset allows symbolic links, so a denial of them fits every preset and is left alone.
+const deniesLinks = (row) => $("[name$='.deny'][value=links]", row).checked;
+const boxes = (row, list) => all(`[type=checkbox][name$=".${list}"]`, row).filter((box) => box.value !== "links" || !deniesLinks(row));
 const checked = (row, list) => boxes(row, list).filter((box) => box.checked).map((box) => box.value);
 const folderOf = (row) => `/${$("[name$='.path']", row).value.trim()}/`.replace(/\/+/g, "/");
 const hasPattern = (row) => all("[name$='.glob'], [name$='.regex']", row).some((input) => input.value);
 
+const isGlobal = (row) => Boolean($("[name^='spec.grants.']", row));
+
 function inherited(row, list) {
-  const isAbove = (other) => !hasPattern(other) && folderOf(row) !== folderOf(other) && folderOf(row).startsWith(folderOf(other));
-  return [...row.parentElement.tBodies].filter(isAbove).flatMap((other) => checked(other, list));
+  const applies = (other) => other !== row && (isGlobal(other) || other.parentElement === row.parentElement);
+  const isAbove = (other) => !hasPattern(other) && folderOf(row).startsWith(folderOf(other));
+  return all(".permissions tbody").filter(applies).filter(isAbove).flatMap((other) => checked(other, list));
 }
 
 function presetLists(row, preset) {
   const allow = preset.split(" ");
-  return { allow, deny: inherited(row, "allow").filter((operation) => !allow.includes(operation)) };
+  // A row for every folder can meet any permission of a home.
+  const others = isGlobal(row) ? boxes(row, "allow").map((box) => box.value).filter((name) => name !== "links") : inherited(row, "allow");
+  return { allow, deny: others.filter((operation) => !allow.includes(operation)) };
 }
 
 /** Selects the preset that says what `row` does, or else Custom. */
@@ -76,6 +86,7 @@ function detectPreset(row) {
 }
 
 on("change", ".permissions", (table) => {
+  [...table.tBodies].filter(hasPattern).forEach(detectPreset);
   const rows = [...table.tBodies].filter((row) => $("[data-preset]", row).value);
   for (const row of rows.sort((left, right) => folderOf(left).length - folderOf(right).length)) {
     for (const [list, operations] of Object.entries(presetLists(row, $("[data-preset]", row).value))) {

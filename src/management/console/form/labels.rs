@@ -19,10 +19,15 @@ const FIELDS: &[(&str, &str)] = &[
     ("eab_key_id", "External account key ID"), ("email", "E-mail address"), ("exclude", "Excluded file patterns"),
     ("external", "Group at the provider"), ("file_manager", "Web client"), ("files_allowed", "Allowed file patterns"),
     ("files_denied", "Denied file patterns"), ("filter.path", "Files"), ("filter", "Which events"),
-    ("from_name", "Sender name"), ("ftp.active", "Allow active mode"), ("glob", "Wildcard pattern"),
+    ("from_name", "Sender name"), ("group.mounts", "Folders"), ("http", "Web client"),
+    ("ftp.active", "Allow active mode"), ("glob", "Wildcard pattern"),
     ("grants.path", "Folder"), ("grants", "Permissions in every folder"), ("history_count", "Remembered passwords"),
     ("home.grants", "Permissions"), ("home", "Home folder"), ("hours", "Login hours"), ("idle", "Idle timeout"),
     ("in_doubt", "If a delivery is in doubt"), ("include", "File patterns"), ("kind", "Type"),
+    ("linger", "Minimum time in the source"), ("marker", "Marker file"), ("flatten", "Leave out subfolder names"),
+    ("transfer.mode", "Purpose"), ("tls.groups", "Key exchange groups"), ("account_budget", "Daily size per account"),
+    ("max_unauthenticated", "Maximum connections before login"),
+    ("max_unauthenticated_per_address", "Maximum connections before login, per address"),
     ("login_grace", "Time allowed for logging in"), ("max_inactivity", "Lock unused accounts after"),
     ("max_staged_age", "Keep unfinished uploads for"), ("max_staleness", "Stop serving without a leader after"),
     ("mfa.required_for", "Rules"), ("mounts.grants", "Permissions"), ("mounts.path", "Appears as"),
@@ -121,7 +126,8 @@ pub fn noun(identifier: &str) -> String {
 
 /// Turns the description of a field into its hint, without the sentences that apply only to JSON or repeat `label`.
 pub fn hint(description: &str, label: &str) -> String {
-    const FILLERS: &str = "a an the of to for in s is its that be which with as free form number name user server tcp";
+    const FILLERS: &str = "a an the of on to for in s is holds files its that be which with as free form number name user server tcp \
+        authentication display";
     let (description, label) = (description.replace('\n', " "), label.to_lowercase());
     let is_new =
         |word: &str| !label.contains(word.trim_end_matches('s')) && !FILLERS.split(' ').any(|filler| filler == word);
@@ -147,6 +153,13 @@ pub fn hint(description: &str, label: &str) -> String {
     };
     let parts = text.split('`').enumerate().map(|(index, part)| match index % 2 {
         0 => part.to_owned(),
+        _ if matches!(
+            part,
+            "true" | "false" | "url" | "port" | "folder" | "starttls" | "tls" | "none"
+        ) =>
+        {
+            format!("“{}”", choice_label(part))
+        }
         _ if is_field(part) => format!("“{}”", field_label(part)),
         _ => format!("`{part}`"),
     });

@@ -43,7 +43,7 @@ fn main_fields(kind: Kind, spec: &Value) -> &'static str {
         (Kind::ReportSchedule, _) => "report cron to storage folder enabled",
         (Kind::SmtpServer, _) => "host port security from from_name username password",
         (Kind::EventHandler, _) => {
-            "filter filter.events filter.accounts action action.smtp_server action.to action.to_account action.url action.allow_private_network \
+            "action filter filter.events filter.accounts action.smtp_server action.to action.to_account action.url action.allow_private_network \
              action.script \
              action.driver action.host action.port action.transport action.format action.database action.username \
              action.password action.stdout enabled"
@@ -177,9 +177,9 @@ pub fn schema(kind: Kind, input: &Value, spec: &Value) -> Value {
 fn unused_service_fields(protocol: &str) -> &'static [&'static str] {
     match protocol {
         "sftp" => &["ftp", "http", "tls"],
-        "http" => &["ftp", "host_keys", "ssh", "tls"],
-        "https" => &["ftp", "host_keys", "ssh"],
-        _ => &["host_keys", "http", "ssh"],
+        "http" => &["ftp", "host_keys", "ssh", "tls", "user_authorities"],
+        "https" => &["ftp", "host_keys", "ssh", "user_authorities"],
+        _ => &["host_keys", "http", "ssh", "user_authorities"],
     }
 }
 
@@ -233,6 +233,14 @@ fn annotate(kind: Kind, schema: &mut Value, path: &str, main: &[&str], defaults:
                 field["description"] = "".into()
             }
             (Kind::EventHandler, "transfers") => field["items"]["x-ref"] = "transfer".into(),
+            (Kind::Group, "mounts") => {
+                field["description"] =
+                    "Folders that every member sees. In a folder, `{username}` stands for the member’s name.".into()
+            }
+            (_, "mounts") => field["description"] = "Folders from elsewhere that appear within the home.".into(),
+            (_, "grants") => {
+                field["description"] = "A row also applies to subfolders. What nothing allows is denied.".into()
+            }
             (_, "cron") => field["description"] = "".into(),
             (Kind::HostKey, "algorithm") => field["enum"] = json!(SSH_KEY_TYPES),
             (Kind::EventHandler, "events" | "exclude_events") => {

@@ -3,7 +3,7 @@
 use argosy_api::accounts::{
     CreateFolders, CreateInvitation, EndpointQuery, Endpoints, Folders, InvitationOptions, ListEndpoints, NewInvitation,
 };
-use argosy_model::catalog::{Account, GrantScope, Operations, SETTINGS_NAME, Settings, Storage};
+use argosy_model::catalog::{Account, GrantScope, Operations, SETTINGS_NAME, Settings};
 use argosy_model::endpoints::{Endpoint, Fingerprint};
 use argosy_model::path::VirtualPath;
 use argosy_util::crypto::fill_random;
@@ -13,8 +13,6 @@ use super::accounts::account_url;
 use crate::prelude::*;
 use crate::review::{self, Change, Step};
 
-/// Maximum number of storages that the wizard offers.
-const MAX_STORAGES: usize = 200;
 /// The characters of a generated password. None resembles another, and their number divides 256.
 const PASSWORD_ALPHABET: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
 /// The length of a generated password, unless the policy requires more.
@@ -93,20 +91,13 @@ pub fn browser_host(ctx: &Context) -> String {
 struct WizardPage<'a> {
     ctx: &'a Context,
     layouts: &'static [Layout],
-    /// The names of the storages, with the cluster's own before those on remote servers.
+    /// The names of the cluster's own storages.
     storages: Vec<String>,
     can_invite: bool,
 }
 
 async fn form(ctx: Context) -> Result {
-    let mut storages = Typed::<Storage>::all(ctx.objects(Kind::Storage, MAX_STORAGES).await?)?;
-    storages.sort_by_key(|storage| {
-        (
-            storage.spec.read_only,
-            !storage.spec.required,
-            storage.name.as_str() != "files",
-        )
-    });
+    let storages = super::storages::own(&ctx).await?;
     let storages = storages.iter().map(|storage| storage.name.to_string()).collect();
     let can_invite = settings(&ctx).await?.spec.public_host.is_some();
     render(&WizardPage {

@@ -116,7 +116,7 @@ impl Demo {
         if self.dir.join(PASSWORD_FILE).exists() {
             return Ok(());
         }
-        sys::create_private_dir(&self.dir.join("files/partners"))?;
+        sys::create_private_dir(&self.dir.join("files/suppliers"))?;
         let home = self.dir.join("files/demo");
         for folder in ["inbox", "outbox", "uploads"] {
             sys::create_private_dir(&home.join(folder))?;

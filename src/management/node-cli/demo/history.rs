@@ -104,7 +104,7 @@ impl History<'_> {
             Name::parse("files")?,
         );
         let path = |folder: &str| VirtualPath::parse(format!("{folder}/{account}/{name}").as_bytes());
-        let (tracking, source) = (Tracking::generate(time, account.to_owned()), path("/partners")?);
+        let (tracking, source) = (Tracking::generate(time, account.to_owned()), path("/suppliers")?);
         let mut upload = FileOperation {
             verb: FileVerb::Uploaded,
             account: account.parse()?,

@@ -62,18 +62,18 @@
   name: acme
   spec:
     description: Acme Corp, a sample partner
-    home: { storage: files, folder: /partners/acme, grants: [{allow: [all], deny: [links]}] }
+    home: { storage: files, folder: /suppliers/acme, grants: [{allow: [all], deny: [links]}] }
     password: {{password}}
 - kind: account
   name: globex
   spec:
     description: Globex Inc, a sample partner
-    home: { storage: files, folder: /partners/globex, grants: [{allow: [all], deny: [links]}] }
+    home: { storage: files, folder: /suppliers/globex, grants: [{allow: [all], deny: [links]}] }
     password: {{password}}
 - kind: transfer
   name: orders
   spec:
-    source: { storage: files, path: /partners, recursive: true }
+    source: { storage: files, path: /suppliers, recursive: true }
     destinations: [{ storage: files, path: /erp, overwrite: replace }]
     after: archive
     archive: { path: /archive }

@@ -86,7 +86,7 @@ async fn create(
     connection: &Connection,
     session: &Arc<Session>,
     head: &Parts,
-    request: CreateShare,
+    mut request: CreateShare,
 ) -> Result<Response, ErrorResponse> {
     let _busy = connection.mark_busy();
     if !connection.http_settings().file_manager {
@@ -95,6 +95,8 @@ async fn create(
         ));
     }
     let target = inspect(connection, session, &request).await?;
+    request.recipients.sort();
+    request.recipients.dedup();
     let default_uses = matches!(request.kind, ShareKind::Upload).then_some(DEFAULT_SHARE_UPLOADS);
     let new = NewShare {
         path: request.path,

@@ -4,7 +4,6 @@
 
 use std::fmt::Display;
 
-use argosy_model::access::Access;
 use argosy_model::catalog::Operation;
 use argosy_model::catalog::tables::shares::SharePolicy;
 use argosy_model::clock::UnixMillis;
@@ -60,23 +59,9 @@ fn icon(name: &[u8]) -> &'static str {
     found.map_or("", |(icon, _)| icon)
 }
 
-/// Returns `next`, or instead of the root, the account's start folder or else the first folder in which it may upload.
+/// Returns `next`, or instead of the root, the page of the user's working folder.
 pub(super) fn landing(connection: &Connection, principal: &Principal, next: &str) -> String {
-    let view = (connection.service.node.views)();
-    let folder = principal
-        .effective_account(&view)
-        .ok()
-        .filter(|_| next == "/files/")
-        .and_then(|account| {
-            let mut reach = Access::new(view.clone(), account.clone()).reach().into_iter();
-            let writable = reach
-                .find(|reach| reach.operations.contains(&Operation::Write))
-                .map(|reach| reach.path);
-            [Some(account.spec.start_folder.clone()), writable]
-                .into_iter()
-                .flatten()
-                .find(|folder| !folder.is_root())
-        });
+    let folder = connection.vfs.working_folder(principal).filter(|_| next == "/files/");
     folder.map_or_else(|| next.to_owned(), |folder| folder_url(&folder) + "?start")
 }
 

@@ -359,11 +359,16 @@ fn change_operational(
             shares.remove_account(&key.name.clone().into(), &mut changes);
         }
     }
-    for (key, _) in touched
-        .iter()
-        .filter(|(key, put)| key.kind == Kind::IdentityProvider && put.is_none())
-    {
-        next.operational.shares.remove_provider(&key.name, &mut changes);
+    // Those of external users end with their provider, and when it can no longer tell who has left.
+    for key in touched.keys().filter(|key| key.kind == Kind::IdentityProvider) {
+        let can_look_up = |view: &View| {
+            view.identity_providers
+                .get(&key.name)
+                .map(|provider| provider.spec.can_look_up())
+        };
+        if can_look_up(next) < can_look_up(before) {
+            next.operational.shares.remove_provider(&key.name, &mut changes);
+        }
     }
     for operation in &command.transaction.operational {
         next.operational.apply(operation, revision, command.at, &mut changes)?;

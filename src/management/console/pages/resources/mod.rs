@@ -5,8 +5,10 @@ mod uses;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use argosy_api::accounts::{CreateFolders, Folders};
 use argosy_api::status::{GetStatus, NodeStatus};
 use argosy_model::health::Coordination;
+use argosy_model::path::VirtualPath;
 use argosy_model::schema::{properties, variant};
 
 use super::storages;
@@ -19,7 +21,7 @@ use crate::html::{ValueExt, capitalize, label};
 use crate::navigation::{collection_url, form_url, list_url, object_url, page_of};
 use crate::objects;
 use crate::prelude::*;
-use crate::review::{self, Change};
+use crate::review::{self, Change, Step};
 
 const PAGE_SIZE: usize = 50;
 /// Maximum number of names that a picker suggests.
@@ -273,6 +275,26 @@ struct FormState {
 }
 
 impl FormState {
+    fn is_server(&self) -> bool {
+        self.kind == Kind::Storage && storages::is_remote(&self.draft)
+    }
+
+    fn noun(&self) -> String {
+        noun(if self.is_server() {
+            "partner server"
+        } else {
+            self.kind.as_str()
+        })
+    }
+
+    fn list_url(&self) -> String {
+        if self.is_server() {
+            storages::SERVERS.to_owned()
+        } else {
+            list_url(self.kind)
+        }
+    }
+
     fn exists(&self) -> bool {
         self.revision > 0 || self.kind.metadata().singleton.is_some()
     }
@@ -310,7 +332,7 @@ impl FormState {
             .map(|error| capitalize(error.to_string().replace('`', "")))
             .unwrap_or_default();
         let cancel_url = if self.back.is_empty() {
-            list_url(self.kind)
+            self.list_url()
         } else {
             self.back.clone()
         };
@@ -423,7 +445,19 @@ async fn show(ctx: &Context, kind: Kind, object: Option<&Object>) -> Result {
         list if list.at("0").is_object() => (label(name), serde_yaml_ng::to_string(list).unwrap_or_default()),
         _ => (field_label(name), cell(&spec, name)),
     };
-    let facts = computed.map(fact).filter(|(_, text)| !text.is_empty()).collect();
+    let facts = computed
+        .map(fact)
+        .filter(|(_, text)| !text.is_empty() && kind != Kind::Account)
+        .collect();
+    // The sidebar, the breadcrumb and the guide follow the address.
+    let ctx = &Context {
+        uri: if state.is_server() {
+            http::Uri::from_static(storages::SERVERS)
+        } else {
+            ctx.uri.clone()
+        },
+        ..ctx.clone()
+    };
     render(&FormPage {
         ctx,
         kind,
@@ -431,7 +465,7 @@ async fn show(ctx: &Context, kind: Kind, object: Option<&Object>) -> Result {
         object,
         form: state.render(ctx, None)?,
         yaml: to_yaml(kind, &state.name, &spec),
-        list_url: list_url(kind),
+        list_url: state.list_url(),
         object_url: object_url(kind, &state.name),
         form_url: form_url(kind, &state.name),
         facts,
@@ -490,7 +524,7 @@ async fn save(ctx: &Context, state: &FormState, spec: Value) -> Result {
     let title = format!(
         "{} {} {name}",
         if state.exists() { "Change" } else { "Create" },
-        noun(kind.as_str())
+        state.noun()
     );
     let done = Some(state.back.clone()).filter(|back| !back.is_empty());
     let mut change = Change::new(title, done.unwrap_or_else(|| object_url(kind, name)));
@@ -502,7 +536,45 @@ async fn save(ctx: &Context, state: &FormState, spec: Value) -> Result {
     }
     change.put(kind, name, spec, state.revision);
     state.uses.iter().for_each(|usage| usage.add_to(&mut change, name));
-    review::respond(ctx, &change).await
+    let mut reply = match review::submit(ctx, &change).await? {
+        Step::Dialog(dialog) => return Ok(dialog),
+        Step::Applied(reply) => reply,
+    };
+    // The nodes cannot log in to a new server before it is trusted and has our key.
+    if state.is_server() && !state.exists() {
+        return Ok(ctx.redirect(
+            &change.done,
+            "Saved. Once the server’s operator has set up the login, test the connection.",
+        ));
+    }
+    if kind == Kind::Account {
+        let known = listed_folders(&state.base.parse().unwrap_or_default());
+        for path in listed_folders(&state.draft).difference(&known) {
+            let created = ctx
+                .call(CreateFolders {
+                    name: name.parse()?,
+                    folders: Folders {
+                        paths: vec![path.clone()],
+                    },
+                })
+                .await;
+            reply.warnings.extend(created.err().map(|error| error.message));
+        }
+    }
+    review::applied(&change, &reply)
+}
+
+/// Returns the subfolders that the permissions of an account's home and mounts let it list. It may be unable to create them.
+fn listed_folders(account: &Value) -> BTreeSet<VirtualPath> {
+    let grants = account
+        .items("mounts")
+        .iter()
+        .chain([&account["home"]])
+        .flat_map(|mount| mount.items("grants"));
+    let paths = grants
+        .filter(|grant| grant.items("allow").contains(&json!("list")))
+        .filter_map(|grant| VirtualPath::parse(grant["path"].as_str()?.as_bytes()).ok());
+    paths.filter(|path| !path.is_root()).collect()
 }
 
 fn count_values(value: &Value) -> usize {

@@ -66,7 +66,8 @@ function enableDragAndDrop(getDropFolder) {
   document.addEventListener('dragover', (event) => {
     if (!hasFiles(event)) return;
     event.preventDefault();
-    event.dataTransfer.dropEffect = getDropFolder() === null ? 'none' : 'copy';
+    // A folder that accepts no uploads needs the drop too, to say so.
+    event.dataTransfer.dropEffect = 'copy';
   });
   document.addEventListener('drop', async (event) => {
     if (!hasFiles(event)) return;

@@ -38,7 +38,7 @@ use crate::auth::{self, LoginError};
 use crate::connection::Connection;
 use crate::files::archive;
 use crate::files::archive::plan::{ArchiveItem, collect_items};
-use crate::limits::{MAX_SHARE_NAME_BYTES, PAGE_ROWS};
+use crate::limits::{MAX_SHARE_NAME_BYTES, MAX_SHARED_ARCHIVES, PAGE_ROWS, SHARED_ARCHIVE_WAIT};
 use crate::response::{self, Response};
 use crate::session_cache::SessionGuard;
 use crate::uri::{Query, Target};
@@ -316,15 +316,36 @@ async fn download(
         let path = target
             .and_then(|target| target.path.rebase(&VirtualPath::root(), &share.path))
             .ok_or(VfsError::NotFound)?;
-        return send_file(connection, head, guard, share, &path).await;
+        return match send_file(connection, head, guard, share, &path).await {
+            Err(refusal) if refusal.0.code == ReasonCode::NotFound => Ok(page(
+                connection,
+                StatusCode::NOT_FOUND,
+                Some(share),
+                Step::Start,
+                "This file is no longer in the folder.",
+            )),
+            result => result,
+        };
     }
-    let permit = guard
-        .try_acquire_archive_permit()
+    let permit = connection
+        .service
+        .shared_archives
+        .acquire(&share.owner(), MAX_SHARED_ARCHIVES, SHARED_ARCHIVE_WAIT)
+        .await
         .ok_or_else(|| Refusal::new(ReasonCode::Busy, "too many archives are being downloaded"))?;
     let roots = [share.path.clone()];
-    let mut items = collect_items(vfs, guard.session(), roots.to_vec())
-        .await
-        .map_err(|(_, error)| error)?;
+    let mut items = match collect_items(vfs, guard.session(), roots.to_vec()).await {
+        Err((_, VfsError::Limit(_))) => {
+            return Ok(page(
+                connection,
+                StatusCode::PAYLOAD_TOO_LARGE,
+                None,
+                Step::Start,
+                "This folder has too many files. Ask the sender for a link to a part of it.",
+            ));
+        }
+        items => items.map_err(|(_, error)| error)?,
+    };
     if form.get("list").is_none() {
         connection.service.node.authenticator.count_share_use(share).await?;
         return Ok(archive::respond(vfs, guard, permit, &roots, items));
@@ -363,9 +384,7 @@ async fn send_file(
         {
             return Err(changed());
         }
-        if range.is_none_or(|range| range.as_bytes().starts_with(b"bytes=0-")) {
-            connection.service.node.authenticator.count_share_use(share).await?;
-        }
+        connection.service.node.authenticator.count_share_use(share).await?;
         Ok(attributes)
     };
     let attributes = admitted.await.inspect_err(|_| file.suppress_event())?;

@@ -83,7 +83,7 @@ pub(super) fn confirm(
         let challenge = node
             .authenticator
             .challenge_recipient(share, email.trim())
-            .map_err(unavailable)?;
+            .ok_or_else(|| unavailable("the cluster key is unavailable"))?;
         let ticket = sealed::seal(&node.secret, &purpose, &challenge).map_err(unavailable)?;
         return Ok(page(connection, StatusCode::OK, Some(share), Step::Code(&ticket), ""));
     }

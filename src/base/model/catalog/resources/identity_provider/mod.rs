@@ -217,6 +217,11 @@ impl IdentityProvider {
         }
     }
 
+    /// Returns whether users can be looked up without their credentials, which shows that one has left.
+    pub fn can_look_up(&self) -> bool {
+        matches!(&self.source, ProviderSource::Ldap(ldap) if ldap.bind_dn.is_some())
+    }
+
     /// Iterates over the external groups that the spec mentions, possibly with duplicates.
     pub fn mentioned_groups(&self) -> impl Iterator<Item = &String> {
         let mapped = self.group_mappings.iter().map(|mapping| &mapping.external);

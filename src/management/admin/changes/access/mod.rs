@@ -1,5 +1,7 @@
 //! Compares what users may do in two views, and describes the difference in words.
 
+mod safeguards;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -59,6 +61,11 @@ fn compare(views: [&Arc<View>; 2], changed: &[ObjectKey]) -> AccessReview {
         names.extend(views[1].objects(kind).names(None).take_while(|_| is_shared));
         names
     };
+    for key in changed.iter().filter(|key| key.kind != Kind::Account) {
+        let mut change = Difference::default();
+        change.safeguards(views, key);
+        change.add_to(&mut review, format!("{} {}", key.kind, key.name));
+    }
     for name in named(Kind::Administrator) {
         let mut change = Difference::default();
         change.role(views.map(|view| {
@@ -80,6 +87,17 @@ fn compare(views: [&Arc<View>; 2], changed: &[ObjectKey]) -> AccessReview {
             ..Difference::default()
         };
         change.users(users);
+        if edited.contains(name)
+            && let Ok(name) = Name::parse(name)
+        {
+            change.safeguards(
+                views,
+                &ObjectKey {
+                    kind: Kind::Account,
+                    name,
+                },
+            );
+        }
         review.accounts += usize::from(!change.effects.is_empty());
         change.add_to(&mut review, name.to_owned());
     }
@@ -87,7 +105,7 @@ fn compare(views: [&Arc<View>; 2], changed: &[ObjectKey]) -> AccessReview {
     review
 }
 
-/// Compares a user in no mapped group, and one in each of them.
+/// Compares a user in no mapped group, one in each of them, and one in all.
 fn compare_provider(review: &mut AccessReview, views: [&Arc<View>; 2], name: &str) {
     let (Ok(name), Ok(anyone)) = (Name::parse(name), Name::parse(USERNAME_PLACEHOLDER)) else {
         return;
@@ -97,10 +115,17 @@ fn compare_provider(review: &mut AccessReview, views: [&Arc<View>; 2], name: &st
         .iter()
         .flatten()
         .flat_map(|provider| &provider.spec.group_mappings);
-    let mut common = Vec::new();
-    for group in BTreeSet::from_iter(mappings.map(|mapping| Some(&mapping.external)).chain([None])) {
+    let (all, mut known) = (
+        Vec::from_iter(BTreeSet::from_iter(mappings.map(|mapping| mapping.external.clone()))),
+        BTreeSet::new(),
+    );
+    for groups in [&[][..]]
+        .into_iter()
+        .chain(all.chunks(1))
+        .chain((all.len() > 1).then_some(&all[..]))
+    {
         let identity = ExternalIdentity {
-            groups: group.into_iter().cloned().collect(),
+            groups: groups.to_vec(),
             ..ExternalIdentity::new(name.clone(), anyone.clone(), UnixMillis(0))
         };
         let mut change = Difference::default();
@@ -120,7 +145,7 @@ fn compare_provider(review: &mut AccessReview, views: [&Arc<View>; 2], name: &st
             let spec = &provider.filter(|provider| provider.spec.enabled)?.spec;
             spec.group_mappings
                 .iter()
-                .filter(|mapping| Some(&mapping.external) == group)
+                .filter(|mapping| groups.contains(&mapping.external))
                 .filter_map(|mapping| mapping.admin_role)
                 .max()
         }));
@@ -128,13 +153,17 @@ fn compare_provider(review: &mut AccessReview, views: [&Arc<View>; 2], name: &st
             let groups = [old, new].map(|provider| &provider.spec.allowed_groups[..]);
             change.allow_list(groups, ["log in as members of", "any group"], String::eq, String::clone);
         }
-        match group {
-            None => {
-                common.clone_from(&change.effects);
-                change.add_to(review, format!("users of {name}"));
-            }
-            Some(group) if change.effects != common => change.add_to(review, format!("users of {name} in {group}")),
-            Some(_) => {}
+        let which = match groups {
+            [] => String::new(),
+            [group] => format!(" in {group}"),
+            _ => " in all mapped groups".to_owned(),
+        };
+        let is_news = change.effects.iter().any(|effect| !known.contains(effect));
+        if groups.is_empty() {
+            known.extend(change.effects.clone());
+        }
+        if is_news {
+            change.add_to(review, format!("users of {name}{which}"));
         }
     }
 }
@@ -316,6 +345,12 @@ impl Difference<'_> {
         );
     }
 
+    fn safeguards(&mut self, views: [&Arc<View>; 2], key: &ObjectKey) {
+        for effect in safeguards::weakened(views.map(Arc::as_ref), key) {
+            self.say(effect.to_owned(), true);
+        }
+    }
+
     fn role(&mut self, [old, new]: [Option<AdminRole>; 2]) {
         if let Some(role) = old.max(new).filter(|_| old != new) {
             self.can(new > old, &format!("administer the cluster as {}", role.as_str()));
@@ -374,6 +409,15 @@ impl Difference<'_> {
         }
     }
 
+    fn expiry(&mut self, times: [Option<UnixMillis>; 2], verb: &str) {
+        self.allow_list(
+            times.each_ref().map(Option::as_slice),
+            [verb, "further notice"],
+            UnixMillis::ge,
+            |time| argosy_events::prose::format_time(*time),
+        );
+    }
+
     /// Compares everything but folders.
     fn rules(&mut self, old: &User, new: &User) {
         for (is_gained, from, to) in [(true, old, new), (false, new, old)] {
@@ -385,7 +429,22 @@ impl Difference<'_> {
                 self.can(is_gained, what);
             }
         }
+        let [before, after] =
+            [old, new].map(|user| SharePolicy::of(user.access.view(), user.access.account()).max_lifetime);
+        if before != after {
+            self.say(format!("can now keep links for up to {after}"), after > before);
+        }
         let accounts = [old, new].map(|user| user.access.account());
+        for key in &accounts[1].keys {
+            if let Some(old) = accounts[0]
+                .keys
+                .iter()
+                .find(|old| old.key == key.key && old.expires_at != key.expires_at)
+            {
+                let verb = format!("use the key {} until", argosy_crypto::keys::line_fingerprint(&key.key));
+                self.expiry([old.expires_at, key.expires_at], &verb);
+            }
+        }
         let within = |outer: &Network, inner: &Network| outer.contains(&**inner);
         self.allow_list(
             accounts.map(|account| &account.allowed_networks[..]),
@@ -416,12 +475,7 @@ impl Difference<'_> {
             Hours::eq,
             show,
         );
-        self.allow_list(
-            accounts.map(|account| account.expires_at.as_slice()),
-            ["log in until", "further notice"],
-            UnixMillis::ge,
-            |time| argosy_events::prose::format_time(*time),
-        );
+        self.expiry(accounts.map(|account| account.expires_at), "log in until");
         self.allow_list(
             accounts.map(|account| account.restrictions.max_upload_size.as_slice()),
             ["upload files up to", "any size"],
@@ -431,10 +485,14 @@ impl Difference<'_> {
     }
 
     fn folder(&mut self, users: [Option<&User>; 2], folder: &VirtualPath, patterns: &[Pattern]) {
-        let granted =
-            |pattern| users.map(|user| user.map_or(Operations::NONE, |user| user.access.granted_in(folder, pattern)));
+        let [old, new] = users.map(|user| user?.location(folder));
+        // The earlier permissions say nothing about files that were out of reach.
+        let compared = [users[0].filter(|_| old == new || new.is_none()), users[1]];
+        let granted = |matches: &dyn Fn(&Pattern, bool) -> bool| {
+            compared.map(|user| user.map_or(Operations::NONE, |user| user.access.granted_in(folder, matches)))
+        };
         let steps = |[old, new]: [Operations; 2]| [new.without(old), old.without(new)];
-        let ([old, new], usual) = (users.map(|user| user?.location(folder)), granted(None));
+        let usual = granted(&|_, _| false);
         let mounts = users.map(|user| user?.access.mount_of(folder));
         let is_mount_point = mounts.iter().flatten().any(|mount| mount.path == *folder);
         if let Some([place, root]) = new.as_ref().filter(|_| is_mount_point && old != new) {
@@ -463,9 +521,21 @@ impl Difference<'_> {
         }
         self.permissions(folder.to_string(), usual);
         for pattern in patterns.iter().filter(|pattern| may_match(pattern, folder)) {
-            let special = granted(Some(pattern));
-            if steps(special) != steps(usual) {
-                self.permissions(format!("{folder} (paths that match {})", pattern.source()), special);
+            let alone = granted(&|other, _| other == pattern);
+            // A denial can matter only for the files that another pattern allows.
+            let combined = granted(&|other, denies| other == pattern || !denies);
+            if steps(alone) != steps(usual) {
+                self.permissions(format!("{folder} (paths that match {})", pattern.source()), alone);
+            }
+            if steps(combined)[0]
+                .without(steps(alone)[0])
+                .without(steps(granted(&|_, denies| !denies))[0])
+                != Operations::NONE
+            {
+                self.permissions(
+                    format!("{folder} (some paths that match {})", pattern.source()),
+                    combined,
+                );
             }
         }
     }

@@ -1,0 +1,77 @@
+//! The fields that protect access but are not permissions, and what it means to weaken them.
+
+use argosy_model::catalog::{Kind, ObjectKey, View};
+use serde_json::Value;
+
+use self::WeakenedBy::{Adding, AnyChange, Becoming, Removing, Widening};
+
+/// Which changes to a field weaken it. A single value counts as a list of one.
+enum WeakenedBy {
+    /// Each entry allows something.
+    Adding,
+    /// Each entry forbids something.
+    Removing,
+    /// Each entry allows something, and an empty list allows everything.
+    Widening,
+    /// This JSON value.
+    Becoming(&'static str),
+    /// Values cannot be ranked.
+    AnyChange,
+}
+
+/// A kind, the dotted paths of fields, and the effect.
+#[rustfmt::skip]
+const SAFEGUARDS: &[(Kind, &str, WeakenedBy, &str)] = &[
+    (Kind::Account, "tokens", Adding, "has a new token, or one with another scope or expiry"),
+    (Kind::Account, "locked_credentials", Removing, "can now change more of its own credentials"),
+    (Kind::ApiToken, "administrator", Adding, "can now act as its administrator"),
+    (Kind::ApiToken, "expires_at", Removing, "may now work for longer"),
+    (Kind::Authority, "keys certificates", Adding, "trusts a new CA, whose certificates can log in"),
+    (Kind::Authority, "revoked_ids revoked_keys revoked_serials", Removing, "accepts certificates that were revoked"),
+    (Kind::IdentityProvider, "user_filter", Removing, "may now admit users whom its filter excluded"),
+    (Kind::IdentityProvider, "base_dn group_base_dn bind_template servers username_attribute ssh_key_attribute url issuer \
+        client_id username_claim groups_claim", AnyChange, "may now admit other users"),
+    (Kind::IdentityProvider, "allowed_folders", Adding, "can now give its users further folders"),
+    (Kind::Scanner, "on_failure", Becoming(r#""accept""#), "now accepts files that could not be scanned"),
+    (Kind::Service, "user_authorities tls.authorities", Adding, "trusts a new CA, whose certificates can log in"),
+    (Kind::Service, "allowed_networks", Widening, "may now accept further addresses"),
+    (Kind::Service, "proxy_networks", Adding, "lets further proxies state a client's address"),
+    (Kind::Service, "restrictions.hours", Widening, "may now accept logins at other times"),
+    (Kind::Service, "restrictions.files_allowed restrictions.max_upload_size", Widening, "may now accept further files"),
+    (Kind::Service, "restrictions.files_denied", Removing, "now accepts file names that it denied"),
+    (Kind::Service, "ftp.require_tls_control ftp.require_tls_data", Becoming("false"), "now accepts unencrypted connections"),
+    (Kind::Settings, "mfa.required_for_administrators", Becoming("false"), "administrators no longer need a second factor"),
+    (Kind::Settings, "mail.password_reset", Becoming("true"), "passwords can now be reset by e-mail"),
+    (Kind::Storage, "restricted", Becoming("false"), "can now be mounted and browsed by operators"),
+    (Kind::Totp, "id", Removing, "no longer protects its user"),
+];
+
+/// Describes each safeguard of an object that the second view weakens.
+pub(super) fn weakened(views: [&View; 2], key: &ObjectKey) -> Vec<&'static str> {
+    let specs = views.map(|view| view.object(key).map_or(Value::Null, |object| object.spec.to_value()));
+    // Other objects take effect through those that refer to them, or have their own entry in the review.
+    if specs[0].is_null() && key.kind != Kind::ApiToken || specs[1].is_null() && key.kind != Kind::Totp {
+        return Vec::new();
+    }
+    let is_weakened = |path: &str, rule: &WeakenedBy| {
+        let [old, new] = specs
+            .each_ref()
+            .map(|spec| match path.split('.').fold(spec, |value, name| &value[name]) {
+                Value::Null => &[],
+                Value::Array(items) => &items[..],
+                value => std::slice::from_ref(value),
+            });
+        let is_added = new.iter().any(|entry| !old.contains(entry));
+        match rule {
+            Adding => is_added,
+            Removing => old.iter().any(|entry| !new.contains(entry)),
+            Widening => !old.is_empty() && (new.is_empty() || is_added),
+            Becoming(value) => is_added && value.parse().is_ok_and(|value| new.contains(&value)),
+            AnyChange => old != new,
+        }
+    };
+    let found = SAFEGUARDS
+        .iter()
+        .filter(|(kind, paths, rule, _)| *kind == key.kind && paths.split(' ').any(|path| is_weakened(path, rule)));
+    found.map(|(.., effect)| *effect).collect()
+}
