@@ -59,6 +59,7 @@ const ERRORS: [(ErrorKind, u64, u64, u64, &[&str]); 10] = [
         403,
         &[
             "lacks the",
+            "you cannot",
             "may not",
             "permission denied",
             "root folder cannot be deleted",

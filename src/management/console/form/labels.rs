@@ -142,9 +142,13 @@ pub fn hint(description: &str, label: &str) -> String {
         .filter(adds_something)
         .filter(|sentence| !sentence.starts_with("Omit it") && !sentence.starts_with("In Rust"));
     let sentences = sentences
-        .map(|sentence| prose(sentence.trim_end_matches('.')) + ".")
+        .map(|sentence| prose(quote_labels(sentence.trim_end_matches('.'))) + ".")
         .filter(|sentence| !sentence.contains("`argosy "));
-    let text = Vec::from_iter(sentences).join(" ");
+    Vec::from_iter(sentences).join(" ")
+}
+
+/// Replaces the names of fields and choices, between backticks, with their labels in quotation marks.
+fn quote_labels(text: &str) -> String {
     let is_field = |code: &str| {
         code.chars()
             .all(|character| character.is_ascii_lowercase() || "_.".contains(character))
