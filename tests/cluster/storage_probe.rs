@@ -35,6 +35,12 @@ fn point_root(cluster: &Cluster, node: usize, folder: &Path) {
     std::fs::rename(cluster.path("link"), cluster.path(&format!("cwd{node}/root"))).unwrap();
 }
 
+/// Mounts the storage `nas`, because an unused one does not affect the state of a node.
+fn use_storage(cluster: &Cluster) {
+    let group = json!({"mounts": [{"path": "/nas", "storage": "nas", "folder": "/shared"}]});
+    cluster.api(0).put("/api/v1/groups/nas", &group).assert_ok();
+}
+
 /// Waits until each node has the given state of the storage `nas` and the given readiness status.
 #[track_caller]
 fn await_nodes(cluster: &Cluster, expected: &[(&str, u16)]) {
@@ -77,6 +83,8 @@ fn storage_that_is_missing_or_not_shared_is_reported() {
 
     // Two nodes share a folder, so the third one is wrong.
     point_root(&cluster, 1, &copies[0]);
+    await_nodes(&cluster, &[("healthy", 200), ("healthy", 200), ("not-shared", 200)]);
+    use_storage(&cluster);
     await_nodes(&cluster, &[("healthy", 200), ("healthy", 200), ("not-shared", 503)]);
     let series = "argosy_storage_probe_failed{cause=\"not-shared\",storage=\"nas\"}";
     assert_eq!([0, 2].map(|node| metric(&cluster, node, series)), [0.0, 1.0]);
@@ -150,6 +158,8 @@ fn remote_storage_is_probed_without_writing_and_its_outage_is_not_the_clusters()
     let shown = cluster.cli(0, &["storage", "show", "nas"], b"").assert_ok().stdout;
     assert!(shown.contains("has no folder `in`"), "{shown}");
     set(&["--required", "true"]).assert_failed();
+    await_status(0);
+    use_storage(&cluster);
     await_status(7);
 
     let proxied = set(&[
@@ -242,6 +252,7 @@ fn hung_mount_takes_only_its_node_out_of_rotation() {
         .assert_enforced();
     let account = Account::create(&cluster);
 
+    use_storage(&cluster);
     sshfs.pause();
     await_nodes(&cluster, &[("healthy", 200), ("healthy", 200), ("unreachable", 503)]);
     Login::new(&cluster, &account, 2)

@@ -135,6 +135,8 @@ impl Console {
     /// [`wait_for_text`](Self::wait_for_text) next.
     #[track_caller]
     fn click_text(&mut self, text: &str) {
+        // The next runs of a schedule move what is below them.
+        self.wait_until("!document.querySelector('output[aria-busy=true]')");
         self.find("a, button, summary, label, input[aria-label]", text);
         self.click("[data-found]");
     }

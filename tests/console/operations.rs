@@ -119,7 +119,7 @@ fn watch_and_ban_a_session() {
     let mut download = Login::new(&cluster, &account, 0).spawn_python("slow_get.py", json!({ "path": "/long" }));
     download.expect("bytes");
     console.open("/console?tab=hour");
-    console.wait_for_text("iB in the last hour");
+    console.wait_for_text("iB in 60 minutes");
     console.wait_for_text("1 open now");
     console.assert_accessible();
     // The folder is a file, so every backup fails.

@@ -28,8 +28,9 @@ impl Console {
         self.click_text("Review and save");
         self.click_text("Save");
         self.wait_for_text("Applied on");
+        self.evaluate("window.isOldPage = true");
         self.click_text("Done");
-        self.wait_until("!document.querySelector('dialog[open]') && !location.pathname.endsWith('/new')");
+        self.wait_until("!window.isOldPage && document.readyState === 'complete'");
     }
 }
 

@@ -139,7 +139,7 @@ document.addEventListener("argosy:updated", () => {
 
 // A second click would replace the result, which may contain a token that is shown only once.
 on("argosy:busy", "form", (form, { detail: isBusy }) => $(".review [name=confirm]", form)?.toggleAttribute("disabled", isBusy));
-on("argosy:busy", "button", (button, { detail: isBusy }) => (button.ariaBusy = isBusy));
+on("argosy:busy", "button, output", (control, { detail: isBusy }) => (control.ariaBusy = isBusy));
 document.addEventListener("close", ({ target: dialog }) => {
   if (!dialog.matches(".review dialog")) return;
   dialog.remove();
