@@ -133,6 +133,9 @@ struct LiveArgs {
     /// Store the files in a bucket whose requests sometimes fail; `tests/run` installs the servers
     #[arg(long, value_enum)]
     bucket: Option<live::bucket::Store>,
+    /// Encrypt the storage
+    #[arg(long)]
+    encrypted: bool,
     /// Path of the binary under test
     #[arg(long, default_value = "target/debug/argosy")]
     program: PathBuf,
@@ -373,6 +376,7 @@ fn run_live_once(options: &LiveArgs, nemesis: Nemesis, seed: u64) -> Result<live
         nodes,
         loopback: options.loopback,
         bucket: options.bucket,
+        encrypted: options.encrypted,
         program: absolute(&options.program)?,
         folder: folder.clone(),
     })?;
@@ -396,13 +400,14 @@ fn replay_command(options: &LiveArgs, nemesis: Nemesis, seed: u64) -> String {
     let (name, program) = (nemesis.name(), options.program.display());
     let (minutes, nodes) = (options.minutes, node_count(options, nemesis));
     let loopback = if options.loopback { " --loopback" } else { "" };
+    let encrypted = if options.encrypted { " --encrypted" } else { "" };
     let bucket = options
         .bucket
         .map(|store| format!(" --bucket {store:?}").to_lowercase())
         .unwrap_or_default();
     format!(
         "cargo run -p argosy-chaos -- live --scenario {name} --seed {seed} --minutes {minutes} --nodes {nodes}{loopback} \
-         --program {program}{bucket}"
+         --program {program}{bucket}{encrypted}"
     )
 }
 

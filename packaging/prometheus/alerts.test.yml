@@ -410,6 +410,19 @@ tests:
               summary: Backup schedule hourly has missed two backups.
               runbook: docs/operations/runbooks.md#argosybackupoverdue
 
+  - name: ArgosyStorageKeyWithoutBackup
+    interval: 1m
+    input_series:
+      - {series: 'argosy_storage_keys_without_backup{job="argosy", instance="n1"}', values: 1x90}
+    alert_rule_test:
+      - alertname: ArgosyStorageKeyWithoutBackup
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {job: argosy, severity: warning}
+            exp_annotations:
+              summary: No backup contains the key of an encrypted storage.
+              runbook: docs/operations/runbooks.md#argosystoragekeywithoutbackup
+
   - name: ArgosyIdentityProviderDown
     interval: 1m
     input_series:

@@ -233,6 +233,14 @@ groups:
           summary: Backup schedule {{ $labels.schedule }} has missed two backups.
           runbook: docs/operations/runbooks.md#argosybackupoverdue
 
+      - alert: ArgosyStorageKeyWithoutBackup
+        expr: min without (instance) (argosy_storage_keys_without_backup) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: No backup contains the key of an encrypted storage.
+          runbook: docs/operations/runbooks.md#argosystoragekeywithoutbackup
+
       - alert: ArgosyIdentityProviderDown
         expr: argosy_identity_provider_up == 0
         for: 5m

@@ -9,11 +9,13 @@ use argosy_audit::tracking::FileTracker;
 use argosy_auth::provider::{ProviderFactory, ProviderMonitor, Providers};
 use argosy_auth::{Authenticator, AuthenticatorDeps};
 use argosy_automation::LocalPolicy;
-use argosy_automation::actions::unsealer;
+
+use argosy_automation::actions::{FileContent, FileReader, unsealer};
 use argosy_automation::engine::{Engine, EngineDeps};
 use argosy_automation::scan::Scanners;
 use argosy_automation::script::ScriptPolicy;
 use argosy_backup::BackupTimes;
+use argosy_encryption::Keyring;
 use argosy_events::{Journal, JournalStore};
 use argosy_node::NodeHandle;
 use argosy_node::clock_skew::Clocks;
@@ -24,7 +26,8 @@ use argosy_session::Registry;
 use argosy_storage::object::{Coordinator, MemoryBudget};
 use argosy_transfer::job::{ArrivalForwarder, TransferDeps, TransferJob, Transfers};
 use argosy_vfs::storage_probe::StorageProbes;
-use argosy_vfs::{Vfs, VfsHooks};
+use argosy_vfs::{Vfs, VfsError, VfsHooks};
+use futures_util::{StreamExt, TryStreamExt};
 use tokio::sync::watch;
 
 use crate::cluster::data_dirs;
@@ -62,6 +65,7 @@ pub struct Components {
     pub provider_monitor: Arc<ProviderMonitor>,
     pub locks: Arc<LockService>,
     pub vfs: Vfs,
+    pub keyring: Arc<Keyring>,
     pub probes: StorageProbes,
     pub object_store_memory: MemoryBudget,
     pub coordinator: Arc<Coordinator>,
@@ -85,13 +89,14 @@ impl Components {
             metrics,
         );
         let tracker = FileTracker::new(node.clone(), index.clone());
-        let handlers = engine(config, &node.journal, &local.journals, &local.clocks, tracker.clone());
+        let keyring = Keyring::new(node.clone(), object_stores::unsealer(&node));
 
         let scanners = Scanners::new(script_policy(config), metrics);
         let object_store_memory = MemoryBudget::new(node.view().settings().object_store_memory.0);
         let (arrivals, cluster) = (Arc::<ArrivalForwarder>::default(), node.cluster.clone());
         let coordinator = argosy_vfs::coordination::coordinator(&node);
         let hooks = VfsHooks {
+            keys: Some(keyring.clone()),
             leader_contact_age: Some(Arc::new(move || cluster.leader_contact_age())),
             scanner: Some(Arc::new(NodeScanner {
                 scanners: scanners.clone(),
@@ -106,6 +111,14 @@ impl Components {
         let vfs = Vfs::new(node.views(), node.clock.clone(), node.journal.clone(), id, hooks);
         vfs.set_data_dirs(id, data_dirs.clone());
 
+        let handlers = engine(
+            config,
+            &node.journal,
+            &local.journals,
+            &local.clocks,
+            tracker.clone(),
+            file_reader(vfs.clone()),
+        );
         let transfers = Transfers::default();
         let deps = TransferDeps {
             node: &node,
@@ -143,6 +156,7 @@ impl Components {
             provider_monitor,
             locks: LockService::new(node.clone()),
             vfs,
+            keyring,
             probes: StorageProbes::default(),
             object_store_memory,
             coordinator,
@@ -165,6 +179,27 @@ fn provider_factory(node: NodeHandle) -> ProviderFactory {
     })
 }
 
+/// Returns the function with which scripts get the files of encrypted storages.
+fn file_reader(vfs: Vfs) -> FileReader {
+    Arc::new(move |storage, path| {
+        let files = vfs.for_job("script", &storage);
+        Box::pin(async move {
+            let file = match files.open(&path).await {
+                Ok(file) => file,
+                Err(error @ (VfsError::Io(_) | VfsError::Busy(_))) => return Err(std::io::Error::other(error)),
+                Err(_) => return Ok(None),
+            };
+            let size = file.open_result().existing_size.unwrap_or(0);
+            Ok(Some(FileContent {
+                size,
+                data: argosy_storage::stream_file(file, 0)
+                    .map_err(std::io::Error::other)
+                    .boxed(),
+            }))
+        })
+    })
+}
+
 /// Creates the engine of this node's event handlers.
 fn engine(
     config: &NodeConfig,
@@ -172,6 +207,7 @@ fn engine(
     journals: &JournalStore,
     clocks: &Clocks,
     tracker: Arc<FileTracker>,
+    read_file: FileReader,
 ) -> Arc<Engine> {
     Engine::new(EngineDeps {
         node: config.name.clone(),
@@ -182,6 +218,7 @@ fn engine(
         local: Arc::new(LocalPolicy {
             data_dir: config.data_dir.clone(),
             output_dir: config.output_dir(),
+            read_file: Some(read_file),
             scripts: script_policy(config),
         }),
         progress_file: config.data_dir.join("event-handlers.json"),

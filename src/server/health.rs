@@ -15,7 +15,12 @@ impl Components {
         advice.extend(self.supervisor.failures());
         advice.extend(ready::journal_problem(&self.node.journal));
         advice.extend(self.replication.problems());
-        let mut warnings = [self.provider_monitor.warnings(), self.scanners.warnings()].concat();
+        let mut warnings = [
+            self.provider_monitor.warnings(),
+            self.scanners.warnings(),
+            self.keyring.warnings(),
+        ]
+        .concat();
         let (storages_revision, storages) = self.probes.reports();
         warnings.extend(storages.iter().filter_map(|(name, report)| {
             let endpoint = &report.object_store.as_ref().filter(|store| store.failed_over)?.endpoint;
@@ -34,6 +39,7 @@ impl Components {
             data_dirs: self.data_dirs.iter().map(|dir| dir.display().to_string()).collect(),
             storages,
             storages_revision: Some(storages_revision),
+            outdated_uploads: self.vfs.outdated_uploads(),
             drained: self.drain.is_drained(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             sessions,
@@ -67,6 +73,7 @@ impl Components {
         [
             certificates,
             self.reminders.warnings(),
+            argosy_encryption::warnings(&view),
             self.backup_times.warnings(&view, now),
             object_stores::warnings(&self.node),
         ]
@@ -100,6 +107,7 @@ impl Components {
         metrics::storages(samples, view.storages.keys(), |name| unhealthy.contains(name));
         argosy_auth::lockout::leader::report_metrics(samples, &view, now);
         argosy_certificates::metrics::report_metrics(samples, &view);
+        argosy_encryption::report_metrics(samples, &view);
         argosy_node::jobs::report_metrics(samples, &view);
         argosy_vfs::quota::background::report_metrics(samples, &view, &self.vfs);
         self.clocks.report_metrics(samples);

@@ -87,6 +87,7 @@ pub fn start_housekeeping(cx: &Components, stop: StopSignal) -> Vec<JoinHandle<(
     workers.spawn_graceful("crl-refresh", |cx, stop| CrlRefresher::new(cx.node).run(stop));
     workers.spawn("cluster-events", cluster_events::record);
     workers.spawn("data-dirs", |cx| data_dirs::run(cx.node, cx.vfs));
+    workers.spawn("storage-keys", |cx| cx.keyring.run());
     workers.spawn("storage-probe", |cx| cx.probes.run(cx.node, cx.vfs));
     workers.spawn("object-store-memory", |cx| {
         object_stores::follow_memory_limit(cx.node, cx.object_store_memory)
@@ -151,6 +152,10 @@ fn job_context(cx: Components) -> JobContext {
     let (node, vfs) = (cx.node, cx.vfs);
     let kinds: Vec<Arc<dyn Job>> = vec![
         Arc::new(BackupJob {
+            node: node.clone(),
+            vfs: vfs.clone(),
+        }),
+        Arc::new(argosy_encryption::MigrationJob {
             node: node.clone(),
             vfs: vfs.clone(),
         }),

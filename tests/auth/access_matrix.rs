@@ -54,6 +54,7 @@ fn create_account(cluster: &Cluster, name: &str, spec: &Value) -> Account {
         spec,
         home: cluster.path("files").join("matrix").join(name),
         bucket: None,
+        codec: Default::default(),
     };
     account.put(cluster, 0);
     account

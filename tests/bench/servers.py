@@ -112,7 +112,8 @@ def account_objects(key, roots):
         for durability in ("strict", "relaxed"):
             name = "%s-%s" % (filesystem, durability)
             objects.append({"kind": "storage", "name": name, "spec": {
-                "root": str(root), "durability": durability, "reserve": 0}})
+                "root": str(root), "durability": durability, "reserve": 0,
+                "encryption": {"enabled": filesystem.endswith("-encrypted")}}})
             objects.append({"kind": "account", "name": name, "spec": {
                 "keys": [{"key": public_key}], "home": {"storage": name, "folder": "/ours", "grants": [{"allow": ["all"], "deny": ["links"]}]}}})
     return objects

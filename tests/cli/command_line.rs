@@ -214,7 +214,13 @@ fn export_writes_private_file_and_leaves_others_untouched() {
     let unrelated = folder.path().join("catalog.yaml.new");
     std::fs::write(&unrelated, "unrelated content").unwrap();
     let mut command = argosy();
-    command.args(["export", "--with-credentials", "--file", "catalog.yaml"]);
+    command.args([
+        "export",
+        "--with-credentials",
+        "--unencrypted",
+        "--file",
+        "catalog.yaml",
+    ]);
     command.arg("--data").arg(&shared.nodes[0].data_dir);
     command.current_dir(folder.path());
     process::run(command, b"").assert_ok();

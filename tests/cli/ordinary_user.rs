@@ -73,6 +73,7 @@ fn node_runs_as_an_ordinary_user() {
         spec: serde_json::Value::Null,
         home: files.join("carl"),
         bucket: None,
+        codec: Default::default(),
     };
     let key = account.key.with_extension("pub");
     let create = format!(

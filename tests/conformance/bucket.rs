@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use argosy_storage::testing::{Bucket, Flavor, ObjectServer};
+use argosy_storage::testing::{Bucket, Codec, Flavor, ObjectServer};
 use serde_json::json;
 
 use super::drivers::{Driver, PROTOCOLS, Protocol};
@@ -11,10 +11,10 @@ use super::step::{DiskEntry, EntrySpec, expected_tree};
 use super::table::bucket::{Difference, adapt};
 use super::table::rows;
 use super::{Sandbox, create_account, run_rows};
-use crate::support::{Login, Service, bucket, concurrent_guard};
+use crate::support::{Cluster, Login, Service, bucket, concurrent_guard};
 
 /// Makes `specs` the only objects below `prefix`. Folders get a marker, as in the consoles of the cloud providers.
-pub fn create_objects(bucket: &Bucket, prefix: &str, specs: &[EntrySpec]) {
+pub fn create_objects(bucket: &Bucket, prefix: &str, specs: &[EntrySpec], codec: &Codec) {
     for key in bucket.keys(prefix).iter().rev() {
         bucket.delete(key);
     }
@@ -22,7 +22,7 @@ pub fn create_objects(bucket: &Bucket, prefix: &str, specs: &[EntrySpec]) {
     for (path, entry) in expected_tree(specs, Path::new("")) {
         let key = format!("{prefix}{}", str::from_utf8(&path).unwrap());
         match entry {
-            DiskEntry::File(content) => bucket.put(&key, &content),
+            DiskEntry::File(content) => bucket.put(&key, &codec.encode(&content)),
             DiskEntry::Folder => bucket.put(&format!("{key}/"), b""),
             DiskEntry::Link(_) => panic!("a bucket cannot hold the link {key}"),
         }
@@ -64,11 +64,16 @@ fn expected_number_of_rows_differ_on_bucket() {
 }
 
 fn assert_bucket_conforms(flavor: Flavor) {
+    assert_conforms_after(flavor, |_| {});
+}
+
+fn assert_conforms_after(flavor: Flavor, prepare: fn(&mut Cluster)) {
     let _guard = concurrent_guard();
     let files = ObjectServer::shared(flavor).bucket();
     let mut spec = files.spec();
     spec["prefix"] = json!("some/prefix");
-    let cluster = bucket::start_cluster(3, &spec);
+    let mut cluster = bucket::start_cluster(3, &spec);
+    prepare(&mut cluster);
     let (ftp, http) = ("ftps", "https");
     let services = [ftp, http].map(|kind| Service::create_with_tls(&cluster, kind, &json!({})));
     let rows: Vec<_> = rows().into_iter().filter_map(|row| adapt(row, flavor).1).collect();
@@ -87,6 +92,7 @@ fn assert_bucket_conforms(flavor: Flavor) {
         });
         let sandbox = Sandbox {
             bucket: Some(files.clone()),
+            codec: cluster.codec.clone(),
             ..Sandbox::new(&root, Path::new("some/prefix").join(&account.name))
         };
         let found = run_rows(&sandbox, &mut Driver::start(protocol, kind, &logins), &rows);
@@ -118,4 +124,10 @@ fn garage_conforms_over_every_protocol() {
 #[ignore = "full: runs the table five times"]
 fn seaweedfs_conforms_over_every_protocol() {
     assert_bucket_conforms(Flavor::SeaweedFs);
+}
+
+#[test]
+#[ignore = "full: runs the table five times"]
+fn encrypted_s3_conforms_over_every_protocol() {
+    assert_conforms_after(Flavor::Minio, |cluster| cluster.encrypt(bucket::STORAGE));
 }

@@ -219,6 +219,7 @@ impl IndependentServer {
             spec: serde_json::Value::Null,
             home: self.sandbox.home.clone(),
             bucket: None,
+            codec: Default::default(),
         };
         Login {
             account,

@@ -11,9 +11,9 @@ mod table;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
+use std::sync::Mutex;
 
-use argosy_storage::testing::Bucket;
+use argosy_storage::testing::{Bucket, Codec};
 use serde_json::json;
 
 use crate::support::{Account, Cluster, Login, Service, shared_cluster};
@@ -51,6 +51,7 @@ struct Sandbox {
     home: PathBuf,
     /// The bucket that holds the home, if it is not on disk.
     bucket: Option<Bucket>,
+    codec: Codec,
     /// A folder outside all storages. No client may reach its contents.
     outside: PathBuf,
 }
@@ -63,10 +64,11 @@ const OUTSIDE_ENTRIES: [EntrySpec; 2] = [
 impl Sandbox {
     fn new(root: &Path, home: PathBuf) -> Self {
         let outside = root.join("conformance-outside");
-        create_tree(&OUTSIDE_ENTRIES, &outside, Path::new(""));
+        create_tree(&OUTSIDE_ENTRIES, &outside, Path::new(""), &Codec::default());
         Self {
             home,
             bucket: None,
+            codec: Codec::default(),
             outside,
         }
     }
@@ -83,8 +85,8 @@ impl Sandbox {
         let folder = self.home.join(name);
         let prefix = format!("{}/", folder.display());
         match &self.bucket {
-            Some(bucket) => bucket::create_objects(bucket, &prefix, &row.before),
-            None => create_tree(&row.before, &folder, &self.outside),
+            Some(bucket) => bucket::create_objects(bucket, &prefix, &row.before, &self.codec),
+            None => create_tree(&row.before, &folder, &self.outside, &self.codec),
         }
         let mut differences = Vec::new();
         let mut record = |step, description: String, actual| {
@@ -105,10 +107,15 @@ impl Sandbox {
                 );
             }
         }
-        let actual_entries = match &self.bucket {
+        let mut actual_entries = match &self.bucket {
             Some(bucket) => bucket::read_objects(bucket, &prefix),
             None => read_tree(&folder),
         };
+        for entry in actual_entries.values_mut() {
+            if let DiskEntry::File(content) = entry {
+                *content = self.codec.decode(std::mem::take(content));
+            }
+        }
         let expected_entries = expected_tree(&row.after, &self.outside);
         if actual_entries != expected_entries {
             record(
@@ -174,12 +181,16 @@ fn create_account(cluster: &Cluster, storage: &str) -> Account {
 
 /// Creates an account and the sandbox for its home.
 fn set_up(cluster: &Cluster) -> (Account, Sandbox) {
-    static OUTSIDE_CREATED: OnceLock<()> = OnceLock::new();
+    static CREATING: Mutex<()> = Mutex::new(());
     let account = create_account(cluster, "files");
     // All runs share the outside folder.
-    OUTSIDE_CREATED.get_or_init(|| drop(Sandbox::new(&cluster.path(""), PathBuf::new())));
+    let _creating = CREATING.lock().unwrap();
+    if !cluster.path("conformance-outside").exists() {
+        Sandbox::new(&cluster.path(""), PathBuf::new());
+    }
     let sandbox = Sandbox {
         home: account.home.clone(),
+        codec: cluster.codec.clone(),
         bucket: None,
         outside: cluster.path("conformance-outside"),
     };
@@ -276,4 +287,13 @@ fn file_api_and_webdav_conform_on_every_node() {
             });
         }
     }
+}
+
+#[test]
+#[ignore = "full: runs the table five times"]
+fn encrypted_folder_conforms_over_every_protocol() {
+    let _guard = crate::support::concurrent_guard();
+    let mut cluster = Cluster::start(3);
+    cluster.encrypt("files");
+    assert_folder_conforms(&cluster);
 }

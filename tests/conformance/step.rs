@@ -215,13 +215,13 @@ pub fn expected_tree(specs: &[EntrySpec], outside: &Path) -> BTreeMap<Vec<u8>, D
 }
 
 /// Recreates `folder` with the given entries.
-pub fn create_tree(specs: &[EntrySpec], folder: &Path, outside: &Path) {
+pub fn create_tree(specs: &[EntrySpec], folder: &Path, outside: &Path, codec: &argosy_storage::testing::Codec) {
     let _ = std::fs::remove_dir_all(folder);
     std::fs::create_dir_all(folder).unwrap();
     for (relative, entry) in specs.iter().map(|spec| spec.resolve(outside)) {
         let path = folder.join(OsStr::from_bytes(&relative));
         match entry {
-            DiskEntry::File(bytes) => std::fs::write(path, bytes).unwrap(),
+            DiskEntry::File(bytes) => std::fs::write(path, codec.encode(&bytes)).unwrap(),
             DiskEntry::Folder => std::fs::create_dir(path).unwrap(),
             DiskEntry::Link(target) => std::os::unix::fs::symlink(OsStr::from_bytes(&target), path).unwrap(),
         }

@@ -186,7 +186,7 @@ class Scenario:
     def state(self, machine):
         """Returns what a restore must preserve."""
         return {
-            "objects": argosy(machine, "export", "--with-credentials")["objects"],
+            "objects": argosy(machine, "export", "--with-credentials", "--unencrypted")["objects"],
             "history": argosy(machine, "history", "--limit", "1000"),
         }
 

@@ -44,7 +44,11 @@ pub struct Site<'a> {
 
 impl<'a> Site<'a> {
     pub fn new(cluster: &'a Cluster) -> Self {
-        let account = bucket::create_account(cluster);
+        Self::of(cluster, bucket::create_account(cluster))
+    }
+
+    /// Like [`new`](Self::new), for an account on any storage.
+    pub fn of(cluster: &'a Cluster, account: Account) -> Self {
         let nodes = 0..cluster.nodes.len();
         Self {
             logins: nodes.map(|node| Login::new(cluster, &account, node)).collect(),

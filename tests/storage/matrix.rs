@@ -15,8 +15,8 @@ use crate::transfers::failures::assert_delivers_exactly_once;
 
 const SCRIPT_TIMEOUT: Duration = Duration::from_secs(40 * 60);
 
-fn assert_bucket_works(flavor: Flavor) {
-    let _guard = concurrent_guard();
+/// Starts three nodes whose storage `files` is a bucket.
+pub fn start_on_bucket(flavor: Flavor) -> Cluster {
     let files = ObjectServer::shared(flavor).bucket();
     let mut cluster = bucket::start_cluster(3, &files.spec());
     cluster.api(0).delete("/api/v1/storages/bucket").assert_ok();
@@ -25,6 +25,12 @@ fn assert_bucket_works(flavor: Flavor) {
         .put("/api/v1/storages/files?wait=enforced&timeout=25s", &files.spec())
         .assert_enforced();
     cluster.bucket = Some(files);
+    cluster
+}
+
+fn assert_bucket_works(flavor: Flavor) {
+    let _guard = concurrent_guard();
+    let cluster = start_on_bucket(flavor);
     assert_delivers_exactly_once(&cluster);
     assert_overwrites_are_atomic(&cluster);
 }
@@ -94,4 +100,24 @@ fn nfs_delivers_exactly_once() {
 #[ignore = "full: boots another kernel"]
 fn nfs_overwrites_atomically() {
     on_file_system("with-nfs", assert_overwrites_are_atomic);
+}
+
+#[test]
+#[ignore = "full: interrupts every client"]
+fn encrypted_folder_keeps_the_guarantees() {
+    let _guard = concurrent_guard();
+    let mut cluster = Cluster::start(3);
+    cluster.encrypt("files");
+    assert_delivers_exactly_once(&cluster);
+    assert_overwrites_are_atomic(&cluster);
+}
+
+#[test]
+#[ignore = "full: interrupts every client"]
+fn encrypted_bucket_keeps_the_guarantees() {
+    let _guard = concurrent_guard();
+    let mut cluster = start_on_bucket(Flavor::Minio);
+    cluster.encrypt("files");
+    assert_delivers_exactly_once(&cluster);
+    assert_overwrites_are_atomic(&cluster);
 }

@@ -4,6 +4,7 @@ mod bucket_admin;
 mod bucket_clients;
 mod bucket_cluster;
 mod bucket_failures;
+mod encryption;
 mod matrix;
 mod quotas;
 mod remote;

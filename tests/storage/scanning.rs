@@ -342,3 +342,28 @@ fn bucket_is_scanned_and_holds_quarantine() {
     assert!(event["quarantine_path"].is_string(), "{event}");
     site.check_bypass_attempts(false);
 }
+
+#[test]
+#[ignore = "full: repeats the test of clamd on encrypted storages"]
+fn encrypted_storages_are_scanned() {
+    let _guard = concurrent_guard();
+    let (clamd, mut cluster) = (Server::clamd(""), Cluster::start(1));
+    put(
+        &cluster,
+        "storages/bucket",
+        &ObjectServer::shared(Flavor::Minio).bucket().spec(),
+    );
+    put(
+        &cluster,
+        "scanners/av",
+        &json!({"type": "clamd", "address": clamd.socket()}),
+    );
+    for storage in ["files", "bucket"] {
+        cluster.encrypt(storage);
+        let site = Site::new(&cluster, json!({"storage": storage, "scanner": "av"}));
+        let clean = crate::support::account::random_bytes(1, 12 << 20);
+        site.put("sftp", &clean).assert_ok();
+        site.put("sftp", &[&clean, eicar().as_bytes()].concat()).assert_failed();
+        site.check_bypass_attempts(storage == "files");
+    }
+}

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use argosy_storage::testing::Bucket;
+use argosy_storage::testing::{Bucket, Codec};
 use serde_json::{Value, json};
 
 use super::Cluster;
@@ -25,6 +25,8 @@ pub struct Account {
     pub home: PathBuf,
     /// The bucket that holds the home instead.
     pub bucket: Option<Bucket>,
+    /// Converts the files in the home.
+    pub codec: Codec,
 }
 
 /// Two key pairs shared by all tests in this process, because generating one is slow.
@@ -70,6 +72,7 @@ impl Account {
         Self {
             home: cluster.path("files").join(&name),
             bucket: cluster.bucket.clone(),
+            codec: cluster.codec.clone(),
             key: test_key(0).to_owned(),
             name,
             password,
@@ -135,7 +138,7 @@ impl Account {
     /// Writes a file directly into the home folder, bypassing the server, and returns its path on disk.
     pub fn write_file(&self, name: &str, content: &[u8]) -> PathBuf {
         std::fs::create_dir_all(&self.home).unwrap();
-        let path = self.home.join(name);
+        let (path, content) = (self.home.join(name), &self.codec.encode(content));
         match &self.bucket {
             Some(bucket) => bucket.put(&format!("{}/{name}", self.name), content),
             None => std::fs::create_dir_all(path.parent().unwrap())
@@ -147,10 +150,11 @@ impl Account {
 
     /// Reads a file directly from the home folder.
     pub fn read_file(&self, name: &str) -> Option<Vec<u8>> {
-        match &self.bucket {
+        let stored = match &self.bucket {
             Some(bucket) => bucket.get(&format!("{}/{name}", self.name)),
             None => std::fs::read(self.home.join(name)).ok(),
-        }
+        };
+        stored.map(|stored| self.codec.decode(stored))
     }
 
     /// Creates a sparse file of `bytes` zeros directly in the home folder.

@@ -5,11 +5,14 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 
-use argosy_storage::testing::Bucket;
+use argosy_storage::testing::{Bucket, Codec};
 use serde_json::{Value, json};
 
 use super::process::{self, CommandOutput, Process};
 use super::{AdminClient, address, eventually, limits};
+
+/// The passphrase of [`Cluster::back_up`].
+pub const BACKUP_PASSPHRASE: &str = "a long backup passphrase";
 
 /// Port for traffic between nodes.
 pub const PEER_PORT: u16 = 7401;
@@ -39,6 +42,8 @@ pub struct Cluster {
     pub nodes: Vec<Node>,
     /// The bucket of the storage `files`, if that is not a folder.
     pub bucket: Option<Bucket>,
+    /// Converts the files of the storage that [`encrypt`](Self::encrypt) was called for.
+    pub codec: Codec,
     addresses: [Ipv4Addr; 4],
     folder: tempfile::TempDir,
 }
@@ -176,6 +181,7 @@ impl Cluster {
             token: String::new(),
             nodes: Vec::new(),
             bucket: None,
+            codec: Codec::default(),
             addresses: address::allocate_cluster(),
             folder: super::temp_dir(),
         }
@@ -322,6 +328,40 @@ impl Cluster {
         self.api(0)
             .put(&format!("/api/v1/storages/{name}?wait=enforced&timeout=25s"), &spec)
             .assert_enforced();
+    }
+
+    /// Turns on the encryption of a storage, and takes its key from a backup.
+    pub fn encrypt(&mut self, storage: &str) {
+        self.cli(
+            0,
+            &["storage", "set", storage, "--encryption-enabled", "true", "--wait"],
+            b"",
+        )
+        .assert_ok();
+        self.cli(0, &["storage", "encryption", storage, "--wait"], b"")
+            .assert_ok();
+        let passphrase = argosy_cluster::Passphrase::new(BACKUP_PASSPHRASE.as_bytes().to_vec().into()).unwrap();
+        let file = std::fs::File::open(self.back_up("key.backup")).unwrap();
+        let backup = argosy_cluster::BackupContent::<argosy_model::catalog::Catalog>::read(file, &passphrase).unwrap();
+        self.codec = Codec::from_backup(&backup.view, storage, |context, sealed| backup.unseal(context, sealed));
+    }
+
+    /// Creates a backup with [`BACKUP_PASSPHRASE`], and returns its path.
+    pub fn back_up(&self, name: &str) -> PathBuf {
+        let file = self.path(name);
+        self.cli(
+            0,
+            &[
+                "backup",
+                "create",
+                file.to_str().unwrap(),
+                "--backup-passphrase-file",
+                "-",
+            ],
+            BACKUP_PASSPHRASE.as_bytes(),
+        )
+        .assert_ok();
+        file
     }
 
     /// Prints the last lines of every node's log.

@@ -99,6 +99,7 @@ pub fn credentials(cluster: &Cluster, name: &str) -> Account {
         spec: Value::Null,
         home: cluster.path("files").join("ldap").join(name),
         bucket: None,
+        codec: Default::default(),
     }
 }
 

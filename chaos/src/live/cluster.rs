@@ -9,6 +9,9 @@ use std::time::{Duration, Instant};
 
 use argosy_cluster::harness_error;
 use argosy_cluster::sim::HarnessError;
+use argosy_cluster::{BackupContent, Passphrase};
+use argosy_model::catalog::Catalog;
+use argosy_storage::testing::Codec;
 use parking_lot::{Mutex, MutexGuard};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
@@ -77,6 +80,8 @@ pub struct Cluster {
     pub disks: Vec<Disk>,
     /// The bucket, if the storage is not a folder.
     pub bucket: Option<BucketStorage>,
+    /// Converts the files on the storage.
+    pub codec: Codec,
     /// Fake clocks, if the fault needs them.
     pub clocks: Option<FakeClocks>,
     /// Target of the event handler.
@@ -187,6 +192,7 @@ impl Cluster {
             bucket: options
                 .bucket
                 .map(|store| BucketStorage::start(store, net.host_address())),
+            codec: Codec::default(),
             net,
             nodes: Vec::new(),
             folder: folder.to_owned(),
@@ -494,13 +500,49 @@ impl Cluster {
             .map(drop)
     }
 
+    /// Turns on the encryption of the storage, and takes its key from a backup.
+    ///
+    /// # Errors
+    /// Returns the error of the first step that fails.
+    pub fn encrypt(&mut self) -> Result<(), HarnessError> {
+        const PASSPHRASE: &str = "a long backup passphrase";
+        let path = self.folder.join("key.backup");
+        self.run_cli(
+            0,
+            &["storage", "set", "files", "--encryption-enabled", "true", "--wait"],
+            "",
+        )?;
+        self.run_cli(0, &["storage", "encryption", "files", "--wait"], "")?;
+        self.run_cli(
+            0,
+            &[
+                "backup",
+                "create",
+                &path.to_string_lossy(),
+                "--backup-passphrase-file",
+                "-",
+            ],
+            PASSPHRASE,
+        )?;
+        let read = || {
+            BackupContent::<Catalog>::read(
+                std::fs::File::open(&path)?,
+                &Passphrase::new(PASSPHRASE.as_bytes().to_vec().into())?,
+            )
+        };
+        let backup = read().map_err(|error| harness_error!("{}: {error}", path.display()))?;
+        self.codec = Codec::from_backup(&backup.view, "files", |context, sealed| backup.unseal(context, sealed));
+        Ok(())
+    }
+
     /// Reads a file of the workload account directly from the storage. Returns `None` if it does not exist.
     pub fn read_stored(&self, name: &str) -> Option<Vec<u8>> {
         let path = format!("{ACCOUNT}/{name}");
-        match &self.bucket {
+        let stored = match &self.bucket {
             Some(storage) => storage.bucket.get(&path),
             None => std::fs::read(self.folder.join("files").join(path)).ok(),
-        }
+        };
+        stored.map(|stored| self.codec.decode(stored))
     }
 
     /// Creates an account that accepts the workload's key and password.

@@ -183,6 +183,7 @@ mod tests {
             nodes: 3,
             loopback: false,
             bucket: None,
+            encrypted: false,
             program: PathBuf::new(),
             folder: PathBuf::new(),
         };

@@ -44,6 +44,8 @@ pub struct RunOptions {
     pub loopback: bool,
     /// Use a bucket as the storage.
     pub bucket: Option<super::bucket::Store>,
+    /// Encrypt the storage.
+    pub encrypted: bool,
     /// Path of the binary under test.
     pub program: PathBuf,
     /// Working directory, which also receives the report.
@@ -186,7 +188,7 @@ pub fn median_and_max(sorted: &[Duration]) -> [Duration; 2] {
 /// Fails if the run cannot be started or the report cannot be written. Violations and errors that abort the run later
 /// are part of the result.
 pub fn run(options: &RunOptions) -> Result<RunResult, HarnessError> {
-    let cluster = Cluster::start(&ClusterOptions {
+    let mut cluster = Cluster::start(&ClusterOptions {
         program: &options.program,
         folder: &options.folder,
         nodes: options.nodes,
@@ -197,6 +199,9 @@ pub fn run(options: &RunOptions) -> Result<RunResult, HarnessError> {
         clocks: options.nemesis.needs_clocks(),
         bucket: options.bucket,
     })?;
+    if options.encrypted {
+        cluster.encrypt()?;
+    }
     let apis = (0..cluster.nodes.len())
         .map(|index| cluster.api(index))
         .collect::<Result<_, _>>()?;

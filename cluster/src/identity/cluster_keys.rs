@@ -26,6 +26,11 @@ impl ClusterKeys {
         })
     }
 
+    /// Returns the data keys.
+    pub(crate) fn ring(&self) -> super::KeyRing {
+        self.secrets.ring()
+    }
+
     /// Writes the identity and key file of a new node with the ID `node`.
     pub(crate) fn create_node(&self, options: &InitOptions, node: NodeId) -> Result<(), NodeError> {
         let ca_key = self.secrets.ca_key.as_deref().unwrap_or_default();

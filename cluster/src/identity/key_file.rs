@@ -36,6 +36,10 @@ pub(crate) struct SecretsV1 {
 }
 
 impl SecretsV1 {
+    pub(super) fn ring(&self) -> KeyRing {
+        KeyRing::new(self.data_keys.iter().map(|(id, key)| (*id, Zeroizing::new(*key))))
+    }
+
     /// Creates the initial secrets of a node.
     pub(crate) fn new(node_key: &[u8], ca_key: Option<&[u8]>, data_key: Option<(u32, &DataKey)>) -> Self {
         Self {
@@ -86,7 +90,7 @@ impl KeyStore {
         if let Some((node, ca)) = &secrets.certificates {
             update_certificates(dir, node, ca)?;
         }
-        let ring = KeyRing::new(secrets.data_keys.iter().map(|(id, key)| (*id, Zeroizing::new(*key))));
+        let ring = secrets.ring();
         Ok(Self {
             dir: dir.to_owned(),
             secrets: Mutex::new(secrets),

@@ -16,8 +16,8 @@ use zeroize::Zeroizing;
 
 use super::lifecycle::Node;
 use super::{Cluster, limits};
-use crate::identity::{ClusterKeys, Decryptor, Encryptor};
-use crate::raft::{ClusterRows, StateSnapshot, StateVerdict};
+use crate::identity::{ClusterKeys, Decryptor, Encryptor, KeyRing};
+use crate::raft::{ClusterRows, OfflineState, StateSnapshot, StateVerdict};
 use crate::store::format;
 use crate::{NodeError, Passphrase, StateMachine};
 
@@ -103,6 +103,31 @@ impl Backup {
         format::verify(&mut snapshot)?;
         snapshot.finish()?;
         Ok(manifest.summary)
+    }
+}
+
+/// The content of a backup, in memory.
+pub struct BackupContent<M: StateMachine> {
+    /// The state.
+    pub view: M::View,
+    ring: KeyRing,
+}
+
+impl<M: StateMachine> BackupContent<M> {
+    /// Reads a whole backup. Blocks.
+    pub fn read(input: impl Read, passphrase: &Passphrase) -> Result<Self, BackupError> {
+        let (manifest, mut snapshot) = open(input, passphrase)?;
+        let view = OfflineState::<M>::read_view(&mut snapshot)?;
+        snapshot.finish()?;
+        Ok(Self {
+            view,
+            ring: manifest.keys.ring(),
+        })
+    }
+
+    /// Decrypts a secret of the state, like [`Cluster::unseal`].
+    pub fn unseal(&self, context: &[u8], sealed: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
+        self.ring.unseal(context, sealed).ok()
     }
 }
 

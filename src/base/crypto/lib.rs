@@ -4,6 +4,7 @@
 pub mod certificates;
 pub mod host_key;
 pub mod keys;
+pub mod passphrase;
 pub mod qr;
 
 use argosy_util::crypto::{RandomError, random};

@@ -687,7 +687,13 @@ events! {
         path: VirtualPath,
         size: u64,
     },
-    /// A job of the node deleted a file.
+    /// A file on an encrypted storage was refused: it is damaged, was modified, is not encrypted, or its key is unknown.
+#[event(400, "file-undecryptable", Critical, StorageError)]
+FileUndecryptable { storage: Name, #[serde(flatten, serialize_with = "json::path")] path: VirtualPath, reason: String, },
+/// A migration or a check of an encrypted storage has ended.
+#[event(401, "storage-migrated", Info, Success)]
+StorageMigrated { storage: Name, rewritten_files: u64, unreadable_files: u64, },
+/// A job of the node deleted a file.
     #[event(63, "job-file-deleted", Info, Success)]
     JobFileDeleted {
         #[serde(serialize_with = "json::truncated")]

@@ -57,6 +57,8 @@ const SENTENCES: &[(&str, &str, &str)] = &[
     ("storage-unhealthy", "Storage {storage} is failing on {node}", ""),
     ("storage-recovered", "Storage {storage} works again on {node}", ""),
     ("storage-tested", "{user} tested storage {storage}", ""),
+    ("file-undecryptable", "{storage}:{path} could not be decrypted", ""),
+    ("storage-migrated", "The migration of storage {storage} has ended", ""),
     ("storage-listed", "{user} browsed {storage}:{folder}", ""),
     ("scanner-tested", "{user} tested scanner {scanner}", ""),
     ("smtp-server-tested", "{user} tested SMTP server {smtp_server}", ""),

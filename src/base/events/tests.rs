@@ -543,6 +543,24 @@ fn node_events() -> Vec<(u32, &'static str, Event)> {
                 path: VirtualPath::root(),
             },
         ),
+        (
+            400,
+            "file-undecryptable",
+            Event::FileUndecryptable {
+                storage: name(),
+                path: VirtualPath::root(),
+                reason: "damaged".to_owned(),
+            },
+        ),
+        (
+            401,
+            "storage-migrated",
+            Event::StorageMigrated {
+                storage: name(),
+                rewritten_files: 1,
+                unreadable_files: 0,
+            },
+        ),
         (70, "node-admitted", admitted),
         (71, "node-promoted", promoted),
         (72, "node-left", Event::NodeLeft { target, target_id }),

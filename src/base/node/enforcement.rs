@@ -54,6 +54,9 @@ pub struct EnforcementReport {
     /// The revision whose storages are listed in `storages`, or `None` if the node does not probe them.
     #[serde(default)]
     pub storages_revision: Option<u64>,
+    /// The encrypted storages on which an open upload does not use the newest key.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub outdated_uploads: Vec<Name>,
     /// Whether the node is drained, so that the leader moves its leases to other nodes.
     #[serde(default)]
     pub drained: bool,

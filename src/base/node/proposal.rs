@@ -48,6 +48,15 @@ impl NodeHandle {
         }
     }
 
+    /// Records that a backup contains the storage keys of `view`. If that fails, the warning about them merely remains.
+    pub async fn record_backup(&self, view: &View) {
+        for transaction in view.mark_keys_backed_up() {
+            if let Err(CommitError::Propose(_)) = self.propose(transaction).commit(Duration::from_secs(3)).await {
+                return;
+            }
+        }
+    }
+
     /// Commits changes to the operational state, like [`Proposal::commit`].
     pub async fn commit_operations(
         &self,

@@ -46,6 +46,8 @@ pub enum Observation<'a> {
     ReadFailed(&'a StorageError),
     /// Writing failed through the storage's fault. The next published upload clears this.
     WriteFailed(&'a StorageError),
+    /// The file at this path of an encrypted storage was refused.
+    Undecryptable(&'a VirtualPath, &'a crate::encrypted::DecryptError),
     /// An fsync took this long.
     Synced(Duration),
     /// The storage's settings have been found not to match it, for the given reason.
@@ -85,6 +87,9 @@ pub struct LockedUpload {
     /// The progress so far.
     pub state: UploadState,
 }
+
+/// Holds a lock of [`Backend::lock_name`] until it is dropped.
+pub type NameLock = Box<dyn Send + Sync>;
 
 /// Computes new properties from the current ones.
 pub type PropertyUpdate = Box<dyn FnOnce(&[u8]) -> Bytes + Send>;
@@ -156,6 +161,12 @@ pub trait Backend: TransferBackend {
     /// `max_bytes` and their number is at most [`MAX_TRIMMED_UPLOADS`](crate::limits::MAX_TRIMMED_UPLOADS).
     async fn trim_partials(&self, _request: &Request, _max_bytes: u64) -> Result<(), StorageError> {
         Ok(())
+    }
+
+    /// Excludes the other callers that lock `name`, on any node. A storage needs no lock if its preconditions are atomic
+    /// with respect to every other change.
+    async fn lock_name(&self, _name: &[u8]) -> Result<NameLock, StorageError> {
+        Ok(Box::new(()))
     }
 
     /// Returns whether the storage hangs or is misconfigured.

@@ -85,6 +85,9 @@ pub enum StorageError {
     /// The storage's file system denies access to the user that runs the node. The storage itself works.
     #[error("the file system of the storage denies access")]
     StorageDenied,
+    /// A file on an encrypted storage is refused.
+    #[error("{0}")]
+    Undecryptable(crate::encrypted::DecryptError),
     /// The storage failed. The message is intended for the log and contains no secrets.
     #[error("{0}")]
     Io(String),

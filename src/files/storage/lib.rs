@@ -5,6 +5,7 @@
 
 mod backend;
 mod buffers;
+pub mod encrypted;
 mod error;
 mod file;
 pub mod limits;
@@ -24,7 +25,7 @@ mod types;
 mod written_ranges;
 
 pub use backend::{
-    Backend, Capabilities, Environment, Folder, LockedUpload, Monitor, NewName, Observation, PropertyUpdate,
+    Backend, Capabilities, Environment, Folder, LockedUpload, Monitor, NameLock, NewName, Observation, PropertyUpdate,
     StagedFolder,
 };
 pub use buffers::{BufferPool, Chunk};
@@ -37,6 +38,7 @@ pub use request::{Caller, ClientId, Granted, Location, MountedPath, Policy, Requ
 pub use rewrite::{Rewrite, StagedContent};
 pub use transfer::{
     ByteStream, CLAIM_PREFIX, FileVersion, FileWriter, MAX_LISTED_TEMPORARIES, Move, TemporaryState, TransferBackend,
+    stream_file,
 };
 pub use types::{
     AttributeChange, Attributes, CleanupStats, Entry, FileType, FsStats, NewUpload, OpenOptions, Precondition,

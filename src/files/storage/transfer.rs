@@ -150,7 +150,7 @@ pub trait TransferBackend: Send + Sync {
 }
 
 /// Reads an open file from `offset` to its end.
-pub(crate) fn stream_file(file: Arc<dyn File>, offset: u64) -> ByteStream {
+pub fn stream_file(file: Arc<dyn File>, offset: u64) -> ByteStream {
     stream_chunks(offset, move |offset, length| {
         let file = file.clone();
         async move { file.read_at(offset, length).await.map(Bytes::from) }

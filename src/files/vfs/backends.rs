@@ -24,7 +24,7 @@ pub type RemoteBackendFactory = Box<dyn Fn(&Arc<Object<Storage>>, Environment) -
 
 /// The backends of this node.
 pub(super) struct Backends {
-    environment: Environment,
+    pub(super) environment: Environment,
     by_name: RwLock<HashMap<Name, BuiltBackend>>,
 }
 
@@ -43,8 +43,18 @@ impl Backends {
 }
 
 impl Inner {
-    /// Returns the backend of `storage`, which is rebuilt when its settings have changed.
+    /// Returns the backend of `storage`, with its encryption.
     pub(super) fn backend(&self, storage: &Arc<Object<Storage>>) -> Arc<dyn Backend> {
+        let backend = self.stored_backend(storage);
+        if storage.spec.encryption.enabled {
+            Arc::new(self.encrypt(backend, &storage.name))
+        } else {
+            backend
+        }
+    }
+
+    /// Returns the backend that holds the files of `storage`, which is rebuilt when its settings have changed.
+    pub(super) fn stored_backend(&self, storage: &Arc<Object<Storage>>) -> Arc<dyn Backend> {
         let find = |by_name: &HashMap<Name, BuiltBackend>| {
             let is_current = |built: &&BuiltBackend| {
                 Arc::ptr_eq(&built.storage, storage)

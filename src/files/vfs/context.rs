@@ -70,6 +70,9 @@ pub(super) fn check_mounted(
     operation: Operation,
     subject: &str,
 ) -> Result<(), VfsError> {
+    if operation != Operation::Read {
+        super::encryption::check_plain_upload(access.view(), &mounted.storage)?;
+    }
     let storage = access.view().storages.get(&mounted.storage.name);
     let is_in_place = storage.is_some_and(|storage| storage.spec.location() == mounted.storage.spec.location());
     if is_mounted(access, mounted) && (is_in_place || operation == Operation::Read) {

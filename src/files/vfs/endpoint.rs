@@ -33,6 +33,7 @@ impl super::Inner {
     pub(super) fn endpoint(self: &Arc<Self>, job: &str, storage: &Arc<Object<Storage>>) -> Endpoint {
         // A source is removed after its delivery, which must therefore be durable. The storage's reserve applies.
         let mut strict = Object::clone(storage);
+        strict.spec.keep_partial_uploads = false;
         if let StorageBackend::Posix(posix) = &mut strict.spec.backend {
             posix.durability = Durability::Strict;
         }

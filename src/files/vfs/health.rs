@@ -146,6 +146,11 @@ impl Monitor for HealthMonitor {
             Observation::Unreachable(error) => health.record_root_check(storage, Some(error), journal),
             Observation::ReadFailed(error) => health.record_read_failure(storage, error, journal),
             Observation::WriteFailed(error) => health.record_failure(storage, error, journal),
+            Observation::Undecryptable(path, error) => journal.record(Event::FileUndecryptable {
+                storage: storage.clone(),
+                path: path.clone(),
+                reason: error.to_string(),
+            }),
             Observation::Synced(duration) => journal.counters().fsynced(storage, duration),
             Observation::Misconfigured(reason) => {
                 tracing::error!(%storage, %reason, "storage is misconfigured");

@@ -19,6 +19,7 @@ mod backends;
 mod content_hash;
 mod context;
 pub mod coordination;
+mod encryption;
 mod endpoint;
 mod file;
 mod handle;
@@ -126,6 +127,8 @@ pub struct VfsHooks {
     pub object_context: Option<ObjectContextSource>,
     /// Enables remote storages, whose operations fail otherwise.
     pub remote_factory: Option<RemoteBackendFactory>,
+    /// Provides the keys of encrypted storages, on which no file can be opened otherwise.
+    pub keys: Option<Arc<dyn argosy_storage::encrypted::KeySource>>,
 }
 
 struct Inner {
@@ -134,6 +137,7 @@ struct Inner {
     clock: Clock,
     journal: Journal,
     backends: Backends,
+    encryption: encryption::Encryption,
     posix: Arc<Posix>,
     quotas: Arc<QuotaAccounting>,
 
@@ -199,6 +203,7 @@ impl Vfs {
                 journal,
                 posix: Posix::new(environment.clone(), faults),
                 backends: Backends::new(environment),
+                encryption: Default::default(),
                 handle_limiter: HandleLimiter::from_rlimit(),
                 health,
                 rate_limiter: Arc::default(),

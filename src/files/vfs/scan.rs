@@ -251,7 +251,11 @@ impl SealedUpload<'_> {
             path.map_err(|error| VfsError::InvalidName(error.to_string()))
         };
         let (copy, note_path) = (path(&name)?, path(&format!("{name}.json"))?);
-        caller.create_file(&copy, self.content()).await?;
+        caller
+            .clone()
+            .encrypted_like(&self.location.mounted.storage.name)
+            .create_file(&copy, self.content())
+            .await?;
         event.details.quarantine_path = Some(copy.to_string());
         let note = serde_json::to_vec_pretty(&*event).map_err(|error| VfsError::Io(error.to_string()));
         caller

@@ -28,7 +28,10 @@ const OWNER: &str = "/system";
 pub struct SystemCaller {
     pub(super) inner: Arc<Inner>,
     job: Arc<str>,
+    /// The backend below the encryption.
     pub(super) backend: Arc<dyn Backend>,
+    /// The storage with whose keys files are encrypted, if that storage is encrypted.
+    pub(super) key_storage: Option<argosy_model::ids::Name>,
     pub(super) storage: Arc<Object<Storage>>,
 }
 
@@ -112,15 +115,17 @@ impl Vfs {
         let backend = if storage.is_draft() {
             self.inner.draft_backend(storage)
         } else {
-            self.inner.backend(storage)
+            self.inner.stored_backend(storage)
         };
-        self.inner.with_backend("admin", storage, backend)
+        let mut caller = self.inner.with_backend("admin", storage, backend);
+        caller.key_storage.take_if(|_| storage.is_draft());
+        caller
     }
 }
 
 impl Inner {
     pub(super) fn for_job(self: &Arc<Self>, job: &str, storage: &Arc<Object<Storage>>) -> SystemCaller {
-        self.with_backend(job, storage, self.backend(storage))
+        self.with_backend(job, storage, self.stored_backend(storage))
     }
 
     fn with_backend(
@@ -138,6 +143,7 @@ impl Inner {
         SystemCaller {
             inner: self.clone(),
             job: job.into(),
+            key_storage: Some(storage.name.clone()),
             backend,
             storage: Arc::new(for_jobs),
         }
@@ -163,7 +169,7 @@ impl SystemCaller {
             policy,
             staged_folder: None,
         };
-        Ok((self.backend.clone(), Request { mounted, caller }))
+        Ok((self.current_backend(), Request { mounted, caller }))
     }
 
     pub(super) fn request_change(&self, path: &VirtualPath) -> Result<(Arc<dyn Backend>, Request), VfsError> {
@@ -175,7 +181,7 @@ impl SystemCaller {
 
     /// Returns the means to probe the storage.
     pub fn probe_target(&self) -> Arc<dyn super::ProbeTarget> {
-        self.backend.clone().probe()
+        self.current_backend().probe()
     }
 
     /// Returns the statistics of the storage's file system.

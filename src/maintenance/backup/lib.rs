@@ -132,9 +132,19 @@ impl Job for BackupJob {
                 let written = lease.load::<Written>(STATE_KEY).await?;
                 let now = tokio::time::Instant::now();
                 let may_try = retry.is_none_or(|(revision, at)| revision != schedule.revision || now >= at);
+                let newest = written.as_ref().and_then(Written::newest);
+                let has_new_key = job
+                    .node
+                    .view()
+                    .storage_keys
+                    .values()
+                    .any(|key| !key.spec.backed_up && newest.is_some_and(|time| time < key.changed_at.0));
                 if !schedule.spec.enabled {
                     lease.report(None).await?;
-                } else if may_try && (retry.is_some() || is_due(&schedule.spec, written.as_ref(), job.node.clock.now()))
+                } else if may_try
+                    && (retry.is_some()
+                        || has_new_key
+                        || is_due(&schedule.spec, written.as_ref(), job.node.clock.now()))
                 {
                     let result = tokio::time::timeout(BACKUP_TIMEOUT, job.back_up(&schedule, written, &lease)).await;
                     let error = job.record(&schedule, result.unwrap_or(Err(ScheduleError::Timeout)));
@@ -202,6 +212,7 @@ impl BackupJob {
         let context = Secret::context(Kind::BackupSchedule, &schedule.name);
         let passphrase = self.node.unseal(&context, &schedule.spec.passphrase.sealed).await?;
         self.node.linearize(READ_TIMEOUT).await?;
+        let view = self.node.view();
         let backup = self
             .node
             .backup(Passphrase::new(passphrase)?, self.node.clock.now().0)
@@ -212,6 +223,7 @@ impl BackupJob {
         });
         let path = file_path(schedule, summary.created_ms)?;
         self.files(schedule, storage).create_file(&path, chunks).await?;
+        self.node.record_backup(&view).await;
         Ok(summary)
     }
 

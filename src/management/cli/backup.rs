@@ -11,9 +11,9 @@ use zeroize::Zeroizing;
 use crate::client::Client;
 use crate::client::download::Download;
 use crate::error::CliError;
+use crate::input;
 use crate::resource::read::ReadArgs;
 use crate::sys::{AtomicFile, SysError};
-use crate::{confirm, input};
 
 /// A backup file and the source of its passphrase.
 #[derive(Debug, Args)]
@@ -29,13 +29,12 @@ pub struct BackupFileArgs {
 impl BackupFileArgs {
     /// Reads the passphrase. A prompt asks twice if it `is_new`.
     pub fn passphrase_text(&self, is_new: bool) -> Result<Zeroizing<String>, CliError> {
-        match &self.backup_passphrase_file {
-            Some(file) => input::read_secret_file(file).map(Zeroizing::new),
-            None if !confirm::is_interactive() => Err(CliError::usage("the backup's passphrase is required")
-                .with_hint("pass it with --backup-passphrase-file")),
-            None if is_new => input::read_new_password(false, "the backup"),
-            None => input::read_existing_password(false, "the backup"),
-        }
+        input::read_passphrase(
+            self.backup_passphrase_file.as_deref(),
+            "--backup-passphrase-file",
+            "the backup",
+            is_new,
+        )
     }
 }
 

@@ -199,6 +199,24 @@ pub fn read_secret_file(path: &Path) -> Result<String, CliError> {
     Ok(if line.contains('\n') { text.as_str() } else { line }.to_owned())
 }
 
+/// Reads the passphrase of `subject` from `file`, which is the value of `flag`, or prompts for it: twice if it `is_new`.
+pub fn read_passphrase(
+    file: Option<&Path>,
+    flag: &str,
+    subject: &str,
+    is_new: bool,
+) -> Result<Zeroizing<String>, CliError> {
+    match file {
+        Some(file) => read_secret_file(file).map(Zeroizing::new),
+        None if !crate::confirm::is_interactive() => {
+            Err(CliError::usage(format!("{subject}'s passphrase is required"))
+                .with_hint(format!("pass it with {flag}")))
+        }
+        None if is_new => read_new_password(false, subject),
+        None => read_existing_password(false, subject),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -73,12 +73,14 @@ pub const SECTIONS: &[Section] = &[
         page("Authorities", "/resources/authorities", "concepts/tls", "ca crl client certificates"),
         page("Host keys", "/resources/host-keys", "reference/sftp", "ssh fingerprint"),
         page("OpenPGP keys", "/resources/pgp-keys", "how-to/pgp-keys", "gpg encryption"),
+        page("Storage keys", "/resources/storage-keys", "how-to/encryption", "encryption at rest rotate"),
         page("Join tokens", "/resources/join-tokens", "operations/nodes", "add node"),
     ] },
     Section { heading: "Integrations", is_folded: true, pages: &[
         page("Identity providers", "/resources/identity-providers", "how-to/ldap", "ldap sso openldap active directory single sign-on oidc entra okta"),
         page("Mail servers", "/resources/smtp-servers", "how-to/email-on-arrival", "email e-mail smtp"),
         page("Virus scanners", "/resources/scanners", "how-to/virus-scanning", "antivirus malware clamav icap quarantine"),
+        page("Vault servers", "/resources/vault-servers", "how-to/vault", "openbao kms transit"),
         page("Scripts", "/resources/scripts", "how-to/run-scripts", "command hook"),
     ] },
     Section { heading: "Schedules", is_folded: true, pages: &[

@@ -3,6 +3,7 @@
 
 mod backup;
 mod bootstrap;
+mod decrypt;
 mod demo;
 mod import;
 mod init;
@@ -58,6 +59,11 @@ enum Command {
     /// The node must be stopped, and all other nodes must be powered down. It keeps its identity, its keys and every
     /// change that it has received, and rejects the old members from then on. Jobs are paused until `argosy job resume`.
     Recover(recover::RecoverArgs),
+    /// Recover files from a copy of an encrypted storage, without a cluster
+    ///
+    /// The keys come from a backup. Each file is verified before it gets its name, and no existing file is replaced. Files
+    /// that cannot be recovered are listed, and make the command fail at its end.
+    Decrypt(decrypt::DecryptArgs),
     /// Run a three-node demo cluster on this machine
     Demo(demo::DemoArgs),
     /// Convert accounts from another server or a CSV file for `argosy apply`
@@ -95,6 +101,7 @@ fn dispatch(Cli { global, command }: Cli) -> Result<(), Box<dyn Error>> {
         Command::NodeKey(command) => node_key::run(&data_dir, &command, format)?,
         Command::Backup(command) => backup::run(&global, &command)?,
         Command::Recover(args) => recover::recover(&data_dir, &args, format)?,
+        Command::Decrypt(args) => decrypt::run(&args, format)?,
         Command::Import(command) => import::run(&command, format)?,
         Command::Demo(args) => demo::run(&args)?,
         Command::Remote(command) => command.run(&global, &PROGRAM)?,

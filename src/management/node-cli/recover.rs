@@ -9,6 +9,8 @@ use argosy_cli::output::{self, Format};
 use argosy_cli::{confirm, sys};
 use argosy_cluster::{InitOptions, RecoverError, StoppedNode};
 use argosy_events::{Event, Journal};
+use argosy_model::catalog::limits::MAX_OPERATIONAL_OPS;
+use argosy_model::catalog::tables::migrations::{MigrationMode, MigrationOp};
 use argosy_model::catalog::{Catalog, Command, Kind, ObjectKey, OperationalOp, Outcome, Transaction, codec, history};
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_server::config::NodeConfig;
@@ -139,6 +141,7 @@ pub fn restore(data: &Path, args: &RestoreArgs, format: Format) -> Result<(), Cl
     let build = || {
         let restored = StoppedNode::<Catalog>::restore(&options, backup, &backup_passphrase);
         let (node, summary) = restored.map_err(|error| read_error(&args.backup, &error))?;
+        crate::decrypt::warn_of_missing_keys(&node.view());
         let cutoff = Cutoff::of(&node)?;
         let epoch = sys::runtime()?.block_on(start_epoch(node, &config, "restore", &cutoff))?;
         // The rename is the last step, so an interrupted restore can simply be repeated.
@@ -168,7 +171,7 @@ pub fn restore(data: &Path, args: &RestoreArgs, format: Format) -> Result<(), Cl
     )
 }
 
-/// Pauses all jobs, revokes all join tokens and starts the new epoch, in one atomic step.
+/// Pauses all jobs, revokes all join tokens, schedules a check of each encrypted storage and starts the new epoch, in one atomic step.
 async fn start_epoch(
     mut node: StoppedNode<Catalog>,
     config: &NodeConfig,
@@ -180,13 +183,22 @@ async fn start_epoch(
         name,
     };
     let reason = format!("{operation} at revision {}", cutoff.revision);
+    let view = node.view();
+    let encrypted = view.storages.keys().filter(|name| view.is_encrypted(name)).cloned();
+    let checks = encrypted.map(|storage| OperationalOp::Migration {
+        storage,
+        change: MigrationOp::Start(MigrationMode::Check),
+    });
     let command = Command {
         actor: argosy_node::local_user::node_actor(&config.name),
         from: None,
         at: Clock::system().now(),
         transaction: Transaction {
             deletes: node.view().join_tokens.keys().cloned().map(join_token).collect(),
-            operational: vec![OperationalOp::Reset { reason }],
+            operational: checks
+                .take(MAX_OPERATIONAL_OPS - 1)
+                .chain([OperationalOp::Reset { reason }])
+                .collect(),
             ..Transaction::default()
         },
     };

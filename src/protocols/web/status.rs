@@ -36,7 +36,7 @@ pub fn for_error(error: &VfsError) -> (StatusCode, &'static str) {
         VfsError::Busy(_) => (StatusCode::SERVICE_UNAVAILABLE, "busy"),
         VfsError::TakenOver => (StatusCode::CONFLICT, "taken-over"),
         VfsError::Interrupted(_) => (StatusCode::CONFLICT, "interrupted"),
-        VfsError::Io(_) => (StatusCode::INTERNAL_SERVER_ERROR, "storage"),
+        VfsError::Io(_) | VfsError::Undecryptable(_) => (StatusCode::INTERNAL_SERVER_ERROR, "storage"),
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use argosy_admin::routes::access::AccountFiles;
 use argosy_api::diagnostics::{FolderEntry, FolderListing};
 use argosy_model::access::{Access, Explanation};
-use argosy_model::catalog::{Object, Operation, Storage};
+use argosy_model::catalog::{Object, Operation, Storage, Transaction};
 use argosy_model::health::DiskSpace;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
@@ -20,7 +20,7 @@ const MAX_LISTED_ENTRIES: usize = 1000;
 const MAX_READ_ENTRIES: usize = 100_000;
 
 /// [`AccountFiles`] on top of the node's VFS.
-pub struct VfsFiles(pub Vfs);
+pub struct VfsFiles(pub Vfs, pub Arc<argosy_encryption::Keyring>);
 
 impl AccountFiles for VfsFiles {
     fn explain(&self, access: Access, service: &Name, operation: Operation, path: &VirtualPath) -> Explanation {
@@ -80,6 +80,10 @@ impl AccountFiles for VfsFiles {
             entries.truncate(MAX_LISTED_ENTRIES);
             Ok(FolderListing { entries, truncated })
         })
+    }
+
+    fn generate_key(&self, storage: Arc<Object<Storage>>) -> BoxFuture<'_, io::Result<Transaction>> {
+        Box::pin(async move { self.1.generate(&storage).await.map_err(io::Error::other) })
     }
 
     fn space(&self, storage: Arc<Object<Storage>>) -> BoxFuture<'_, Option<DiskSpace>> {

@@ -56,7 +56,7 @@ pub fn start(cx: &Components, stop: StopSignal) -> Arc<AdminApi> {
         registry: cx.registry.clone(),
         handlers: Some(cx.handlers.clone()),
         scanners: cx.scanners.clone(),
-        files: Some(Arc::new(account_files::VfsFiles(cx.vfs.clone()))),
+        files: Some(Arc::new(account_files::VfsFiles(cx.vfs.clone(), cx.keyring.clone()))),
         storage_tester: storage_test::tester(cx.vfs.clone(), object_stores::unsealer(&cx.node)),
         authenticator: cx.authenticator.clone(),
         secret: services::shared_secret(&cx.node),

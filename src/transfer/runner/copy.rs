@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use argosy_delivery::{Fault, FaultKind};
 use argosy_storage::PrefixHash;
+use argosy_storage::encrypted::{Cipher, Encryptor};
 use argosy_util::task::blocking;
 use argosy_vfs::{ByteStream, FileWriter, VfsError};
 use bytes::Bytes;
@@ -146,6 +147,13 @@ impl Content {
         check_space(&file, 0).map_err(failed)?;
         // A file that is too large must not hold up the others, nor use up its only read.
         check_space(&file, self.size).map_err(|error| Fault::new(FaultKind::Failed, failed(error)))?;
+        let unencrypted = |error: VfsError| Fault::new(FaultKind::Outage, error);
+        let encryption = self.file().and_then(|file| file.run.encryption.lock().clone());
+        let cipher = match encryption {
+            Some(encryption) => Some(encryption.new_cipher().await.map_err(unencrypted)?),
+            None => None,
+        };
+        let mut encryptor = cipher.clone().map(|cipher| Encryptor::new(cipher, 0));
         let (mut reader, mut unchecked) = (self.open(PrefixHash::default()).await?, 0);
         reader.max_size = self.size.saturating_add(MAX_EXCESS_BYTES);
         let mut next = reader.next().await;
@@ -155,17 +163,29 @@ impl Content {
                 unchecked = 0;
                 check_space(&file, 0).map_err(failed)?;
             }
-            file.write_all(&data).await.map_err(failed)?;
+            let encrypted = encryptor
+                .as_mut()
+                .map(|encryptor| encryptor.update(&data))
+                .transpose()
+                .map_err(unencrypted)?;
+            file.write_all(encrypted.as_deref().unwrap_or(&data))
+                .await
+                .map_err(failed)?;
             next = reader.next().await;
+        }
+        if let Some(encryptor) = encryptor {
+            file.write_all(&encryptor.finish().map_err(unencrypted)?)
+                .await
+                .map_err(failed)?;
         }
         file.flush().await.map_err(failed)?;
         next?;
         let (file, size) = (Arc::new(file.into_std().await), reader.hash.length());
         Ok(Self::local(size, move |start| {
-            let file = file.clone();
+            let (file, cipher) = (file.clone(), cipher.clone());
             let read = move |offset: u64| {
-                let (file, mut data) = (file.clone(), vec![0; SPOOL_READ_BYTES.min(size - offset) as usize]);
-                async move { blocking(move || file.read_exact_at(&mut data, offset).map(|()| Bytes::from(data))).await? }
+                let (file, cipher) = (file.clone(), cipher.clone());
+                async move { blocking(move || read_spool(&file, cipher.as_deref(), offset, size)).await? }
             };
             let offsets = (start..size).step_by(SPOOL_READ_BYTES as usize);
             stream::iter(offsets).then(read).boxed()
@@ -190,6 +210,21 @@ impl Content {
             hash,
         })
     }
+}
+
+/// Reads a piece of a spool file with `size` bytes of content.
+fn read_spool(file: &std::fs::File, cipher: Option<&Cipher>, offset: u64, size: u64) -> io::Result<Bytes> {
+    let mut data = vec![0; SPOOL_READ_BYTES.min(size - offset) as usize];
+    let Some(cipher) = cipher else {
+        return file.read_exact_at(&mut data, offset).map(|()| data.into());
+    };
+    let stored = Cipher::stored_range(&(offset..offset + data.len() as u64), size);
+    let mut blocks = vec![0; (stored.end - stored.start) as usize];
+    file.read_exact_at(&mut blocks, stored.start)?;
+    cipher
+        .decrypt(stored.start, &mut blocks, offset, &mut data)
+        .map_err(io::Error::other)?;
+    Ok(data.into())
 }
 
 pub(crate) fn spool_fault(folder: &Path, error: &io::Error) -> Fault {

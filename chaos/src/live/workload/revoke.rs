@@ -60,9 +60,14 @@ impl RevocationTarget {
             let result = File::create(file).and_then(|file| file.set_len(TRANSFER_BYTES));
             result.map_err(|error| harness_error!("{}: {error}", file.display()))?;
         }
-        if let Some(storage) = &cluster.bucket {
+        if cluster.bucket.is_some() || cluster.codec.0.is_some() {
             let content = std::fs::read(&source).map_err(|error| harness_error!("{}: {error}", source.display()))?;
-            storage.bucket.put(&format!("{name}/{DOWNLOAD}"), &content);
+            let content = cluster.codec.encode(&content);
+            match &cluster.bucket {
+                Some(storage) => storage.bucket.put(&format!("{name}/{DOWNLOAD}"), &content),
+                None => std::fs::write(home.join(DOWNLOAD), content)
+                    .map_err(|error| harness_error!("{}: {error}", home.display()))?,
+            }
         }
         let mut target = Self {
             name,

@@ -75,6 +75,12 @@ impl<M: StateMachine> OfflineState<M> {
         replacement.finish()
     }
 
+    /// Returns a view of the snapshot in `input`, without storing it.
+    pub fn read_view(input: impl Read) -> io::Result<M::View> {
+        let (head, rows) = format::read(input, on_disk::<M>, |_, _| Ok(()))?;
+        Ok(Replica::<M>::restore(&head, rows).map_err(decode_error)?.view())
+    }
+
     /// Returns a view of the state.
     pub fn view(&self) -> M::View {
         self.replica.view()

@@ -17,11 +17,13 @@ use std::time::Duration;
 
 use argosy_events::Record;
 use argosy_model::catalog::actions::ActionSpec;
-use argosy_model::catalog::{FieldError, Kind, Secret, View, ViewSource};
+use argosy_model::catalog::{FieldError, Kind, Object, Secret, Storage, View, ViewSource};
 use argosy_model::clock::Clock;
 use argosy_model::ids::Name;
+use argosy_model::path::VirtualPath;
 use argosy_node::NodeHandle;
 use futures_util::future::BoxFuture;
+use futures_util::stream::BoxStream;
 use zeroize::Zeroizing;
 
 pub use self::output::DEFAULT_OUTPUT_DIR;
@@ -171,8 +173,10 @@ impl DeliveryError {
 }
 
 /// What a node's own configuration file allows actions to do.
-#[derive(Debug, Clone, Default)]
+#[derive(Clone, Default)]
 pub struct LocalPolicy {
+    /// Reads the files of encrypted storages for scripts.
+    pub read_file: Option<FileReader>,
     /// The node's data directory, which no action may reach.
     pub data_dir: PathBuf,
     /// The only directory in which actions write files.
@@ -180,6 +184,19 @@ pub struct LocalPolicy {
     /// Whether scripts run, and what they may reach.
     pub scripts: ScriptPolicy,
 }
+
+/// The content of a file.
+pub struct FileContent {
+    /// Its length in bytes.
+    pub size: u64,
+    /// Its bytes.
+    pub data: BoxStream<'static, std::io::Result<bytes::Bytes>>,
+}
+
+/// Opens a file of a storage. Returns `None` if no readable file is there, and fails during an outage.
+pub type FileReader = Arc<
+    dyn Fn(Arc<Object<Storage>>, VirtualPath) -> BoxFuture<'static, std::io::Result<Option<FileContent>>> + Send + Sync,
+>;
 
 /// Decrypts a ciphertext, given its associated data and the ciphertext.
 pub type Unsealer =

@@ -56,15 +56,26 @@ impl Action for ScriptRunner {
     fn deliver<'a>(&'a mut self, events: &'a [Record]) -> BoxFuture<'a, Result<(), DeliveryError>> {
         Box::pin(async move {
             for event in events {
-                let input = stream::iter([Ok(Bytes::from(format!("{}\n", event.line())))]).boxed();
-                let result =
-                    script::run(&self.script, &self.context.local.scripts, self.invocation(event), input).await;
+                let mut invocation = self.invocation(event);
+                let mut input = stream::iter([Ok(Bytes::from(format!("{}\n", event.line())))]).boxed();
+                if let Some(file) = self
+                    .decrypt(event)
+                    .await
+                    .transpose()
+                    .map_err(DeliveryError::temporary)?
+                    && file.size <= self.script.max_memory.0
+                {
+                    (invocation.memory_file, input) = (Some(file.size), file.data.chain(input).boxed());
+                }
+                let result = script::run(&self.script, &self.context.local.scripts, invocation, input).await;
                 result.map_err(|error| match &error {
                     _ if error.is_rejection() => DeliveryError::rejected(error),
                     ScriptError::Failed { status, .. } if status.code() != Some(TEMPORARY_EXIT_CODE) => {
                         DeliveryError::failed(status.code().unwrap_or(0), error)
                     }
-                    ScriptError::Timeout { .. } | ScriptError::TooManyProcesses => DeliveryError::failed(0, error),
+                    ScriptError::Timeout { .. } | ScriptError::Input(_) | ScriptError::TooManyProcesses => {
+                        DeliveryError::failed(0, error)
+                    }
                     _ => DeliveryError::temporary(error),
                 })?;
             }
@@ -74,6 +85,19 @@ impl Action for ScriptRunner {
 }
 
 impl ScriptRunner {
+    /// Opens the file of an event if it is on an encrypted file system, where the script could not read it.
+    async fn decrypt(&self, event: &Record) -> Option<std::io::Result<super::FileContent>> {
+        let (view, fields) = ((self.context.views)(), event.to_json());
+        let storage = view
+            .storages
+            .get(fields.get("storage")?.as_str()?)
+            .filter(|storage| storage.spec.encryption.enabled && storage.spec.posix().is_some())?;
+        let path = argosy_model::path::VirtualPath::parse(&field_bytes(&fields, "storage_path")?).ok()?;
+        self.context.local.read_file.as_ref()?(storage.clone(), path)
+            .await
+            .transpose()
+    }
+
     fn invocation(&self, event: &Record) -> Invocation<'_> {
         let (view, fields) = ((self.context.views)(), event.to_json());
         let storage = fields.get("storage").and_then(Value::as_str);
@@ -91,6 +115,7 @@ impl ScriptRunner {
             readable: root.into_iter().collect(),
             writable: script::writable_folders(&view, &self.script),
             input_file: None,
+            memory_file: None,
             output: None,
         }
     }

@@ -63,6 +63,8 @@ pub struct Invocation<'a> {
     pub writable: Vec<PathBuf>,
     /// A file that the script may read, even if it is among the node's own files.
     pub input_file: Option<PathBuf>,
+    /// The number of bytes at the start of the input that the script gets as a file in memory, named by `ARGOSY_FILE`.
+    pub memory_file: Option<u64>,
     /// Receives the script's standard output, which is otherwise discarded.
     pub output: Option<io::PipeWriter>,
 }
@@ -95,9 +97,17 @@ impl ScriptError {
     }
 }
 
-/// Returns the root folder of a storage, or `None` if its files have no local path.
+/// Returns the root folder of a storage, or `None` if its files are encrypted or have no local path.
 pub(crate) fn storage_root(view: &View, name: &Name) -> Option<PathBuf> {
-    Some(PathBuf::from(&view.storages.get(name)?.spec.posix()?.root))
+    Some(PathBuf::from(
+        &view
+            .storages
+            .get(name)
+            .filter(|_| !view.is_encrypted(name))?
+            .spec
+            .posix()?
+            .root,
+    ))
 }
 
 /// Returns the root folders of the script's `writable_storages`.
@@ -172,6 +182,7 @@ fn command(script: &Script, policy: &ScriptPolicy, invocation: &Invocation<'_>, 
         writable: [&invocation.writable[..], &policy.folders, &[folder.to_owned()]].concat(),
         denied: policy.denied.clone(),
         input_file: invocation.input_file.clone(),
+        memory_file: invocation.memory_file,
         max_memory: script.max_memory.0,
     };
     let (interpreter, argument) = script.interpreter();

@@ -9,8 +9,9 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::ffi::{OsStr, OsString};
-use std::io;
-use std::os::fd::AsRawFd;
+use std::fs::File;
+use std::io::{self, Read};
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -21,7 +22,7 @@ use landlock::{
     RulesetStatus, Scope,
 };
 use nix::libc;
-use rustix::fs::{FileType, Mode, OFlags};
+use rustix::fs::{FileType, MemfdFlags, Mode, OFlags, SealFlags};
 use rustix::process::{Resource, Rlimit};
 use rustix::thread::{CapabilitySet, CapabilitySets};
 use seccompiler::{
@@ -98,6 +99,8 @@ pub(super) struct Sandbox {
     pub denied: Vec<PathBuf>,
     /// A file that the script may read, even if it is inside `denied`.
     pub input_file: Option<PathBuf>,
+    /// See [`Invocation::memory_file`](super::Invocation::memory_file).
+    pub memory_file: Option<u64>,
     /// Limit on the data segment of each process, in bytes.
     pub max_memory: u64,
 }
@@ -134,6 +137,11 @@ fn execute(arguments: &[OsString]) -> Result<Infallible, SandboxError> {
         return Err(SandboxError::Usage);
     };
     let sandbox: Sandbox = serde_json::from_slice(sandbox.as_bytes()).map_err(|_| SandboxError::Usage)?;
+    let memory_file = sandbox.memory_file.map(receive_file).transpose()?;
+    // This path also works in child processes that close their descriptors.
+    let path = memory_file
+        .as_ref()
+        .map(|file| format!("/proc/{}/fd/{}", std::process::id(), file.as_raw_fd()));
     restrict_files(&sandbox)?;
     restrict_resources(&sandbox).map_err(io::Error::from)?;
     restrict_syscalls()?;
@@ -145,9 +153,28 @@ fn execute(arguments: &[OsString]) -> Result<Infallible, SandboxError> {
         .args(arguments)
         .env_clear()
         .envs(variables)
+        .envs(path.map(|path| ("ARGOSY_FILE", path)))
         .exec();
     let interpreter = interpreter.clone();
     Err(SandboxError::Execute { interpreter, error })
+}
+
+/// Moves `size` bytes from the standard input to a read-only file in memory, which the script inherits.
+fn receive_file(size: u64) -> io::Result<OwnedFd> {
+    // Shell scripts choose low descriptors for themselves.
+    const MIN_DESCRIPTOR: i32 = 100;
+    let mut file = File::from(rustix::fs::memfd_create(
+        "argosy",
+        MemfdFlags::CLOEXEC | MemfdFlags::ALLOW_SEALING,
+    )?);
+    let unbuffered = File::from(io::stdin().as_fd().try_clone_to_owned()?);
+    if io::copy(&mut unbuffered.take(size), &mut file)? != size {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    rustix::fs::fcntl_add_seals(&file, SealFlags::WRITE | SealFlags::SHRINK | SealFlags::GROW)?;
+    let inherited = rustix::io::fcntl_dupfd_cloexec(&file, MIN_DESCRIPTOR)?;
+    rustix::io::fcntl_setfd(&inherited, rustix::io::FdFlags::empty())?;
+    Ok(inherited)
 }
 
 fn restrict_files(sandbox: &Sandbox) -> Result<(), SandboxError> {

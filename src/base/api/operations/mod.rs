@@ -7,6 +7,7 @@ pub mod audit;
 pub mod changes;
 pub mod cluster;
 pub mod diagnostics;
+pub mod encryption;
 pub mod files;
 pub mod handlers;
 pub mod login;
@@ -24,6 +25,7 @@ pub fn declarations() -> impl Iterator<Item = &'static Declaration> {
         changes::DECLARATIONS,
         cluster::DECLARATIONS,
         diagnostics::DECLARATIONS,
+        encryption::DECLARATIONS,
         files::DECLARATIONS,
         handlers::DECLARATIONS,
         login::DECLARATIONS,

@@ -157,6 +157,26 @@ pub enum Violation {
     PortConflict { first: Name, second: Name, port: u16 },
     #[error("storage `{inner}` is inside storage `{outer}`; choose prefixes of which neither contains the other")]
     NestedStorages { outer: Name, inner: Name },
+    #[error("files may need storage key `{key}`, so it cannot be deleted; use `argosy storage-key destroy`")]
+    KeyNotDestroyed { key: Name },
+    #[error(
+        "the encryption of storage `{storage}` cannot be turned off; keep `encryption.enabled`, or move the files to another storage with a transfer"
+    )]
+    EncryptionDisabled { storage: Name },
+    #[error(
+        "storage `{storage}` may hold files that are encrypted with storage key `{key}`; set `encryption.enabled`, or destroy that key first"
+    )]
+    EncryptedLocation { storage: Name, key: Name },
+    #[error("storages `{storage}` and `{other}` have files in common; encrypt both or neither")]
+    MixedEncryption { storage: Name, other: Name },
+    #[error(
+        "the files of remote storage `{storage}` cannot be rewritten safely; create a new encrypted storage, and move them there with a transfer"
+    )]
+    RemoteMigration { storage: Name },
+    #[error(
+        "backup schedule `{schedule}` would write to the encrypted storage `{storage}`, which cannot be read without a backup; give the schedule a storage without encryption (backups have their own)"
+    )]
+    BackupsEncrypted { schedule: Name, storage: Name },
     #[error("service `{service}` has no certificate; add one to `tls.certificates`, or disable the service")]
     NoCertificate { service: Name },
     #[error("service `{service}` would use certificate `{certificate}`, which is not signed yet; add its chain first")]

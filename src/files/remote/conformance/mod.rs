@@ -10,12 +10,15 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use argosy_model::catalog::testing::object;
-use argosy_model::catalog::{Object, PosixStorage, Secret, SftpStorage, Storage, StorageBackend};
+use argosy_model::catalog::{
+    Object, PosixStorage, Secret, SftpStorage, Storage, StorageBackend, StorageKeyState, View,
+};
 use argosy_model::clock::Clock;
 use argosy_model::units::ByteSize;
+use argosy_storage::encrypted::EncryptedBackend;
 use argosy_storage::object::{MemoryBudget, ObjectBackend, ObjectContext, Unseal};
 use argosy_storage::posix::{Faults, Posix};
-use argosy_storage::testing::{Flavor, INTERFACE_SOURCES, ObjectServer, TestPolicy};
+use argosy_storage::testing::{Flavor, INTERFACE_SOURCES, ObjectServer, TestKeys, TestPolicy};
 use argosy_storage::{Backend, Environment};
 use futures_util::{StreamExt, stream};
 
@@ -48,6 +51,23 @@ fn backend(storage: &Arc<Object<Storage>>) -> Arc<dyn Backend> {
         buffers: Arc::default(),
         monitor: TestPolicy::allow_all(storage),
     };
+    let inner = stored_backend(storage, environment.clone());
+    if !storage.spec.encryption.enabled {
+        return inner;
+    }
+    let mut view = Arc::<View>::default();
+    TestKeys::install(Arc::make_mut(&mut view), &storage.name, StorageKeyState::InUse);
+    Arc::new(EncryptedBackend {
+        inner,
+        storage: storage.name.clone(),
+        keys: Arc::new(TestKeys),
+        view: Arc::new(move || view.clone()),
+        uploads: Arc::default(),
+        environment,
+    })
+}
+
+fn stored_backend(storage: &Arc<Object<Storage>>, environment: Environment) -> Arc<dyn Backend> {
     let unseal: Unseal = Arc::new(|_, secret| Box::pin(async move { Some(secret.sealed.into()) }));
     if storage.spec.posix().is_some() {
         return Posix::new(environment, Faults::default()).backend(storage.clone());
@@ -95,14 +115,23 @@ async fn check_row(sandbox: &Sandbox, row: &table::Row) -> Result<(), String> {
         .map_err(|error| format!("failed with only the listed checks allowed: {error:?}"))
 }
 
-async fn check_table(setup: Setups, spec: Storage) {
+/// Checks the backend itself, and then with the layer of encryption.
+async fn check_table(setup: Setups, mut spec: Storage) {
+    check_rows(setup, spec.clone(), 0).await;
+    spec.encryption.enabled = true;
+    check_rows(setup, spec, rows().len()).await;
+}
+
+async fn check_rows(setup: Setups, spec: Storage, first_sandbox: usize) {
     let storage = &object("storage", spec);
     let backend = &backend(storage);
     let rows = rows()
         .into_iter()
         .filter(|row| setup != DIRECT || row.setups & DIRECT != 0);
     let results = stream::iter(rows.enumerate()).map(|(index, row)| async move {
-        let sandbox = Sandbox::create(backend, storage, setup, index).await.unwrap();
+        let sandbox = Sandbox::create(backend, storage, setup, first_sandbox + index)
+            .await
+            .unwrap();
         check_row(&sandbox, &row)
             .await
             .err()
@@ -113,7 +142,12 @@ async fn check_table(setup: Setups, spec: Storage) {
         .filter_map(std::future::ready)
         .collect()
         .await;
-    assert!(problems.is_empty(), "{}", problems.join("\n"));
+    assert!(
+        problems.is_empty(),
+        "{:?}: {}",
+        storage.spec.encryption,
+        problems.join("\n")
+    );
 }
 
 async fn check_posix(setup: Setups) {

@@ -17,7 +17,7 @@ pub(super) const UNCHECKED: &[(&str, &str)] = &[
     // These have no caller.
     (
         "Backend",
-        "capabilities probe clean_leftovers clean_expired is_impaired",
+        "capabilities probe clean_leftovers clean_expired lock_name is_impaired",
     ),
     ("Monitor", "observe"),
     // These concern only the caller's own mounts and staged data.

@@ -11,9 +11,10 @@ use bytes::Bytes;
 
 use super::resolve::OpContext;
 use super::resumable::{self, UploadLocation};
-use super::staged::clean;
+use super::staged::{clean, replace_lock};
 use super::sys::Root;
 use super::{Posix, PosixSettings, fast_path, listing, open, path_ops, probe, properties, rename_link, staged_folder};
+use crate::limits::{LOCK_RETRY_DELAY, POOL_QUEUE_TIMEOUT};
 use crate::{
     AttributeChange, Attributes, Backend, Capabilities, CleanupStats, File, Folder, FsStats, LockedUpload, MountedPath,
     NewName, NewUpload, OpenOptions, ProbeTarget, PropertyUpdate, Request, StagedFolder, StorageError, UploadState,
@@ -145,6 +146,21 @@ impl Backend for PosixBackend {
             super::staged::partial::trim(context, &mounted, max_bytes)
         })
         .await
+    }
+
+    async fn lock_name(&self, name: &[u8]) -> Result<crate::NameLock, StorageError> {
+        let started = Instant::now();
+        while started.elapsed() < POOL_QUEUE_TIMEOUT {
+            let (posix, storage, name) = (self.posix.clone(), self.storage.clone(), name.to_vec());
+            let attempt = move || {
+                replace_lock::try_lock_name(posix.pool(&storage), &posix.open_root(&storage)?, &name, &posix.faults)
+            };
+            if let Some(lock) = self.posix.pool(&self.storage).run(attempt).await? {
+                return Ok(lock);
+            }
+            tokio::time::sleep(LOCK_RETRY_DELAY).await;
+        }
+        Err(StorageError::Busy("the file is being replaced; try again".to_owned()))
     }
 
     fn is_impaired(&self) -> bool {

@@ -34,6 +34,7 @@ pub(super) struct OpenFileInner {
     pub(super) quota: Option<Box<FileQuota>>,
     pub(super) receipt: Option<Receipt>,
     _hold: Option<Arc<()>>,
+    _counted: Option<Arc<()>>,
     pub(super) io_state: IoState,
     _slot: OpenSlot,
 }
@@ -69,6 +70,10 @@ impl OpenFileInner {
         let file = Self {
             context: context.clone(),
             quota: FileQuota::new(context, info),
+            _counted: info
+                .granted
+                .write()
+                .map(|_| context.inner.count_upload(&info.location.mounted.storage)),
             _hold: receipt.as_ref().and_then(Receipt::hold_earlier),
             receipt,
             is_reading_partial: false,

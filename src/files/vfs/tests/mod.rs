@@ -7,6 +7,7 @@ mod audit;
 mod case;
 mod conditions;
 mod disk;
+mod encryption;
 mod external;
 mod file_events;
 mod fixture;

@@ -5,6 +5,7 @@ use argosy_cluster::{Committed, ProposeError};
 use argosy_events::{Event, Requester};
 use argosy_model::catalog::history::Record;
 use argosy_model::catalog::tables::handler_cursors::DeliveryOp;
+use argosy_model::catalog::tables::migrations::MigrationOp;
 use argosy_model::catalog::tables::shares::ShareOp;
 use argosy_model::catalog::{Kind, OperationalOp, Outcome, Transaction};
 use serde_json::{Value, json};
@@ -85,6 +86,10 @@ fn list_objects(api: &AdminApi, transaction: &Transaction, revision: u64) -> Vec
         OperationalOp::Pause { .. } => Some("pause jobs".to_owned()),
         OperationalOp::Quota { folder, .. } => Some(format!("rescan {}:{}", folder.storage, folder.path)),
         OperationalOp::Share(ShareOp::Revoke(id)) => Some(format!("revoke share link {id}")),
+        OperationalOp::Migration {
+            storage,
+            change: MigrationOp::Start(mode),
+        } => Some(format!("{} storage `{storage}`", format!("{mode:?}").to_lowercase())),
         OperationalOp::Resume => Some("resume jobs".to_owned()),
         OperationalOp::Delivery { handler, change } => match change {
             DeliveryOp::Retry(ids) => Some(format!(

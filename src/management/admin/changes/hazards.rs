@@ -26,7 +26,9 @@ pub async fn all(api: &AdminApi, [before, after]: [&Arc<View>; 2], changed: &[Ob
     for key in changed {
         let specific = match key.kind {
             Kind::Account => inherited(before, after, key),
-            Kind::Transfer => competitors(after, key),
+            Kind::Storage if after.is_encrypted(&key.name) && !before.is_encrypted(&key.name) => Some(vec![
+"encryption cannot be turned off again; other programs cannot read or add files, and the files are lost if the cluster and its backups are".to_owned()]),
+Kind::Transfer => competitors(after, key),
             _ => None,
         };
         hazards.extend(

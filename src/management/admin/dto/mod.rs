@@ -367,6 +367,12 @@ pub fn build(key: &ObjectKey, mut spec: Value, path: &str, context: &ParseContex
         let reason = format!("must be `{name}`, the only {} object", key.kind);
         return Err(Problem::invalid("name", reason));
     }
+    if key.kind == Kind::StorageKey {
+        return Err(Problem::invalid(
+            "kind",
+            "cannot be applied, because the cluster generates storage keys",
+        ));
+    }
     validate::check(input_schema(key.kind), &mut spec, path)?;
     let defaults = key.kind.dependent_defaults(&spec);
     fill_defaults(&mut spec, defaults);

@@ -43,6 +43,12 @@ pub trait AccountFiles: Send + Sync {
         text: String,
     ) -> BoxFuture<'_, std::io::Result<FolderListing>>;
 
+    /// Returns the change that gives an encrypted storage a new key.
+    fn generate_key(
+        &self,
+        storage: Arc<Object<Storage>>,
+    ) -> BoxFuture<'_, std::io::Result<argosy_model::catalog::Transaction>>;
+
     /// Returns the size of the file system of `storage`.
     fn space(&self, storage: Arc<Object<Storage>>) -> BoxFuture<'_, Option<DiskSpace>>;
 }

@@ -1,10 +1,13 @@
 //! `POST /api/v1/backups`: streams an encrypted backup of the cluster.
 
+use std::sync::Arc;
+
 use argosy_api::Problem;
 use argosy_api::changes::CreateBackup;
 use argosy_api::options::ReadOptions;
 use argosy_cluster::{Backup, Passphrase};
 use argosy_events::Event;
+use argosy_model::catalog::View;
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 use http::header;
@@ -25,20 +28,24 @@ async fn create(call: Call, CreateBackup { read, options }: CreateBackup) -> Res
     let started = start(&call, &read, passphrase).await;
     call.node.journal.record(Event::BackupRequested {
         request: call.caller.audit(&started),
-        revision: started.as_ref().ok().map(|backup| backup.summary.revision),
+        revision: started.as_ref().ok().map(|(backup, _)| backup.summary.revision),
     });
-    let chunks = futures_util::stream::try_unfold(started?, |mut backup| async move {
-        let chunk = backup.next_chunk().await;
-        let chunk = chunk.inspect_err(|error| tracing::warn!(%error, "failed to send a backup"));
-        chunk.map(|chunk| chunk.map(|chunk| (chunk, backup)))
-    });
+    let chunks =
+        futures_util::stream::try_unfold((started?, call.node.clone()), |((mut backup, view), node)| async move {
+            let chunk = backup.next_chunk().await;
+            let chunk = chunk.inspect_err(|error| tracing::warn!(%error, "failed to send a backup"));
+            if let Ok(None) = chunk {
+                node.record_backup(&view).await;
+            }
+            chunk.map(|chunk| chunk.map(|chunk| (chunk, ((backup, view), node))))
+        });
     Ok(([(header::CONTENT_TYPE, MEDIA_TYPE)], Body::from_stream(chunks)).into_response())
 }
 
-async fn start(call: &Call, read: &ReadOptions, passphrase: Passphrase) -> Result<Backup, Problem> {
+async fn start(call: &Call, read: &ReadOptions, passphrase: Passphrase) -> Result<(Backup, Arc<View>), Problem> {
     // A token that was revoked while this node was isolated must not obtain the cluster's keys.
     call.confirm_role().await?;
-    read_view(call, read).await?;
+    let view = read_view(call, read).await?;
     let backup = call.node.backup(passphrase, call.node.clock.now().0).await;
-    backup.map_err(Problem::failed)
+    Ok((backup.map_err(Problem::failed)?, view))
 }

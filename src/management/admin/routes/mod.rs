@@ -7,6 +7,7 @@ mod backup;
 mod cluster_keys;
 pub mod diagnostics;
 mod drain;
+mod encryption;
 mod event_handler;
 mod events;
 mod export;
@@ -61,6 +62,7 @@ pub fn all() -> Vec<Route> {
         session::routes,
         share::routes,
         status::routes,
+        encryption::routes,
         storage::routes,
         temporary_credential::routes,
         totp::routes,

@@ -70,7 +70,7 @@ mod tests {
             for method in ["PUT", "PATCH", "DELETE"] {
                 assert_eq!(
                     requirement(method, &format!("/api/v1/{plural}/{{name}}")),
-                    (plural != "join-tokens" || method == "DELETE").then_some(expected),
+                    (!matches!(plural, "join-tokens" | "storage-keys") || method == "DELETE").then_some(expected),
                     "{plural}"
                 );
             }

@@ -28,6 +28,9 @@ pub struct ApplyArgs {
     /// JSON or YAML file with one object, a list of objects or several YAML documents; `-` for standard input
     #[arg(short, long, value_name = "FILE")]
     file: PathBuf,
+    /// Read the passphrase of an encrypted export from this file, instead of prompting for it
+    #[arg(long, value_name = "FILE")]
+    passphrase_file: Option<PathBuf>,
 
     /// Split a large file into several changes; if one is rejected, the earlier ones remain applied
     #[arg(long, conflicts_with_all = ["dry_run", "request_id"])]
@@ -52,11 +55,21 @@ type Folders = BTreeMap<Name, Vec<VirtualPath>>;
 
 impl Run for ApplyArgs {
     async fn run(self, context: &Context) -> Result<(), CliError> {
-        let mut manifest =
-            Manifest::parse(&input::read_text_limited(&self.file, MAX_MANIFEST_BYTES)?).map_err(|error| CliError {
-                message: format!("{}: {}", self.file.display(), error.message),
-                ..error
-            })?;
+        let mut text = input::read_text_limited(&self.file, MAX_MANIFEST_BYTES)?;
+        if text.starts_with(argosy_crypto::passphrase::HEADER) {
+            let passphrase = input::read_passphrase(
+                self.passphrase_file.as_deref(),
+                "--passphrase-file",
+                "the export",
+                false,
+            )?;
+            text = argosy_crypto::passphrase::decrypt(&text, &passphrase)
+                .ok_or_else(|| CliError::failed("the passphrase is incorrect, or the export is damaged"))?;
+        }
+        let mut manifest = Manifest::parse(&text).map_err(|error| CliError {
+            message: format!("{}: {}", self.file.display(), error.message),
+            ..error
+        })?;
         let body = json!({ "objects": manifest.objects, "deletes": manifest.deletes, "expected": manifest.expected });
         if self.change.dry_run {
             return edit::print_plan(context, &send(context, &body, None).await?);

@@ -4,13 +4,14 @@ use std::io::IsTerminal;
 use std::path::PathBuf;
 
 use argosy_api::changes::{Export, ExportOptions};
+use argosy_model::catalog::MIN_BACKUP_PASSPHRASE_CHARS;
 use clap::Args;
 use serde_json::json;
 
 use crate::error::CliError;
 use crate::output::{self, Format, one_line};
 use crate::resource::read::ReadArgs;
-use crate::{Context, Run, sys};
+use crate::{Context, Run, input, sys};
 
 /// Arguments of `argosy export`.
 #[derive(Debug, Args)]
@@ -18,9 +19,15 @@ pub struct ExportArgs {
     /// Write to this file (mode 0600) instead of standard output
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// Include password hashes, TOTP secrets and private host keys (owners only); protect the file like a private key
+    /// Include password hashes, TOTP secrets and private host keys (owners only), and encrypt the export with a passphrase
     #[arg(long)]
     with_credentials: bool,
+    /// Read that passphrase from this file, or from standard input for `-`, instead of prompting for it
+    #[arg(long, value_name = "FILE", requires = "with_credentials")]
+    passphrase_file: Option<PathBuf>,
+    /// Write the credentials in plain text; protect the output like a private key
+    #[arg(long, requires = "with_credentials", conflicts_with = "passphrase_file")]
+    unencrypted: bool,
     #[command(flatten)]
     read: ReadArgs,
 }
@@ -32,6 +39,16 @@ impl Run for ExportArgs {
                 .with_hint("use --file or redirect the output"));
         }
         let with_credentials = self.with_credentials;
+        let read = || input::read_passphrase(self.passphrase_file.as_deref(), "--passphrase-file", "the export", true);
+        let passphrase = (with_credentials && !self.unencrypted).then(read).transpose()?;
+        if passphrase
+            .as_ref()
+            .is_some_and(|text| text.chars().count() < MIN_BACKUP_PASSPHRASE_CHARS)
+        {
+            return Err(CliError::usage(format!(
+                "the passphrase must have at least {MIN_BACKUP_PASSPHRASE_CHARS} characters"
+            )));
+        }
         let export = |page| Export {
             read: self.read.options(),
             page,
@@ -40,7 +57,11 @@ impl Run for ExportArgs {
         // Pages are read sequentially, so every object is at least as recent as the first page's revision.
         let export = context.client.list(export).await?;
         let document = json!({ "revision": export.revision, "objects": export.objects });
-        let text = output::render(context.format.or(Format::Yaml), &document)?;
+        let mut text = output::render(context.format.or(Format::Yaml), &document)?;
+        if let Some(passphrase) = passphrase {
+            text = argosy_crypto::passphrase::encrypt(&text, &passphrase)
+                .ok_or_else(|| CliError::failed("failed to encrypt the export"))?;
+        }
         match &self.file {
             Some(path) => sys::write_file(path, text.as_bytes(), 0o600)?,
             None => output::emit(&text)?,

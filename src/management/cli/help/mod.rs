@@ -24,7 +24,7 @@ pub const SUBJECTS: &[(&str, &str)] = &[
     ),
     (
         "Service commands",
-        "service storage scanner host-key certificate authority settings",
+        "service storage storage-key vault-server scanner host-key certificate authority settings",
     ),
     (
         "Configuration commands",
@@ -33,7 +33,7 @@ pub const SUBJECTS: &[(&str, &str)] = &[
     ("File commands", "file expected-file report report-schedule"),
     ("Transfer commands", "transfer calendar pgp-key"),
     ("Event commands", "events audit event-handler smtp-server script"),
-    ("Backup commands", "backup backup-schedule recover"),
+    ("Backup commands", "backup backup-schedule recover decrypt"),
     (
         "Admin access commands",
         "console administrator api-token profile login logout whoami",

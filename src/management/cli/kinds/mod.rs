@@ -8,6 +8,7 @@ mod api_token;
 mod authority;
 mod certificate;
 mod display;
+mod encryption;
 mod event_handler;
 mod grant;
 mod grant_set;
@@ -118,6 +119,7 @@ pub fn extension(kind: Kind) -> Extension {
             extension.set = CustomFlags::of::<storage::StorageArgs>();
             extension.verbs = CustomVerbs::of::<storage::StorageCommand>();
         }
+        Kind::StorageKey => extension.verbs = CustomVerbs::of::<encryption::StorageKeyCommand>(),
         Kind::SmtpServer => extension.verbs = CustomVerbs::of::<smtp_server::SmtpServerCommand>(),
         Kind::Totp => extension.verbs = CustomVerbs::of::<totp::TotpCommand>(),
         Kind::Transfer => transfer::customize(&mut extension),

@@ -60,11 +60,14 @@ pub enum StorageCommand {
         #[arg(long, value_name = "PATH", default_value = "/", requires = "write", value_parser = parse::folder)]
         folder: VirtualPath,
     },
+    #[command(flatten)]
+    Encryption(super::encryption::EncryptionCommand),
 }
 
 impl Run for StorageCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
         let (target, write, folder) = match self {
+            Self::Encryption(command) => return command.run(context).await,
             Self::Test { target, write, folder } => (target, write, folder),
             Self::Browse { target, path, contains } => {
                 return browse(

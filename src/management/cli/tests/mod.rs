@@ -194,7 +194,10 @@ async fn basic_commands_update_catalog() {
     server.run("service list --local", 0);
     server.run("export", 5);
     let file = server.path("catalog.yaml");
-    server.run(&format!("export --local --with-credentials --file {file}"), 0);
+    server.run(
+        &format!("export --local --with-credentials --unencrypted --file {file}"),
+        0,
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -28,11 +28,11 @@ const SSH_KEY_TYPES: [&str; 5] = [
 fn main_fields(kind: Kind, spec: &Value) -> &'static str {
     let variant = spec["type"].as_str().or(spec["kind"].as_str()).unwrap_or_default();
     match (kind, variant) {
-        (Kind::Storage, "" | "posix") => "root scanner",
+        (Kind::Storage, "" | "posix") => "root scanner encryption encryption.enabled",
         (Kind::Storage, "sftp") => "host port username password generate_key private_key root host_keys",
         (Kind::Storage, _) => {
             "host port url security username password root account container bucket region endpoint prefix \
-             access_key_id secret_access_key access_key service_account_key scanner"
+             access_key_id secret_access_key access_key service_account_key scanner encryption encryption.enabled"
         }
         (Kind::Transfer, _) => {
             "source source.storage source.path source.include source.recursive destinations destinations.storage \

@@ -29,7 +29,7 @@ pub fn error_reply(error: &VfsError) -> Reply {
         VfsError::Unsupported(_) => 504,
         VfsError::Revoked(_) => 421,
         VfsError::Stale(_) | VfsError::Busy(_) => 450,
-        VfsError::TakenOver | VfsError::Unaudited(_) | VfsError::Io(_) => 451,
+        VfsError::TakenOver | VfsError::Unaudited(_) | VfsError::Undecryptable(_) | VfsError::Io(_) => 451,
     };
     let text = match error {
         VfsError::Io(_) => "storage error; see the server log for details".to_owned(),

@@ -23,6 +23,7 @@ pub fn error_message(error: &VfsError) -> String {
         VfsError::Io(_) => "Input/output error; see the server log for details".to_owned(),
         VfsError::OutOfMount
         | VfsError::Forbidden(_)
+        | VfsError::Undecryptable(_)
         | VfsError::StorageDenied
         | VfsError::OutOfTokenScope(_)
         | VfsError::Revoked(_)

@@ -30,6 +30,7 @@ pub fn from_error(error: &VfsError) -> (Status, String) {
         | VfsError::InvalidName(_)
         | VfsError::TakenOver
         | VfsError::Interrupted(_)
+        | VfsError::Undecryptable(_)
         | VfsError::Io(_) => Status::Failure,
     };
     let text = match error {

@@ -24,7 +24,7 @@ pub use self::destination::{Destination, Handle};
 pub use self::source::{Disposal, SourcePath};
 use self::stored::Spool;
 pub(crate) use self::stored::StoredFile;
-pub use self::stored::{Backup, copy_name, file_attributes, is_time_set};
+pub use self::stored::{Backup, copy_name, file_attributes, is_migrated, is_time_set};
 use crate::copy::Throttle;
 
 /// Maximum number of folders that a run remembers having created or checked.
@@ -44,6 +44,8 @@ pub struct EndpointContext {
     spool_dir: PathBuf,
     undelivered_dir: PathBuf,
     pub(crate) throttle: Throttle,
+    /// Encrypts the copies on the node's disk, if the transfer has an encrypted storage.
+    pub(crate) encryption: Mutex<Option<argosy_storage::encrypted::EncryptedBackend>>,
     /// The temporary objects that this run has written a part of.
     resumable: Mutex<HashSet<String>>,
     /// The final names that `overwrite: rename` has chosen or that are being written directly, and that are not published yet.
@@ -74,6 +76,7 @@ impl EndpointContext {
             spool_dir,
             undelivered_dir,
             throttle: Throttle::default(),
+            encryption: Mutex::default(),
             resumable: Mutex::default(),
             reserved: Mutex::default(),
             ftp_folders: Mutex::default(),

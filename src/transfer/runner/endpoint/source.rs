@@ -132,6 +132,11 @@ impl SourcePath {
         self.dispose_as(&self.rejection, aside, version).await
     }
 
+    /// Notes the version that the attempt is about, so that it is recognized after a migration.
+    pub fn set_expected(&self, version: FileVersion) {
+        let _ = self.known.expected.set(version);
+    }
+
     /// Returns the version that the file was last found to have, if only its time differs from the one that was read.
     pub fn retimed_version(&self) -> Option<FileVersion> {
         self.known.alias.lock().map(|(version, _)| version)

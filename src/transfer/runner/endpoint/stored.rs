@@ -66,6 +66,8 @@ pub struct Backup {
 /// What one attempt knows about its source file.
 #[derive(Default)]
 pub(super) struct Knowledge {
+    /// The version that the attempt is about.
+    pub expected: OnceLock<FileVersion>,
     /// The version that has been read, and its SHA-256.
     pub hashed: OnceLock<(FileVersion, String)>,
     /// Whether `hashed` is from an earlier attempt, and a later time makes a new version.
@@ -95,6 +97,12 @@ impl Knowledge {
             return Ok(None);
         };
         let found = FileVersion::of(&attributes);
+        if let Some(&expected) = self.expected.get()
+            && is_migrated(endpoint, path, found, expected).await?
+        {
+            *self.alias.lock() = Some((found, attributes.changed));
+            return Ok(Some(expected));
+        }
         let Some((read, sha256)) = self.hashed.get() else {
             return Ok(Some(found));
         };
@@ -105,6 +113,23 @@ impl Knowledge {
             || found != *read && !is_rewritten && has_same_content(endpoint, path, (found, *read), sha256).await?;
         *self.alias.lock() = is_same.then_some((found, attributes.changed));
         Ok(Some(if is_same { *read } else { found }))
+    }
+}
+
+/// Returns whether a migration of an encrypted storage has replaced the version `earlier` with `found`.
+pub async fn is_migrated(
+    endpoint: &Endpoint,
+    path: &VirtualPath,
+    found: FileVersion,
+    earlier: FileVersion,
+) -> Result<bool, VfsError> {
+    if found == earlier || found.size != earlier.size {
+        return Ok(false);
+    }
+    match Box::pin(endpoint.caller().examine(path)).await {
+        Ok(file) => Ok(file.predecessor.as_ref().map(FileVersion::of) == Some(earlier)),
+        Err(VfsError::NotFound | VfsError::Undecryptable(_)) => Ok(false),
+        Err(error) => Err(error),
     }
 }
 
@@ -130,7 +155,14 @@ async fn has_same_content(
     sha256: &str,
 ) -> Result<bool, VfsError> {
     let spec = &endpoint.storage().spec;
-    if (read.size, read.identity) != (found.size, found.identity)
+    // A migration also replaces a file whose time was set after it had been read.
+    let is_migrated = async || {
+        Box::pin(endpoint.caller().examine(path))
+            .await
+            .is_ok_and(|file| file.predecessor.is_some())
+    };
+    if read.size != found.size
+        || read.identity != found.identity && !is_migrated().await
         || spec.remote().is_some_and(|remote| remote.read_once)
     {
         return Ok(false);
@@ -180,6 +212,10 @@ impl StoredFile {
             let is_remote = endpoint.storage().spec.remote().is_some();
             match found.as_ref().map(|found| (FileVersion::of(found), is_time_set(found))) {
                 Some((found, _)) if found == self.version => {}
+                Some((found, _))
+                    if is_migrated(endpoint, &self.path, found, self.version)
+                        .or_fault(endpoint)
+                        .await? => {}
                 Some((found, is_set)) if is_set || self.known.is_announced.load(Ordering::Relaxed) => {
                     let is_same = has_same_content(endpoint, &self.path, (found, self.version), &hashed.1);
                     is_same.or_fault(endpoint).await?.then_some(()).ok_or_else(changed)?;
@@ -261,6 +297,11 @@ impl StoredFile {
     /// Leaves a download to an operator if it cannot be trusted, and yet may be all that remains of the file.
     async fn salvage(&self, file: NamedTempFile) {
         let length = file.as_file().metadata().map_or(0, |metadata| metadata.len());
+        let length = if self.run.encryption.lock().is_some() {
+            argosy_storage::encrypted::plain_size(length)
+        } else {
+            length
+        };
         let may_be_complete = length == self.version.size || self.endpoint.storage().spec.ignores_sizes();
         if length > 0
             && (may_be_complete || self.is_read_once() || self.endpoint.version(&self.path).await == Ok(None))

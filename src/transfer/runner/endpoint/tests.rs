@@ -104,6 +104,7 @@ impl Fixture {
         let arrivals = Arc::new(Mutex::new(Vec::new()));
         let announced = arrivals.clone();
         let hooks = VfsHooks {
+            keys: None,
             leader_contact_age: None,
             tracker: None,
             pending_transfers: None,

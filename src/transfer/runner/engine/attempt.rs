@@ -118,6 +118,7 @@ impl<'a> Attempt<'a> {
                 .is_some_and(|record| matches!(record.stage, Stage::Delivered | Stage::Rejected));
             source.remember(file.version, sha256.clone(), may_be_renamed);
         }
+        source.set_expected(file.version);
         if info.is_announced {
             source.set_announced();
         }

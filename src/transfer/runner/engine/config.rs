@@ -65,18 +65,6 @@ pub(super) struct Config {
     regex: Option<Pattern>,
 }
 
-/// Returns the storages of the destinations, the archive, the error folder and the source.
-fn storages(spec: &Transfer) -> impl Iterator<Item = &Name> {
-    let destinations = spec.destinations.iter().map(|destination| &destination.storage);
-    let folders = spec
-        .archive
-        .iter()
-        .chain(&spec.error_folder)
-        .flat_map(|folder| &folder.storage);
-    let all = destinations.chain(folders).chain([&spec.source.storage]);
-    all.map(|storage| storage.name())
-}
-
 /// Returns the revisions of the objects that the configuration of the transfer `name` is made from.
 pub(super) fn revisions(view: &View, name: &Name) -> Vec<u64> {
     let Some(transfer) = view.transfers.get(name) else {
@@ -84,7 +72,12 @@ pub(super) fn revisions(view: &View, name: &Name) -> Vec<u64> {
     };
     let mut revisions = vec![transfer.revision];
     revisions.extend(view.settings.get(SETTINGS_NAME).map(|settings| settings.revision));
-    revisions.extend(storages(&transfer.spec).filter_map(|name| Some(view.storages.get(name)?.revision)));
+    revisions.extend(
+        transfer
+            .spec
+            .storages()
+            .filter_map(|name| Some(view.storages.get(name)?.revision)),
+    );
     revisions
         .extend((transfer.spec.holidays.iter()).filter_map(|name| Some(view.calendars.get(name.name())?.revision)));
     revisions
@@ -102,7 +95,9 @@ impl Config {
             return Ok(None);
         };
         let spec = transfer.spec.at(clock.now())?;
-        let endpoints = storages(&spec).filter_map(|name| Some((name.clone(), run.endpoint(&view, name)?)));
+        let endpoints = spec
+            .storages()
+            .filter_map(|name| Some((name.clone(), run.endpoint(&view, name)?)));
         let endpoints: BTreeMap<_, _> = endpoints.collect();
         let source = endpoints
             .get(spec.source.storage.name())
@@ -125,6 +120,16 @@ impl Config {
             (view.storages.get(*name)).is_some_and(|storage| storage.spec.remote().is_none() && !storage.spec.read_only)
         };
 
+        let encryption = spec
+            .storages()
+            .find_map(|name| run.endpoint(&view, name)?.caller().encryption());
+        let own = Vec::from_iter(spec.storages().chain(view.storages.keys()).filter(is_own));
+        // The only copy of a file must not be stored in plain text either.
+        let backup_storage = own
+            .into_iter()
+            .find(|name| encryption.is_none() || view.is_encrypted(name))
+            .cloned();
+        *run.endpoints.encryption.lock() = encryption;
         let schedule = ScheduleContext {
             transfer: run.name.clone(),
             state: run.ledger.clone(),
@@ -138,7 +143,7 @@ impl Config {
             revisions: revisions(&view, &run.name),
             routes: routes(&transfer.spec, &spec, regex.as_ref())?,
             endpoints,
-            backup_storage: { storages(&spec).chain(view.storages.keys()).find(is_own).cloned() },
+            backup_storage,
             deadlines: Deadlines::load((&spec).into(), selector.clone(), schedule.clone()).await?,
             schedule,
             selector,

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use argosy_api::transfers::{FileAction, FileState};
-use argosy_delivery::{FaultKind, Fenced, Hold, Outcome, Record, Records, Source};
+use argosy_delivery::{FaultKind, Fenced, Hold, Outcome, Record, Records, Source, Stage};
 use argosy_events::tracking::Tracking;
 use argosy_events::{Event, EventOutcome, FileOrigin, TransferredFile};
 use argosy_model::catalog::AfterDelivery;
@@ -24,7 +24,7 @@ use super::ledger::{FileDetails, FileKey, FileRow};
 use super::queue::{Dependency, Work};
 use super::tracking::ResendOrder;
 use super::{TransferRun, outage_delay};
-use crate::endpoint::{Handle, decode_version, encode_version, file_attributes, is_time_set};
+use crate::endpoint::{Handle, decode_version, encode_version, file_attributes, is_migrated, is_time_set};
 use crate::schedule::StateError;
 use crate::select::SourceFile;
 
@@ -203,6 +203,31 @@ impl<'a> Task<'a> {
         // A second round drops the record if the first left it kept or failed.
         for _ in 0..2 {
             let Some(earlier) = self.load().await? else { break };
+            let kept = earlier
+                .saved
+                .lock()
+                .clone()
+                .filter(|record| record.stage == Stage::Kept);
+            // A header names only the last version, so the record of a kept file must follow each migration.
+            if let Some(record) = kept
+                && is_migrated(
+                    self.config.source_endpoint()?,
+                    &file.path,
+                    file.version,
+                    earlier.file.version,
+                )
+                .await
+                    == Ok(true)
+            {
+                earlier.info.lock().listed = listed;
+                earlier
+                    .save(Some(&Record {
+                        version: encode_version(file.version),
+                        ..record
+                    }))
+                    .await?;
+                return Ok(Some(Duration::ZERO));
+            }
             if earlier.file.version == file.version || earlier.accept_new_time(listed).boxed().await? {
                 self.run.state.lock().queue.set_listed(self.key, listed);
                 return Ok(Some(earlier.resume().boxed().await?));
@@ -433,7 +458,9 @@ impl Attempt<'_> {
     /// Returns whether the source is the recorded version with another time, and then records its fingerprint `listed`.
     async fn accept_new_time(&self, listed: u64) -> Result<bool, Fenced> {
         let record = self.saved.lock().clone();
-        let Some(record) = record.filter(|_| self.source.sha256().is_some()) else {
+        let Some(record) =
+            record.filter(|_| self.source.sha256().is_some() || self.source.storage().encryption.enabled)
+        else {
             return Ok(false);
         };
         if self.source.version(None).await != Ok(Some(record.version.clone())) {

@@ -25,8 +25,8 @@ use argosy_steps::archive::{self, NewEntry};
 use argosy_util::task::blocking;
 use aws_lc_rs::digest;
 use bytes::Bytes;
-use futures_util::TryStreamExt;
 use futures_util::stream::BoxStream;
+use futures_util::{StreamExt, TryStreamExt};
 use tokio::sync::Semaphore;
 use zeroize::Zeroizing;
 
@@ -294,7 +294,16 @@ struct Run<'a> {
 impl<'a> Run<'a> {
     fn new(pipeline: &'a Pipeline, source: &SourceFile<'a>, sha256: [u8; 32]) -> Self {
         let running = Arc::new(());
+        let storages = source
+            .view
+            .transfers
+            .get(source.transfer)
+            .into_iter()
+            .flat_map(|transfer| transfer.spec.storages());
         let spool = Spool {
+            is_encrypted: storages
+                .chain([source.storage])
+                .any(|storage| source.view.is_encrypted(storage)),
             folder: pipeline.spool_dir.clone(),
             run: Arc::downgrade(&running),
         };
@@ -475,12 +484,17 @@ impl<'a> Run<'a> {
         let script = &script.ok_or_else(|| missing(Kind::Script, name))?.spec;
         let secret = self.unseal(Kind::Script, name, script.secret.as_ref()).await?;
         let bytes = |bytes: &[u8]| OsString::from_vec(bytes.to_vec());
+        let input_file = file.file.key.is_none().then(|| file.path().to_owned());
+        let memory_file = Some(file.size()).filter(|size| input_file.is_none() && *size <= script.max_memory.0);
         let variables: [(&str, OsString); 7] = [
             ("ARGOSY_TRANSFER", source.transfer.as_str().into()),
             ("ARGOSY_SOURCE_STORAGE", source.storage.as_str().into()),
             ("ARGOSY_SOURCE_PATH", bytes(source.path.as_bytes())),
             ("ARGOSY_SOURCE_SHA256", hex::encode(self.sha256).into()),
-            ("ARGOSY_FILE", file.path().into()),
+            (
+                "ARGOSY_FILE",
+                input_file.clone().map_or_else(|| "/dev/stdin".into(), Into::into),
+            ),
             ("ARGOSY_FILE_NAME", bytes(file.name.file_name().unwrap_or_default())),
             ("ARGOSY_FILE_SIZE", file.size().to_string().into()),
         ];
@@ -490,7 +504,8 @@ impl<'a> Run<'a> {
             secret: secret.as_ref().and_then(|secret| str::from_utf8(secret).ok()),
             readable: Vec::new(),
             writable: script::writable_folders(source.view, script),
-            input_file: Some(file.path().to_owned()),
+            input_file,
+            memory_file,
             output,
         };
         let (spool, mut file) = (self.spool.clone(), file.clone());
@@ -500,7 +515,11 @@ impl<'a> Run<'a> {
             io::copy(&mut reader, &mut output)?;
             output.finish().map(Some)
         };
-        let run = script::run(script, &self.pipeline.parts.scripts, invocation, file.read(0));
+        let input = match memory_file {
+            Some(_) => file.read(0).chain(file.read(0)).boxed(),
+            None => file.read(0),
+        };
+        let run = script::run(script, &self.pipeline.parts.scripts, invocation, input);
         let (result, replacement) = tokio::join!(run, blocking(copy));
         let replacement = replacement??;
         let is_emptied = file.size() > 0 && replacement.as_ref().is_some_and(|output| output.size == 0);

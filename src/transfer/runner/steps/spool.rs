@@ -3,11 +3,12 @@
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Read, Seek, SeekFrom, Write};
 use std::os::fd::AsFd;
-use std::os::unix::fs::{FileExt, PermissionsExt};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
 use argosy_util::task::blocking;
+use aws_lc_rs::cipher::{AES_256, EncryptingKey, EncryptionContext, UnboundCipherKey};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
@@ -49,14 +50,20 @@ pub(crate) fn check_space(file: impl AsFd, size: u64) -> io::Result<()> {
 pub(super) struct Spool {
     pub folder: Arc<Path>,
     pub run: Weak<()>,
+    pub is_encrypted: bool,
 }
 
 impl Spool {
     pub fn create(&self) -> io::Result<SpoolWriter> {
+        let key = self.is_encrypted.then(SpoolKey::generate).transpose()?;
         let (file, path) = tempfile::NamedTempFile::new_in(&self.folder)?.keep()?;
         let writer = SpoolWriter {
-            target: SpoolFile { path, size: 0 },
-            output: BufWriter::with_capacity(CHUNK_BYTES, file),
+            target: SpoolFile {
+                path,
+                size: 0,
+                key: key.clone(),
+            },
+            output: BufWriter::with_capacity(CHUNK_BYTES, DiskFile { file, key }),
             spool: self.clone(),
             unchecked_bytes: 0,
             has_failed: false,
@@ -65,7 +72,7 @@ impl Spool {
     }
 
     pub fn open(&self, file: &SpoolFile) -> io::Result<SpoolReader> {
-        let (input, spool) = (File::open(&file.path)?, self.clone());
+        let (input, spool) = (file.open()?, self.clone());
         Ok(SpoolReader { input, spool })
     }
 
@@ -77,14 +84,84 @@ impl Spool {
     }
 }
 
+/// The AES-256-CTR key of one spool file. It exists only in memory, and the mode lets a ZIP archive complete its headers.
+#[derive(Debug, Clone)]
+pub(super) struct SpoolKey(Arc<EncryptingKey>);
+
+impl SpoolKey {
+    fn generate() -> io::Result<Self> {
+        let secret = zeroize::Zeroizing::new(argosy_util::crypto::random::<32>().map_err(io::Error::other)?);
+        Ok(Self(Arc::new(
+            UnboundCipherKey::new(&AES_256, &*secret)
+                .and_then(EncryptingKey::ctr)
+                .map_err(io::Error::other)?,
+        )))
+    }
+
+    /// Encrypts or decrypts the `data` at `offset`.
+    fn apply(&self, offset: u64, data: &[u8]) -> io::Result<Bytes> {
+        let (counter, skipped) = (u128::from(offset / 16).to_be_bytes(), offset as usize % 16);
+        let mut aligned = [&[0; 16][..skipped], data].concat();
+        self.0
+            .less_safe_encrypt(&mut aligned, EncryptionContext::Iv128(counter.into()))
+            .map_err(io::Error::other)?;
+        Ok(Bytes::from(aligned).slice(skipped..))
+    }
+}
+
+/// An open spool file, which is encrypted if it has a key.
+struct DiskFile {
+    file: File,
+    key: Option<SpoolKey>,
+}
+
+impl Read for DiskFile {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let length = self.file.read(buffer)?;
+        if let Some(key) = &self.key {
+            let plain = key.apply(self.file.stream_position()? - length as u64, &buffer[..length])?;
+            buffer[..length].copy_from_slice(&plain);
+        }
+        Ok(length)
+    }
+}
+
+impl Write for DiskFile {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let Some(key) = &self.key else {
+            return self.file.write(bytes);
+        };
+        let encrypted = key.apply(self.file.stream_position()?, bytes)?;
+        self.file.write(&encrypted)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Seek for DiskFile {
+    fn seek(&mut self, position: SeekFrom) -> io::Result<u64> {
+        self.file.seek(position)
+    }
+}
+
 /// A file in the spool, which is deleted when dropped.
 #[derive(Debug)]
 pub(super) struct SpoolFile {
     pub path: PathBuf,
     pub size: u64,
+    pub key: Option<SpoolKey>,
 }
 
 impl SpoolFile {
+    fn open(&self) -> io::Result<DiskFile> {
+        Ok(DiskFile {
+            file: File::open(&self.path)?,
+            key: self.key.clone(),
+        })
+    }
+
     pub fn read(self: Arc<Self>, offset: u64) -> BoxStream<'static, io::Result<Bytes>> {
         let next = |(this, offset): (Arc<Self>, u64)| async move {
             let length = this.size.saturating_sub(offset).min(CHUNK_BYTES as u64);
@@ -93,7 +170,9 @@ impl SpoolFile {
             }
             let read = move || {
                 let mut chunk = vec![0; length as usize];
-                File::open(&this.path)?.read_exact_at(&mut chunk, offset)?;
+                let mut file = this.open()?;
+                file.seek(SeekFrom::Start(offset))?;
+                file.read_exact(&mut chunk)?;
                 io::Result::Ok(Some((Bytes::from(chunk), (this, offset + length))))
             };
             blocking(read).await?
@@ -118,7 +197,7 @@ impl Drop for SpoolFile {
 }
 
 pub(super) struct SpoolReader {
-    input: File,
+    input: DiskFile,
     spool: Spool,
 }
 
@@ -137,7 +216,7 @@ impl Seek for SpoolReader {
 
 pub(super) struct SpoolWriter {
     target: SpoolFile,
-    output: BufWriter<File>,
+    output: BufWriter<DiskFile>,
     spool: Spool,
     unchecked_bytes: u64,
     /// Some encoders write when they are dropped, and ignore the errors.
@@ -150,12 +229,12 @@ impl SpoolWriter {
             return Err(io::Error::other("an earlier write failed"));
         }
         self.output.flush()?;
-        self.target.size = self.output.get_ref().metadata()?.len();
+        self.target.size = self.output.get_ref().file.metadata()?.len();
         Ok(Arc::new(self.target))
     }
 
     fn check_space(&self) -> io::Result<()> {
-        check_space(self.output.get_ref(), 0)
+        check_space(&self.output.get_ref().file, 0)
     }
 
     fn write_checked(&mut self, bytes: &[u8]) -> io::Result<usize> {

@@ -14,7 +14,7 @@ use super::history::{self, HistoryRetention, Record};
 use super::rules::integrity;
 use super::tables::handler_cursors::Creation;
 use super::tables::totp_usage::TotpOp;
-use super::tables::{LastUse, operational};
+use super::tables::{LastUse, migrations, operational};
 use super::{
     Account, Actor, AdminRole, Ban, Command, CredentialKind, Denial, EncodedCommand, JoinToken, Kind, Object,
     ObjectKey, OperationalOp, Outcome, Precondition, Rejection, Spec, Tombstones, TotpOwner, Transaction, View,
@@ -161,6 +161,7 @@ impl Catalog {
         authorize_result(&self.view, &next, command)?;
         integrity::check(&next, &touched)?;
         integrity::check_new(&self.view, &next, &touched)?;
+        super::rules::encryption::check(&self.view, &next, &touched, &command.transaction)?;
         let ephemeral = change_ephemeral(&mut next, command, &touched)?;
         let operational = change_operational(&self.view, &mut next, revision, command, &touched)?;
         // A row may have changed several times, and only its final value is stored.
@@ -369,6 +370,11 @@ fn change_operational(
         if can_look_up(next) < can_look_up(before) {
             next.operational.shares.remove_provider(&key.name, &mut changes);
         }
+    }
+    for key in touched.keys().filter(|key| key.kind == Kind::Storage) {
+        changes.extend(migrations::follow_storage(
+            before, next, &key.name, revision, command.at,
+        ));
     }
     for operation in &command.transaction.operational {
         next.operational.apply(operation, revision, command.at, &mut changes)?;

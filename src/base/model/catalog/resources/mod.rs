@@ -11,6 +11,8 @@ use super::{Accounts, EphemeralState, FieldError, KindMetadata, Registered, Reso
 registry! {
     settings::Settings in settings,
     storage::Storage in storages,
+    storage_key::StorageKey in storage_keys,
+    vault_server::VaultServer in vault_servers,
     host_key::HostKey in host_keys,
     certificate::Certificate in certificates,
     authority::Authority in authorities,

@@ -97,7 +97,7 @@ pub(in crate::catalog) fn check_new(before: &View, next: &View, touched: &Touche
         let similar = match key.kind {
             _ if known.revision(name).is_some() => None,
             // The cluster chooses such names too.
-            Kind::Ban | Kind::JoinToken | Kind::Totp => None,
+            Kind::Ban | Kind::JoinToken | Kind::StorageKey | Kind::Totp => None,
             Kind::Account => next.accounts.confusable_with(name).next().map(Name::as_str),
             kind => {
                 let remaining = known

@@ -7,6 +7,7 @@ pub mod checkpoints;
 pub mod claims;
 pub mod ephemeral;
 pub mod handler_cursors;
+pub mod migrations;
 pub mod operational;
 pub mod quota_usage;
 pub mod shares;

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::checkpoints::{CommittedJournals, JournalOp};
 use super::claims::{Claim, ClaimOp};
 use super::handler_cursors::{DeliveryOp, HandlerCursors};
+use super::migrations::{Migration, MigrationOp};
 use super::quota_usage::{QuotaOp, QuotaUsage};
 use super::shares::{ShareOp, Shares};
 use super::totp_usage::{TotpOp, TotpUsage};
@@ -108,6 +109,8 @@ pub struct OperationalState {
     pub shares: Shares,
     /// The claims on keys of object stores.
     pub claims: Table<Claim>,
+    /// The running or last migration of each encrypted storage.
+    pub migrations: Table<Migration>,
 }
 
 /// A change to the operational state. Each `token` must be the lease's current one, or the transaction is rejected.
@@ -156,6 +159,10 @@ pub enum OperationalOp {
     Share(ShareOp),
     /// Acquires or releases the claim on a key of an object store.
     Claim(ClaimOp),
+    /// Starts a migration of an encrypted storage, or records its progress.
+    Migration { storage: Name, change: MigrationOp },
+    /// Changes nothing, but allows the transaction to delete this storage key.
+    DestroyKey(Name),
 }
 
 impl OperationalOp {
@@ -174,7 +181,8 @@ impl OperationalOp {
     pub(crate) fn is_administrative(&self) -> bool {
         match self {
             Self::Delivery { change, .. } => !matches!(change, DeliveryOp::Advance(_)),
-            other => matches!(other, Self::Pause { .. } | Self::Resume),
+            Self::Migration { change, .. } => matches!(change, MigrationOp::Start(_)),
+            other => matches!(other, Self::Pause { .. } | Self::Resume | Self::DestroyKey(_)),
         }
     }
 }
@@ -244,6 +252,10 @@ impl OperationalState {
             }
             OperationalOp::Journal { journal, change } => changes.push(self.journals.apply(journal, *change)),
             OperationalOp::Totp { name, id, change } => changes.push(self.totp.apply(name, *id, change)?),
+            OperationalOp::Migration { storage, change } => {
+                changes.extend(self.migrations.apply(storage, change, revision, at))
+            }
+            OperationalOp::DestroyKey(_) => {}
             OperationalOp::Claim(change) => self.claims.apply(change, at, changes),
             OperationalOp::Share(change) => self.shares.apply(change, at, changes)?,
             OperationalOp::Quota { folder, change } => changes.extend(self.quotas.apply(folder, change, revision, at)),
@@ -263,6 +275,7 @@ impl OperationalState {
             || self.journals.0.restore(key, row)?
             || self.totp.restore(key, row)?
             || self.quotas.folders.restore(key, row)?
+            || self.migrations.restore(key, row)?
             || self.claims.restore(key, row)?
             || self.shares.restore(key, row)?)
     }

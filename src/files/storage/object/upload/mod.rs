@@ -343,6 +343,7 @@ impl Uploads {
             multipart: None,
             reserved: 0,
             stored: Stored::default(),
+            header: Vec::new(),
             resumable: None,
         };
         Ok(RecordFile {

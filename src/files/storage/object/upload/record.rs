@@ -40,6 +40,9 @@ pub(super) struct Record {
     /// The first part index that the writer must not use.
     pub(super) reserved: usize,
     pub(super) stored: Stored,
+    /// The header of an encrypted file, because a part cannot be read before the upload is complete.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) header: Vec<u8>,
     /// Set for an upload that is resumed by its ID.
     pub(super) resumable: Option<Resumable>,
 }

@@ -11,6 +11,7 @@ use super::Uploads;
 use super::buffer::{MIB, OrderError};
 use super::requests::Current;
 use super::stream::{PartStream, data_error};
+use crate::encrypted::HEADER_BYTES;
 use crate::limits::MAX_ATTEMPTS;
 use crate::object::client::{ObjectError, ObjectVersion, Provider};
 use crate::object::download::Reader;
@@ -152,6 +153,9 @@ impl Writer {
             }
             self.choose_mode(offset).await?;
             self.authorize_change(offset.unwrap_or(self.size()))?;
+            if offset == Some(0) && self.location.mounted.storage.spec.encryption.enabled {
+                self.stream.file.record.header = data[..data.len().min(HEADER_BYTES)].to_vec();
+            }
             let written = self.stream.write(offset.unwrap_or(self.size()), &data).await;
             self.rewrite.record_write(self.size());
             written
@@ -264,7 +268,11 @@ impl Writer {
         if let Some(reader) = &self.reader {
             return reader.read_at(offset, length).await;
         }
-        let (start, tail) = self.stream.tail().await?;
+        let (start, tail) = if offset == 0 && length == self.stream.record().header.len() {
+            (0, &*self.stream.record().header)
+        } else {
+            self.stream.tail().await?
+        };
         let stored = || StorageError::unsupported("reading a large upload before it is closed");
         let skipped = offset.checked_sub(start).ok_or_else(stored)?;
         let data = &tail[skipped.min(tail.len() as u64) as usize..];

@@ -87,6 +87,31 @@ pub(crate) fn acquire<'a>(
     ))
 }
 
+/// A lock file that is released on the pool.
+struct DetachedLock(Option<FileLock>, Pool);
+
+impl Drop for DetachedLock {
+    fn drop(&mut self) {
+        let lock = self.0.take();
+        self.1.submit(move || drop(lock));
+    }
+}
+
+/// Makes one attempt at [`Backend::lock_name`](crate::Backend::lock_name). Blocks.
+pub(crate) fn try_lock_name(
+    pool: Pool,
+    root: &Root,
+    name: &[u8],
+    faults: &Faults,
+) -> Result<Option<crate::NameLock>, StorageError> {
+    // The slash keeps these locks apart from those of relative paths.
+    Ok(match try_lock_file(root, &[b"/", name].concat(), faults)? {
+        LockAttempt::Acquired(lock) => Some(Box::new(DetachedLock(Some(lock), pool))),
+        LockAttempt::Unsupported => return Err(StorageError::unsupported("file locks")),
+        LockAttempt::Retry => None,
+    })
+}
+
 fn try_lock_file(root: &Root, rel: &[u8], faults: &Faults) -> Result<LockAttempt, StorageError> {
     let folder_path = [STAGING_FOLDER, LOCK_FOLDER].concat();
     // With this prefix, a lock file left by a crash is cleaned up like an unfinished record.

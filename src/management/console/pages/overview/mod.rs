@@ -189,6 +189,7 @@ fn link(subject: &str) -> String {
     let (kind, name) = subject.split_once('/').unwrap_or_default();
     let (kind, name) = match (kind, name.split_once('/')) {
         ("job", Some(("backup", name))) => ("backup-schedule", name),
+        ("job", Some(("migration", name))) => ("storage", name),
         ("job", Some(job)) => job,
         _ => (kind, name),
     };

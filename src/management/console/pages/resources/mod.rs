@@ -68,6 +68,8 @@ fn first_step(kind: Kind) -> &'static str {
         Kind::ReportSchedule => "Schedule a report to have it mailed or stored regularly.",
         Kind::Calendar => "List your holidays, so that schedules and deadlines can skip them.",
         Kind::ApiToken => "Create one for each program that manages the cluster.",
+        Kind::StorageKey => "A key is generated when you turn on encryption for a storage.",
+        Kind::VaultServer => "Add Vault or OpenBao, so that the disk of a node is not enough to read encrypted files.",
         Kind::JoinToken => "A token is created when you add a node.",
         _ => "Add the first one with the button above.",
     }

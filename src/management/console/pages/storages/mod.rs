@@ -5,7 +5,11 @@ mod connection_test;
 use std::collections::BTreeMap;
 
 use argosy_api::diagnostics::{FolderListing, FolderQuery, GetStorageUsage, ListFolder, StorageUsage};
+use argosy_api::encryption::{
+    DestroyStorageKey, EncryptionStatus, GetEncryption, MigrateStorage, MigrationOptions, RotateStorageKey,
+};
 use argosy_api::status::{GetStatus, NodeStatus};
+use argosy_model::catalog::tables::migrations::MigrationMode;
 use argosy_model::catalog::{Account, GrantScope, Storage, StoragePath};
 
 use crate::navigation::{form_url, object_url};
@@ -26,6 +30,8 @@ pub fn routes() -> Router {
     connection_test::routes()
         .route("/console/storages/{name}", get(show))
         .route("/console/servers/{name}", get(show))
+        .route("/console/storages/{name}/encryption", post(change_encryption))
+        .route("/console/storage-keys/{name}/destroy", post(destroy_key))
         .route("/console/folders", get(pick))
 }
 
@@ -99,6 +105,7 @@ struct StoragePage<'a> {
     ctx: &'a Context,
     storage: Typed<Storage>,
     usage: StorageUsage,
+    encryption: Option<EncryptionStatus>,
     nodes: Vec<NodeStatus>,
     folder: Option<Folder>,
 }
@@ -121,19 +128,58 @@ async fn show(ctx: Context, Path(name): Path<String>) -> Result {
             .iter()
             .filter_map(|node| node.storages.get(&storage.name))
             .all(|state| state.state != "unreachable");
-    let is_listed = ctx.role >= AdminRole::Operator && (is_quick || ctx.query.has("path"));
+    let is_listed = !ctx.is_script() && ctx.role >= AdminRole::Operator && (is_quick || ctx.query.has("path"));
     let folder = if is_listed {
         Some(Folder::read(&ctx, &name).await?)
     } else {
         None
     };
+    let encryption = if storage.spec.encryption.enabled {
+        Some(
+            ctx.call(GetEncryption {
+                name: storage.name.clone(),
+            })
+            .await?,
+        )
+    } else {
+        None
+    };
     render(&StoragePage {
+        encryption,
         ctx: &ctx,
         storage,
         usage,
         nodes: status.nodes,
         folder,
     })
+}
+
+async fn change_encryption(ctx: Context, Path(name): Path<String>) -> Result {
+    let (page, name) = (object_url(Kind::Storage, &name), name.parse()?);
+    let mode = match ctx.form.get("action") {
+        "rotate" => {
+            ctx.call(RotateStorageKey { name }).await?;
+            return Ok(ctx.redirect(&page, "New files use a new key"));
+        }
+        "rekey" => MigrationMode::Rekey,
+        "encrypt" => MigrationMode::Encrypt,
+        _ => MigrationMode::Check,
+    };
+    ctx.call(MigrateStorage {
+        name,
+        options: MigrationOptions { mode },
+    })
+    .await?;
+    Ok(ctx.redirect(&page, "Started in the background"))
+}
+
+async fn destroy_key(ctx: Context, Path(name): Path<String>) -> Result {
+    ctx.call(DestroyStorageKey {
+        name: name.parse()?,
+        options: Default::default(),
+    })
+    .await?;
+    Ok(ctx.redirect("/console/resources/storage-keys", "The key is destroyed"))
 }
 
 /// Shows a folder, or else the storages and accounts to start from.

@@ -12,7 +12,7 @@ use smart_default::SmartDefault;
 
 pub use self::object::*;
 pub use self::remote::*;
-use crate::catalog::{FieldError, KindMetadata, Ref, Resource, Scanner};
+use crate::catalog::{FieldError, KindMetadata, Ref, Resource, Scanner, VaultServer};
 use crate::path::{PathError, VirtualPath};
 use crate::units::ByteSize;
 
@@ -42,9 +42,22 @@ pub struct Storage {
     pub required: bool,
     /// Checks every file that is uploaded to the storage before it becomes visible.
     pub scanner: Option<Ref<Scanner>>,
+    /// Encryption of the content of files at rest.
+    pub encryption: Encryption,
     /// The type of the storage, with the fields of that type.
     #[serde(flatten, deserialize_with = "deserialize_backend")]
     pub backend: StorageBackend,
+}
+
+/// Encryption of the content of files at rest. Names and sizes are not hidden.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct Encryption {
+    /// Encrypt files, so that only Argosy can read them. Turning this on for an existing storage also encrypts its files.
+    /// It cannot be turned off again.
+    pub enabled: bool,
+    /// Wrap the keys of the storage with this Vault server.
+    pub vault_server: Option<Ref<VaultServer>>,
 }
 
 /// The type of a storage.
@@ -142,6 +155,15 @@ Examples:
     }
 
     fn validate(&mut self) -> Result<(), FieldError> {
+        if self.encryption.enabled && (self.ignores_sizes() || self.remote().is_some_and(|remote| remote.read_once)) {
+            return Err(FieldError::new(
+                "encryption.enabled",
+                "cannot be combined with `ascii`, `ignore_sizes` or `read_once`",
+            ));
+        }
+        if !self.encryption.enabled && self.encryption.vault_server.is_some() {
+            return Err(FieldError::new("encryption.vault_server", "needs `encryption.enabled`"));
+        }
         match &mut self.backend {
             StorageBackend::Posix(posix) => posix.validate(),
             StorageBackend::S3(s3) => s3.validate(),

@@ -187,6 +187,20 @@ impl Transfer {
         Some(self.as_destination(self.error_folder.as_ref()?))
     }
 
+    /// Iterates over the storages that the transfer uses, destinations first.
+    pub fn storages(&self) -> impl Iterator<Item = &Name> {
+        let destinations = self.destinations.iter().map(|destination| &destination.storage);
+        let folders = self
+            .archive
+            .iter()
+            .chain(&self.error_folder)
+            .flat_map(|folder| &folder.storage);
+        destinations
+            .chain(folders)
+            .chain([&self.source.storage])
+            .map(|storage| storage.name())
+    }
+
     fn as_destination(&self, folder: &TransferArchive) -> TransferDestination {
         let storage = folder.storage.as_ref().unwrap_or(&self.source.storage);
         TransferDestination {

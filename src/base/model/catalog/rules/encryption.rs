@@ -1,0 +1,72 @@
+//! The rules that keep encrypted files readable, and keep their ciphertext from being served as content.
+
+use crate::catalog::apply::Touched;
+use crate::catalog::{Kind, OperationalOp, Transaction, View, Violation, folders};
+use crate::ids::Name;
+
+/// Checks the change from `before` to `next`.
+pub(in crate::catalog) fn check(
+    before: &View,
+    next: &View,
+    touched: &Touched,
+    transaction: &Transaction,
+) -> Result<(), Violation> {
+    for (object, put) in touched {
+        let name = &object.name;
+        match (object.kind, put) {
+            (Kind::StorageKey, None)
+                if !transaction
+                    .operational
+                    .contains(&OperationalOp::DestroyKey(name.clone())) =>
+            {
+                return Err(Violation::KeyNotDestroyed { key: name.clone() });
+            }
+            (Kind::Storage, Some(_)) => storage_violation(before, next, name).map_or(Ok(()), Err)?,
+            _ => {}
+        }
+    }
+    let mut schedules = next.backup_schedules.values();
+    match schedules.find(|schedule| next.is_encrypted(&schedule.spec.storage)) {
+        Some(schedule) => Err(Violation::BackupsEncrypted {
+            schedule: schedule.name.clone(),
+            storage: schedule.spec.storage.name().clone(),
+        }),
+        None => Ok(()),
+    }
+}
+
+fn storage_violation(before: &View, next: &View, name: &Name) -> Option<Violation> {
+    let (spec, storage) = (&next.storages.get(name)?.spec, name.clone());
+    let is_encrypted = spec.encryption.enabled;
+    if before.is_encrypted(name) && !is_encrypted {
+        return Some(Violation::EncryptionDisabled { storage });
+    }
+    if is_encrypted
+        && spec.remote().is_some()
+        && before
+            .storages
+            .get(name)
+            .is_some_and(|old| !old.spec.encryption.enabled)
+    {
+        return Some(Violation::RemoteMigration { storage });
+    }
+    let mut others = next
+        .storages
+        .values()
+        .filter(|other| other.spec.encryption.enabled != is_encrypted);
+    if let Some(other) = others.find(|other| folders::storages_overlap(next, name, &other.name)) {
+        return Some(Violation::MixedEncryption {
+            storage,
+            other: other.name.clone(),
+        });
+    }
+    let location = spec.location().to_string();
+    let key = next
+        .storage_keys
+        .values()
+        .find(|key| !is_encrypted && key.spec.location == location)?;
+    Some(Violation::EncryptedLocation {
+        storage,
+        key: key.name.clone(),
+    })
+}

@@ -1,0 +1,211 @@
+//! Encryption at rest, as a [`Backend`] that wraps another one. Everything above it sees plain content and plain sizes.
+//!
+//! A published file is never changed in place. An append or an edit writes a copy with a new file key, so a crash cannot
+//! damage a chunk, and the chunks of two versions cannot be mixed.
+
+mod backend;
+mod download;
+mod format;
+mod migrate;
+mod policy;
+mod staged;
+mod transfer;
+mod upload;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use argosy_model::catalog::tables::migrations::MigrationMode;
+use argosy_model::catalog::{StorageKeyState, ViewSource};
+use argosy_model::ids::Name;
+use argosy_model::path::fold_case;
+use async_trait::async_trait;
+
+pub use self::format::{
+    BLOCK_BYTES, Cipher, DecryptError, Encryptor, HEADER_BYTES, Header, Key, KeyId, plain_size, stored_size,
+};
+pub use self::migrate::StoredFile;
+use self::policy::{Access, StoredPolicy};
+pub use self::upload::OpenUploads;
+use crate::{
+    Attributes, Backend, Environment, File, FileType, Location, MountedPath, NameLock, Observation, OpenOptions,
+    Request, StorageError,
+};
+
+/// Provides the storage keys. Both methods fail with `Busy` while a key cannot be obtained.
+#[async_trait]
+pub trait KeySource: Send + Sync {
+    /// Returns the key for a new file on `storage`.
+    async fn newest(&self, storage: &Name) -> Result<Key, StorageError>;
+
+    /// Returns a key of any storage, or `None` if the cluster does not have it.
+    async fn find(&self, id: KeyId) -> Result<Option<Key>, StorageError>;
+}
+
+/// An encrypted storage. Clones are cheap.
+#[derive(Clone)]
+pub struct EncryptedBackend {
+    /// Holds the encrypted files.
+    pub inner: Arc<dyn Backend>,
+    /// The storage whose keys are used.
+    pub storage: Name,
+    /// The keys.
+    pub keys: Arc<dyn KeySource>,
+    /// The source of the state of keys and migrations.
+    pub view: ViewSource,
+    /// The uploads of the node, which outlast a change to the settings of their storage.
+    pub uploads: Arc<OpenUploads>,
+    /// What the node provides.
+    pub environment: Environment,
+}
+
+/// Converts the attributes of an encrypted file to those of its content.
+fn to_plain(mut attributes: Attributes) -> Attributes {
+    if attributes.file_type == FileType::File {
+        attributes.size = plain_size(attributes.size);
+    }
+    attributes
+}
+
+/// Converts the size in an error of the backend below.
+fn to_plain_error(error: StorageError) -> StorageError {
+    match error {
+        StorageError::Interrupted(size) => StorageError::Interrupted(plain_size(size)),
+        error => error,
+    }
+}
+
+fn stored_request(request: &Request) -> Request {
+    StoredPolicy::apply(request, Access::Same).0
+}
+
+/// The stored size of a file that a migration has yet to encrypt, if one was found at a path.
+#[derive(Clone, Copy)]
+struct PlainFile(Option<u64>);
+
+impl PlainFile {
+    /// Converts a stored size at that path. Encrypting the file in the meantime changes its stored size.
+    fn size(self, stored: u64) -> u64 {
+        if self.0 == Some(stored) {
+            stored
+        } else {
+            plain_size(stored)
+        }
+    }
+
+    fn attributes(self, stored: Attributes) -> Attributes {
+        if self.0 == Some(stored.size) {
+            stored
+        } else {
+            to_plain(stored)
+        }
+    }
+}
+
+impl EncryptedBackend {
+    fn migration(&self) -> Option<MigrationMode> {
+        Some((self.view)().operational.migrations.running(&self.storage)?.mode)
+    }
+
+    fn accepts_plain(&self) -> bool {
+        self.migration() == Some(MigrationMode::Encrypt)
+    }
+
+    /// Records that a file is refused, and returns the error.
+    fn refuse(&self, location: &Location, error: DecryptError) -> StorageError {
+        let path = location.mounted.storage_path(&location.path).unwrap_or_default();
+        self.environment.monitor.observe(
+            &location.mounted.storage.name,
+            Observation::Undecryptable(&path, &error),
+        );
+        StorageError::Undecryptable(error)
+    }
+
+    /// Returns the cipher of the file that begins with `start`.
+    async fn cipher(&self, start: &[u8]) -> Result<Result<Arc<Cipher>, DecryptError>, StorageError> {
+        let header = match Header::parse(start) {
+            Ok(header) => header,
+            Err(error) => return Ok(Err(error)),
+        };
+        let key = self
+            .keys
+            .find(header.key_id())
+            .await?
+            .ok_or(DecryptError::UnknownKey(header.key_id()));
+        Ok(key.and_then(|key| Cipher::new(header, &key)).map(Arc::new))
+    }
+
+    /// Returns the cipher of a new file.
+    pub async fn new_cipher(&self) -> Result<Arc<Cipher>, StorageError> {
+        Cipher::generate(&self.keys.newest(&self.storage).await?, None).map(Arc::new)
+    }
+
+    /// Fails if a file must no longer be published with `cipher`, because its storage key may be destroyed.
+    fn check_key(&self, cipher: &Cipher) -> Result<(), StorageError> {
+        match (self.view)()
+            .storage_keys
+            .get(cipher.header.key_id().to_string().as_str())
+        {
+            Some(key) if key.spec.state == StorageKeyState::InUse => Ok(()),
+            _ => Err(StorageError::Unsupported(
+                "the key of the storage has changed since this upload started; upload the whole file again".to_owned(),
+            )),
+        }
+    }
+
+    /// Opens the published file as it is stored, whether or not the caller may read it.
+    async fn open_stored(&self, request: &Request) -> Result<Arc<dyn File>, StorageError> {
+        self.inner
+            .open(
+                &StoredPolicy::apply(request, Access::Unrestricted).0,
+                &OpenOptions::reading(),
+            )
+            .await
+    }
+
+    /// While plain files are accepted, returns the attributes of the content of a published file, and whether it is plain.
+    async fn classify(&self, request: &Request) -> Result<Option<(Attributes, bool)>, StorageError> {
+        if !self.accepts_plain() {
+            return Ok(None);
+        }
+        let file = match self.open_stored(request).await {
+            Ok(file) => file,
+            Err(error @ (StorageError::Io(_) | StorageError::Busy(_))) => return Err(error),
+            Err(_) => return Ok(None),
+        };
+        let is_plain =
+            Header::parse(file.read_at(0, HEADER_BYTES).await?.as_ref()).err() == Some(DecryptError::NotEncrypted);
+        Ok(file
+            .open_result()
+            .attributes
+            .clone()
+            .map(|stored| (if is_plain { stored } else { to_plain(stored) }, is_plain)))
+    }
+
+    async fn find_plain(&self, request: &Request) -> Result<PlainFile, StorageError> {
+        Ok(PlainFile(self.classify(request).await?.and_then(
+            |(attributes, is_plain)| is_plain.then_some(attributes.size),
+        )))
+    }
+
+    /// Keeps a migration from replacing these files between its check that one is unchanged and its rename. Only the last
+    /// component counts, because links and renamed folders give a file several paths.
+    async fn lock(&self, paths: &[&MountedPath]) -> Result<Vec<NameLock>, StorageError> {
+        let mut locks = Vec::new();
+        if self.migration() > Some(MigrationMode::Check) {
+            for name in BTreeSet::from_iter(
+                paths
+                    .iter()
+                    .filter_map(|mounted| mounted.path.file_name())
+                    .map(fold_case),
+            ) {
+                match self.inner.lock_name(&name).await {
+                    // A migration cannot take the lock either, and a full storage must let files be removed.
+                    Err(StorageError::Unsupported(_) | StorageError::Full) => {}
+                    lock => locks.push(lock?),
+                }
+            }
+        }
+        Ok(locks)
+    }
+}

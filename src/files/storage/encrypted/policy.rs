@@ -1,0 +1,92 @@
+//! The policy under which the layer calls the backend below it.
+
+use std::sync::Arc;
+
+use argosy_model::catalog::Operation;
+use argosy_model::path::VirtualPath;
+use parking_lot::Mutex;
+
+use super::format::plain_size;
+use crate::{FileType, Location, MountedPath, Policy, Request, StorageError};
+
+/// How the layer's access to a stored file differs from its caller's.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Access {
+    Same,
+    /// An append replaces the file, for which `Append` is enough.
+    Append,
+    /// The layer reads for its own purposes, or replaces a file with the same content.
+    Unrestricted,
+}
+
+/// The policy of a caller, in terms of stored files.
+pub(super) struct StoredPolicy {
+    caller: Arc<dyn Policy>,
+    pub(super) access: Mutex<Access>,
+}
+
+impl StoredPolicy {
+    /// Returns the request for the backend below, and its policy.
+    pub(super) fn apply(request: &Request, access: Access) -> (Request, Arc<Self>) {
+        let policy = Arc::new(Self {
+            caller: request.caller.policy.clone(),
+            access: Mutex::new(access),
+        });
+        let mut request = request.clone();
+        request.caller.policy = policy.clone();
+        if access == Access::Unrestricted {
+            request.caller.client = None;
+        }
+        (request, policy)
+    }
+}
+
+impl Policy for StoredPolicy {
+    fn check_active(&self) -> Result<(), StorageError> {
+        self.caller.check_active()
+    }
+
+    fn authorize(&self, operation: Operation, path: &VirtualPath) -> Result<(), StorageError> {
+        let access = *self.access.lock();
+        match (access, operation) {
+            (Access::Unrestricted, _) => Ok(()),
+            (Access::Append, Operation::Overwrite) => self.caller.authorize(Operation::Append, path),
+            _ => self.caller.authorize(operation, path),
+        }
+    }
+
+    fn authorize_stat(&self, path: &VirtualPath) -> Result<(), StorageError> {
+        self.caller.authorize_stat(path)
+    }
+
+    fn authorize_move(&self, file_type: FileType, from: &Location, to: &Location) -> Result<(), StorageError> {
+        self.caller.authorize_move(file_type, from, to)
+    }
+
+    fn check_file_filters(&self, path: &VirtualPath) -> Result<(), StorageError> {
+        if *self.access.lock() == Access::Unrestricted {
+            return Ok(());
+        }
+        self.caller.check_file_filters(path)
+    }
+
+    fn check_mounted(&self, mounted: &MountedPath, operation: Operation) -> Result<(), StorageError> {
+        self.caller.check_mounted(mounted, operation)
+    }
+
+    fn check_upload_size(&self, size: u64) -> Result<(), StorageError> {
+        self.caller.check_upload_size(plain_size(size))
+    }
+
+    fn leads_to_mount(&self, path: &VirtualPath) -> Result<bool, StorageError> {
+        self.caller.leads_to_mount(path)
+    }
+
+    fn locate(&self, path: &VirtualPath) -> Result<Option<MountedPath>, StorageError> {
+        self.caller.locate(path)
+    }
+
+    fn hashes_uploads(&self) -> bool {
+        false
+    }
+}

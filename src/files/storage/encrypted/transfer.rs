@@ -1,0 +1,215 @@
+//! The operations of transfers, which read and write files in order.
+
+use std::sync::Arc;
+
+use argosy_model::clock::UnixMillis;
+use async_trait::async_trait;
+use bytes::{Bytes, BytesMut};
+use futures_util::{StreamExt, TryStreamExt, stream};
+
+use super::{BLOCK_BYTES, Cipher, EncryptedBackend, Encryptor, plain_size, stored_size};
+use crate::transfer::stream_file;
+use crate::{
+    Backend, ByteStream, FileVersion, FileWriter, MountedPath, Move, OpenOptions, Request, StorageError,
+    TemporaryState, TransferBackend,
+};
+
+struct Writer {
+    inner: Box<dyn FileWriter>,
+    encryptor: Encryptor,
+    cipher: Arc<Cipher>,
+    backend: EncryptedBackend,
+}
+
+#[async_trait]
+impl FileWriter for Writer {
+    fn resumed_size(&self) -> u64 {
+        plain_size(self.inner.resumed_size())
+    }
+
+    async fn write(&mut self, data: Bytes) -> Result<(), StorageError> {
+        let blocks = self.encryptor.update(&data)?;
+        if blocks.is_empty() {
+            return Ok(());
+        }
+        self.inner.write(blocks.into()).await
+    }
+
+    fn set_modified(&mut self, time: UnixMillis) {
+        self.inner.set_modified(time);
+    }
+
+    async fn finish(mut self: Box<Self>, verify: bool) -> Result<(), StorageError> {
+        self.backend
+            .check_key(&self.cipher)
+            .map_err(|error| StorageError::Io(error.to_string()))?;
+        self.inner.write(self.encryptor.finish()?.into()).await?;
+        self.inner.finish(verify).await
+    }
+
+    async fn abort(self: Box<Self>) -> bool {
+        self.inner.abort().await
+    }
+}
+
+/// Cuts a stream into blocks.
+struct Blocks {
+    input: ByteStream,
+    buffer: BytesMut,
+}
+
+impl Blocks {
+    /// Reads until there is a full block, or the last one.
+    async fn fill(&mut self) -> Result<(), StorageError> {
+        while self.buffer.len() < BLOCK_BYTES
+            && let Some(data) = self.input.try_next().await?
+        {
+            self.buffer.extend_from_slice(&data);
+        }
+        Ok(())
+    }
+}
+
+impl EncryptedBackend {
+    fn writer(&self, inner: Box<dyn FileWriter>, cipher: Arc<Cipher>) -> Box<dyn FileWriter> {
+        let encryptor = Encryptor::new(cipher.clone(), inner.resumed_size() / BLOCK_BYTES as u64);
+        Box::new(Writer {
+            inner,
+            encryptor,
+            cipher,
+            backend: self.clone(),
+        })
+    }
+
+    async fn open_temporary(
+        &self,
+        request: &Request,
+        name: &str,
+    ) -> Result<Option<(Blocks, Arc<Cipher>)>, StorageError> {
+        let Some(input) = self.inner.read_temporary(request, name).await? else {
+            return Ok(None);
+        };
+        let mut blocks = Blocks {
+            input: input.fuse().boxed(),
+            buffer: BytesMut::new(),
+        };
+        blocks.fill().await?;
+        let cipher = self
+            .cipher(&blocks.buffer)
+            .await?
+            .map_err(StorageError::Undecryptable)?;
+        Ok(Some((blocks, cipher)))
+    }
+
+    async fn stored_version(
+        &self,
+        request: &Request,
+        version: Option<FileVersion>,
+    ) -> Result<Option<FileVersion>, StorageError> {
+        let plain = self.find_plain(request).await?;
+        Ok(version.map(|version| {
+            if plain.0.is_some() {
+                version
+            } else {
+                FileVersion {
+                    size: stored_size(version.size),
+                    ..version
+                }
+            }
+        }))
+    }
+}
+
+#[async_trait]
+impl TransferBackend for EncryptedBackend {
+    async fn read_file(&self, request: &Request, offset: u64) -> Result<ByteStream, StorageError> {
+        Ok(stream_file(self.open(request, &OpenOptions::reading()).await?, offset))
+    }
+
+    async fn move_file(&self, request: &Request, to: &MountedPath, how: Move) -> Result<(), StorageError> {
+        let _locks = self.lock(&[&request.mounted]).await?;
+        self.inner
+            .move_file(
+                request,
+                to,
+                Move {
+                    version: self.stored_version(request, how.version).await?,
+                    ..how
+                },
+            )
+            .await
+    }
+
+    async fn remove_file(&self, request: &Request, expected: Option<FileVersion>) -> Result<bool, StorageError> {
+        let _locks = self.lock(&[&request.mounted]).await?;
+        self.inner
+            .remove_file(request, self.stored_version(request, expected).await?)
+            .await
+    }
+
+    async fn begin_temporary(
+        &self,
+        request: &Request,
+        name: &str,
+        resume: bool,
+    ) -> Result<Box<dyn FileWriter>, StorageError> {
+        let unresumable = || StorageError::unsupported("resuming an encrypted file in the middle of a block");
+        let cipher = if resume {
+            self.open_temporary(request, name).await?.ok_or_else(unresumable)?.1
+        } else {
+            self.new_cipher().await?
+        };
+        let inner = self.inner.begin_temporary(request, name, resume).await?;
+        if !inner.resumed_size().is_multiple_of(BLOCK_BYTES as u64) {
+            return Err(unresumable());
+        }
+        Ok(self.writer(inner, cipher))
+    }
+
+    async fn begin_direct(&self, request: &Request, replace: bool) -> Result<Box<dyn FileWriter>, StorageError> {
+        let cipher = self.new_cipher().await?;
+        Ok(self.writer(self.inner.begin_direct(request, replace).await?, cipher))
+    }
+
+    async fn read_temporary(&self, request: &Request, name: &str) -> Result<Option<ByteStream>, StorageError> {
+        let Some((blocks, cipher)) = self.open_temporary(request, name).await? else {
+            return Ok(None);
+        };
+        let chunks = stream::try_unfold(Some((blocks, cipher, 0)), |state| async move {
+            let Some((mut blocks, cipher, index)) = state else {
+                return Ok(None);
+            };
+            blocks.fill().await?;
+            let mut block = blocks.buffer.split_to(BLOCK_BYTES.min(blocks.buffer.len()));
+            let is_last = block.len() < BLOCK_BYTES;
+            let chunk = Bytes::copy_from_slice(
+                cipher
+                    .open(index, is_last, &mut block)
+                    .map_err(StorageError::Undecryptable)?,
+            );
+            Ok(Some((chunk, (!is_last).then_some((blocks, cipher, index + 1)))))
+        });
+        Ok(Some(chunks.boxed()))
+    }
+
+    async fn publish_temporary(&self, request: &Request, name: &str, replace: bool) -> Result<(), StorageError> {
+        let _locks = self.lock(&[&request.mounted]).await?;
+        self.inner.publish_temporary(request, name, replace).await
+    }
+
+    async fn check_available(&self) -> Result<(), StorageError> {
+        self.inner.check_available().await
+    }
+
+    async fn temporary_state(&self, request: &Request, name: &str) -> Result<TemporaryState, StorageError> {
+        self.inner.temporary_state(request, name).await
+    }
+
+    async fn discard_temporary(&self, request: &Request, name: &str) -> Result<(), StorageError> {
+        self.inner.discard_temporary(request, name).await
+    }
+
+    async fn list_temporaries(&self, request: &Request, part: &str) -> Result<Vec<String>, StorageError> {
+        self.inner.list_temporaries(request, part).await
+    }
+}

@@ -1,0 +1,194 @@
+//! One handle of a file that is open for writing.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use argosy_model::clock::UnixMillis;
+use async_trait::async_trait;
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use super::Upload;
+use crate::encrypted::{stored_size, to_plain};
+use crate::file::not_writable;
+use crate::{
+    AttributeChange, Attributes, Caller, Chunk, Committed, File, FileState, Location, OpenResult, Precondition,
+    Request, StorageError,
+};
+
+pub(super) struct Handle {
+    upload: Arc<Upload>,
+    caller: Caller,
+    info: OpenResult,
+    appends: bool,
+    /// Whether the handle counts among the writers of the upload.
+    is_writer: AtomicBool,
+    precondition: Mutex<Option<Precondition>>,
+}
+
+impl Handle {
+    pub(super) fn open(upload: Arc<Upload>, request: &Request, info: OpenResult, appends: bool) -> Arc<dyn File> {
+        let is_writer = info.granted.write().is_some();
+        upload.writers.fetch_add(usize::from(is_writer), Ordering::SeqCst);
+        Arc::new(Self {
+            upload,
+            caller: request.caller.clone(),
+            info,
+            appends,
+            is_writer: AtomicBool::new(is_writer),
+            precondition: Mutex::default(),
+        })
+    }
+
+    /// Stops counting as a writer. Returns whether it was the last, or `None` if it was none.
+    fn leave(&self) -> Option<bool> {
+        self.is_writer
+            .swap(false, Ordering::SeqCst)
+            .then(|| self.upload.writers.fetch_sub(1, Ordering::SeqCst) == 1)
+    }
+
+    fn check_writer(&self) -> Result<(), StorageError> {
+        self.is_writer
+            .load(Ordering::SeqCst)
+            .then_some(())
+            .ok_or_else(not_writable)
+    }
+
+    async fn file(&self) -> Result<Arc<dyn File>, StorageError> {
+        self.upload.content().await.file().ok_or(StorageError::NotFound)
+    }
+}
+
+impl Drop for Handle {
+    fn drop(&mut self) {
+        self.leave();
+    }
+}
+
+#[async_trait]
+impl File for Handle {
+    fn open_result(&self) -> &OpenResult {
+        &self.info
+    }
+
+    fn current_location(&self) -> Option<Location> {
+        Some(self.upload.status.lock().location())
+    }
+
+    fn state(&self) -> FileState {
+        self.upload.status.lock().state
+    }
+
+    async fn attributes(&self) -> Result<Attributes, StorageError> {
+        self.upload.content().await.attributes().await
+    }
+
+    async fn read_at(&self, offset: u64, length: usize) -> Result<Chunk, StorageError> {
+        self.upload.content().await.read(offset, length).await
+    }
+
+    async fn write_at(&self, offset: u64, data: Bytes) -> Result<(), StorageError> {
+        self.check_writer()?;
+        if data.is_empty() {
+            return Ok(());
+        }
+        let started = self.upload.content().await.write(offset, self.appends, &data).await?;
+        drop(data);
+        match started {
+            Some(write) => write.await,
+            None => Ok(()),
+        }
+    }
+
+    async fn set_attributes(&self, change: &AttributeChange) -> Result<(), StorageError> {
+        self.check_writer()?;
+        self.upload.content().await.set_attributes(&self.caller, change).await
+    }
+
+    async fn resume_at(&self, size: u64) -> Result<(), StorageError> {
+        self.check_writer()?;
+        self.upload.content().await.resume_at(size).await
+    }
+
+    async fn expect_size(&self, size: u64) -> Result<(), StorageError> {
+        self.file().await?.expect_size(stored_size(size)).await
+    }
+
+    async fn sync(&self) -> Result<(), StorageError> {
+        let mut content = self.upload.content().await;
+        content.store_tail().await?;
+        match &content.staged {
+            Some(staged) => staged.file.sync().await,
+            None => Ok(()),
+        }
+    }
+
+    fn set_precondition(&self, precondition: Precondition) -> Result<(), StorageError> {
+        self.precondition.lock().get_or_insert(precondition);
+        Ok(())
+    }
+
+    fn fail(&self, error: &StorageError) {
+        if self.check_writer().is_ok() {
+            self.upload.status.lock().fail(error);
+        }
+    }
+
+    fn failure(&self) -> Option<StorageError> {
+        self.info
+            .granted
+            .write()
+            .and_then(|_| self.upload.status.lock().failure())
+    }
+
+    async fn properties(&self) -> Result<Bytes, StorageError> {
+        self.file().await?.properties().await
+    }
+
+    async fn set_properties(&self, value: Bytes) -> Result<(), StorageError> {
+        self.file().await?.set_properties(value).await
+    }
+
+    async fn seal(&self) -> Result<Option<Attributes>, StorageError> {
+        if self.check_writer().is_err() {
+            return Ok(None);
+        }
+        match self.upload.content().await.finish().await? {
+            Some(file) => Ok(file.seal().await?.map(to_plain)),
+            None => Ok(None),
+        }
+    }
+
+    async fn commit(&self) -> Result<Committed, StorageError> {
+        let mut content = self.upload.content().await;
+        let Some(is_last) = self.leave() else {
+            return Ok(Committed::InPlace(None));
+        };
+        let precondition = self.precondition.lock().take();
+        let result = content.commit(precondition, is_last).await;
+        if result.is_err() {
+            content
+                .release(self.info.location.mounted.storage.spec.keep_partial_uploads)
+                .await;
+        }
+        result
+    }
+
+    async fn release(&self, keep: bool) {
+        if self.leave() == Some(true) {
+            self.upload.content().await.release(keep).await;
+        }
+    }
+
+    async fn update_resumable(&self, length: Option<u64>, unchecked_from: Option<u64>) -> Result<(), StorageError> {
+        let mut content = self.upload.content().await;
+        let staged = content.staged.as_mut().ok_or(StorageError::NotFound)?;
+        let checkpoint = staged.set_checkpoint(unchecked_from.is_some()).await?;
+        staged.file.update_resumable(length.map(stored_size), checkpoint).await
+    }
+
+    async fn suspend(&self) -> Result<(u64, UnixMillis), StorageError> {
+        self.leave();
+        self.upload.content().await.suspend().await
+    }
+}

@@ -1,0 +1,325 @@
+//! Encrypted storages.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use argosy_model::catalog::{Operation, StorageKeyState};
+use argosy_storage::encrypted::{BLOCK_BYTES, DecryptError, HEADER_BYTES, plain_size, stored_size};
+use argosy_storage::testing::{Codec, TestKeys};
+use bytes::Bytes;
+
+use super::fixture::{Fixture, User, grant, name, path, reading, resuming, writing};
+use crate::{AttributeChange, OpenFile, OpenOptions, VfsError, VfsHooks};
+
+fn set_up() -> (Fixture, User) {
+    let fixture = Fixture::in_memory();
+    fixture.update_storage(|storage| storage.encryption.enabled = true);
+    fixture.update_view(|view| TestKeys::install(view, &name("disk"), StorageKeyState::InUse));
+    let user = log_in(&fixture);
+    (fixture, user)
+}
+
+/// Returns a session on a new node.
+fn log_in(fixture: &Fixture) -> User {
+    User::new(
+        fixture,
+        &fixture.node_with_hooks(VfsHooks {
+            keys: Some(Arc::new(TestKeys)),
+            ..VfsHooks::default()
+        }),
+        "alice",
+    )
+}
+
+fn content(seed: usize, length: usize) -> Vec<u8> {
+    Vec::from_iter((0..251).map(|index| (index + seed) as u8)).repeat(length / 251 + 1)[..length].to_vec()
+}
+
+fn appending() -> OpenOptions {
+    OpenOptions {
+        append: true,
+        ..resuming()
+    }
+}
+
+fn resize(size: usize) -> AttributeChange {
+    AttributeChange {
+        size: Some(size as u64),
+        ..AttributeChange::default()
+    }
+}
+
+async fn write(file: &OpenFile, offset: usize, data: &[u8]) {
+    file.write_at(offset as u64, Bytes::copy_from_slice(data))
+        .await
+        .unwrap();
+}
+
+/// Interrupts the upload to `/a`, and returns the size at which it resumes.
+async fn interrupt(user: &User, file: OpenFile) -> usize {
+    drop(file);
+    loop {
+        user.settle().await;
+        if let Ok(attributes) = user.lstat("/a").await
+            && attributes.partial
+        {
+            return attributes.size as usize;
+        }
+    }
+}
+
+#[test]
+fn sizes_convert_in_both_directions() {
+    for size in (0..50_000).chain([1 << 40]) {
+        assert_eq!(plain_size(stored_size(size)), size);
+        assert_ne!(stored_size(size) % BLOCK_BYTES as u64, 0);
+    }
+}
+
+#[tokio::test]
+async fn random_changes_match_a_plain_file() {
+    let (fixture, user) = set_up();
+    let mut state = 1_u64;
+    let mut below = |limit: usize| {
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        (state >> 33) as usize % limit
+    };
+    let mut model = Vec::new();
+    for round in 0..1500 {
+        let options = OpenOptions {
+            read: true,
+            ..[writing(), resuming(), resuming(), appending()][below(4)].clone()
+        };
+        if options.truncate {
+            model.clear();
+        }
+        let file = user.open("/a", &options).await.unwrap();
+        for step in 0..below(8) {
+            // Most positions are next to the end of a chunk.
+            let mut position = || match below(4) {
+                0 => below(70_000),
+                _ => (plain_size((below(5) * BLOCK_BYTES) as u64) as usize + below(3)).saturating_sub(1),
+            };
+            let (first, second) = (position(), position());
+            let (start, length) = (first.min(second), first.abs_diff(second) + usize::from(first == second));
+            match below(8) {
+                0 => {
+                    file.set_attributes(&resize(first)).await.unwrap();
+                    model.resize(first, 0);
+                }
+                1 => file.sync().await.unwrap(),
+                2 => assert!(
+                    file.read_at(start as u64, length).await.unwrap()
+                        == model[start.min(model.len())..(start + length).min(model.len())],
+                    "round {round}"
+                ),
+                _ => {
+                    let (start, data) = (
+                        if options.append { model.len() } else { start },
+                        content(round + step, length),
+                    );
+                    write(&file, start, &data).await;
+                    model.resize(model.len().max(start + length), 0);
+                    model[start..start + length].copy_from_slice(&data);
+                }
+            }
+            assert_eq!(user.size("/a").await, Ok(model.len() as u64), "round {round}");
+        }
+        file.commit().await.unwrap();
+        assert!(
+            Codec(Some(TestKeys::key())).decode(fixture.read_file("a").unwrap()) == model,
+            "round {round}"
+        );
+        assert!(user.download("/a").await.unwrap() == model, "round {round}");
+        assert_eq!(user.names("/").await, [("a".to_owned(), model.len() as u64)]);
+    }
+}
+
+#[tokio::test]
+async fn every_manipulation_is_refused() {
+    let ((fixture, user), data) = (set_up(), content(0, plain_size(3 * BLOCK_BYTES as u64) as usize));
+    user.upload("/b", &data).await.unwrap();
+    let earlier = fixture.read_file("b").unwrap();
+    let edit = user.open("/b", &resuming()).await.unwrap();
+    write(&edit, 1, &data[1..2]).await;
+    edit.commit().await.unwrap();
+    interrupt(&user, user.start_upload("/a", &data[..20_000]).await).await;
+    let (good, unfinished) = (
+        fixture.read_file("b").unwrap(),
+        std::fs::read(&fixture.staged_files()[0]).unwrap(),
+    );
+    let (own, other) = (
+        Vec::from_iter(good.chunks(BLOCK_BYTES)),
+        Vec::from_iter(earlier.chunks(BLOCK_BYTES)),
+    );
+    let mut cases = vec![
+        data.clone(),
+        unfinished,
+        [&good[..], b"x"].concat(),
+        [own[0], own[2], own[1], own[3]].concat(),
+        [own[0], other[1], own[2], own[3]].concat(),
+        [own[0], own[1], own[3]].concat(),
+        [&earlier[..HEADER_BYTES], &good[HEADER_BYTES..]].concat(),
+    ];
+    for position in (0..130)
+        .chain(BLOCK_BYTES - 30..BLOCK_BYTES + 30)
+        .chain(good.len() - 30..good.len())
+    {
+        let mut flipped = good.clone();
+        flipped[position] ^= 1;
+        cases.extend([flipped, good[..position].to_vec()]);
+    }
+    for (number, case) in cases.iter().enumerate() {
+        fixture.write_file("b", case);
+        // Like an HTTP client, this reads no further than the size.
+        let read = async {
+            let (file, size) = (user.open("/b", &reading()).await?, user.size("/b").await?);
+            for offset in (0..size).step_by(5000) {
+                assert!(
+                    data[offset as usize..].starts_with(&file.read_at(offset, 5000.min(size - offset) as usize).await?)
+                );
+            }
+            Ok(())
+        };
+        assert!(matches!(read.await, Err(VfsError::Undecryptable(_))), "case {number}");
+    }
+    fixture.write_file("b", b"");
+    assert_eq!(
+        user.download("/b").await,
+        Err(VfsError::Undecryptable(DecryptError::NotEncrypted))
+    );
+    let scp = user.open("/b", &resuming()).await.unwrap();
+    write(&scp, 0, b"new").await;
+    scp.commit().await.unwrap();
+    assert_eq!(user.download("/b").await.unwrap(), b"new");
+}
+
+#[tokio::test]
+async fn resumes_at_the_exact_byte_with_a_new_nonce() {
+    let ((fixture, user), data, mut nonces) = (set_up(), content(0, 60_000), HashSet::new());
+    let mut size = interrupt(&user, user.start_upload("/a", &data[..20_000]).await).await;
+    for end in [20_001, 20_002, 25_000, 40_000] {
+        let user = log_in(&fixture);
+        let file = user.open("/a", &appending()).await.unwrap();
+        write(&file, 0, &data[size..end]).await;
+        size = interrupt(&user, file).await;
+        assert_eq!(size, end);
+        assert!(nonces.insert(std::fs::read(&fixture.staged_files()[0]).unwrap()[BLOCK_BYTES..][..12].to_vec()));
+    }
+    // A crash has damaged the tail, of whose size the client has been told.
+    std::fs::File::options()
+        .write(true)
+        .open(&fixture.staged_files()[0])
+        .unwrap()
+        .set_len(39_000)
+        .unwrap();
+    assert!(matches!(user.open("/a", &appending()).await, Err(VfsError::Busy(_))));
+    let size = user.size("/a").await.unwrap() as usize;
+    let file = user.open("/a", &appending()).await.unwrap();
+    write(&file, 0, &data[size..]).await;
+    file.commit().await.unwrap();
+    assert!(user.download("/a").await.unwrap() == data);
+}
+
+#[tokio::test]
+async fn scattered_writes_are_complete_and_never_resume_after_padding() {
+    let ((_fixture, user), data) = (set_up(), content(0, 600 * BLOCK_BYTES));
+    for is_completed in [false, true] {
+        let file = user.start_upload("/a", &data[..20_000]).await;
+        for offset in (30_000..data.len()).step_by(BLOCK_BYTES) {
+            write(&file, offset, &data[offset..=offset]).await;
+        }
+        let end = if is_completed { data.len() } else { 40_000 };
+        for offset in (0..end).step_by(40_000) {
+            write(&file, offset, &data[offset..end.min(offset + 40_000)]).await;
+        }
+        if is_completed {
+            file.commit().await.unwrap();
+        } else {
+            assert!(interrupt(&user, file).await <= end);
+        }
+    }
+    assert!(user.download("/a").await.unwrap() == data);
+    let file = user.start_upload("/sparse", b"x").await;
+    write(&file, 1 << 40, b"x").await;
+    assert!(matches!(file.commit().await, Err(VfsError::Limit(_))));
+}
+
+#[tokio::test]
+async fn append_needs_and_grants_nothing_more_and_loses_no_other() {
+    let (fixture, user) = set_up();
+    user.upload("/a", b"secret").await.unwrap();
+    fixture.set_grants(vec![grant(
+        "/",
+        &[Operation::List, Operation::Write, Operation::Append],
+    )]);
+    let other = log_in(&fixture).open("/a", &appending()).await.unwrap();
+    let file = user.open("/a", &appending()).await.unwrap();
+    write(&other, 0, b" other").await;
+    write(&file, 0, b" more").await;
+    for options in [reading(), resuming(), writing()] {
+        assert!(matches!(user.open("/a", &options).await, Err(VfsError::Denied(_))));
+    }
+    assert!(file.set_attributes(&resize(0)).await.is_err());
+    assert!(
+        user.vfs
+            .set_attributes(&user.session, &path("/a"), &resize(0))
+            .await
+            .is_err()
+    );
+    file.commit().await.unwrap();
+    assert!(matches!(other.commit().await, Err(VfsError::Busy(_))));
+    fixture.allow_links();
+    assert_eq!(user.download("/a").await.unwrap(), b"secret more");
+}
+
+#[tokio::test]
+async fn handles_of_one_client_share_a_file() {
+    let (_fixture, user) = set_up();
+    let first = user.start_upload("/a", b"one").await;
+    let second = user.open("/a", &appending()).await.unwrap();
+    write(&second, 0, b" two").await;
+    user.rename("/a", "/b", false).await.unwrap();
+    assert_eq!(user.download("/b").await.unwrap(), b"one two");
+    first.commit().await.unwrap();
+    write(&second, 0, b" three").await;
+    second.commit().await.unwrap();
+    assert_eq!(user.download("/b").await.unwrap(), b"one two three");
+}
+
+#[tokio::test]
+async fn nothing_is_published_in_plain_text_or_with_a_retired_key() {
+    let (fixture, user) = set_up();
+    let encrypted = user.start_upload("/a", b"content").await;
+    fixture.update_storage(|storage| storage.encryption.enabled = false);
+    let plain = user.start_upload("/b", b"content").await;
+    fixture.update_storage(|storage| storage.encryption.enabled = true);
+    assert_eq!(user.vfs.outdated_uploads(), [name("disk")]);
+    fixture.update_view(|view| TestKeys::install(view, &name("disk"), StorageKeyState::Retiring));
+    for file in [encrypted, plain] {
+        assert!(matches!(file.commit().await, Err(VfsError::Unsupported(_))));
+    }
+    assert!(user.names("/").await.is_empty() && fixture.staged_files().is_empty());
+}
+
+#[tokio::test]
+async fn migration_never_undoes_a_change() {
+    let (fixture, user) = set_up();
+    let job = user
+        .vfs
+        .for_job("migration", (user.vfs.inner.view)().storages.get("disk").unwrap());
+    for expected in [Some(&b"new"[..]), None] {
+        user.upload("/a", b"old").await.unwrap();
+        let examined = job.examine(&path("/alice/a")).await.unwrap();
+        match expected {
+            Some(content) => user.upload("/a", content).await.unwrap(),
+            None => user.remove("/a").await.unwrap(),
+        }
+        assert_eq!(
+            job.encryption().unwrap().rewrite(&examined).await,
+            Err(VfsError::Exists)
+        );
+        assert_eq!(user.download("/a").await.ok().as_deref(), expected);
+    }
+    assert!(fixture.staged_files().is_empty());
+}
