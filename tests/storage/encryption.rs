@@ -406,7 +406,7 @@ fn keys_outlast_accidents_and_recover_files() {
     assert_refused(
         cli(
             &cluster,
-            "backup-schedule create daily --storage vault --folder /backups --passphrase-file -",
+            "backup-schedule create daily --storage vault --folder /backups --backup-passphrase-file -",
         ),
         "without a backup",
     );
@@ -472,7 +472,7 @@ fn assert_migrates_in_use(cluster: &Cluster) {
     let url = site.url(Client::CurlHttp, 0, "").replace("tree/", "shares");
     let link: Value = serde_json::from_str(
         &site
-            .curl(&["--json", r#"{"path": "/kept/file"}"#, &url])
+            .curl(&["--json", r#"{"kind": "download", "path": "/kept/file"}"#, &url])
             .assert_ok()
             .stdout,
     )

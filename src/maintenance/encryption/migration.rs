@@ -241,7 +241,9 @@ impl<'a> Run<'a> {
             let age = Duration::from_millis(self.node.clock.now().0.abs_diff(self.migration.started_at.0));
             self.files.caller().remove_interrupted_uploads(age).await?;
         }
-        if self.progress.lock().unreadable_files == 0 {
+        let progress = self.progress.lock().clone();
+        // A storage without files may not be mounted.
+        if progress.unreadable_files == 0 && progress.examined_files > 0 {
             self.mark_older_keys(StorageKeyState::Retiring, StorageKeyState::Unused)
                 .await?;
         }

@@ -141,19 +141,33 @@ impl Backend for EncryptedBackend {
     }
 
     async fn rename(&self, request: &Request, to: &MountedPath, overwrite: bool) -> Result<NewName, StorageError> {
-        let _locks = self.lock(&[&request.mounted, to]).await?;
+        self.check_movable(request).await?;
+        let own = self.own_upload(request);
+        if let Some(upload) = &own {
+            upload.check_renamable().await?;
+        }
+        let locks = self.lock(&[&request.mounted, to]).await?;
         let target = Request {
             mounted: to.clone(),
             caller: request.caller.clone(),
         };
         let (source, replaced) = (self.find_plain(request).await?, self.find_plain(&target).await?);
+        let displaced = self
+            .own_upload(&target)
+            .filter(|displaced| own.as_ref().is_none_or(|own| !Arc::ptr_eq(own, displaced)));
         let mut renamed = self.inner.rename(request, to, overwrite).await?;
+        drop(locks);
+        displaced.inspect(|upload| upload.mark_removed());
+        if let Some(upload) = own {
+            upload.follow_rename(&renamed.location).await;
+        }
         renamed.attributes = renamed.attributes.map(|stored| source.attributes(stored));
         renamed.replaced_size = renamed.replaced_size.map(|size| replaced.size(size));
         Ok(renamed)
     }
 
     async fn create_hard_link(&self, request: &Request, link: &MountedPath) -> Result<NewName, StorageError> {
+        self.check_movable(request).await?;
         let plain = self.find_plain(request).await?;
         let mut linked = self.inner.create_hard_link(request, link).await?;
         linked.attributes = linked.attributes.map(|stored| plain.attributes(stored));

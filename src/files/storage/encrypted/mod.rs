@@ -15,7 +15,8 @@ mod upload;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use argosy_model::catalog::tables::migrations::MigrationMode;
+use argosy_model::catalog::folders::storages_overlap;
+use argosy_model::catalog::tables::migrations::{Migration, MigrationMode};
 use argosy_model::catalog::{StorageKeyState, ViewSource};
 use argosy_model::ids::Name;
 use argosy_model::path::fold_case;
@@ -28,8 +29,8 @@ pub use self::migrate::StoredFile;
 use self::policy::{Access, StoredPolicy};
 pub use self::upload::OpenUploads;
 use crate::{
-    Attributes, Backend, Environment, File, FileType, Location, MountedPath, NameLock, Observation, OpenOptions,
-    Request, StorageError,
+    Attributes, Backend, Environment, File, FileType, FileVersion, Location, MountedPath, NameLock, Observation,
+    OpenOptions, Request, StorageError,
 };
 
 /// Provides the storage keys. Both methods fail with `Busy` while a key cannot be obtained.
@@ -75,6 +76,12 @@ fn to_plain_error(error: StorageError) -> StorageError {
     }
 }
 
+/// Returns whether two stored files have the same content. On an encrypted storage, every change replaces the file.
+fn is_same_file(left: &Attributes, right: &Attributes) -> bool {
+    let (left, right) = (FileVersion::of(left), FileVersion::of(right));
+    left == right || left.identity != 0 && (left.identity, left.size) == (right.identity, right.size)
+}
+
 fn stored_request(request: &Request) -> Request {
     StoredPolicy::apply(request, Access::Same).0
 }
@@ -103,12 +110,18 @@ impl PlainFile {
 }
 
 impl EncryptedBackend {
-    fn migration(&self) -> Option<MigrationMode> {
-        Some((self.view)().operational.migrations.running(&self.storage)?.mode)
+    /// Returns whether a migration of these files is running and passes `test`. Another storage may have the same files.
+    fn has_migration(&self, test: impl Fn(&Migration) -> bool) -> bool {
+        let view = (self.view)();
+        let migrations = &view.operational.migrations;
+        migrations.keys().any(|name| {
+            migrations.running(name).is_some_and(&test)
+                && (*name == self.storage || storages_overlap(&view, name, &self.storage))
+        })
     }
 
     fn accepts_plain(&self) -> bool {
-        self.migration() == Some(MigrationMode::Encrypt)
+        self.has_migration(|migration| migration.mode == MigrationMode::Encrypt)
     }
 
     /// Records that a file is refused, and returns the error.
@@ -192,7 +205,7 @@ impl EncryptedBackend {
     /// component counts, because links and renamed folders give a file several paths.
     async fn lock(&self, paths: &[&MountedPath]) -> Result<Vec<NameLock>, StorageError> {
         let mut locks = Vec::new();
-        if self.migration() > Some(MigrationMode::Check) {
+        if self.has_migration(|migration| migration.mode != MigrationMode::Check) {
             for name in BTreeSet::from_iter(
                 paths
                     .iter()

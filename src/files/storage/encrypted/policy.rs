@@ -56,6 +56,9 @@ impl Policy for StoredPolicy {
     }
 
     fn authorize_stat(&self, path: &VirtualPath) -> Result<(), StorageError> {
+        if *self.access.lock() == Access::Unrestricted {
+            return Ok(());
+        }
         self.caller.authorize_stat(path)
     }
 

@@ -15,7 +15,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use super::download::Download;
 use super::format::{block_offset, chunk_at, chunk_range, copy_overlap};
 use super::{BLOCK_BYTES, Cipher, DecryptError, EncryptedBackend, HEADER_BYTES, plain_size, stored_size};
-use crate::{File, PrefixHash, StorageError};
+use crate::{File, Policy, PrefixHash, StorageError};
 
 /// Number of incomplete chunks that an upload may always hold in memory.
 const MIN_PENDING_CHUNKS: usize = 8;
@@ -72,10 +72,13 @@ pub(super) struct StagedFile {
 pub(super) struct Background<'a> {
     pub(super) original: Option<&'a Download>,
     pub(super) length: u64,
+    /// Ends a long copy when its caller has gone away.
+    pub(super) policy: &'a dyn Policy,
 }
 
 impl Background<'_> {
     pub(super) async fn read(self, range: Range<u64>) -> Result<Vec<u8>, StorageError> {
+        self.policy.check_active()?;
         let mut data = vec![0; (range.end - range.start) as usize];
         if let Some(original) = self.original.filter(|_| range.start < self.length) {
             let chunk = original
@@ -314,7 +317,7 @@ impl StagedFile {
 
     /// Discards the content from `size` on.
     pub(super) async fn truncate(&mut self, size: u64) -> Result<(), StorageError> {
-        if !self.known.overlaps(&(size..u64::MAX)) {
+        if !self.known.overlaps(&(size..u64::MAX)) && self.stored_end <= stored_size(size) {
             return Ok(());
         }
         let index = chunk_at(size);
@@ -393,6 +396,9 @@ impl StagedFile {
                 self.store(index, BLOCK_BYTES, false)?;
             }
             self.store(last, BLOCK_BYTES, true)?;
+            if self.stored_end != stored_size(self.length()) {
+                return Err(StorageError::Undecryptable(DecryptError::Damaged));
+            }
         }
         self.settle().await
     }

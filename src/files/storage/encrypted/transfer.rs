@@ -127,6 +127,7 @@ impl TransferBackend for EncryptedBackend {
     }
 
     async fn move_file(&self, request: &Request, to: &MountedPath, how: Move) -> Result<(), StorageError> {
+        self.check_movable(request).await?;
         let _locks = self.lock(&[&request.mounted]).await?;
         self.inner
             .move_file(

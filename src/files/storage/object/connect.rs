@@ -130,7 +130,7 @@ impl Builder<'_> {
             _ => return Err(invalid("the storage has no credentials")),
         };
         let mut encryption = Vec::new();
-        if let Some(kind) = spec.encryption {
+        if let Some(kind) = spec.server_side_encryption {
             let name = if kind == S3Encryption::Kms { "aws:kms" } else { "AES256" };
             encryption.push(("x-amz-server-side-encryption", name.to_owned()));
         }

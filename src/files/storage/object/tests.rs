@@ -443,7 +443,10 @@ async fn azure_behaves_like_a_file_system() {
 #[tokio::test]
 #[ignore = "needs MinIO"]
 async fn s3_requests_encryption_for_every_new_object() {
-    let fixture = Fixture::with(Flavor::Minio, &json!({ "encryption": "kms", "kms_key_id": "key-1" }));
+    let fixture = Fixture::with(
+        Flavor::Minio,
+        &json!({ "server_side_encryption": "kms", "kms_key_id": "key-1" }),
+    );
     fixture.bucket.put("p/a", b"a");
     fixture
         .backend

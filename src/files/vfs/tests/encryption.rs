@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use argosy_model::catalog::tables::migrations::{Migration, MigrationMode, MigrationPhase, MigrationProgress};
 use argosy_model::catalog::{Operation, StorageKeyState};
 use argosy_storage::encrypted::{BLOCK_BYTES, DecryptError, HEADER_BYTES, plain_size, stored_size};
 use argosy_storage::testing::{Codec, TestKeys};
@@ -206,7 +207,7 @@ async fn resumes_at_the_exact_byte_with_a_new_nonce() {
         assert_eq!(size, end);
         assert!(nonces.insert(std::fs::read(&fixture.staged_files()[0]).unwrap()[BLOCK_BYTES..][..12].to_vec()));
     }
-    // A crash has damaged the tail, of whose size the client has been told.
+    // A crash has damaged the tail, which the reported size includes.
     std::fs::File::options()
         .write(true)
         .open(&fixture.staged_files()[0])
@@ -321,5 +322,91 @@ async fn migration_never_undoes_a_change() {
         );
         assert_eq!(user.download("/a").await.ok().as_deref(), expected);
     }
+    user.settle().await;
     assert!(fixture.staged_files().is_empty());
+}
+
+#[tokio::test]
+async fn renames_lose_neither_the_original_nor_a_change() {
+    let (_fixture, user) = set_up();
+    user.upload("/a", b"old").await.unwrap();
+    let file = user.open("/a", &appending()).await.unwrap();
+    user.rename("/a", "/b", false).await.unwrap();
+    write(&file, 0, b" new").await;
+    assert!(user.rename("/b", "/c", false).await.is_err());
+    file.commit().await.unwrap();
+    assert_eq!(user.download("/b").await.unwrap(), b"old new");
+}
+
+#[tokio::test]
+async fn truncating_within_a_hole_shortens_the_stored_file() {
+    let (_fixture, user) = set_up();
+    let file = user.open("/a", &writing()).await.unwrap();
+    write(&file, 65_536, &content(0, 32_768)).await;
+    for size in [60_000, 0] {
+        file.set_attributes(&resize(size)).await.unwrap();
+    }
+    write(&file, 0, b"hello").await;
+    file.commit().await.unwrap();
+    assert_eq!(user.download("/a").await.unwrap(), b"hello");
+}
+
+#[tokio::test]
+async fn remaining_handle_gets_around_neither_a_scan_nor_a_permission() {
+    let (fixture, user) = set_up();
+    for name in ["/scanned", "/protected"] {
+        let first = user.start_upload(name, b"good").await;
+        let (editor, appender) = (
+            user.open(name, &resuming()).await.unwrap(),
+            user.open(name, &appending()).await.unwrap(),
+        );
+        if name == "/scanned" {
+            appender.inner().file.seal().await.unwrap();
+        }
+        first.commit().await.unwrap();
+        if name == "/protected" {
+            fixture.set_grants(vec![grant(
+                "/",
+                &[Operation::List, Operation::Write, Operation::Append],
+            )]);
+            write(&appender, 0, b"+").await;
+        }
+        assert!(editor.write_at(0, Bytes::from_static(b"evil")).await.is_err(), "{name}");
+    }
+}
+
+#[tokio::test]
+async fn last_passes_of_a_migration_miss_no_file_and_break_no_append() {
+    let (fixture, user) = set_up();
+    fixture.write_file("in/deep/a", b"plain");
+    let progress = MigrationProgress {
+        phase: MigrationPhase::Verifying,
+        ..MigrationProgress::default()
+    };
+    let migration = Migration {
+        revision: 1,
+        mode: MigrationMode::Encrypt,
+        started_at: fixture.clock.now(),
+        progress,
+    };
+    fixture.update_view(|view| drop(view.operational.migrations.put(name("disk"), migration)));
+    for from in ["/in", "/in/deep/a"] {
+        assert!(matches!(
+            user.rename(from, "/moved", false).await,
+            Err(VfsError::Busy(_))
+        ));
+    }
+    let file = user.open("/in/deep/a", &appending()).await.unwrap();
+    write(&file, 0, b" text").await;
+    let job = user
+        .vfs
+        .for_job("migration", (user.vfs.inner.view)().storages.get("disk").unwrap());
+    job.encryption()
+        .unwrap()
+        .rewrite(&job.examine(&path("/alice/in/deep/a")).await.unwrap())
+        .await
+        .unwrap();
+    file.commit().await.unwrap();
+    user.rename("/in", "/moved", false).await.unwrap();
+    assert_eq!(user.download("/moved/deep/a").await.unwrap(), b"plain text");
 }

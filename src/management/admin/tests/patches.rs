@@ -221,7 +221,7 @@ async fn object_storage_keeps_its_type_and_key_and_rejects_bad_settings() {
         ),
         (json!({ "secret_access_key": null }), "`ambient_credentials`"),
         (json!({ "ambient_credentials": true }), "cannot be combined"),
-        (json!({ "kms_key_id": "key" }), "requires `encryption: kms`"),
+        (json!({ "kms_key_id": "key" }), "requires `server_side_encryption: kms`"),
         (json!({ "root": "/srv" }), "not a known field"),
         (json!({ "type": "tape" }), "must be one of `posix`, `s3`"),
     ] {

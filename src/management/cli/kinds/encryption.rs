@@ -29,10 +29,10 @@ pub enum EncryptionCommand {
     Rekey(MigrationArgs),
     /// Encrypt the plain files on an encrypted storage, in the background
     ///
-    /// Plain files are served until this has finished, whoever has put them there. It also does what `rekey` does. Turning
+    /// Plain files are served until this has finished, regardless of their origin. It also does what `rekey` does. Turning
     /// on encryption for an existing storage starts it automatically.
     Encrypt(MigrationArgs),
-    /// Find the files on an encrypted storage that are plain, lack their key or have a damaged header
+    /// Find the files on an encrypted storage that cannot be opened
     Check(MigrationArgs),
 }
 

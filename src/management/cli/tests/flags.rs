@@ -30,6 +30,7 @@ fn every_kind_has_verbs_and_unique_flags() {
         for verb in ["list", "show", "create", "set", "delete"] {
             let expected = match kind.metadata().singleton {
                 Some(_) => ["show", "set"].contains(&verb),
+                None if kind == Kind::StorageKey => matches!(verb, "list" | "show"),
                 None => verb != "set" || kind.metadata().is_declarative,
             };
             assert_eq!(group.find_subcommand(verb).is_some(), expected, "{kind:?} {verb}");

@@ -40,7 +40,7 @@ const FIELDS: &[(&str, &str)] = &[
     ("request", "Generate a signing request"), ("required", "Required for a node to be ready"),
     ("required_auth", "Logs in with"), ("reserve", "Space to keep free"), ("restricted", "Only owners may use it"),
     ("root", "Root folder"), ("rotate", "Replace the secret"), ("scanner", "Virus scanner"),
-    ("script.source", "Script"), ("security", "Encryption"), ("self_signed", "Generate a self-signed certificate"),
+    ("script.source", "Script"), ("encryption.enabled", "Encrypt files at rest"), ("security", "Encryption"), ("self_signed", "Generate a self-signed certificate"),
     ("service.kind", "Protocol"), ("setstat", "Set times (setstat)"), ("settings.mail", "Mail to accounts"),
     ("sharing.allow", "Allowed links"), ("smtp-server.from", "Sender address"), ("smtp_server", "Mail server"),
     ("stable_for", "Unchanged for"), ("start_tls", "Use STARTTLS"), ("stat", "Look up single files (stat)"),

@@ -12,10 +12,10 @@ use crate::encrypted::download::Download;
 use crate::encrypted::format::MAX_SIZE;
 use crate::encrypted::policy::{Access, StoredPolicy};
 use crate::encrypted::staged::{Background, StagedFile, StartedWrite};
-use crate::encrypted::{EncryptedBackend, plain_size, stored_size, to_plain, to_plain_error};
+use crate::encrypted::{EncryptedBackend, is_same_file, plain_size, stored_size, to_plain, to_plain_error};
 use crate::{
-    AttributeChange, Attributes, Caller, Chunk, Committed, File, FileState, FileVersion, Location, MountedPath,
-    OpenOptions, OpenResult, Precondition, Request, StorageError,
+    AttributeChange, Attributes, Caller, Chunk, Committed, File, FileState, Location, MountedPath, OpenOptions,
+    OpenResult, Precondition, Request, StorageError,
 };
 
 /// The published file that was opened without truncation.
@@ -44,12 +44,6 @@ impl Original {
     }
 }
 
-/// Returns whether two stored files have the same content. On an encrypted storage, every change replaces the file.
-fn is_same_file(left: &Attributes, right: &Attributes) -> bool {
-    let (left, right) = (FileVersion::of(left), FileVersion::of(right));
-    left == right || left.identity != 0 && (left.identity, left.size) == (right.identity, right.size)
-}
-
 fn conflict() -> StorageError {
     StorageError::Busy(
         "another client changed the file while it was open, so this change was not made; try again".to_owned(),
@@ -73,7 +67,8 @@ pub(super) struct Content {
     resumed_size: u64,
     is_written: bool,
     is_inspected: bool,
-    is_sealed: bool,
+    /// Set for good once the content has been given to a scanner, because any open handle may still publish it.
+    pub(super) is_sealed: bool,
     may_only_append: bool,
     copy_policy: Option<Arc<StoredPolicy>>,
 }
@@ -114,7 +109,7 @@ impl Content {
 
     pub(super) fn start_with_original(&mut self, original: Original) {
         (self.size, self.original, self.staged) = (original.size, Some(original), None);
-        (self.has_declared_size, self.times, self.resumed_size, self.is_sealed) = (false, None, 0, false);
+        (self.has_declared_size, self.times, self.resumed_size) = (false, None, 0);
         self.report();
     }
 
@@ -142,6 +137,35 @@ impl Content {
 
     fn location(&self) -> Location {
         self.status.lock().location()
+    }
+
+    /// Returns whether there are unpublished changes to a file that was opened without truncation.
+    pub(super) fn has_copy(&self) -> bool {
+        self.copy_policy.is_some() && self.staged.is_some()
+    }
+
+    pub(super) fn move_to(&mut self, location: Location) {
+        self.request.mounted = location.mounted.clone();
+        self.status.lock().location = location;
+    }
+
+    /// Accepts the file with which a migration has replaced the original.
+    async fn follow_migration(&mut self) {
+        if let Some(original) = &mut self.original
+            && !(self.backend.view)().operational.migrations.is_empty()
+            && let Ok(file) = self.backend.examine(&self.request).await
+            && file.predecessor.as_ref().is_some_and(|old| {
+                is_same_file(
+                    old,
+                    &Attributes {
+                        size: original.size,
+                        ..original.stored.clone()
+                    },
+                )
+            })
+        {
+            original.stored = file.stored();
+        }
     }
 
     fn is_posix(&self) -> bool {
@@ -205,6 +229,8 @@ impl Content {
                 Access::Same
             },
         );
+        // The backend below must not take the copy for the file, or else a rename would discard the original.
+        request.caller.client = None;
         if is_edit {
             // What a crash leaves of a copy must not count as an interrupted upload of the account.
             request.caller.owner = "/copies".into();
@@ -234,6 +260,9 @@ impl Content {
 
     /// Returns the reader of the original, and how much of it is kept.
     async fn open_original(&mut self) -> Result<(Option<Arc<Download>>, u64), StorageError> {
+        if self.original.as_ref().is_some_and(|original| original.reader.is_none()) {
+            self.follow_migration().await;
+        }
         let Some(original) = self.original.as_mut().filter(|original| original.kept > 0) else {
             return Ok((None, 0));
         };
@@ -258,13 +287,14 @@ impl Content {
 
     /// Completes `range` with what the client has not written.
     async fn fill(&mut self, range: Range<u64>) -> Result<(), StorageError> {
-        let (original, length) = self.open_original().await?;
+        let ((original, length), policy) = (self.open_original().await?, self.request.caller.policy.clone());
         self.original.iter_mut().for_each(|original| original.is_copied = true);
         self.staged()?
             .fill(
                 range,
                 Background {
                     original: original.as_deref(),
+                    policy: &*policy,
                     length,
                 },
             )
@@ -318,6 +348,11 @@ impl Content {
                 self.check_start(offset).await?;
                 self.may_only_append = appends;
             }
+            if self.may_only_append && !appends {
+                self.request
+                    .caller
+                    .reauthorize(Operation::Overwrite, &self.location())?;
+            }
             self.prepare(end, appends || offset > 0).await?;
             if is_first && offset > 0 {
                 self.fill(0..offset.min(self.size)).await?;
@@ -337,6 +372,9 @@ impl Content {
     }
 
     pub(super) async fn read(&mut self, offset: u64, length: usize) -> Result<Chunk, StorageError> {
+        if self.original.is_none() {
+            self.staged()?;
+        }
         if let Some(staged) = self.staged.as_ref().filter(|staged| staged.is_finished) {
             return Download::new(
                 &self.backend,
@@ -348,9 +386,10 @@ impl Content {
             .await;
         }
         let range = offset.min(self.size)..offset.saturating_add(length as u64).min(self.size);
-        let (original, length) = self.open_original().await?;
+        let ((original, length), policy) = (self.open_original().await?, self.request.caller.policy.clone());
         let data = Background {
             original: original.as_deref(),
+            policy: &*policy,
             length,
         }
         .read(range)
@@ -446,7 +485,6 @@ impl Content {
 
     /// Ends all changes, and returns the complete file below if there is something to publish.
     pub(super) async fn finish(&mut self) -> Result<Option<Arc<dyn File>>, StorageError> {
-        self.is_sealed = true;
         let finish = async {
             self.status.lock().failure().map_or(Ok(()), Err)?;
             let Some(staged) = &self.staged else { return Ok(None) };
@@ -475,7 +513,6 @@ impl Content {
         is_last_writer: bool,
     ) -> Result<Committed, StorageError> {
         let Some(file) = self.finish().await? else {
-            self.is_sealed = false;
             let attributes = self.attributes().await.ok();
             if let Some(handle) = self
                 .original
@@ -497,7 +534,7 @@ impl Content {
         is_complete: bool,
     ) -> Result<Committed, StorageError> {
         let (location, cipher) = (self.location(), self.staged()?.cipher.clone());
-        let is_renamed = location.path != file.open_result().location.path;
+
         self.request.mounted = location.mounted.clone();
         self.backend.check_key(&cipher)?;
         let _locks = self
@@ -507,11 +544,12 @@ impl Content {
                 ..location.mounted
             }])
             .await?;
+        self.follow_migration().await;
         let plain = self.backend.find_plain(&self.request).await?;
         let base = self
             .original
             .as_ref()
-            .filter(|original| original.is_copied && !is_renamed)
+            .filter(|original| original.is_copied || self.is_posix())
             .map(|original| original.stored.clone());
         let is_copy = base.is_some();
         if let Some(policy) = self.copy_policy.as_ref().filter(|_| !is_copy) {
@@ -532,7 +570,7 @@ impl Content {
             Err(StorageError::Exists) if is_copy => return Err(conflict()),
             other => return other,
         };
-        self.status.lock().location = published.location.clone();
+        self.move_to(published.location.clone());
         self.start_with_original(Original::new(published.attributes.clone(), self.size, None));
         published.attributes = to_plain(published.attributes);
         published.replaced_size = published.replaced_size.map(|size| plain.size(size));
@@ -553,7 +591,7 @@ impl Content {
         if let Some(handle) = original.and_then(|original| original.handle) {
             handle.release(false).await;
         }
-        (self.size, self.is_sealed) = (0, true);
+        self.is_sealed = true;
     }
 
     pub(super) async fn suspend(&mut self) -> Result<(u64, UnixMillis), StorageError> {

@@ -153,7 +153,9 @@ impl File for Handle {
         if self.check_writer().is_err() {
             return Ok(None);
         }
-        match self.upload.content().await.finish().await? {
+        let mut content = self.upload.content().await;
+        content.is_sealed = true;
+        match content.finish().await? {
             Some(file) => Ok(file.seal().await?.map(to_plain)),
             None => Ok(None),
         }

@@ -24,6 +24,9 @@ use crate::{
 /// Interval at which an upload stores its tail. Others see an idle upload only much later, so its size is final by then.
 const TAIL_INTERVAL: Duration = Duration::from_secs(1);
 
+/// How long a rename waits for a changed file to be closed. sshfs closes it shortly after the program has.
+const RENAME_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// The files that each client of a node has open for writing on encrypted storages.
 #[derive(Default)]
 pub struct OpenUploads(Mutex<HashMap<ClientId, Vec<Weak<Upload>>>>);
@@ -67,6 +70,17 @@ impl Status {
     }
 }
 
+/// Returns the location of an upload as `request` reaches it, which may be through another path.
+fn reach(request: &Request, Location { path, .. }: Location) -> Result<Location, StorageError> {
+    if path != request.mounted.path {
+        request.caller.policy.locate(&path)?.ok_or(StorageError::OutOfMount)?;
+    }
+    Ok(Location {
+        mounted: request.mounted.clone(),
+        path,
+    })
+}
+
 impl Upload {
     /// Waits for earlier calls. A cooperative yield before the lock is requested could change their order.
     async fn content(&self) -> tokio::sync::MutexGuard<'_, Content> {
@@ -81,13 +95,33 @@ impl Upload {
 
     /// Records that the name no longer leads to the upload.
     pub(super) fn mark_removed(&self) {
-        self.status.lock().is_removed = true;
+        let mut status = self.status.lock();
+        status.is_removed = true;
+        if status.staged.is_some() {
+            status.fail(&StorageError::NotFound);
+        }
+    }
+
+    /// Fails if the file has changes in a copy, which a rename would leave behind.
+    pub(super) async fn check_renamable(&self) -> Result<(), StorageError> {
+        let closing = async {
+            while self.content().await.has_copy() {
+                tokio::time::sleep(RENAME_TIMEOUT / 100).await;
+            }
+        };
+        tokio::time::timeout(RENAME_TIMEOUT, closing)
+            .await
+            .map_err(|_| StorageError::unsupported("renaming a changed file before it is closed"))
+    }
+
+    pub(super) async fn follow_rename(&self, to: &Location) {
+        self.content().await.move_to(to.clone());
     }
 
     /// Changes attributes by path.
     pub(super) async fn set_attributes(&self, request: &Request, change: &AttributeChange) -> Result<(), StorageError> {
         let location = self.status.lock().location();
-        request.caller.authorize_publish(&location)?;
+        request.caller.authorize_publish(&reach(request, location)?)?;
         change
             .size
             .map_or(Ok(()), |size| request.caller.policy.check_upload_size(size))?;
@@ -149,10 +183,10 @@ impl EncryptedBackend {
         if status.staged.is_none() && !options.write || status.failure().is_some() {
             return Ok(None);
         }
-        let location = Location {
-            mounted: request.mounted.clone(),
-            path: status.location().path,
-        };
+        let location = reach(request, status.location())?;
+        if options.write {
+            request.caller.check_not_mount(&location, StorageError::IsFolder)?;
+        }
         let granted = if status.has_original {
             request.caller.authorize_open(&location, options, true)?
         } else {

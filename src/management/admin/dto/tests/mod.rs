@@ -120,7 +120,7 @@ fn specs_round_trip() {
         (
             Kind::Storage,
             "bucket",
-            json!({ "type": "s3", "bucket": "files", "prefix": "a/b", "ambient_credentials": true, "encryption": "kms" }),
+            json!({ "type": "s3", "bucket": "files", "prefix": "a/b", "ambient_credentials": true, "server_side_encryption": "kms" }),
         ),
         (
             Kind::Settings,

@@ -55,8 +55,10 @@ pub struct Storage {
 pub struct Encryption {
     /// Encrypt files, so that only Argosy can read them. Turning this on for an existing storage also encrypts its files.
     /// It cannot be turned off again.
+    #[schemars(extend("x-flag" = "encryption-enabled"))]
     pub enabled: bool,
     /// Wrap the keys of the storage with this Vault server.
+    #[schemars(extend("x-flag" = "encryption-vault-server"))]
     pub vault_server: Option<Ref<VaultServer>>,
 }
 

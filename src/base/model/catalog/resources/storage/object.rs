@@ -30,7 +30,7 @@ pub struct S3Storage {
     /// The secret of the access key.
     pub secret_access_key: Option<Secret>,
     /// The server-side encryption to request for new objects. By default, that of the bucket applies.
-    pub encryption: Option<S3Encryption>,
+    pub server_side_encryption: Option<S3Encryption>,
     /// The ID or ARN of the key for the encryption `kms`. By default, the key that AWS manages.
     #[schemars(length(min = 1, max = 2048))]
     pub kms_key_id: Option<String>,
@@ -114,8 +114,8 @@ impl S3Storage {
         let ambient = self.ambient_credentials;
         check_credential("access_key_id", self.access_key_id.is_some(), ambient)?;
         check_credential("secret_access_key", self.secret_access_key.is_some(), ambient)?;
-        if self.kms_key_id.is_some() && self.encryption != Some(S3Encryption::Kms) {
-            return Err(FieldError::new("kms_key_id", "requires `encryption: kms`"));
+        if self.kms_key_id.is_some() && self.server_side_encryption != Some(S3Encryption::Kms) {
+            return Err(FieldError::new("kms_key_id", "requires `server_side_encryption: kms`"));
         }
         for (field, text) in [("access_key_id", &self.access_key_id), ("kms_key_id", &self.kms_key_id)] {
             if text
