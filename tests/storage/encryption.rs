@@ -144,7 +144,7 @@ fn assert_clients_work(mut cluster: Cluster) {
     let content = text(400_000);
     let headers = [
         format!("Upload-Length: {}", content.len()),
-        format!("Upload-Metadata: filename {}", BASE64_STANDARD.encode("large")),
+        format!("Upload-Metadata: path {}", BASE64_STANDARD.encode("/large")),
     ];
     let created = site.send(0, "POST", "/api/files/v1/uploads", &headers, "");
     let upload = created
@@ -422,6 +422,7 @@ fn keys_outlast_accidents_and_recover_files() {
         cli(&cluster, &format!("storage-key destroy {old_key} --yes")),
         "may still need",
     );
+    fs::write(cluster.path("wrong"), "wrong").unwrap();
     cli(&cluster, "export --with-credentials --passphrase-file - --file @export").assert_ok();
     assert!(
         !fs::read_to_string(cluster.path("export"))
@@ -430,13 +431,7 @@ fn keys_outlast_accidents_and_recover_files() {
     );
     cli(&cluster, &format!("rollback {before} --with-credentials --yes")).assert_ok();
     assert_refused(apply(&manifest.replace("true", "false")), "may hold files");
-    assert_refused(
-        cli(
-            &cluster,
-            &format!("apply -f @export --passphrase-file {}", local("wrong").path().display()),
-        ),
-        "incorrect",
-    );
+    assert_refused(cli(&cluster, "apply -f @export --passphrase-file @wrong"), "incorrect");
     cli(&cluster, "apply -f @export --passphrase-file - --wait").assert_ok();
     assert!(site.read(0, "old").assert_ok().stdout == content);
 
@@ -550,12 +545,16 @@ fn assert_migrates_in_use(cluster: &Cluster) {
                 == 200
         });
         let mut number = 0;
-        await_true("the migration finishes", || {
+        eventually("the migration finishes", 4 * limits::START, || {
             number += 1;
             let (name, new) = (format!("many/{}", number % FILES), text(number));
             site.write(Client::CurlHttp, node, &name, &new).assert_ok();
             assert!(site.read(node, &name).assert_ok().stdout == new);
-            status(cluster, node, "files")["migration"]["progress"]["phase"] == "finished"
+            let status = status(cluster, node, "files");
+
+            (status["migration"]["progress"]["phase"] == "finished")
+                .then_some(())
+                .ok_or(status.to_string())
         });
         for (index, upload) in uploads.into_iter().enumerate().filter(|(index, _)| *index != holder) {
             upload.join().unwrap().assert_ok();

@@ -132,13 +132,7 @@ impl Job for BackupJob {
                 let written = lease.load::<Written>(STATE_KEY).await?;
                 let now = tokio::time::Instant::now();
                 let may_try = retry.is_none_or(|(revision, at)| revision != schedule.revision || now >= at);
-                let newest = written.as_ref().and_then(Written::newest);
-                let has_new_key = job
-                    .node
-                    .view()
-                    .storage_keys
-                    .values()
-                    .any(|key| !key.spec.backed_up && newest.is_some_and(|time| time < key.changed_at.0));
+                let has_new_key = job.node.view().storage_keys.values().any(|key| !key.spec.backed_up);
                 if !schedule.spec.enabled {
                     lease.report(None).await?;
                 } else if may_try
@@ -169,7 +163,13 @@ impl BackupJob {
         let spec = &schedule.spec;
         let storage = self.node.view().storages.get(spec.storage.name()).cloned();
         let storage = storage.ok_or(ScheduleError::NoStorage)?;
+        let has_new_key = self.node.view().storage_keys.values().any(|key| !key.spec.backed_up);
+        let is_extra = has_new_key && !is_due(spec, written.as_ref(), self.node.clock.now());
         let summary = self.write(schedule, &storage).await?;
+        // Otherwise a few rotations would displace all earlier backups.
+        if is_extra {
+            return Ok(summary);
+        }
         let written = written.filter(|written| written.is_in_folder_of(spec) && written.epoch == summary.epoch);
         let mut written = written.unwrap_or_else(|| Written {
             storage: storage.name.clone(),

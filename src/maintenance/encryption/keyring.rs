@@ -6,8 +6,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use argosy_model::catalog::tables::migrations::{MigrationMode, MigrationOp};
 use argosy_model::catalog::{
-    Kind, Object, ObjectKey, Precondition, Secret, Storage, StorageKey, StorageKeyState, Transaction, VaultServer, View,
+    Kind, Object, ObjectKey, OperationalOp, Precondition, Secret, Storage, StorageKey, StorageKeyState, Transaction,
+    VaultServer, View,
 };
 use argosy_model::ids::Name;
 use argosy_node::NodeHandle;
@@ -153,10 +155,20 @@ impl Keyring {
         if view.newest_key(&storage.name).is_none_or(|key| {
             key.spec.state != StorageKeyState::InUse || key.spec.location != storage.spec.location().to_string()
         }) {
-            self.node
-                .propose(self.generate(storage).await?)
-                .commit(COMMIT_TIMEOUT)
-                .await?;
+            let mut transaction = self.generate(storage).await?;
+            // The location may already hold plain files, or those of another cluster.
+            transaction.operational.push(OperationalOp::Migration {
+                storage: storage.name.clone(),
+                change: MigrationOp::Start(MigrationMode::Check),
+            });
+            transaction.expected.push((
+                ObjectKey {
+                    kind: Kind::Storage,
+                    name: storage.name.clone(),
+                },
+                Precondition::Revision(storage.revision),
+            ));
+            self.node.propose(transaction).commit(COMMIT_TIMEOUT).await?;
         }
         Ok(())
     }

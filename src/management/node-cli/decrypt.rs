@@ -118,11 +118,15 @@ fn decrypt_file(keys: &Keys, file: &File, target: Option<PathBuf>) -> Result<(),
     let key = keys
         .get(&header.key_id().to_string())
         .ok_or(DecryptError::UnknownKey(header.key_id()))?;
-    let cipher = Cipher::new(header, key.as_ref().map_err(ToString::to_string)?)?;
+    let cipher = Cipher::new(
+        header,
+        key.as_ref()
+            .map_err(|error| format!("{error} (--vault-url and --vault-token-file replace those in the backup)"))?,
+    )?;
     let mut output = None;
     if let Some(target) = target {
         if target.symlink_metadata().is_ok() {
-            return Err(format!("{} exists", target.display()).into());
+            return Err(format!("skipped, because {} exists", target.display()).into());
         }
         fs::DirBuilder::new()
             .recursive(true)
@@ -172,9 +176,8 @@ pub fn run(args: &DecryptArgs, format: Format) -> Result<(), CliError> {
         &json!({ "files": files, "failed": failed }),
     )?;
     if failed > 0 {
-        return Err(CliError::failed("some files cannot be recovered").with_hint(
-            "a newer backup may have a missing key, and a file that is not encrypted can be copied as it is",
-        ));
+        return Err(CliError::failed("some files cannot be recovered")
+            .with_hint("the warnings give the reasons; see docs/how-to/encryption.md"));
     }
     Ok(())
 }
@@ -182,9 +185,13 @@ pub fn run(args: &DecryptArgs, format: Format) -> Result<(), CliError> {
 /// Warns of each file on this machine's storages whose key is not in `view`. A storage may have been encrypted after it.
 pub fn warn_of_missing_keys(view: &View) {
     let started = Instant::now();
-    let roots = view.storages.values().filter_map(|storage| storage.spec.posix());
-    for (path, file) in roots
-        .flat_map(|posix| walk(Path::new(&posix.root)))
+    let roots = view
+        .storages
+        .values()
+        .filter_map(|storage| Some((storage, Path::new(&storage.spec.posix()?.root))));
+    let mut unaware = std::collections::BTreeSet::new();
+    for (storage, (path, file)) in roots
+        .flat_map(|(storage, root)| std::iter::repeat(storage).zip(walk(root)))
         .take_while(|_| started.elapsed() < SEARCH_TIMEOUT)
     {
         if let Ok(Ok(header)) = file
@@ -192,12 +199,18 @@ pub fn warn_of_missing_keys(view: &View) {
             .map(|start| Header::parse(&start))
             && view.storage_keys.get(header.key_id().to_string().as_str()).is_none()
         {
+            unaware.extend((!storage.spec.encryption.enabled).then_some(&storage.name));
             output::warn(format!(
                 "{} cannot be read: it needs storage key {}, which only a newer backup can have",
                 path.display(),
                 header.key_id()
             ));
         }
+    }
+    for name in unaware {
+        output::warn(format!(
+            "storage {name} is not encrypted in this backup, so clients and transfers would get those files as ciphertext; restore a newer backup, or move them away before you start the node"
+        ));
     }
     for name in view.storages.keys().filter(|name| view.is_encrypted(name)) {
         output::warn(format!(

@@ -194,6 +194,12 @@ async fn start_epoch(
         from: None,
         at: Clock::system().now(),
         transaction: Transaction {
+            puts: view
+                .mark_keys_backed_up()
+                .into_iter()
+                .filter(|_| operation == "restore")
+                .flat_map(|change| change.puts)
+                .collect(),
             deletes: node.view().join_tokens.keys().cloned().map(join_token).collect(),
             operational: checks
                 .take(MAX_OPERATIONAL_OPS - 1)

@@ -100,7 +100,11 @@ fn stored_backend(storage: &Arc<Object<Storage>>, environment: Environment) -> A
 
 /// Returns the first deviation from the row.
 async fn check_row(sandbox: &Sandbox, row: &table::Row, is_encrypted: bool) -> Result<(), String> {
-    if is_encrypted && (row.setups & sandbox.setup == 0 || DEFERRED.iter().any(|end| row.name.ends_with(end))) {
+    // Less than a chunk does not reach the server, so only the commit has to be authorized.
+    let is_buffered = sandbox.setup == DIRECT && row.name.starts_with("File::write_at");
+    if is_encrypted
+        && (is_buffered || row.setups & sandbox.setup == 0 || DEFERRED.iter().any(|end| row.name.ends_with(end)))
+    {
         return Ok(());
     }
     if row.setups & sandbox.setup == 0 {

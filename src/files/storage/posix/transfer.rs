@@ -318,7 +318,7 @@ impl TransferBackend for PosixBackend {
             let entries = entries.map_err(|errno| map_errno("reading the staging folder", errno))?;
             let names = entries.map_while(Result::ok);
             let names = names.filter_map(|entry| entry.file_name().to_str().ok().map(str::to_owned));
-            let names = names.filter(|name| name.contains(&part));
+            let names = names.filter(|name| name.contains(&part) && name != "." && name != "..");
             Ok(names.take(MAX_LISTED_TEMPORARIES).collect())
         })
         .await

@@ -123,7 +123,7 @@ async fn destroy(call: Call, DestroyStorageKey { name, options }: DestroyStorage
             format!("files in {} may still need this key", key.spec.location),
         )
         .with_hint(format!(
-            "run `argosy storage rekey {storage}` first, or give those files up with `force` (--force)"
+            "run `argosy storage rekey {storage}` first; if the storage is empty or you give those files up, use `force` (--force)"
         )));
     }
     let object = ObjectKey {

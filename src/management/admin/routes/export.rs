@@ -69,6 +69,13 @@ async fn export_page(api: &AdminApi, request: &Export) -> Result<ExportPage, Pro
                 name: name.clone(),
                 description: description.to_string(),
             }));
+            if kind == Kind::Storage && view.is_encrypted(name) {
+                omitted.push(Omission {
+                    kind,
+                    name: name.clone(),
+                    description: "the keys of its files, which only a backup contains".to_owned(),
+                });
+            }
             if let Some(mut spec) = export.spec {
                 unseal(api, &object, &mut spec).await?;
                 objects.push(DesiredObject {

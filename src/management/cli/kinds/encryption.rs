@@ -76,7 +76,7 @@ fn describe(status: &EncryptionStatus) -> String {
             }
         ),
         format!(
-            "Migration:          {}",
+            "Last migration:     {}",
             status.migration.as_ref().map_or_else(|| "none".to_owned(), progress)
         ),
     ];

@@ -184,6 +184,9 @@ impl EncryptedBackend {
             return Ok(None);
         }
         let location = reach(request, status.location())?;
+        if location.path != request.mounted.path {
+            request.caller.authorize_lookup(options.operation(), &location.path)?;
+        }
         if options.write {
             request.caller.check_not_mount(&location, StorageError::IsFolder)?;
         }
