@@ -507,14 +507,14 @@ impl Cluster {
     pub fn encrypt(&mut self) -> Result<(), HarnessError> {
         const PASSPHRASE: &str = "a long backup passphrase";
         let path = self.folder.join("key.backup");
-        self.run_cli(
-            0,
+        let data = self.nodes[0].data.to_string_lossy();
+        let cli = |args: &[&str], input| self.run_cli(0, &[args, &["--data", &data]].concat(), input);
+        cli(
             &["storage", "set", "files", "--encryption-enabled", "true", "--wait"],
             "",
         )?;
-        self.run_cli(0, &["storage", "encryption", "files", "--wait"], "")?;
-        self.run_cli(
-            0,
+        cli(&["storage", "encryption", "files", "--wait"], "")?;
+        cli(
             &[
                 "backup",
                 "create",
