@@ -259,7 +259,7 @@ impl EncryptedBackend {
             } else if info.resumed_size > 0 {
                 let stored = intact_size(info.resumed_size);
                 let staged = StagedFile::resume(self, file.clone(), stored, is_hashed).await?;
-                // The client has been told the larger size, and may append without naming an offset.
+                // A stat has reported the larger size, and the client may append without naming an offset.
                 if staged.length() != plain_size(stored) {
                     return Err(StorageError::Busy(
                         "the end of the interrupted upload was lost; resume it again".to_owned(),

@@ -344,15 +344,13 @@ async fn enforces_per_account_and_per_address_limits() {
     fixture.update_account(|account| account.max_sessions = Some(1));
     let _first = fixture.alice().await;
     let mut second = fixture.client().await;
-    assert_eq!(second.code("USER alice").await, 331);
-    let (code, text) = second.command("PASS secret").await;
-    assert!(code == 421 && text.contains("for this account"), "{text}");
-    drop(second);
-    let _second = fixture.client().await;
     let mut third = fixture.connect().await;
     let mut reply = String::new();
     third.read_to_string(&mut reply).await.unwrap();
     assert_eq!(reply, "421 Too many connections; try again later.\r\n");
+    assert_eq!(second.code("USER alice").await, 331);
+    let (code, text) = second.command("PASS secret").await;
+    assert!(code == 421 && text.contains("for this account"), "{text}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
