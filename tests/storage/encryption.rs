@@ -347,6 +347,64 @@ fn scanners_scripts_and_transfers_put_no_content_on_a_disk() {
     assert!(fs::read_to_string(cluster.path("out/order")).unwrap() == content);
 }
 
+/// Restores a backup as a new cluster and starts that. Also returns the warnings.
+fn restore(backup: &Path) -> (Cluster, String) {
+    let (mut cluster, mut command) = (Cluster::empty(), argosy());
+    command
+        .args(["backup", "restore", "--backup-passphrase-file", "-"])
+        .arg(backup);
+    let node = cluster.next_node();
+    node.add_flags(&mut command);
+    let warnings = process::run(command, BACKUP_PASSPHRASE.as_bytes()).assert_ok().stderr;
+    node.start();
+    cluster.nodes.push(node);
+    await_true("the restored node", || cli(&cluster, "storage list").status.success());
+    (cluster, warnings)
+}
+
+#[test]
+fn earlier_backups_are_retained_and_serve_no_ciphertext() {
+    let _guard = concurrent_guard();
+    let cluster = Cluster::start(1);
+    cluster.create_storage("backups", "relaxed");
+    let schedule = "backup-schedule create daily --storage backups --retention 1 --backup-passphrase-file -";
+    cli(&cluster, schedule).assert_ok();
+    let backups = || {
+        let paths = fs::read_dir(cluster.path("backups"))
+            .unwrap()
+            .map(|entry| entry.unwrap().path());
+        Vec::from_iter(paths.filter(|path| path.extension().is_some_and(|extension| extension == "backup")))
+    };
+    await_true("the first backup is recorded", || {
+        count_events(&cluster, "scheduled-backup") == 1
+    });
+    let first = backups().remove(0);
+    let site = Site::of(&cluster, Account::create(&cluster));
+    site.write(Client::Sftp, 0, "file", MARKER).assert_ok();
+    cli(&cluster, "storage set files --encryption-enabled true --wait").assert_ok();
+    cli(&cluster, "storage encryption files --wait").assert_ok();
+    await_true("the backup of the key", || {
+        count_events(&cluster, "scheduled-backup") > 1 && status(&cluster, 0, "files")["backed_up"] == true
+    });
+    assert!(first.exists() && backups().len() > 1);
+
+    let (restored, warnings) = restore(&first);
+    assert!(warnings.contains("The node starts drained"), "{warnings}");
+    assert_refused(cli(&restored, "health"), "drained");
+
+    // The folder of a new storage may have files already.
+    fs::create_dir(cluster.path("used")).unwrap();
+    fs::write(cluster.path("used/old"), "text").unwrap();
+    cli(
+        &cluster,
+        "storage create used --root @used --encryption-enabled true --wait",
+    )
+    .assert_ok();
+    await_true("the report", || {
+        status(&cluster, 0, "used").to_string().contains("/old")
+    });
+}
+
 #[test]
 fn keys_outlast_accidents_and_recover_files() {
     let _guard = concurrent_guard();
@@ -387,16 +445,19 @@ fn keys_outlast_accidents_and_recover_files() {
     assert!(
         fs::read_to_string(cluster.path("out/home/old")).unwrap() == content && !cluster.path("out/home/new").exists()
     );
-    let (target, mut restore) = (Cluster::empty(), argosy());
-    restore
-        .args(["backup", "restore", "--backup-passphrase-file", "-"])
-        .arg(cluster.path("first"));
-    target.next_node().add_flags(&mut restore);
-    let warnings = process::run(restore, BACKUP_PASSPHRASE.as_bytes()).assert_ok().stderr;
+    let (restored, warnings) = restore(&cluster.path("first"));
     assert!(
         warnings.contains("home/new cannot be read") && !warnings.contains("home/old"),
         "{warnings}"
     );
+    assert_eq!(
+        cli(&restored, "storage-key list -o json")
+            .stdout
+            .matches(r#""backed_up": true"#)
+            .count(),
+        1
+    );
+    drop(restored);
 
     assert_refused(apply(&manifest.replace("true", "false")), "cannot be turned off");
     assert_refused(

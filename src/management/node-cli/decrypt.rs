@@ -182,8 +182,9 @@ pub fn run(args: &DecryptArgs, format: Format) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Warns of each file on this machine's storages whose key is not in `view`. A storage may have been encrypted after it.
-pub fn warn_of_missing_keys(view: &View) {
+/// Warns of each file on this machine's storages whose key is not in `view`. Returns whether one of them is on a storage
+/// that `view` takes for a plain one.
+pub fn warn_of_missing_keys(view: &View) -> bool {
     let started = Instant::now();
     let roots = view
         .storages
@@ -207,9 +208,9 @@ pub fn warn_of_missing_keys(view: &View) {
             ));
         }
     }
-    for name in unaware {
+    for name in &unaware {
         output::warn(format!(
-            "storage {name} is not encrypted in this backup, so clients and transfers would get those files as ciphertext; restore a newer backup, or move them away before you start the node"
+            "storage {name} is not encrypted in this backup, so clients and transfers would get those files as ciphertext, and new files would not be encrypted. The node starts drained: restore a newer backup, or run `argosy storage set {name} --encryption-enabled true` before `argosy node undrain` and `argosy job resume`"
         ));
     }
     for name in view.storages.keys().filter(|name| view.is_encrypted(name)) {
@@ -217,4 +218,5 @@ pub fn warn_of_missing_keys(view: &View) {
             "storage {name} is checked for files with newer keys once jobs are resumed; see `argosy storage encryption {name}`"
         ));
     }
+    !unaware.is_empty()
 }

@@ -141,7 +141,9 @@ pub fn restore(data: &Path, args: &RestoreArgs, format: Format) -> Result<(), Cl
     let build = || {
         let restored = StoppedNode::<Catalog>::restore(&options, backup, &backup_passphrase);
         let (node, summary) = restored.map_err(|error| read_error(&args.backup, &error))?;
-        crate::decrypt::warn_of_missing_keys(&node.view());
+        if crate::decrypt::warn_of_missing_keys(&node.view()) {
+            sys::write_file(&data.join(argosy_server::drain::MARKER_FILE), b"", 0o600)?;
+        }
         let cutoff = Cutoff::of(&node)?;
         let epoch = sys::runtime()?.block_on(start_epoch(node, &config, "restore", &cutoff))?;
         // The rename is the last step, so an interrupted restore can simply be repeated.
