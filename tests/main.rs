@@ -19,6 +19,7 @@ mod console;
 mod deployment;
 mod files;
 mod ftp;
+mod gateway;
 mod identity;
 mod notifications;
 mod packaging;

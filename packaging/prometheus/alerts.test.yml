@@ -423,6 +423,29 @@ tests:
               summary: No backup contains the key of an encrypted storage.
               runbook: docs/operations/runbooks.md#argosystoragekeywithoutbackup
 
+  - name: ArgosyGatewayDown and ArgosyGatewayDegraded
+    interval: 1m
+    input_series:
+      - {series: 'argosy_gateway_connected{job="argosy", instance="n1", gateway="dmz-1"}', values: 0x10}
+      - {series: 'argosy_gateway_connected{job="argosy", instance="n2", gateway="dmz-1"}', values: 0x10}
+      - {series: 'argosy_gateway_connected{job="argosy", instance="n1", gateway="dmz-2"}', values: 0x10}
+      - {series: 'argosy_gateway_connected{job="argosy", instance="n2", gateway="dmz-2"}', values: 1x10}
+    alert_rule_test:
+      - alertname: ArgosyGatewayDown
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {job: argosy, gateway: dmz-1, severity: critical}
+            exp_annotations:
+              summary: No node is connected to gateway dmz-1.
+              runbook: docs/operations/runbooks.md#argosygatewaydown
+      - alertname: ArgosyGatewayDegraded
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {job: argosy, gateway: dmz-2, severity: warning}
+            exp_annotations:
+              summary: A node is not connected to gateway dmz-2, or the gateway cannot open a port.
+              runbook: docs/operations/runbooks.md#argosygatewaydegraded
+
   - name: ArgosyIdentityProviderDown
     interval: 1m
     input_series:

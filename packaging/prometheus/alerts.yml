@@ -241,6 +241,24 @@ groups:
           summary: No backup contains the key of an encrypted storage.
           runbook: docs/operations/runbooks.md#argosystoragekeywithoutbackup
 
+      - alert: ArgosyGatewayDown
+        expr: max without (instance) (argosy_gateway_connected) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: No node is connected to gateway {{ $labels.gateway }}.
+          runbook: docs/operations/runbooks.md#argosygatewaydown
+
+      - alert: ArgosyGatewayDegraded
+        expr: >-
+          min without (instance) (argosy_gateway_connected) < max without (instance) (argosy_gateway_connected)
+          or max without (instance) (argosy_gateway_failed_ports) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A node is not connected to gateway {{ $labels.gateway }}, or the gateway cannot open a port.
+          runbook: docs/operations/runbooks.md#argosygatewaydegraded
+
       - alert: ArgosyIdentityProviderDown
         expr: argosy_identity_provider_up == 0
         for: 5m

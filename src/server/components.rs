@@ -17,6 +17,7 @@ use argosy_automation::script::ScriptPolicy;
 use argosy_backup::BackupTimes;
 use argosy_encryption::Keyring;
 use argosy_events::{Journal, JournalStore};
+use argosy_gateway::Links;
 use argosy_node::NodeHandle;
 use argosy_node::clock_skew::Clocks;
 use argosy_node::supervisor::{RestartPolicy, Supervisor};
@@ -64,6 +65,7 @@ pub struct Components {
     pub authenticator: Authenticator,
     pub provider_monitor: Arc<ProviderMonitor>,
     pub locks: Arc<LockService>,
+    pub gateways: Arc<Links>,
     pub vfs: Vfs,
     pub keyring: Arc<Keyring>,
     pub probes: StorageProbes,
@@ -95,6 +97,7 @@ impl Components {
         let object_store_memory = MemoryBudget::new(node.view().settings().object_store_memory.0);
         let (arrivals, cluster) = (Arc::<ArrivalForwarder>::default(), node.cluster.clone());
         let coordinator = argosy_vfs::coordination::coordinator(&node);
+        let gateways = Links::new(node.clone());
         let hooks = VfsHooks {
             keys: Some(keyring.clone()),
             leader_contact_age: Some(Arc::new(move || cluster.leader_contact_age())),
@@ -105,7 +108,7 @@ impl Components {
             arrival_hook: Some(arrivals.hook(node.clone())),
             tracker: Some(tracker.clone()),
             pending_transfers: Some(argosy_transfer::select::pending_transfers),
-            ..object_stores::hooks(&node, &object_store_memory, coordinator.clone())
+            ..object_stores::hooks(&node, &object_store_memory, coordinator.clone(), gateways.clone())
         };
         let id = node.id().0;
         let vfs = Vfs::new(node.views(), node.clock.clone(), node.journal.clone(), id, hooks);
@@ -155,6 +158,7 @@ impl Components {
             authenticator,
             provider_monitor,
             locks: LockService::new(node.clone()),
+            gateways,
             vfs,
             keyring,
             probes: StorageProbes::default(),

@@ -119,6 +119,11 @@ impl NodeDrain {
         self.delay.on_probe(readiness, Instant::now())
     }
 
+    /// Returns whether the node is neither drained nor about to stop. Unlike a probe, this does not delay a shutdown.
+    pub fn wants_clients(&self) -> bool {
+        self.not_ready_reason().is_none() && !self.delay.has_started()
+    }
+
     /// Returns a reason while the node is drained, and afterwards until its ports are open again.
     fn not_ready_reason(&self) -> Option<String> {
         let is_drained = self.is_drained() || self.enforced.borrow().drained_connections.is_some();

@@ -29,9 +29,11 @@ impl Components {
             ))
         }));
         let sessions = self.registry.count();
+        let (gateways_revision, gateways) = (self.gateways.revision(), self.gateways.reports());
         let enforced = self.enforced.borrow();
         EnforcementReport {
-            revision: enforced.revision,
+            revision: enforced.revision.min(gateways_revision),
+            gateways,
             failures: enforced.failures.clone(),
             listening: enforced.listening.clone(),
             advice,
@@ -111,6 +113,7 @@ impl Components {
         argosy_node::jobs::report_metrics(samples, &view);
         argosy_vfs::quota::background::report_metrics(samples, &view, &self.vfs);
         self.clocks.report_metrics(samples);
+        self.gateways.report_metrics(samples);
         self.probes.report_metrics(samples);
         self.provider_monitor.report_metrics(samples, &view);
         self.backup_times.report_metrics(samples, &view, now);

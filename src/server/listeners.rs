@@ -3,18 +3,22 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use argosy_gateway::Links;
 use argosy_model::catalog::ServiceKind;
 use argosy_model::ids::Name;
 use argosy_net::acme::ChallengeSource;
-use argosy_net::{Listener, ListenerContext, RemainingConnections, Serve};
+use argosy_net::{BanCheck, Listener, ListenerContext, RemainingConnections, Serve};
 use argosy_protocol_core::ServiceContext;
 use argosy_ssh_ftp::sftp::flow::NodeFlowControl;
 use argosy_ssh_ftp::{ftp, ssh};
 use futures_util::future::BoxFuture;
 
+use crate::components::Components;
 use crate::reconcile::ports::{OpenPort, OpenPortError, Opener, PortKeys};
+use crate::services;
 
 /// The production [`Opener`], which holds the state shared by all services.
+#[derive(Clone)]
 pub struct PortOpener {
     service_context: ServiceContext,
     flow: Arc<NodeFlowControl>,
@@ -22,24 +26,42 @@ pub struct PortOpener {
     sweeper: Arc<argosy_web::Sweeper>,
     listener_context: ListenerContext,
     challenges: ChallengeSource,
+    gateways: Arc<Links>,
+    gateway_ban_check: BanCheck,
 }
 
 impl PortOpener {
     /// Creates an opener from the state shared by all connections and listeners.
     pub fn new(
+        cx: &Components,
         service_context: ServiceContext,
         listener_context: ListenerContext,
-        challenges: ChallengeSource,
         sweeper: Arc<argosy_web::Sweeper>,
-        memory: argosy_vfs::MemoryBudget,
     ) -> Self {
         Self {
             service_context,
-            flow: Arc::new(NodeFlowControl::new(memory)),
+            flow: Arc::new(NodeFlowControl::new(cx.object_store_memory.clone())),
             ftp: ftp::SharedResources::default(),
             sweeper,
             listener_context,
-            challenges,
+            challenges: argosy_certificates::renewal::challenge_source(cx.node.clone()),
+            gateways: cx.gateways.clone(),
+            gateway_ban_check: services::gateway_ban_check(&cx.node),
+        }
+    }
+
+    /// Returns the opener whose servers serve the clients of a gateway. They share no cached login with other clients.
+    fn for_gateway(&self, gateway: &Name) -> Self {
+        let mut opener = self.clone();
+        opener.service_context = self.service_context.for_gateway(gateway.clone());
+        opener.listener_context.ban_check = self.gateway_ban_check.clone();
+        opener
+    }
+
+    fn listener_context(&self, kind: ServiceKind) -> ListenerContext {
+        ListenerContext {
+            challenges: matches!(kind, ServiceKind::Http | ServiceKind::Https).then(|| self.challenges.clone()),
+            ..self.listener_context.clone()
         }
     }
 
@@ -71,22 +93,35 @@ impl Opener for PortOpener {
         keys: PortKeys,
     ) -> BoxFuture<'_, Result<Box<dyn OpenPort>, OpenPortError>> {
         Box::pin(async move {
-            let server = self.build_server(&service, kind, keys)?;
-            let context = ListenerContext {
-                challenges: matches!(kind, ServiceKind::Http | ServiceKind::Https).then(|| self.challenges.clone()),
-                ..self.listener_context.clone()
-            };
-            let listener = Listener::open(address, service, server, context)
+            let server = self.build_server(&service, kind, keys.clone())?;
+            let listener = Listener::open(address, service.clone(), server, self.listener_context(kind))
                 .map_err(|error| OpenPortError::Bind { address, error })?;
-            Ok(Box::new(ListenerPort(listener)) as Box<dyn OpenPort>)
+            let (this, name, connections) = (self.clone(), service.clone(), listener.connections());
+            let add_gateway = move |gateway: &Name| {
+                let opener = this.for_gateway(gateway);
+                let server = opener.build_server(&name, kind, keys.clone()).ok()?;
+                Some(connections.add_gateway(name.clone(), gateway.clone(), server, opener.listener_context(kind)))
+            };
+            let gateways = self.gateways.clone();
+            gateways.open_service(service.clone(), Box::new(add_gateway));
+            Ok(Box::new(ListenerPort {
+                service,
+                listener,
+                gateways,
+            }) as Box<dyn OpenPort>)
         })
     }
 }
 
-struct ListenerPort(Listener);
+struct ListenerPort {
+    service: Name,
+    listener: Listener,
+    gateways: Arc<Links>,
+}
 
 impl OpenPort for ListenerPort {
     fn close(self: Box<Self>) -> BoxFuture<'static, RemainingConnections> {
-        Box::pin(self.0.stop())
+        self.gateways.close_service(&self.service);
+        Box::pin(self.listener.stop())
     }
 }

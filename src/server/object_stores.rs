@@ -9,7 +9,12 @@ use argosy_storage::object::{Coordinator, MemoryBudget, ObjectContext, Unseal};
 use argosy_vfs::VfsHooks;
 
 /// Returns the hooks that enable object and remote storages. Object storages share `budget`.
-pub fn hooks(node: &NodeHandle, budget: &MemoryBudget, coordinator: Arc<Coordinator>) -> VfsHooks {
+pub fn hooks(
+    node: &NodeHandle,
+    budget: &MemoryBudget,
+    coordinator: Arc<Coordinator>,
+    gateways: Arc<argosy_gateway::Links>,
+) -> VfsHooks {
     let (metrics, measured) = (&node.metrics, budget.clone());
     metrics.on_scrape("object_store_memory", move |samples| {
         samples.gauge(
@@ -46,7 +51,7 @@ pub fn hooks(node: &NodeHandle, budget: &MemoryBudget, coordinator: Arc<Coordina
         }
     };
     VfsHooks {
-        remote_factory: Some(super::remote_storages::backend_factory(node, context.clone())),
+        remote_factory: Some(super::remote_storages::backend_factory(node, gateways, context.clone())),
         object_context: Some(Box::new(context)),
         ..VfsHooks::default()
     }

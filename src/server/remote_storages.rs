@@ -43,6 +43,7 @@ impl RecordedBanner {
 /// Returns the factory of remote backends. They share the decryption and the request metrics of `object_context`.
 pub fn backend_factory(
     node: &NodeHandle,
+    gateways: Arc<argosy_gateway::Links>,
     object_context: impl Fn(&Object<Storage>) -> ObjectContext + Send + Sync + 'static,
 ) -> argosy_vfs::RemoteBackendFactory {
     let partners = Arc::<Mutex<BTreeMap<Name, Partner>>>::default();
@@ -68,6 +69,7 @@ pub fn backend_factory(
         let ObjectContext { unseal, observer, .. } = object_context(storage);
         let context = RemoteContext {
             unseal,
+            gateways: gateways.gateways_of(&storage.spec),
             steps: match storage.spec.backend {
                 StorageBackend::Sftp(_) => record_banners(storage.name.clone(), partner.banner, journal.clone()),
                 _ => unobserved(),

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use argosy_auth::lockout::bans::{BanEntry, BanIndex};
+use argosy_auth::lockout::bans::{BanEntry, BanIndex, BanIndexCache};
 use argosy_certificates::expiry::ExpiryMonitor;
 use argosy_model::clock::UnixMillis;
 use argosy_net::tls::SharedSecret;
@@ -49,6 +49,7 @@ pub fn reconciler(
     let (name, clock, journal) = (&node.name, &node.clock, &node.journal);
     let context = ServiceContext {
         name: name.clone(),
+        gateway: None,
         views: node.views(),
         registry: cx.registry.clone(),
         vfs: cx.vfs.clone(),
@@ -60,8 +61,7 @@ pub fn reconciler(
         sign_outs: cx.locks.clone(),
         account_sessions: Arc::new(node.clone()),
     };
-    let challenges = argosy_certificates::renewal::challenge_source(node.clone());
-    let opener = PortOpener::new(context, listeners, challenges, sweeper, cx.object_store_memory.clone());
+    let opener = PortOpener::new(cx, context, listeners, sweeper);
     Reconciler {
         view: node.views(),
         revisions: node.revisions(),
@@ -100,7 +100,19 @@ async fn prepare(cx: Components, stop: StopSignal) {
 
 /// Builds the check that listeners use to reject banned addresses.
 pub fn ban_check(node: &NodeHandle, find: fn(&BanIndex, IpAddr, UnixMillis) -> Option<&BanEntry>) -> BanCheck {
-    let (node, bans) = (node.clone(), argosy_auth::BanIndexCache::default());
+    ban_check_in(BanIndexCache::default(), node.clone(), find)
+}
+
+/// Builds the check for addresses that a gateway has stated.
+pub fn gateway_ban_check(node: &NodeHandle) -> BanCheck {
+    ban_check_in(BanIndexCache::for_gateways(), node.clone(), BanIndex::address_ban)
+}
+
+fn ban_check_in(
+    bans: BanIndexCache,
+    node: NodeHandle,
+    find: fn(&BanIndex, IpAddr, UnixMillis) -> Option<&BanEntry>,
+) -> BanCheck {
     Arc::new(move |address| {
         let index = bans.get(&node.view());
         find(&index, address, node.clock.now()).map(|ban| format!("{address} is {ban}"))

@@ -32,7 +32,7 @@ impl ShutdownDelay {
 
     /// Records a readiness probe, and makes it report not ready once the delay has started.
     pub fn on_probe(&self, mut readiness: Readiness, now: Instant) -> Readiness {
-        if self.started.load(Ordering::Relaxed) {
+        if self.has_started() {
             readiness.reasons.push("the node is shutting down".to_owned());
         } else if readiness.reasons.is_empty() {
             let mut probes = self.probes.lock();
@@ -40,6 +40,11 @@ impl ShutdownDelay {
             probes[0] = Some(now);
         }
         readiness
+    }
+
+    /// Returns whether the node is about to stop.
+    pub fn has_started(&self) -> bool {
+        self.started.load(Ordering::Relaxed)
     }
 
     /// Marks the node as not ready and returns how long it should keep serving.

@@ -117,6 +117,10 @@ pub fn start_session_workers(cx: &Components, sweeper: Arc<argosy_web::Sweeper>,
     workers.spawn("identity-recheck", |cx| async move {
         cx.authenticator.watch_providers(&cx.registry).await;
     });
+    workers.spawn("gateway-links", |cx| {
+        let is_ready = move |cx: &Components| cx.drain.wants_clients() && cx.readiness().reasons.is_empty();
+        cx.gateways.clone().run(Arc::new(move || is_ready(&cx)))
+    });
     workers.spawn("file-movements", |cx| cx.tracker.run());
     workers.spawn("http-sessions", move |_| sweeper.clone().run());
 }

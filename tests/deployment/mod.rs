@@ -49,6 +49,12 @@ fn files_survive_the_loss_of_a_datacenter() {
     run_scenario("datacenters.py");
 }
 
+#[test]
+#[ignore = "full: installs a cluster and two gateways on machines"]
+fn ansible_puts_gateways_in_front_of_a_cluster() {
+    run_scenario("gateways.py");
+}
+
 fn run_scenario(script: &str) {
     let _guard = exclusive_guard();
     let mut folder = temp_dir();

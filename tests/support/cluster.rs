@@ -128,6 +128,11 @@ impl Node {
         self.process().as_mut().expect("the node was never started").kill();
     }
 
+    /// Returns the ID of the node's process.
+    pub fn pid(&self) -> u32 {
+        self.process().as_ref().expect("the node was never started").pid()
+    }
+
     /// Pauses the node with SIGSTOP.
     pub fn pause(&self) {
         self.process().as_ref().expect("the node was never started").pause();

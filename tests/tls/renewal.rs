@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use crate::gateway::Gateway;
 use crate::support::process::{self, Process};
 use crate::support::tls::{TestCa, TlsClient};
 use crate::support::{Cluster, address, concurrent_guard, eventually, limits};
@@ -85,7 +86,11 @@ impl Pebble {
     /// Makes the name of node `named` in `domain` resolve to node `target`.
     fn resolve(&self, cluster: &Cluster, domain: &str, named: usize, target: usize) {
         let host = format!("{}.{domain}", cluster.nodes[named].name);
-        let record = json!({"host": host, "addresses": [cluster.nodes[target].address]});
+        self.set_address(&host, cluster.nodes[target].address);
+    }
+
+    fn set_address(&self, host: &str, address: Ipv4Addr) {
+        let record = json!({"host": host, "addresses": [address]});
         for action in ["clear-a", "add-a"] {
             let mut curl = process::command("curl");
             curl.args(["--silent", "--fail", "--data", &record.to_string()])
@@ -247,6 +252,48 @@ fn every_node_answers_both_acme_challenges() {
     for node in &cluster.nodes {
         assert!(!node.log_text().contains(EAB_KEY));
     }
+}
+
+#[test]
+#[ignore = "full: takes 10 s"]
+fn both_acme_challenges_pass_through_a_gateway() {
+    let _guard = concurrent_guard();
+    let cluster = Cluster::start(1);
+    let (pebble, gateway) = (Pebble::start(&cluster), Gateway::start(&cluster, "dmz-1"));
+    for host in ["files.example.org", "files.example.net"] {
+        pebble.set_address(host, gateway.address);
+    }
+    create_http(&cluster);
+    run(
+        &cluster,
+        0,
+        "service set http --gateway dmz-1 --publish-unencrypted true --wait",
+    );
+    run(
+        &cluster,
+        0,
+        &format!("certificate create main --name files.example.org {}", pebble.flags),
+    );
+    create_ftps(&cluster);
+    let is_issued = |object: &Value| object["spec"]["issuer"].to_string().contains("Pebble");
+    let first = wait_for(&cluster, 0, "a certificate", is_issued)["spec"].clone();
+
+    let https = format!("--kind https --port 7445 --public-port {HTTPS_PORT} --certificate main");
+    run(
+        &cluster,
+        0,
+        &format!("service create https {https} --gateway dmz-1 --wait"),
+    );
+    run(&cluster, 0, "service disable http --wait");
+    run(
+        &cluster,
+        0,
+        "certificate set main --acme --agree-to-terms --name files.example.net",
+    );
+    assert_eq!(
+        wait_renewed(&cluster, 0, &first)["names"],
+        json!(["dns:files.example.net"])
+    );
 }
 
 #[test]

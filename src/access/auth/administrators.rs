@@ -126,7 +126,7 @@ impl Authenticator {
     }
 
     async fn throttle_administrator(&self, attempt: Attempt) -> Result<(AdminUser, Option<TotpId>), AuthError> {
-        let (view, throttle, client_ip) = (self.inner.node.view(), &self.inner.throttle, attempt.peer.ip());
+        let (view, throttle, client_ip) = (self.inner.node.view(), &self.throttle, attempt.peer.ip());
         let providers = view.identity_providers.values();
         let chain = self.provider_chain(providers.filter(|provider| has_administrators(&provider.spec)));
         let (name, is_local) = match &attempt.credential {
@@ -173,7 +173,7 @@ impl Authenticator {
     }
 
     fn check_administrator_lockout(&self, name: &str, client_ip: IpAddr) -> Result<(), AuthError> {
-        match self.inner.throttle.lockout(name, client_ip, AuthMethod::Password) {
+        match self.throttle.lockout(name, client_ip, AuthMethod::Password) {
             Some(Lockout::Immediate(error) | Lockout::AfterVerification(error)) => Err(error),
             None => Ok(()),
         }
@@ -187,7 +187,7 @@ impl Authenticator {
         password: &str,
         client_ip: IpAddr,
     ) -> Result<AdminUser, AuthError> {
-        let (inner, throttle) = (&self.inner, &self.inner.throttle);
+        let (inner, throttle) = (&self.inner, &self.throttle);
         let administrator = inner.node.view().administrators.get(username).cloned();
         let stored = administrator.as_ref().and_then(|object| object.spec.password.clone());
         let stored = stored.map(|hash| hash.0);
@@ -243,7 +243,7 @@ impl Authenticator {
         let answer = self.check_administrator_lockout(&name, peer.ip()).and(answer);
         let result = answer.and_then(|identity| self.admit_administrator(identity));
         if result.as_ref().is_err_and(|error| !error.is_outage()) {
-            let throttle = &self.inner.throttle;
+            let throttle = &self.throttle;
             let id = throttle.attempt_id(&name, "", &password, peer.ip());
             throttle.record_failure_once(id, false, &name, peer.ip()).await;
         }
@@ -314,12 +314,12 @@ impl Authenticator {
             (Some(_), Code::Sent(code)) => {
                 let verified = self.second_factors().verify(&user.into(), &code, peer).await;
                 if verified == Err(TotpError::WrongCode) {
-                    self.inner.throttle.record_failure(&name, peer.ip()).await;
+                    self.throttle.record_failure(&name, peer.ip()).await;
                 }
                 Some(verified?)
             }
         };
-        self.inner.throttle.record_success(&name, peer.ip());
+        self.throttle.record_success(&name, peer.ip());
         Ok(proved)
     }
 }

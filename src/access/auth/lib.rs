@@ -283,6 +283,7 @@ pub struct AuthenticatorDeps {
 #[derive(Clone)]
 pub struct Authenticator {
     inner: Arc<Inner>,
+    throttle: Arc<Throttle>,
 }
 
 struct Inner {
@@ -292,7 +293,7 @@ struct Inner {
     password_cache: PasswordCache,
     /// The accounts whose passwords this node must not start to rehash.
     rehashes: Mutex<HashSet<String>>,
-    throttle: Throttle,
+    gateway_throttle: Arc<Throttle>,
     providers: provider::Providers,
     /// The names that providers have given for the spellings that clients used on a service.
     canonical_names: Mutex<BoundedMap<(Name, String), Name>>,
@@ -314,9 +315,10 @@ impl Authenticator {
         let node = deps.node;
         let random: [u8; 16] = argosy_util::crypto::random()?;
         let dummy_hash = hash_password(&format!("{:032x}", u128::from_le_bytes(random)))?;
+        let throttle = Arc::new(Throttle::new(node.views(), node.clock.clone(), deps.leader));
         Ok(Self {
             inner: Arc::new(Inner {
-                throttle: Throttle::new(node.views(), node.clock.clone(), deps.leader),
+                gateway_throttle: Arc::new(throttle.for_gateways()),
                 providers: deps.providers,
                 mailer: deps.mailer,
                 canonical_names: Mutex::new(BoundedMap::new(limits::MAX_CANONICAL_NAMES)),
@@ -331,7 +333,17 @@ impl Authenticator {
                 self_service_counts: self_service::HourlyCounts::new(limits::MAX_SELF_SERVICE_CHANGES),
                 node,
             }),
+            throttle,
         })
+    }
+
+    /// Returns the authenticator for clients whose address a gateway has stated. Such an address is exempt from nothing.
+    #[must_use]
+    pub fn for_gateways(&self) -> Self {
+        Self {
+            inner: self.inner.clone(),
+            throttle: self.inner.gateway_throttle.clone(),
+        }
     }
 
     /// Fails if this node has had no contact with a confirmed leader for too long. Every authentication method calls
@@ -352,7 +364,7 @@ impl Authenticator {
 
     /// Returns the delay that earlier failures impose on the client's next login attempt.
     pub fn delay(&self, username: &str, client_ip: IpAddr) -> Duration {
-        self.inner.throttle.delay(username, client_ip)
+        self.throttle.delay(username, client_ip)
     }
 
     /// Like [`verify_password`](Self::verify_password), for protocols that cannot change a password. Rejects a password
@@ -406,7 +418,7 @@ impl Authenticator {
         }
         // Every rejection that is not counted must happen here, before anything depends on the password.
         self.check_passwords_accepted(username, client_ip)?;
-        let slot = self.inner.throttle.reserve_slot(username, client_ip).await;
+        let slot = self.throttle.reserve_slot(username, client_ip).await;
         let slot = slot.ok_or(AuthError::Busy)?;
         self.check_passwords_accepted(username, client_ip)?;
         let delay = self.delay(username, client_ip);
@@ -428,7 +440,7 @@ impl Authenticator {
 
     /// Fails if every password from this client would be rejected.
     fn check_passwords_accepted(&self, username: &str, client_ip: IpAddr) -> Result<(), AuthError> {
-        match self.inner.throttle.lockout(username, client_ip, AuthMethod::Password) {
+        match self.throttle.lockout(username, client_ip, AuthMethod::Password) {
             Some(Lockout::Immediate(error)) => Err(error),
             Some(Lockout::AfterVerification(_)) | None => self.check_staleness(),
         }
@@ -448,7 +460,7 @@ impl Authenticator {
         {
             return result;
         }
-        let (inner, throttle) = (&self.inner, &self.inner.throttle);
+        let (inner, throttle) = (&self.inner, &self.throttle);
         let stored = stored_hash(&inner.node.view(), username);
         let hash = stored.as_ref().unwrap_or(&inner.dummy_hash);
         let id = throttle.attempt_id(username, stored.as_deref().unwrap_or_default(), password, client_ip);
@@ -542,7 +554,7 @@ impl Authenticator {
         });
         login_allowed
             && self.check_staleness().is_ok()
-            && inner
+            && self
                 .throttle
                 .lockout(username, client_ip, AuthMethod::Password)
                 .is_none()

@@ -176,9 +176,9 @@ impl Authenticator {
     ///
     /// The account is looked up in a separate task, so neither the result nor its timing depends on the account.
     pub fn request_password_reset(&self, username: String, client: LinkClient, network: IpAddr) -> bool {
-        let client_ip = client.peer.ip().to_canonical();
-        let exempt = self.inner.node.view().settings().throttle.allow;
-        let is_exempt = exempt.iter().any(|allowed| allowed.contains(&client_ip));
+        let is_exempt = self
+            .throttle
+            .is_allowlisted(&self.inner.node.view().settings(), client.peer.ip());
         let requests = &self.inner.password_resets.by_address;
         if !is_exempt && !requests.try_count(&network, self.inner.node.clock.now()) {
             return false;

@@ -34,7 +34,7 @@ impl Authenticator {
         let address = address.or_else(allowed).or_else(|| candidates().next());
         let address = address.map_or(Ipv4Addr::UNSPECIFIED.into(), |address| address.to_canonical());
         let lockout = |method| {
-            let lockout = self.inner.throttle.lockout(account.name.as_str(), address, method);
+            let lockout = self.throttle.lockout(account.name.as_str(), address, method);
             lockout.map(|(Lockout::Immediate(error) | Lockout::AfterVerification(error))| error)
         };
         let context = self.auth_context(view, &service.name, address);

@@ -141,19 +141,21 @@ impl Authenticator {
             return Ok(());
         }
         let view = self.inner.node.view();
-        let bans = self.inner.throttle.bans(&view);
+        let bans = self.throttle.bans(&view);
         revalidate::revalidate_with_bans(&bans, &view, session, node, self.inner.node.clock.now())
     }
 
     pub(super) fn check_key_lockout(&self, username: &str, client_ip: IpAddr) -> Result<(), AuthError> {
-        match self.inner.throttle.lockout(username, client_ip, AuthMethod::Key) {
+        match self.throttle.lockout(username, client_ip, AuthMethod::Key) {
             Some(Lockout::Immediate(error) | Lockout::AfterVerification(error)) => Err(error),
             None => Ok(()),
         }
     }
 
     pub(super) fn auth_context<'a>(&self, view: &'a View, service: &'a Name, client_ip: IpAddr) -> AuthContext<'a> {
-        AuthContext::new(view, service, client_ip, self.inner.node.clock.now())
+        let mut context = AuthContext::new(view, service, client_ip, self.inner.node.clock.now());
+        context.through_gateway = self.throttle.is_for_gateways;
+        context
     }
 }
 

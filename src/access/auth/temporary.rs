@@ -65,7 +65,7 @@ impl Authenticator {
         if !password.starts_with(PASSWORD_PREFIX) {
             return None;
         }
-        let (view, throttle) = (self.inner.node.view(), &self.inner.throttle);
+        let (view, throttle) = (self.inner.node.view(), &self.throttle);
         let account = view.account(username)?;
         let credential = identify(
             &account.spec,

@@ -464,6 +464,7 @@ mod revalidation {
                     service: Name::parse("sftp").unwrap(),
                     protocol: "sftp",
                     peer: (CLIENT_IP, 1234).into(),
+                    gateway: None,
                     started_at: NOW,
                     max_account_sessions: None,
                     max_service_sessions: 1,

@@ -74,6 +74,8 @@ pub struct Session {
     start_folder: OnceLock<VirtualPath>,
     /// The client's address and port.
     pub peer: SocketAddr,
+    /// The gateway through which the client connected, and which has stated `peer`.
+    pub gateway: Option<Name>,
     /// The start time.
     pub started_at: UnixMillis,
     /// Bytes of file content received from the client.
@@ -247,6 +249,8 @@ pub struct NewSession {
     pub protocol: &'static str,
     /// The client's address and port.
     pub peer: SocketAddr,
+    /// The gateway through which the client connected, and which has stated `peer`.
+    pub gateway: Option<Name>,
     /// The start time.
     pub started_at: UnixMillis,
     /// The account's session limit. With `None`, the account may use any capacity that is not [reserved for
@@ -380,6 +384,7 @@ impl Registry {
             web: OnceLock::new(),
             start_folder: OnceLock::new(),
             peer: new.peer,
+            gateway: new.gateway,
             started_at: new.started_at,
             bytes_in: AtomicU64::new(0),
             bytes_out: AtomicU64::new(0),

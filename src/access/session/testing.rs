@@ -16,6 +16,7 @@ pub fn new() -> NewSession {
         service: Name::parse("sftp").unwrap(),
         protocol: "sftp",
         peer: "127.0.0.1:4000".parse().unwrap(),
+        gateway: None,
         started_at: UnixMillis(0),
         max_account_sessions: None,
         max_service_sessions: 1000,

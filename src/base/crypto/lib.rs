@@ -2,6 +2,7 @@
 //! its clients use it.
 
 pub mod certificates;
+pub mod gateway;
 pub mod host_key;
 pub mod keys;
 pub mod passphrase;

@@ -153,6 +153,9 @@ events! {
         #[serde(skip_serializing_if = "Vec::is_empty")]
         groups: Vec<Name>,
         peer: SocketAddr,
+        /// The gateway through which the client connected.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        gateway: Option<Name>,
         service: Name,
         protocol: &'static str,
         method: &'static str,
@@ -179,6 +182,9 @@ events! {
         #[serde(skip_serializing_if = "Vec::is_empty")]
         groups: Vec<Name>,
         peer: SocketAddr,
+        /// The gateway through which the client connected.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        gateway: Option<Name>,
         service: Name,
         protocol: &'static str,
         method: &'static str,
@@ -200,6 +206,9 @@ events! {
         #[serde(skip_serializing_if = "Vec::is_empty")]
         groups: Vec<Name>,
         peer: SocketAddr,
+        /// The gateway through which the client connected.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        gateway: Option<Name>,
         service: Name,
         #[serde(skip)]
         code: ReasonCode,
@@ -217,6 +226,9 @@ events! {
         #[serde(skip)]
         code: ReasonCode,
         peer: SocketAddr,
+        /// The gateway through which the client connected.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        gateway: Option<Name>,
         service: Name,
         #[serde(serialize_with = "json::truncated")]
         reason: String,
@@ -225,6 +237,9 @@ events! {
     #[event(14, "connection-banned", Warning, Banned)]
     ConnectionBanned {
         peer: SocketAddr,
+        /// The gateway through which the client connected.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        gateway: Option<Name>,
         service: Name,
         #[serde(serialize_with = "json::truncated")]
         reason: String,
@@ -1130,6 +1145,24 @@ StorageMigrated { storage: Name, rewritten_files: u64, unreadable_files: u64, },
         target: String,
         target_id: u64,
         duration_ms: u64,
+    },
+    /// A gateway has used its token. Its log shows the same `public_key`.
+    #[event(410, "gateway-enrolled", Info, Success)]
+    GatewayEnrolled {
+        gateway: Name,
+        public_key: String,
+    },
+    /// This node has had no connection to an enrolled gateway for several seconds. Recorded once per outage.
+    #[event(411, "gateway-down", Error, Unreachable)]
+    GatewayDown {
+        gateway: Name,
+        #[serde(serialize_with = "json::truncated")]
+        reason: String,
+    },
+    /// This node is connected to a gateway again.
+    #[event(412, "gateway-up", Info, Success)]
+    GatewayUp {
+        gateway: Name,
     },
     /// A request to join the cluster was rejected. `name` is the name that the peer sent.
     #[event(76, "join-rejected", Warning, JoinRejected)]

@@ -74,6 +74,9 @@ impl FileOperation {
 /// The fields of a [`FileOperation`] that are omitted where they do not apply.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct FileDetails {
+    /// The gateway through which the client connected.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gateway: Option<Name>,
     /// The `tracking_id` of the file and its `sender`.
     #[serde(flatten)]
     pub tracking: Option<Tracking>,

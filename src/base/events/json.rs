@@ -163,6 +163,7 @@ mod tests {
     #[test]
     fn documented_command_finds_failed_logins_and_operations() {
         let login = Event::LoginFailed {
+            gateway: None,
             provider: None,
             account: "alice".to_owned(),
             peer: peer(),

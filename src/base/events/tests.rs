@@ -64,6 +64,7 @@ fn client_events() -> Vec<(u32, &'static str, Event)> {
     let (account, service, session) = (name(), name(), SessionId(1));
     let (protocol, method) = ("sftp", "key");
     let login = Event::LoginAccepted {
+        gateway: None,
         certificate: None,
         provider: None,
         account: account.clone(),
@@ -77,6 +78,7 @@ fn client_events() -> Vec<(u32, &'static str, Event)> {
         fingerprint: Some("SHA256:x".to_owned()),
     };
     let rejected = Event::LoginFailed {
+        gateway: None,
         provider: None,
         account: text(),
         peer: peer(),
@@ -89,6 +91,7 @@ fn client_events() -> Vec<(u32, &'static str, Event)> {
         reason: text(),
     };
     let ended = Event::SessionEnded {
+        gateway: None,
         provider: None,
         groups: Vec::new(),
         service: name(),
@@ -102,12 +105,14 @@ fn client_events() -> Vec<(u32, &'static str, Event)> {
         bytes_out: 0,
     };
     let connection = Event::ConnectionRejected {
+        gateway: None,
         code: ReasonCode::Limit,
         peer: peer(),
         service: service.clone(),
         reason: text(),
     };
     let banned = Event::ConnectionBanned {
+        gateway: None,
         peer: peer(),
         service,
         reason: text(),

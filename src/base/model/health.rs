@@ -1,11 +1,13 @@
 //! The state of a node and its storages, as operators see it.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::clock::UnixMillis;
+use crate::ids::Name;
 
 /// A request to change or report the drain state of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,6 +70,32 @@ pub struct StorageReport {
     pub reason: Option<String>,
     /// How the node uses the storage, if it is an object store.
     pub object_store: Option<ObjectStoreReport>,
+}
+
+/// A node's connection to a gateway.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GatewayReport {
+    /// Whether the gateway has been enrolled.
+    pub enrolled: bool,
+    /// The services that are published on it.
+    pub services: Vec<Name>,
+    /// Why the node is not connected.
+    pub error: Option<String>,
+    /// What the gateway has last said about itself.
+    pub claims: GatewayClaims,
+}
+
+/// What a gateway says about itself. A compromised one can lie.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct GatewayClaims {
+    /// The version of Argosy.
+    pub version: String,
+    /// The latest revision whose ports and bans it has applied.
+    pub revision: u64,
+    /// The number of client connections.
+    pub connections: u64,
+    /// Why the port of a service is not open.
+    pub failures: BTreeMap<Name, String>,
 }
 
 /// How a node uses an object store.

@@ -13,7 +13,6 @@ use futures_util::FutureExt;
 use ipnet::IpNet;
 use rustix::net::SendFlags;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::Instrument;
 
@@ -28,7 +27,7 @@ use super::proxy::{ProxyHeader, read};
 use super::rejections::{ConnectionRecorder, RejectReason};
 use super::state::ConnectionState;
 use super::stream::{HandshakeError, Security, Stream, is_untrusted_proxy_header};
-use super::{AcceptedConnection, AdmissionPolicy, BanCheck, Serve};
+use super::{AcceptedConnection, AdmissionPolicy, BanCheck, ListenerContext, Serve, Socket};
 
 /// State shared by all connections of a listener.
 pub(super) struct Admission {
@@ -44,12 +43,12 @@ pub(super) struct Admission {
 
 /// A connection that has been accepted but not yet admitted.
 struct PendingConnection {
-    socket: TcpStream,
+    socket: Socket,
     /// The socket's peer address, which is either the client or a load balancer.
     from: SocketAddr,
     /// The client's address. Equal to `from` until a PROXY header has been read.
     peer: SocketAddr,
-    /// The address that the client connected to, according to the PROXY header.
+    /// The address that the client connected to, according to the PROXY header or the gateway.
     destination: Option<SocketAddr>,
     /// Data that was read along with the PROXY header.
     buffered: Vec<u8>,
@@ -59,8 +58,8 @@ struct PendingConnection {
 
 impl PendingConnection {
     /// Waits until the peer sends data or disconnects. Returns `true` if it disconnected without sending any.
-    async fn is_probe(&self) -> bool {
-        self.buffered.is_empty() && !matches!(self.socket.peek(&mut [0]).await, Ok(1..))
+    async fn is_probe(&mut self) -> bool {
+        self.buffered.is_empty() && !self.socket.sends_data().await
     }
 }
 
@@ -79,16 +78,38 @@ impl From<RejectReason> for NotAdmitted {
 }
 
 impl Admission {
+    pub(super) fn new(
+        serve: Arc<dyn Serve>,
+        recorder: ConnectionRecorder,
+        context: ListenerContext,
+        connections: Arc<Connections>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            serve,
+            recorder: Arc::new(recorder),
+            ban_check: context.ban_check,
+            challenges: context.challenges,
+            permits: Arc::default(),
+            header_permits: Arc::default(),
+            connections,
+        })
+    }
+
     /// Spawns a task that admits and serves a new connection. The task catches panics, and ends if the connection
     /// outlives the drain deadline and the grace period.
-    pub(super) fn handle_connection(self: &Arc<Self>, socket: TcpStream, from: SocketAddr) {
+    pub(super) fn handle_connection(
+        self: &Arc<Self>,
+        socket: Socket,
+        from: SocketAddr,
+        destination: Option<SocketAddr>,
+    ) {
         let from = SocketAddr::new(from.ip().to_canonical(), from.port());
         let (admission, drain) = (self.clone(), self.connections.subscribe());
         let pending = PendingConnection {
             socket,
             from,
             peer: from,
-            destination: None,
+            destination,
             buffered: Vec::new(),
             state: Arc::default(),
             drain: drain.clone(),
@@ -148,7 +169,8 @@ impl Admission {
             .serve
             .admission_policy()
             .map_err(|reason| RejectReason::Unavailable(reason.to_string()))?;
-        if contains(&policy.proxy_networks, pending.from.ip()) {
+        // An address that a gateway has stated is never that of a trusted load balancer.
+        if pending.socket.direct().is_some() && contains(&policy.proxy_networks, pending.from.ip()) {
             self.read_proxy_header(pending).await?;
         }
         if let Some(source) = &self.challenges
@@ -210,7 +232,7 @@ impl Admission {
     }
 
     /// Records a rejection unless the connection is a probe, and tells the client if a limit is the reason.
-    async fn reject(&self, pending: PendingConnection, reason: RejectReason) {
+    async fn reject(&self, mut pending: PendingConnection, reason: RejectReason) {
         let lingering = self.recorder.linger_permits.try_acquire().ok();
         // The check of a load balancer may come from outside the allowed networks.
         if lingering.is_some()
@@ -223,9 +245,9 @@ impl Admission {
         let RejectReason::Limit(_) = reason else { return };
         let Some(reply) = self.serve.busy_reply() else { return };
         if lingering.is_none() {
-            if let Security::Plain = reply.security {
+            if let (Security::Plain, Some(socket)) = (&reply.security, pending.socket.direct()) {
                 let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
-                let _ = rustix::net::send(&pending.socket, &reply.message, flags);
+                let _ = rustix::net::send(socket, &reply.message, flags);
             }
             return;
         }
@@ -278,8 +300,8 @@ impl Admission {
             drain,
         } = pending;
         let accepted_at = Instant::now();
-        let local = socket.local_addr().ok()?;
-        if let Err(error) = socket.set_nodelay(true) {
+        let local = socket.tcp().local_addr().ok()?;
+        if let Err(error) = socket.tcp().set_nodelay(true) {
             tracing::debug!(%peer, %error, "connection closed before it was served");
             return None;
         }

@@ -1,20 +1,25 @@
-//! Outbound TCP connections, directly or through a proxy, and TLS on top of them.
+//! Outbound TCP connections, directly or through a gateway or a proxy, and TLS on top of them.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_model::catalog::ProxyProtocol;
+use argosy_model::ids::Name;
 use argosy_util::text::excerpt;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::{TcpStream, ToSocketAddrs, lookup_host};
+use tokio::net::{TcpSocket, TcpStream, ToSocketAddrs, lookup_host};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use zeroize::Zeroizing;
+
+use crate::Socket;
+use crate::gateway::{Gateway, Target};
 
 /// Maximum number of a name's addresses that a [`Dialer`] tries.
 const MAX_ADDRESSES: usize = 4;
@@ -31,6 +36,8 @@ pub enum DialError {
     Resolve { host: String, source: io::Error },
     #[error("cannot connect to {server}: {source}")]
     Connect { server: String, source: io::Error },
+    #[error("cannot connect to {server} through a gateway: {reasons}")]
+    Gateway { server: String, reasons: String },
     #[error("timed out after {0:?} waiting for {1}")]
     Timeout(Duration, &'static str),
     #[error("the connection to the proxy failed: {0}")]
@@ -52,6 +59,8 @@ pub enum DialStep {
     Resolved(Vec<SocketAddr>),
     /// TCP is connected to this address.
     Connected(SocketAddr),
+    /// This gateway has connected to this address.
+    Relayed(Name, SocketAddr),
     /// The proxy has connected to the server.
     Proxied,
 }
@@ -77,6 +86,8 @@ pub struct Proxy {
 /// Opens TCP connections to a server that has a proxy setting.
 #[derive(Clone)]
 pub struct Dialer {
+    /// The gateways through which the server or the proxy is reached, in order of preference.
+    pub gateways: Vec<Arc<dyn Gateway>>,
     /// The proxy, if any.
     pub proxy: Option<Proxy>,
     /// Limit of each wait for the server, both while connecting and afterwards.
@@ -86,7 +97,11 @@ pub struct Dialer {
 impl Dialer {
     /// Returns a dialer without a proxy.
     pub fn direct(timeout: Duration) -> Self {
-        Self { proxy: None, timeout }
+        Self {
+            gateways: Vec::new(),
+            proxy: None,
+            timeout,
+        }
     }
 
     /// Connects to `host`, which is a name or an IP address without brackets. Sets `TCP_NODELAY`.
@@ -95,23 +110,21 @@ impl Dialer {
         host: &str,
         port: u16,
         observer: &(dyn Fn(DialStep) + Sync),
-    ) -> Result<TcpStream, DialError> {
-        let first_hop = self
+    ) -> Result<Socket, DialError> {
+        let (first_host, first_port) = self
             .proxy
             .as_ref()
             .map_or((host, port), |proxy| (&proxy.host, proxy.port));
-        let found = timeout(self.timeout, lookup_host(first_hop)).await;
-        let found = found.map_err(|_| DialError::Timeout(self.timeout, "the DNS server"))?;
-        let found = found.map_err(|source| DialError::Resolve {
-            host: first_hop.0.to_owned(),
-            source,
-        })?;
-        let addresses: Vec<SocketAddr> = found.take(MAX_ADDRESSES).collect();
-        observer(DialStep::Resolved(addresses.clone()));
-        let server = authority(first_hop.0, first_hop.1);
-        let connected = connect_any(addresses, self.timeout).await;
-        let (mut stream, address) = connected.map_err(|source| DialError::Connect { server, source })?;
-        observer(DialStep::Connected(address));
+        let target = Target {
+            host: first_host.to_owned(),
+            port: first_port,
+            source: None,
+        };
+        let mut stream = if self.gateways.is_empty() {
+            Socket::Direct(connect_to(&target, self.timeout, observer).await?)
+        } else {
+            self.relay(target, observer).await?
+        };
         if let Some(proxy) = &self.proxy {
             let handshake = match proxy.protocol {
                 ProxyProtocol::Socks5 => timeout(self.timeout, proxy.socks5(&mut stream, host, port)).await,
@@ -122,23 +135,98 @@ impl Dialer {
         }
         Ok(stream)
     }
+
+    /// Returns a dialer whose connections come from the same address as `socket`.
+    #[must_use]
+    pub fn following(&self, socket: &Socket) -> Self {
+        Self {
+            gateways: Vec::from_iter(socket.gateway().cloned()),
+            ..self.clone()
+        }
+    }
+
+    async fn relay(&self, target: Target, observer: &(dyn Fn(DialStep) + Sync)) -> Result<Socket, DialError> {
+        let (mut gateways, mut reasons) = (self.gateways.clone(), Vec::new());
+        gateways.sort_by_cached_key(|gateway| !gateway.is_connected());
+        let limit = self.timeout / gateways.len() as u32;
+        for gateway in gateways {
+            let connected = timeout(limit, gateway.connect(target.clone())).await;
+            match connected.unwrap_or_else(|_| Err(no_response(limit))) {
+                Ok(socket) => {
+                    observer(DialStep::Relayed(gateway.name().clone(), socket.peer_addr()?));
+                    return Ok(socket);
+                }
+                Err(error) => reasons.push(format!("{}: {error}", gateway.name())),
+            }
+        }
+        let (server, reasons) = (authority(&target.host, target.port), reasons.join("; "));
+        Err(DialError::Gateway { server, reasons })
+    }
+}
+
+/// Connects directly and sets `TCP_NODELAY`. The lookup and the connection may each take `limit`.
+pub async fn connect_to(
+    target: &Target,
+    limit: Duration,
+    observer: &(dyn Fn(DialStep) + Sync),
+) -> Result<TcpStream, DialError> {
+    let found = timeout(limit, lookup_host((&*target.host, target.port))).await;
+    let found = found.map_err(|_| DialError::Timeout(limit, "the DNS server"))?;
+    let found = found.map_err(|source| DialError::Resolve {
+        host: target.host.clone(),
+        source,
+    })?;
+    let addresses: Vec<SocketAddr> = found.take(MAX_ADDRESSES).collect();
+    observer(DialStep::Resolved(addresses.clone()));
+    let server = authority(&target.host, target.port);
+    let connected = connect_any(addresses, target.source, limit).await;
+    let (stream, address) = connected.map_err(|source| DialError::Connect { server, source })?;
+    observer(DialStep::Connected(address));
+    Ok(stream)
+}
+
+/// Connects from the address `source`, unless that is of another IP version. The caller must limit the time.
+pub async fn connect_from(source: Option<IpAddr>, address: SocketAddr) -> io::Result<TcpStream> {
+    let socket = new_socket(address)?;
+    let source = source.map(|source| source.to_canonical());
+    if let Some(source) = source.filter(|source| source.is_ipv4() == address.is_ipv4() && !source.is_unspecified()) {
+        socket.bind(SocketAddr::new(source, 0))?;
+    }
+    socket.connect(address).await
+}
+
+/// Creates a socket for the IP version of `address`.
+pub(crate) fn new_socket(address: SocketAddr) -> io::Result<TcpSocket> {
+    if address.is_ipv4() {
+        TcpSocket::new_v4()
+    } else {
+        TcpSocket::new_v6()
+    }
+}
+
+fn no_response(limit: Duration) -> io::Error {
+    io::Error::new(io::ErrorKind::TimedOut, format!("no response within {limit:?}"))
 }
 
 /// Connects to a server that has no proxy setting, and sets `TCP_NODELAY`. The caller must limit the time.
 pub async fn connect(server: impl ToSocketAddrs) -> io::Result<TcpStream> {
     let addresses = lookup_host(server).await?.collect();
-    Ok(connect_any(addresses, Duration::MAX).await?.0)
+    Ok(connect_any(addresses, None, Duration::MAX).await?.0)
 }
 
-async fn connect_any(addresses: Vec<SocketAddr>, limit: Duration) -> io::Result<(TcpStream, SocketAddr)> {
+async fn connect_any(
+    addresses: Vec<SocketAddr>,
+    source: Option<IpAddr>,
+    limit: Duration,
+) -> io::Result<(TcpStream, SocketAddr)> {
     // The addresses share the time, so that one that drops packets does not hide the others.
     let limit = limit / addresses.len().max(1) as u32;
     let mut failure = io::Error::other("the name has no address");
     for address in addresses {
-        failure = match timeout(limit, TcpStream::connect(address)).await {
+        failure = match timeout(limit, connect_from(source, address)).await {
             Ok(Ok(stream)) => return stream.set_nodelay(true).map(|()| (stream, address)),
             Ok(Err(error)) => error,
-            Err(_) => io::Error::new(io::ErrorKind::TimedOut, format!("no response within {limit:?}")),
+            Err(_) => no_response(limit),
         };
     }
     Err(failure)
@@ -164,7 +252,7 @@ fn authority(host: &str, port: u16) -> String {
 }
 
 impl Proxy {
-    async fn socks5(&self, stream: &mut TcpStream, host: &str, port: u16) -> Result<(), DialError> {
+    async fn socks5(&self, stream: &mut Socket, host: &str, port: u16) -> Result<(), DialError> {
         const NO_LOGIN: u8 = 0;
         const PASSWORD: u8 = 2;
         let invalid = || DialError::ProxyProtocol("SOCKS5");
@@ -220,7 +308,7 @@ impl Proxy {
         Ok(())
     }
 
-    async fn http_connect(&self, stream: &mut TcpStream, host: &str, port: u16) -> Result<(), DialError> {
+    async fn http_connect(&self, stream: &mut Socket, host: &str, port: u16) -> Result<(), DialError> {
         let invalid = || DialError::ProxyProtocol("HTTP");
         let target = authority(host, port);
         let mut request = Zeroizing::new(format!("CONNECT {target} HTTP/1.1\r\nHost: {target}\r\n"));
@@ -252,7 +340,7 @@ impl Proxy {
     }
 }
 
-async fn read_array<const N: usize>(stream: &mut TcpStream) -> Result<[u8; N], DialError> {
+async fn read_array<const N: usize>(stream: &mut Socket) -> Result<[u8; N], DialError> {
     let mut bytes = [0; N];
     stream.read_exact(&mut bytes).await?;
     Ok(bytes)
@@ -287,6 +375,7 @@ mod tests {
             login: password.map(|password| ("alice".into(), Zeroizing::new(password.into()))),
         };
         Dialer {
+            gateways: Vec::new(),
             proxy: Some(proxy),
             timeout: Duration::from_secs(20),
         }

@@ -7,6 +7,7 @@ mod admission;
 mod bulk;
 pub mod dial;
 mod drain;
+pub mod gateway;
 pub mod http;
 pub mod limits;
 pub mod outbound;
@@ -14,6 +15,7 @@ pub mod permit;
 pub mod proxy;
 mod rejections;
 pub mod sealed;
+mod socket;
 mod state;
 mod stream;
 #[cfg(any(test, feature = "testing"))]
@@ -23,6 +25,7 @@ pub mod tls;
 use std::future::Future;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,10 +44,11 @@ pub use proxy::read::read_proxy_header;
 use rejections::ConnectionRecorder;
 pub use rejections::{ListenerCounters, LogLimiter, RejectReason};
 use rustix::net::sockopt;
+pub use socket::{Relayed, Socket, Tunnel, TunnelTransport};
 pub use state::ConnectionState;
 pub use stream::{HandshakeError, ReadWithOverflow, Security, Stream, is_untrusted_proxy_header};
 pub use tls::TlsSource;
-use tokio::net::{TcpListener, TcpSocket};
+use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
@@ -217,32 +221,12 @@ impl Listener {
         serve: Arc<dyn Serve>,
         context: ListenerContext,
     ) -> io::Result<Self> {
-        let socket = if address.is_ipv4() {
-            TcpSocket::new_v4()?
-        } else {
-            TcpSocket::new_v6()?
-        };
-        socket.set_reuseaddr(true)?;
-        enable_keepalive(&socket)?;
-        socket.bind(address)?;
-        let listener = socket.listen(limits::BACKLOG)?;
+        let listener = bind(address)?;
         let address = listener.local_addr()?;
-        let (permits, connections) = (Arc::new(Permits::default()), Arc::new(Connections::new()));
-        let ListenerContext {
-            journal,
-            counters,
-            ban_check,
-            challenges,
-        } = context;
-        let admission = Arc::new(Admission {
-            serve,
-            recorder: Arc::new(ConnectionRecorder::new(service, journal, counters)),
-            ban_check,
-            challenges,
-            permits: permits.clone(),
-            header_permits: Arc::default(),
-            connections: connections.clone(),
-        });
+        let connections = Arc::new(Connections::new());
+        let recorder = ConnectionRecorder::new(service, None, &context);
+        let admission = Admission::new(serve, recorder, context, connections.clone());
+        let permits = admission.permits.clone();
         let accept_task = tokio::spawn(accept(listener, admission));
         Ok(Self {
             address,
@@ -255,6 +239,11 @@ impl Listener {
     /// Returns the bound address, including the port that the system chose if port 0 was requested.
     pub fn local_addr(&self) -> SocketAddr {
         self.address
+    }
+
+    /// Returns the means to add connections that gateways relay. They are drained with those of the port.
+    pub fn connections(&self) -> ListenerConnections {
+        ListenerConnections(self.connections.clone())
     }
 
     /// Returns the number of unauthenticated connections.
@@ -278,12 +267,56 @@ impl Drop for Listener {
     }
 }
 
-/// Enables TCP keepalive on a listening socket. Accepted sockets inherit the settings.
+/// The connections of a [`Listener`].
+pub struct ListenerConnections(Arc<Connections>);
+
+impl ListenerConnections {
+    /// Creates the listener for the clients of one gateway. It counts connections separately, so that a gateway cannot
+    /// keep other clients out.
+    pub fn add_gateway(
+        &self,
+        service: Name,
+        gateway: Name,
+        serve: Arc<dyn Serve>,
+        context: ListenerContext,
+    ) -> GatewayListener {
+        let recorder = ConnectionRecorder::new(service, Some(gateway), &context);
+        GatewayListener(Admission::new(serve, recorder, context, self.0.clone()))
+    }
+}
+
+/// Admits the clients that one gateway relays to one service.
+#[derive(Clone)]
+pub struct GatewayListener(Arc<Admission>);
+
+impl GatewayListener {
+    /// Returns a function that takes a connection and the address to which its client has connected. A drain waits
+    /// until it is called or dropped.
+    pub fn reserve(self) -> impl FnOnce(Box<Relayed>, SocketAddr) + Send {
+        let held = (self.0.connections.subscribe(), self.0.connections.token());
+        move |relayed, local| {
+            let peer = relayed.peer;
+            self.0.handle_connection(Socket::Relayed(relayed), peer, Some(local));
+            drop(held);
+        }
+    }
+}
+
+/// Opens a port whose connections use TCP keepalive.
+pub fn bind(address: SocketAddr) -> io::Result<TcpListener> {
+    let socket = dial::new_socket(address)?;
+    socket.set_reuseaddr(true)?;
+    enable_keepalive(&socket)?;
+    socket.bind(address)?;
+    socket.listen(limits::BACKLOG)
+}
+
+/// Enables TCP keepalive on a socket. Accepted sockets inherit the settings of a listening one.
 ///
 /// A client that loses power or connectivity sends no FIN. Without keepalive its session would last until the service's
 /// idle timeout, which may be unlimited.
-fn enable_keepalive(socket: &TcpSocket) -> io::Result<()> {
-    socket.set_keepalive(true)?;
+pub fn enable_keepalive(socket: &impl AsFd) -> io::Result<()> {
+    sockopt::set_socket_keepalive(socket, true)?;
     sockopt::set_tcp_keepidle(socket, limits::KEEPALIVE_IDLE)?;
     sockopt::set_tcp_keepintvl(socket, limits::KEEPALIVE_INTERVAL)?;
     sockopt::set_tcp_keepcnt(socket, limits::MAX_KEEPALIVE_PROBES)?;
@@ -296,7 +329,7 @@ async fn accept(listener: TcpListener, admission: Arc<Admission>) {
         match listener.accept().await {
             Ok((socket, from)) => {
                 failing = false;
-                admission.handle_connection(socket, from);
+                admission.handle_connection(Socket::Direct(socket), from, None);
             }
             // The peer disconnected while it was in the accept queue.
             Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}

@@ -118,3 +118,6 @@ pub const ORDERLY_CLOSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long after a peer has closed a connection its reset may follow, because data was still on its way.
 pub const RESET_DELAY: Duration = Duration::from_millis(500);
+
+/// Size of one socket read on a tunnel to or from a gateway.
+pub const TUNNEL_READ_BYTES: usize = 128 * 1024;

@@ -126,6 +126,7 @@ impl Default for ListenerCounters {
 #[derive(Debug)]
 pub(super) struct ConnectionRecorder {
     service: Name,
+    gateway: Option<Name>,
     journal: Journal,
     counters: Arc<ListenerCounters>,
     limiter: LogLimiter,
@@ -150,11 +151,12 @@ struct LimiterState {
 }
 
 impl ConnectionRecorder {
-    pub(super) fn new(service: Name, journal: Journal, counters: Arc<ListenerCounters>) -> Self {
+    pub(super) fn new(service: Name, gateway: Option<Name>, context: &super::ListenerContext) -> Self {
         Self {
             service,
-            journal,
-            counters,
+            gateway,
+            journal: context.journal.clone(),
+            counters: context.counters.clone(),
             limiter: LogLimiter::default(),
             linger_permits: Arc::new(Semaphore::new(MAX_LINGERING_CONNECTIONS)),
         }
@@ -181,13 +183,19 @@ impl ConnectionRecorder {
         if let RejectReason::Proxy(error) = rejection {
             self.counters.proxy_errors.with([error.label()]).add(1);
         }
-        let service = self.service.clone();
+        let (service, gateway) = (self.service.clone(), self.gateway.clone());
         self.limiter
             .record(&self.journal, rejection.to_string(), |reason| match rejection {
-                RejectReason::Banned(_) => Event::ConnectionBanned { peer, service, reason },
+                RejectReason::Banned(_) => Event::ConnectionBanned {
+                    peer,
+                    gateway,
+                    service,
+                    reason,
+                },
                 _ => Event::ConnectionRejected {
                     code: rejection.code(),
                     peer,
+                    gateway,
                     service,
                     reason,
                 },
@@ -253,8 +261,12 @@ mod tests {
     #[test]
     fn flood_is_fully_counted_but_partly_recorded() {
         let service = Name::parse("sftp").unwrap();
-        let (counters, journal) = (Arc::new(ListenerCounters::default()), Journal::default());
-        let recorder = ConnectionRecorder::new(service, journal.clone(), counters.clone());
+        let context = crate::ListenerContext::standalone(Journal::default());
+        let (recorder, counters, journal) = (
+            ConnectionRecorder::new(service, None, &context),
+            context.counters,
+            context.journal,
+        );
         let start = Instant::now();
         let results: Vec<_> = (0..25).map(|_| recorder.limiter.try_acquire_at(start)).collect();
         assert_eq!(results.iter().flatten().count(), MAX_RECORDS_PER_SECOND as usize);
@@ -295,6 +307,7 @@ mod tests {
             limiter.record(&journal, "no SSH handshake".to_owned(), |reason| {
                 Event::ConnectionRejected {
                     code: ReasonCode::HandshakeFailed,
+                    gateway: None,
                     peer: "192.0.2.1:5".parse().unwrap(),
                     service: service.clone(),
                     reason,

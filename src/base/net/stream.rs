@@ -10,16 +10,16 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
-use tokio::net::TcpStream;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::bulk::{BulkReader, BulkTransfers};
-use super::limits::{LINGER_TIMEOUT, MAX_LINGER_BYTES, ORDERLY_CLOSE_TIMEOUT, RESET_DELAY};
+use super::limits::{LINGER_TIMEOUT, MAX_LINGER_BYTES, ORDERLY_CLOSE_TIMEOUT};
 use super::permit::ConnectionGuard;
 use super::proxy::{ProxyError, V1_SIGNATURE, V2_SIGNATURE};
 use super::rejections::{ConnectionRecorder, RejectReason};
+use super::socket::Socket;
 use super::state::ConnectionState;
 
 /// How a service secures connections before its protocol starts.
@@ -124,7 +124,7 @@ impl Stream {
     ///
     /// The first bytes are checked for a PROXY signature. A header at this point is untrusted and fails the connection.
     pub(super) fn new(
-        socket: TcpStream,
+        socket: Socket,
         buffered: Vec<u8>,
         peer: SocketAddr,
         recorder: Arc<ConnectionRecorder>,
@@ -207,8 +207,8 @@ impl Stream {
         self.transport_mut().bulk.get_or_insert_default().transfers.clone()
     }
 
-    /// Returns the underlying socket, for access to socket options.
-    pub fn socket(&self) -> &TcpStream {
+    /// Returns the underlying socket.
+    pub fn socket(&self) -> &Socket {
         match &self.inner {
             Inner::Plain(transport) => &transport.socket,
             Inner::Tls(secured) => &secured.stream.get_ref().0.socket,
@@ -216,7 +216,7 @@ impl Stream {
     }
 }
 
-impl<W: AsyncRead + AsyncWrite + AsRef<TcpStream> + Unpin> Stream<W> {
+impl<W: AsyncRead + AsyncWrite + AsRef<Socket> + Unpin> Stream<W> {
     /// Waits until the peer closes the connection, and returns whether it had read everything. Otherwise its system
     /// resets the connection (RFC 1122, section 4.2.2.13). Sends nothing, because that would cause a reset too.
     pub async fn wait_for_orderly_close(&mut self) -> bool {
@@ -232,17 +232,13 @@ impl<W: AsyncRead + AsyncWrite + AsRef<TcpStream> + Unpin> Stream<W> {
         ) {
             return false;
         }
-        let socket: &TcpStream = (*self.transport_mut()).as_ref();
-        // A socket has no peer once both sides are done.
-        if socket.peer_addr().is_ok() {
-            tokio::time::sleep(RESET_DELAY).await;
-        }
-        matches!(socket.take_error(), Ok(None))
+        let socket: &Socket = (*self.transport_mut()).as_ref();
+        !socket.is_reset_after_eof().await
     }
 }
 
-impl AsRef<TcpStream> for TcpTransport {
-    fn as_ref(&self) -> &TcpStream {
+impl AsRef<Socket> for TcpTransport {
+    fn as_ref(&self) -> &Socket {
         &self.socket
     }
 }
@@ -253,7 +249,7 @@ pub struct HandshakeError {
     /// The cause of the failure.
     pub error: io::Error,
     /// The socket of a client that was sent an alert and may not have read it yet.
-    lingering: Option<(TcpStream, OwnedSemaphorePermit)>,
+    lingering: Option<(Socket, OwnedSemaphorePermit)>,
 }
 
 impl From<io::Error> for HandshakeError {
@@ -302,8 +298,13 @@ impl ReadWithOverflow for Stream {
         overflow: &mut [u8],
     ) -> Poll<io::Result<usize>> {
         let socket = match &self.inner {
-            Inner::Plain(transport) if transport.is_passthrough() && transport.bulk.is_none() => &transport.socket,
-            _ => return Pin::new(self).poll_read(context, buffer).map_ok(|()| 0),
+            Inner::Plain(transport) if transport.is_passthrough() && transport.bulk.is_none() => {
+                transport.socket.direct()
+            }
+            _ => None,
+        };
+        let Some(socket) = socket else {
+            return Pin::new(self).poll_read(context, buffer).map_ok(|()| 0);
         };
         loop {
             ready!(socket.poll_read_ready(context))?;
@@ -407,7 +408,7 @@ const MAX_SIGNATURE_LEN: usize = 12;
 /// A socket, preceded by the bytes that have already been read from it.
 #[derive(Debug)]
 pub struct TcpTransport {
-    socket: TcpStream,
+    socket: Socket,
     /// Counts the connection towards the listener's limits until it closes or starts lingering after a failed
     /// handshake.
     _guard: Option<ConnectionGuard>,
@@ -459,9 +460,9 @@ impl AsyncRead for TcpTransport {
     ) -> Poll<io::Result<()>> {
         let this = &mut *self;
         if this.is_passthrough() {
-            return match &mut this.bulk {
-                Some(bulk) => bulk.poll_read(&mut this.socket, context, buffer),
-                None => Pin::new(&mut this.socket).poll_read(context, buffer),
+            return match (&mut this.bulk, &mut this.socket) {
+                (Some(bulk), Socket::Direct(socket)) => bulk.poll_read(socket, context, buffer),
+                (_, socket) => Pin::new(socket).poll_read(context, buffer),
             };
         }
         let before = buffer.filled().len();
@@ -525,7 +526,7 @@ impl AsyncWrite for TcpTransport {
 mod tests {
     use std::future::poll_fn;
 
-    use tokio::net::TcpListener;
+    use tokio::net::{TcpListener, TcpStream};
 
     use super::*;
 
@@ -545,7 +546,7 @@ mod tests {
         let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap();
         let failure = HandshakeError {
             error: io::ErrorKind::InvalidData.into(),
-            lingering: Some((listener.accept().await.unwrap().0, permit)),
+            lingering: Some((Socket::Direct(listener.accept().await.unwrap().0), permit)),
         };
         let closed = tokio::time::timeout(LINGER_TIMEOUT * 10, failure.close()).await;
         assert!(closed.is_ok(), "close waited for the client beyond the timeout");
@@ -556,7 +557,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut peer = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let mut stream = Stream::plain(TcpTransport {
-            socket: listener.accept().await.unwrap().0,
+            socket: Socket::Direct(listener.accept().await.unwrap().0),
             _guard: None,
             buffered: b"ea".to_vec(),
             bulk: None,

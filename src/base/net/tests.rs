@@ -1,6 +1,6 @@
 use parking_lot::Mutex;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 
 use super::*;
 
@@ -64,7 +64,7 @@ impl Serve for Echo {
 
 /// Returns the idle time in seconds before TCP keepalive probes start, or 0 if keepalive is disabled.
 fn keepalive_idle_seconds(stream: &Stream) -> u8 {
-    let socket = stream.socket();
+    let socket = stream.socket().tcp();
     let idle = sockopt::tcp_keepidle(socket).unwrap();
     let enabled = sockopt::socket_keepalive(socket).unwrap();
     if enabled { idle.as_secs().try_into().unwrap() } else { 0 }

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use argosy_model::health::{NodeResources, StorageReport};
+use argosy_model::health::{GatewayReport, NodeResources, StorageReport};
 use argosy_model::ids::Name;
 use serde::{Deserialize, Serialize};
 
@@ -39,6 +39,9 @@ pub struct EnforcementReport {
     /// The address of each open port, by service.
     #[serde(default)]
     pub listening: BTreeMap<Name, SocketAddr>,
+    /// The connection to each enabled gateway.
+    #[serde(default)]
+    pub gateways: BTreeMap<Name, GatewayReport>,
     /// Other problems that need an operator's attention, such as clock skew or a failing worker.
     #[serde(default)]
     pub advice: Vec<String>,

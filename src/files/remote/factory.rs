@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use argosy_model::catalog::{self, ClientTls, Kind, Object, RemoteSettings, Secret, Storage, StorageBackend};
 use argosy_net::dial::{Dialer, Proxy};
+use argosy_net::gateway::Gateway;
 use argosy_net::outbound::{client_config, plain_config};
 use argosy_storage::object::{RequestObserver, Unseal};
 use argosy_storage::{Backend, Environment};
@@ -26,6 +27,8 @@ use crate::sftp::SftpConnector;
 pub struct RemoteContext {
     /// Decrypts the secrets of the storage.
     pub unseal: Unseal,
+    /// The gateways that the storage names.
+    pub gateways: Vec<Arc<dyn Gateway>>,
     /// Receives the steps of opening each connection.
     pub steps: Observer,
     /// Records metrics.
@@ -38,7 +41,7 @@ pub struct RemoteContext {
 pub fn backend(storage: &Arc<Object<Storage>>, environment: Environment, context: RemoteContext) -> Arc<dyn Backend> {
     let settings = storage.spec.remote().cloned().unwrap_or_default();
     let connector = Arc::new(MeteredConnector {
-        inner: connector(storage.clone(), context.unseal),
+        inner: connector(storage.clone(), context.unseal, context.gateways),
         requests: context.requests,
         connections: context.connections,
     });
@@ -61,10 +64,11 @@ pub fn backend(storage: &Arc<Object<Storage>>, environment: Environment, context
 }
 
 /// Returns the connector of a remote storage. It reports unusable settings when it connects.
-pub fn connector(storage: Arc<Object<Storage>>, unseal: Unseal) -> Arc<dyn Connector> {
+pub fn connector(storage: Arc<Object<Storage>>, unseal: Unseal, gateways: Vec<Arc<dyn Gateway>>) -> Arc<dyn Connector> {
     Arc::new(LazyConnector {
         storage,
         unseal,
+        gateways,
         built: OnceCell::new(),
     })
 }
@@ -73,6 +77,7 @@ pub fn connector(storage: Arc<Object<Storage>>, unseal: Unseal) -> Arc<dyn Conne
 struct LazyConnector {
     storage: Arc<Object<Storage>>,
     unseal: Unseal,
+    gateways: Vec<Arc<dyn Gateway>>,
     built: OnceCell<Box<dyn Connector>>,
 }
 
@@ -153,6 +158,7 @@ impl LazyConnector {
             login,
         });
         Ok(Dialer {
+            gateways: self.gateways.clone(),
             proxy,
             timeout: remote.timeout.0,
         })

@@ -200,6 +200,7 @@ impl OpContext {
                 (None, _) => EventOutcome::Success,
             },
             details: Box::new(FileDetails {
+                gateway: self.session.gateway.clone(),
                 tracking: self.tracking.clone(),
                 provider: self.session.provider().cloned(),
                 share: self.session.principal.credential.share().cloned(),

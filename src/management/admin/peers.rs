@@ -87,6 +87,7 @@ fn session_row(session: &Session, traffic: &TrafficSampler) -> usage::Session {
         service: session.service.to_string(),
         protocol: session.protocol().to_owned(),
         peer: session.peer.to_string(),
+        gateway: session.gateway.clone(),
         started_at: session.started_at,
         bytes_in: session.bytes_in.load(Ordering::Relaxed),
         bytes_out: session.bytes_out.load(Ordering::Relaxed),

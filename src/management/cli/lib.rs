@@ -51,6 +51,7 @@ use self::client::target::GlobalArgs;
 use self::client::{Client, Reply, login, profile};
 use self::cluster::{job, node, quota, session, share};
 use self::error::{CliError, EXIT_CODES};
+pub use self::kinds::gateway::{LocalGatewayCommand, TokenArgs};
 use self::output::Format;
 
 /// The data directory used when neither `--data` nor `ARGOSY_DATA` is set.
@@ -97,6 +98,8 @@ pub struct Program {
     pub command: fn() -> clap::Command,
     /// Returns the `host:port` of the admin port of the node in a data directory.
     pub admin_authority: fn(&Path) -> Result<String, CliError>,
+    /// Runs a command on a gateway's machine.
+    pub run_gateway: fn(&GlobalArgs, LocalGatewayCommand) -> Result<(), CliError>,
 }
 
 /// The commands that need no server code.
@@ -280,7 +283,10 @@ impl Command {
             Self::Console => block_on(console::run(&context()?, program)),
             Self::Health => block_on(health::run(&context()?)),
             Self::Openapi => block_on(openapi::run(&context()?)),
-            Self::Resource(command) => block_on(command.run(&context()?)),
+            Self::Resource(command) => match command.for_local_gateway() {
+                Some(local) => (program.run_gateway)(global, local),
+                None => block_on(command.run(&context()?)),
+            },
             Self::Session(command) => block_on(command.run(&context()?)),
             Self::Events(command) => block_on(command.run(&context()?)),
             Self::File(command) => block_on(command.run(&context()?)),

@@ -1,6 +1,6 @@
 //! `argosy status`: shows the state of the cluster as reported by one node.
 
-use argosy_api::status::{ClusterState, GetStatus, NodeState, NodeStatus, Status};
+use argosy_api::status::{ClusterState, GatewayStatus, GetStatus, NodeState, NodeStatus, Status};
 use serde_json::{Value, json};
 
 use crate::Context;
@@ -16,6 +16,15 @@ const COLUMNS: &[ColumnOf<NodeStatus>] = &[
     ("ENFORCED REVISION", |node| {
         json!(node.report.as_ref().map(|report| report.enforced))
     }),
+];
+
+const GATEWAY_COLUMNS: &[ColumnOf<GatewayStatus>] = &[
+    ("GATEWAY", |gateway| json!(gateway.name)),
+    ("STATE", |gateway| json!(gateway.state)),
+    ("ADDRESS", |gateway| json!(gateway.address)),
+    ("CONNECTED NODES", |gateway| json!(gateway.nodes)),
+    ("SERVICES", |gateway| json!(gateway.services)),
+    ("CONNECTIONS", |gateway| json!(gateway.connections)),
 ];
 
 /// Fetches and prints the cluster status. Fails unless the cluster is healthy.
@@ -50,6 +59,10 @@ fn print(status: &Status) -> Result<(), CliError> {
     ];
     output::emit(&(describe::align(&summary, "") + "\n"))?;
     output::print_table(Format::Table, COLUMNS, &status.nodes, &Value::Null)?;
+    if !status.gateways.is_empty() {
+        output::emit("\n")?;
+        output::print_table(Format::Table, GATEWAY_COLUMNS, &status.gateways, &Value::Null)?;
+    }
     for (heading, items) in [("Problems", &status.problems), ("Warnings", &status.warnings)] {
         let lines: String = items.iter().map(|item| format!("  {}\n", one_line(item))).collect();
         if !lines.is_empty() {

@@ -57,6 +57,7 @@ pub const SECTIONS: &[Section] = &[
         page("Cluster", "/cluster", "operations/nodes", "nodes health drain disk memory"),
         page("Storages", "/resources/storages", "how-to/object-storage", "s3 azure gcs bucket disk nfs"),
         page("Services", "/resources/services", "concepts/connections", "sftp scp ftps https webdav port protocol branding logo"),
+        page("Gateways", "/resources/gateways", "how-to/dmz-gateway", "dmz load balancer reverse proxy firewall standby"),
         page("Changes", "/changes", "operations/history", "history undo rollback"),
         page("Settings", "/resources/settings", "operations/production-checklist", "mfa 2fa password policy organization time zone lockout"),
     ] },

@@ -5,6 +5,7 @@ mod backup;
 mod bootstrap;
 mod decrypt;
 mod demo;
+mod gateway;
 mod import;
 mod init;
 mod join;
@@ -32,6 +33,7 @@ type Cli = argosy_cli::Cli<Command>;
 const PROGRAM: Program = Program {
     command: Cli::command,
     admin_authority: |data| load_config(data).map(|config| admin_authority(&config)),
+    run_gateway: gateway::run,
 };
 
 #[derive(Debug, Subcommand)]

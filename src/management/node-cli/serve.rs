@@ -16,7 +16,7 @@ use super::unlock::UnlockArgs;
 
 /// Errors of `argosy serve`, other than those from starting the node.
 #[derive(Debug, thiserror::Error)]
-enum ServeError {
+pub enum ServeError {
     #[error("failed to install a signal handler")]
     Signal(#[source] std::io::Error),
     #[error("invalid log_filter `{0}`: {1}")]
@@ -32,7 +32,7 @@ enum ServeError {
 pub fn run(data: &Path, unlock: &UnlockArgs) -> Result<(), Box<dyn Error>> {
     bootstrap::create_node_if_missing(data, unlock)?;
     let config = NodeConfig::load(data, &|key| std::env::var(key).ok())?;
-    log_to_stderr(&config)?;
+    log_to_stderr(&config.log_filter, config.log_format)?;
     let passphrase = unlock.current_passphrase(config.passphrase_file.as_deref())?;
     super::owner::switch_to_owner(data)?;
     let runtime = sys::runtime()?;
@@ -81,21 +81,22 @@ pub fn run(data: &Path, unlock: &UnlockArgs) -> Result<(), Box<dyn Error>> {
 }
 
 /// Reports `state` to systemd, if systemd started the node.
-fn notify_systemd(state: NotifyState<'_>) {
+pub fn notify_systemd(state: NotifyState<'_>) {
     if let Err(error) = sd_notify::notify(&[state]) {
         tracing::warn!(%error, "failed to notify systemd");
     }
 }
 
-fn log_to_stderr(config: &NodeConfig) -> Result<(), ServeError> {
-    let filter = EnvFilter::try_new(format!("{},{}", config.log_filter, argosy_util::span::DIRECTIVE))
-        .map_err(|error| ServeError::LogFilter(config.log_filter.clone(), error))?;
+/// Starts to write the log.
+pub fn log_to_stderr(log_filter: &str, format: LogFormat) -> Result<(), ServeError> {
+    let filter = EnvFilter::try_new(format!("{log_filter},{}", argosy_util::span::DIRECTIVE))
+        .map_err(|error| ServeError::LogFilter(log_filter.to_owned(), error))?;
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(std::io::stderr)
         // Drop log lines that cannot be written. Reporting the failure on standard error as well would panic.
         .log_internal_errors(false);
-    let result = match config.log_format {
+    let result = match format {
         LogFormat::Text => builder.with_ansi(false).try_init(),
         LogFormat::Json => builder.json().flatten_event(true).try_init(),
     };

@@ -28,6 +28,8 @@ use super::locks::{Locks, SignOuts};
 pub struct ServiceContext {
     /// This node's name.
     pub name: String,
+    /// The gateway whose clients this instance of a service serves, or `None` for those that connect directly.
+    pub gateway: Option<Name>,
     /// The source of the latest view.
     pub views: ViewSource,
     /// The registry of this node's sessions.
@@ -109,6 +111,16 @@ impl From<&SessionStartError> for Reason {
 }
 
 impl ServiceContext {
+    /// Returns the context for the clients of a gateway.
+    #[must_use]
+    pub fn for_gateway(&self, gateway: Name) -> Self {
+        Self {
+            gateway: Some(gateway),
+            authenticator: self.authenticator.for_gateways(),
+            ..self.clone()
+        }
+    }
+
     /// Returns the current settings of a service, or `None` if it has been removed.
     pub fn settings(&self, service: &Name) -> Option<Arc<Object<Service>>> {
         (self.views)().services.get(service).cloned()
@@ -167,6 +179,7 @@ impl ServiceContext {
             service: service.clone(),
             protocol,
             peer,
+            gateway: self.gateway.clone(),
             started_at: self.clock.now(),
             max_account_sessions,
             max_service_sessions: current_limit.unwrap_or(settings.max_sessions),
@@ -194,6 +207,7 @@ impl ServiceContext {
             account: session.account().clone(),
             provider: session.provider().cloned(),
             peer,
+            gateway: self.gateway.clone(),
             service: service.clone(),
             protocol,
             method,
@@ -241,6 +255,7 @@ impl ServiceContext {
             account: argosy_auth::sanitize_for_log(login.user),
             provider,
             peer: login.peer,
+            gateway: self.gateway.clone(),
             service: login.service.clone(),
             protocol: login.protocol,
             method: login.method,
@@ -283,6 +298,7 @@ impl ServiceContext {
         limiter.record(&self.journal, reason.text, |reason| Event::ConnectionRejected {
             code,
             peer,
+            gateway: self.gateway.clone(),
             service: service.clone(),
             reason,
         });
@@ -296,6 +312,7 @@ impl ServiceContext {
             account: session.account().clone(),
             provider: session.provider().cloned(),
             peer: session.peer,
+            gateway: self.gateway.clone(),
             protocol: session.protocol(),
             session: session.id,
             groups: session.group_names(&(self.views)()),

@@ -57,7 +57,7 @@ pub fn start(cx: &Components, stop: StopSignal) -> Arc<AdminApi> {
         handlers: Some(cx.handlers.clone()),
         scanners: cx.scanners.clone(),
         files: Some(Arc::new(account_files::VfsFiles(cx.vfs.clone(), cx.keyring.clone()))),
-        storage_tester: storage_test::tester(cx.vfs.clone(), object_stores::unsealer(&cx.node)),
+        storage_tester: storage_test::tester(cx.vfs.clone(), object_stores::unsealer(&cx.node), cx.gateways.clone()),
         authenticator: cx.authenticator.clone(),
         secret: services::shared_secret(&cx.node),
         health: NodeHealth {

@@ -43,15 +43,16 @@ enum TestError {
 struct Test(Arc<Mutex<StorageTest>>);
 
 /// Returns the function with which the admin API tests a storage.
-pub fn tester(vfs: Vfs, unseal: Unseal) -> StorageTester {
+pub fn tester(vfs: Vfs, unseal: Unseal, gateways: Arc<argosy_gateway::Links>) -> StorageTester {
     Arc::new(move |storage, request: StorageTestOptions| {
         let (vfs, unseal, test) = (vfs.clone(), unseal.clone(), Test::default());
+        let gateways = gateways.gateways_of(&storage.spec);
         Box::pin(async move {
             test.step(format!("testing {}", storage.spec.location()));
             let run = async {
                 match storage.spec.remote() {
                     Some(settings) => {
-                        let connector = argosy_remote::factory::connector(storage.clone(), unseal);
+                        let connector = argosy_remote::factory::connector(storage.clone(), unseal, gateways);
                         test.remote(&*connector, &storage.spec, settings, &request).await
                     }
                     None => test.own(&vfs, &storage, request.write).await,
@@ -317,6 +318,7 @@ impl Test {
                 format!("resolved the name to {}", addresses.join(", "))
             }
             Step::Dial(DialStep::Connected(address)) => format!("connected to {address}"),
+            Step::Dial(DialStep::Relayed(gateway, address)) => format!("gateway {gateway} connected to {address}"),
             Step::Dial(DialStep::Proxied) => "the proxy connected to the server".to_owned(),
             Step::HostKey {
                 algorithm,

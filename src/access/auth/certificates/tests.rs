@@ -78,6 +78,7 @@ fn revalidate_with(view: &View, certified: &CertifiedKey, now: u64) -> Result<()
         service: name("sftp"),
         protocol: "sftp",
         peer: (CLIENT_IP.parse::<IpAddr>().unwrap(), 1).into(),
+        gateway: None,
         started_at: UnixMillis(0),
         max_account_sessions: None,
         max_service_sessions: 1,

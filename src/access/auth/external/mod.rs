@@ -223,7 +223,7 @@ impl Authenticator {
         if password.is_empty() {
             return Err(AuthError::EmptyPassword);
         }
-        let (throttle, client_ip) = (&self.inner.throttle, client.peer.ip());
+        let (throttle, client_ip) = (&self.throttle, client.peer.ip());
         let attempt = client.attempt(username, LoginCredential::Password(password.clone()));
         let name = self.lockout_name(&chain, &attempt);
         self.check_passwords_accepted(&name, client_ip)?;
@@ -236,7 +236,7 @@ impl Authenticator {
         // Run in a separate task, so that the attempt is counted even if the client disconnects.
         let this = self.clone();
         let task = spawn(async move {
-            let (_slot, throttle) = (slot, &this.inner.throttle);
+            let (_slot, throttle) = (slot, &this.throttle);
             let asked = this.ask_unless_locked_out(&chain, &attempt, has_session).await;
             // The provider may have revealed the user's canonical name.
             let name = this.lockout_name(&chain, &attempt);
@@ -327,7 +327,7 @@ impl Authenticator {
             LoginCredential::SshKey { .. } | LoginCredential::ClientCertificate(_) => AuthMethod::Key,
         };
         let check_lockout = || {
-            let (throttle, client_ip) = (&self.inner.throttle, attempt.peer.ip());
+            let (throttle, client_ip) = (&self.throttle, attempt.peer.ip());
             let is_banned = throttle.has_manual_ban(&attempt.username);
             let name = if is_banned {
                 attempt.username.clone()

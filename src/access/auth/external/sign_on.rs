@@ -45,7 +45,7 @@ impl Authenticator {
     ) -> Result<Principal, AuthError> {
         self.check_staleness()?;
         let (name, client_ip) = (identity.username.as_str(), client.peer.ip());
-        match self.inner.throttle.lockout(name, client_ip, AuthMethod::Key) {
+        match self.throttle.lockout(name, client_ip, AuthMethod::Key) {
             Some(Lockout::Immediate(error) | Lockout::AfterVerification(error)) => Err(error),
             None => self.admit_external(identity, Credential::SingleSignOn, &client.service, client_ip),
         }

@@ -416,6 +416,7 @@ async fn recheck_updates_or_closes_sessions() {
             service: name("files"),
             protocol: "sftp",
             peer: client(1).peer,
+            gateway: None,
             started_at: NOW,
             max_account_sessions: None,
             max_service_sessions: 100,

@@ -103,10 +103,19 @@ impl BanIndex {
     }
 
     fn find_network_ban(&self, address: IpAddr, now: UnixMillis, applies: fn(&BanEntry) -> bool) -> Option<&BanEntry> {
+        let mut allowed = self.allow.iter();
+        let is_exempt = allowed.any(|network| network.contains(&address.to_canonical()));
+        self.find_despite_allowlist(address, now, applies)
+            .filter(|_| !is_exempt)
+    }
+
+    fn find_despite_allowlist(
+        &self,
+        address: IpAddr,
+        now: UnixMillis,
+        applies: fn(&BanEntry) -> bool,
+    ) -> Option<&BanEntry> {
         let address = address.to_canonical();
-        if self.allow.iter().any(|network| network.contains(&address)) {
-            return None;
-        }
         // Check the longest prefix first.
         let lengths = self.prefix_lengths.iter().rev();
         let networks = lengths.filter_map(|length| IpNet::new(address, *length).ok());
@@ -124,7 +133,11 @@ impl BanIndex {
     /// Returns the ban that requires `session` to be closed. Automatic bans do not apply, because the session has
     /// already authenticated.
     pub fn session_ban(&self, session: &Session, now: UnixMillis) -> Option<&BanEntry> {
-        self.address_ban(session.peer.ip(), now).or_else(|| {
+        let address_ban = match session.gateway {
+            Some(_) => self.find_despite_allowlist(session.peer.ip(), now, |ban| !ban.automatic),
+            None => self.address_ban(session.peer.ip(), now),
+        };
+        address_ban.or_else(|| {
             let entry = self.account_ban(session.account().as_str(), now);
             entry.filter(|entry| !entry.automatic)
         })
@@ -133,14 +146,29 @@ impl BanIndex {
 
 /// A cached ban index that is rebuilt only when the bans or the settings change.
 #[derive(Debug, Default)]
-pub struct BanIndexCache(pub(crate) Memo<(ObjectMap<Ban>, ObjectMap<Settings>), BanIndex>);
+pub struct BanIndexCache {
+    pub(crate) memo: Memo<(ObjectMap<Ban>, ObjectMap<Settings>), BanIndex>,
+    ignores_allowlist: bool,
+}
 
 impl BanIndexCache {
+    /// Creates a cache for addresses that a gateway has stated, to which the allowlist does not apply.
+    pub fn for_gateways() -> Self {
+        Self {
+            ignores_allowlist: true,
+            ..Self::default()
+        }
+    }
+
     /// Returns the index for `view`.
     pub fn get(&self, view: &View) -> Arc<BanIndex> {
-        self.0.get_or_compute(
+        self.memo.get_or_compute(
             |(bans, settings)| bans.ptr_eq(&view.bans) && settings.ptr_eq(&view.settings),
-            || ((view.bans.clone(), view.settings.clone()), BanIndex::new(view)),
+            || {
+                let mut index = BanIndex::new(view);
+                index.allow.retain(|_| !self.ignores_allowlist);
+                ((view.bans.clone(), view.settings.clone()), index)
+            },
         )
     }
 }

@@ -47,6 +47,7 @@ pub fn revalidate_with_bans(
         view,
         service: &session.service,
         from: client_ip,
+        through_gateway: session.gateway.is_some(),
         now,
         provider: session.provider(),
     };
@@ -67,6 +68,13 @@ pub fn revalidate_with_bans(
     context
         .check_service_access(&service.spec, &account)
         .map_err(|error| revoked(error.to_string()))?;
+    if let Some(gateway) = &session.gateway
+        && !service.spec.gateways.contains(gateway)
+    {
+        return Err(revoked(format!(
+            "the service is no longer published on gateway `{gateway}`"
+        )));
+    }
     if !service.spec.is_enabled_on(node) {
         return Err(CloseReason::ServiceDisabled);
     }
@@ -118,6 +126,8 @@ pub(super) struct AuthContext<'a> {
     pub(super) view: &'a View,
     pub(super) service: &'a Name,
     pub(super) from: IpAddr,
+    /// Whether a gateway has stated `from`.
+    pub(super) through_gateway: bool,
     pub(super) now: UnixMillis,
     /// The identity provider of the account that is being checked, or `None` for a local account.
     provider: Option<&'a Name>,
@@ -130,6 +140,7 @@ impl<'a> AuthContext<'a> {
             view,
             service,
             from,
+            through_gateway: false,
             now,
             provider: None,
         }
@@ -146,6 +157,7 @@ impl<'a> AuthContext<'a> {
             view: self.view,
             service: self.service,
             from: self.from,
+            through_gateway: self.through_gateway,
             now: self.now,
             provider: principal.provider(),
         };

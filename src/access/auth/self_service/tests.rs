@@ -81,6 +81,7 @@ impl Harness {
             service: service(),
             protocol: "http",
             peer: SocketAddr::new(CLIENT_IP, 5),
+            gateway: None,
             started_at: NOW,
             max_account_sessions: None,
             max_service_sessions: 100,

@@ -344,13 +344,13 @@ impl Authenticator {
         }
         let name = format!("{LOCKOUT_PREFIX}{}", share.id);
         self.check_passwords_accepted(&name, client_ip)?;
-        let slot = self.inner.throttle.reserve_slot(&name, client_ip).await;
+        let slot = self.throttle.reserve_slot(&name, client_ip).await;
         let slot = slot.ok_or(AuthError::Busy)?;
         self.check_passwords_accepted(&name, client_ip)?;
-        let (inner, delay) = (self.inner.clone(), self.delay(&name, client_ip));
+        let (inner, throttle, delay) = (self.inner.clone(), self.throttle.clone(), self.delay(&name, client_ip));
         // Run in a separate task, so that the attempt is counted even if the client disconnects.
         let task = spawn(async move {
-            let (_slot, throttle) = (slot, &inner.throttle);
+            let _slot = slot;
             let fits = password.len() <= MAX_PASSWORD_BYTES;
             let bytes = Zeroizing::new(if fits { password.as_bytes().to_vec() } else { Vec::new() });
             let verified = inner.pool.verify(client_ip, bytes, hash).await;

@@ -102,7 +102,7 @@ impl AuthContext<'_> {
         let mut own = rules.iter().filter(covers_user).peekable();
         if own.peek().is_none() {
             Policy::Voluntary
-        } else if own.any(|rule| rule.covers(kind, self.from)) {
+        } else if own.any(|rule| rule.covers(kind, Some(self.from).filter(|_| !self.through_gateway))) {
             Policy::Required
         } else {
             Policy::Exempt
@@ -163,7 +163,7 @@ impl Authenticator {
     /// Otherwise an attacker with the password could reset the count of wrong codes.
     pub(crate) fn record_correct_password(&self, username: &str, client_ip: IpAddr) {
         if !is_enrolled(&self.inner.node.view(), None, username) {
-            self.inner.throttle.record_success(username, client_ip);
+            self.throttle.record_success(username, client_ip);
         }
     }
 
@@ -249,16 +249,16 @@ impl Authenticator {
             return Err(TotpError::CodeRequired.into());
         }
         let (name, client_ip) = (lockout_name(&principal), peer.ip());
-        let slot = self.inner.throttle.reserve_slot(&name, client_ip).await;
+        let slot = self.throttle.reserve_slot(&name, client_ip).await;
         let slot = slot.ok_or(AuthError::Busy)?;
-        let lockout = self.inner.throttle.lockout(&name, client_ip, AuthMethod::Password);
+        let lockout = self.throttle.lockout(&name, client_ip, AuthMethod::Password);
         if let Some(Lockout::Immediate(error) | Lockout::AfterVerification(error)) = lockout {
             return Err(error);
         }
         // Run in a separate task, so that the attempt is counted even if the client disconnects.
         let (this, user) = (self.clone(), TotpUser::of(&principal));
         let task = spawn(async move {
-            let (_slot, throttle) = (slot, &this.inner.throttle);
+            let (_slot, throttle) = (slot, &this.throttle);
             let result = this.second_factors().verify(&user, &code, peer).await;
             match result {
                 Ok(_) => throttle.record_success(&name, client_ip),

@@ -68,6 +68,7 @@ pub(super) fn add(
         }
         "transfer-blocked" => failure("transfer", "transfer"),
         "peer-down" => failure("node", "target"),
+        "gateway-down" => failure("gateway", "gateway"),
         "storage-unhealthy" => failure("storage", "storage"),
         "service-failed" => failure("service", "service"),
         "handler-failed" => failure("event-handler", "handler"),

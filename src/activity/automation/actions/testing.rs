@@ -15,6 +15,7 @@ pub(super) const HOSTILE_NAME: &str = "=1+1,\"';-- \\u0000\\\0|\r\n9 <0>1 suser=
 /// Returns a failed login of `account`, with the additional `fields`. Its hash is wrong if there are any.
 pub(super) fn failed_login(account: &str, fields: &[(&str, Value)]) -> Record {
     let event = Event::LoginFailed {
+        gateway: None,
         provider: None,
         account: account.to_owned(),
         groups: Vec::new(),

@@ -9,6 +9,7 @@ pub mod api_token;
 pub mod authority;
 pub mod certificate;
 mod credentials;
+pub mod gateway;
 pub mod host_key;
 pub mod join_token;
 pub mod pgp_key;
@@ -64,6 +65,7 @@ extended! {
     Ban: NoFields, NoFields;
     Certificate: certificate::Input, certificate::Output;
     EventHandler: NoFields, NoFields;
+    Gateway: gateway::Input, gateway::Output;
     Group: NoFields, NoFields;
     HostKey: host_key::Input, host_key::Output;
     JoinToken: NoFields, join_token::Output;

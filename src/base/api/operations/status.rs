@@ -110,6 +110,45 @@ pub struct Status {
     pub workers: Vec<Worker>,
     /// The state of each member.
     pub nodes: Vec<NodeStatus>,
+    /// The state of each gateway.
+    pub gateways: Vec<GatewayStatus>,
+}
+
+/// The state of a gateway, according to the nodes that have responded.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct GatewayStatus {
+    /// The name of the resource.
+    pub name: Name,
+    /// The address at which the nodes reach it.
+    pub address: String,
+    /// The summary.
+    pub state: GatewayState,
+    /// The nodes that are connected to it.
+    pub nodes: Vec<String>,
+    /// The services that are published on it.
+    pub services: Vec<Name>,
+    /// Its version of Argosy, if it is connected.
+    pub version: Option<String>,
+    /// The number of connections that it relays, if it is connected.
+    pub connections: Option<u64>,
+    /// Why a node is not connected, or a port is not open.
+    pub problems: Vec<String>,
+}
+
+/// The summary of the state of a gateway.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum GatewayState {
+    /// Every node is connected, and every port is open.
+    Healthy,
+    /// Some node is not connected, or some port is not open.
+    Degraded,
+    /// No node is connected.
+    Unreachable,
+    /// It has not used its token yet.
+    NotEnrolled,
+    /// The resource is disabled.
+    Disabled,
 }
 
 /// Identifies a node.
@@ -306,4 +345,4 @@ pub struct StorageStatus {
     pub object_store: Option<ObjectStoreReport>,
 }
 
-display_as_serialized!(ClusterState, Severity, NodeState, NodeRole, ServiceState);
+display_as_serialized!(ClusterState, GatewayState, Severity, NodeState, NodeRole, ServiceState);

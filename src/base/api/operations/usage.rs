@@ -72,6 +72,8 @@ pub struct Session {
     pub protocol: String,
     /// The client's address and port.
     pub peer: String,
+    /// The gateway through which the client connected.
+    pub gateway: Option<Name>,
     /// The time of the login.
     pub started_at: UnixMillis,
     /// Bytes received.

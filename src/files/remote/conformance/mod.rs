@@ -83,6 +83,7 @@ fn stored_backend(storage: &Arc<Object<Storage>>, environment: Environment) -> A
     }
     if storage.spec.remote().is_some() {
         let context = RemoteContext {
+            gateways: Vec::new(),
             unseal,
             steps: unobserved(),
             requests: Arc::new(|_, _, _| {}),

@@ -112,6 +112,8 @@ impl FtpConnector {
         let socket = dialer
             .connect(host, self.port, &|step| observer(Step::Dial(step)))
             .await?;
+        // Servers accept data connections only from the address of the control connection.
+        let dialer = &dialer.following(&socket);
         // The name may have several addresses.
         let data_host = match dialer.proxy {
             Some(_) => host.clone(),

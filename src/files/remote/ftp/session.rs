@@ -229,7 +229,7 @@ impl Session {
         let port = self.passive_port().await?;
         let socket = self.dialer.connect(&self.data_host, port, &drop).await?;
         // A normal close would tell the server that an abandoned upload is complete.
-        socket.set_zero_linger()?;
+        socket.tcp().set_zero_linger()?;
         // Some servers keep the offset of a failed transfer for the next one.
         if offset > 0 || self.has_offset {
             let reply = self

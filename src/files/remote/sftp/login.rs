@@ -143,7 +143,7 @@ impl SftpConnector {
                     dial_observer(Step::Dial(step))
                 })
                 .await?;
-            let socket = Socket(stream.as_fd().try_clone_to_owned()?.into());
+            let socket = Socket(stream.tcp().as_fd().try_clone_to_owned()?.into());
             let presented = Arc::new(Mutex::new(None));
             let events = Events {
                 spec: self.spec.clone(),

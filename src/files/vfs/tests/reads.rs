@@ -95,6 +95,7 @@ async fn counts_bytes_per_session_and_once_per_node() {
     assert_eq!(transferred(), (1000, 1000));
     // The session's final event reports the same bytes, which must not be counted again.
     journal.record(Event::SessionEnded {
+        gateway: None,
         provider: None,
         groups: Vec::new(),
         service: alice.session.service.clone(),

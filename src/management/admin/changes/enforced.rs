@@ -9,6 +9,7 @@ use argosy_api::changes::Enforcement;
 use argosy_cluster::NodeId;
 use argosy_model::catalog::{Kind, Spec, Transaction, View};
 use argosy_model::health::StorageState;
+use argosy_model::ids::Name;
 use argosy_node::enforcement::{ENFORCED, EnforcedRequest, EnforcementReport};
 use argosy_node::peers::CallError;
 use futures_util::future::join_all;
@@ -110,6 +111,40 @@ fn evaluate(report: &EnforcementReport, target: &EnforcementTarget) -> Enforceme
         let failed = storage.filter(|storage| storage.state.is_failure());
         let reason = failed.and_then(|storage| storage.reason.as_ref());
         failures.extend(reason.map(|reason| format!("{object}: {reason}")));
+    }
+    let is_affected = |service: &Name| target.objects.contains(&format!("service/{service}"));
+    let concerns_gateways = |object: &String| {
+        ["service/", "ban/", "gateway/"]
+            .iter()
+            .any(|kind| object.starts_with(kind))
+    };
+    for (name, gateway) in report
+        .gateways
+        .iter()
+        .filter(|_| target.objects.iter().any(concerns_gateways))
+    {
+        let is_changed = target.objects.contains(&format!("gateway/{name}"));
+        // The token of a new gateway is in the response, so it cannot be running yet.
+        let is_needed = if is_changed {
+            gateway.enrolled
+        } else {
+            gateway.services.iter().any(is_affected)
+        };
+        match &gateway.error {
+            Some(error) if is_needed && failures.is_empty() => {
+                return Enforcement::Pending(format!("gateway/{name}: {error}"));
+            }
+            None if gateway.claims.revision < target.revision => {
+                return Enforcement::Pending(format!("gateway/{name} has not applied the change yet"));
+            }
+            _ => {}
+        }
+        let failed = gateway
+            .claims
+            .failures
+            .iter()
+            .filter(|(service, _)| is_changed || is_affected(service));
+        failures.extend(failed.map(|(_, reason)| format!("gateway/{name}: {reason}")));
     }
     match failures.is_empty() {
         true => Enforcement::Enforced,

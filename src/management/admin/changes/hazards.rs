@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use argosy_model::access::Access;
 use argosy_model::catalog::{
-    Account, AfterDelivery, Grant, GrantScope, Kind, ObjectKey, Operations, ProviderSource, Spec, StoragePath,
-    Transfer, View, folders,
+    Account, AfterDelivery, FtpSecurity, Grant, GrantScope, Kind, ObjectKey, Operations, ProviderSource, Spec,
+    StorageBackend, StoragePath, Transfer, View, folders,
 };
 use argosy_util::text::enumerate;
 use futures_util::{StreamExt, stream};
@@ -28,7 +28,8 @@ pub async fn all(api: &AdminApi, [before, after]: [&Arc<View>; 2], changed: &[Ob
             Kind::Account => inherited(before, after, key),
             Kind::Storage if after.is_encrypted(&key.name) && !before.is_encrypted(&key.name) => Some(vec![
 "encryption cannot be turned off again; other programs cannot read or add files, and the files are lost if the cluster and its backups are".to_owned()]),
-Kind::Transfer => competitors(after, key),
+            Kind::Storage => exposure(before, after, key),
+            Kind::Transfer => competitors(after, key),
             _ => None,
         };
         hazards.extend(
@@ -99,6 +100,24 @@ fn homes(before: &View, after: &View, key: &ObjectKey) -> Vec<String> {
         );
     }
     warnings
+}
+
+/// Warns of a storage that starts to be reached through a gateway without encryption.
+fn exposure(before: &View, after: &View, key: &ObjectKey) -> Option<Vec<String>> {
+    let is_exposed = |view: &View| {
+        view.storages
+            .get(&key.name)
+            .is_some_and(|storage| match &storage.spec.backend {
+                _ if storage.spec.remote().is_none_or(|remote| remote.gateways.is_empty()) => false,
+                StorageBackend::Ftp(ftp) => ftp.security == FtpSecurity::Plain,
+                StorageBackend::Webdav(http) | StorageBackend::Http(http) => {
+                    http.url.to_ascii_lowercase().starts_with("http:")
+                }
+                _ => false,
+            })
+    };
+    let warning = "the connection is not encrypted, so the gateway can read the password and the files";
+    (is_exposed(after) && !is_exposed(before)).then(|| vec![warning.to_owned()])
 }
 
 /// Warns of each new grant of an account that looks like a restriction, but is none.
@@ -202,7 +221,7 @@ async fn source(api: &AdminApi, before: &View, after: &View, key: &ObjectKey) ->
         .spec
         .remote()
         .is_some_and(|remote| saved.is_none() || !remote.stat)
-        || matches!(storage.spec.backend, argosy_model::catalog::StorageBackend::Http(_))
+        || matches!(storage.spec.backend, StorageBackend::Http(_))
     {
         return None;
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use argosy_api::changes::{Changed, NewSecret};
 use argosy_api::{Problem, ProblemCode};
 use argosy_cluster::{Committed, RequestId};
+use argosy_crypto::gateway::Token;
 use argosy_model::catalog::rules::ProposalError;
 use argosy_model::catalog::tables::operational::OperationalOp;
 use argosy_model::catalog::{
@@ -137,6 +138,7 @@ pub async fn check_safety(api: &AdminApi, caller: &Caller, transaction: &Transac
                 name: service,
             }),
             ProposalError::TotpOwnerCase { .. } => problem.with_field("name"),
+            ProposalError::UnknownGateway { .. } => problem.with_field("gateways"),
             ProposalError::SelfBan { .. } => problem,
         }
     })?;
@@ -251,8 +253,18 @@ pub async fn commit_operations(
 
 /// A repeated request generates a second secret that is never stored, so null is returned in its place.
 fn reveal(new: &GeneratedSecret, view: &View) -> NewSecret {
-    let row = view.api_tokens.get(&new.key.name);
-    let is_stored = row.is_some_and(|row| row.spec.secret_hash == sha256(new.secret.as_bytes()));
+    let name = &new.key.name;
+    let is_stored = match Token::parse(&new.secret) {
+        Some(token) => view
+            .gateways
+            .get(name)
+            .and_then(|row| row.spec.keys.as_ref())
+            .is_some_and(|keys| keys.token_key == token.key.public()),
+        None => view
+            .api_tokens
+            .get(name)
+            .is_some_and(|row| row.spec.secret_hash == sha256(new.secret.as_bytes())),
+    };
     NewSecret {
         kind: new.key.kind,
         name: new.key.name.clone(),

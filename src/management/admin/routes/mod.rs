@@ -12,6 +12,7 @@ mod event_handler;
 mod events;
 mod export;
 mod file;
+mod gateway;
 mod health;
 mod history;
 mod invitation;

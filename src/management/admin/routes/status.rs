@@ -31,9 +31,18 @@ async fn status(call: Call, _: GetStatus) -> Result<Status, Problem> {
         super::file::warnings(&call)
     );
     let view = call.node.view();
-    let warnings = [warnings(&status, &reports), handler_warnings, (call.health.warnings)()].concat();
+    let gateways = view.gateways.values();
+    let gateways = Vec::from_iter(gateways.map(|gateway| super::gateway::describe(&view, gateway, &reports)));
+    let gateway_warnings = super::gateway::warnings(&view, &gateways, &reports);
+    let warnings = [
+        warnings(&status, &reports),
+        gateway_warnings,
+        handler_warnings,
+        (call.health.warnings)(),
+    ]
+    .concat();
     let urgent = [transfer_warnings, file_warnings].concat();
-    let mut problems = super::job::problems(&view);
+    let mut problems = [super::job::problems(&view), super::gateway::problems(&gateways)].concat();
     // A node that has just joined replays the log, whose earlier member lists describe a healthy cluster without it.
     if !reports.iter().any(|report| report.id == status.node) {
         problems.push(Finding::general(format!(
@@ -132,6 +141,7 @@ async fn status(call: Call, _: GetStatus) -> Result<Status, Problem> {
         sessions: call.registry.count(),
         workers: (call.health.workers)().into_iter().map(describe_worker).collect(),
         nodes,
+        gateways,
     })
 }
 

@@ -18,7 +18,10 @@ const COLUMNS: &[ColumnOf<Session>] = &[
     ("ACCOUNT", |row| json!(row.account)),
     ("PROVIDER", |row| json!(row.provider)),
     ("PROTOCOL", |row| json!(row.protocol)),
-    ("FROM", |row| json!(row.peer)),
+    ("FROM", |row| match &row.gateway {
+        Some(gateway) => json!(format!("{} via {gateway}", row.peer)),
+        None => json!(row.peer),
+    }),
     ("SINCE", |row| json!(row.started_at)),
     ("BYTES IN", |row| json!(row.bytes_in)),
     ("BYTES OUT", |row| json!(row.bytes_out)),

@@ -24,7 +24,7 @@ pub const SUBJECTS: &[(&str, &str)] = &[
     ),
     (
         "Service commands",
-        "service storage storage-key vault-server scanner host-key certificate authority settings",
+        "service gateway storage storage-key vault-server scanner host-key certificate authority settings",
     ),
     (
         "Configuration commands",

@@ -10,6 +10,7 @@ mod certificate;
 mod display;
 mod encryption;
 mod event_handler;
+pub mod gateway;
 mod grant;
 mod grant_set;
 mod group;
@@ -54,7 +55,7 @@ const SERVICE_HEADINGS: &[(&str, &str)] = &[
     ("Options", "kind port address reset-address enabled banner"),
     (
         "Access",
-        "account group identity-provider allowed-network proxy-network hours",
+        "account group identity-provider allowed-network proxy-network gateway publish-unencrypted hours",
     ),
     (
         "Connection limits",
@@ -93,6 +94,7 @@ pub fn extension(kind: Kind) -> Extension {
             extension.verbs = CustomVerbs::of::<certificate::CertificateCommand>();
         }
         Kind::EventHandler => event_handler::customize(&mut extension),
+        Kind::Gateway => gateway::customize(&mut extension),
         Kind::Group => extension.verbs = CustomVerbs::of::<group::GroupCommand>(),
         Kind::HostKey => {
             extension.create = CustomFlags::of::<host_key::HostKeyArgs>();

@@ -23,7 +23,7 @@ pub use self::extension::{CustomFlags, CustomVerbs, Extension, ToPatch};
 use self::read::{ListArgs, ReadArgs};
 use crate::confirm::ConfirmArgs;
 use crate::error::CliError;
-use crate::{Context, Run, kinds, output};
+use crate::{Context, LocalGatewayCommand, Run, kinds, output};
 
 /// Fields of a spec, as a JSON merge patch (RFC 7396).
 pub type Fields = Map<String, Value>;
@@ -224,6 +224,13 @@ impl Run for ResourceCommand {
 }
 
 impl ResourceCommand {
+    /// Returns the command if it runs on a gateway, and so needs no client.
+    pub fn for_local_gateway(&self) -> Option<LocalGatewayCommand> {
+        let is_local =
+            self.kind == Kind::Gateway && LocalGatewayCommand::has_subcommand(self.matches.subcommand_name()?);
+        is_local.then(|| extract_args(&self.matches).ok())?
+    }
+
     async fn run_verb(&self, context: &Context) -> Result<(), CliError> {
         let (kind, metadata, extension) = (self.kind, self.kind.metadata(), kinds::extension(self.kind));
         let Some((verb, matches)) = self.matches.subcommand() else {

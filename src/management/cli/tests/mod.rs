@@ -33,6 +33,7 @@ type Cli = crate::Cli<Command>;
 const PROGRAM: Program = Program {
     command: Cli::command,
     admin_authority: |_| Ok("localhost:8443".to_owned()),
+    run_gateway: |_, _| Ok(()),
 };
 
 /// A test node that serves its admin API on a local socket in a temporary directory and on a TLS port.

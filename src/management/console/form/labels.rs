@@ -45,6 +45,7 @@ const FIELDS: &[(&str, &str)] = &[
     ("sharing.allow", "Allowed links"), ("smtp-server.from", "Sender address"), ("smtp_server", "Mail server"),
     ("stable_for", "Unchanged for"), ("start_tls", "Use STARTTLS"), ("stat", "Look up single files (stat)"),
     ("stdout", "Write to standard output"), ("throttle.allow", "Exempt networks"),
+    ("gateway.rotate", "Generate a new token"), ("publish_unencrypted", "Publish on gateways without TLS"),
     ("trigger.manual", "Only on request"), ("zone", "Time zone"),
 ];
 

@@ -72,6 +72,7 @@ fn main_fields(kind: Kind, spec: &Value) -> &'static str {
         (Kind::Settings, _) => "organization public_host time_zone mail",
         (Kind::Administrator, _) => "role password enabled",
         (Kind::ApiToken, _) => "administrator expires_at",
+        (Kind::Gateway, _) => "address service_address passive_address weights enabled",
         (Kind::HostKey, _) => "algorithm",
         (Kind::PgpKey, _) => "user_id algorithm valid_for public private passphrase",
         (Kind::BackupSchedule, _) => "storage folder passphrase interval retention enabled",
@@ -114,7 +115,7 @@ pub fn tabs(kind: Kind) -> &'static [(&'static str, &'static str)] {
             ("Failures", "retry error_folder"),
         ],
         Kind::Service => &[
-            ("General", "address public_port banner"),
+            ("General", "gateways publish_unencrypted address public_port banner"),
             ("Protocol", "ssh user_authorities http"),
             (
                 "Access",
@@ -253,6 +254,7 @@ fn annotate(kind: Kind, schema: &mut Value, path: &str, main: &[&str], defaults:
                 }
                 .into();
             }
+            (Kind::Service | Kind::Storage, "gateways") => field["items"]["x-ref"] = "gateway".into(),
             (Kind::EventHandler | Kind::Service, "accounts") => field["items"]["x-ref"] = "account".into(),
             _ => {}
         }

@@ -4,7 +4,7 @@ use argosy_api::cluster::{
     CreateJoinToken, DemoteNode, DrainNode, DrainOptions, DrainStatus, GetDrain, NewJoinToken, PromoteNode, RemoveNode,
     UndrainNode,
 };
-use argosy_api::status::{ClusterState, GetStatus, NodeReport, NodeState, NodeStatus, Status};
+use argosy_api::status::{ClusterState, GatewayStatus, GetStatus, NodeReport, NodeState, NodeStatus, Status};
 use argosy_model::ids::Name;
 use argosy_model::units::TimeSpan;
 use futures_util::future::join_all;
@@ -61,7 +61,7 @@ impl Health {
 pub fn tone(state: impl ToString) -> &'static str {
     match state.to_string().as_str() {
         "healthy" | "listening" => "ok",
-        "drained" | "pending" | "full" => "warning",
+        "drained" | "pending" | "full" | "not-enrolled" => "warning",
         "disabled" | "unknown" => "",
         _ => "danger",
     }
@@ -73,6 +73,7 @@ struct ClusterPage<'a> {
     ctx: &'a Context,
     health: Health,
     cards: Vec<Card<'a>>,
+    gateways: &'a [GatewayStatus],
 }
 
 /// What the page shows of one node.
@@ -238,6 +239,7 @@ async fn cluster(ctx: Context) -> Result {
         ctx: &ctx,
         health,
         cards,
+        gateways: &status.gateways,
     })
 }
 

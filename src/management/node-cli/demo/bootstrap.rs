@@ -11,7 +11,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::nodes::LOG_FILE;
-use super::{ADMIN_PORT, Demo, DemoError, PEER_PORT, PORTS, Variables, node_name, render};
+use super::{ADMIN_PORT, Demo, DemoError, GATEWAY, PEER_PORT, PORTS, Variables, node_name, render};
+use crate::gateway::IDENTITY_FILE;
 
 /// The file in the demo directory that stores the account's password.
 pub const PASSWORD_FILE: &str = "demo-password";
@@ -132,21 +133,46 @@ impl Demo {
         self.write_private_file("demo-key.pub", &format!("{public} demo-key\n"))?;
         let password = sys::generate_password()?;
 
+        let host_keys = Vec::from_iter(self.objects(1, "host-key")?.into_iter().map(|key| key.name));
         let mut variables = self.initial_ports();
         // JSON strings are valid in YAML.
         variables.extend([
             ("files", json!(self.dir.join("files").to_string_lossy()).to_string()),
             ("public-key", json!(format!("{public} demo-key")).to_string()),
             ("password", json!(*password).to_string()),
+            ("host-keys", json!(host_keys).to_string()),
+            ("gateway-address", self.address(GATEWAY, PEER_PORT).to_string()),
         ]);
         let has_token = self.dir.join(TOKEN_FILE).exists();
         let objects = render(OBJECTS, &variables) + if has_token { "" } else { ROTATE_TOKEN };
         let response = self.run_client(1, &["apply", "--file", "-", "--wait"], Some(&objects))?;
         if !has_token {
             let secrets = <Changed>::deserialize(&response)?.secrets;
-            self.save_token(secrets.first().and_then(|new| new.secret.as_deref()))?;
+            let token = secrets.iter().find(|new| new.name.as_str() == "first");
+            self.save_token(token.and_then(|new| new.secret.as_deref()))?;
         }
         self.write_private_file(PASSWORD_FILE, &format!("{}\n", *password))
+    }
+
+    /// Starts the gateway, unless the user has deleted it. The first start enrolls it.
+    pub(super) fn start_gateway(&mut self) -> Result<(), DemoError> {
+        let name = node_name(GATEWAY);
+        let Some(gateway) = self
+            .objects(1, "gateway")?
+            .into_iter()
+            .find(|object| object.name.as_str() == name)
+        else {
+            return Ok(());
+        };
+        if !gateway.spec["public_key"].is_string() || !self.data_dir(GATEWAY).join(IDENTITY_FILE).exists() {
+            let response = self.run_client(1, &["gateway", "rotate", &name, "--yes"], None)?;
+            let token = response["secrets"][0]["secret"]
+                .as_str()
+                .ok_or(DemoError::MissingToken)?;
+            self.run_client(GATEWAY, &["gateway", "enroll", "--token-stdin"], Some(token))?;
+        }
+        self.start(GATEWAY)?;
+        self.wait_until_ready(GATEWAY)
     }
 
     fn save_token(&self, token: Option<&str>) -> Result<(), DemoError> {

@@ -32,6 +32,8 @@ use crate::init;
 
 /// The numbers of the nodes. Node N listens on 127.0.0.N.
 const NODES: [u8; 3] = [1, 2, 3];
+/// The number that stands for the gateway, which listens on 127.0.0.9.
+const GATEWAY: u8 = 9;
 const ADMIN_PORT: u16 = 8443;
 const PEER_PORT: u16 = 7400;
 /// The default port of each service, by service name.
@@ -93,9 +95,9 @@ pub enum DemoError {
     Interrupted,
     #[error("`{command}` failed: {stderr}")]
     Command { command: String, stderr: String },
-    #[error("node-{node} exited during startup ({status}); last log lines:\n{log}")]
+    #[error("{} exited during startup ({status}); last log lines:\n{log}", node_name(*.node))]
     NodeExited { node: u8, status: ExitStatus, log: String },
-    #[error("node-{node} was not ready within {READY_TIMEOUT:?}: {reason}\nLast log lines:\n{log}")]
+    #[error("{} was not ready within {READY_TIMEOUT:?}: {reason}\nLast log lines:\n{log}", node_name(*.node))]
     NotReady {
         node: u8,
         reason: Box<DemoError>,
@@ -110,7 +112,7 @@ pub enum DemoError {
     Key(#[source] Box<dyn std::error::Error + Send + Sync>),
     #[error("cannot write the sample history")]
     History(#[source] Box<dyn std::error::Error + Send + Sync>),
-    #[error("the cluster did not return the new API token")]
+    #[error("the cluster did not return the new token")]
     MissingToken,
     #[error("cannot read the output of a command")]
     Output(#[from] serde_json::Error),
@@ -195,9 +197,13 @@ fn random_temp_dir() -> Result<PathBuf, DemoError> {
     Ok(std::env::temp_dir().join(format!("argosy-demo-{random:016x}")))
 }
 
-/// Returns a node's name, which is also the name of its data directory.
+/// Returns the name of a node or the gateway, which is also the name of its data directory.
 fn node_name(number: u8) -> String {
-    format!("node-{number}")
+    if number == GATEWAY {
+        "gateway".to_owned()
+    } else {
+        format!("node-{number}")
+    }
 }
 
 /// The values of a template's `{{name}}` placeholders.
@@ -264,7 +270,11 @@ impl Demo {
             ports.extend(PORTS.iter().map(|(_, port)| port));
         }
         for port in ports {
-            for address in NODES.map(|number| self.address(number, port)) {
+            for address in NODES
+                .into_iter()
+                .chain([GATEWAY])
+                .map(|number| self.address(number, port))
+            {
                 TcpListener::bind(address).map_err(|error| DemoError::PortUnavailable { address, error })?;
             }
         }
@@ -283,6 +293,7 @@ impl Demo {
         existing.iter().try_for_each(|number| self.wait_until_ready(*number))?;
         missing.iter().try_for_each(|number| self.add_node(*number))?;
         self.create_objects()?;
+        self.start_gateway()?;
         self.check_interrupted()?;
         self.print_instructions()?;
         while !self.is_shutting_down() {
@@ -301,6 +312,10 @@ impl Demo {
             ("password", password.trim().to_owned()),
         ]);
         variables.extend(cfg!(debug_assertions).then(|| ("build-note", BUILD_NOTE.to_owned())));
+        variables.extend(
+            self.pid(GATEWAY)
+                .map(|_| ("gateway", self.address(GATEWAY, 0).ip().to_string())),
+        );
         variables.extend(self.pid(3).map(|pid| ("node-3-pid", pid.to_string())));
         let link = self.run_client(1, &["console"], None)?;
         variables.extend(link["url"].as_str().map(|url| ("console", url.to_owned())));

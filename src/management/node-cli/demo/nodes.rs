@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use argosy_api::Operation;
 use argosy_api::objects::Object;
-use argosy_api::status::{GetStatus, NodeReport};
+use argosy_api::status::{GatewayState, GetStatus, NodeReport};
 use argosy_cli::SOCKET_NAME;
 use futures_util::future::join_all;
 use rustix::fd::OwnedFd;
@@ -15,7 +15,7 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::net::UnixStream;
 
-use super::{Demo, DemoError, NODES, POLL_INTERVAL, PORTS, node_name};
+use super::{Demo, DemoError, GATEWAY, NODES, PEER_PORT, POLL_INTERVAL, PORTS, node_name};
 
 /// The log file in a node's data directory. It exists once the node has been started.
 pub const LOG_FILE: &str = "log.txt";
@@ -43,17 +43,24 @@ impl Demo {
             .append(true)
             .open(&path)
             .map_err(fail)?;
-        let mut command = self.command(number, &["serve"]);
+        let mut command = self.command(number, &Vec::from_iter(self.serve_command(number).split(' ')));
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
         let child = command
             .spawn()
-            .map_err(|error| DemoError::Io(format!("failed to start node-{number}"), error))?;
+            .map_err(|error| DemoError::Io(format!("failed to start {}", node_name(number)), error))?;
         self.nodes.push(NodeProcess {
             number,
             child,
             exited: false,
         });
         Ok(())
+    }
+
+    fn serve_command(&self, number: u8) -> String {
+        match number {
+            GATEWAY => format!("gateway serve --listen {}", self.address(GATEWAY, PEER_PORT)),
+            _ => "serve".to_owned(),
+        }
     }
 
     /// Returns the PID of a node that the demo started.
@@ -74,13 +81,7 @@ impl Demo {
                 let (node, log) = (number, self.log_tail(number));
                 return Err(DemoError::NodeExited { node, status, log });
             }
-            let result = self.objects(number, "service").and_then(|services| {
-                let status = self.run_client(number, &["status"], None)?.to_string();
-                let nodes = GetStatus::decode_response(status.as_bytes())?.nodes;
-                let node = nodes.into_iter().find(|node| node.member.name == node_name(number));
-                check_enforced(&services, node.and_then(|node| node.report))
-            });
-            match result {
+            match self.check_ready(number) {
                 Ok(()) => return Ok(()),
                 Err(error) if Instant::now() > deadline => {
                     let (node, reason, log) = (number, Box::new(error), self.log_tail(number));
@@ -91,6 +92,28 @@ impl Demo {
         }
     }
 
+    fn check_ready(&self, number: u8) -> Result<(), DemoError> {
+        let asked = if number == GATEWAY { 1 } else { number };
+        let services = self.objects(asked, "service")?;
+        let status = GetStatus::decode_response(self.run_client(asked, &["status"], None)?.to_string().as_bytes())?;
+        if number == GATEWAY {
+            let own = status
+                .gateways
+                .iter()
+                .find(|gateway| gateway.name.as_str() == node_name(GATEWAY));
+            let failing =
+                own.filter(|gateway| !matches!(gateway.state, GatewayState::Healthy | GatewayState::Disabled));
+            return failing.map_or(Ok(()), |gateway| {
+                Err(DemoError::ServiceFailed(gateway.problems.join("; ")))
+            });
+        }
+        let node = status
+            .nodes
+            .into_iter()
+            .find(|node| node.member.name == node_name(number));
+        check_enforced(&services, node.and_then(|node| node.report))
+    }
+
     fn log_tail(&self, number: u8) -> String {
         let text = std::fs::read_to_string(self.data_dir(number).join(LOG_FILE)).unwrap_or_default();
         let lines: Vec<&str> = text.lines().collect();
@@ -99,11 +122,15 @@ impl Demo {
 
     /// Prints a message for each node that has exited since the last call.
     pub(super) fn report_exited_nodes(&mut self) {
-        for node in self.nodes.iter_mut().filter(|node| !node.exited) {
-            if let Ok(Some(status)) = node.child.try_wait() {
+        for index in 0..self.nodes.len() {
+            let node = &mut self.nodes[index];
+            if !node.exited
+                && let Ok(Some(status)) = node.child.try_wait()
+            {
                 node.exited = true;
-                let name = node_name(node.number);
-                println!("{name} exited ({status}). To restart it, run: ./argosy serve --data {name}");
+                let number = node.number;
+                let (name, command) = (node_name(number), self.serve_command(number));
+                println!("{name} exited ({status}). To restart it, run: ./argosy {command} --data {name}");
             }
         }
     }

@@ -1,5 +1,4 @@
 # The demo's objects, in the format of `argosy apply`. bootstrap.rs fills in the placeholders.
-# `argosy init` has already created the `sftp` service.
 - kind: settings
   name: cluster
   spec:
@@ -22,29 +21,45 @@
   name: demo
   spec:
     self_signed:
-      names: [localhost, 127.0.0.1, 127.0.0.2, 127.0.0.3]
+      names: [localhost, 127.0.0.1, 127.0.0.2, 127.0.0.3, 127.0.0.9]
+- kind: gateway
+  name: gateway
+  spec:
+    address: {{gateway-address}}
+    service_address: 127.0.0.9
+- kind: service
+  name: sftp
+  spec:
+    port: {{sftp}}
+    host_keys: {{host-keys}}
+    gateways: [gateway]
 - kind: service
   name: ftps
   spec:
     kind: ftps
     port: {{ftps}}
+    gateways: [gateway]
     tls: { certificates: [demo] }
 - kind: service
   name: ftps-implicit
   spec:
     kind: ftps-implicit
     port: {{ftps-implicit}}
+    gateways: [gateway]
     tls: { certificates: [demo] }
 - kind: service
   name: http
   spec:
     kind: http
     port: {{http}}
+    gateways: [gateway]
+    publish_unencrypted: true
 - kind: service
   name: https
   spec:
     kind: https
     port: {{https}}
+    gateways: [gateway]
     tls: { certificates: [demo] }
 - kind: event-handler
   name: arrivals

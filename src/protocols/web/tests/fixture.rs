@@ -153,6 +153,7 @@ impl Fixture {
         };
         deps.node.journal = journal.clone();
         let node = ServiceContext {
+            gateway: None,
             name: "node-1".to_owned(),
             views: views.clone(),
             registry: registry.clone(),

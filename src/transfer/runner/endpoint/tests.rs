@@ -115,6 +115,7 @@ impl Fixture {
             })),
             remote_factory: Some(Box::new(move |storage, environment| {
                 let context = RemoteContext {
+                    gateways: Vec::new(),
                     unseal: unseal(),
                     steps: Arc::new(|_| {}),
                     requests: Arc::new(|_, _, _| {}),

@@ -91,14 +91,16 @@ pub(crate) struct Throttle {
     /// When this node started counting.
     started_at: UnixMillis,
     leader: Arc<dyn FailureReporter>,
-    failures: FailureCounters,
+    /// Whether a gateway states the addresses.
+    pub(crate) is_for_gateways: bool,
+    failures: Arc<FailureCounters>,
     /// Recent successful logins, by account and address.
     recent_logins: Mutex<BoundedMap<(String, IpAddr), RecentLogin>>,
     /// Failed attempts, and whether the password matched.
-    failed_attempts: Mutex<BoundedMap<AttemptId, bool>>,
-    slots: AttemptSlots,
+    failed_attempts: Arc<Mutex<BoundedMap<AttemptId, bool>>>,
+    slots: Arc<AttemptSlots>,
     /// Separate slots for identity providers, so that a slow provider delays no local account.
-    external_slots: AttemptSlots,
+    external_slots: Arc<AttemptSlots>,
     bans: BanIndexCache,
 }
 
@@ -109,13 +111,35 @@ impl Throttle {
             started_at: clock.now(),
             clock,
             leader,
-            failures: FailureCounters::default(),
+            is_for_gateways: false,
+            failures: Arc::default(),
             recent_logins: Mutex::new(BoundedMap::new(MAX_RECENT_LOGINS)),
-            failed_attempts: Mutex::new(BoundedMap::new(MAX_REMEMBERED_ATTEMPTS)),
-            slots: AttemptSlots::default(),
-            external_slots: AttemptSlots::default(),
+            failed_attempts: Arc::new(Mutex::new(BoundedMap::new(MAX_REMEMBERED_ATTEMPTS))),
+            slots: Arc::default(),
+            external_slots: Arc::default(),
             bans: BanIndexCache::default(),
         }
+    }
+
+    /// Returns a throttle with the same counts, for addresses that a gateway has stated. It ignores the allowlist, and
+    /// the logins of clients that have connected directly.
+    pub(crate) fn for_gateways(&self) -> Self {
+        Self {
+            started_at: self.started_at,
+            is_for_gateways: true,
+            failures: self.failures.clone(),
+            failed_attempts: self.failed_attempts.clone(),
+            slots: self.slots.clone(),
+            external_slots: self.external_slots.clone(),
+            bans: BanIndexCache::for_gateways(),
+            ..Self::new(self.views.clone(), self.clock.clone(), self.leader.clone())
+        }
+    }
+
+    /// Returns whether `client_ip` is exempt from delays and bans.
+    pub(crate) fn is_allowlisted(&self, settings: &Settings, client_ip: IpAddr) -> bool {
+        let mut networks = settings.throttle.allow.iter();
+        !self.is_for_gateways && networks.any(|network| network.contains(&client_ip.to_canonical()))
     }
 
     /// Returns the ban index for `view`. It is rebuilt only when the bans change.
@@ -138,7 +162,7 @@ impl Throttle {
         let settings = view.settings();
         let mut keys = vec![FailureKey::address(client_ip)];
         // Clients that are exempt from prefix and account bans do not wait behind the guesses that cause them.
-        if !is_allowlisted(&settings, client_ip) && !self.has_recent_login(username, client_ip) {
+        if !self.is_allowlisted(&settings, client_ip) && !self.has_recent_login(username, client_ip) {
             let widest = PrefixWindow::enclosing(client_ip, &settings, self.clock.now()).pop();
             keys.extend(widest.map(FailureKey::Prefix));
             if settings.throttle.max_failures_per_account > 0 {
@@ -160,7 +184,7 @@ impl Throttle {
     pub(crate) fn delay(&self, username: &str, client_ip: IpAddr) -> Duration {
         let view = (self.views)();
         let settings = view.settings();
-        if is_allowlisted(&settings, client_ip) {
+        if self.is_allowlisted(&settings, client_ip) {
             return Duration::ZERO;
         }
         let mut keys = vec![FailureKey::address(client_ip)];
@@ -211,7 +235,7 @@ impl Throttle {
         let failures = self
             .failures
             .cluster_total(&FailureKey::account(username), settings, Instant::now());
-        let is_exempt = is_allowlisted(settings, client_ip) || self.has_recent_login(username, client_ip);
+        let is_exempt = self.is_allowlisted(settings, client_ip) || self.has_recent_login(username, client_ip);
         let error = || AuthError::Throttled(format!("{failures} failed sign-ins with this name"));
         (failures >= limit && !is_exempt).then(|| Lockout::AfterVerification(error()))
     }
@@ -234,7 +258,7 @@ impl Throttle {
         client_ip: IpAddr,
         method: AuthMethod,
     ) -> Option<Lockout> {
-        if method == AuthMethod::Key || is_allowlisted(settings, client_ip) {
+        if method == AuthMethod::Key || self.is_allowlisted(settings, client_ip) {
             return None;
         }
         let throttle = &settings.throttle;
@@ -296,7 +320,7 @@ impl Throttle {
     pub(crate) async fn record_failure(&self, username: &str, client_ip: IpAddr) {
         let view = (self.views)();
         let settings = view.settings();
-        if is_allowlisted(&settings, client_ip) {
+        if self.is_allowlisted(&settings, client_ip) {
             return;
         }
         let now = Instant::now();
@@ -465,15 +489,6 @@ impl Throttle {
             .get(&(username.to_owned(), network))
             .is_some_and(|login| login.last_login.elapsed() < Duration::from_secs(RECENT_LOGIN_TTL_SECONDS))
     }
-}
-
-fn is_allowlisted(settings: &Settings, client_ip: IpAddr) -> bool {
-    let client_ip = client_ip.to_canonical();
-    settings
-        .throttle
-        .allow
-        .iter()
-        .any(|network| network.contains(&client_ip))
 }
 
 /// Returns the account-level counter key for a failed login. Failures from outside the account's allowed networks are

@@ -9,7 +9,7 @@ use argosy_util::address::client_network;
 use aws_lc_rs::digest;
 use serde::{Deserialize, Serialize};
 
-use super::{AuthMethod, FailureReport, Throttle, is_allowlisted};
+use super::{AuthMethod, FailureReport, Throttle};
 
 /// A digest of the address, user name and password of an attempt, and of the account's salted hash. It is only held in
 /// memory.
@@ -58,7 +58,7 @@ impl Throttle {
     pub(crate) async fn record_failure_once(&self, id: AttemptId, matches: bool, username: &str, client_ip: IpAddr) {
         let is_repeated = self.earlier_match(id).is_some();
         self.failed_attempts.lock().insert(id, matches);
-        if is_repeated || is_allowlisted(&(self.views)().settings(), client_ip) {
+        if is_repeated || self.is_allowlisted(&(self.views)().settings(), client_ip) {
             return;
         }
         let report = FailureReport {

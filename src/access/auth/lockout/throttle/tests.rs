@@ -363,7 +363,7 @@ async fn leader_reuses_ban_index() {
     let (cluster, nodes) = cluster(10, 0);
     let fail_and_get_index = async || {
         nodes[0].record_failure("alice", CLIENT_IP).await;
-        cluster.aggregator.lock().bans.0.peek().unwrap()
+        cluster.aggregator.lock().bans.memo.peek().unwrap()
     };
     let first = fail_and_get_index().await;
     assert!(Arc::ptr_eq(&first, &fail_and_get_index().await));

@@ -173,7 +173,8 @@ impl Default for FailureAggregator {
         Self {
             table: Mutex::new(BoundedMap::new(MAX_FAILURE_COUNTERS)),
             attempts: Mutex::new(BoundedMap::new(MAX_REMEMBERED_ATTEMPTS)),
-            bans: BanIndexCache::default(),
+            // Nodes report an address on the allowlist only if a gateway has stated it.
+            bans: BanIndexCache::for_gateways(),
         }
     }
 }
@@ -289,7 +290,6 @@ impl FailureAggregator {
         let mut bans = Vec::new();
         if let Some(count) = &report.address
             && index.address_ban(count.key, now).is_none()
-            && !super::is_allowlisted(&settings, count.key)
             && let Some((name, network, reason)) = network_over_limit(count.key, totals, &settings)
             && index
                 .password_ban(count.key, now)

@@ -10,6 +10,7 @@ use super::{Accounts, EphemeralState, FieldError, KindMetadata, Registered, Reso
 
 registry! {
     settings::Settings in settings,
+    gateway::Gateway in gateways,
     storage::Storage in storages,
     storage_key::StorageKey in storage_keys,
     vault_server::VaultServer in vault_servers,

@@ -35,11 +35,19 @@ pub struct Service {
     /// The TCP port.
     #[schemars(range(min = 1))]
     pub port: u16,
-    /// The port that partners connect to, if a load balancer or firewall forwards a different one to `port`.
+    /// The port that partners connect to, if a load balancer or firewall forwards a different one to `port`. Gateways
+    /// listen on it.
     #[schemars(range(min = 1))]
     pub public_port: Option<u16>,
     /// The address to listen on. The default is each node's own service address.
     pub address: Option<IpAddr>,
+    /// Gateways on which the service is published, in addition to its port on the nodes.
+    // Plain names, so that a compromised gateway can be deleted at once.
+    #[schemars(length(max = MAX_MEMBERSHIPS), extend("uniqueItems" = true))]
+    pub gateways: Vec<Name>,
+    /// Allow publishing the service although it accepts connections without TLS, whose passwords and files a gateway
+    /// can read.
+    pub publish_unencrypted: bool,
     /// SSH host keys to present. Of several keys with the same algorithm, only the first is used.
     #[schemars(length(max = 16))]
     pub host_keys: Vec<Ref<HostKey>>,
@@ -58,11 +66,11 @@ pub struct Service {
     #[default(20)]
     #[schemars(range(min = 1, max = MAX_CONNECTION_LIMIT))]
     pub max_unauthenticated_per_address: u32,
-    /// Maximum connections per node, authenticated or not.
+    /// Maximum connections per node and per gateway, authenticated or not.
     #[default(20_000)]
     #[schemars(range(min = 1, max = MAX_CONNECTION_LIMIT))]
     pub max_connections: u32,
-    /// Maximum connections per node from one address.
+    /// Maximum connections per node and per gateway from one address.
     #[default(1_000)]
     #[schemars(range(min = 1, max = MAX_CONNECTION_LIMIT))]
     pub max_connections_per_address: u32,
@@ -173,6 +181,10 @@ Examples:
         } else if self.kind.is_tls() && self.tls.certificates.is_empty() {
             let reason = "is empty, but TLS needs a certificate; create one with `argosy certificate create NAME`";
             ("tls.certificates", reason)
+        } else if !self.gateways.is_empty() && self.accepts_unencrypted() && !self.publish_unencrypted {
+            let reason = "must be true to publish a service that accepts connections without TLS, because a gateway can \
+                          read their passwords and files";
+            ("publish_unencrypted", reason)
         } else {
             return Ok(());
         };
@@ -223,6 +235,21 @@ impl Service {
             port,
             ..Self::default()
         }
+    }
+
+    fn accepts_unencrypted(&self) -> bool {
+        match self.kind {
+            ServiceKind::Sftp | ServiceKind::Https => false,
+            ServiceKind::Ftp | ServiceKind::Http => true,
+            ServiceKind::Ftps => !self.ftp.require_tls_control || !self.ftp.require_tls_data,
+            ServiceKind::FtpsImplicit => !self.ftp.require_tls_data,
+        }
+    }
+
+    /// Returns the port on `gateway`, if the service is published there and enabled on some node.
+    pub fn port_on_gateway(&self, gateway: &Name) -> Option<u16> {
+        let is_enabled = self.enabled || self.nodes.values().any(|overrides| overrides.enabled == Some(true));
+        (is_enabled && self.gateways.contains(gateway)).then(|| self.public_port.unwrap_or(self.port))
     }
 
     /// Returns the address that `node` announces to `client` for passive data connections.

@@ -176,7 +176,7 @@ pub struct Throttle {
     #[default(TimeSpan::mins(15))]
     #[schemars(extend("x-min" = "1s", "x-max" = "3650d"))]
     pub ban_duration: TimeSpan,
-    /// Networks that are never delayed or banned.
+    /// Networks that are never delayed or banned, unless they connect through a gateway.
     #[schemars(length(max = MAX_NETWORKS), extend("x-flag" = "throttle-allow"))]
     pub allow: Vec<Network>,
 }

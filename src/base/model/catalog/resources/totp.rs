@@ -161,7 +161,7 @@ pub struct MfaRule {
     /// The rule applies to these protocols. If empty, it applies to all.
     #[schemars(length(max = 3))]
     pub protocols: Vec<MfaProtocol>,
-    /// The rule does not apply to clients in these networks.
+    /// The rule does not apply to clients in these networks, unless they connect through a gateway.
     #[schemars(length(max = MAX_NETWORKS))]
     pub except_networks: Vec<Network>,
 }
@@ -180,15 +180,18 @@ pub enum MfaProtocol {
 
 impl MfaRule {
     /// Returns whether the rule covers a connection from `address` to a service of this kind, which is `None` if the
-    /// service has been deleted.
-    pub fn covers(&self, service: Option<ServiceKind>, address: IpAddr) -> bool {
+    /// service has been deleted. `address` is `None` if it cannot be trusted.
+    pub fn covers(&self, service: Option<ServiceKind>, address: Option<IpAddr>) -> bool {
         let protocol = service.map(|kind| match kind {
             ServiceKind::Sftp => MfaProtocol::Ssh,
             ServiceKind::Ftp | ServiceKind::Ftps | ServiceKind::FtpsImplicit => MfaProtocol::Ftp,
             ServiceKind::Http | ServiceKind::Https => MfaProtocol::Http,
         });
-        let address = address.to_canonical();
+        let is_excepted = |address: IpAddr| {
+            let mut networks = self.except_networks.iter();
+            networks.any(|network| network.contains(&address.to_canonical()))
+        };
         (self.protocols.is_empty() || protocol.is_none_or(|protocol| self.protocols.contains(&protocol)))
-            && !self.except_networks.iter().any(|network| network.contains(&address))
+            && !address.is_some_and(is_excepted)
     }
 }

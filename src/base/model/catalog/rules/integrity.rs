@@ -342,13 +342,24 @@ fn check_quarantines(view: &View, touched: &Touched) -> Result<(), Violation> {
     Ok(())
 }
 
-/// Checks that no two enabled services use the same port.
+/// Checks that no two enabled services use the same port, on the nodes or on a gateway.
 fn check_ports(view: &View) -> Result<(), Violation> {
     let mut ports = BTreeMap::new();
     for service in view.services.values().filter(|service| service.spec.enabled) {
         let (port, second) = (service.spec.port, service.name.clone());
         if let Some(first) = ports.insert(port, second.clone()) {
             return Err(Violation::PortConflict { first, second, port });
+        }
+    }
+    let mut published = BTreeMap::new();
+    for service in view.services.values() {
+        for gateway in &service.spec.gateways {
+            if let Some(port) = service.spec.port_on_gateway(gateway)
+                && let Some(first) = published.insert((gateway, port), &service.name)
+            {
+                let (first, second) = (first.clone(), service.name.clone());
+                return Err(Violation::PortConflict { first, second, port });
+            }
         }
     }
     Ok(())

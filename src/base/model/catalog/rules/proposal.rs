@@ -24,6 +24,8 @@ pub enum ProposalError {
          excludes the address, have an owner add it to `throttle.allow` in the settings, or run the command on a node"
     )]
     SelfBan { ban: Name, address: IpAddr },
+    #[error("gateway `{gateway}` does not exist; create it with `argosy gateway create`, or leave it out")]
+    UnknownGateway { gateway: Name },
 }
 
 /// Checks a transaction that an administrator requests at the time `now`. `from` is `None` on the local socket.
@@ -35,6 +37,7 @@ pub fn check_proposal(
 ) -> Result<(), ProposalError> {
     check_ssh_services(view, transaction)?;
     check_totp_owners(view, transaction)?;
+    check_gateways(view, transaction)?;
     from.map_or(Ok(()), |address| check_self_ban(view, transaction, address, now))
 }
 
@@ -90,6 +93,21 @@ fn check_host_keys<'a>(
     }
     let algorithms: Vec<&str> = service.host_keys.iter().filter_map(|key| algorithm_of(key)).collect();
     ssh_algorithms::check(&service.ssh, &algorithms)
+}
+
+/// Checks that the gateways that services and storages start to use exist.
+fn check_gateways(view: &View, transaction: &Transaction) -> Result<(), ProposalError> {
+    let known = after(&view.gateways, transaction);
+    for (name, spec) in &transaction.puts {
+        for gateway in spec.gateways().iter().filter(|gateway| !known.contains_key(gateway)) {
+            let before = view.objects(spec.kind()).object(name.as_str());
+            if before.is_none_or(|before| !before.spec.gateways().contains(gateway)) {
+                let gateway = gateway.clone();
+                return Err(ProposalError::UnknownGateway { gateway });
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Rejects a second factor that would protect no one, because the canonical names of LDAP users are in lower case.

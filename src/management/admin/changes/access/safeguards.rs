@@ -36,6 +36,8 @@ const SAFEGUARDS: &[(Kind, &str, WeakenedBy, &str)] = &[
     (Kind::Service, "user_authorities tls.authorities", Adding, "trusts a new CA, whose certificates can log in"),
     (Kind::Service, "allowed_networks", Widening, "may now accept further addresses"),
     (Kind::Service, "proxy_networks", Adding, "lets further proxies state a client's address"),
+    (Kind::Service, "gateways", Adding, "can now be reached through a further gateway, which states its clients' addresses"),
+    (Kind::Service, "publish_unencrypted", Becoming("true"), "may now let gateways read passwords and files"),
     (Kind::Service, "restrictions.hours", Widening, "may now accept logins at other times"),
     (Kind::Service, "restrictions.files_allowed restrictions.max_upload_size", Widening, "may now accept further files"),
     (Kind::Service, "restrictions.files_denied", Removing, "now accepts file names that it denied"),

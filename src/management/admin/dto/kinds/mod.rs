@@ -7,6 +7,7 @@ mod authority;
 mod ban;
 mod certificate;
 mod event_handler;
+mod gateway;
 mod host_key;
 mod join_token;
 mod pgp_key;
@@ -15,8 +16,8 @@ mod storage;
 mod totp;
 
 use argosy_model::catalog::{
-    Account, Administrator, ApiToken, Authority, Ban, Certificate, EventHandler, HostKey, JoinToken, Kind, PgpKey,
-    Service, Storage, Totp,
+    Account, Administrator, ApiToken, Authority, Ban, Certificate, EventHandler, Gateway, HostKey, JoinToken, Kind,
+    PgpKey, Service, Storage, Totp,
 };
 
 use super::KindApi;
@@ -30,6 +31,7 @@ pub(super) fn api(kind: Kind) -> KindApi {
         Kind::Ban => KindApi::extended::<Ban>(),
         Kind::Certificate => KindApi::extended::<Certificate>(),
         Kind::EventHandler => KindApi::extended::<EventHandler>(),
+        Kind::Gateway => KindApi::extended::<Gateway>(),
         Kind::HostKey => KindApi::extended::<HostKey>(),
         Kind::JoinToken => KindApi::extended::<JoinToken>(),
         Kind::PgpKey => KindApi::extended::<PgpKey>(),

@@ -6,7 +6,7 @@ mod uses;
 use std::collections::{BTreeMap, BTreeSet};
 
 use argosy_api::accounts::{CreateFolders, Folders};
-use argosy_api::status::{GetStatus, NodeStatus};
+use argosy_api::status::{GatewayStatus, GetStatus, NodeStatus};
 use argosy_model::health::Coordination;
 use argosy_model::path::VirtualPath;
 use argosy_model::schema::{properties, variant};
@@ -70,6 +70,7 @@ fn first_step(kind: Kind) -> &'static str {
         Kind::ApiToken => "Create one for each program that manages the cluster.",
         Kind::StorageKey => "A key is generated when you turn on encryption for a storage.",
         Kind::VaultServer => "Add Vault or OpenBao, so that the disk of a node is not enough to read encrypted files.",
+        Kind::Gateway => "Add one to give partners a single address in the DMZ, with no files or keys there.",
         Kind::JoinToken => "A token is created when you add a node.",
         _ => "Add the first one with the button above.",
     }
@@ -110,6 +111,8 @@ struct ListPage<'a> {
     next: Option<String>,
     /// The status of each node, if nodes report the state of this kind.
     nodes: Vec<NodeStatus>,
+    /// The status of each object, if they are gateways.
+    gateways: Vec<GatewayStatus>,
 }
 
 impl ListPage<'_> {
@@ -225,11 +228,20 @@ async fn list(ctx: Context, Path(plural): Path<String>) -> Result {
     };
     render(&ListPage {
         nodes,
+        gateways: gateways(&ctx, kind).await?,
         ctx: &ctx,
         kind,
         columns,
         objects,
         next,
+    })
+}
+
+/// Returns the status of the gateways, if `kind` is theirs.
+async fn gateways(ctx: &Context, kind: Kind) -> Result<Vec<GatewayStatus>> {
+    Ok(match kind {
+        Kind::Gateway => ctx.call(GetStatus {}).await?.gateways,
+        _ => Vec::new(),
     })
 }
 
@@ -380,6 +392,8 @@ struct FormPage<'a> {
     form_url: String,
     /// The label and text of each field that the cluster computes.
     facts: Vec<(String, String)>,
+    /// The status of the object, if it is a gateway.
+    gateway: Option<GatewayStatus>,
 }
 
 async fn create(ctx: Context, Path(plural): Path<String>) -> Result {
@@ -465,6 +479,10 @@ async fn show(ctx: &Context, kind: Kind, object: Option<&Object>) -> Result {
         kind,
         state: &state,
         object,
+        gateway: gateways(ctx, kind)
+            .await?
+            .into_iter()
+            .find(|gateway| object.is_some_and(|object| object.name == gateway.name)),
         form: state.render(ctx, None)?,
         yaml: to_yaml(kind, &state.name, &spec),
         list_url: state.list_url(),

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_net::{HandshakeError, Stream, is_untrusted_proxy_header};
-use rustix::io::Errno;
 use rustix::net::RecvFlags;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
@@ -46,7 +45,7 @@ pub(super) struct ControlStream {
 impl ControlStream {
     pub(super) fn new(stream: Stream) -> Self {
         // Clients send the last byte of ABOR as TCP urgent data. It must stay in the normal stream.
-        if let Err(error) = rustix::net::sockopt::set_socket_oobinline(stream.socket(), true) {
+        if let Err(error) = rustix::net::sockopt::set_socket_oobinline(stream.socket().tcp(), true) {
             tracing::debug!(%error, "failed to set SO_OOBINLINE; urgent data on the control connection will be lost");
         }
         Self {
@@ -69,10 +68,12 @@ impl ControlStream {
         self.rejection_recorded |= read.as_ref().is_err_and(is_untrusted_proxy_header);
         let read = read?;
         self.framer.push(&buffer[..read]);
-        if (1..buffer.len()).contains(&read) && stream.tls().is_none() {
+        if (1..buffer.len()).contains(&read)
+            && stream.tls().is_none()
+            && let Some(socket) = stream.socket().direct()
+        {
             // A read stops before an urgent byte, and tokio treats a short read as having drained the socket. Without
             // these extra reads, the rest of ABOR would not be seen until more data arrives.
-            let socket = stream.socket();
             for _ in 0..MAX_URGENT_READS {
                 match rustix::net::recv(socket, &mut buffer[..], RecvFlags::DONTWAIT) {
                     Ok((more @ 1.., _)) => self.framer.push(&buffer[..more]),
@@ -83,15 +84,11 @@ impl ControlStream {
         Ok(read)
     }
 
-    /// Returns whether input or EOF is pending. Checks the socket directly, because the runtime may not have seen the
-    /// readiness event yet.
+    /// Returns whether input or EOF is pending.
     pub(super) fn has_pending_input(&self) -> bool {
-        let Some(stream) = &self.stream else { return false };
-        let flags = RecvFlags::DONTWAIT | RecvFlags::PEEK;
-        !matches!(
-            rustix::net::recv(stream.socket(), &mut [0][..], flags),
-            Err(Errno::AGAIN)
-        )
+        self.stream
+            .as_ref()
+            .is_some_and(|stream| stream.socket().has_pending_input())
     }
 
     /// Sends a reply.

@@ -14,9 +14,9 @@ use tokio::time::{Instant, timeout};
 use super::control::ControlError;
 use super::job::{Job, JobKind, JobOutcome};
 use super::{Connection, ConnectionEndError};
-use crate::ftp::data::passive::ExpectedPeer;
+use crate::ftp::data::passive::{ExpectedPeer, PortLease};
 use crate::ftp::data::tls_accept::TlsCandidates;
-use crate::ftp::data::{DataEndpoint, DataTls};
+use crate::ftp::data::{DataEndpoint, DataTls, Route};
 use crate::ftp::limits::{DNS_LOOKUP_TIMEOUT, MAX_BAD_LINES, MAX_QUEUED_LINES, PENDING_INPUT_TIMEOUT};
 use crate::ftp::state::{Action, DataChannelMode, PassiveReplyFormat, Transfer, VfsTask};
 use crate::ftp::transfer::{self, ReceivedUpload, TransferContext, TransferOutcome};
@@ -170,13 +170,21 @@ impl Connection {
         })
     }
 
+    fn route(&self) -> Option<Route> {
+        let socket = self.control.stream()?.socket();
+        let gateway = socket.gateway().cloned();
+        let address = match gateway {
+            Some(_) => self.local,
+            None => socket.tcp().local_addr().ok()?.ip().to_canonical(),
+        };
+        Some(Route { address, gateway })
+    }
+
     /// Reserves a passive port for this session.
-    fn reserve_passive_port(&self) -> Result<DataEndpoint, Reply> {
-        let local_addr = self
-            .control
-            .stream()
-            .and_then(|stream| stream.socket().local_addr().ok());
-        let local_addr = local_addr.ok_or_else(|| Reply::new(425, "Control connection closed."))?;
+    async fn reserve_passive_port(&mut self) -> Result<DataEndpoint, Reply> {
+        let route = self
+            .route()
+            .ok_or_else(|| Reply::new(425, "Control connection closed."))?;
         let ftp = &self.settings.spec.ftp;
         let expected = ExpectedPeer {
             client: self.peer.ip(),
@@ -189,7 +197,10 @@ impl Connection {
         };
         let passive_ports = &self.service.shared.passive_ports;
         let range = self.settings.spec.passive_ports_on(&self.service.node.name);
-        let leased = passive_ports.lease(local_addr.ip().to_canonical(), range, expected);
+        let leased = match &route.gateway {
+            Some(gateway) => PortLease::on_gateway(&**gateway, route.address, ftp.passive_ports, expected).await,
+            None => passive_ports.lease(route.address, range, expected),
+        };
         let lease = leased.map_err(|error| {
             if let Some(suppressed) = passive_ports.log_limiter.try_acquire() {
                 tracing::warn!(service = %self.service.name, %error, suppressed, "failed to allocate a passive port");
@@ -204,7 +215,7 @@ impl Connection {
 
     async fn open_passive(&mut self, format: PassiveReplyFormat) -> Result<(), ConnectionEndError> {
         self.data_endpoint = None;
-        match self.reserve_passive_port() {
+        match self.reserve_passive_port().await {
             Ok(endpoint) => self.data_endpoint = Some(endpoint),
             Err(reply) => return self.send_reply(&reply).await,
         }
@@ -219,12 +230,20 @@ impl Connection {
                 .send_reply(&Reply::new(229, format!("Entering Extended Passive Mode (|||{port}|)")))
                 .await;
         }
-        let spec = &self.settings.spec;
-        match spec.passive_address_for(&self.service.node.name, self.peer.ip()) {
+        let node = &self.service.node;
+        let gateway = node.gateway.as_ref();
+        let address = match gateway.and_then(|name| (node.views)().gateways.get(name).cloned()) {
+            Some(gateway) => gateway.spec.passive_address.clone(),
+            None => self
+                .settings
+                .spec
+                .passive_address_for(&node.name, self.peer.ip())
+                .clone(),
+        };
+        match address {
             PassiveAddress::Connection => self.send_pasv_reply(require_ipv4(self.local)).await,
-            PassiveAddress::Address(address) => self.send_pasv_reply(Ok(*address)).await,
+            PassiveAddress::Address(address) => self.send_pasv_reply(Ok(address)).await,
             PassiveAddress::Name(name) => {
-                let name = name.clone();
                 self.job = Some(Job::new(JobKind::Short, async move {
                     JobOutcome::PassiveAddress(resolve_ipv4(&name).await)
                 }));
@@ -266,13 +285,9 @@ impl Connection {
     }
 
     async fn start_transfer(&mut self, transfer: Transfer) -> Result<(), ConnectionEndError> {
-        let local_addr = self
-            .control
-            .stream()
-            .and_then(|stream| stream.socket().local_addr().ok());
-        let endpoint = match (transfer.data_mode, self.data_endpoint.take(), local_addr) {
+        let endpoint = match (transfer.data_mode, self.data_endpoint.take(), self.route()) {
             (DataChannelMode::Passive, Some(endpoint), _) => endpoint,
-            (DataChannelMode::Active(target), _, Some(local_addr)) => DataEndpoint::Active(target, local_addr.ip()),
+            (DataChannelMode::Active(target), _, Some(route)) => DataEndpoint::Active(target, route),
             _ => {
                 return self
                     .send_reply(&Reply::new(425, "Use PASV, EPSV, PORT or EPRT first."))

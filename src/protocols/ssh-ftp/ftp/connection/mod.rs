@@ -170,7 +170,8 @@ impl Connection {
         let spec = &settings.spec;
         let networks = Network::to_ip_nets(spec.proxy_networks_on(&service.node.name));
         let socket_peer = accepted.balancer.unwrap_or(accepted.peer);
-        let balancers = contains(&networks, socket_peer.ip()).then(|| networks.into());
+        let is_direct = service.node.gateway.is_none();
+        let balancers = (is_direct && contains(&networks, socket_peer.ip())).then(|| networks.into());
         let policy = SessionPolicy {
             tls: match (spec.kind, &service.tls) {
                 (ServiceKind::FtpsImplicit, _) => TlsMode::Implicit,

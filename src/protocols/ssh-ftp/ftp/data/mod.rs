@@ -14,11 +14,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use argosy_model::catalog::DataPeer;
+use argosy_net::gateway::{Gateway, Target};
+use argosy_net::{Socket, dial};
 use passive::{DataSocket, PortLease};
 use stream::{BufferedSocket, DataStream, SendPolicy, TransferProgress};
 use tls_accept::{TlsCandidates, accept_and_verify};
 use tls_resumption::SessionTags;
-use tokio::net::TcpSocket;
 use tokio::time::timeout;
 
 use super::limits::DATA_CONNECT_TIMEOUT;
@@ -55,8 +56,16 @@ pub enum DataEndpoint {
     Passive(PortLease),
     /// The client connects to a passive port, and the TLS handshake starts immediately.
     PassiveTls(Box<TlsCandidates>),
-    /// The server connects to the socket address from the given local IP address.
-    Active(SocketAddr, IpAddr),
+    /// The server connects to this address.
+    Active(SocketAddr, Route),
+}
+
+/// Where a session's data connections begin or end: where its control connection has arrived.
+pub struct Route {
+    /// The address of the node, or of the gateway if there is one.
+    pub address: IpAddr,
+    /// The gateway that relays the control connection.
+    pub gateway: Option<Arc<dyn Gateway>>,
 }
 
 impl DataEndpoint {
@@ -89,8 +98,8 @@ pub async fn connect(endpoint: DataEndpoint) -> Result<PendingConnection, Reply>
             accept_with_timeout(candidates.wait_for_first()).await?;
             Ok(PendingConnection::Candidates(candidates))
         }
-        DataEndpoint::Active(target, local_ip) => {
-            match timeout(DATA_CONNECT_TIMEOUT, connect_active(target, local_ip)).await {
+        DataEndpoint::Active(target, route) => {
+            match timeout(DATA_CONNECT_TIMEOUT, connect_active(target, route)).await {
                 Ok(Ok(data_socket)) => Ok(PendingConnection::Single(data_socket)),
                 Ok(Err(error)) => Err(connect_failed(&error.kind().to_string())),
                 Err(_) => Err(connect_failed("connection timed out")),
@@ -111,19 +120,16 @@ async fn accept_with_timeout<T>(accept: impl Future<Output = Option<T>>) -> Resu
     }
 }
 
-async fn connect_active(target: SocketAddr, local_ip: IpAddr) -> io::Result<DataSocket> {
-    let local_ip = local_ip.to_canonical();
-    let socket = if target.is_ipv4() {
-        TcpSocket::new_v4()?
-    } else {
-        TcpSocket::new_v6()?
+async fn connect_active(target: SocketAddr, route: Route) -> io::Result<DataSocket> {
+    let source = Some(route.address);
+    let socket = match route.gateway {
+        None => Socket::Direct(dial::connect_from(source, target).await?),
+        // The node itself must never connect to an address that a gateway has stated.
+        Some(gateway) => {
+            let (host, port) = (target.ip().to_string(), target.port());
+            gateway.connect(Target { host, port, source }).await?
+        }
     };
-    // Connect from the address that the client knows. If the address families differ (behind a load balancer), let the
-    // kernel choose.
-    if local_ip.is_ipv4() == target.is_ipv4() {
-        socket.bind(SocketAddr::new(local_ip, 0))?;
-    }
-    let socket = socket.connect(target).await?;
     Ok(DataSocket {
         socket,
         client: target.ip(),
@@ -159,6 +165,6 @@ pub async fn prepare(
 }
 
 fn buffered_socket(data_socket: DataSocket, progress: Arc<TransferProgress>, buffer_reads: bool) -> BufferedSocket {
-    let _ = data_socket.socket.set_nodelay(true);
+    let _ = data_socket.socket.tcp().set_nodelay(true);
     BufferedSocket::new(data_socket.socket, data_socket.prefetched, progress, buffer_reads)
 }

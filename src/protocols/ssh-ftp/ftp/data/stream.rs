@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 
+use argosy_net::Socket;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 
 use crate::ftp::limits::{INITIAL_READ_BUFFER_BYTES, TRANSFER_CHUNK_BYTES};
 
@@ -55,7 +55,7 @@ pub enum SendPolicy {
 /// The socket of a data connection, with optional read and write buffering.
 #[derive(Debug)]
 pub struct BufferedSocket {
-    socket: TcpStream,
+    socket: Socket,
     /// Received data. The range `consumed..filled` has not been returned to the caller yet.
     read_buffer: Vec<u8>,
     consumed: usize,
@@ -69,15 +69,15 @@ pub struct BufferedSocket {
     progress: Arc<TransferProgress>,
 }
 
-impl AsRef<TcpStream> for BufferedSocket {
-    fn as_ref(&self) -> &TcpStream {
+impl AsRef<Socket> for BufferedSocket {
+    fn as_ref(&self) -> &Socket {
         &self.socket
     }
 }
 
 impl BufferedSocket {
     /// Wraps `socket`. `prefetched` is data already read from it. Set `buffer_reads` if the caller issues small reads.
-    pub fn new(socket: TcpStream, prefetched: Vec<u8>, progress: Arc<TransferProgress>, buffer_reads: bool) -> Self {
+    pub fn new(socket: Socket, prefetched: Vec<u8>, progress: Arc<TransferProgress>, buffer_reads: bool) -> Self {
         let filled = prefetched.len();
         Self {
             socket,
@@ -102,7 +102,7 @@ impl BufferedSocket {
     }
 
     fn poll_socket(
-        socket: &mut TcpStream,
+        socket: &mut Socket,
         progress: &TransferProgress,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
@@ -111,7 +111,7 @@ impl BufferedSocket {
         // The server sends nothing during an upload, so its ACKs would be delayed by 40 ms. That stalls the end of a
         // small file, which clients send only after the earlier data is acknowledged. The kernel resets TCP_QUICKACK,
         // so set it before every read.
-        let _ = rustix::net::sockopt::set_tcp_quickack(&*socket, true);
+        let _ = rustix::net::sockopt::set_tcp_quickack(socket.tcp(), true);
         let polled = Pin::new(socket).poll_read(context, buffer);
         progress.record(polled.is_ready().then(|| buffer.filled().len() - before));
         polled
@@ -128,6 +128,7 @@ impl AsyncRead for BufferedSocket {
         if this.consumed == this.filled {
             if this.send_policy == SendPolicy::BeforeRead {
                 ready!(this.poll_unsent(context))?;
+                ready!(Pin::new(&mut this.socket).poll_flush(context))?;
             }
             if !this.buffer_reads || buffer.remaining() >= TRANSFER_CHUNK_BYTES {
                 return Self::poll_socket(&mut this.socket, &this.progress, context, buffer);

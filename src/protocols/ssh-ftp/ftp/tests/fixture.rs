@@ -112,6 +112,7 @@ impl Fixture {
         };
         let locks = argosy_protocol_core::locks::testing::InMemory::new(clock.clone());
         let node = ServiceContext {
+            gateway: None,
             name: "node-1".to_owned(),
             views: views.clone(),
             registry: registry.clone(),

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
 use crate::catalog::{ClientTls, FieldError, Secret};
+use crate::ids::Name;
 use crate::units::TimeSpan;
 
 /// The settings that all remote storages have.
@@ -26,6 +27,10 @@ pub struct RemoteSettings {
     pub username: Option<String>,
     /// The password on the server.
     pub password: Option<Secret>,
+    /// Gateways through which the server is reached, in order of preference. The node then never connects directly.
+    // Plain names, so that a compromised gateway can be deleted at once.
+    #[schemars(length(max = 8), extend("uniqueItems" = true))]
+    pub gateways: Vec<Name>,
     /// The proxy through which the server is reached: `socks5://HOST:PORT` or `http://HOST:PORT`.
     #[schemars(length(min = 1, max = 300))]
     pub proxy: Option<String>,

@@ -8,8 +8,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use argosy_model::catalog::DataPeer;
+use argosy_net::gateway::{Gateway, PassivePort, PassiveRequest};
 use argosy_net::limits::PROXY_HEADER_TIMEOUT;
-use argosy_net::{LogLimiter, contains, read_proxy_header};
+use argosy_net::{LogLimiter, Socket, contains, read_proxy_header};
 use argosy_util::crypto::random;
 use ipnet::IpNet;
 use parking_lot::{Mutex, MutexGuard};
@@ -18,8 +19,8 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::time::{Instant, timeout};
 
 use crate::ftp::limits::{
-    DATA_BACKLOG, MAX_DATA_CANDIDATES, MAX_PENDING_PROXY_HEADERS, NETWORK_PREFIX_LEN_V4, NETWORK_PREFIX_LEN_V6,
-    PORT_IDLE_TIMEOUT,
+    DATA_BACKLOG, DATA_CONNECT_TIMEOUT, MAX_DATA_CANDIDATES, MAX_PENDING_PROXY_HEADERS, NETWORK_PREFIX_LEN_V4,
+    NETWORK_PREFIX_LEN_V6, PORT_IDLE_TIMEOUT,
 };
 
 /// Describes the peer from which a session expects a data connection.
@@ -78,7 +79,7 @@ fn network(address: IpAddr) -> IpNet {
 #[derive(Debug)]
 pub struct DataSocket {
     /// The connected socket.
-    pub socket: TcpStream,
+    pub socket: Socket,
     /// The client's address, taken from the PROXY header if there is one.
     pub client: IpAddr,
     /// Data that was read past the end of the PROXY header.
@@ -119,6 +120,15 @@ impl Default for HeaderSlots {
 pub struct PortLease {
     /// The port number.
     pub port: u16,
+    place: LeasedPort,
+}
+
+enum LeasedPort {
+    Local(LocalLease),
+    Gateway(PassivePort),
+}
+
+struct LocalLease {
     address: SocketAddr,
     id: u64,
     receiver: mpsc::Receiver<DataSocket>,
@@ -126,16 +136,47 @@ pub struct PortLease {
 }
 
 impl PortLease {
+    /// Reserves a port in the inclusive range `ports` on the `address` of a gateway.
+    pub async fn on_gateway(
+        gateway: &dyn Gateway,
+        address: IpAddr,
+        ports: (u16, u16),
+        expected: ExpectedPeer,
+    ) -> io::Result<Self> {
+        let clients = match expected.policy {
+            DataPeer::SameAddress => Some(expected.client.to_canonical().into()),
+            DataPeer::SameNetwork => Some(network(expected.client)),
+            DataPeer::Resumed => None,
+        };
+        let opened = gateway.listen(PassiveRequest {
+            address,
+            ports,
+            clients,
+        });
+        let opened = timeout(DATA_CONNECT_TIMEOUT, opened).await??;
+        Ok(Self {
+            port: opened.port,
+            place: LeasedPort::Gateway(opened),
+        })
+    }
+
     /// Waits for the next connection that matches the session. Returns `None` if no more can arrive.
     ///
     /// With [`DataPeer::Resumed`], connections are delivered until the lease is dropped. Otherwise only one is
     /// delivered.
     pub async fn accept(&mut self) -> Option<DataSocket> {
-        self.receiver.recv().await
+        match &mut self.place {
+            LeasedPort::Local(lease) => lease.receiver.recv().await,
+            LeasedPort::Gateway(port) => port.connections.recv().await.map(|(socket, client)| DataSocket {
+                socket,
+                client,
+                prefetched: Vec::new(),
+            }),
+        }
     }
 }
 
-impl Drop for PortLease {
+impl Drop for LocalLease {
     fn drop(&mut self) {
         let mut ports = self.passive_ports.lock();
         if let Some(waiters) = ports.open.get_mut(&self.address) {
@@ -188,13 +229,13 @@ impl PassivePorts {
             let (sender, receiver) = mpsc::channel(MAX_DATA_CANDIDATES);
             let waiters = ports.open.entry(address).or_default();
             waiters.push(Waiter { id, expected, sender });
-            return Ok(PortLease {
-                port,
+            let place = LeasedPort::Local(LocalLease {
                 address,
                 id,
                 receiver,
                 passive_ports: self.clone(),
             });
+            return Ok(PortLease { port, place });
         }
         Err(last_error.unwrap_or_else(|| io::Error::new(io::ErrorKind::AddrInUse, "all passive ports are in use")))
     }
@@ -249,7 +290,7 @@ impl PassivePorts {
     fn on_connection(self: &Arc<Self>, address: SocketAddr, mut socket: TcpStream, from: IpAddr) {
         if !self.expects_proxy_header(address, from) {
             let data_socket = DataSocket {
-                socket,
+                socket: Socket::Direct(socket),
                 client: from,
                 prefetched: Vec::new(),
             };
@@ -271,7 +312,7 @@ impl PassivePorts {
                         address,
                         Some(from),
                         DataSocket {
-                            socket,
+                            socket: Socket::Direct(socket),
                             client,
                             prefetched,
                         },

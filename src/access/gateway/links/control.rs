@@ -1,0 +1,350 @@
+//! A node's control connection to a gateway: sends its state, and answers offers.
+
+use std::collections::HashMap;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use argosy_events::Event;
+use argosy_model::catalog::{BanTarget, Gateway, Object, View};
+use argosy_model::clock::UnixMillis;
+use argosy_model::health::GatewayClaims;
+use argosy_net::gateway::{PassivePort, PassiveRequest};
+use argosy_net::{Relayed, Socket};
+use argosy_util::text::excerpt;
+use parking_lot::Mutex;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::link::{Link, LinkError};
+use super::{Links, ReadinessCheck};
+use crate::limits::{
+    CONTROL_TIMEOUT, HANDSHAKE_TIMEOUT, HEARTBEAT_INTERVAL, MAX_GATEWAY_MESSAGE_BYTES, MAX_PASSIVE_CONNECTIONS,
+    MAX_QUEUED_MESSAGES, MAX_TEXT_CHARS, MIN_HEARTBEAT_INTERVAL, OUTAGE, RECONNECT_DELAY,
+};
+use crate::server::canonical;
+use crate::tls;
+use crate::wire::{self, Config, Destination, FromGateway, FromNode, Heartbeat, Hello, Offer, Port, Request};
+
+/// Keeps the control connection open until the link is closed.
+pub(super) async fn run(links: Arc<Links>, link: Arc<Link>, is_ready: ReadinessCheck) {
+    let mut outage = Outage::default();
+    let reconnect = async {
+        loop {
+            let Err(error) = serve(&links, &link, &is_ready, &mut outage).await else {
+                // The gateway has been enrolled, so a new link is about to replace this one.
+                sleep(RECONNECT_DELAY).await;
+                continue;
+            };
+            if let Some(control) = link.control.lock().take() {
+                control.reservations.lock().clear();
+            }
+            outage.continues(&link, error.to_string());
+            sleep(RECONNECT_DELAY).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        _ = link.closed.wait() => {}
+        () = reconnect => {}
+    }
+}
+
+/// A time without a control connection.
+#[derive(Default)]
+struct Outage {
+    since: Option<Instant>,
+    is_recorded: bool,
+}
+
+impl Outage {
+    fn continues(&mut self, link: &Link, reason: String) {
+        let (gateway, mut report) = (link.gateway.name.clone(), link.report.lock());
+        (report.error, report.claims) = (Some(reason.clone()), GatewayClaims::default());
+        if self.since.get_or_insert_with(Instant::now).elapsed() >= OUTAGE && report.enrolled && !self.is_recorded {
+            self.is_recorded = true;
+            tracing::warn!(%gateway, reason, "gateway unreachable");
+            link.node.journal.record(Event::GatewayDown { gateway, reason });
+        }
+    }
+
+    fn ends(&mut self, link: &Link) {
+        if std::mem::take(self).is_recorded {
+            let gateway = link.gateway.name.clone();
+            tracing::info!(%gateway, "gateway reachable again");
+            link.node.journal.record(Event::GatewayUp { gateway });
+        }
+    }
+}
+
+/// Serves one control connection until it fails, or enrolls the gateway.
+async fn serve(
+    links: &Arc<Links>,
+    link: &Arc<Link>,
+    is_ready: &ReadinessCheck,
+    outage: &mut Outage,
+) -> Result<(), LinkError> {
+    let mut tunnel = link.open(&Request::Control(link.node.name.clone())).await?;
+    let hello: Hello = timeout(
+        HANDSHAKE_TIMEOUT,
+        wire::receive(&mut tunnel.0, MAX_GATEWAY_MESSAGE_BYTES),
+    )
+    .await??;
+    if link.gateway.spec.key().is_none() {
+        let key = tls::peer_key(&tunnel).ok_or(LinkError::OtherIdentity)?;
+        // The commit closes this link, which must not cancel the event.
+        return tokio::spawn(link.clone().enroll(key, hello.proof))
+            .await
+            .map_err(io::Error::other)?;
+    }
+    let (sender, mut outgoing) = mpsc::channel(MAX_QUEUED_MESSAGES);
+    let control = Arc::new(Control {
+        sender,
+        is_local: tunnel.tcp().peer_addr()?.ip().to_canonical().is_loopback(),
+        reservations: Mutex::default(),
+        last_reservation: AtomicU64::new(0),
+    });
+    *link.control.lock() = Some(control.clone());
+    let (mut reader, mut writer) = tokio::io::split(&mut tunnel.0);
+    let write = async {
+        while let Some(message) = outgoing.recv().await {
+            timeout(CONTROL_TIMEOUT, wire::send(&mut writer, &message)).await??;
+        }
+        Ok(())
+    };
+    let read = async {
+        loop {
+            match timeout(CONTROL_TIMEOUT, wire::receive(&mut reader, MAX_GATEWAY_MESSAGE_BYTES)).await?? {
+                FromGateway::Report(claims) => {
+                    outage.ends(link);
+                    let mut report = link.report.lock();
+                    (report.error, report.claims) = (None, shortened(claims));
+                }
+                FromGateway::Offer(offer) => {
+                    let id = offer.id;
+                    if control.accept(links, link, offer).is_none() {
+                        control.send(FromNode::Decline(id)).await;
+                    }
+                }
+                FromGateway::Listening(id, address) => control.on_listening(id, address).await,
+            }
+        }
+    };
+    tokio::select! {
+        result = write => result,
+        result = read => result,
+        () = control.send_heartbeats(link, is_ready) => Ok(()),
+    }
+}
+
+/// Makes the texts of a gateway safe to show.
+fn shortened(mut claims: GatewayClaims) -> GatewayClaims {
+    for text in claims.failures.values_mut().chain([&mut claims.version]) {
+        *text = excerpt(text, MAX_TEXT_CHARS);
+    }
+    claims
+}
+
+/// Returns what `gateway` needs to know at the time `now`.
+fn config(view: &View, gateway: &Object<Gateway>, now: UnixMillis) -> Config {
+    let services = view.services.values().filter_map(|service| {
+        let port = Port {
+            number: service.spec.port_on_gateway(&gateway.name)?,
+            max_connections: service.spec.max_connections,
+            max_connections_per_address: service.spec.max_connections_per_address,
+        };
+        Some((service.name.clone(), port))
+    });
+    // An automatic ban blocks only passwords, which a gateway cannot tell from keys.
+    let bans = view.bans.values().filter_map(|ban| match ban.spec.target {
+        BanTarget::Network(network) if !ban.spec.automatic && ban.spec.until.is_none_or(|until| now < until) => {
+            Some(network)
+        }
+        _ => None,
+    });
+    Config {
+        address: gateway.spec.service_address,
+        services: services.collect(),
+        bans: bans.collect(),
+    }
+}
+
+/// An open control connection.
+pub(super) struct Control {
+    sender: mpsc::Sender<FromNode>,
+    /// Whether the gateway runs on this machine.
+    is_local: bool,
+    reservations: Mutex<HashMap<u64, Reservation>>,
+    last_reservation: AtomicU64,
+}
+
+/// A passive port that an FTP session has asked for.
+struct Reservation {
+    request: PassiveRequest,
+    /// Taken when the gateway has answered.
+    reply: Option<oneshot::Sender<Result<SocketAddr, String>>>,
+    address: Option<SocketAddr>,
+    connections: mpsc::Sender<(Socket, IpAddr)>,
+}
+
+/// Ends a reservation when it is dropped.
+struct Release(Arc<Control>, u64);
+
+impl Drop for Release {
+    fn drop(&mut self) {
+        let (control, id) = (self.0.clone(), self.1);
+        let reservation = control.reservations.lock().remove(&id);
+        if let Some(address) = reservation.and_then(|reservation| reservation.address)
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            runtime.spawn(async move { control.send(FromNode::Release(id, address)).await });
+        }
+    }
+}
+
+impl Control {
+    /// Queues a message. It is dropped if the connection has failed.
+    async fn send(&self, message: FromNode) {
+        let _ = self.sender.send(message).await;
+    }
+
+    async fn send_heartbeats(&self, link: &Link, is_ready: &ReadinessCheck) {
+        let (node, mut sent) = (&link.node, None);
+        let mut revisions = node.revisions();
+        loop {
+            revisions.mark_unchanged();
+            let view = node.view();
+            // Nothing more is sent to a gateway that is about to be cut off.
+            if let Some(gateway) = view
+                .gateways
+                .get(&link.gateway.name)
+                .filter(|gateway| link.serves(&gateway.spec))
+            {
+                let config = config(&view, gateway, node.clock.now());
+                if sent.as_ref() != Some(&config) {
+                    self.send(FromNode::Config(sent.insert(config).clone())).await;
+                }
+                let heartbeat = Heartbeat {
+                    revision: view.revision,
+                    ready: is_ready(),
+                    weight: gateway.spec.weights.get(&node.name).copied().unwrap_or(1),
+                };
+                self.send(FromNode::Heartbeat(heartbeat)).await;
+            }
+            sleep(MIN_HEARTBEAT_INTERVAL).await;
+            let _ = timeout(HEARTBEAT_INTERVAL - MIN_HEARTBEAT_INTERVAL, revisions.changed()).await;
+        }
+    }
+
+    /// Starts to open the tunnel for an offer. Returns `None` if the node does not take the client.
+    fn accept(self: &Arc<Self>, links: &Arc<Links>, link: &Arc<Link>, offer: Offer) -> Option<()> {
+        let (peer, name) = (canonical(offer.client), &link.gateway.name);
+        if !is_possible_client(peer.ip(), self.is_local) {
+            return None;
+        }
+        let permit = link.opening.clone().try_acquire_owned().ok()?;
+        let deliver: Box<dyn FnOnce(Box<Relayed>) + Send> = match &offer.to {
+            Destination::Service(service) => {
+                let admit = links.listener(service, name)?.reserve();
+                Box::new(move |relayed| admit(relayed, canonical(offer.local)))
+            }
+            Destination::Passive(id) => {
+                let reservations = self.reservations.lock();
+                let expects = |reservation: &&Reservation| {
+                    reservation
+                        .request
+                        .clients
+                        .is_none_or(|clients| clients.contains(&peer.ip()))
+                };
+                let place = reservations
+                    .get(id)
+                    .filter(expects)?
+                    .connections
+                    .clone()
+                    .try_reserve_owned()
+                    .ok()?;
+                Box::new(move |relayed| drop(place.send((Socket::Relayed(relayed), peer.ip()))))
+            }
+        };
+        let (this, link, gateway) = (self.clone(), link.clone(), links.gateway(name));
+        tokio::spawn(async move {
+            match link.open(&Request::Accept(offer.id)).await {
+                Ok(tunnel) => deliver(Box::new(Relayed { tunnel, gateway, peer })),
+                Err(error) => {
+                    tracing::debug!(gateway = %link.gateway.name, %error, "failed to open a tunnel");
+                    this.send(FromNode::Decline(offer.id)).await;
+                }
+            }
+            drop(permit);
+        });
+        Some(())
+    }
+
+    /// Reserves a passive port. Cancel safe.
+    pub(super) async fn listen(self: Arc<Self>, request: PassiveRequest) -> io::Result<PassivePort> {
+        let id = self.last_reservation.fetch_add(1, Ordering::Relaxed);
+        let ((reply, replied), (sender, connections)) = (oneshot::channel(), mpsc::channel(MAX_PASSIVE_CONNECTIONS));
+        let reservation = Reservation {
+            request: request.clone(),
+            reply: Some(reply),
+            address: None,
+            connections: sender,
+        };
+        self.reservations.lock().insert(id, reservation);
+        let release = Release(self.clone(), id);
+        self.sender
+            .send(FromNode::Listen(id, request))
+            .await
+            .map_err(|_| io::ErrorKind::NotConnected)?;
+        let address = replied.await.map_err(|_| io::ErrorKind::NotConnected)?;
+        Ok(PassivePort {
+            port: address
+                .map_err(|reason| io::Error::other(excerpt(&reason, MAX_TEXT_CHARS)))?
+                .port(),
+            connections,
+            reservation: Box::new(release),
+        })
+    }
+
+    async fn on_listening(&self, id: u64, address: Result<SocketAddr, String>) {
+        let reply = self.reservations.lock().get_mut(&id).and_then(|reservation| {
+            reservation.address = address.as_ref().ok().copied();
+            reservation.reply.take()
+        });
+        match (reply, address) {
+            (Some(reply), address) => drop(reply.send(address)),
+            (None, Ok(address)) => self.send(FromNode::Release(id, address)).await,
+            (None, Err(_)) => {}
+        }
+    }
+}
+
+/// Returns whether a gateway can have a client at `address`. Only one on the node's machine shares its loopback network.
+fn is_possible_client(address: IpAddr, is_local: bool) -> bool {
+    !address.is_unspecified() && !address.is_multicast() && (is_local || !address.is_loopback())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn remote_gateway_cannot_claim_loopback() {
+        for (address, remote, local) in [
+            ("192.0.2.7:1", true, true),
+            ("127.0.0.9:1", false, true),
+            ("[::1]:1", false, true),
+            ("[::ffff:127.0.0.1]:1", false, true),
+            ("0.0.0.0:1", false, false),
+            ("[ff02::1]:1", false, false),
+        ] {
+            let address = canonical(address.parse().unwrap()).ip();
+            assert_eq!(
+                [false, true].map(|is_local| is_possible_client(address, is_local)),
+                [remote, local],
+                "{address}"
+            );
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! Additional subcommands and flags of `argosy gateway`.
+
+use std::net::SocketAddr;
+
+use argosy_api::status::GetStatus;
+use argosy_model::catalog::Kind;
+use clap::{Args, Subcommand};
+use serde_json::{Value, json};
+
+use crate::error::CliError;
+use crate::parse::{NONE, ValueError};
+use crate::resource::edit::Target;
+use crate::resource::{CustomFlags, CustomVerbs, Extension, Fields, ToPatch, put};
+use crate::{Context, Run};
+
+/// Additional subcommands of `argosy gateway`.
+#[derive(Debug, Subcommand)]
+enum GatewayCommand {
+    /// Print a new token, and cut the gateway off until it is enrolled with it
+    ///
+    /// Use this if the token has expired, or the gateway's data directory is lost or may have been copied.
+    Rotate(Target),
+    #[command(flatten)]
+    Local(LocalGatewayCommand),
+}
+
+/// The subcommands that run on the gateway's machine. Its data directory is /var/lib/argosy-gateway by default.
+#[derive(Debug, Subcommand)]
+pub enum LocalGatewayCommand {
+    /// Run the gateway on this machine
+    ///
+    /// The first start needs the token from `argosy gateway create`. The gateway keeps only its own key, in
+    /// /var/lib/argosy-gateway unless --data is given, and gets its ports from the nodes.
+    Serve {
+        /// Address to listen on for the nodes. It also serves /health/ready and /metrics over plain HTTP
+        #[arg(long, value_name = "ADDRESS:PORT", default_value = "0.0.0.0:7500")]
+        listen: SocketAddr,
+        /// The token, at the first start.
+        #[command(flatten)]
+        token: TokenArgs,
+    },
+    /// Prepare this machine with a token, so that `argosy gateway serve` needs none
+    ///
+    /// The key is stored in /var/lib/argosy-gateway unless --data is given. The nodes accept it when they next connect.
+    Enroll(TokenArgs),
+}
+
+/// Where a gateway's token comes from.
+#[derive(Debug, Args)]
+pub struct TokenArgs {
+    /// Read the gateway's token from the first line of standard input instead of --token-file
+    #[arg(long, conflicts_with = "token_file")]
+    pub token_stdin: bool,
+}
+
+impl Run for GatewayCommand {
+    async fn run(self, context: &Context) -> Result<(), CliError> {
+        let Self::Rotate(target) = self else {
+            return Err(CliError::usage("this command runs only on the gateway's machine"));
+        };
+        target
+            .patch(context, Kind::Gateway, json!({ "rotate": true }), "has a new token")
+            .await
+    }
+}
+
+/// Hand-written flags of `gateway create` and `gateway set`.
+#[derive(Debug, Args)]
+struct GatewayArgs {
+    /// A node's share of new connections, from 0 to 1000; `none` restores the default of 1. A node with 0 gets clients
+    /// only when no other is ready. Can be repeated; other nodes keep their weights
+    #[arg(long, value_name = "NODE=WEIGHT", value_parser = parse_weight)]
+    weight: Vec<(String, Option<u32>)>,
+}
+
+impl ToPatch for GatewayArgs {
+    fn to_patch(self, _label: &str) -> Result<Fields, CliError> {
+        let weights = Fields::from_iter(self.weight.into_iter().map(|(node, weight)| (node, weight.into())));
+        let mut fields = Fields::new();
+        put(
+            &mut fields,
+            "weights",
+            Some(weights).filter(|weights| !weights.is_empty()),
+        );
+        Ok(fields)
+    }
+}
+
+fn parse_weight(text: &str) -> Result<(String, Option<u32>), ValueError> {
+    let invalid = || ValueError::Expected("a node and a number, such as node-3=0");
+    match text.rsplit_once('=').ok_or_else(invalid)? {
+        (node, NONE) => Ok((node.to_owned(), None)),
+        (node, weight) => Ok((node.to_owned(), Some(weight.parse().map_err(|_| invalid())?))),
+    }
+}
+
+/// Adds the verbs, the flags and the state.
+pub fn customize(extension: &mut Extension) {
+    extension.create = CustomFlags::of::<GatewayArgs>();
+    extension.set = CustomFlags::of::<GatewayArgs>();
+    extension.verbs = CustomVerbs::of::<GatewayCommand>();
+    extension.add_status = |context, gateways| Box::pin(add_status(context, gateways));
+}
+
+async fn add_status(context: &Context, objects: &mut [Value]) -> Result<(), CliError> {
+    let cluster = context.call(GetStatus {}).await?;
+    for object in objects {
+        let status = cluster
+            .gateways
+            .iter()
+            .find(|gateway| object["name"] == gateway.name.as_str());
+        object["status"] = json!(status);
+        if let Value::Object(status) = &mut object["status"] {
+            status.retain(|field, _| !matches!(&**field, "name" | "address"));
+        }
+    }
+    Ok(())
+}
