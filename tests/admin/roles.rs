@@ -31,6 +31,7 @@ const KINDS: &[(&str, &str)] = &[
     ("administrator", "owner"),
     ("api-token", "owner"),
     ("service", "owner"),
+    ("gateway", "owner"),
     ("host-key", "owner"),
     ("certificate", "owner"),
     ("storage", "owner"),

@@ -239,7 +239,7 @@ fn node_bounds_what_a_gateway_sends() {
         let attacker = Attacker::new(&gateway).await;
         let _forgery = attacker.greet(&[0; 64]).await;
         await_output(&cluster, "gateway show dmz-1", "does not have the gateway's identity");
-        assert_eq!(events(&cluster, "gateway-enrolled"), [json!(0); 0]);
+        assert_eq!(events(&cluster, "gateway-enrolled").first(), None);
         let _enrollment = attacker.greet(&attacker.proof).await;
         await_event(&cluster, "gateway-enrolled", |_| true);
 

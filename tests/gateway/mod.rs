@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use argosy_remote::testing::ftp::{FtpServer, Program};
 use argosy_remote::testing::sftp::Sshd;
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use rustix::net::{AddressFamily, SocketType, sockopt};
 use serde_json::{Value, json};
 
@@ -237,7 +238,7 @@ fn clients_of_every_protocol_keep_their_addresses() {
     assert!(greeted(greedy, server).is_err() && login.succeeds());
     gateway.await_metric(r#"argosy_gateway_rejected_total{reason="banned",service="sftp"} 1"#);
     gateway.await_metric(r#"argosy_gateway_rejected_total{reason="connections-per-address",service="sftp"} 1"#);
-    assert_eq!(events(&cluster, "connection-banned"), [json!(0); 0]);
+    assert_eq!(events(&cluster, "connection-banned").first(), None);
     drop(open);
     gateway.await_metric("argosy_gateway_connections 0");
 
@@ -402,7 +403,7 @@ fn failure_never_looks_like_the_end_of_a_file() {
     gateway.process.as_mut().unwrap().kill();
     assert!(std::io::copy(&mut stalled_data, &mut std::io::sink()).is_err());
     await_event(&cluster, "upload-aborted", |event| event["path"] == "/interrupted");
-    assert_eq!(events(&cluster, "file-uploaded"), [json!(0); 0]);
+    assert_eq!(events(&cluster, "file-uploaded").first(), None);
 
     await_event(&cluster, "gateway-down", |event| event["gateway"] == "dmz-1");
     assert_refused(cli(&cluster, "status"), "gateway dmz-1: no connection from n1");
@@ -412,6 +413,67 @@ fn failure_never_looks_like_the_end_of_a_file() {
     let mut download = data.start("RETR large");
     cluster.nodes[0].kill();
     assert!(std::io::copy(&mut download, &mut std::io::sink()).is_err());
+    std::mem::forget(service);
+}
+
+#[test]
+#[ignore = "full: reads slowly for 25 s"]
+fn slow_client_holds_little_data_and_stalled_client_gives_way() {
+    let _guard = concurrent_guard();
+    let cluster = Cluster::start(1);
+    let mut gateway = Gateway::start(&cluster, "dmz-1");
+    let (mut service, account) = (publish(&cluster, "http"), Account::create(&cluster));
+    account.write_sparse_file("large", 1 << 30);
+    let (server, credentials) = (
+        gateway.port(service.port),
+        BASE64_STANDARD.encode(format!("{}:{}", account.name, account.password)),
+    );
+    let download = || {
+        let mut client = connect_from(Ipv4Addr::LOCALHOST, server).unwrap();
+        sockopt::set_socket_recv_buffer_size(&client, 32 * 1024).unwrap();
+        write!(
+            client,
+            "GET /dav/large HTTP/1.1\r\nHost: a\r\nAuthorization: Basic {credentials}\r\n\r\n"
+        )
+        .unwrap();
+        client
+    };
+    let read_slowly = |client: &mut TcpStream| {
+        for _ in 0..100 {
+            client.read_exact(&mut [0; 10_000]).unwrap();
+            std::thread::sleep(Duration::from_millis(50));
+        }
+    };
+    let mut client = download();
+    read_slowly(&mut client);
+    let mut sockets = process::command("ss");
+    sockets.args([
+        "-Htn",
+        "src",
+        &gateway.address.to_string(),
+        "or",
+        "dst",
+        &gateway.address.to_string(),
+    ]);
+    let sockets = process::run(sockets, b"").assert_ok().stdout;
+    let queued: u64 = sockets
+        .split_whitespace()
+        .filter_map(|column| column.parse::<u64>().ok())
+        .sum();
+    assert!((1..2 << 20).contains(&queued), "{sockets}");
+
+    service.update(&json!({"max_connections": 1}));
+    eventually("the stalled client gives way", limits::START, || {
+        let mut client = connect_from(Ipv4Addr::LOCALHOST, server).map_err(|error| error.to_string())?;
+        let _ = client.write_all(b"HEAD / HTTP/1.0\r\n\r\n");
+        client.read_to_end(&mut Vec::new()).map_err(|error| error.to_string())
+    });
+    service.update(&json!({"max_connections": 10}));
+
+    let mut client = download();
+    client.read_exact(&mut [0]).unwrap();
+    gateway.process.as_mut().unwrap().terminate();
+    read_slowly(&mut client);
     std::mem::forget(service);
 }
 
@@ -503,8 +565,14 @@ fn token_works_once_and_revocation_cuts_off_at_once() {
         .to_owned();
     await_output(&cluster, "status", "does not have the gateway's identity");
     cli(&cluster, &format!("rollback {before} --yes"));
-    gateway.await_state(&cluster, "not-enrolled");
+    await_event(&cluster, "gateway-down", |_| true);
+    assert_refused(cli(&cluster, "status"), "gateway dmz-1: no connection from n1");
     gateway.serve(&cluster, "dmz-1");
+    eventually("the outage ends", limits::START, || {
+        let counts = ["gateway-down", "gateway-up"].map(|name| events(&cluster, name).len());
+        (counts[0] == counts[1]).then_some(()).ok_or(format!("{counts:?}"))
+    });
+    assert!(cluster.path("dmz-1/gateway.json.old").exists());
     gateway.await_state(&cluster, "healthy");
 
     let before = cluster.api(0).get("/api/v1/gateways").json()["revision"].clone();

@@ -114,7 +114,7 @@ def create_cluster():
             "type": "sftp", "host": OUTSIDE, "username": "root", "root": str(FOLDER / "partner"), **published,
             "private_key": (FOLDER / "client").read_text(), "host_keys": [(FOLDER / "partner-host.pub").read_text().strip()]}),
         ("transfer", "push", {
-            "source": {"storage": "files", "path": "/out", "stable_for": "0s"}, "after": "delete",
+            "source": {"storage": "files", "path": "/out", "stable_for": "0s"}, "after": "delete", "trigger": {"interval": "1s"},
             "destinations": [{"storage": "partner"}]}),
         ("certificate", "files", {"self_signed": {"names": [PUBLIC]}}),
         ("service", "sftp", {"port": 2022, "public_port": 22, "host_keys": ["known"], **published}),

@@ -59,12 +59,23 @@ pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Maximum number of bytes that are relayed at once. A connection holds this memory only while it has data.
 pub const CHUNK_BYTES: usize = 128 * 1024;
+/// Maximum number of unsent bytes in a socket, and the receive buffer of a tunnel to a slow peer. A node takes data for
+/// delivered once it has written it, so its timeouts would expire while large buffers are still draining.
+pub const BUFFER_BYTES: u32 = 128 * 1024;
+/// A peer that takes fewer bytes per second is slow.
+pub const SLOW_RATE: f64 = 1_000_000.0;
+/// Time for which a peer must have held up its connection before its rate is judged.
+pub const SLOW_TIME: Duration = Duration::from_millis(250);
+/// Time after which a client that does not take a chunk is stalled, and is reset if its place is needed.
+pub const STALL_AGE: Duration = Duration::from_secs(10);
+/// Maximum number of stalled clients of one service. Beyond it, the oldest is reset.
+pub const MAX_STALLED: usize = 1024;
 /// Time after which a connection is reset whose peer does not take a chunk. The node's own timeouts are shorter, but it
 /// cannot signal them past unread data.
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// Time allowed for relaying what a peer has sent before its connection failed.
 pub const FAILURE_GRACE: Duration = Duration::from_secs(2);
-/// A stopping gateway exits once it has relayed nothing for this time.
-pub const STOP_IDLE: Duration = Duration::from_secs(1);
+/// A stopping gateway exits once it has had nothing to relay for this time.
+pub const STOP_IDLE: Duration = Duration::from_secs(3);
 /// Maximum time for which a stopping gateway keeps relaying.
 pub const STOP_TIMEOUT: Duration = Duration::from_secs(30);

@@ -22,6 +22,8 @@ use rustls::{
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
+use crate::limits::BUFFER_BYTES;
+
 const ALPN: &[u8] = b"argosy-gateway/1";
 /// What precedes an Ed25519 key in a `SubjectPublicKeyInfo` (RFC 8410, section 4).
 const KEY_PREFIX: &[u8] = b"\x30\x2a\x30\x05\x06\x03\x2b\x65\x70\x03\x21\x00";
@@ -53,6 +55,7 @@ pub fn client_config(key: &PrivateKey, gateway_key: Option<PublicKey>) -> Result
 /// Performs a gateway's part of the handshake. The caller must limit the time.
 pub async fn accept(config: Arc<ServerConfig>, socket: TcpStream) -> io::Result<Tunnel> {
     socket.set_nodelay(true)?;
+    limit_unsent(&socket)?;
     let transport = TunnelTransport::new(Arc::new(socket));
     Ok(Tunnel(TlsAcceptor::from(config).accept(transport).await?.into()))
 }
@@ -60,6 +63,7 @@ pub async fn accept(config: Arc<ServerConfig>, socket: TcpStream) -> io::Result<
 /// Performs a node's part of the handshake. The caller must limit the time.
 pub async fn connect(config: Arc<ClientConfig>, socket: TcpStream) -> io::Result<Tunnel> {
     enable_keepalive(&socket)?;
+    limit_unsent(&socket)?;
     // An address is not sent, and the key identifies the gateway.
     let (name, transport) = (
         ServerName::from(Ipv4Addr::UNSPECIFIED),
@@ -68,6 +72,11 @@ pub async fn connect(config: Arc<ClientConfig>, socket: TcpStream) -> io::Result
     Ok(Tunnel(
         TlsConnector::from(config).connect(name, transport).await?.into(),
     ))
+}
+
+/// Keeps the kernel from queueing much more than the network can carry.
+pub(crate) fn limit_unsent(socket: &TcpStream) -> io::Result<()> {
+    socket2::SockRef::from(socket).set_tcp_notsent_lowat(BUFFER_BYTES)
 }
 
 /// Returns the key that the other end has proven to hold.

@@ -801,6 +801,7 @@ fn events_are_single_lines_with_envelope_and_bounded_text() {
         node_events(),
         transfer_events(),
         share_events(),
+        gateway_events(),
     ]
     .concat()
     {
@@ -818,9 +819,26 @@ fn events_are_single_lines_with_envelope_and_bounded_text() {
     }
 }
 
+fn gateway_events() -> Vec<(u32, &'static str, Event)> {
+    let enrolled = Event::GatewayEnrolled {
+        gateway: name(),
+        public_key: text(),
+    };
+    let down = Event::GatewayDown {
+        gateway: name(),
+        reason: text(),
+    };
+    vec![
+        (410, "gateway-enrolled", enrolled),
+        (411, "gateway-down", down),
+        (412, "gateway-up", Event::GatewayUp { gateway: name() }),
+    ]
+}
+
 #[test]
 fn event_numbers_and_names_are_stable() {
     let all = [
+        gateway_events(),
         client_events(),
         change_events(),
         handler_events(),

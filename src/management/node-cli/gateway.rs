@@ -18,7 +18,7 @@ use super::owner::switch_to_owner;
 use super::serve::{ServeError, log_to_stderr, notify_systemd};
 
 const DEFAULT_DATA_DIR: &str = "/var/lib/argosy-gateway";
-/// The only file in a gateway's data directory.
+/// The file in a gateway's data directory.
 pub const IDENTITY_FILE: &str = "gateway.json";
 
 /// Runs the command.
@@ -48,7 +48,7 @@ pub fn run(global: &GlobalArgs, command: LocalGatewayCommand) -> Result<(), CliE
 
 fn missing_token(message: String) -> CliError {
     CliError::usage(message)
-        .with_hint("run `argosy gateway create` on a node, and pass its token with --token-stdin or --token-file FILE")
+        .with_hint("on a node, run `argosy gateway create`, or `argosy gateway rotate` for an existing gateway; pass the token with --token-stdin or --token-file FILE")
 }
 
 fn read_token(global: &GlobalArgs, args: &TokenArgs) -> Result<Option<Token>, CliError> {
@@ -58,8 +58,8 @@ fn read_token(global: &GlobalArgs, args: &TokenArgs) -> Result<Option<Token>, Cl
         None => return Ok(None),
     };
     let invalid = || {
-        CliError::failed("this is not a complete gateway token")
-            .with_hint("copy the whole line that starts with `argosy_gateway_`")
+        CliError::failed("this is not a valid gateway token")
+            .with_hint("copy the whole line that starts with `argosy_gateway_`, once")
     };
     Token::parse(&text).map(Some).ok_or_else(invalid)
 }
@@ -80,7 +80,18 @@ fn load_or_create(data: &Path, token: Option<Token>) -> Result<(Identity, bool),
             "{} is missing or damaged, so a token is required",
             path.display()
         ))),
-        (_, Some(token)) => {
+        (stored, Some(token)) => {
+            if stored.is_some() {
+                // The token may be that of another gateway, which only the nodes can tell.
+                let previous = path.with_extension("json.old");
+                std::fs::rename(&path, &previous).map_err(|error| {
+                    CliError::failed(format!("cannot rename {}", path.display())).with_source(error)
+                })?;
+                output::warn(format!(
+                    "this token replaces the gateway's identity; to undo that, rename {} to {IDENTITY_FILE}",
+                    previous.display()
+                ));
+            }
             let identity = Identity::generate(&token).map_err(CliError::other)?;
             sys::create_private_dir(data)?;
             sys::write_file(&path, &serde_json::to_vec(&identity).map_err(CliError::other)?, 0o600)?;

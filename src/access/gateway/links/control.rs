@@ -40,7 +40,7 @@ pub(super) async fn run(links: Arc<Links>, link: Arc<Link>, is_ready: ReadinessC
             if let Some(control) = link.control.lock().take() {
                 control.reservations.lock().clear();
             }
-            outage.continues(&link, error.to_string());
+            outage.continues(&links, &link, error.to_string());
             sleep(RECONNECT_DELAY).await;
         }
     };
@@ -51,27 +51,24 @@ pub(super) async fn run(links: Arc<Links>, link: Arc<Link>, is_ready: ReadinessC
     }
 }
 
-/// A time without a control connection.
+/// Since when there has been no control connection.
 #[derive(Default)]
-struct Outage {
-    since: Option<Instant>,
-    is_recorded: bool,
-}
+struct Outage(Option<Instant>);
 
 impl Outage {
-    fn continues(&mut self, link: &Link, reason: String) {
+    fn continues(&mut self, links: &Links, link: &Link, reason: String) {
         let (gateway, mut report) = (link.gateway.name.clone(), link.report.lock());
         (report.error, report.claims) = (Some(reason.clone()), GatewayClaims::default());
-        if self.since.get_or_insert_with(Instant::now).elapsed() >= OUTAGE && report.enrolled && !self.is_recorded {
-            self.is_recorded = true;
+        let is_long = self.0.get_or_insert_with(Instant::now).elapsed() >= OUTAGE;
+        if is_long && link.gateway.spec.is_in_service() && links.down.lock().insert(gateway.clone()) {
             tracing::warn!(%gateway, reason, "gateway unreachable");
             link.node.journal.record(Event::GatewayDown { gateway, reason });
         }
     }
 
-    fn ends(&mut self, link: &Link) {
-        if std::mem::take(self).is_recorded {
-            let gateway = link.gateway.name.clone();
+    fn ends(&mut self, links: &Links, link: &Link) {
+        self.0 = None;
+        if let Some(gateway) = links.down.lock().take(&link.gateway.name) {
             tracing::info!(%gateway, "gateway reachable again");
             link.node.journal.record(Event::GatewayUp { gateway });
         }
@@ -117,7 +114,7 @@ async fn serve(
         loop {
             match timeout(CONTROL_TIMEOUT, wire::receive(&mut reader, MAX_GATEWAY_MESSAGE_BYTES)).await?? {
                 FromGateway::Report(claims) => {
-                    outage.ends(link);
+                    outage.ends(links, link);
                     let mut report = link.report.lock();
                     (report.error, report.claims) = (None, shortened(claims));
                 }
@@ -195,7 +192,9 @@ impl Drop for Release {
     fn drop(&mut self) {
         let (control, id) = (self.0.clone(), self.1);
         let reservation = control.reservations.lock().remove(&id);
+        // If possible it is queued at once, so that it precedes the session's next reservation.
         if let Some(address) = reservation.and_then(|reservation| reservation.address)
+            && control.sender.try_send(FromNode::Release(id, address)).is_err()
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
             runtime.spawn(async move { control.send(FromNode::Release(id, address)).await });

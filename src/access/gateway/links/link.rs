@@ -13,7 +13,6 @@ use argosy_net::gateway::Target;
 use argosy_node::{CommitError, NodeHandle};
 use argosy_util::text::excerpt;
 use parking_lot::Mutex;
-use rustls::AlertDescription;
 use tokio::net::TcpStream;
 use tokio::sync::{OnceCell, Semaphore, SetOnce};
 use tokio::time::error::Elapsed;
@@ -52,7 +51,9 @@ impl From<io::Error> for LinkError {
         use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
         match error.get_ref().and_then(|cause| cause.downcast_ref()) {
             Some(
-                rustls::Error::InvalidCertificate(_) | rustls::Error::AlertReceived(AlertDescription::AccessDenied),
+                rustls::Error::InvalidCertificate(_)
+                | rustls::Error::AlertReceived(_)
+                | rustls::Error::InvalidMessage(_),
             ) => Self::OtherIdentity,
             _ if matches!(error.kind(), BrokenPipe | ConnectionReset | UnexpectedEof) => Self::Closed,
             _ => Self::Io(error),

@@ -3,7 +3,7 @@
 mod control;
 mod link;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::{fmt, io};
 
@@ -41,6 +41,8 @@ pub struct Links {
     node: NodeHandle,
     links: Mutex<BTreeMap<Name, Arc<Link>>>,
     services: Mutex<BTreeMap<Name, OpenService>>,
+    /// The gateways whose latest event is `gateway-down`.
+    down: Mutex<BTreeSet<Name>>,
     /// The revision that `links` reflects.
     revision: watch::Sender<u64>,
 }
@@ -52,6 +54,7 @@ impl Links {
             node,
             links: Mutex::default(),
             services: Mutex::default(),
+            down: Mutex::default(),
             revision: watch::Sender::default(),
         })
     }
@@ -95,6 +98,7 @@ impl Links {
                 link
             });
         }
+        self.down.lock().retain(|name| view.gateways.contains_key(name));
         self.revision.send_replace(view.revision);
     }
 
@@ -158,12 +162,18 @@ impl Links {
         links.iter().map(describe).collect()
     }
 
-    /// Adds the metrics of the enrolled gateways.
+    /// Adds the metrics of the gateways that are in service.
     pub fn report_metrics(&self, samples: &mut Samples) {
-        for (name, report) in self.reports().iter().filter(|(_, report)| report.enrolled) {
+        let (view, mut reports) = (self.node.view(), self.reports());
+        reports.retain(|name, _| {
+            view.gateways
+                .get(name)
+                .is_some_and(|gateway| gateway.spec.is_in_service())
+        });
+        for (name, report) in &reports {
             samples.gauge(
                 "argosy_gateway_connected",
-                "1 if this node is connected to the gateway. Disabled gateways, and those that are not enrolled, are left out.",
+                "1 if this node is connected to the gateway. Disabled gateways, and those that were never enrolled, are left out.",
                 &[("gateway", name.as_str())],
                 report.error.is_none(),
             );

@@ -26,6 +26,8 @@ pub(super) struct GatewayMetrics {
     pub(super) outbound: Counter,
     /// Has one additional reference for each relayed connection.
     connections: Arc<()>,
+    /// Has one additional reference for each chunk that waits for a peer outside.
+    writes: Arc<()>,
 }
 
 impl GatewayMetrics {
@@ -50,6 +52,7 @@ impl GatewayMetrics {
             inbound: bytes.with(["inbound"]),
             outbound: bytes.with(["outbound"]),
             connections: Arc::default(),
+            writes: Arc::default(),
             registry,
         }
     }
@@ -57,6 +60,15 @@ impl GatewayMetrics {
     /// Counts a connection until the result is dropped.
     pub(super) fn count_connection(&self) -> Arc<()> {
         self.connections.clone()
+    }
+
+    /// Counts a write until the result is dropped.
+    pub(super) fn count_write(&self) -> Arc<()> {
+        self.writes.clone()
+    }
+
+    pub(super) fn is_writing(&self) -> bool {
+        Arc::strong_count(&self.writes) > 1
     }
 
     pub(super) fn connections(&self) -> u64 {

@@ -108,12 +108,12 @@ impl Server {
         Box::pin(async move {
             self.is_stopping.store(true, Ordering::Relaxed);
             self.update_ports().await;
-            let (deadline, mut relayed) = (Instant::now() + STOP_TIMEOUT, None);
-            while self.metrics.connections() > 0
-                && Instant::now() < deadline
-                && relayed.replace(self.metrics.relayed_bytes()) != relayed
-            {
-                sleep(STOP_IDLE).await;
+            let (started, mut active, mut relayed) = (Instant::now(), Instant::now(), None);
+            while self.metrics.connections() > 0 && started.elapsed() < STOP_TIMEOUT && active.elapsed() < STOP_IDLE {
+                if relayed.replace(self.metrics.relayed_bytes()) != relayed || self.metrics.is_writing() {
+                    active = Instant::now();
+                }
+                sleep(STOP_IDLE / 30).await;
             }
         })
     }
@@ -141,7 +141,7 @@ impl Server {
                     Ok(None) => {}
                     Err(error) => {
                         if let Some(suppressed) = this.log_limiter.try_acquire() {
-                            tracing::warn!(%from, %error, suppressed, "refused a connection on the port for nodes; if it is from a node, check `argosy status` there");
+                            tracing::warn!(%from, %error, suppressed, "refused a connection on the port for nodes; if it is from a node, this gateway may need a new token: check `argosy status` there");
                         }
                     }
                 }
@@ -200,7 +200,8 @@ impl Server {
             }
         };
         let result: io::Result<()> = tokio::select! { result = write => result, result = read => result };
-        tracing::warn!(
+        // A node also disconnects after the enrollment, and when the gateway's resource changes.
+        tracing::info!(
             node,
             reason = result.err().map(|error| error.kind().to_string()),
             "node disconnected"
@@ -245,7 +246,7 @@ impl Server {
         if wire::send(&mut tunnel.0, &reply).await.is_ok()
             && let Ok(server) = server
         {
-            relay::run(server, Box::new(tunnel), &self.metrics).await;
+            relay::run(server, Box::new(tunnel), None, &self.metrics).await;
         }
     }
 }

@@ -86,6 +86,7 @@ fn open_port(address: SocketAddr) -> Result<TcpListener, String> {
         let hint = match error.kind() {
             io::ErrorKind::PermissionDenied => "; a port below 1024 needs the capability CAP_NET_BIND_SERVICE",
             io::ErrorKind::AddrNotAvailable => "; `service_address` must be an address of the gateway, or 0.0.0.0",
+            io::ErrorKind::AddrInUse => "; change the service's `public_port` or the gateway's `service_address`",
             _ => "",
         };
         format!("failed to bind {address}: {error}{hint}")
@@ -174,7 +175,7 @@ impl Server {
             return self.reject(&service, client, "no-node");
         };
         self.metrics.accepted.with([service.as_str()]).add(1);
-        relay::run(socket, tunnel, &self.metrics).await;
+        relay::run(socket, tunnel, Some(&slot), &self.metrics).await;
     }
 
     fn reject(&self, service: &Name, client: SocketAddr, reason: &str) {

@@ -7,17 +7,21 @@ use std::future::{pending, poll_fn};
 use std::io;
 use std::pin::pin;
 use std::task::ready;
+use std::time::Duration;
 
 use argosy_events::metrics::Counter;
 use argosy_net::Tunnel;
-use rustix::net::sockopt::set_socket_linger;
+use futures_util::future::OptionFuture;
+use rustix::net::sockopt::{set_socket_linger, set_socket_recv_buffer_size};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, Interest};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{ReadHalf, WriteHalf};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::health::GatewayMetrics;
-use crate::limits::{CHUNK_BYTES, FAILURE_GRACE, STALL_TIMEOUT};
+use super::slots::Slot;
+use crate::limits::{BUFFER_BYTES, CHUNK_BYTES, FAILURE_GRACE, SLOW_RATE, SLOW_TIME, STALL_TIMEOUT};
+use crate::tls::limit_unsent;
 
 /// The side of a copy that has failed.
 enum Failure {
@@ -25,13 +29,19 @@ enum Failure {
     Destination,
 }
 
-/// Relays until the node closes the tunnel or either side fails.
-pub(super) async fn run(mut outside: TcpStream, mut tunnel: Box<Tunnel>, metrics: &GatewayMetrics) {
+/// Relays until the node closes the tunnel or either side fails. A client of a service has a `slot`.
+pub(super) async fn run(
+    mut outside: TcpStream,
+    mut tunnel: Box<Tunnel>,
+    slot: Option<&Slot>,
+    metrics: &GatewayMetrics,
+) {
     let (_counted, inside) = (metrics.count_connection(), tunnel.tcp().clone());
     // From here on both sockets are reset when they are closed, also if this process is killed.
     if outside
         .set_zero_linger()
         .and(outside.set_nodelay(true))
+        .and(limit_unsent(&outside))
         .and(inside.set_zero_linger())
         .is_err()
     {
@@ -41,7 +51,7 @@ pub(super) async fn run(mut outside: TcpStream, mut tunnel: Box<Tunnel>, metrics
         let (from_outside, to_outside) = outside.split();
         let (from_node, to_node) = tokio::io::split(&mut tunnel.0);
         let mut inbound = pin!(copy_inbound(from_outside, to_node, &inside, &metrics.inbound));
-        let mut outbound = pin!(copy_outbound(from_node, to_outside, &inside, &metrics.outbound));
+        let mut outbound = pin!(copy_outbound(from_node, to_outside, &inside, slot, metrics));
         tokio::select! {
             biased;
             result = &mut outbound => result.is_ok(),
@@ -96,8 +106,10 @@ async fn copy_outbound(
     mut from_node: impl AsyncRead + Unpin,
     mut outside: WriteHalf<'_>,
     inside: &TcpStream,
-    bytes: &Counter,
+    slot: Option<&Slot>,
+    metrics: &GatewayMetrics,
 ) -> io::Result<()> {
+    let (mut total, mut waited) = (0, Duration::ZERO);
     loop {
         let read = poll_fn(|context| {
             let mut chunk = Vec::with_capacity(CHUNK_BYTES);
@@ -108,7 +120,18 @@ async fn copy_outbound(
         if chunk.is_empty() {
             break;
         }
-        write(&mut outside, chunk, bytes).await?;
+        let (started, _counted) = (Instant::now(), metrics.count_write());
+        total += chunk.len() as u64;
+        tokio::select! {
+            biased;
+            result = write(&mut outside, chunk, &metrics.outbound) => result?,
+            Some(()) = OptionFuture::from(slot.map(Slot::stall)) => return Err(io::ErrorKind::TimedOut.into()),
+        }
+        waited += started.elapsed();
+        // A fixed size would slow down fast peers of a distant node, so only a slow peer gets one.
+        if waited > SLOW_TIME && (total as f64) < SLOW_RATE * waited.as_secs_f64() {
+            set_socket_recv_buffer_size(inside, BUFFER_BYTES as usize)?;
+        }
     }
     outside.shutdown().await?;
     let _ = inside.peek(&mut [0]).await;

@@ -7,13 +7,27 @@ use std::sync::Arc;
 use argosy_net::{ConnectionLimitError, PermitLimits};
 use argosy_util::address::client_network;
 use parking_lot::Mutex;
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 
-use crate::limits::MAX_OFFERS_PER_ADDRESS;
+use crate::limits::{MAX_OFFERS_PER_ADDRESS, MAX_STALLED, STALL_AGE};
 
 /// The connections of one port.
-#[derive(Default)]
-pub(super) struct Slots(Mutex<Counts>);
+pub(super) struct Slots {
+    counts: Mutex<Counts>,
+    stalled: Semaphore,
+    /// Ends stalled connections, the oldest first.
+    eviction: Notify,
+}
+
+impl Default for Slots {
+    fn default() -> Self {
+        Self {
+            counts: Mutex::default(),
+            stalled: Semaphore::new(MAX_STALLED),
+            eviction: Notify::new(),
+        }
+    }
+}
 
 #[derive(Default)]
 struct Counts {
@@ -31,8 +45,9 @@ pub(super) struct Slot {
 
 impl Slots {
     pub(super) fn take(self: &Arc<Self>, address: IpAddr, limits: PermitLimits) -> Result<Slot, ConnectionLimitError> {
-        let (network, mut counts) = (client_network(address).addr(), self.0.lock());
+        let (network, mut counts) = (client_network(address).addr(), self.counts.lock());
         if counts.total >= limits.total {
+            self.eviction.notify_waiters();
             return Err(ConnectionLimitError::Total(counts.total));
         }
         let first = || (0, Arc::new(Semaphore::new(MAX_OFFERS_PER_ADDRESS)));
@@ -47,13 +62,62 @@ impl Slots {
     }
 }
 
+impl Slot {
+    /// Is polled while the client takes no data, and returns when it must give up its place. The node cannot end such a
+    /// connection, because its close waits behind the unread data.
+    pub(super) async fn stall(&self) {
+        tokio::time::sleep(STALL_AGE).await;
+        let Slots { stalled, eviction, .. } = &*self.slots;
+        if stalled.available_permits() == 0 {
+            eviction.notify_one();
+        }
+        let _permit = stalled.acquire().await;
+        eviction.notified().await;
+    }
+}
+
 impl Drop for Slot {
     fn drop(&mut self) {
-        let mut counts = self.slots.0.lock();
+        let mut counts = self.slots.counts.lock();
         counts.total -= 1;
         match counts.by_network.get_mut(&self.network) {
             Some((count @ 2.., _)) => *count -= 1,
             _ => drop(counts.by_network.remove(&self.network)),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::task::JoinSet;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn stalled_clients_give_up_their_places() {
+        let (slots, total, mut stalls) = (Arc::new(Slots::default()), MAX_STALLED as u32 + 1, JoinSet::new());
+        let take = || {
+            slots.take(
+                [192, 0, 2, 1].into(),
+                PermitLimits {
+                    total,
+                    per_address: total,
+                },
+            )
+        };
+        for number in 0..total {
+            let slot = take().unwrap();
+            stalls.spawn(async move {
+                slot.stall().await;
+                number
+            });
+            tokio::time::sleep(STALL_AGE / 2).await;
+        }
+        assert_eq!(stalls.join_next().await.unwrap().unwrap(), 0);
+        tokio::time::sleep(STALL_AGE).await;
+        let _reading = take().unwrap();
+        assert!(stalls.try_join_next().is_none() && take().is_err());
+        assert_eq!(stalls.join_all().await.len(), MAX_STALLED);
+        assert!(take().is_ok());
     }
 }

@@ -145,7 +145,7 @@ pub enum GatewayState {
     Degraded,
     /// No node is connected.
     Unreachable,
-    /// It has not used its token yet.
+    /// It has never used a token.
     NotEnrolled,
     /// The resource is disabled.
     Disabled,

@@ -48,7 +48,8 @@ pub(super) fn describe(
         address: gateway.spec.address.clone(),
         state: match gateway.spec.key() {
             _ if !gateway.spec.enabled => GatewayState::Disabled,
-            None => GatewayState::NotEnrolled,
+            None if !gateway.spec.is_in_service() => GatewayState::NotEnrolled,
+            None => GatewayState::Unreachable,
             Some(_) if nodes.is_empty() => GatewayState::Unreachable,
             Some(_) if problems.is_empty() => GatewayState::Healthy,
             Some(_) => GatewayState::Degraded,

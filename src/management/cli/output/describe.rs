@@ -34,6 +34,11 @@ fn render_section(object: &Value, indent: &str) -> String {
     for name in field_names(std::slice::from_ref(object)) {
         let (label, value) = (label(name), &object[name]);
         let body = match value {
+            Value::Object(weights) if name == "weights" => {
+                let weights = Vec::from_iter(weights.iter().map(|(node, weight)| format!("{node}={weight}")));
+                lines.push((label, weights.join(", ")));
+                continue;
+            }
             Value::Object(_) => render_section(value, &inner),
             Value::Array(rows) if rows.iter().all(Value::is_object) => render_rows(rows, &inner),
             Value::String(text) if text.contains('\n') => {

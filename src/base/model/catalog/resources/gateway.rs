@@ -56,6 +56,8 @@ pub struct GatewayKeys {
     pub token_expires_at: UnixMillis,
     /// The gateway's public key, once it is enrolled.
     pub gateway_key: Option<[u8; 32]>,
+    /// Whether the gateway was enrolled with an earlier token.
+    pub was_enrolled: bool,
 }
 
 impl Resource for Gateway {
@@ -114,6 +116,13 @@ impl Gateway {
     /// Returns the gateway's public key, once it is enrolled.
     pub fn key(&self) -> Option<[u8; 32]> {
         self.keys.as_ref()?.gateway_key
+    }
+
+    /// Returns whether the gateway has ever been enrolled, so that its absence is an outage.
+    pub fn is_in_service(&self) -> bool {
+        self.keys
+            .as_ref()
+            .is_some_and(|keys| keys.gateway_key.is_some() || keys.was_enrolled)
     }
 }
 

@@ -15,7 +15,8 @@ const TOKEN_LIFETIME: TimeSpan = TimeSpan::days(7);
 impl Extension for Gateway {
     fn build(input: Input, request: &mut Request<'_>) -> Result<Self, Problem> {
         let (spec, context): (Self, _) = (request.parse()?, request.context);
-        if let Some(current) = context.view.gateways.get(&request.key.name).filter(|_| !input.rotate) {
+        let current = context.view.gateways.get(&request.key.name);
+        if let Some(current) = current.filter(|_| !input.rotate) {
             request.uses_current = true;
             let keys = current.spec.keys.clone();
             return Ok(Self { keys, ..spec });
@@ -31,6 +32,7 @@ impl Extension for Gateway {
             token_key: token.key.public(),
             token_expires_at: UnixMillis(context.now.0.saturating_add(TOKEN_LIFETIME.signed_millis())),
             gateway_key: None,
+            was_enrolled: current.is_some_and(|current| current.spec.is_in_service()),
         });
         request.secret = Some(token.encode());
         Ok(Self { keys, ..spec })
