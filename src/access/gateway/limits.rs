@@ -64,7 +64,7 @@ pub const CHUNK_BYTES: usize = 128 * 1024;
 pub const BUFFER_BYTES: u32 = 128 * 1024;
 /// A peer that takes fewer bytes per second is slow.
 pub const SLOW_RATE: f64 = 1_000_000.0;
-/// Time for which a peer must have held up its connection before its rate is judged.
+/// Time that writes to a peer must have taken in total before its rate is computed.
 pub const SLOW_TIME: Duration = Duration::from_millis(250);
 /// Time after which a client that does not take a chunk is stalled, and is reset if its place is needed.
 pub const STALL_AGE: Duration = Duration::from_secs(10);

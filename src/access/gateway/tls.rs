@@ -79,7 +79,7 @@ pub(crate) fn limit_unsent(socket: &TcpStream) -> io::Result<()> {
     socket2::SockRef::from(socket).set_tcp_notsent_lowat(BUFFER_BYTES)
 }
 
-/// Returns the key that the other end has proven to hold.
+/// Returns the authenticated public key of the other end.
 pub fn peer_key(tunnel: &Tunnel) -> Option<PublicKey> {
     parse_key(tunnel.0.get_ref().1.peer_certificates()?.first()?)
 }

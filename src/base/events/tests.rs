@@ -822,7 +822,7 @@ fn events_are_single_lines_with_envelope_and_bounded_text() {
 fn gateway_events() -> Vec<(u32, &'static str, Event)> {
     let enrolled = Event::GatewayEnrolled {
         gateway: name(),
-        public_key: text(),
+        public_key: "00".to_owned(),
     };
     let down = Event::GatewayDown {
         gateway: name(),

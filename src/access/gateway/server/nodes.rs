@@ -191,7 +191,7 @@ impl Nodes {
                         ANSWER_TIMEOUT
                     }
                     None => {
-                        // A node declines while it opens its ports or is overloaded, so it is asked again.
+                        // A node declines while it opens its ports or is overloaded, so it gets the offer again.
                         asked = &asked - &std::mem::take(&mut declined);
                         SEARCH_INTERVAL
                     }
