@@ -1,4 +1,4 @@
-//! Tests a gateway: real clients work in a home folder that is on another server.
+//! Real clients work in a home folder that is on another server.
 
 use std::fs;
 use std::path::Path;
@@ -78,7 +78,7 @@ fn assert_clients_work(site: &Site, home: &Path) {
 }
 
 #[test]
-fn gateway_to_openssh_serves_every_protocol_and_recovers() {
+fn home_on_openssh_serves_every_protocol_and_recovers() {
     let _guard = concurrent_guard();
     let server = Sshd::start();
     let mut spec = json!({
@@ -126,7 +126,7 @@ fn gateway_to_openssh_serves_every_protocol_and_recovers() {
 
 #[test]
 #[ignore = "full: slow client test"]
-fn gateway_to_ftp_and_webdav_serves_every_protocol() {
+fn home_on_ftp_and_webdav_serves_every_protocol() {
     let _guard = concurrent_guard();
     let inside = Cluster::start(1);
     let (user, host) = (Account::create(&inside), inside.nodes[0].socket_addr(0).ip());
