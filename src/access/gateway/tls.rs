@@ -10,7 +10,7 @@ use argosy_crypto::gateway::{PrivateKey, PublicKey};
 use argosy_net::{Tunnel, TunnelTransport, enable_keepalive};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{AlwaysResolvesClientRawPublicKeys, Resumption};
-use rustls::crypto::{WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls13_signature_with_raw_key};
+use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, aws_lc_rs, verify_tls13_signature_with_raw_key};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{AlwaysResolvesServerRawPublicKeys, NoServerSessionStorage};
@@ -28,9 +28,17 @@ const ALPN: &[u8] = b"argosy-gateway/1";
 /// What precedes an Ed25519 key in a `SubjectPublicKeyInfo` (RFC 8410, section 4).
 const KEY_PREFIX: &[u8] = b"\x30\x2a\x30\x05\x06\x03\x2b\x65\x70\x03\x21\x00";
 
+/// Offers only the fastest cipher, because most of a tunnel's bytes are encrypted a second time.
+fn provider() -> Arc<CryptoProvider> {
+    Arc::new(CryptoProvider {
+        cipher_suites: vec![aws_lc_rs::cipher_suite::TLS13_AES_128_GCM_SHA256],
+        ..aws_lc_rs::default_provider()
+    })
+}
+
 /// Builds a gateway's configuration, which accepts only `node_key`.
 pub fn server_config(key: &PrivateKey, node_key: PublicKey) -> Result<Arc<ServerConfig>, Error> {
-    let mut config = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
+    let mut config = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])?
         .with_client_cert_verifier(Pinned::new(Some(node_key)))
         .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(certified(key)?)));
@@ -42,7 +50,7 @@ pub fn server_config(key: &PrivateKey, node_key: PublicKey) -> Result<Arc<Server
 
 /// Builds a node's configuration. Without `gateway_key` it accepts any key, and is good only for an enrollment.
 pub fn client_config(key: &PrivateKey, gateway_key: Option<PublicKey>) -> Result<Arc<ClientConfig>, Error> {
-    let mut config = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
+    let mut config = ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13])?
         .dangerous()
         .with_custom_certificate_verifier(Pinned::new(gateway_key))
