@@ -62,6 +62,10 @@ pub const CHUNK_BYTES: usize = 128 * 1024;
 /// Maximum number of unsent bytes in a socket, and the receive buffer of a tunnel to a slow peer. A node takes data for
 /// delivered once it has written it, so its timeouts would expire while large buffers are still draining.
 pub const BUFFER_BYTES: u32 = 128 * 1024;
+/// A node is near once it has completed a handshake within this time.
+pub const NEAR_HANDSHAKE: Duration = Duration::from_millis(10);
+/// The receive buffer of a tunnel from a near node. That of a distant node grows as needed, unless its peer is slow.
+pub const NEAR_BUFFER_BYTES: usize = 256 * 1024;
 /// A peer that takes fewer bytes per second is slow.
 pub const SLOW_RATE: f64 = 1_000_000.0;
 /// Time that writes to a peer must have taken in total before its rate is computed.

@@ -7,8 +7,9 @@ mod ports;
 mod relay;
 mod slots;
 
+use std::collections::HashSet;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -20,6 +21,8 @@ use argosy_net::{LogLimiter, PermitLimits, Tunnel, dial, enable_keepalive};
 use argosy_util::crypto::RandomError;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use rustix::net::sockopt::set_socket_recv_buffer_size;
 use serde::{Deserialize, Serialize};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
@@ -32,7 +35,7 @@ use self::ports::Ports;
 use self::slots::Slots;
 use crate::limits::{
     CONNECT_TIMEOUT, CONTROL_TIMEOUT, HANDSHAKE_TIMEOUT, MAX_HANDSHAKES, MAX_HANDSHAKES_PER_ADDRESS,
-    MAX_NODE_MESSAGE_BYTES, MAX_QUEUED_MESSAGES, STOP_IDLE, STOP_TIMEOUT,
+    MAX_NODE_MESSAGE_BYTES, MAX_QUEUED_MESSAGES, NEAR_BUFFER_BYTES, NEAR_HANDSHAKE, STOP_IDLE, STOP_TIMEOUT,
 };
 use crate::tls;
 use crate::wire::{self, Connected, FromGateway, FromNode, Hello, Request};
@@ -71,6 +74,8 @@ pub struct Server {
     tls: Arc<rustls::ServerConfig>,
     proof: Vec<u8>,
     nodes: Nodes,
+    /// The addresses of the nodes whose tunnels need no large buffer.
+    near_nodes: Mutex<HashSet<IpAddr>>,
     ports: Ports,
     passive_ports: PassivePorts,
     metrics: GatewayMetrics,
@@ -90,6 +95,7 @@ impl Server {
             tls: tls::server_config(&key, identity.node_key).map_err(io::Error::other)?,
             proof: identity.proof,
             nodes: Nodes::default(),
+            near_nodes: Mutex::default(),
             ports: Ports::default(),
             passive_ports: PassivePorts::default(),
             metrics: GatewayMetrics::new(),
@@ -172,7 +178,14 @@ impl Server {
             self.clone().serve_http(socket).await;
             return Ok(None);
         }
+        let (started, from) = (Instant::now(), socket.peer_addr()?.ip());
         let mut tunnel = tls::accept(self.tls.clone(), socket).await?;
+        if started.elapsed() < NEAR_HANDSHAKE {
+            self.near_nodes.lock().insert(from);
+        }
+        if self.near_nodes.lock().contains(&from) {
+            set_socket_recv_buffer_size(tunnel.tcp(), NEAR_BUFFER_BYTES)?;
+        }
         let request = wire::receive(&mut tunnel.0, MAX_NODE_MESSAGE_BYTES).await?;
         Ok(Some((tunnel, request)))
     }
