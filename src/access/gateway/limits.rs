@@ -72,7 +72,7 @@ pub const SLOW_RATE: f64 = 1_000_000.0;
 pub const SLOW_TIME: Duration = Duration::from_millis(250);
 /// Time after which a client that does not take a chunk is stalled, and is reset if its place is needed.
 pub const STALL_AGE: Duration = Duration::from_secs(10);
-/// Maximum number of stalled clients of one service. Beyond it, the oldest is reset.
+/// Maximum number of stalled clients of one service, and of all other stalled connections. Beyond it, the oldest is reset.
 pub const MAX_STALLED: usize = 1024;
 /// Time after which a connection is reset whose peer does not take a chunk. The node's own timeouts are shorter, but it
 /// cannot signal them past unread data.

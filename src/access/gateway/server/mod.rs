@@ -78,6 +78,8 @@ pub struct Server {
     near_nodes: Mutex<HashSet<IpAddr>>,
     ports: Ports,
     passive_ports: PassivePorts,
+    /// Limits the stalled FTP data connections and outbound connections, which a node may have abandoned.
+    data_slots: Slots,
     metrics: GatewayMetrics,
     log_limiter: LogLimiter,
     is_stopping: AtomicBool,
@@ -98,6 +100,7 @@ impl Server {
             near_nodes: Mutex::default(),
             ports: Ports::default(),
             passive_ports: PassivePorts::default(),
+            data_slots: Slots::default(),
             metrics: GatewayMetrics::new(),
             log_limiter: LogLimiter::default(),
             is_stopping: AtomicBool::new(false),
@@ -259,7 +262,7 @@ impl Server {
         if wire::send(&mut tunnel.0, &reply).await.is_ok()
             && let Ok(server) = server
         {
-            relay::run(server, Box::new(tunnel), None, &self.metrics).await;
+            relay::run(server, Box::new(tunnel), &self.data_slots, &self.metrics).await;
         }
     }
 }

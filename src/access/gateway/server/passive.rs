@@ -115,7 +115,7 @@ impl Server {
                 let this = self.clone();
                 tokio::spawn(async move {
                     if let Some(tunnel) = this.nodes.offer(Candidates::Reserved(link, id), client, address).await {
-                        relay::run(socket, tunnel, None, &this.metrics).await;
+                        relay::run(socket, tunnel, &this.data_slots, &this.metrics).await;
                     }
                 });
             }

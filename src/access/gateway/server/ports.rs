@@ -81,7 +81,7 @@ impl Ports {
     }
 }
 
-fn open_port(address: SocketAddr) -> Result<TcpListener, String> {
+fn open_port(address: SocketAddr) -> io::Result<TcpListener> {
     argosy_net::bind(address).map_err(|error| {
         let hint = match error.kind() {
             io::ErrorKind::PermissionDenied => "; a port below 1024 needs the capability CAP_NET_BIND_SERVICE",
@@ -89,7 +89,7 @@ fn open_port(address: SocketAddr) -> Result<TcpListener, String> {
             io::ErrorKind::AddrInUse => "; change the service's `public_port` or the gateway's `service_address`",
             _ => "",
         };
-        format!("failed to bind {address}: {error}{hint}")
+        io::Error::new(error.kind(), format!("failed to bind {address}: {error}{hint}"))
     })
 }
 
@@ -123,7 +123,8 @@ impl Server {
                     let task = tokio::spawn(self.clone().accept_clients(service.clone(), listener));
                     open.insert(service, (address, task));
                 }
-                Err(reason) => {
+                Err(error) => {
+                    let reason = error.to_string();
                     if applied.failures.get(&service) != Some(&reason) {
                         tracing::error!(%service, reason, "failed to open port");
                     }
@@ -175,7 +176,7 @@ impl Server {
             return self.reject(&service, client, "no-node");
         };
         self.metrics.accepted.with([service.as_str()]).add(1);
-        relay::run(socket, tunnel, Some(&slot), &self.metrics).await;
+        relay::run(socket, tunnel, &slot.slots, &self.metrics).await;
     }
 
     fn reject(&self, service: &Name, client: SocketAddr, reason: &str) {

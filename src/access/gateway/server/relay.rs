@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use argosy_events::metrics::Counter;
 use argosy_net::Tunnel;
-use futures_util::future::OptionFuture;
 use rustix::net::sockopt::{set_socket_linger, set_socket_recv_buffer_size};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, Interest};
 use tokio::net::TcpStream;
@@ -19,7 +18,7 @@ use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::time::{Instant, timeout};
 
 use super::health::GatewayMetrics;
-use super::slots::Slot;
+use super::slots::Slots;
 use crate::limits::{BUFFER_BYTES, CHUNK_BYTES, FAILURE_GRACE, SLOW_RATE, SLOW_TIME, STALL_TIMEOUT};
 use crate::tls::limit_unsent;
 
@@ -29,13 +28,8 @@ enum Failure {
     Destination,
 }
 
-/// Relays until the node closes the tunnel or either side fails. A client of a service has a `slot`.
-pub(super) async fn run(
-    mut outside: TcpStream,
-    mut tunnel: Box<Tunnel>,
-    slot: Option<&Slot>,
-    metrics: &GatewayMetrics,
-) {
+/// Relays until the node closes the tunnel or either side fails. `slots` limits the connections that are stalled.
+pub(super) async fn run(mut outside: TcpStream, mut tunnel: Box<Tunnel>, slots: &Slots, metrics: &GatewayMetrics) {
     let (_counted, inside) = (metrics.count_connection(), tunnel.tcp().clone());
     // From here on both sockets are reset when they are closed, also if this process is killed.
     if outside
@@ -51,7 +45,7 @@ pub(super) async fn run(
         let (from_outside, to_outside) = outside.split();
         let (from_node, to_node) = tokio::io::split(&mut tunnel.0);
         let mut inbound = pin!(copy_inbound(from_outside, to_node, &inside, &metrics.inbound));
-        let mut outbound = pin!(copy_outbound(from_node, to_outside, &inside, slot, metrics));
+        let mut outbound = pin!(copy_outbound(from_node, to_outside, &inside, slots, metrics));
         tokio::select! {
             biased;
             result = &mut outbound => result.is_ok(),
@@ -106,7 +100,7 @@ async fn copy_outbound(
     mut from_node: impl AsyncRead + Unpin,
     mut outside: WriteHalf<'_>,
     inside: &TcpStream,
-    slot: Option<&Slot>,
+    slots: &Slots,
     metrics: &GatewayMetrics,
 ) -> io::Result<()> {
     let (mut total, mut waited) = (0, Duration::ZERO);
@@ -125,7 +119,7 @@ async fn copy_outbound(
         tokio::select! {
             biased;
             result = write(&mut outside, chunk, &metrics.outbound) => result?,
-            Some(()) = OptionFuture::from(slot.map(Slot::stall)) => return Err(io::ErrorKind::TimedOut.into()),
+            () = slots.stall() => return Err(io::ErrorKind::TimedOut.into()),
         }
         waited += started.elapsed();
         // A fixed size would slow down fast peers of a distant node, so only a slow peer gets one.

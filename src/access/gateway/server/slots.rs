@@ -37,7 +37,7 @@ struct Counts {
 
 /// Counts one connection until it is dropped.
 pub(super) struct Slot {
-    slots: Arc<Slots>,
+    pub(super) slots: Arc<Slots>,
     network: IpAddr,
     /// Limits the connections from the same address that are being offered.
     pub(super) offers: Arc<Semaphore>,
@@ -62,12 +62,12 @@ impl Slots {
     }
 }
 
-impl Slot {
+impl Slots {
     /// Is polled while the client takes no data, and returns when it must give up its place. The node cannot end such a
     /// connection, because its close waits behind the unread data.
     pub(super) async fn stall(&self) {
         tokio::time::sleep(STALL_AGE).await;
-        let Slots { stalled, eviction, .. } = &*self.slots;
+        let Slots { stalled, eviction, .. } = self;
         if stalled.available_permits() == 0 {
             eviction.notify_one();
         }
@@ -108,7 +108,7 @@ mod tests {
         for number in 0..total {
             let slot = take().unwrap();
             stalls.spawn(async move {
-                slot.stall().await;
+                slot.slots.stall().await;
                 number
             });
             tokio::time::sleep(STALL_AGE / 2).await;
