@@ -423,6 +423,20 @@ tests:
               summary: No backup contains the key of an encrypted storage.
               runbook: docs/operations/runbooks.md#argosystoragekeywithoutbackup
 
+  - name: ArgosyApprovalOverridden
+    interval: 1m
+    input_series:
+      - {series: 'argosy_approval_overrides_total{job="argosy", instance="n1"}', values: 0x5 1x5}
+      - {series: 'argosy_approval_overrides_total{job="argosy", instance="n2"}', values: 1x11}
+    alert_rule_test:
+      - alertname: ArgosyApprovalOverridden
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {job: argosy, instance: n1, severity: critical}
+            exp_annotations:
+              summary: A change was made on n1 with an emergency override.
+              runbook: docs/operations/runbooks.md#argosyapprovaloverridden
+
   - name: ArgosyGatewayDown and ArgosyGatewayDegraded
     interval: 1m
     input_series:

@@ -385,6 +385,13 @@ groups:
           summary: "{{ $labels.instance }} is slowing down an account that has used up its audit budget."
           runbook: docs/operations/runbooks.md#argosyaccountthrottled
 
+      - alert: ArgosyApprovalOverridden
+        expr: increase(argosy_approval_overrides_total[1h]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: A change was made on {{ $labels.instance }} with an emergency override.
+          runbook: docs/operations/runbooks.md#argosyapprovaloverridden
+
       - alert: ArgosyAuditConflict
         expr: argosy_audit_conflicts > 0
         for: 1m

@@ -107,6 +107,7 @@ impl Components {
         let sessions = sessions.iter().map(|session| (session.protocol(), &session.service));
         metrics::sessions(samples, &view, sessions);
         metrics::storages(samples, view.storages.keys(), |name| unhealthy.contains(name));
+        metrics::change_requests(samples, &view, now);
         argosy_auth::lockout::leader::report_metrics(samples, &view, now);
         argosy_certificates::metrics::report_metrics(samples, &view);
         argosy_encryption::report_metrics(samples, &view);

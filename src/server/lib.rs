@@ -125,6 +125,7 @@ impl Node {
             metrics: metrics.clone(),
             cluster: Arc::new(cluster.clone()),
         };
+        journal.set_view(node.views());
         let cx = Components::new(
             &config,
             node,

@@ -1,6 +1,7 @@
 //! Tests of the admin API.
 
 mod api;
+mod approval;
 mod changes;
 pub(super) mod events;
 mod history;
@@ -8,3 +9,4 @@ mod openapi;
 mod port;
 mod roles;
 mod search;
+pub(super) mod tenants;

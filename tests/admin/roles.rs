@@ -39,6 +39,7 @@ const KINDS: &[(&str, &str)] = &[
     ("transfer", "owner"),
     ("backup-schedule", "owner"),
     ("settings", "owner"),
+    ("tenant", "owner"),
 ];
 
 /// All other routes, each with the minimum role that may use it.
@@ -103,6 +104,10 @@ const OTHER_ROUTES: &[(&str, &str, &str)] = &[
     ("POST", "/api/v1/apply", "operator"),
     ("POST", "/api/v1/rollback", "operator"),
     ("GET", "/api/v1/export", "viewer"),
+    ("GET", "/api/v1/change-requests", "viewer"),
+    ("GET", "/api/v1/change-requests/{id}", "viewer"),
+    ("POST", "/api/v1/change-requests/{id}/approve", "operator"),
+    ("POST", "/api/v1/change-requests/{id}/reject", "operator"),
     ("GET", "/api/v1/accounts/{name}/endpoints", "viewer"),
     ("POST", "/api/v1/accounts/{name}/invitation", "operator"),
     ("DELETE", "/api/v1/accounts/{name}/invitation", "operator"),

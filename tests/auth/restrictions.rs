@@ -382,3 +382,49 @@ fn password_must_change_blocks_password_login() {
     );
     assert!(login.with_password().succeeds());
 }
+
+#[test]
+fn restrictions_of_inherited_groups_apply_to_members() {
+    let shared = shared_cluster();
+    let mut account = Account::create(&shared);
+    let (inner, outer) = (format!("{}-inner", account.name), format!("{}-outer", account.name));
+    let cli = |line: String| shared.cli(0, &crate::support::administrator::words(&line), b"");
+    cli(format!(
+        "group create {outer} --files-denied *.exe --max-upload-size 100B --password-min-length 40"
+    ))
+    .assert_ok();
+    cli(format!("group create {inner} --group {outer}")).assert_ok();
+    let mut client = start_client(&shared, &account, 1);
+    account.update(
+        &shared,
+        0,
+        json!({"groups": [inner], "restrictions": {"max_upload_size": 1000}}),
+    );
+    check(&mut client, "put /a.txt 100", None);
+    check(&mut client, "put /a.exe 1", Some(""));
+    check(&mut client, "put /b.txt 101", Some("must not exceed 100 bytes"));
+    let refused = shared.cli(
+        0,
+        &["account", "password", &account.name, "--password-stdin"],
+        b"correct horse battery staple\n",
+    );
+    assert!(refused.assert_failed().stderr.contains("40"));
+    let report = cli(format!("access check {}", account.name)).assert_ok().stdout;
+    assert!(
+        report.contains(&format!("group `{outer}`: restrictions.files_denied")),
+        "{report}"
+    );
+
+    let login = Login::new(&shared, &account, 2);
+    cli(format!("group set {outer} --required-auth password --wait")).assert_ok();
+    assert!(!login.succeeds() && login.clone().with_password().succeeds());
+    cli(format!("group set {outer} --required-auth any --wait")).assert_ok();
+    let mut client = start_client(&shared, &account, 1);
+    cli(format!("group set {outer} --allowed-network 192.0.2.0/24 --wait")).assert_ok();
+    client.expect("ended");
+    assert!(!login.succeeds());
+    let report = cli(format!("access check {} --address 10.0.0.1", account.name))
+        .assert_failed()
+        .stdout;
+    assert!(report.lines().next().unwrap().contains(&outer), "{report}");
+}

@@ -50,20 +50,21 @@ fn populate(cluster: &Cluster) {
 }
 
 /// Returns one address for each kind of page that `client` can reach, after checking its status and escaping.
-fn crawl(client: &Client) -> Vec<String> {
+pub(super) fn crawl(client: &Client) -> Vec<String> {
     let link = Regex::new(r##"<a [^>]*href="(/console[^"#]*(?:#38;[^"#]*)*)"##).unwrap();
     // Addresses that differ only in numbers or in the values of filters lead to the same kind of page.
     let variable = Regex::new(r"([?&]tab=[^&]*)|=[^&]*|[0-9]+").unwrap();
     let mut queue = VecDeque::from(["/console", "/console/setup"].map(|path| (path.to_owned(), String::new())));
-    let (mut seen, mut pages) = (BTreeSet::new(), Vec::new());
+    let (mut seen, mut pages, mut broken) = (BTreeSet::new(), Vec::new(), Vec::new());
     while let Some((path, source)) = queue.pop_front() {
         if !seen.insert(variable.replace_all(&path, "$1").into_owned()) {
             continue;
         }
         let response = client.get(&path);
         let text = response.text();
-        assert!(response.status < 400, "{source} links to {path}: {}", response.status);
-        if let Some(location) = response.header("location") {
+        if response.status >= 400 {
+            broken.push(format!("{source} links to {path}: {}", response.status));
+        } else if let Some(location) = response.header("location") {
             queue.push_back((location.to_owned(), path));
         } else if response.header("content-type").unwrap().starts_with("text/html") {
             assert!(!text.contains("<img src=x"), "{path} has unescaped text");
@@ -74,6 +75,7 @@ fn crawl(client: &Client) -> Vec<String> {
             pages.push(path);
         }
     }
+    assert!(broken.is_empty(), "{broken:#?}");
     pages
 }
 

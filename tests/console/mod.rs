@@ -12,9 +12,11 @@ mod transfers;
 mod operations;
 
 // Resources.
+mod approval;
 mod everyday;
 mod resources;
 mod review;
+mod tenants;
 
 // Signing in and search.
 mod every_page;
@@ -47,6 +49,14 @@ fn create_administrator(cluster: &Cluster, role: &str) -> String {
     name
 }
 
+/// Creates the administrator `name` with `flags` and [`PASSWORD`] on the local socket.
+fn create_on_socket(cluster: &Cluster, name: &str, flags: &str) {
+    let line = format!("administrator create {name} {flags} --password-stdin");
+    cluster
+        .cli(0, &crate::support::administrator::words(&line), PASSWORD.as_bytes())
+        .assert_ok();
+}
+
 /// A client of the console without a browser. It follows no redirects.
 struct Client {
     api: AdminClient,
@@ -57,8 +67,12 @@ struct Client {
 impl Client {
     /// Signs in at the first node as a new administrator with `role`.
     fn sign_in(cluster: &Cluster, role: &str) -> Self {
+        Self::sign_in_as(cluster, &create_administrator(cluster, role))
+    }
+
+    fn sign_in_as(cluster: &Cluster, name: &str) -> Self {
         let api = cluster.api(0).with_token(None);
-        let login = json!({ "username": create_administrator(cluster, role), "password": PASSWORD });
+        let login = json!({ "username": name, "password": PASSWORD });
         let session = api.post("/api/v1/login", &login).assert_ok().json();
         let cookie = format!("{SESSION_COOKIE}={}", session["token"].as_str().unwrap());
         Self { api, cookie }
@@ -97,9 +111,14 @@ impl Console {
 
     /// Starts a browser with the session of a new administrator with `role`, and opens the overview.
     fn sign_in(cluster: &Cluster, role: &str) -> Self {
-        let client = Client::sign_in(cluster, role);
+        Self::with_session(cluster, 0, &Client::sign_in(cluster, role))
+    }
+
+    /// Starts a browser with the session of `client`, and opens the overview of `node`.
+    fn with_session(cluster: &Cluster, node: usize, client: &Client) -> Self {
         let (name, value) = client.cookie.split_once('=').unwrap();
         let mut console = Self::start(cluster);
+        console.origin = format!("https://{}", cluster.nodes[node].socket_addr(ADMIN_PORT));
         let cookie = json!({ "name": name, "value": value, "url": console.origin, "path": "/", "secure": true });
         console.command("Network.setCookie", cookie);
         console.open("/console");

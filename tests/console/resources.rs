@@ -329,6 +329,8 @@ fn samples(cluster: &Cluster) -> Vec<(&'static str, &'static str, Value)> {
         ("totp-enrollments", "account:account", json!({ "secret": "JBSWY3DPEHPK3PXPJBSWY3DPEHPK3PXP" })),
         ("expected-files", "daily", json!({ "account": "account", "cron": "30 6 * * MON-FRI" })),
         ("report-schedules", "odd", json!({ "report": "volume", "cron": "0 5 6,18 * * *", "storage": "files", "folder": "/reports" })),
+        ("tenants", "unit", json!({ "folders": [{ "storage": "files", "path": "/unit" }], "max_size": "1GiB", "shared": { "smtp_servers": ["mail"] } })),
+        ("groups", "of-unit", json!({ "tenant": "unit", "allowed_networks": ["10.0.0.0/8"], "passwords": { "min_length": 20 } })),
         ("bans", "ban", json!({ "network": "192.0.2.0/24", "reason": " padded " })),
     ];
     samples

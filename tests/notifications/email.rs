@@ -17,7 +17,7 @@ fn sends_events_as_configured() {
     fixture.cluster.assert_no_panics();
 }
 
-fn create_server(fixture: &Fixture, name: &str, flags: &str, password: &str) {
+pub(super) fn create_server(fixture: &Fixture, name: &str, flags: &str, password: &str) {
     let port = &fixture.ports[name];
     let line =
         format!("smtp-server create {name} --wait --host localhost --port {port} --from mft@example.org {flags}");

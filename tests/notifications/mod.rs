@@ -1,5 +1,6 @@
 //! Tests of the `webhook` and `email` actions against Python's HTTP server and aiosmtpd.
 
+mod approval;
 mod delivery;
 mod email;
 mod links;

@@ -4,6 +4,7 @@
 
 pub mod account;
 pub mod address;
+pub mod administrator;
 pub mod background;
 pub mod browser;
 pub mod bucket;
@@ -24,6 +25,7 @@ use std::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::{Duration, Instant};
 
 pub use account::Account;
+pub use administrator::Administrator;
 pub use client::Login;
 pub use cluster::{Cluster, shared_cluster};
 pub use http::{AdminClient, ApiResponse};

@@ -289,7 +289,7 @@ impl Authenticator {
             mounts: Vec::new(),
             ..identity
         }));
-        let role = user.role(&view, self.inner.node.clock.now());
+        let role = user.rights(&view, self.inner.node.clock.now());
         role.map(|_| user).map_err(AuthError::NotAdministrator)
     }
 

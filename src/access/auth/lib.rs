@@ -42,7 +42,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_crypto::keys;
-use argosy_model::catalog::{RequiredAuth, View};
+use argosy_model::catalog::{RequiredAuth, View, inherit};
 use argosy_model::ids::Name;
 use argosy_node::NodeHandle;
 use argosy_session::{Credential, Principal};
@@ -124,6 +124,12 @@ pub enum AuthError {
     AccountNetwork(IpAddr),
     #[error("the account does not allow access at this time: {0}")]
     AccountHours(#[source] HoursError),
+    #[error("group `{0}` does not allow logins from {1}")]
+    GroupNetwork(Name, IpAddr),
+    #[error("group `{0}` does not allow logins at this time: {1}")]
+    GroupHours(Name, #[source] HoursError),
+    #[error("the service is not among the `services` of the account's tenant")]
+    ServiceNotInTenant,
     #[error("the account has been inactive for more than {0} days; update the account to reactivate it")]
     AccountInactive(i64),
     #[error("the service does not allow access from {0}")]
@@ -521,7 +527,7 @@ impl Authenticator {
         let context = self.auth_context(&view, service, client_ip);
         self.check_staleness()?;
         context.check_login_allowed(&account)?;
-        if account.spec.required_auth == RequiredAuth::Key {
+        if inherit::required_auth(&view, &account.spec) == RequiredAuth::Key {
             return Err(AuthError::PasswordNotAllowed);
         }
         let principal = Principal::local(
@@ -546,7 +552,7 @@ impl Authenticator {
         let inner = &self.inner;
         let view = inner.node.view();
         let login_allowed = view.account(username).is_some_and(|account| {
-            account.spec.required_auth != RequiredAuth::Key
+            inherit::required_auth(&view, &account.spec) != RequiredAuth::Key
                 && self
                     .auth_context(&view, service, client_ip)
                     .check_login_allowed(&account)

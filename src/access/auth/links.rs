@@ -92,22 +92,24 @@ pub struct Link {
     pub is_invitation: bool,
     /// Whether the account has a second factor, whose code is then required.
     pub needs_code: bool,
+    /// What the account and its groups require for a login.
+    required_auth: RequiredAuth,
 }
 
 impl Link {
     /// Returns whether the link can set the password.
     pub fn offers_password(&self) -> bool {
-        may_set(&self.account.spec, CredentialKind::Password)
+        may_set(&self.account.spec, self.required_auth, CredentialKind::Password)
     }
 
     /// Returns whether the link can add an SSH key.
     pub fn offers_key(&self) -> bool {
-        self.is_invitation && may_set(&self.account.spec, CredentialKind::Keys)
+        self.is_invitation && may_set(&self.account.spec, self.required_auth, CredentialKind::Keys)
     }
 
     /// Returns whether a password and a key must both be given.
     pub fn needs_both(&self) -> bool {
-        self.account.spec.required_auth == RequiredAuth::PasswordAndKey && self.offers_password() && self.offers_key()
+        self.required_auth == RequiredAuth::PasswordAndKey && self.offers_password() && self.offers_key()
     }
 }
 
@@ -122,9 +124,9 @@ pub struct LinkInput {
 }
 
 /// Returns whether a link may set a password or add a key: the account accepts that credential, and it is not locked.
-pub fn may_set(account: &Account, credential: CredentialKind) -> bool {
+pub fn may_set(account: &Account, required_auth: RequiredAuth, credential: CredentialKind) -> bool {
     let is_ignored = matches!(
-        (credential, account.required_auth),
+        (credential, required_auth),
         (CredentialKind::Password, RequiredAuth::Key) | (CredentialKind::Keys, RequiredAuth::Password)
     );
     !is_ignored && !account.locked_credentials.contains(&credential)
@@ -244,7 +246,14 @@ impl Authenticator {
         let text = match &account.spec.email {
             _ if !view.settings().mail.password_reset => "password reset is turned off",
             _ if account.spec.password.is_none() => "the account has no password",
-            _ if !may_set(&account.spec, CredentialKind::Password) => "the account may not set its password",
+            _ if !may_set(
+                &account.spec,
+                inherit::required_auth(view, &account.spec),
+                CredentialKind::Password,
+            ) =>
+            {
+                "the account may not set its password"
+            }
             None => "the account has no e-mail address",
             Some(email) => return Ok(email.clone()),
         };
@@ -276,6 +285,7 @@ impl Authenticator {
         let is_valid = now < expires_at && spec.enabled && spec.expires_at.is_none_or(|expiry| now < expiry);
         is_valid.then(|| Link {
             is_invitation: !secret.contains('.'),
+            required_auth: inherit::required_auth(&view, &account.spec),
             needs_code: TotpUser::of(&code_owner(&account)).enrollment(&view).is_some(),
             account: account.clone(),
         })
@@ -321,7 +331,7 @@ impl Authenticator {
             change.subject = key_fingerprint(&key);
         }
         // A weak password must not cost a one-time code. Earlier passwords are compared only after the code.
-        let policy = self.inner.node.view().settings().passwords;
+        let policy = inherit::password_rules(&self.inner.node.view(), &account.spec);
         let violations = password_policy::violations(&policy, &input.password, account.name.as_str());
         if sets_password && !violations.is_empty() {
             return Err(policy_error(&violations));

@@ -2,7 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use argosy_model::catalog::{Account, Object, Service, View};
+use argosy_model::catalog::{Account, Object, Service, View, inherit};
 
 use crate::lockout::throttle::{AuthMethod, Lockout};
 use crate::revalidate::allows_address;
@@ -18,8 +18,8 @@ pub struct LoginCheck {
 }
 
 impl Authenticator {
-    /// Runs the checks of a login that do not depend on the credential. Without `address`, it uses one that both the
-    /// account and the service allow, if there is one.
+    /// Runs the checks of a login that do not depend on the credential. Without `address`, it uses one that the
+    /// account, its groups and the service allow, if there is one.
     pub fn check_login(
         &self,
         view: &View,
@@ -27,9 +27,10 @@ impl Authenticator {
         service: &Object<Service>,
         address: Option<IpAddr>,
     ) -> LoginCheck {
-        let lists = [&account.spec.allowed_networks, &service.spec.allowed_networks];
+        let of_account = inherit::rule_sets(view, &account.spec).map(|rules| rules.allowed_networks);
+        let lists = Vec::from_iter(of_account.chain([&service.spec.allowed_networks[..]]));
         // If two networks overlap, one contains the first address of the other.
-        let candidates = || lists.into_iter().flatten().map(|network| network.network());
+        let candidates = || lists.iter().copied().flatten().map(|network| network.network());
         let allowed = || candidates().find(|address| lists.iter().all(|list| allows_address(list, *address)));
         let address = address.or_else(allowed).or_else(|| candidates().next());
         let address = address.map_or(Ipv4Addr::UNSPECIFIED.into(), |address| address.to_canonical());

@@ -6,7 +6,7 @@
 use std::net::IpAddr;
 
 use argosy_crypto::keys;
-use argosy_model::catalog::{RequiredAuth, View};
+use argosy_model::catalog::{RequiredAuth, View, inherit};
 use argosy_model::ids::Name;
 use argosy_session::{CertifiedKey, CloseReason, Credential, Principal, Session};
 use russh::keys::{Certificate, PublicKey};
@@ -120,9 +120,10 @@ impl Authenticator {
             ..new
         };
         let account = context.check_principal(&principal)?;
-        match revalidate::check_required_auth(account.spec.required_auth, &principal.credential) {
+        let required = inherit::required_auth(context.view, &account.spec);
+        match revalidate::check_required_auth(required, &principal.credential) {
             Ok(()) => Ok(AuthProgress::Complete(principal)),
-            Err(_) if account.spec.required_auth == RequiredAuth::PasswordAndKey => {
+            Err(_) if required == RequiredAuth::PasswordAndKey => {
                 let missing = if principal.credential.has_key() {
                     MissingMethod::Password
                 } else {
@@ -165,7 +166,7 @@ pub(super) fn authenticate_key_credential(
     credential: Credential,
 ) -> Result<Principal, AuthError> {
     let account = context.view.account(username).ok_or(AuthError::UnknownAccount)?;
-    if account.spec.required_auth == RequiredAuth::Password {
+    if inherit::required_auth(context.view, &account.spec) == RequiredAuth::Password {
         return Err(AuthError::KeyNotAllowed);
     }
     let credential = super::temporary::identify(&account.spec, credential);

@@ -1,6 +1,6 @@
 //! Password policy: minimum length, minimum entropy, absence of the account name, history and maximum age.
 //!
-//! The rules are part of the cluster settings. Code that sets a password calls this module, and is itself responsible
+//! The rules are part of the cluster settings and of groups. Code that sets a password calls this module, and is itself responsible
 //! for rejecting or hashing the password.
 //!
 //! # Entropy estimate
@@ -13,7 +13,7 @@
 //! previous one (`aaa`, `abc`, `321`), completes a three-character sequence that occurred earlier, or is part of one
 //! of [`WEAK_WORDS`]. No dictionary is used, so the estimate is an upper bound.
 
-use argosy_model::catalog::{Account, Object, PasswordHash, PasswordRules, View};
+use argosy_model::catalog::{Account, Object, PasswordHash, PasswordRules, View, inherit};
 use argosy_model::clock::UnixMillis;
 use zeroize::Zeroizing;
 
@@ -88,8 +88,7 @@ pub fn required_change_reason(view: &View, account: &Object<Account>, now: UnixM
     if state.must_change {
         return Some("the password must be changed".to_owned());
     }
-    let settings = view.settings.get(argosy_model::catalog::settings::SETTINGS_NAME)?;
-    let max_age = settings.spec.passwords.max_age?;
+    let max_age = inherit::password_rules(view, &account.spec).max_age?;
     state
         .requires_change(Some(max_age), now)
         .then(|| format!("the password is older than {max_age} and must be changed"))

@@ -80,9 +80,11 @@ impl From<&AuthError> for Reason {
             E::AccountDisabled => ReasonCode::AccountDisabled,
             E::AccountExpired => ReasonCode::AccountExpired,
             E::AccountInactive(_) => ReasonCode::AccountInactive,
-            E::AccountNetwork(_) | E::ServiceNetwork(_) | E::CertificateNetwork(_) => ReasonCode::NetworkNotAllowed,
-            E::AccountHours(_) | E::ServiceHours(_) => ReasonCode::OutsideHours,
-            E::ServiceNotAllowed | E::ProviderNotUsed => ReasonCode::ServiceNotAllowed,
+            E::AccountNetwork(_) | E::GroupNetwork(..) | E::ServiceNetwork(_) | E::CertificateNetwork(_) => {
+                ReasonCode::NetworkNotAllowed
+            }
+            E::AccountHours(_) | E::GroupHours(..) | E::ServiceHours(_) => ReasonCode::OutsideHours,
+            E::ServiceNotInTenant | E::ServiceNotAllowed | E::ProviderNotUsed => ReasonCode::ServiceNotAllowed,
             E::ExternalUserRefused(NoAccount::LocalName | NoAccount::UnsafeName | NoAccount::AmbiguousName) => {
                 ReasonCode::InvalidName
             }

@@ -4,7 +4,7 @@
 
 use std::net::IpAddr;
 
-use argosy_model::catalog::{Account, RequiredAuth};
+use argosy_model::catalog::{Account, RequiredAuth, inherit};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_session::{Credential, Principal};
@@ -77,7 +77,9 @@ impl Authenticator {
         let principal = Principal::local(account.name.clone(), credential);
         let result = match throttle.lockout(username, client_ip, AuthMethod::Password) {
             Some(Lockout::Immediate(error) | Lockout::AfterVerification(error)) => Err(error),
-            None if account.spec.required_auth == RequiredAuth::Key => Err(AuthError::PasswordNotAllowed),
+            None if inherit::required_auth(&view, &account.spec) == RequiredAuth::Key => {
+                Err(AuthError::PasswordNotAllowed)
+            }
             None => self
                 .auth_context(&view, service, client_ip)
                 .check_principal(&principal)

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use argosy_events::{EVENT_NAMES, Fields, Record, Severity, event_name_hint};
 use argosy_model::catalog::fields::pattern::{Scope, Syntax};
-use argosy_model::catalog::{EventFilter, FieldError, Pattern};
+use argosy_model::catalog::{EventFilter, EventHandler, FieldError, Pattern, TenantSet};
 use serde::Deserialize;
 use serde::de::value::{self, StrDeserializer};
 
@@ -15,6 +15,8 @@ const PROTOCOLS: &[&str] = &["sftp", "scp", "exec", "ftp", "ftps", "http", "http
 pub(crate) struct Filter {
     spec: EventFilter,
     path: Option<Pattern>,
+    /// The tenant of the handler, if it has one.
+    tenants: Option<TenantSet>,
     is_empty: bool,
 }
 
@@ -35,8 +37,28 @@ impl Filter {
         Ok(Self {
             spec: spec.clone(),
             path: path.transpose()?,
+            tenants: None,
             is_empty: *spec == EventFilter::default(),
         })
+    }
+
+    /// Compiles the filter of `handler`, which passes only the events of its tenant if it has one.
+    pub(crate) fn of(handler: &EventHandler) -> Result<Self, FieldError> {
+        let tenants = handler
+            .tenant
+            .as_deref()
+            .map(|tenant| TenantSet::from([tenant.clone()]));
+        let filter = Self::new(&handler.filter)?;
+        Ok(Self {
+            is_empty: filter.is_empty && tenants.is_none(),
+            tenants,
+            ..filter
+        })
+    }
+
+    /// Returns whether the handler may get `record` at all, as when it is retried by its ID.
+    pub(crate) fn permits(&self, record: &Record) -> bool {
+        self.tenants.is_none() || record.fields().is_ok_and(|fields| fields.is_in(self.tenants.as_ref()))
     }
 
     /// Returns whether `record` meets every condition. An event that lacks a field meets no condition on that field.
@@ -58,7 +80,8 @@ impl Filter {
                 .iter()
                 .flat_map(|path| [path].into_iter().chain(&event.target))
         };
-        any(&spec.events, |name| *name == event.event)
+        event.is_in(self.tenants.as_ref())
+            && any(&spec.events, |name| *name == event.event)
             && !spec.exclude_events.iter().any(|name| *name == event.event)
             && any(&spec.outcomes, |outcome| outcome.as_str() == event.outcome)
             && spec

@@ -49,6 +49,8 @@ pub struct Declaration {
     pub path: &'static str,
     /// Returns who may call the operation, given the kind in its path.
     pub requirement: fn(Option<Kind>) -> Requirement,
+    /// Whether an administrator who is limited to tenants may call it. The handler must then reveal nothing of others.
+    pub is_open_to_tenants: bool,
     /// The doc comment. Its first paragraph is the summary.
     pub doc: &'static str,
     /// The fields of the request.
@@ -183,11 +185,11 @@ pub(crate) fn from_part<T: DeserializeOwned>(name: &str, value: Option<Value>) -
 /// ```
 ///
 /// `ROLE` is an [`AdminRole`], `Public`, `Authenticated`, or `WriteRole` for the role that may write the kind in the path.
-/// `PLACE` is a [`Place`].
+/// `ROLE + Tenants` [opens the operation to tenants](Declaration::is_open_to_tenants). `PLACE` is a [`Place`].
 macro_rules! operations {
     ($(
         $(#[doc = $doc:literal])+
-        $name:ident: $method:ident $path:literal, $role:ident { $($place:ident $field:ident: $type:ty),* $(,)? } -> $response:ty;
+        $name:ident: $method:ident $path:literal, $role:ident $(+ $tenants:ident)? { $($place:ident $field:ident: $type:ty),* $(,)? } -> $response:ty;
     )*) => {
         pub(super) const DECLARATIONS: &[fn() -> &'static $crate::operation::Declaration] =
             &[$(<$name as $crate::Operation>::declaration),*];
@@ -207,6 +209,7 @@ macro_rules! operations {
                         method: stringify!($method),
                         path: $path,
                         requirement: operations!(@requirement $role),
+                        is_open_to_tenants: operations!(@tenants $($tenants)?),
                         doc: concat!($($doc, "\n"),+),
                         parts: vec![$($crate::operation::Part {
                             place: $crate::operation::Place::$place,
@@ -237,6 +240,8 @@ macro_rules! operations {
             }
         )*
     };
+    (@tenants Tenants) => { true };
+    (@tenants) => { false };
     (@requirement Public) => { |_| $crate::operation::Requirement::Public };
     (@requirement Authenticated) => { |_| $crate::operation::Requirement::Authenticated };
     (@requirement WriteRole) => { $crate::operation::write_role };

@@ -1,5 +1,6 @@
 //! Error responses as problem details (RFC 9457).
 
+use std::collections::BTreeMap;
 use std::fmt::{self, Display};
 
 use argosy_model::catalog::{AdminRole, Kind, ObjectKey};
@@ -35,6 +36,7 @@ macro_rules! codes {
 }
 
 codes! {
+    ApprovalPending = 202 "Waiting for approval",
     Malformed = 400 "Malformed request",
     Unauthorized = 401 "Authentication required",
     SignInFailed = 401 "Sign-in failed",
@@ -54,6 +56,7 @@ codes! {
     Invalid = 422 "Invalid value",
     MissingReference = 422 "Missing reference",
     RequestReused = 422 "Request ID reused for a different change",
+    ReasonRequired = 422 "Reason required",
     TooManyFailures = 429 "Too many failed authentication attempts",
     TooManyWatchers = 429 "Too many open watches",
     TooManyConnections = 503 "Too many connections",
@@ -130,11 +133,38 @@ members! {
     newest: u64, with_newest;
     /// What a rejected dry run would have changed.
     plan: Plan, with_plan;
+    /// The ID of the change request that was stored.
+    change_request: u64, with_change_request;
+    /// The secrets of the requested change, by name. They are returned only once, and work after the approval.
+    secrets: PendingSecrets, with_secrets;
     /// The nodes that did not respond.
     unreachable: Vec<UnreachableNode>, with_unreachable;
 }
 
+/// Secrets by name.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct PendingSecrets(pub BTreeMap<String, String>);
+
+impl fmt::Debug for PendingSecrets {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_set().entries(self.0.keys()).finish()
+    }
+}
+
 impl Problem {
+    /// Adds a secret that was generated for the change, if that has been stored as a request.
+    #[must_use]
+    pub fn with_pending_secret(mut self, name: impl ToString, secret: Option<&str>) -> Self {
+        if let (ProblemCode::ApprovalPending, Some(secret)) = (self.code, secret) {
+            self.members
+                .secrets
+                .get_or_insert_default()
+                .0
+                .insert(name.to_string(), secret.to_owned());
+        }
+        self
+    }
+
     /// Creates a problem without a hint.
     pub fn new(code: ProblemCode, detail: impl Display) -> Self {
         Self::from_detail(code, detail.to_string())

@@ -53,6 +53,7 @@ pub struct Counters {
     connections_rejected: Counter,
     bytes: CounterVec<3>,
     changes: Counter,
+    overrides: Counter,
     shares: CounterVec<1>,
     journal_failures: Counter,
     events_dropped: Counter,
@@ -109,6 +110,10 @@ impl Counters {
             changes: metrics.counter(
                 "argosy_catalog_changes_total",
                 "Configuration changes made through this node.",
+            ),
+            overrides: metrics.counter(
+                "argosy_approval_overrides_total",
+                "Changes that were made on this node with an emergency override instead of an approval.",
             ),
             shares: metrics.counter_vec(
                 "argosy_share_link_events_total",
@@ -205,6 +210,7 @@ impl Counters {
             Event::ShareRevoked { .. } => self.shares.with(["revoked"]).add(1),
             Event::ShareDenied { .. } => self.shares.with(["denied"]).add(1),
             Event::CatalogChanged { .. } | Event::CredentialChanged { .. } => self.changes.add(1),
+            Event::ApprovalOverridden { .. } => self.overrides.add(1),
             _ => {}
         }
     }

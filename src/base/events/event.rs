@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use argosy_model::catalog::Justification;
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::{Name, SessionId};
 use argosy_model::path::VirtualPath;
@@ -257,6 +258,61 @@ events! {
         /// For each object, as far as space allows: `kind`, `name`, `action`, the names of `secrets_changed`, and `fields`,
         /// each with its name in `field` and, unless they are large, its values `before` and `after`.
         changes: Vec<serde_json::Value>,
+        /// The administrator who asked for a change that `actor` has approved.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        requested_by: Option<String>,
+        /// `reason`, `change_request`, `approved_by` and `emergency_override`, as far as they apply.
+        #[serde(flatten)]
+        justification: Justification,
+        /// Set if all objects belong to this tenant.
+        #[serde(skip)]
+        tenant: Option<Name>,
+    },
+    /// A change needs approval, and was stored as the request `change_request`. `objects` are the first that it changes.
+    #[event(420, "change-requested", Info, Success)]
+    ChangeRequested {
+        #[serde(flatten)]
+        requester: Requester,
+        change_request: u64,
+        #[serde(serialize_with = "json::truncated")]
+        reason: String,
+        objects: Vec<String>,
+        #[serde(serialize_with = "json::rfc3339")]
+        expires_at: UnixMillis,
+        #[serde(skip)]
+        tenant: Option<Name>,
+    },
+    /// An administrator has decided on a change request. `state` is `approved`, `rejected` or `withdrawn`.
+    #[event(421, "change-request-closed", Info, Success)]
+    ChangeRequestClosed {
+        #[serde(flatten)]
+        requester: Requester,
+        change_request: u64,
+        requested_by: String,
+        state: String,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        reason: Option<String>,
+        #[serde(skip)]
+        tenant: Option<Name>,
+    },
+    /// A change that needs approval was made without it, on the local socket of a node.
+    #[event(422, "approval-overridden", Critical, Success)]
+    ApprovalOverridden {
+        #[serde(flatten)]
+        requester: Requester,
+        revision: u64,
+        #[serde(serialize_with = "json::truncated")]
+        reason: String,
+    },
+    /// Mail about a change request or an emergency override was sent to `email`, or could not be sent.
+    #[event(423, "approval-mailed", Info, outcome.code())]
+    ApprovalMailed {
+        #[serde(serialize_with = "json::truncated")]
+        subject: String,
+        #[serde(serialize_with = "json::truncated")]
+        email: String,
+        #[serde(flatten)]
+        outcome: EventOutcome,
     },
     /// A change to the catalog was rejected.
     #[event(41, "change-rejected", Warning, *code)]

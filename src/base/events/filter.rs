@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
-use argosy_model::catalog::Network;
+use argosy_model::catalog::{Network, TenantSet};
 use argosy_model::clock::UnixMillis;
 use argosy_model::units::TimeSpan;
 use globset::{GlobBuilder, GlobSet, GlobSetBuilder};
@@ -53,6 +53,8 @@ pub struct Filter {
     /// The accepted values of some of the [`keywords`], in lower case.
     pub keywords: BTreeMap<String, BTreeSet<String>>,
     excluded_types: BTreeSet<String>,
+    /// The tenants of which the event must belong to one. Their case matters.
+    pub tenants: Option<TenantSet>,
     /// The network that contains the client's address.
     pub network: Option<Network>,
     /// The pattern that one of the [`paths`] matches.
@@ -138,6 +140,11 @@ impl Filter {
             "sha256" if value.len() != 64 || !value.bytes().all(|byte| byte.is_ascii_hexdigit()) => {
                 return Err(invalid("must have 64 hexadecimal digits"));
             }
+            "tenant" => {
+                let tenant = value.parse().map_err(|error| FilterError::new(name, error))?;
+                self.tenants.get_or_insert_default().insert(tenant);
+                false
+            }
             "tracking_id" => self.tracking_id.replace(value.to_lowercase()).is_some(),
             "sha256" | "account" | "provider" | "actor" | "transfer" | "node" | "session" => accept(&[value]),
             "address" => {
@@ -174,6 +181,7 @@ impl Filter {
                 .tracking_id
                 .as_ref()
                 .is_none_or(|id| fields.tracking_id.iter().chain(&fields.members).any(|own| own == id))
+            && fields.is_in(self.tenants.as_ref())
             && !self.excluded_types.contains(&*fields.event)
             && keywords(&fields)
                 .into_iter()

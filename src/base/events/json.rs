@@ -3,6 +3,7 @@
 use std::fmt::Display;
 
 use argosy_model::clock::UnixMillis;
+use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
@@ -21,12 +22,14 @@ struct Line<'a> {
     severity: &'static str,
     outcome: &'static str,
     reason_code: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tenant: Option<&'a Name>,
     #[serde(flatten)]
     fields: &'a Event,
 }
 
 /// Serializes an event as a single-line JSON object. The journal prepends the `id` field.
-pub(super) fn render(node: &str, time: &str, event: &Event) -> serde_json::Result<Vec<u8>> {
+pub(super) fn render(node: &str, time: &str, tenant: Option<&Name>, event: &Event) -> serde_json::Result<Vec<u8>> {
     let code = event.reason_code();
     let mut json = Vec::with_capacity(LINE_CAPACITY);
     serde_json::to_writer(
@@ -39,6 +42,7 @@ pub(super) fn render(node: &str, time: &str, event: &Event) -> serde_json::Resul
             severity: event.severity().as_str(),
             outcome: code.outcome().as_str(),
             reason_code: code.as_str(),
+            tenant,
             fields: event,
         },
     )?;
@@ -122,7 +126,7 @@ mod tests {
     }
 
     fn line(event: &Event) -> String {
-        String::from_utf8(render("n1", "now", event).unwrap()).unwrap()
+        String::from_utf8(render("n1", "now", None, event).unwrap()).unwrap()
     }
 
     #[test]

@@ -20,6 +20,7 @@ mod request;
 mod segments;
 mod store;
 pub mod summary;
+mod tenant;
 mod timestamp;
 pub mod tracking;
 mod transfer;

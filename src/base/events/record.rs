@@ -8,6 +8,7 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use argosy_model::catalog::TenantSet;
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_util::crypto::{random, sha256};
 use serde::{Deserialize, Serialize};
@@ -183,7 +184,7 @@ impl Record {
     pub fn sample(node: &str, event: &Event) -> Self {
         let journal = JournalId::generate(node).unwrap_or_else(|_| JournalId::placeholder());
         let time = TimestampFormatter::default().format(Clock::system().now());
-        let body = json::render(node, &time, event).unwrap_or_else(|_| b"{\"event\":null}".to_vec());
+        let body = json::render(node, &time, None, event).unwrap_or_else(|_| b"{\"event\":null}".to_vec());
         Self::chained(&journal, 1, Head::default(), &body)
     }
 
@@ -299,6 +300,7 @@ pub struct Fields<'a> {
     pub outcome: Cow<'a, str>,
     #[serde(borrow)]
     pub reason_code: Cow<'a, str>,
+    pub tenant: Option<Cow<'a, str>>,
     pub reason: Option<Cow<'a, str>>,
     pub peer: Option<Cow<'a, str>>,
     pub account: Option<Cow<'a, str>>,
@@ -319,6 +321,13 @@ pub struct Fields<'a> {
     pub sha256: Option<Cow<'a, str>>,
     pub tracking_id: Option<Cow<'a, str>>,
     pub members: Vec<Cow<'a, str>>,
+}
+
+impl Fields<'_> {
+    /// Returns whether the event belongs to one of `tenants`. `None` stands for the whole cluster.
+    pub fn is_in(&self, tenants: Option<&TenantSet>) -> bool {
+        tenants.is_none_or(|tenants| self.tenant.as_deref().is_some_and(|tenant| tenants.contains(tenant)))
+    }
 }
 
 #[cfg(test)]

@@ -78,6 +78,7 @@ pub fn details(event: &Value) -> String {
             plain(&event["revision"]),
             changed_objects(event)
         ));
+        parts.extend(event["requested_by"].as_str().map(|name| format!("for {name}")));
     } else {
         parts.extend(other_fields(event, NOT_IN_DETAILS).map(pair));
     }

@@ -208,6 +208,9 @@ fn client_events() -> Vec<(u32, &'static str, Event)> {
 /// Returns the events about changes requested by administrators and accounts.
 fn change_events() -> Vec<(u32, &'static str, Event)> {
     let changed = Event::CatalogChanged {
+        justification: Default::default(),
+        requested_by: None,
+        tenant: None,
         requester: requester(),
         revision: 1,
         objects: Vec::new(),
@@ -805,7 +808,7 @@ fn events_are_single_lines_with_envelope_and_bounded_text() {
     ]
     .concat()
     {
-        let line = String::from_utf8(render("n1", "now", &event).unwrap()).unwrap();
+        let line = String::from_utf8(render("n1", "now", None, &event).unwrap()).unwrap();
         let envelope = format!(r#"{{"time":"now","node":"n1","number":{number},"event":"{name}""#);
         assert!(line.starts_with(&envelope) && !line.contains('\n'), "{line}");
         let fields: serde_json::Map<String, Value> = serde_json::from_str(&line).unwrap();
@@ -817,6 +820,17 @@ fn events_are_single_lines_with_envelope_and_bounded_text() {
             );
         }
     }
+}
+
+#[rustfmt::skip]
+fn approval_events() -> Vec<(u32, &'static str, Event)> {
+    let (change_request, expires_at) = (7, UnixMillis(0));
+    vec![
+        (420, "change-requested", Event::ChangeRequested { requester: requester(), change_request, reason: text(), objects: vec![text()], expires_at, tenant: None }),
+        (421, "change-request-closed", Event::ChangeRequestClosed { requester: requester(), change_request, requested_by: text(), state: text(), reason: None, tenant: None }),
+        (422, "approval-overridden", Event::ApprovalOverridden { requester: requester(), revision: 7, reason: text() }),
+        (423, "approval-mailed", Event::ApprovalMailed { subject: text(), email: text(), outcome: EventOutcome::Success }),
+    ]
 }
 
 fn gateway_events() -> Vec<(u32, &'static str, Event)> {
@@ -838,6 +852,7 @@ fn gateway_events() -> Vec<(u32, &'static str, Event)> {
 #[test]
 fn event_numbers_and_names_are_stable() {
     let all = [
+        approval_events(),
         gateway_events(),
         client_events(),
         change_events(),
@@ -848,7 +863,7 @@ fn event_numbers_and_names_are_stable() {
     ]
     .concat();
     for (number, name, event) in &all {
-        let line = render("n1", "now", event).unwrap();
+        let line = render("n1", "now", None, event).unwrap();
         let line: Value = serde_json::from_slice(&line).unwrap();
         assert_eq!((&line["number"], &line["event"]), (&json!(number), &json!(name)));
     }
@@ -865,7 +880,7 @@ fn event_numbers_and_names_are_stable() {
 #[test]
 fn change_events_include_protocol_and_peer() {
     for (number, name, event) in change_events() {
-        let line: Value = serde_json::from_slice(&render("n1", "now", &event).unwrap()).unwrap();
+        let line: Value = serde_json::from_slice(&render("n1", "now", None, &event).unwrap()).unwrap();
         let by_account = number == 46;
         assert_eq!(line["peer"], "192.0.2.7:50000", "{name}");
         assert_eq!(line["protocol"], if by_account { "https" } else { "admin" }, "{name}");
@@ -891,7 +906,7 @@ fn reason_code_determines_outcome_and_raises_severity() {
         ),
     ] {
         let request = AdminRequest { outcome, ..request() };
-        let line = render("n1", "now", &Event::ClusterCaRetired { request }).unwrap();
+        let line = render("n1", "now", None, &Event::ClusterCaRetired { request }).unwrap();
         let line: Value = serde_json::from_slice(&line).unwrap();
         assert_eq!(
             json!(["severity", "outcome", "reason_code", "reason"].map(|key| &line[key])),

@@ -1,6 +1,6 @@
 //! The tracking IDs that events carry, and the state of a file that follows from its events.
 
-use argosy_model::catalog::StoragePath;
+use argosy_model::catalog::{StoragePath, TenantSet};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_util::crypto::{random, sha256};
@@ -181,6 +181,9 @@ pub struct TrackedFile {
     pub name: String,
     /// The account that uploaded it; null if a transfer found it.
     pub sender: Option<String>,
+    /// The tenants whose accounts or transfers have handled it.
+    #[serde(default, skip_serializing_if = "TenantSet::is_empty")]
+    pub tenants: TenantSet,
     /// The storage on which it arrived.
     pub storage: Option<Name>,
     /// The size in bytes. For a rejected file, the bytes that were received.

@@ -38,13 +38,18 @@ pub struct Fingerprint {
 
 /// Iterates over the enabled services that allow `account`, which is a member of `groups`.
 fn services<'a>(view: &'a View, account: &'a Name, groups: &'a [Name]) -> impl Iterator<Item = &'a Object<Service>> {
+    let local = view.accounts.get(account);
+    let tenant = view.tenant(local.as_ref().and_then(|local| local.spec.tenant.as_ref()));
     view.services.values().map(|object| &**object).filter(move |object| {
         let service = &object.spec;
         let is_allowed = (service.accounts.is_empty() && service.groups.is_empty())
             || service.accounts.contains(account)
             || service.groups.iter().any(|group| groups.contains(group.name()));
         let is_enabled = service.enabled || service.nodes.values().any(|node| node.enabled == Some(true));
-        is_allowed && is_enabled && service.http.redirect_port.is_none()
+        is_allowed
+            && is_enabled
+            && tenant.is_none_or(|tenant| tenant.uses_service(&object.name))
+            && service.http.redirect_port.is_none()
     })
 }
 

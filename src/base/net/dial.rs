@@ -20,6 +20,7 @@ use zeroize::Zeroizing;
 
 use crate::Socket;
 use crate::gateway::{Gateway, Target};
+use crate::outbound::{ResolveError, check_address};
 
 /// Maximum number of a name's addresses that a [`Dialer`] tries.
 const MAX_ADDRESSES: usize = 4;
@@ -36,6 +37,8 @@ pub enum DialError {
     Resolve { host: String, source: io::Error },
     #[error("cannot connect to {server}: {source}")]
     Connect { server: String, source: io::Error },
+    #[error(transparent)]
+    NotAllowed(#[from] ResolveError),
     #[error("cannot connect to {server} through a gateway: {reasons}")]
     Gateway { server: String, reasons: String },
     #[error("timed out after {0:?} waiting for {1}")]
@@ -92,6 +95,28 @@ pub struct Dialer {
     pub proxy: Option<Proxy>,
     /// Limit of each wait for the server, both while connecting and afterwards.
     pub timeout: Duration,
+    /// The addresses that it may connect to.
+    pub policy: AddressPolicy,
+}
+
+/// Which addresses a [`Dialer`] may connect to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AddressPolicy {
+    /// Every address, because an owner has chosen the server.
+    Any,
+    /// Public and private addresses, except those of cloud metadata services.
+    Private,
+    /// Only public addresses.
+    Public,
+}
+
+impl AddressPolicy {
+    fn check(self, address: IpAddr) -> Result<(), ResolveError> {
+        match self {
+            Self::Any => Ok(()),
+            Self::Private | Self::Public => check_address(address, self == Self::Private),
+        }
+    }
 }
 
 impl Dialer {
@@ -101,6 +126,7 @@ impl Dialer {
             gateways: Vec::new(),
             proxy: None,
             timeout,
+            policy: AddressPolicy::Any,
         }
     }
 
@@ -121,8 +147,12 @@ impl Dialer {
             source: None,
         };
         let mut stream = if self.gateways.is_empty() {
-            Socket::Direct(connect_to(&target, self.timeout, observer).await?)
+            Socket::Direct(connect_checked(&target, self.timeout, self.policy, observer).await?)
         } else {
+            // Only the gateway can resolve a name, so its answer is checked before anything is sent.
+            first_host
+                .parse()
+                .map_or(Ok(()), |address| self.policy.check(address))?;
             self.relay(target, observer).await?
         };
         if let Some(proxy) = &self.proxy {
@@ -153,6 +183,7 @@ impl Dialer {
             let connected = timeout(limit, gateway.connect(target.clone())).await;
             match connected.unwrap_or_else(|_| Err(no_response(limit))) {
                 Ok(socket) => {
+                    self.policy.check(socket.peer_addr()?.ip())?;
                     observer(DialStep::Relayed(gateway.name().clone(), socket.peer_addr()?));
                     return Ok(socket);
                 }
@@ -170,6 +201,15 @@ pub async fn connect_to(
     limit: Duration,
     observer: &(dyn Fn(DialStep) + Sync),
 ) -> Result<TcpStream, DialError> {
+    connect_checked(target, limit, AddressPolicy::Any, observer).await
+}
+
+async fn connect_checked(
+    target: &Target,
+    limit: Duration,
+    policy: AddressPolicy,
+    observer: &(dyn Fn(DialStep) + Sync),
+) -> Result<TcpStream, DialError> {
     let found = timeout(limit, lookup_host((&*target.host, target.port))).await;
     let found = found.map_err(|_| DialError::Timeout(limit, "the DNS server"))?;
     let found = found.map_err(|source| DialError::Resolve {
@@ -177,6 +217,7 @@ pub async fn connect_to(
         source,
     })?;
     let addresses: Vec<SocketAddr> = found.take(MAX_ADDRESSES).collect();
+    addresses.iter().try_for_each(|address| policy.check(address.ip()))?;
     observer(DialStep::Resolved(addresses.clone()));
     let server = authority(&target.host, target.port);
     let connected = connect_any(addresses, target.source, limit).await;
@@ -375,6 +416,7 @@ mod tests {
             login: password.map(|password| ("alice".into(), Zeroizing::new(password.into()))),
         };
         Dialer {
+            policy: AddressPolicy::Any,
             gateways: Vec::new(),
             proxy: Some(proxy),
             timeout: Duration::from_secs(20),

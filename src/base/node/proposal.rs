@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use argosy_cluster::{Committed, ProposeError, ReadError, RequestId};
-use argosy_model::catalog::{Actor, Catalog, Command, OperationalOp, Outcome, Rejection, Transaction, View};
+use argosy_model::catalog::{Actor, Catalog, Command, Denial, OperationalOp, Outcome, Rejection, Transaction, View};
 
 use crate::{NodeHandle, local_user};
 
@@ -116,6 +116,7 @@ impl Proposal<'_> {
         match outcome {
             Outcome::Applied => Ok(applied.map(|()| revision)?),
             Outcome::Rejected(rejection) => Err(CommitError::Rejected(rejection)),
+            Outcome::Requested => Err(CommitError::Rejected(Denial::ReasonRequired.into())),
         }
     }
 }

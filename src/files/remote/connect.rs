@@ -14,7 +14,7 @@ impl From<DialError> for RemoteError {
     fn from(error: DialError) -> Self {
         match error {
             DialError::ProxyLogin => Self::LoginRefused(error.to_string()),
-            DialError::TooLong => Self::Settings(error.to_string()),
+            DialError::TooLong | DialError::NotAllowed(_) => Self::Settings(error.to_string()),
             _ => Self::Unreachable(error.to_string()),
         }
     }

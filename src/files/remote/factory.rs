@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use argosy_model::catalog::{self, ClientTls, Kind, Object, RemoteSettings, Secret, Storage, StorageBackend};
-use argosy_net::dial::{Dialer, Proxy};
+use argosy_net::dial::{AddressPolicy, Dialer, Proxy};
 use argosy_net::gateway::Gateway;
 use argosy_net::outbound::{client_config, plain_config};
 use argosy_storage::object::{RequestObserver, Unseal};
@@ -161,6 +161,11 @@ impl LazyConnector {
             gateways: self.gateways.clone(),
             proxy,
             timeout: remote.timeout.0,
+            policy: match self.storage.spec.tenant {
+                None => AddressPolicy::Any,
+                Some(_) if remote.allow_private_network => AddressPolicy::Private,
+                Some(_) => AddressPolicy::Public,
+            },
         })
     }
 

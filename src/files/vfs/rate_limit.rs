@@ -12,7 +12,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use argosy_model::catalog::{Restrictions, View, ViewSource};
+use argosy_model::catalog::{Restrictions, View, ViewSource, inherit};
 use argosy_model::identity::AccountId;
 use argosy_model::ids::{Name, SessionId};
 use argosy_session::Session;
@@ -28,7 +28,12 @@ use super::limits::{BURST_PERCENT, MIN_BUCKETS_BEFORE_PRUNE, RATE_RECHECK_INTERV
 /// Returns the current session, account and service rate limits, in bytes per second.
 pub(super) fn rates(view: &View, session: &Session, direction: Direction) -> [Option<u64>; 3] {
     let account = session.effective_account(view).ok();
-    let account = account.as_ref().map(|object| &*object.spec.restrictions);
+    let of_account = || {
+        account
+            .iter()
+            .flat_map(|account| inherit::rule_sets(view, &account.spec))
+            .map(|rules| rules.restrictions)
+    };
     let service = view
         .services
         .get(&session.service)
@@ -41,10 +46,10 @@ pub(super) fn rates(view: &View, session: &Session, direction: Direction) -> [Op
         Direction::Upload => limits.upload_rate,
         Direction::Download => limits.download_rate,
     };
-    let restrictions = account.into_iter().chain(service);
+    let restrictions = of_account().chain(service);
     [
         restrictions.filter_map(session_rate).min(),
-        account.and_then(total_rate),
+        of_account().filter_map(total_rate).min(),
         service.and_then(total_rate),
     ]
     .map(|rate| rate.map(|rate| rate.0))

@@ -6,10 +6,9 @@ use argosy_audit::tracking::Topic;
 use argosy_audit::{AuditIndex, SearchError};
 use argosy_crypto::keys::{line_algorithm, line_fingerprint};
 use argosy_events::PresentedCertificate;
-use argosy_model::catalog::{Account, CertificateRule, Kind, Object, ObjectKey, View};
+use argosy_model::catalog::{Account, CertificateRule, Kind, Object, ObjectKey, View, inherit};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
-use argosy_model::units::TimeSpan;
 use argosy_model::x509::{CertificateMetadata, KeyKind};
 use serde::Deserialize;
 use serde_json::Value;
@@ -72,7 +71,8 @@ impl Credential {
 }
 
 /// Returns what the configuration says about an account's credentials.
-pub fn of_account(account: &Object<Account>, max_password_age: Option<TimeSpan>) -> Vec<Credential> {
+pub fn of_account(view: &View, account: &Object<Account>) -> Vec<Credential> {
+    let max_password_age = inherit::password_rules(view, &account.spec).max_age;
     let (owner, spec) = (Owner(Kind::Account, &account.name), &account.spec);
     let changed_at = spec.password_state.changed_at;
     let mut all = Vec::from_iter(

@@ -6,11 +6,14 @@ use argosy_api::files::{DeadlineState, DueTime, DueTimes};
 use argosy_audit::tracking::{Latest, Topic};
 use argosy_audit::{AuditIndex, SearchError};
 use argosy_events::Fields;
-use argosy_model::catalog::{Calendar, CronSchedule, Ref, TransferDeadline, View};
+use argosy_model::catalog::{Calendar, CronSchedule, Ref, TenantSet, TransferDeadline, View};
 use argosy_model::clock::UnixMillis;
 
-fn parse(latest: Latest) -> Option<DueTime> {
-    let state = match &*serde_json::from_str::<Fields<'_>>(&latest.record).ok()?.event {
+fn parse(latest: &Latest, tenants: Option<&TenantSet>) -> Option<DueTime> {
+    let fields = serde_json::from_str::<Fields<'_>>(&latest.record)
+        .ok()
+        .filter(|fields| fields.is_in(tenants))?;
+    let state = match &*fields.event {
         "deadline-met" => DeadlineState::OnTime,
         "deadline-missed" => DeadlineState::Missed,
         _ => DeadlineState::Late,
@@ -66,10 +69,12 @@ fn upcoming(view: &View, now: UnixMillis) -> Vec<DueTime> {
     all
 }
 
-/// Returns the due times in `period` that have passed or are the next of their deadline.
+/// Returns the due times in `period` that have passed or are the next of their deadline. With `tenants`, `view` must be
+/// theirs.
 pub async fn list(
     index: &Arc<AuditIndex>,
     view: &View,
+    tenants: Option<&TenantSet>,
     period: std::ops::Range<UnixMillis>,
     now: UnixMillis,
 ) -> Result<DueTimes, SearchError> {
@@ -78,7 +83,10 @@ pub async fn list(
         (verdicts.len() == AuditIndex::MAX_SUBJECTS)
             .then(|| "the period has too many due times; choose a shorter one".to_owned()),
     );
-    let (mut deadlines, early): (Vec<_>, _) = verdicts.into_values().filter_map(parse).partition(|due| due.due <= now);
+    let (mut deadlines, early): (Vec<_>, _) = verdicts
+        .values()
+        .filter_map(|latest| parse(latest, tenants))
+        .partition(|due| due.due <= now);
     for next in upcoming(view, now)
         .into_iter()
         .filter(|next| period.contains(&next.due))
@@ -97,7 +105,11 @@ pub async fn overdue(index: &Arc<AuditIndex>, view: &View) -> Result<Vec<DueTime
     if view.expected_files.is_empty() {
         return Ok(Vec::new());
     }
-    let verdicts = index.latest(Topic::Deadline).await?.into_values().filter_map(parse);
+    let verdicts = index
+        .latest(Topic::Deadline)
+        .await?
+        .into_values()
+        .filter_map(|latest| parse(&latest, None));
     Ok(verdicts
         .filter(|due| {
             due.state == DeadlineState::Missed

@@ -195,8 +195,7 @@ struct Expiries {
 
 impl Expiries {
     fn due(&mut self, view: Arc<View>, mut others: Vec<Credential>, now: UnixMillis) -> Vec<Reminder> {
-        let max_age = view.settings().passwords.max_age;
-        if max_age != self.view.settings().passwords.max_age {
+        if view.settings().passwords != self.view.settings().passwords || !view.groups.ptr_eq(&self.view.groups) {
             *self = Self::default();
         }
         let changed: Box<dyn Iterator<Item = _>> = if self.view.accounts.is_empty() {
@@ -209,7 +208,7 @@ impl Expiries {
             Box::new(names.into_iter().filter_map(|(name, _)| view.accounts.get(&name)))
         };
         for account in changed.filter(|account| account.spec.enabled) {
-            let mut expiring = credentials::of_account(&account, max_age);
+            let mut expiring = credentials::of_account(&view, &account);
             expiring.retain(|credential| {
                 credential
                     .expires_at

@@ -12,7 +12,9 @@ use argosy_events::filter::Filter;
 use argosy_events::prose::format_time;
 use argosy_events::summary::{self, plain};
 use argosy_model::access::{Access, Reach};
-use argosy_model::catalog::{Account, Grant, GrantScope, Kind, Object, Operation, USERNAME_PLACEHOLDER, View};
+use argosy_model::catalog::{
+    Account, Grant, GrantScope, Kind, Object, Operation, TenantSet, USERNAME_PLACEHOLDER, View,
+};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::units::TimeSpan;
@@ -40,8 +42,10 @@ pub struct ReportRequest {
     pub period: Range<UnixMillis>,
     /// Selects rows.
     pub filter: AccountFilter,
-    /// The configuration.
+    /// The configuration, as far as `tenants` see it.
     pub view: Arc<View>,
+    /// The tenants to which the report is limited.
+    pub tenants: Option<TenantSet>,
     /// The current time.
     pub now: UnixMillis,
 }
@@ -214,7 +218,11 @@ impl Builder {
             "Files that a transfer has found count for their storage. Failures include files that were delivered later.",
         );
         for (scope, kind) in [(Scope::Account, "account"), (Scope::Storage, "storage")] {
-            for (name, sum) in self.index.totals(scope, self.request.period.clone()).await? {
+            for (name, sum) in self
+                .index
+                .totals(scope, self.request.period.clone(), self.request.tenants.clone())
+                .await?
+            {
                 if self
                     .request
                     .filter
@@ -248,10 +256,18 @@ impl Builder {
             view,
             now,
             filter,
+            tenants,
             ..
         } = &self.request;
         let (found, mut states) = (
-            deadlines::list(&self.index, view, period.start..period.end.min(*now), *now).await?,
+            deadlines::list(
+                &self.index,
+                view,
+                tenants.as_ref(),
+                period.start..period.end.min(*now),
+                *now,
+            )
+            .await?,
             BTreeMap::<_, Vec<_>>::new(),
         );
         self.report.gaps.extend(found.gaps);
@@ -284,10 +300,11 @@ impl Builder {
 
     async fn changes(&mut self) -> Result<(), SearchError> {
         self.begin(
-            "administrator time address revision objects changes",
+            "administrator time address revision objects changes approved_by reason",
             "The history of changes has the old and new values of each revision.",
         );
         let mut search = self.search("catalog-changed", PAGE_SIZE);
+        search.filter.tenants.clone_from(&self.request.tenants);
         let wanted = self
             .request
             .filter
@@ -309,13 +326,22 @@ impl Builder {
                     .as_ref()
                     .is_none_or(|wanted| changes.to_lowercase().contains(wanted))
                 {
+                    let is_override = event["emergency_override"] == true;
                     self.push(json!([
-                        summary::user(&event),
+                        event["requested_by"]
+                            .as_str()
+                            .map_or_else(|| summary::user(&event), str::to_owned),
                         record.time(),
                         summary::address(&event),
                         event["revision"],
                         event["object_count"],
-                        changes.replace('`', "")
+                        changes.replace('`', ""),
+                        if is_override {
+                            json!("nobody (emergency override)")
+                        } else {
+                            event["approved_by"].clone()
+                        },
+                        event["reason"]
                     ]));
                 }
             }
@@ -444,12 +470,11 @@ impl Builder {
         if self.request.filter.account.is_none() {
             all.extend([credentials::of_administrators(&view), credentials::of_cluster(&view)].concat());
         }
-        let max_age = view.settings().passwords.max_age;
         all.extend(
             self.accounts()
                 .iter()
                 .filter_map(|name| view.accounts.get(name))
-                .flat_map(|account| credentials::of_account(&account, max_age)),
+                .flat_map(|account| credentials::of_account(&view, &account)),
         );
         all.sort_by_key(|credential| credential.expires_at.unwrap_or(UnixMillis(i64::MAX)));
         for Credential {

@@ -108,6 +108,7 @@ impl ReportJob {
                 period,
                 filter,
                 view: self.node.view(),
+                tenants: None,
                 now: self.node.clock.now(),
             },
         )

@@ -48,6 +48,16 @@ fn operation(declaration: &Declaration, kind: Option<Kind>, response: &Value) ->
     for part in &declaration.parts {
         doc = with_part(doc, declaration.method, kind, part);
     }
+    if declaration.accepts("dry_run") {
+        let description =
+            "Why the change is made, as percent-encoded UTF-8. It is required if the change needs approval.";
+        doc = doc.header("Argosy-Reason", json!({ "type": "string" }), description);
+        doc = doc.response(
+            "202",
+            "The change was stored, and waits for approval",
+            Some(schema_ref("Problem")),
+        );
+    }
     let mut operation = doc.operation(declaration.method, &declaration.path_for(kind), |name| {
         let part = declaration.parts.iter().find(|part| part.name == name);
         let mut schema = part.map_or(Value::Null, |part| publish(&part.schema, Usage::Put));
@@ -58,6 +68,9 @@ fn operation(declaration: &Declaration, kind: Option<Kind>, response: &Value) ->
     });
     if let Some(description) = paragraphs.next() {
         operation["description"] = description.into();
+    }
+    if declaration.is_open_to_tenants {
+        operation["x-tenants"] = true.into();
     }
     match (declaration.requirement)(kind) {
         Requirement::Role(role) => operation["x-role"] = role.as_str().into(),

@@ -9,6 +9,7 @@ use argosy_api::options::Paging;
 use argosy_api::transfers::{TransferCommand, TransferError, TransferReply, TransferReport};
 use argosy_api::usage;
 use argosy_api::usage::{SessionFilter, SessionPage};
+use argosy_model::catalog::{TenantSet, View, ViewSource};
 use argosy_model::health::{DrainProgress, DrainRequest};
 use argosy_model::ids::{Name, SessionId};
 use argosy_node::peers::{PeerRoute, PeerRouter};
@@ -20,8 +21,8 @@ use super::traffic::{Minutes, TrafficSampler};
 
 /// Lists sessions.
 pub const SESSIONS: PeerRoute<ListSessionsRequest, SessionPage> = PeerRoute::new("sessions");
-/// Closes a session, and returns whether the member had it.
-pub const CLOSE_SESSION: PeerRoute<SessionId, bool> = PeerRoute::new("close-session");
+/// Closes a session if it belongs to one of the given tenants, and returns whether the member had it.
+pub const CLOSE_SESSION: PeerRoute<(SessionId, Option<TenantSet>), bool> = PeerRoute::new("close-session");
 /// Reports the traffic of the last hour.
 pub const TRAFFIC: PeerRoute<(), Minutes> = PeerRoute::new("traffic");
 /// Changes or reports the drain state.
@@ -42,9 +43,11 @@ pub struct ListSessionsRequest {
     pub filter: SessionFilter,
     /// The page, in the order of session IDs.
     pub page: Paging,
+    /// Only the sessions of these tenants are listed and counted.
+    pub tenants: Option<TenantSet>,
 }
 
-fn matches(ListSessionsRequest { filter, page }: &ListSessionsRequest, row: &usage::Session) -> bool {
+fn matches(ListSessionsRequest { filter, page, .. }: &ListSessionsRequest, row: &usage::Session) -> bool {
     let equals = |filter: &Option<String>, value: &str| filter.as_deref().is_none_or(|filter| filter == value);
     equals(&filter.account, &row.account)
         && (filter.provider.is_none() || filter.provider == row.provider)
@@ -53,11 +56,19 @@ fn matches(ListSessionsRequest { filter, page }: &ListSessionsRequest, row: &usa
         && page.after.as_ref().is_none_or(|after| row.id > *after)
 }
 
+fn is_in(view: &View, tenants: Option<&TenantSet>, session: &Session) -> bool {
+    tenants.is_none_or(|tenants| {
+        view.tenant_of(&session.account_id().object_key())
+            .is_some_and(|own| tenants.contains(&own))
+    })
+}
+
 /// Serves [`SESSIONS`], [`CLOSE_SESSION`] and [`TRAFFIC`].
-pub fn add_routes(router: &mut PeerRouter, registry: &Arc<Registry>, traffic: &Arc<TrafficSampler>) {
-    let state = (registry.clone(), traffic.clone());
-    router.add(SESSIONS, &state, |(registry, traffic), _, request| async move {
-        let live = registry.list();
+pub fn add_routes(router: &mut PeerRouter, registry: &Arc<Registry>, traffic: &Arc<TrafficSampler>, views: ViewSource) {
+    let state = (registry.clone(), traffic.clone(), views);
+    router.add(SESSIONS, &state, |(registry, traffic, views), _, request| async move {
+        let (mut live, view) = (registry.list(), views());
+        live.retain(|session| is_in(&view, request.tenants.as_ref(), session));
         let rows = live.iter().map(|session| session_row(session, &traffic));
         let limit = request
             .page
@@ -70,9 +81,15 @@ pub fn add_routes(router: &mut PeerRouter, registry: &Arc<Registry>, traffic: &A
             ..SessionPage::default()
         })
     });
-    router.add(CLOSE_SESSION, registry, |registry, _, id| async move {
-        Ok(registry.close(id, CloseReason::Administrator))
-    });
+    router.add(
+        CLOSE_SESSION,
+        &state,
+        |(registry, _, views), _, (id, tenants)| async move {
+            let is_own = |session: &Arc<Session>| session.id == id && is_in(&views(), tenants.as_ref(), session);
+            Ok((tenants.is_none() || registry.list().iter().any(is_own))
+                && registry.close(id, CloseReason::Administrator))
+        },
+    );
     router.add(TRAFFIC, traffic, |traffic, _, ()| async move { Ok(traffic.minutes()) });
 }
 

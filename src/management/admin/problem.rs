@@ -4,7 +4,7 @@ use ProblemCode::*;
 use argosy_api::{Problem, ProblemCode};
 use argosy_cluster::{ProposeError, ReadError};
 use argosy_events::ReasonCode;
-use argosy_model::catalog::{Denial, Rejection};
+use argosy_model::catalog::{Denial, Rejection, Violation};
 use axum::response::{IntoResponse, Response};
 use http::{StatusCode, header};
 
@@ -21,6 +21,7 @@ pub fn reason_code(problem: &Problem) -> ReasonCode {
         BodyTimeout => ReasonCode::Interrupted,
         Internal => ReasonCode::Internal,
         Unavailable | NotConfirmed | NodeOperationFailed => ReasonCode::Unavailable,
+        ApprovalPending | ReasonRequired => ReasonCode::Permission,
         OutcomeUnknown => ReasonCode::OutcomeUnknown,
     }
 }
@@ -43,6 +44,10 @@ pub fn from_rejection(rejection: &Rejection) -> Problem {
         Rejection::Forbidden(Denial::RoleTooLow { needed, .. }) => {
             Problem::new(ProblemCode::Forbidden, rejection).with_role_needed(needed)
         }
+        Rejection::Forbidden(Denial::ReasonRequired) => problem(ProblemCode::ReasonRequired),
+        Rejection::Forbidden(Denial::NameTaken { .. }) => problem(ProblemCode::InUse).with_field("name"),
+        Rejection::Invalid(Violation::UnknownChangeRequest { .. }) => problem(ProblemCode::NotFound),
+        Rejection::Invalid(Violation::ChangeRequestClosed { .. }) => problem(ProblemCode::PreconditionFailed),
         Rejection::Forbidden(_) => problem(ProblemCode::Forbidden),
         Rejection::Invalid(_) => problem(ProblemCode::Invalid),
     }

@@ -10,6 +10,7 @@ use argosy_cluster::NodeId;
 use argosy_events::metrics::Metrics;
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::health::Readiness;
+use argosy_node::ClusterHandle;
 use argosy_node::enforcement::{self, EnforcementReport};
 use argosy_node::peers::PeerRouter;
 use argosy_node::testing::FakeCluster;
@@ -78,7 +79,13 @@ impl TestNode {
         let ready = Arc::new(Mutex::new(Readiness::default()));
         let (report, readiness) = (enforced.clone(), ready.clone());
         let (mut router, traffic, sessions) = (PeerRouter::default(), Arc::default(), registry.clone());
-        crate::peers::add_routes(&mut router, &registry, &traffic);
+        let weak = Arc::downgrade(&cluster);
+        let views = Arc::new(move || {
+            weak.upgrade()
+                .map(|cluster| ClusterHandle::view(&*cluster))
+                .unwrap_or_default()
+        });
+        crate::peers::add_routes(&mut router, &registry, &traffic, views);
         let report = move || EnforcementReport {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             sessions: sessions.count(),

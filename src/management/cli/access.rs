@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use argosy_api::accounts::{AccessQuery, CheckAccess, ServiceAccess};
+use argosy_api::accounts::{AccessQuery, CheckAccess, Restriction, ServiceAccess};
 use argosy_model::ids::Name;
 use clap::Subcommand;
 
@@ -57,7 +57,13 @@ impl Run for AccessCommand {
             format!("{verdict} on {service}: {}", one_line(&decision.rule))
         });
         let notes = report.notes.iter().map(|note| format!("note: {}", one_line(note)));
-        context.print(&Vec::from_iter(services.chain(notes)).join("\n"), &report.json)?;
+        let restrictions = report.restrictions.iter().map(|Restriction { object, field, value }| {
+            format!("restricted by {object}: {field} = {}", one_line(value))
+        });
+        context.print(
+            &Vec::from_iter(services.chain(restrictions).chain(notes)).join("\n"),
+            &report.json,
+        )?;
         match report.decision.allowed {
             true => Ok(()),
             false => Err(CliError::failed("access is denied")),

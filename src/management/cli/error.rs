@@ -20,7 +20,8 @@ Exit codes:
   5  unavailable: no node is reachable or the cluster has no quorum; nothing was changed
   6  partial success: some nodes have not enforced the change yet or did not respond
   7  degraded (`status` only): the cluster has a quorum, but a node is down or unhealthy
-  8  removed (`serve` only): the node is no longer a member of its cluster; do not restart it";
+  8  removed (`serve` only): the node is no longer a member of its cluster; do not restart it
+  9  waiting for approval: the change was stored as a request; nothing was changed yet";
 
 /// The exit code of a command that did not succeed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,6 +42,8 @@ pub enum Exit {
     Degraded = 7,
     /// The node is no longer a member of its cluster. The systemd unit does not restart it.
     Removed = 8,
+    /// The change was stored as a request, and waits for approval.
+    Pending = 9,
 }
 
 /// The error of a failed command.
@@ -56,6 +59,8 @@ pub struct CliError {
     pub source: Option<Box<dyn Error + Send + Sync>>,
     /// The code of the problem, if a node responded with one.
     pub code: Option<ProblemCode>,
+    /// The response to a change that waits for approval, which may have secrets to print.
+    pub pending: Option<Box<Problem>>,
 }
 
 impl CliError {
@@ -67,6 +72,7 @@ impl CliError {
             source: None,
             hint: None,
             code: None,
+            pending: None,
         }
     }
 
@@ -126,6 +132,7 @@ impl CliError {
     /// Converts a node's error response, which is normally a problem (RFC 9457).
     pub fn from_response(status: u16, body: &[u8]) -> Self {
         let exit = match status {
+            202 => Exit::Pending,
             504 => Exit::Unknown,
             409 | 412 | 428 => Exit::Precondition,
             408 | 429 | 502 | 503 => Exit::Unavailable,
@@ -165,6 +172,7 @@ impl CliError {
                  api-token list` on a node)"
                     .to_owned()
             }
+            (ProblemCode::ReasonRequired, _) => "run the command again with --reason 'TEXT'".to_owned(),
             (ProblemCode::SessionEnded | ProblemCode::EnrollmentRequired, _) => "run `argosy login`".to_owned(),
             (ProblemCode::Unavailable, _) if problem.hint.is_none() => {
                 "run `argosy status`; if there is no quorum, see docs/operations/quorum-loss.md".to_owned()
@@ -181,6 +189,7 @@ impl CliError {
         }
         Self {
             code: Some(problem.code),
+            pending: (exit == Exit::Pending).then(|| Box::new(problem.clone())),
             hint: Some(hint).filter(|hint| !hint.is_empty()),
             ..Self::new(exit, message)
         }
@@ -197,8 +206,10 @@ impl Display for CliError {
 /// Formats an error, its causes and its hint, one per line, without control characters that could affect the terminal.
 pub fn format_chain(error: &(dyn Error + 'static)) -> String {
     let converted = CliError::other(error);
-    let CliError { message, hint, .. } = error.downcast_ref().unwrap_or(&converted);
-    let mut text = format!("error: {message}");
+    let CliError {
+        exit, message, hint, ..
+    } = error.downcast_ref().unwrap_or(&converted);
+    let mut text = format!("{}: {message}", if *exit == Exit::Pending { "note" } else { "error" });
     for cause in argosy_util::error::chain(error).skip(1) {
         if !error.to_string().contains(&cause.to_string()) {
             text += &format!("\n  caused by: {cause}");

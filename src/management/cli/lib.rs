@@ -12,6 +12,7 @@ macro_rules! field {
 }
 
 mod access;
+mod approval;
 mod audit;
 pub mod backup;
 mod catalog;
@@ -176,6 +177,9 @@ pub enum Command {
     /// Passwords, keys, tokens, bans, `enabled` flags and the CAs that a service trusts are only rolled back with
     /// --with-credentials.
     Rollback(rollback::RollbackArgs),
+    /// Review, approve and reject the changes that need a second administrator
+    #[command(subcommand)]
+    ChangeRequest(approval::ChangeRequestCommand),
     /// Print the OpenAPI description of the admin API
     Openapi,
     /// Manage connection profiles for remote clusters
@@ -265,6 +269,16 @@ pub fn execute<C: Subcommand>(
 impl Command {
     /// Runs the command.
     pub fn run(self, global: &GlobalArgs, program: &Program) -> Result<(), CliError> {
+        self.dispatch(global, program).or_else(|error| {
+            error
+                .pending
+                .iter()
+                .try_for_each(|problem| approval::print_pending(global.output, problem))?;
+            Err(error)
+        })
+    }
+
+    fn dispatch(self, global: &GlobalArgs, program: &Program) -> Result<(), CliError> {
         let format = global.output;
         let context = || global.client().map(|client| Context { client, format });
         match self {
@@ -302,6 +316,7 @@ impl Command {
             Self::History(command) => block_on(command.run(&context()?)),
             Self::Diff(command) => block_on(command.run(&context()?)),
             Self::Rollback(command) => block_on(command.run(&context()?)),
+            Self::ChangeRequest(command) => block_on(command.run(&context()?)),
             Self::Watch(command) => block_on(command.run(&context()?)),
             Self::Get(command) => block_on(command.run(&context()?)),
         }

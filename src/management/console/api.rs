@@ -1,5 +1,6 @@
 //! Calls to the admin API in the name of the signed-in administrator.
 
+use argosy_api::approval::REASON_HEADER;
 use argosy_api::operation::{Declaration, Request};
 use argosy_api::options::{Wait, WriteOptions};
 use argosy_api::{Operation, Problem};
@@ -12,6 +13,8 @@ use crate::prelude::*;
 
 /// Maximum size of a response that is read into memory, in bytes.
 const MAX_RESPONSE_BYTES: usize = 32 * 1024 * 1024;
+/// The field of any form that has the reason for a change or a decision.
+pub const REASON_FIELD: &str = "change_reason";
 /// The query parameter of a read that needs no quorum.
 const LOCAL: &str = "consistency=local";
 
@@ -39,7 +42,7 @@ impl Context {
     /// Sends a request and returns the response unread, for streams.
     ///
     /// # Errors
-    /// Returns the API's problem if the status is 400 or higher.
+    /// Returns the API's problem if the status is 400 or higher, or if the change waits for approval.
     pub async fn send(&self, request: &Request) -> Result<Response> {
         let mut builder = http::Request::builder().method(request.method).uri(&request.target);
         if let Some(token) = &self.token {
@@ -47,6 +50,9 @@ impl Context {
         }
         for (name, value) in &request.headers {
             builder = builder.header(name, value);
+        }
+        if let Some(reason) = self.form.trimmed(REASON_FIELD) {
+            builder = builder.header(REASON_HEADER, encode(reason));
         }
         let request = match &request.body {
             Some(body) => builder
@@ -59,7 +65,7 @@ impl Context {
         *request.extensions_mut() = self.extensions.clone();
         let Ok(response) = self.api.clone().oneshot(request).await;
         let status = response.status();
-        if status < StatusCode::BAD_REQUEST {
+        if status < StatusCode::BAD_REQUEST && status != StatusCode::ACCEPTED {
             return Ok(response);
         }
         let problem = Problem::decode(&read_body(response).await.unwrap_or_default());

@@ -1,11 +1,13 @@
 //! What a page knows about its request and the signed-in administrator.
 
-use argosy_model::catalog::{AdminRole, Kind};
+use argosy_model::catalog::{AdminRole, Kind, Rights};
+use argosy_model::ids::Name;
 use axum::Router;
 use axum::extract::FromRequestParts;
 use axum::response::{IntoResponse, Response};
 use http::request::Parts;
 use http::{Extensions, HeaderMap, StatusCode, Uri, header};
+use serde_json::Value;
 
 use crate::cookie;
 use crate::error::{Error, Result};
@@ -19,8 +21,12 @@ const MAX_TOAST_CHARS: usize = 300;
 pub struct Context {
     /// The administrator's name. Empty on the pages that need no session.
     pub actor: String,
-    /// The administrator's role.
-    pub role: AdminRole,
+    /// The administrator's role, and the tenants to which it is limited.
+    pub rights: Rights,
+    /// Whether the cluster has tenants. Otherwise no page mentions them.
+    pub has_tenants: bool,
+    /// Whether some changes need approval.
+    pub has_approval: bool,
     /// The name of the node that serves the request.
     pub node: String,
     /// Whether this node is in contact with a quorum.
@@ -43,7 +49,9 @@ impl Context {
     pub fn new(api: Router, request: &Parts) -> Self {
         Self {
             actor: String::new(),
-            role: AdminRole::Viewer,
+            rights: AdminRole::Viewer.into(),
+            has_tenants: false,
+            has_approval: false,
             node: String::new(),
             quorum: true,
             query: Fields::parse(request.uri.query().unwrap_or_default()),
@@ -58,22 +66,46 @@ impl Context {
 
     /// Returns whether the administrator may read events.
     pub fn is_auditor(&self) -> bool {
-        self.role >= AdminRole::Auditor
+        self.rights.role >= AdminRole::Auditor
     }
 
     /// Returns whether to offer the changes that need the operator role.
     pub fn can_operate(&self) -> bool {
-        self.quorum && self.role >= AdminRole::Operator
+        self.quorum && self.rights.role >= AdminRole::Operator
     }
 
     /// Returns whether to offer the changes that need the owner role.
     pub fn can_own(&self) -> bool {
-        self.quorum && self.role >= AdminRole::Owner
+        self.quorum && self.rights.role >= AdminRole::Owner
     }
 
     /// Returns whether to offer changes to objects of `kind`.
     pub fn can_write(&self, kind: Kind) -> bool {
-        self.quorum && self.role >= kind.metadata().write_role
+        self.quorum && self.rights.may_write(kind)
+    }
+
+    /// Like [`can_write`](Self::can_write), for an existing object, which may only be shared with a tenant.
+    pub fn can_change(&self, kind: Kind, spec: &Value) -> bool {
+        self.can_write(kind) && (!self.is_limited() || kind == Kind::Totp || spec["tenant"].is_string())
+    }
+
+    /// Returns whether the administrator is limited to tenants.
+    pub fn is_limited(&self) -> bool {
+        self.rights.tenants.is_some()
+    }
+
+    /// Returns the administrator's tenant, if there is exactly one. It then needs no mention in a form.
+    pub fn only_tenant(&self) -> Option<&Name> {
+        self.rights
+            .tenants
+            .as_ref()
+            .filter(|tenants| tenants.len() == 1)?
+            .first()
+    }
+
+    /// Returns whether forms ask for the tenant of an object.
+    pub fn chooses_tenant(&self) -> bool {
+        self.has_tenants && self.only_tenant().is_none()
     }
 
     /// Returns whether `requests.js` sent the request.

@@ -54,6 +54,13 @@ impl Error {
         Problem::malformed(format!("`{name}` has an unknown value")).into()
     }
 
+    /// Adds a password that the console has generated, which is shown if the change waits for approval.
+    pub fn with_password(mut self, account: &str, password: Option<&str>) -> Self {
+        let secrets = &mut self.members.secrets.get_or_insert_default().0;
+        secrets.extend(password.map(|password| (account.to_owned(), password.to_owned())));
+        self
+    }
+
     /// Returns the heading of the error page.
     pub fn title(&self) -> &'static str {
         self.code

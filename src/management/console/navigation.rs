@@ -59,6 +59,8 @@ pub const SECTIONS: &[Section] = &[
         page("Services", "/resources/services", "concepts/connections", "sftp scp ftps https webdav port protocol branding logo"),
         page("Gateways", "/resources/gateways", "how-to/dmz-gateway", "dmz load balancer reverse proxy firewall standby"),
         page("Changes", "/changes", "operations/history", "history undo rollback"),
+        page("Approvals", "/approvals", "how-to/approval", "change requests four eyes second person"),
+        page("Tenants", "/resources/tenants", "how-to/tenants", "business units departments delegation"),
         page("Settings", "/resources/settings", "operations/production-checklist", "mfa 2fa password policy organization time zone lockout"),
     ] },
     Section { heading: "Security", is_folded: true, pages: &[
@@ -93,6 +95,8 @@ pub const SECTIONS: &[Section] = &[
 
 /// The pages that read the audit log.
 const FOR_AUDITORS: [&str; 5] = ["/activity", "/files", "/reports", "/directory", "/links"];
+/// The pages of an administrator who is limited to tenants, besides those of the first two sections.
+const FOR_TENANTS: &str = "/resources/storages /changes /approvals /resources/tenants /access /links /resources/totp-enrollments /resources/pgp-keys";
 /// Paths, and the page of the sidebar to which they belong.
 const ALIASES: [(&str, &str); 8] = [
     ("/partners", "/accounts"),
@@ -159,11 +163,14 @@ fn segment(name: &str) -> String {
 impl Context {
     /// Returns the pages of `section` that the administrator's role can use.
     pub fn pages(&self, section: &Section) -> Vec<&'static Page> {
-        section
-            .pages
-            .iter()
-            .filter(|page| self.is_auditor() || !FOR_AUDITORS.contains(&page.path))
-            .collect()
+        let is_for_everyone = matches!(section.heading, "" | "Partners") || !self.is_limited();
+        let is_offered = |page: &&Page| match page.path {
+            "/approvals" => self.has_approval,
+            "/resources/tenants" => self.has_tenants,
+            path if FOR_AUDITORS.contains(&path) && !self.is_auditor() => false,
+            path => is_for_everyone || FOR_TENANTS.split(' ').any(|open| open == path),
+        };
+        section.pages.iter().filter(is_offered).collect()
     }
 
     /// Returns whether the requested page is `page` or belongs to it.

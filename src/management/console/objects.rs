@@ -35,6 +35,11 @@ impl<T: Extended> std::ops::Deref for Typed<T> {
     }
 }
 
+/// Returns the undecoded spec, also of a [`Typed`] object.
+pub fn spec_of(object: &Object) -> &Value {
+    &object.spec
+}
+
 /// Returns the operation that lists a page of `kind` without filters.
 pub fn list(kind: Kind, page: Paging) -> ListObjects {
     ListObjects {

@@ -106,23 +106,34 @@ pub struct Review {
     pub verb: &'static str,
     /// The value of the field `confirm`. See [`confirmation`].
     pub confirmation: String,
-    diffs: Vec<ObjectDiff>,
-    warnings: BTreeSet<String>,
-    access: AccessReview,
-    count: usize,
+    /// Whether confirming makes a change request.
+    pub needs_approval: bool,
+    /// The first of the changed objects.
+    pub diffs: Vec<ObjectDiff>,
+    /// Consequences that the diffs do not show.
+    pub warnings: BTreeSet<String>,
+    /// The effect on access.
+    pub access: AccessReview,
+    /// The number of changed objects.
+    pub count: usize,
     yaml: String,
 }
 
 impl Review {
     /// Describes a plan. `objects` have the specs of those that are created.
     pub fn new(plan: &Plan, objects: &[DesiredObject]) -> Self {
+        Self::of_first(MAX_SHOWN_OBJECTS, plan, objects)
+    }
+
+    /// Like [`new`](Self::new), with the diffs of `limit` objects.
+    pub fn of_first(limit: usize, plan: &Plan, objects: &[DesiredObject]) -> Self {
         let mut review = Self {
             access: plan.access.clone(),
             ..Self::default()
         };
         for change in plan.changes.iter().filter(|change| change.action != Action::Unchanged) {
             review.count += 1;
-            if review.count > MAX_SHOWN_OBJECTS {
+            if review.count > limit {
                 continue;
             }
             let (kind, name) = (change.kind, &change.name);
@@ -178,7 +189,14 @@ pub async fn submit(ctx: &Context, change: &Change) -> Result<Step> {
     if let Some(problem) = &change.invalid_name {
         return Err(problem.clone().into());
     }
-    let document = &change.document;
+    let mut document = change.document.clone();
+    if let Some(tenant) = ctx.form.trimmed("tenant") {
+        let members = document
+            .objects
+            .iter_mut()
+            .filter(|object| object.kind.metadata().allows_tenant);
+        members.for_each(|object| object.spec["tenant"] = json!(tenant));
+    }
     let confirmation = confirmation(&json!(document.expected));
     let dry_run = ctx.form.get("confirm") != confirmation;
     let apply = Apply {
@@ -195,6 +213,7 @@ pub async fn submit(ctx: &Context, change: &Change) -> Result<Step> {
                 notice: change.notice,
                 verb: change.verb,
                 confirmation,
+                needs_approval: reply.details.needs_approval,
                 ..Review::new(&reply.details.plan.unwrap_or_default(), &document.objects)
             };
             return render(&review).map(Step::Dialog);
@@ -301,7 +320,7 @@ pub fn applied(change: &Change, reply: &Changed<Planned>) -> Result {
 }
 
 /// Summarizes a saved change: `Applied on 3 of 3 nodes`.
-pub fn enforcement(reply: &Changed<Planned>) -> String {
+pub fn enforcement<T>(reply: &Changed<T>) -> String {
     let all = reply.enforced.len();
     format!(
         "Applied on {} of {}",
@@ -311,7 +330,7 @@ pub fn enforcement(reply: &Changed<Planned>) -> String {
 }
 
 /// Returns the name, state and reason of each node that has not applied a change.
-fn lagging(reply: &Changed<Planned>) -> Vec<(&String, &str, &String)> {
+fn lagging<T>(reply: &Changed<T>) -> Vec<(&String, &str, &String)> {
     let nodes = reply.enforced.iter().filter_map(|(name, state)| match state {
         Enforcement::Enforced => None,
         Enforcement::Pending(reason) => Some((name, "pending", reason)),

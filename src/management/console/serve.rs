@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use argosy_api::login::WhoAmI;
+use argosy_model::catalog::Rights;
 use axum::body::{Body, to_bytes};
 use axum::extract::Request;
 use http::request::Parts;
@@ -92,7 +93,12 @@ async fn run(ctx: &mut Context, pages: Router, mut parts: Parts, body: Body) -> 
         if caller.must_enroll_totp && path != ENROLL {
             return Ok(ctx.redirect(ENROLL, ""));
         }
-        (ctx.actor, ctx.role, ctx.node, ctx.quorum) = (caller.actor, caller.role, caller.node, caller.quorum);
+        ctx.rights = Rights {
+            role: caller.role,
+            tenants: caller.tenants.map(FromIterator::from_iter),
+        };
+        (ctx.has_tenants, ctx.has_approval) = (caller.has_tenants, caller.has_approval);
+        (ctx.actor, ctx.node, ctx.quorum) = (caller.actor, caller.node, caller.quorum);
     }
     if !is_read {
         ctx.form = read_form(
@@ -155,6 +161,9 @@ struct ErrorPage<'a> {
 fn error_page(ctx: &Context, error: &Error) -> Response {
     if error.status == StatusCode::INTERNAL_SERVER_ERROR {
         tracing::error!(%error, path = ctx.uri.path(), "failed to serve a console page");
+    }
+    if let Some(response) = pages::approvals::interrupt(ctx, error) {
+        return response.into_response();
     }
     if ctx.is_script() {
         // `console.js` shows the text as a toast, and the page keeps its content.

@@ -287,15 +287,12 @@ async fn propose_initial_objects(
         key_names.push(key_name);
     }
     let secret = argosy_crypto::new_token().map_err(CliError::other)?;
-    let administrator = Administrator {
-        enabled: true,
-        role: AdminRole::Owner,
-        password: None,
-    };
+    let administrator = Administrator::new(AdminRole::Owner);
     let token = ApiToken {
         administrator: admin.clone().into(),
         secret_hash: argosy_util::crypto::sha256(secret.as_bytes()),
         expires_at: None,
+        tenants: Vec::new(),
     };
     let issuer = Actor::Administrator {
         name: admin.clone(),
@@ -328,6 +325,7 @@ async fn propose_initial_objects(
     match cluster.propose(request, command.encode(), INITIAL_COMMIT_TIMEOUT).await {
         Ok(committed) => match committed.outcome {
             Outcome::Applied => Ok(credentials),
+            Outcome::Requested => Err(CliError::failed("the initial objects wait for an approval")),
             Outcome::Rejected(rejection) => Err(CliError::failed(format!(
                 "the initial objects were rejected: {rejection}"
             ))),

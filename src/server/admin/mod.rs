@@ -22,7 +22,7 @@ use crate::{object_stores, services};
 /// Starts to sample traffic and resources, and returns the routes on which the admin API of any member queries this node.
 pub fn peer_routes(cx: &Components, stop: StopSignal) -> PeerRouter {
     let (mut router, traffic) = (PeerRouter::default(), Arc::<TrafficSampler>::default());
-    argosy_admin::peers::add_routes(&mut router, &cx.registry, &traffic);
+    argosy_admin::peers::add_routes(&mut router, &cx.registry, &traffic, cx.node.views());
     router.add(DRAIN, &cx.drain, |drain, _, request| async move {
         Ok(drain.handle(request).await?)
     });

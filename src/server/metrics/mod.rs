@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 
 use argosy_cluster::ClusterStatus;
 use argosy_events::metrics::Samples;
+use argosy_model::catalog::tables::change_requests::RequestState;
 use argosy_model::catalog::{ServiceKind, View};
+use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 
 use crate::reconcile::EnforcementStatus;
@@ -176,6 +178,20 @@ pub fn enforcement(samples: &mut Samples, enforced: &EnforcementStatus) {
 /// Reports whether the node is ready.
 pub fn ready(samples: &mut Samples, is_ready: bool) {
     samples.gauge("argosy_ready", "1 if the node is ready for clients.", &[], is_ready);
+}
+
+/// Reports the number of changes that wait for approval.
+pub fn change_requests(samples: &mut Samples, view: &View, now: UnixMillis) {
+    let requests = view.change_requests.all.values();
+    let pending = requests
+        .filter(|request| request.state(view, now) == RequestState::Pending)
+        .count();
+    samples.gauge(
+        "argosy_change_requests_pending",
+        "Changes that wait for approval.",
+        &[],
+        u32::try_from(pending).unwrap_or(u32::MAX),
+    );
 }
 
 /// Reports the number of open sessions, given the protocol and the service of each. Every service has a series.

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_crypto::keys;
-use argosy_model::catalog::{IdentityProvider, Object, ProviderSource, RequiredAuth, View};
+use argosy_model::catalog::{IdentityProvider, Object, ProviderSource, RequiredAuth, View, inherit};
 use argosy_model::clock::UnixMillis;
 use argosy_model::identity::NoAccount;
 use argosy_model::ids::Name;
@@ -298,7 +298,7 @@ impl Authenticator {
         let account = self
             .auth_context(&view, service, client_ip)
             .check_principal(&principal)?;
-        match account.spec.required_auth {
+        match inherit::required_auth(&view, &account.spec) {
             RequiredAuth::Key if principal.credential.has_password() => Err(AuthError::PasswordNotAllowed),
             RequiredAuth::Password if principal.credential.has_key() => Err(AuthError::KeyNotAllowed),
             _ => Ok(principal),

@@ -471,6 +471,7 @@ async fn another_spelling_does_not_bypass_the_second_factor() {
     let mut view = View::clone(&fixture.view.lock());
     let mut portal = IdentityProvider::new(ProviderSource::Http(HttpProvider::default()));
     portal.group_mappings.push(GroupMapping {
+        tenants: Vec::new(),
         external: "admins".to_owned(),
         groups: Vec::new(),
         admin_role: Some(AdminRole::Owner),

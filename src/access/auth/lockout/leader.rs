@@ -103,7 +103,9 @@ async fn create_bans(node: &NodeHandle, new_bans: &[(Name, Ban)]) -> Result<u64,
     let committed = node.propose(transaction).submit(limits::FAILURE_COUNT_TIMEOUT).await?;
     match committed.outcome {
         // If a precondition fails, a concurrent report has already created the ban.
-        Outcome::Applied | Outcome::Rejected(Rejection::PreconditionFailed { .. }) => Ok(committed.revision),
+        Outcome::Applied | Outcome::Requested | Outcome::Rejected(Rejection::PreconditionFailed { .. }) => {
+            Ok(committed.revision)
+        }
         Outcome::Rejected(rejection) => {
             tracing::error!(%rejection, "failed to create a ban");
             Err(CommitError::Rejected(rejection))

@@ -6,7 +6,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-use argosy_model::catalog::{Account, CredentialKind, Object, TotpId};
+use argosy_model::catalog::{Account, CredentialKind, Object, TotpId, inherit};
 use argosy_model::ids::Name;
 use argosy_session::{Credential, Principal};
 use futures_util::future::BoxFuture;
@@ -154,7 +154,7 @@ impl Authenticator {
             if Some(&principal.credential) != current_credential(&account).as_ref() {
                 return Err(unavailable("the password was changed concurrently"));
             }
-            let policy = &view.settings().passwords;
+            let policy = &inherit::password_rules(&view, &account.spec);
             let must_change = account
                 .spec
                 .password_state

@@ -52,9 +52,9 @@ pub fn revalidate_with_bans(
         provider: session.provider(),
     };
     let credential = &session.principal.credential;
-    check_account(&account.spec, client_ip, now)
+    check_account(view, &account.spec, client_ip, now)
         .and_then(|()| context.check_credential(&account.name, &account.spec, credential))
-        .and_then(|()| check_required_auth(account.spec.required_auth, credential))
+        .and_then(|()| check_required_auth(inherit::required_auth(view, &account.spec), credential))
         .and_then(|()| Ok(context.check_second_factor(&session.principal, &account.spec)?))
         // The session itself counts as activity, so check whether the account was inactive when the session started.
         .and_then(|()| context.check_inactivity(&account, session.started_at))
@@ -84,7 +84,12 @@ pub fn revalidate_with_bans(
 }
 
 /// Checks that the account may be used from `client_ip` at `now`, regardless of the credential.
-pub(super) fn check_account(account: &Account, client_ip: IpAddr, now: UnixMillis) -> Result<(), AuthError> {
+pub(super) fn check_account(
+    view: &View,
+    account: &Account,
+    client_ip: IpAddr,
+    now: UnixMillis,
+) -> Result<(), AuthError> {
     if !account.enabled {
         return Err(AuthError::AccountDisabled);
     }
@@ -92,10 +97,15 @@ pub(super) fn check_account(account: &Account, client_ip: IpAddr, now: UnixMilli
         return Err(AuthError::AccountExpired);
     }
     let client_ip = client_ip.to_canonical();
-    if !allows_address(&account.allowed_networks, client_ip) {
-        return Err(AuthError::AccountNetwork(client_ip));
-    }
-    hours::check(&account.restrictions.hours, now).map_err(AuthError::AccountHours)
+    inherit::rule_sets(view, account).try_for_each(|rules| {
+        let is_allowed = allows_address(rules.allowed_networks, client_ip);
+        match (rules.group, hours::check(&rules.restrictions.hours, now)) {
+            (None, _) if !is_allowed => Err(AuthError::AccountNetwork(client_ip)),
+            (Some(group), _) if !is_allowed => Err(AuthError::GroupNetwork(group.clone(), client_ip)),
+            (None, hours) => hours.map_err(AuthError::AccountHours),
+            (Some(group), hours) => hours.map_err(|error| AuthError::GroupHours(group.clone(), error)),
+        }
+    })
 }
 
 /// Returns `true` if `networks` is empty or contains `address`.
@@ -173,7 +183,7 @@ impl<'a> AuthContext<'a> {
         if argosy_model::injected_bugs::is_active(argosy_model::injected_bugs::Bug::AdmitDisabledAccount) {
             return Ok(());
         }
-        check_account(&account.spec, self.from, self.now)?;
+        check_account(self.view, &account.spec, self.from, self.now)?;
         self.check_inactivity(account, self.now)?;
         let service = self.view.services.get(self.service);
         service.map_or(Ok(()), |service| self.check_service_access(&service.spec, account))
@@ -214,6 +224,12 @@ impl<'a> AuthContext<'a> {
             return Err(AuthError::ServiceNetwork(client_ip));
         }
         hours::check(&service.restrictions.hours, now).map_err(AuthError::ServiceHours)?;
+        if view
+            .tenant(account.spec.tenant.as_ref())
+            .is_some_and(|tenant| !tenant.uses_service(self.service))
+        {
+            return Err(AuthError::ServiceNotInTenant);
+        }
         let unrestricted = service.accounts.is_empty() && service.groups.is_empty();
         if unrestricted || self.provider.is_none() && service.accounts.contains(&account.name) {
             return Ok(());

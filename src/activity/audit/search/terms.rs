@@ -68,6 +68,9 @@ pub(super) fn of_event(fields: &Fields<'_>) -> String {
             terms.add(name, value.to_lowercase().as_bytes());
         }
     }
+    if let Some(tenant) = &fields.tenant {
+        terms.add("tenant", tenant.as_bytes());
+    }
     for id in fields.tracking_id.iter().chain(&fields.members) {
         terms.add("tracking_id", id.as_bytes());
     }
@@ -98,6 +101,16 @@ pub(super) fn query(filter: &Filter) -> Option<String> {
             .network
             .map(|network| vec![Terms::of(|terms| terms.add_networks(network.0))]),
     );
+    conditions.extend(filter.tenants.as_ref().map(|tenants| {
+        // No event has the term of an empty name.
+        let names = tenants
+            .iter()
+            .map(|tenant| tenant.as_str())
+            .chain(tenants.is_empty().then_some(""));
+        names
+            .map(|name| Terms::of(|terms| terms.add("tenant", name.as_bytes())))
+            .collect()
+    }));
     conditions.extend(filter.path.as_ref().map(path_alternatives));
     conditions.extend(
         filter

@@ -25,6 +25,7 @@ pub(super) struct FileEvent {
     pub reason: Option<String>,
     pub tracking_id: Option<String>,
     pub sender: Option<String>,
+    pub tenant: Option<Name>,
     account: Option<String>,
     provider: Option<String>,
     pub transfer: Option<Name>,

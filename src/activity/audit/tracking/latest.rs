@@ -64,7 +64,18 @@ pub(super) fn add(
     let failure = |kind: &str, field: &str| vec![(Topic::Failure, format!("{kind}/{}", plain(&event[field])))];
     let mut subjects = match &*fields.event {
         "transfer-delivered" => {
-            Vec::from_iter(fields.transfer.as_ref().map(|name| (Topic::Delivery, name.to_string())))
+            let name = fields.transfer.as_deref();
+            let in_tenant = fields
+                .tenant
+                .as_ref()
+                .zip(name)
+                .map(|(tenant, name)| format!("{tenant}/{name}"));
+            Vec::from_iter(
+                name.map(str::to_owned)
+                    .into_iter()
+                    .chain(in_tenant)
+                    .map(|subject| (Topic::Delivery, subject)),
+            )
         }
         "transfer-blocked" => failure("transfer", "transfer"),
         "peer-down" => failure("node", "target"),

@@ -7,6 +7,7 @@ use std::time::Instant;
 use argosy_api::files::TrackingFilter;
 use argosy_events::filter::PathPattern;
 use argosy_events::tracking::{TrackedFile, TrackedFiles};
+use argosy_model::catalog::TenantSet;
 use argosy_model::clock::UnixMillis;
 use rusqlite::types::Value;
 use rusqlite::{Connection, params_from_iter};
@@ -38,6 +39,8 @@ pub struct FileSearch {
     pub filter: TrackingFilter,
     /// Only the files that exactly this account has sent.
     pub sender: Option<String>,
+    /// Only the files of these tenants.
+    pub tenants: Option<TenantSet>,
     /// The earliest arrival, inclusive.
     pub since: Option<UnixMillis>,
     /// The latest arrival, exclusive.
@@ -51,6 +54,7 @@ pub struct FileSearch {
 /// Returns the values by which a file is found as a whole, with their kinds.
 fn keywords(file: &TrackedFile) -> Vec<(&'static str, String)> {
     let mut keywords = vec![("state", file.state.to_string())];
+    keywords.extend(file.tenants.iter().map(|tenant| ("tenant", tenant.to_string())));
     keywords.extend(file.sender.clone().map(|sender| ("sender", sender)));
     for account in file
         .sender
@@ -98,6 +102,9 @@ impl FileSearch {
             ("transfer", lower(&self.filter.transfer)),
         ];
         conditions.retain(|(_, values)| !values.is_empty());
+        // No tenant has an empty name, which keeps the condition valid for an empty set.
+        let names = |tenants: &TenantSet| tenants.iter().map(ToString::to_string).chain([String::new()]).collect();
+        conditions.extend(self.tenants.as_ref().map(|tenants| ("tenant", names(tenants))));
         conditions
     }
 

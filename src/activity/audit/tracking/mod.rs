@@ -46,8 +46,8 @@ pub(crate) const SCHEMA: &str = "
     CREATE INDEX copies_by_time ON copies (hash, placed);
     CREATE INDEX copies_by_location ON copies (current_location) WHERE current_location IS NOT NULL;
     CREATE TABLE totals (
-        scope INTEGER, time INTEGER, name TEXT, counter INTEGER, files INTEGER, bytes INTEGER,
-        PRIMARY KEY (scope, time, name, counter)
+        scope INTEGER, time INTEGER, tenant TEXT, name TEXT, counter INTEGER, files INTEGER, bytes INTEGER,
+        PRIMARY KEY (scope, time, tenant, name, counter)
     ) WITHOUT ROWID;
     CREATE TABLE latest (
         topic INTEGER NOT NULL, name TEXT NOT NULL, rank INTEGER NOT NULL, event INTEGER NOT NULL, body TEXT NOT NULL,

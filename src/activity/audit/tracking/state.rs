@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use argosy_events::filter::file_name;
 use argosy_events::tracking::{Delivery, DeliverySource, Download, FileCopy, Placement, TrackedFile, TrackingState};
-use argosy_model::catalog::StoragePath;
+use argosy_model::catalog::{StoragePath, TenantSet};
 use argosy_model::ids::Name;
 use rusqlite::Connection;
 use serde::{Deserialize, Serialize};
@@ -32,6 +32,7 @@ pub(super) struct Arrival {
     stamp: Stamp,
     pub name: String,
     sender: Option<String>,
+    pub tenant: Option<Name>,
     storage: Option<Name>,
     size: u64,
     rejection: Option<String>,
@@ -48,6 +49,8 @@ pub(super) struct FileRow {
     renamed: Option<(Stamp, String)>,
     sha256: Option<(Stamp, String)>,
     downloads: Vec<Download>,
+    #[serde(default, skip_serializing_if = "TenantSet::is_empty")]
+    tenants: TenantSet,
 }
 
 /// Returns the hash of the file itself. A delivery has that of the steps' output, but each step has an earlier event.
@@ -69,6 +72,7 @@ impl FileRow {
         let is_arrival = matches!(event.event.as_str(), "file-arrived" | "file-found");
         let is_rejection =
             matches!(event.event.as_str(), "upload-aborted" | "file-open-failed") && event.outcome != "aborted";
+        self.tenants.extend(event.tenant.clone());
         if event.via == "rename" && event.account() == event.sender {
             keep_max(&mut self.renamed, (stamp, name.clone()));
         }
@@ -78,6 +82,7 @@ impl FileRow {
                 stamp,
                 name,
                 sender: event.sender.clone(),
+                tenant: event.tenant.clone(),
                 storage: event.storage.clone(),
                 size: event.size.unwrap_or(event.bytes),
                 rejection: event.reason.clone().filter(|_| is_rejection),
@@ -155,6 +160,7 @@ impl FileRow {
             id: id.to_owned(),
             name: self.renamed.as_ref().map_or(&arrival.name, |(_, name)| name).clone(),
             sender: arrival.sender.clone(),
+            tenants: self.tenants.clone(),
             storage: arrival.storage.clone(),
             size: arrival.size,
             sha256: self.sha256.clone().map(|(_, hash)| hash),

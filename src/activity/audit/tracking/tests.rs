@@ -132,7 +132,7 @@ async fn rows_follow_from_events_in_any_order() {
         }
         let totals = node
             .index
-            .totals(Scope::Account, UnixMillis(0)..UnixMillis(i64::MAX))
+            .totals(Scope::Account, UnixMillis(0)..UnixMillis(i64::MAX), None)
             .await
             .unwrap();
         results.push((

@@ -6,7 +6,9 @@ use std::sync::Arc;
 
 use argosy_api::files::{Interval, Totals};
 use argosy_events::tracking::{TrackedFile, TrackingState};
+use argosy_model::catalog::TenantSet;
 use argosy_model::clock::UnixMillis;
+use argosy_model::ids::Name;
 use rusqlite::{Connection, params};
 
 use super::event::FileEvent;
@@ -41,11 +43,12 @@ enum Counter {
 
 /// The numbers of files and bytes to add to the rows of `totals`.
 #[derive(Default)]
-pub(super) struct Changes(BTreeMap<(Scope, i64, String, Counter), [i64; 2]>);
+pub(super) struct Changes(BTreeMap<(Scope, i64, String, String, Counter), [i64; 2]>);
 
 /// Something that has happened to a file of a size at a time.
 #[derive(Clone, Copy)]
-struct Occurrence {
+struct Occurrence<'a> {
+    tenant: Option<&'a Name>,
     counter: Counter,
     time: UnixMillis,
     size: u64,
@@ -59,25 +62,25 @@ impl Changes {
         scope: Scope,
         name: &str,
         Occurrence {
+            tenant,
             counter,
             time,
             size,
             times,
-        }: Occurrence,
+        }: Occurrence<'_>,
     ) {
         let time = time.0 - if scope < Scope::Account { time.0 % QUARTER } else { 0 };
-        let [files, bytes] = self.0.entry((scope, time, name.to_owned(), counter)).or_default();
+        let tenant = tenant.map(Name::to_string).unwrap_or_default();
+        let [files, bytes] = self
+            .0
+            .entry((scope, time, tenant, name.to_owned(), counter))
+            .or_default();
         *files += times;
         // A sparse file can have any size, and must not make a sum overflow.
         *bytes += times * size.min(1 << 44).cast_signed();
     }
 
-    fn add_for_partner(
-        &mut self,
-        account: Option<&str>,
-        storage: Option<&argosy_model::ids::Name>,
-        occurrence: Occurrence,
-    ) {
+    fn add_for_partner(&mut self, account: Option<&str>, storage: Option<&Name>, occurrence: Occurrence<'_>) {
         self.add(Scope::Cluster, "", occurrence);
         match account {
             Some(account) => self.add(Scope::Account, account, occurrence),
@@ -86,7 +89,7 @@ impl Changes {
     }
 
     /// Counts what follows from the state of a file.
-    pub fn add_file(&mut self, file: &TrackedFile, times: i64) {
+    pub fn add_file(&mut self, file: &TrackedFile, tenant: Option<&Name>, times: i64) {
         let first = if file.state == TrackingState::Rejected {
             Counter::Rejected
         } else {
@@ -104,6 +107,7 @@ impl Changes {
                     file.sender.as_deref(),
                     file.storage.as_ref(),
                     Occurrence {
+                        tenant,
                         counter,
                         time,
                         size: file.size,
@@ -123,6 +127,7 @@ impl Changes {
             _ => return,
         };
         let occurrence = Occurrence {
+            tenant: event.tenant.as_ref(),
             counter,
             time,
             size: event.size.unwrap_or_default(),
@@ -138,12 +143,13 @@ impl Changes {
 
     pub fn write(self, db: &Connection) -> Result<(), IndexError> {
         let mut add = db.prepare_cached(
-            "INSERT INTO totals VALUES (?1, ?2, ?3, ?4, ?5, ?6)
+            "INSERT INTO totals VALUES (?1, ?2, ?7, ?3, ?4, ?5, ?6)
              ON CONFLICT DO UPDATE SET files = files + ?5, bytes = CAST(bytes + ?6 AS INTEGER)",
         )?;
-        for ((scope, time, name, counter), [files, bytes]) in self.0.into_iter().filter(|(_, change)| *change != [0; 2])
+        for ((scope, time, tenant, name, counter), [files, bytes]) in
+            self.0.into_iter().filter(|(_, change)| *change != [0; 2])
         {
-            add.execute(params![scope as u8, time, name, counter as u8, files, bytes])?;
+            add.execute(params![scope as u8, time, name, counter as u8, files, bytes, tenant])?;
         }
         Ok(())
     }
@@ -165,15 +171,26 @@ pub(super) fn remove_before(db: &Connection, time: i64) -> Result<(), IndexError
     Ok(())
 }
 
-fn sum(db: &Connection, scope: Scope, period: Range<UnixMillis>) -> Result<BTreeMap<String, Totals>, IndexError> {
+fn sum(
+    db: &Connection,
+    scope: Scope,
+    period: Range<UnixMillis>,
+    tenants: Option<&TenantSet>,
+) -> Result<BTreeMap<String, Totals>, IndexError> {
     let mut select = db.prepare_cached(
-        "SELECT name, counter, files, bytes FROM totals WHERE scope = ? AND time >= ? AND time < ? AND files > 0",
+        "SELECT name, counter, files, bytes, tenant FROM totals WHERE scope = ? AND time >= ? AND time < ? AND files > 0",
     )?;
     let (mut rows, mut sums) = (
         select.query([scope as i64, period.start.0, period.end.0])?,
         BTreeMap::new(),
     );
     while let Some(row) = rows.next()? {
+        if tenants.is_some_and(|tenants| {
+            !row.get::<_, String>(4)
+                .is_ok_and(|tenant| tenants.contains(tenant.as_str()))
+        }) {
+            continue;
+        }
         let Totals {
             arrived,
             delivered,
@@ -193,22 +210,27 @@ fn sum(db: &Connection, scope: Scope, period: Range<UnixMillis>) -> Result<BTree
 }
 
 impl AuditIndex {
-    /// Returns the totals of `period` for each name in `scope`.
+    /// Returns the totals of `period` for each name in `scope`, of the whole cluster or of `tenants`.
     pub async fn totals(
         self: &Arc<Self>,
         scope: Scope,
         period: Range<UnixMillis>,
+        tenants: Option<TenantSet>,
     ) -> Result<BTreeMap<String, Totals>, SearchError> {
-        self.read(move |db| sum(db, scope, period)).await
+        self.read(move |db| sum(db, scope, period, tenants.as_ref())).await
     }
 
-    /// Returns the totals of the cluster between each two of `times`, which are whole quarters of an hour.
-    pub async fn intervals(self: &Arc<Self>, times: Vec<UnixMillis>) -> Result<Vec<Interval>, SearchError> {
+    /// Returns the totals of the cluster or of `tenants` between each two of `times`, which are whole quarters of an hour.
+    pub async fn intervals(
+        self: &Arc<Self>,
+        times: Vec<UnixMillis>,
+        tenants: Option<TenantSet>,
+    ) -> Result<Vec<Interval>, SearchError> {
         self.read(move |db| {
             let interval = |pair: &[UnixMillis]| {
                 Ok(Interval {
                     start: pair[0],
-                    totals: sum(db, Scope::Cluster, pair[0]..pair[1])?
+                    totals: sum(db, Scope::Cluster, pair[0]..pair[1], tenants.as_ref())?
                         .remove("")
                         .unwrap_or_default(),
                 })

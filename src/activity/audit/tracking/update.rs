@@ -38,7 +38,7 @@ pub(crate) struct Update<'a> {
 fn count(totals: &mut Changes, row: &FileRow, file: Option<TrackedFile>, times: i64) -> Option<(i64, String)> {
     let (file, arrival) = file.zip(row.arrival.as_ref())?;
     if !arrival.is_batch {
-        totals.add_file(&file, times);
+        totals.add_file(&file, arrival.tenant.as_ref(), times);
     }
     Some((arrival.key, list::terms(&file, &arrival.name)))
 }

@@ -167,7 +167,7 @@ impl Worker {
         // Whether the new configuration works is not known yet.
         self.state.lock().activity.report.failing_since = None;
         if handler.spec.enabled && view.operational.pause.is_none() {
-            match Filter::new(&handler.spec.filter) {
+            match Filter::of(&handler.spec) {
                 Ok(filter) => run.filter = Some(Arc::new(filter)),
                 Err(error) => self.fail(&mut run, error.within("filter"), None),
             }
@@ -245,8 +245,10 @@ impl Worker {
         missing.sort();
         for (_, id) in missing {
             match self.engine.find_event(&id).await {
-                Ok(Some(record)) => run.queue.push_retry(record),
-                Ok(None) => self.put_dead_letter(&id, "the event is no longer in the audit log"),
+                Ok(Some(record)) if run.filter.as_ref().is_some_and(|filter| filter.permits(&record)) => {
+                    run.queue.push_retry(record)
+                }
+                Ok(_) => self.put_dead_letter(&id, "the event is no longer in the audit log"),
                 Err(error) => self.put_dead_letter(&id, format_args!("failed to read the journal: {error}")),
             }
             (run.attempts, run.next_attempt) = (None, Instant::now());

@@ -2,7 +2,7 @@
 
 use argosy_model::access::Explanation;
 use argosy_model::catalog::limits::MAX_MESSAGE_CHARS;
-use argosy_model::catalog::{Operation, TokenAccess};
+use argosy_model::catalog::{ObjectKey, Operation, TokenAccess};
 use argosy_model::clock::UnixMillis;
 use argosy_model::endpoints::Endpoint;
 use argosy_model::ids::Name;
@@ -18,11 +18,11 @@ use crate::options::{Paging, WriteOptions};
 
 operations! {
     /// Check whether an account may log in and perform an operation, as this node would decide.
-    CheckAccess: GET "/api/v1/accounts/{name}/access", Viewer {
+    CheckAccess: GET "/api/v1/accounts/{name}/access", Viewer + Tenants {
         Path name: Name, Query query: AccessQuery,
     } -> AccessReport;
     /// Get the time of an account's last login from the audit log.
-    GetLastLogin: GET "/api/v1/accounts/{name}/last-login", Viewer { Path name: Name } -> LastLogin;
+    GetLastLogin: GET "/api/v1/accounts/{name}/last-login", Viewer + Tenants { Path name: Name } -> LastLogin;
 
     /// List the users of identity providers who have logged in, as far back as the audit log reaches.
     ///
@@ -33,37 +33,37 @@ operations! {
     } -> ExternalUsers;
 
     /// Create folders at paths as an account sees them.
-    CreateFolders: POST "/api/v1/accounts/{name}/folders", Operator {
+    CreateFolders: POST "/api/v1/accounts/{name}/folders", Operator + Tenants {
         Path name: Name, Body folders: Folders,
     } -> Folders;
     /// List the addresses and fingerprints of an account's services.
-    ListEndpoints: GET "/api/v1/accounts/{name}/endpoints", Viewer {
+    ListEndpoints: GET "/api/v1/accounts/{name}/endpoints", Viewer + Tenants {
         Path name: Name, Query query: EndpointQuery,
     } -> Endpoints;
     /// Create a link at which an account sets a password or adds a key.
-    CreateInvitation: POST "/api/v1/accounts/{name}/invitation", Operator {
+    CreateInvitation: POST "/api/v1/accounts/{name}/invitation", Operator + Tenants {
         Path name: Name, Query write: WriteOptions, OptionalBody options: InvitationOptions,
     } -> Changed<NewInvitation>;
     /// Revoke an account's invitation.
-    RevokeInvitation: DELETE "/api/v1/accounts/{name}/invitation", Operator {
+    RevokeInvitation: DELETE "/api/v1/accounts/{name}/invitation", Operator + Tenants {
         Path name: Name, Query write: WriteOptions,
     } -> Changed;
     /// List an account's temporary credentials.
-    ListTemporaryCredentials: GET "/api/v1/accounts/{name}/temporary-credentials", Viewer {
+    ListTemporaryCredentials: GET "/api/v1/accounts/{name}/temporary-credentials", Viewer + Tenants {
         Path name: Name,
     } -> Credentials;
     /// Create a temporary credential; its secrets are returned only once.
-    CreateTemporaryCredential: POST "/api/v1/accounts/{name}/temporary-credentials", Operator {
+    CreateTemporaryCredential: POST "/api/v1/accounts/{name}/temporary-credentials", Operator + Tenants {
         Path name: Name, Query write: WriteOptions, Body options: CredentialOptions,
     } -> Changed<NewCredential>;
     /// Delete a temporary credential and close its sessions.
-    DeleteTemporaryCredential: DELETE "/api/v1/accounts/{name}/temporary-credentials/{id}", Operator {
+    DeleteTemporaryCredential: DELETE "/api/v1/accounts/{name}/temporary-credentials/{id}", Operator + Tenants {
         Path name: Name, Path id: Name, Query write: WriteOptions,
     } -> Changed;
     /// Generate a secret and recovery codes for a user who is not enrolled.
     ///
     /// Enrolling an administrator requires the owner role.
-    EnrollTotp: POST "/api/v1/totp-enrollments/{name}/enroll", Operator { Path name: String } -> TotpEnrollment;
+    EnrollTotp: POST "/api/v1/totp-enrollments/{name}/enroll", Operator + Tenants { Path name: String } -> TotpEnrollment;
 }
 
 /// The last login of a user.
@@ -111,6 +111,20 @@ pub struct AccessReport {
     pub services: Vec<ServiceAccess>,
     /// Other reasons why a login may fail.
     pub notes: Vec<String>,
+    /// The restrictions that apply to the account, besides those of services.
+    #[serde(default)]
+    pub restrictions: Vec<Restriction>,
+}
+
+/// A restriction of an account, and where it comes from.
+#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+pub struct Restriction {
+    /// The account, group or settings that have it.
+    pub object: ObjectKey,
+    /// Its dotted path in that object, such as `restrictions.hours`.
+    pub field: String,
+    /// Its value as text.
+    pub value: String,
 }
 
 /// The decision of one service.

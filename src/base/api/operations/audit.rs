@@ -14,11 +14,11 @@ use crate::options::{Binary, EventStream, Paging, Resume};
 
 operations! {
     /// Search the events of all nodes.
-    SearchEvents: GET "/api/v1/events", Auditor {
+    SearchEvents: GET "/api/v1/events", Auditor + Tenants {
         Query filter: EventFilter, Query order: EventOrder, Query page: Paging,
     } -> EventPage;
     /// Follow the events of all nodes as server-sent events.
-    FollowEvents: GET "/api/v1/events/follow", Auditor {
+    FollowEvents: GET "/api/v1/events/follow", Auditor + Tenants {
         Query filter: EventFilter, Headers resume: Resume,
     } -> EventStream;
     /// Show which part of each journal every node has.
@@ -50,6 +50,8 @@ pub struct EventFilter {
     pub severity: Vec<String>,
     /// The name of an account.
     pub account: Vec<String>,
+    /// The name of a tenant.
+    pub tenant: Vec<String>,
     /// The name of an identity provider.
     pub provider: Vec<String>,
     /// The name of an administrator.

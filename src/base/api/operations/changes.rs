@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use argosy_model::catalog::limits::MAX_TRANSACTION_STEPS;
-use argosy_model::catalog::{Kind, MIN_BACKUP_PASSPHRASE_CHARS, ObjectKey};
+use argosy_model::catalog::{Justification, Kind, MIN_BACKUP_PASSPHRASE_CHARS, ObjectKey};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use schemars::JsonSchema;
@@ -18,30 +18,30 @@ operations! {
     /// Apply several changes atomically.
     ///
     /// Each object also requires the write role of its kind.
-    Apply: POST "/api/v1/apply", Operator {
+    Apply: POST "/api/v1/apply", Operator + Tenants {
         Query write: WriteOptions, Query dry_run: DryRun, Headers idempotency: Idempotency,
         Body document: ApplyDocument,
     } -> Changed<Planned>;
     /// Roll objects back to a revision.
     ///
     /// Each object also requires the write role of its kind.
-    Rollback: POST "/api/v1/rollback", Operator {
+    Rollback: POST "/api/v1/rollback", Operator + Tenants {
         Query write: WriteOptions, Query dry_run: DryRun, Headers idempotency: Idempotency, Body target: RollbackTarget,
     } -> Changed<Planned>;
     /// Export the catalog as a document that can be applied.
-    Export: GET "/api/v1/export", Viewer {
+    Export: GET "/api/v1/export", Viewer + Tenants {
         Query read: ReadOptions, Query page: Paging, Query options: ExportOptions,
     } -> ExportPage;
     /// Download a backup that is encrypted with a passphrase.
     CreateBackup: POST "/api/v1/backups", Owner { Query read: ReadOptions, Body options: BackupOptions } -> Binary;
     /// List changes, newest first.
-    ListHistory: GET "/api/v1/history", Viewer {
+    ListHistory: GET "/api/v1/history", Viewer + Tenants {
         Query filter: HistoryFilter, Query pattern: NamePattern, Query page: Paging,
     } -> HistoryPage;
     /// Compare two revisions of an object.
-    CompareRevisions: GET "/api/v1/history/diff", Viewer { Query query: ComparisonQuery } -> Comparison;
+    CompareRevisions: GET "/api/v1/history/diff", Viewer + Tenants { Query query: ComparisonQuery } -> Comparison;
     /// Get the objects that a revision changed, before and after.
-    GetRevision: GET "/api/v1/history/{revision}", Viewer { Path revision: u64, Query page: Paging } -> RevisionPage;
+    GetRevision: GET "/api/v1/history/{revision}", Viewer + Tenants { Path revision: u64, Query page: Paging } -> RevisionPage;
 }
 
 /// The result of a change to the catalog.
@@ -115,6 +115,9 @@ pub struct Planned {
     /// Whether the change was only planned.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
+    /// Whether the planned change would need approval.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub needs_approval: bool,
     /// The effect on each object.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub plan: Option<Plan>,
@@ -392,6 +395,9 @@ pub struct HistoryEntry {
     pub actor: String,
     /// The actor's address.
     pub from: Option<IpAddr>,
+    /// The reason for the change, and its approval.
+    #[serde(flatten)]
+    pub justification: Justification,
     /// The kind of the object.
     pub kind: Kind,
     /// The name of the object.
@@ -413,6 +419,9 @@ pub struct RevisionPage {
     pub actor: String,
     /// The actor's address.
     pub from: Option<IpAddr>,
+    /// The reason for the change, and its approval.
+    #[serde(flatten)]
+    pub justification: Justification,
     /// The changed objects.
     pub objects: Vec<ObjectChange>,
     /// The value of `after` for the next page, if there may be one.

@@ -11,7 +11,7 @@ use serde_json::Value;
 
 operations! {
     /// Test a storage from this node, step by step.
-    TestStorage: POST "/api/v1/storages/{name}/test", Owner {
+    TestStorage: POST "/api/v1/storages/{name}/test", Owner + Tenants {
         Path name: Name, Body options: StorageTestOptions,
     } -> StorageTest;
     /// Send a clean file and the EICAR test file from this node to a scanner.
@@ -27,12 +27,12 @@ operations! {
     } -> TestReport;
 
     /// Get the free space of a storage, and the objects that use it.
-    GetStorageUsage: GET "/api/v1/storages/{name}/usage", Viewer { Path name: Name } -> StorageUsage;
+    GetStorageUsage: GET "/api/v1/storages/{name}/usage", Viewer + Tenants { Path name: Name } -> StorageUsage;
 
     /// List a folder of a storage.
     ///
     /// A restricted storage requires the owner role.
-    ListFolder: GET "/api/v1/storages/{name}/entries", Operator {
+    ListFolder: GET "/api/v1/storages/{name}/entries", Operator + Tenants {
         Path name: Name,
         Query query: FolderQuery,
     } -> FolderListing;

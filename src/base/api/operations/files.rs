@@ -12,25 +12,25 @@ use crate::options::Paging;
 
 operations! {
     /// List the files that have arrived on any node, the newest first.
-    ListFiles: GET "/api/v1/files", Auditor {
+    ListFiles: GET "/api/v1/files", Auditor + Tenants {
         Query filter: TrackingFilter, Query period: Period, Query page: Paging,
     } -> TrackedFiles;
 
     /// Get a file by its tracking ID.
-    GetFile: GET "/api/v1/files/{id}", Auditor { Path id: String } -> TrackedFile;
+    GetFile: GET "/api/v1/files/{id}", Auditor + Tenants { Path id: String } -> TrackedFile;
 
     /// Deliver files again, from the source or the archive.
     ///
     /// The deliveries are durably queued when the request returns. Each file has its own result.
-    ResendFiles: POST "/api/v1/resends", Operator { Body selection: ResendSelection } -> Resends;
+    ResendFiles: POST "/api/v1/resends", Operator + Tenants { Body selection: ResendSelection } -> Resends;
 
     /// Count the files of today, of the last 24 hours and of the last 30 days.
-    GetFileCounts: GET "/api/v1/file-counts", Viewer {} -> FileCounts;
+    GetFileCounts: GET "/api/v1/file-counts", Viewer + Tenants {} -> FileCounts;
 
     /// List the due times of expected files and of the deadlines of transfers.
     ///
     /// The period starts today by default. Without an end, it includes the next due time of each deadline.
-    ListDeadlines: GET "/api/v1/deadlines", Viewer { Query filter: AccountFilter, Query period: Period } -> DueTimes;
+    ListDeadlines: GET "/api/v1/deadlines", Viewer + Tenants { Query filter: AccountFilter, Query period: Period } -> DueTimes;
 }
 
 /// Maximum number of files in one request to send them again.

@@ -11,19 +11,19 @@ use crate::options::{Count, ReadOptions};
 
 operations! {
     /// Get the lag and errors of the event handlers on all nodes.
-    ListHandlerStatus: GET "/api/v1/event-handler-status", Viewer {} -> HandlerStatuses;
+    ListHandlerStatus: GET "/api/v1/event-handler-status", Viewer + Tenants {} -> HandlerStatuses;
     /// Send a sample event from this node to the handler's target.
-    TestHandler: POST "/api/v1/event-handlers/{name}/test", Owner { Path name: Name } -> HandlerTest;
+    TestHandler: POST "/api/v1/event-handlers/{name}/test", Owner + Tenants { Path name: Name } -> HandlerTest;
     /// List a handler's dead letters, oldest first.
-    ListDeadLetters: GET "/api/v1/event-handlers/{name}/dead-letters", Auditor {
+    ListDeadLetters: GET "/api/v1/event-handlers/{name}/dead-letters", Auditor + Tenants {
         Path name: Name, Query read: ReadOptions,
     } -> DeadLetters;
     /// Queue dead letters for delivery.
-    RetryDeadLetters: POST "/api/v1/event-handlers/{name}/dead-letters/retry", Owner {
+    RetryDeadLetters: POST "/api/v1/event-handlers/{name}/dead-letters/retry", Owner + Tenants {
         Path name: Name, Body selection: LetterSelection,
     } -> Count;
     /// Remove dead letters.
-    DiscardDeadLetters: POST "/api/v1/event-handlers/{name}/dead-letters/discard", Owner {
+    DiscardDeadLetters: POST "/api/v1/event-handlers/{name}/dead-letters/discard", Owner + Tenants {
         Path name: Name, Body selection: LetterSelection,
     } -> Count;
 }

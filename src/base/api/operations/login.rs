@@ -22,17 +22,17 @@ operations! {
     /// Redirects to the loopback port or the console, with `challenge` and `grant`. The grant is empty after a failure.
     CompleteSignOn: GET "/api/v1/login/callback", Public {} -> Redirect;
     /// Describe the caller.
-    WhoAmI: GET "/api/v1/whoami", Authenticated {} -> CallerSummary;
+    WhoAmI: GET "/api/v1/whoami", Authenticated + Tenants {} -> CallerSummary;
     /// Change the signed-in administrator's password.
-    ChangeOwnPassword: POST "/api/v1/whoami/password", Viewer { Body passwords: PasswordChange } -> NewSession;
+    ChangeOwnPassword: POST "/api/v1/whoami/password", Viewer + Tenants { Body passwords: PasswordChange } -> NewSession;
     /// Generate a secret for the signed-in administrator's app.
-    OfferTotp: POST "/api/v1/whoami/totp", Authenticated {} -> TotpOffer;
+    OfferTotp: POST "/api/v1/whoami/totp", Authenticated + Tenants {} -> TotpOffer;
     /// Enroll the generated secret, given a code from the app.
-    ConfirmTotp: POST "/api/v1/whoami/totp/confirm", Authenticated {
+    ConfirmTotp: POST "/api/v1/whoami/totp/confirm", Authenticated + Tenants {
         Body confirmation: TotpConfirmation,
     } -> NewSession;
     /// Create a one-time `link` that signs in with the caller's rights.
-    CreateLink: POST "/api/v1/whoami/link", Viewer {} -> NewLink;
+    CreateLink: POST "/api/v1/whoami/link", Viewer + Tenants {} -> NewLink;
 }
 
 /// A response with status 303.
@@ -78,6 +78,15 @@ pub struct CallerSummary {
     pub actor: String,
     /// What the caller may do.
     pub role: AdminRole,
+    /// The tenants to which the role is limited.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tenants: Option<Vec<Name>>,
+    /// Whether the cluster has tenants.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_tenants: bool,
+    /// Whether some changes need approval.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_approval: bool,
     /// `session`, `token` or `socket`.
     pub credential: String,
     /// When the session or token expires.

@@ -3,6 +3,7 @@
 use crate::operation::Declaration;
 
 pub mod accounts;
+pub mod approval;
 pub mod audit;
 pub mod changes;
 pub mod cluster;
@@ -21,6 +22,7 @@ pub mod usage;
 pub fn declarations() -> impl Iterator<Item = &'static Declaration> {
     let subjects = [
         accounts::DECLARATIONS,
+        approval::DECLARATIONS,
         audit::DECLARATIONS,
         changes::DECLARATIONS,
         cluster::DECLARATIONS,

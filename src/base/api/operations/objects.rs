@@ -15,16 +15,16 @@ use crate::options::{DryRun, EventStream, Idempotency, Paging, ReadOptions, Resu
 
 operations! {
     /// List every {kind}.
-    ListObjects: GET "/api/v1/{kind}", Viewer {
+    ListObjects: GET "/api/v1/{kind}", Viewer + Tenants {
         Path kind: Kind, Query read: ReadOptions, Query page: Paging, Query pattern: NamePattern,
         Query filters: BTreeMap<String, String>,
     } -> ObjectPage;
     /// Read one {kind}.
-    GetObject: GET "/api/v1/{kind}/{name}", Viewer {
+    GetObject: GET "/api/v1/{kind}/{name}", Viewer + Tenants {
         Path kind: Kind, Path name: Name, Query read: ReadOptions,
     } -> Object;
     /// Create or replace one {kind}.
-    PutObject: PUT "/api/v1/{kind}/{name}", WriteRole {
+    PutObject: PUT "/api/v1/{kind}/{name}", WriteRole + Tenants {
         Path kind: Kind, Path name: Name, Query write: WriteOptions,
         Query dry_run: DryRun, Headers idempotency: Idempotency,
         Headers preconditions: Preconditions, Body body: ObjectPut,
@@ -32,19 +32,19 @@ operations! {
     /// Update fields of one {kind}.
     ///
     /// The body is a JSON merge patch (RFC 7396) of the form `{"spec": {...}}`.
-    PatchObject: PATCH "/api/v1/{kind}/{name}", WriteRole {
+    PatchObject: PATCH "/api/v1/{kind}/{name}", WriteRole + Tenants {
         Path kind: Kind, Path name: Name, Query write: WriteOptions,
         Query dry_run: DryRun, Headers idempotency: Idempotency,
         Headers preconditions: Preconditions, Body patch: Value,
     } -> Changed<Planned>;
     /// Delete one {kind}.
-    DeleteObject: DELETE "/api/v1/{kind}/{name}", WriteRole {
+    DeleteObject: DELETE "/api/v1/{kind}/{name}", WriteRole + Tenants {
         Path kind: Kind, Path name: Name, Query write: WriteOptions,
         Query dry_run: DryRun, Headers idempotency: Idempotency,
         Headers preconditions: Preconditions,
     } -> Changed<Planned>;
     /// Watch changes as server-sent events.
-    Watch: GET "/api/v1/watch", Viewer { Query query: WatchQuery, Headers resume: Resume } -> EventStream;
+    Watch: GET "/api/v1/watch", Viewer + Tenants { Query query: WatchQuery, Headers resume: Resume } -> EventStream;
 }
 
 /// Selects entries by name.

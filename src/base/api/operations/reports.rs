@@ -16,7 +16,7 @@ operations! {
     /// Produce a report.
     ///
     /// The default period is the last 30 days, or 90 for `dormant-accounts`. `access` and `credentials` take a revision instead.
-    GetReport: GET "/api/v1/reports/{report}", Auditor {
+    GetReport: GET "/api/v1/reports/{report}", Auditor + Tenants {
         Path report: ReportName, Query period: Period, Query filter: AccountFilter, Query at: AtRevision,
     } -> Report;
 }

@@ -20,9 +20,9 @@ operations! {
     /// Get Prometheus metrics.
     GetMetrics: GET "/metrics", Public {} -> Metrics;
     /// Get the cluster status as seen by this node, even without a quorum.
-    GetStatus: GET "/api/v1/status", Viewer {} -> Status;
+    GetStatus: GET "/api/v1/status", Viewer + Tenants {} -> Status;
     /// Get this OpenAPI document.
-    GetOpenApi: GET "/api/v1/openapi.json", Viewer {} -> Value;
+    GetOpenApi: GET "/api/v1/openapi.json", Viewer + Tenants {} -> Value;
 }
 
 /// Metrics in the Prometheus text format.

@@ -13,29 +13,29 @@ use crate::options::{Count, DryRun, Paging, Revision};
 
 operations! {
     /// Get the state of all transfers.
-    ListTransferStatus: GET "/api/v1/transfer-status", Viewer {} -> TransferStatuses;
+    ListTransferStatus: GET "/api/v1/transfer-status", Viewer + Tenants {} -> TransferStatuses;
     /// Get the state of a transfer; the lists of files are empty for a viewer.
-    GetTransferStatus: GET "/api/v1/transfers/{name}/status", Viewer { Path name: Name } -> TransferStatus;
+    GetTransferStatus: GET "/api/v1/transfers/{name}/status", Viewer + Tenants { Path name: Name } -> TransferStatus;
     /// Start a run of a transfer.
-    RunTransfer: POST "/api/v1/transfers/{name}/run", Operator { Path name: Name, Query dry_run: DryRun } -> Run;
+    RunTransfer: POST "/api/v1/transfers/{name}/run", Operator + Tenants { Path name: Name, Query dry_run: DryRun } -> Run;
     /// Pause a transfer.
-    PauseTransfer: POST "/api/v1/transfers/{name}/pause", Operator { Path name: Name } -> Revision;
+    PauseTransfer: POST "/api/v1/transfers/{name}/pause", Operator + Tenants { Path name: Name } -> Revision;
     /// Resume a transfer.
-    ResumeTransfer: POST "/api/v1/transfers/{name}/resume", Operator { Path name: Name } -> Revision;
+    ResumeTransfer: POST "/api/v1/transfers/{name}/resume", Operator + Tenants { Path name: Name } -> Revision;
     /// List the files that a transfer has a record of.
-    ListTransferFiles: GET "/api/v1/transfers/{name}/files", Auditor {
+    ListTransferFiles: GET "/api/v1/transfers/{name}/files", Auditor + Tenants {
         Path name: Name, Query filter: FileFilter, Query page: Paging,
     } -> FilePage;
     /// Send files again that have failed or are in doubt.
-    RetryFiles: POST "/api/v1/transfers/{name}/files/retry", Operator {
+    RetryFiles: POST "/api/v1/transfers/{name}/files/retry", Operator + Tenants {
         Path name: Name, Body selection: FileSelection,
     } -> Count;
     /// Give up files that have failed or are in doubt.
-    SkipFiles: POST "/api/v1/transfers/{name}/files/skip", Operator {
+    SkipFiles: POST "/api/v1/transfers/{name}/files/skip", Operator + Tenants {
         Path name: Name, Body selection: FileSelection,
     } -> Count;
     /// Forget kept or skipped files, so that they are delivered again.
-    ForgetFiles: POST "/api/v1/transfers/{name}/files/forget", Owner {
+    ForgetFiles: POST "/api/v1/transfers/{name}/files/forget", Owner + Tenants {
         Path name: Name, Body selection: FileSelection,
     } -> Count;
 }

@@ -11,19 +11,19 @@ use crate::options::{Paging, Revision, UnreachableNode};
 
 operations! {
     /// List the sessions of all nodes.
-    ListSessions: GET "/api/v1/sessions", Viewer { Query filter: SessionFilter, Query page: Paging } -> SessionPage;
+    ListSessions: GET "/api/v1/sessions", Viewer + Tenants { Query filter: SessionFilter, Query page: Paging } -> SessionPage;
     /// Close a session.
-    CloseSession: POST "/api/v1/sessions/{id}/close", Operator { Path id: String } -> ClosedSession;
+    CloseSession: POST "/api/v1/sessions/{id}/close", Operator + Tenants { Path id: String } -> ClosedSession;
     /// Get the traffic of all nodes in each minute of the last hour.
     GetTraffic: GET "/api/v1/traffic", Viewer {} -> Traffic;
     /// List the usage of quotas, as seen by this node.
-    ListQuotas: GET "/api/v1/quotas", Viewer { Query filter: QuotaFilter, Query page: Paging } -> QuotaPage;
+    ListQuotas: GET "/api/v1/quotas", Viewer + Tenants { Query filter: QuotaFilter, Query page: Paging } -> QuotaPage;
     /// Request a scan of the folders that have a quota.
-    RescanQuotas: POST "/api/v1/quotas/rescan", Operator { Query filter: QuotaFilter } -> Rescan;
+    RescanQuotas: POST "/api/v1/quotas/rescan", Operator + Tenants { Query filter: QuotaFilter } -> Rescan;
     /// List the unexpired share links.
-    ListShares: GET "/api/v1/shares", Auditor { Query filter: ShareFilter, Query page: Paging } -> SharePage;
+    ListShares: GET "/api/v1/shares", Auditor + Tenants { Query filter: ShareFilter, Query page: Paging } -> SharePage;
     /// Revoke a share link and end its uploads and downloads.
-    RevokeShare: DELETE "/api/v1/shares/{name}", Operator { Path name: String } -> Revision;
+    RevokeShare: DELETE "/api/v1/shares/{name}", Operator + Tenants { Path name: String } -> Revision;
 }
 
 /// Selects sessions.
@@ -98,7 +98,7 @@ pub struct ClosedSession {
 }
 
 /// The traffic of the last hour.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Traffic {
     /// The totals of each minute, oldest first.
     pub minutes: Vec<TrafficMinute>,

@@ -12,9 +12,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Instant;
 
+use argosy_model::catalog::ViewSource;
 use argosy_model::clock::Clock;
 use argosy_model::identity::AccountId;
-use parking_lot::{Condvar, Mutex, MutexGuard};
+use parking_lot::{Condvar, Mutex, MutexGuard, RwLock};
 use tokio::sync::Notify;
 
 use self::writer::Writer;
@@ -88,6 +89,7 @@ pub(crate) struct Shared {
     node: String,
     clock: Clock,
     timestamps: TimestampFormatter,
+    tenants: TenantSource,
     counters: Arc<Counters>,
     extents: Arc<Extents>,
     warnings: Mutex<BTreeMap<AuditWarning, (Instant, String)>>,
@@ -98,6 +100,16 @@ pub(crate) struct Shared {
     /// These two are notified after every attempt to write or sync.
     progress: Condvar,
     task_progress: Notify,
+}
+
+/// Returns the view in which the tenants of events are looked up.
+#[derive(Default)]
+struct TenantSource(RwLock<Option<ViewSource>>);
+
+impl std::fmt::Debug for TenantSource {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("TenantSource")
+    }
 }
 
 #[derive(Debug, Default)]
@@ -234,6 +246,13 @@ impl Journal {
             let _ = self.wait_until(Stage::Written).await;
         }
         Ok(())
+    }
+
+    /// Makes later events name their tenant, as `view` has it when they are recorded. It is released by [`Self::stop`].
+    pub fn set_view(&self, view: ViewSource) {
+        if let Some(shared) = self.shared() {
+            *shared.tenants.0.write() = Some(view);
+        }
     }
 
     /// Sets the number of bytes that each account can add in a day.
@@ -430,6 +449,7 @@ impl OpenJournal {
             node: node.to_owned(),
             clock,
             timestamps: TimestampFormatter::default(),
+            tenants: TenantSource::default(),
             counters,
             extents,
             warnings: Mutex::default(),
@@ -455,6 +475,7 @@ impl OpenJournal {
 
     fn stop(&self) {
         self.shared.state.lock().is_stopped = true;
+        *self.shared.tenants.0.write() = None;
         let is_flushed = self.shared.flush();
         self.shared.wake_writer.notify_one();
         // Closing would not be enough: a child process that is being started has a copy of the descriptor.
@@ -474,7 +495,13 @@ impl Drop for OpenJournal {
 
 impl Shared {
     fn render(&self, event: &Event) -> serde_json::Result<Vec<u8>> {
-        json::render(&self.node, &self.timestamps.format(self.clock.now()), event)
+        let tenant = self.tenants.0.read().as_ref().and_then(|view| event.tenant(&view()));
+        json::render(
+            &self.node,
+            &self.timestamps.format(self.clock.now()),
+            tenant.as_ref(),
+            event,
+        )
     }
 
     /// Logs and counts an alteration, sets its warning, and returns its event for writing.

@@ -53,10 +53,14 @@ impl Access {
         Explanation { allowed, rule, object }
     }
 
-    /// Returns the account or service whose file filters reject the name of `path`, and the reason.
+    /// Returns the account, group or service whose file filters reject the name of `path`, and the reason.
     pub fn rejecting_filter(&self, service: &Name, path: &VirtualPath) -> Option<(ObjectKey, FileFilterError)> {
-        let owners = [key(Kind::Account, &self.account.name), key(Kind::Service, service)];
-        let mut filters = owners.into_iter().zip(self.restrictions(service));
+        let groups = self.groups.iter().map(|group| key(Kind::Group, &group.name));
+        let owners = [key(Kind::Account, &self.account.name)]
+            .into_iter()
+            .chain(groups)
+            .chain([key(Kind::Service, service)]);
+        let mut filters = owners.zip(self.restrictions(service));
         filters.find_map(|(owner, filters)| Some((owner, self.check_filters_of([filters].into_iter(), path).err()?)))
     }
 

@@ -1,6 +1,6 @@
 //! File name filters and upload size limits of accounts and services.
 //!
-//! If both the account and the service set a restriction, both apply. `auth` enforces access hours and networks, and
+//! The restrictions of the account, its groups and the service all apply. `auth` enforces access hours and networks, and
 //! `vfs` enforces rate limits.
 
 use std::cell::LazyCell;
@@ -21,11 +21,14 @@ pub enum FileFilterError {
 }
 
 impl Access {
-    /// Iterates over the restrictions that apply on `service`: those of the account, then those of the service if it
-    /// exists.
+    /// Iterates over the restrictions that apply on `service`: those of the account, of its groups, and of the service
+    /// if it exists.
     pub fn restrictions(&self, service: &Name) -> impl Iterator<Item = &Restrictions> {
         let service_restrictions = self.view.services.get(service).map(|object| &object.spec.restrictions);
-        std::iter::once(&*self.account.spec.restrictions).chain(service_restrictions)
+        let of_groups = self.groups.iter().map(|group| &*group.spec.restrictions);
+        std::iter::once(&*self.account.spec.restrictions)
+            .chain(of_groups)
+            .chain(service_restrictions)
     }
 
     /// Returns whether any grant or file filter that applies on `service` uses a pattern. If so, checking each name

@@ -6,6 +6,9 @@ use std::sync::Arc;
 use super::{Access, MountOrigin};
 use crate::catalog::tables::quota_usage::QuotaLabel;
 use crate::catalog::{Mount, Quota, StoragePath, View};
+use crate::ids::Name;
+use crate::path::VirtualPath;
+use crate::units::ByteSize;
 
 impl Access {
     /// Iterates over the mounts whose folders have a quota for this account. The home takes each limit that it does not
@@ -17,6 +20,43 @@ impl Access {
             (effective.mount, quota)
         });
         quotas.filter(|(_, quota)| quota.is_set())
+    }
+}
+
+impl View {
+    /// Returns the folder of a tenant with a `max_size` that contains `path`, and what that folder may hold besides
+    /// the tenant's other folders. Without the `tenant` of the writer, it is found once the folder is counted.
+    pub fn tenant_quota(&self, path: &StoragePath, tenant: Option<&Name>) -> Option<(StoragePath, Quota)> {
+        let counted = &self.operational.quotas.folders;
+        let mut ancestors =
+            std::iter::successors(path.path.parent(), VirtualPath::parent).take_while(|_| !self.tenants.is_empty());
+        let tenant = tenant.or_else(|| {
+            ancestors.find_map(|ancestor| {
+                counted
+                    .get(&StoragePath::new(&path.storage, &ancestor))?
+                    .label
+                    .tenant
+                    .as_ref()
+            })
+        });
+        let tenant = &self.tenants.get(tenant?)?.spec;
+        let (max_size, folder) = (
+            tenant.max_size?,
+            tenant
+                .locations()
+                .find(|folder| path.is_within(folder) && path != folder)?,
+        );
+        let others = tenant.locations().filter(|other| *other != folder);
+        let used: u64 = others
+            .filter_map(|other| Some(counted.get(&other)?.used.bytes.max(0).unsigned_abs()))
+            .sum();
+        Some((
+            folder,
+            Quota {
+                size: Some(ByteSize(max_size.0.saturating_sub(used))),
+                files: None,
+            },
+        ))
     }
 }
 
@@ -33,6 +73,7 @@ pub fn configured_quotas(view: &Arc<View>) -> BTreeMap<StoragePath, QuotaLabel> 
         let label = folders.entry(mount.location()).or_insert_with(|| QuotaLabel {
             limit,
             account: account.clone(),
+            tenant: None,
         });
         label.limit = label.limit.stricter(limit);
         label.account.take_if(|first| Some(&*first) != account.as_ref());
@@ -47,6 +88,16 @@ pub fn configured_quotas(view: &Arc<View>) -> BTreeMap<StoragePath, QuotaLabel> 
     for account in accounts {
         for (mount, limit) in Access::new(view.clone(), account.clone()).quotas() {
             add(mount, limit, Some(account.name.to_string()));
+        }
+    }
+    for tenant in view.tenants.values().filter(|tenant| tenant.spec.max_size.is_some()) {
+        for folder in tenant.spec.locations() {
+            let label = folders.entry(folder).or_default();
+            label.limit = label.limit.stricter(Quota {
+                size: tenant.spec.max_size,
+                files: None,
+            });
+            label.tenant = Some(tenant.name.clone());
         }
     }
     folders

@@ -5,9 +5,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::apply::actor_role;
+use super::apply::actor_rights;
 use super::{
-    Actor, AdminRole, Administrator, Denial, EphemeralOp, ProviderSource, RevokedSession, Spec, TotpId, TotpOwner,
+    Actor, Administrator, Denial, EphemeralOp, ProviderSource, RevokedSession, Rights, Spec, TotpId, TotpOwner,
     Transaction, View,
 };
 use crate::clock::UnixMillis;
@@ -85,23 +85,25 @@ impl AdminUser {
         self.totp_owner().enrollment(view, subject).map(|totp| totp.spec.id)
     }
 
-    /// Returns the user's role in `view` at the time `at`.
-    pub fn role(&self, view: &View, at: UnixMillis) -> Result<AdminRole, Denial> {
+    /// Returns the user's rights in `view` at the time `at`.
+    pub fn rights(&self, view: &View, at: UnixMillis) -> Result<Rights, Denial> {
         match self {
             Self::Local { name, revision } => {
                 let current = view.administrators.get(name);
                 let current = current.filter(|current| current.revision == *revision && current.spec.enabled);
-                let role = current.map(|current| current.spec.role);
-                role.ok_or(Denial::AdministratorChanged)
+                current
+                    .map(|current| current.spec.rights())
+                    .ok_or(Denial::AdministratorChanged)
             }
-            Self::Link { issuer, .. } => actor_role(view, issuer, at),
+            Self::Link { issuer, .. } => actor_rights(view, issuer, at),
             Self::External(identity) if identity.expires_at.is_some_and(|expiry| expiry <= at) => {
                 Err(Denial::SessionExpired)
             }
             Self::External(identity) => {
                 let provider = view.identity_providers.get(&identity.provider);
-                let role = provider.and_then(|provider| provider.spec.admin_role(identity));
-                role.ok_or(Denial::NoAdminRole)
+                provider
+                    .and_then(|provider| provider.spec.admin_rights(identity))
+                    .ok_or(Denial::NoAdminRole)
             }
         }
     }
@@ -125,17 +127,17 @@ pub struct AdminSession {
 }
 
 impl AdminSession {
-    /// Returns the user's role if the session is still valid. The role is of no use while [`Self::must_enroll`] holds.
-    pub fn role(&self, view: &View, at: UnixMillis) -> Result<AdminRole, Denial> {
+    /// Returns the user's rights if the session is still valid. They are of no use while [`Self::must_enroll`] holds.
+    pub fn rights(&self, view: &View, at: UnixMillis) -> Result<Rights, Denial> {
         if self.expires_at <= at {
             return Err(Denial::SessionExpired);
         }
         if self.is_signed_out(view) {
             return Err(Denial::SignedOut);
         }
-        let role = self.user.role(view, at)?;
+        let rights = self.user.rights(view, at)?;
         let has_same_factor = self.user.totp(view) == self.totp;
-        has_same_factor.then_some(role).ok_or(Denial::SecondFactorChanged)
+        has_same_factor.then_some(rights).ok_or(Denial::SecondFactorChanged)
     }
 
     /// Returns whether the session may do nothing but enroll a second factor.
@@ -183,6 +185,7 @@ impl AdminSession {
             };
             let allowed = Transaction {
                 puts: vec![(name.clone(), allowed.into())],
+                approval: transaction.approval.clone(),
                 ..Transaction::default()
             };
             *transaction == allowed

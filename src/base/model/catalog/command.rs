@@ -79,6 +79,58 @@ pub struct Transaction {
     /// Changes to leases and to the state of jobs. They change no object revision and are not recorded in the history.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub operational: Vec<OperationalOp>,
+    /// What happens if the change needs approval.
+    #[serde(skip_serializing_if = "ApprovalOptions::is_default")]
+    pub approval: ApprovalOptions,
+    /// Approves or rejects a change request. The other changes in the transaction are then ignored.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub decision: Option<Decision>,
+}
+
+/// What an administrator has said about a change.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct ApprovalOptions {
+    /// Why the change is made. A change that needs approval is rejected without one.
+    pub reason: Option<String>,
+    /// Whether [`Actor::Root`] is a person on the local socket. The node's own tasks never need approval.
+    pub is_from_socket: bool,
+    /// Whether that person applies the change without approval.
+    pub is_override: bool,
+}
+
+impl ApprovalOptions {
+    fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// The answer to a change request.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Decision {
+    /// The ID of the request.
+    pub request: u64,
+    /// Whether the change is to be applied.
+    pub approves: bool,
+}
+
+/// Why a change was made, and who has allowed it.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, schemars::JsonSchema)]
+#[serde(default)]
+pub struct Justification {
+    /// The reason that the administrator gave.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    /// The ID of the change request, if the change needed approval.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub change_request: Option<u64>,
+    /// The administrator who approved it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub approved_by: Option<String>,
+    /// Whether it needed approval, but was made with an emergency override.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub emergency_override: bool,
 }
 
 /// A precondition on an object.
@@ -93,12 +145,29 @@ pub enum Precondition {
     Revision(u64),
 }
 
+impl Precondition {
+    /// Returns the precondition that only the state of an object at `revision` meets. `None` is a missing object.
+    pub fn exactly(revision: Option<u64>) -> Self {
+        revision.map_or(Self::Absent, Self::Revision)
+    }
+
+    /// Returns whether an object with the revision `current`, or a missing one, meets the precondition.
+    pub fn is_met_by(self, current: Option<u64>) -> bool {
+        match self {
+            Self::Present => current.is_some(),
+            exact => exact == Self::exactly(current),
+        }
+    }
+}
+
 /// The result of applying a command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum Outcome {
     /// All changes were applied. The changed objects have the command's revision.
     Applied,
+    /// The changes need approval. They were stored as a change request, whose ID is the command's revision.
+    Requested,
     /// The command was rejected and changed nothing.
     Rejected(Rejection),
 }
@@ -115,6 +184,12 @@ impl std::fmt::Display for Actor {
 }
 
 impl Transaction {
+    /// Iterates over the objects that the transaction puts and deletes.
+    pub fn keys(&self) -> impl Iterator<Item = ObjectKey> {
+        let puts = self.puts.iter().map(|(name, spec)| ObjectKey::new(spec.kind(), name));
+        puts.chain(self.deletes.iter().cloned())
+    }
+
     /// Returns a transaction that replaces the object `name` with `spec`, unless it has changed since `revision`.
     pub fn update(name: Name, revision: u64, spec: Spec) -> Self {
         let kind = spec.kind();

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::{
-    Account, BanTarget, Group, Kind, Mount, ObjectKey, Ref, Spec, Storage, StorageLocation, TotpOwner, View, inherit,
+    Account, BanTarget, Group, Kind, Mount, ObjectKey, Ref, Spec, Storage, StorageLocation, StoragePath, TotpOwner,
+    View, inherit,
 };
 use crate::ids::Name;
 use crate::path::{VirtualPath, fold_case, windows};
@@ -65,6 +66,36 @@ fn compare(view: &View, folders: [(&Name, &VirtualPath); 2]) -> Option<Overlap> 
     })
 }
 
+/// Returns a key of the place where a folder is stored, whichever storage names it. Like a [`key`], it is a prefix of
+/// the keys of all folders within it.
+pub(crate) fn physical_key(view: &View, folder: &StoragePath) -> Option<Vec<u8>> {
+    let location = view.storages.get(&folder.storage)?.spec.location();
+    let mut key = format!("{}\0", StorageLocation { path: "", ..location }).into_bytes();
+    let root = location
+        .path
+        .split('/')
+        .filter(|name| !name.is_empty())
+        .map(str::as_bytes);
+    for name in root.chain(folder.path.components()) {
+        key.extend(fold_case(windows::trim_end(name)));
+        key.push(b'/');
+    }
+    Some(key)
+}
+
+/// Returns whether one of two folders, for some user, is or contains the other.
+pub(crate) fn locations_overlap(view: &View, left: &StoragePath, right: &StoragePath) -> bool {
+    compare(view, [(&left.storage, &left.path), (&right.storage, &right.path)]).is_some()
+}
+
+/// Returns the folders that `spec` itself mounts, or that its transfer uses. Placeholders are not expanded.
+pub(crate) fn own_locations(spec: &Spec) -> Vec<StoragePath> {
+    match spec {
+        Spec::Transfer(transfer) => transfer.locations().collect(),
+        _ => own_mounts(spec).map(Mount::location).collect(),
+    }
+}
+
 /// Returns an account or identity provider other than `owner` whose home the folder of `mount` is or contains.
 pub fn home_within(view: &View, mount: &Mount, owner: &ObjectKey) -> Option<ObjectKey> {
     let key = |kind, name: &Name| ObjectKey {
@@ -106,7 +137,8 @@ pub fn own_mounts(spec: &Spec) -> impl Iterator<Item = &Mount> {
 }
 
 /// Returns the backup schedule or restricted storage that the account or group `name` reaches, also through its groups.
-pub(crate) fn restricted_target(view: &View, name: &Name, spec: &Spec) -> Option<ObjectKey> {
+/// `is_for_tenants` tells whether the administrator who asks is limited to tenants.
+pub(crate) fn restricted_target(view: &View, name: &Name, spec: &Spec, is_for_tenants: bool) -> Option<ObjectKey> {
     let groups: &[Ref<Group>] = match spec {
         Spec::Account(Account { groups, .. }) | Spec::Group(Group { groups, .. }) => groups,
         Spec::IdentityProvider(provider) => &provider.groups,
@@ -118,9 +150,15 @@ pub(crate) fn restricted_target(view: &View, name: &Name, spec: &Spec) -> Option
         Spec::Account(_) => mount.for_user(name),
         _ => Some(mount.clone()),
     });
+    let tenant = spec
+        .tenant()
+        .filter(|_| is_for_tenants)
+        .and_then(|name| Some(&view.tenants.get(name)?.spec));
     own_mounts(spec).cloned().chain(inherited).find_map(|mount| {
         let reaches = |name: &Name, storage: &Storage| {
-            storage.restricted && overlap(view, &mount, name, &VirtualPath::root()).is_some()
+            // An owner has given this folder to the tenant.
+            let is_granted = tenant.is_some_and(|tenant| tenant.folders.iter().any(|folder| folder.storage == *name));
+            storage.restricted && !is_granted && overlap(view, &mount, name, &VirtualPath::root()).is_some()
         };
         let (kind, name) = match view
             .storages
@@ -139,6 +177,7 @@ pub(crate) fn restricted_target(view: &View, name: &Name, spec: &Spec) -> Option
 pub(crate) fn restricted_dependent(
     view: &View,
     changed: impl Iterator<Item = ObjectKey>,
+    is_for_tenants: bool,
 ) -> Option<(ObjectKey, ObjectKey)> {
     if view.backup_schedules.is_empty() && !view.storages.values().any(|storage| storage.spec.restricted) {
         return None;
@@ -170,7 +209,9 @@ pub(crate) fn restricted_dependent(
             .filter(|dependent| seen.insert(dependent.clone()))
         {
             let object = view.object(&dependent);
-            if let Some(target) = object.and_then(|object| restricted_target(view, &object.name, &object.spec)) {
+            if let Some(target) =
+                object.and_then(|object| restricted_target(view, &object.name, &object.spec, is_for_tenants))
+            {
                 return Some((dependent, target));
             }
             pending.push(dependent);

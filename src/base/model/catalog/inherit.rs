@@ -5,7 +5,10 @@
 use std::sync::Arc;
 
 use super::limits::MAX_INHERITED;
-use super::{Account, GrantSet, Group, Object, ObjectMap, Ref, Registered, View};
+use super::{
+    Account, GrantSet, Group, Network, Object, ObjectMap, PasswordRules, Ref, Registered, RequiredAuth, Restrictions,
+    SETTINGS_NAME, View,
+};
 use crate::ids::Name;
 
 /// More than [`MAX_INHERITED`] groups or grant sets are inherited. The caller must deny access, because one of the
@@ -25,6 +28,65 @@ pub fn groups_from<'a, 'n>(
     direct: impl Iterator<Item = &'n Ref<Group>>,
 ) -> Result<Vec<&'a Arc<Object<Group>>>, InheritanceLimitError> {
     breadth_first(&view.groups, direct, |group| &group.groups)
+}
+
+/// Iterates over the direct and inherited groups of `account`. An account that has too many is denied all access.
+fn inherited<'a>(view: &'a View, account: &Account) -> impl Iterator<Item = &'a Arc<Object<Group>>> + use<'a> {
+    groups(view, account).into_iter().flatten()
+}
+
+/// The rules for logins and files that an account or one of its groups sets. All of them apply.
+#[derive(Debug, Clone, Copy)]
+pub struct RuleSet<'a> {
+    /// The group, or `None` for the account itself.
+    pub group: Option<&'a Name>,
+    /// Empty if any address is allowed.
+    pub allowed_networks: &'a [Network],
+    /// The credentials that a login needs.
+    pub required_auth: RequiredAuth,
+    /// File names, sizes, hours and rates.
+    pub restrictions: &'a Restrictions,
+}
+
+/// Iterates over the rules of `account`, and then over those of its groups.
+pub fn rule_sets<'a>(view: &'a View, account: &'a Account) -> impl Iterator<Item = RuleSet<'a>> {
+    let own = RuleSet {
+        group: None,
+        allowed_networks: &account.allowed_networks,
+        required_auth: account.required_auth,
+        restrictions: &account.restrictions,
+    };
+    std::iter::once(own).chain(inherited(view, account).map(|group| RuleSet {
+        group: Some(&group.name),
+        allowed_networks: &group.spec.allowed_networks,
+        required_auth: group.spec.required_auth,
+        restrictions: &group.spec.restrictions,
+    }))
+}
+
+/// Returns the credentials that `account` and its groups require together.
+pub fn required_auth(view: &View, account: &Account) -> RequiredAuth {
+    rule_sets(view, account).fold(RequiredAuth::Any, |all, rules| match (all, rules.required_auth) {
+        (RequiredAuth::Any, only) | (only, RequiredAuth::Any) => only,
+        (first, second) if first == second => first,
+        _ => RequiredAuth::PasswordAndKey,
+    })
+}
+
+/// Returns the strictest of the password rules of the settings and of the groups of `account`.
+pub fn password_rules(view: &View, account: &Account) -> PasswordRules {
+    let settings = view.settings.get(SETTINGS_NAME);
+    let base = settings
+        .map(|settings| settings.spec.passwords.clone())
+        .unwrap_or_default();
+    inherited(view, account)
+        .map(|group| &group.spec.passwords)
+        .fold(base, |rules, group| PasswordRules {
+            min_length: rules.min_length.max(group.min_length.unwrap_or(0)),
+            min_entropy: rules.min_entropy.max(group.min_entropy.unwrap_or(0)),
+            max_age: rules.max_age.into_iter().chain(group.max_age).min(),
+            history_count: rules.history_count.max(group.history_count.unwrap_or(0)),
+        })
 }
 
 /// Returns the names of the direct and inherited groups of `account`, for events.

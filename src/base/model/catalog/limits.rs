@@ -128,3 +128,19 @@ pub const MAX_TEMPLATE_CHARS: usize = 16_384;
 pub const MAX_FILTER_VALUES: usize = 200;
 /// Number of dead letters of one event handler at which a node lists no more.
 pub const MAX_DEAD_LETTERS: usize = 1_000;
+/// Maximum number of folders of a tenant.
+pub const MAX_TENANT_FOLDERS: usize = 50;
+/// Maximum length of each list of a tenant's services and shared objects, and of an administrator's tenants.
+pub const MAX_TENANT_REFERENCES: usize = 200;
+/// Maximum length of the reason for a change, in characters.
+pub const MAX_REASON_CHARS: usize = 500;
+/// Maximum number of pending change requests of one administrator.
+pub const MAX_PENDING_REQUESTS: usize = 100;
+/// Size of the pending change requests of one administrator at which no more are accepted, in bytes.
+pub const MAX_PENDING_REQUEST_BYTES: usize = 8 << 20;
+/// Maximum number of closed change requests that are retained for one administrator.
+pub const MAX_CLOSED_REQUESTS: usize = 100;
+/// How long a change request is retained after its expiry time.
+pub const REQUEST_RETENTION: crate::units::TimeSpan = crate::units::TimeSpan::days(30);
+/// Maximum number of objects that the summary of a change request names.
+pub const MAX_REQUEST_SUMMARY_OBJECTS: usize = 20;

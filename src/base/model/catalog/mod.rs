@@ -21,6 +21,7 @@ pub mod resource;
 mod resources;
 pub mod rules;
 pub mod tables;
+mod tenancy;
 #[cfg(any(test, feature = "testing"))]
 #[allow(clippy::unwrap_used, reason = "test support")]
 pub mod testing;
@@ -31,7 +32,7 @@ pub use account_store::Accounts;
 pub use admin_session::{AdminSession, AdminUser};
 pub use apply::Catalog;
 pub use codec::EncodedCommand;
-pub use command::{Actor, Command, Outcome, Precondition, Transaction};
+pub use command::{Actor, ApprovalOptions, Command, Decision, Justification, Outcome, Precondition, Transaction};
 pub use fields::*;
 pub use memo::Memo;
 pub use object_map::ObjectMap;
@@ -40,5 +41,6 @@ pub use resource::{FieldError, KindMetadata, Registered, Resource, SpecError};
 pub use resources::*;
 pub use tables::ephemeral::{EphemeralOp, EphemeralState, Lock, RevokedSession, StoragePath};
 pub use tables::operational::{JobId, LeaseRecord, OperationalOp, OperationalState};
+pub use tenancy::{Rights, TenantSet};
 pub use tombstones::Tombstones;
 pub use view::{AgeSource, Object, ObjectKey, ViewSource};

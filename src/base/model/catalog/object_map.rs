@@ -11,7 +11,7 @@ use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 
 use super::view::{Changed, ObjectStore};
-use super::{Object, Registered, Spec};
+use super::{Object, Registered, Spec, TenantSet};
 use crate::ids::Name;
 
 /// The objects of one kind, by name. Cloning is O(1).
@@ -30,12 +30,17 @@ struct Entry(Arc<dyn AnyObject>);
 trait AnyObject: Any + Debug + Send + Sync {
     fn revision(&self) -> u64;
 
+    fn tenant(&self) -> Option<&Name>;
     fn equals(&self, other: &Entry) -> bool;
 }
 
 impl<T: Registered> AnyObject for Arc<Object<T>> {
     fn revision(&self) -> u64 {
         self.revision
+    }
+
+    fn tenant(&self) -> Option<&Name> {
+        self.spec.tenant()
     }
 
     fn equals(&self, other: &Entry) -> bool {
@@ -137,6 +142,14 @@ impl<T: Registered> ObjectStore for ObjectMap<T> {
         names(&self.entries, after)
     }
 
+    fn tenant(&self, name: &str) -> Option<Name> {
+        self.entries.get(name)?.0.tenant().cloned()
+    }
+
+    fn names_in(&self, tenants: &TenantSet) -> Vec<&str> {
+        names_in(&self.entries, tenants)
+    }
+
     fn store(&mut self, object: &Object<Spec>, _row: &Arc<[u8]>) {
         if let Some(spec) = T::from_spec(&object.spec) {
             self.insert(object.name.clone(), Arc::new(object.clone().map_spec(|_| spec.clone())));
@@ -155,6 +168,13 @@ impl<T: Registered> ObjectStore for ObjectMap<T> {
 fn names<'a>(entries: &'a OrdMap<Name, Entry>, after: Option<&Name>) -> Box<dyn Iterator<Item = &'a str> + 'a> {
     let from = after.cloned().map_or(Bound::Unbounded, Bound::Excluded);
     Box::new(entries.range((from, Bound::Unbounded)).map(|(name, _)| name.as_str()))
+}
+
+fn names_in<'a>(entries: &'a OrdMap<Name, Entry>, tenants: &TenantSet) -> Vec<&'a str> {
+    let own = entries
+        .iter()
+        .filter(|(_, entry)| entry.0.tenant().is_some_and(|tenant| tenants.contains(tenant)));
+    own.map(|(name, _)| name.as_str()).collect()
 }
 
 fn changed(entries: &OrdMap<Name, Entry>, next: &OrdMap<Name, Entry>) -> Vec<Changed> {

@@ -9,7 +9,8 @@ use super::limits::{
     MAX_BANS, MAX_EPHEMERAL_OPS, MAX_INHERITED, MAX_JOIN_TOKENS, MAX_LOCK_OWNER_BYTES, MAX_LOCKS,
     MAX_LOCKS_PER_ACCOUNT, MAX_REVOKED_SESSIONS_PER_ACCOUNT, MAX_TRANSACTION_STEPS, MAX_USAGE_REPORT_ACCOUNTS,
 };
-use super::{AdminRole, AuthorityKind, CredentialKind, JobId, Kind, ObjectKey};
+use super::tables::change_requests::RequestState;
+use super::{AdminRole, AuthorityKind, CredentialKind, JobId, Kind, ObjectKey, StoragePath};
 use crate::ids::Name;
 
 /// The reason why a command was rejected.
@@ -111,6 +112,21 @@ pub enum Denial {
         "a session cannot change its own second factor this way; use your profile in the console, or `argosy login --enroll-totp`"
     )]
     OwnSecondFactor,
+    #[error("`{kind}` objects belong to the whole cluster, so an administrator of tenants cannot change them")]
+    ClosedToTenants { kind: Kind },
+    #[error("{key} must belong to one of your tenants; set its `tenant`")]
+    OtherTenant { key: ObjectKey },
+    #[error("the name of {key} is taken; choose another one")]
+    NameTaken { key: ObjectKey },
+    #[error("this change needs the approval of a second administrator; give a reason to request it")]
+    ReasonRequired,
+    #[error("you cannot approve your own request; ask another administrator")]
+    OwnRequest,
+    #[error(
+        "you cannot approve a request of {requester}, because one of you has issued the other's credential, or one \
+         person has issued both; ask another administrator"
+    )]
+    RelatedApprover { requester: String },
     #[error("only nodes may report account usage")]
     UsageReportByNonNode,
     #[error("only owners may pause and resume jobs, and only nodes may change their leases and state")]
@@ -221,6 +237,71 @@ pub enum Violation {
     TransferReadOnly { transfer: Name, storage: Name },
     #[error("transfer `{transfer}` signs or decrypts with pgp-key `{key}`, which has no private key")]
     NoPrivatePgpKey { transfer: Name, key: Name },
+    #[error("{key} would use {folder}, which is outside tenant `{tenant}`; {}", match &allowed[..] {
+        [] => "an owner must give the tenant a folder".to_owned(),
+        _ => format!("use a folder within {}", Vec::from_iter(allowed.iter().map(ToString::to_string)).join(" or ")),
+    })]
+    OutsideTenant {
+        key: ObjectKey,
+        folder: StoragePath,
+        tenant: Name,
+        allowed: Vec<StoragePath>,
+    },
+    #[error(
+        "{from} refers to {to}, which tenant `{tenant}` does not have; create it in the tenant, or have an owner add it \
+         to the tenant's `shared` objects"
+    )]
+    NotShared {
+        from: ObjectKey,
+        to: ObjectKey,
+        tenant: Name,
+    },
+    #[error(
+        "{from} would refer to {to}, which belongs to tenant `{tenant}`; remove the reference, or give both the same \
+         tenant in one `apply`"
+    )]
+    RefersIntoTenant {
+        from: ObjectKey,
+        to: ObjectKey,
+        tenant: Name,
+    },
+    #[error(
+        "a folder of tenant `{second}` overlaps the folder {folder} of tenant `{first}`; choose folders of which neither contains the other"
+    )]
+    TenantsOverlap {
+        first: Name,
+        second: Name,
+        folder: StoragePath,
+    },
+    #[error("the files of {key} would be within reach of tenant `{tenant}`; keep them in a folder outside all tenants")]
+    InTenantFolder { key: ObjectKey, tenant: Name },
+    #[error(
+        "storage `{storage}` belongs to a tenant, so it must be an SFTP, FTP, WebDAV or HTTP server, and neither \
+         `required` nor `restricted`; an owner can give the tenant a folder of any storage"
+    )]
+    TenantStorage { storage: Name },
+    #[error("event handler `{handler}` belongs to a tenant, so its action must be `email` or `webhook`")]
+    TenantAction { handler: Name },
+    #[error(
+        "{key} allows private addresses, but tenant `{tenant}` may not reach them; an owner can set `allow_private_network` on the tenant"
+    )]
+    TenantPrivateNetwork { key: ObjectKey, tenant: Name },
+    #[error(
+        "tenant `{tenant}` has reached its limit of {max} accounts; delete some, or have an owner raise `max_accounts`"
+    )]
+    TooManyTenantAccounts { tenant: Name, max: u32 },
+    #[error(
+        "tenant `{tenant}` has reached its limit of {max} objects; delete some, or have an owner raise `max_objects`"
+    )]
+    TooManyTenantObjects { tenant: Name, max: u32 },
+    #[error("you have too many pending change requests; withdraw some, or wait for their approval")]
+    TooManyChangeRequests,
+    #[error("change request {id} does not exist")]
+    UnknownChangeRequest { id: u64 },
+    #[error(
+        "change request {id} is {state}, so nothing was changed; `argosy change-request show {id}` has the details"
+    )]
+    ChangeRequestClosed { id: u64, state: RequestState },
     #[error("the limit of {MAX_BANS} bans has been reached; remove some, or ban whole networks")]
     TooManyBans,
     #[error("the limit of {MAX_JOIN_TOKENS} unused join tokens has been reached; revoke some")]

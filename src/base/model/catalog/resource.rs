@@ -35,6 +35,11 @@ pub trait Resource:
         Ok(())
     }
 
+    /// Returns the tenant that the object belongs to. See [`KindMetadata::allows_tenant`].
+    fn tenant(&self) -> Option<&Name> {
+        None
+    }
+
     /// Prepares an earlier version for a rollback that must not restore credentials, by taking them from `current`
     /// (`None` if the object has been deleted). Returns the names of the fields concerned.
     ///
@@ -64,6 +69,9 @@ pub struct KindMetadata {
     pub summary: &'static str,
     /// The role that is needed to create, change or delete an object.
     pub write_role: AdminRole,
+    /// Whether objects can belong to a tenant. If not, a tenant's administrators cannot change any, and see only those that
+    /// are shared with them.
+    pub allows_tenant: bool,
     /// The name of the only object, if there can be only one.
     pub singleton: Option<&'static str>,
     /// Whether a rollback skips these objects unless restoring credentials is requested.
@@ -87,6 +95,7 @@ impl KindMetadata {
             plural,
             summary,
             write_role: AdminRole::Owner,
+            allows_tenant: false,
             singleton: None,
             is_credential: false,
             is_declarative: true,
@@ -200,6 +209,13 @@ macro_rules! registry {
                 }
             }
 
+            /// See [`Resource::tenant`].
+            pub fn tenant(&self) -> Option<&$crate::ids::Name> {
+                match self {
+                    $(Self::$type(spec) => spec.tenant(),)*
+                }
+            }
+
             /// See [`Resource::validate`].
             pub fn validate(&mut self) -> Result<(), FieldError> {
                 match self {
@@ -247,6 +263,8 @@ macro_rules! registry {
             pub ephemeral: EphemeralState,
             /// The leases of jobs.
             pub operational: $crate::catalog::OperationalState,
+            /// The changes that wait for approval, and those that were decided recently.
+            pub change_requests: $crate::catalog::tables::change_requests::ChangeRequests,
             /// The history of automatic bans, of which less is retained, is complete after this revision.
             pub ban_history_complete_after: u64,
             /// Recently deleted objects.
@@ -305,11 +323,15 @@ impl Kind {
     }
 
     /// Returns all kinds, each after the kinds that it refers to, so that an export can be applied in batches.
-    /// Storages, scanners and scripts refer to each other, and are adjacent.
+    /// A tenant refers to kinds that it can have itself, so whoever makes batches must put its objects after it.
     pub fn export_order() -> &'static [Self] {
         fn add(kind: Kind, visited: &mut BTreeSet<Kind>, order: &mut Vec<Kind>) {
             if visited.insert(kind) {
-                for referenced in kind.referenced_kinds() {
+                for referenced in kind
+                    .referenced_kinds()
+                    .iter()
+                    .filter(|to| **to != Kind::Tenant || !kind.metadata().allows_tenant)
+                {
                     add(*referenced, visited, order);
                 }
                 order.push(kind);

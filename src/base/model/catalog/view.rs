@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Account, Kind, SETTINGS_NAME, Settings, Spec, View};
+use super::{Account, Kind, SETTINGS_NAME, Settings, Spec, TenantSet, View};
 use crate::clock::UnixMillis;
 use crate::ids::Name;
 
@@ -16,6 +16,16 @@ pub struct ObjectKey {
     pub kind: Kind,
     /// The object's name, which is unique within the kind.
     pub name: Name,
+}
+
+impl ObjectKey {
+    /// Returns the key of the object `name` of this kind.
+    pub fn new(kind: Kind, name: &Name) -> Self {
+        Self {
+            kind,
+            name: name.clone(),
+        }
+    }
 }
 
 impl std::fmt::Display for ObjectKey {
@@ -84,6 +94,12 @@ pub trait ObjectStore {
         Box::new(self.names(None).filter_map(|name| self.object(name)))
     }
 
+    /// Returns the tenant that the object `name` belongs to.
+    fn tenant(&self, name: &str) -> Option<Name>;
+
+    /// Returns the names of the objects that belong to one of `tenants`.
+    fn names_in(&self, tenants: &TenantSet) -> Vec<&str>;
+
     /// Returns the encoded row of the object `name`, if this store retains rows.
     fn row(&self, _name: &str) -> Option<Arc<[u8]>> {
         None
@@ -123,6 +139,12 @@ impl View {
     pub fn audit_settings(&self) -> super::AuditSettings {
         let settings = self.settings.get(SETTINGS_NAME);
         settings.map(|object| object.spec.audit.clone()).unwrap_or_default()
+    }
+
+    /// Returns the settings of approval, if any change needs it.
+    pub fn approval_settings(&self) -> Option<&super::ApprovalSettings> {
+        let approval = &self.settings.get(SETTINGS_NAME)?.spec.approval;
+        (!approval.kinds.is_empty() || !approval.tenants.is_empty()).then_some(approval)
     }
 
     /// Explains why the view is too old to be used, if it is. `age` is called only if a limit is set.

@@ -88,7 +88,11 @@ fn account_follows_the_spec_and_the_groups() {
         (&["users", "staff", "admins"], Some(AdminRole::Owner)),
         (&["admins"], None),
     ] {
-        assert_eq!(spec.admin_role(&user("bob", groups)), role, "{groups:?}");
+        assert_eq!(
+            spec.admin_rights(&user("bob", groups)),
+            role.map(Into::into),
+            "{groups:?}"
+        );
     }
     assert_eq!(
         user("bob", &["staff"]).account(&view),

@@ -25,6 +25,7 @@ use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 
 pub use self::pooled::{PooledClient, check_url};
 pub use self::ssrf_guard::ResolveError;
+pub(crate) use self::ssrf_guard::check_address;
 use crate::limits::MAX_REDIRECTS;
 use crate::tls::{Identity, TlsIdentityError};
 

@@ -99,7 +99,7 @@ pub async fn resolve(server: &str, origin: Option<IpAddr>) -> Result<Vec<SocketA
 }
 
 /// Checks an address that receives data from the node. Metadata services are excluded even with `allow_private_network`.
-pub(super) fn check_address(address: IpAddr, allow_private_network: bool) -> Result<(), ResolveError> {
+pub(crate) fn check_address(address: IpAddr, allow_private_network: bool) -> Result<(), ResolveError> {
     let address = address.to_canonical();
     if is_metadata(without_nat64(address)) {
         Err(ResolveError::Metadata(address))

@@ -122,6 +122,7 @@ impl Job for QuotaJob {
     fn instances(&self, view: &View) -> Vec<Name> {
         let is_needed = !view.operational.quotas.folders.is_empty()
             || view.accounts.with_quotas().next().is_some()
+            || view.tenants.values().any(|tenant| tenant.spec.max_size.is_some())
             || has_inherited_quotas(view);
         Name::parse("rescan").into_iter().filter(|_| is_needed).collect()
     }
@@ -150,7 +151,7 @@ impl QuotaJob {
             let mut pause = started.elapsed() * PAUSE_FACTOR;
             let mut reconcile_at = Instant::now();
             let mut latest = view.clone();
-            let kinds = [Kind::Account, Kind::Group, Kind::IdentityProvider];
+            let kinds = [Kind::Account, Kind::Group, Kind::IdentityProvider, Kind::Tenant];
             while kinds.iter().all(|kind| view.changed(&latest, *kind).is_empty()) {
                 if reconcile_at <= Instant::now() {
                     for batch in reconcile(&latest, &configured, self.node.clock.now()).chunks(MAX_BATCH) {

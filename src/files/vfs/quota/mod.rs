@@ -1,7 +1,7 @@
 //! Quotas: limits on the size and number of the files in a folder of a storage.
 //!
 //! Every change below a folder that has a quota is counted, regardless of the account and the mount. A writer is
-//! limited by the quotas of its own mounts, and a transfer by all.
+//! limited by the quotas of its own mounts and by that of the folder's tenant, and a transfer by all.
 
 mod accounting;
 pub mod background;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use argosy_events::Event;
 use argosy_model::catalog::tables::quota_usage::{Amount, QuotaLabel};
-use argosy_model::catalog::{StoragePath, View, inherit};
+use argosy_model::catalog::{Quota, StoragePath, View, inherit};
 use argosy_model::path::VirtualPath;
 use argosy_model::units::ByteSize;
 use argosy_session::Session;
@@ -96,6 +96,13 @@ fn storage_path(Location { mounted, path }: &Location) -> StoragePath {
     )
 }
 
+fn limit_to_tenant(targets: &mut Targets, quota: Option<(StoragePath, Quota)>) {
+    if let Some((folder, limit)) = quota {
+        let label = targets.entry(folder).or_default();
+        label.limit = label.limit.stricter(limit);
+    }
+}
+
 fn is_limited(targets: &Targets) -> bool {
     targets.values().any(|label| label.limit.is_set())
 }
@@ -150,6 +157,10 @@ impl Inner {
             *label = (view.operational.quotas.folders.get(folder))
                 .map_or_else(QuotaLabel::default, |usage| usage.label.clone());
         }
+        limit_to_tenant(
+            &mut targets,
+            view.tenant_quota(&storage_path(&mounted.clone().into()), None),
+        );
         let charge = self.quotas.charge(targets);
         let Err(refusal) = charge.hold(amount).await else {
             return Ok(QuotaHold { _charge: charge });
@@ -225,6 +236,12 @@ impl OpContext {
                 let label = targets.entry(mount.location()).or_default();
                 label.limit = label.limit.stricter(limit);
             }
+        }
+        if let Some(access) = &access {
+            limit_to_tenant(
+                &mut targets,
+                access.view().tenant_quota(&path, access.account().tenant.as_deref()),
+            );
         }
         for label in targets.values_mut() {
             label.account = Some(self.session.account_id().to_string());

@@ -21,6 +21,7 @@ fn carol_of(fixture: &Fixture, provider: &str) -> User {
             Some(vec![grant("/shared", &Operation::ALL)]),
         )],
         group_mappings: vec![GroupMapping {
+            tenants: Vec::new(),
             external: "Staff".to_owned(),
             groups: vec![name("staff").into()],
             admin_role: None,

@@ -70,7 +70,11 @@ async fn transfer_is_counted_and_announced_and_its_temporary_files_survive_clean
             size: None,
             files: Some(9),
         };
-        let track = QuotaOp::Track(QuotaLabel { limit, account: None });
+        let track = QuotaOp::Track(QuotaLabel {
+            tenant: None,
+            limit,
+            account: None,
+        });
         (view.operational.quotas).apply(&folder, &track, view.revision, fixture.clock.now());
     });
     let arrivals = Arc::new(Mutex::new(Vec::new()));

@@ -48,7 +48,7 @@ pub fn build_from_local_view(
     if !dto::supports_quick(key.kind) {
         return None;
     }
-    let view = api.node.view();
+    let view = caller.visible(api.node.view());
     let expected_state = view
         .revision_of(key)
         .map_or(Precondition::Absent, Precondition::Revision);
@@ -59,7 +59,8 @@ pub fn build_from_local_view(
         Some(_) => return None,
     }
     let context = ParseContext {
-        owner: caller.role >= AdminRole::Owner,
+        owner: caller.rights.role >= AdminRole::Owner,
+        tenants: caller.tenants(),
         quick: true,
         ..ParseContext::new(&view, &api.node, api.node.clock.now())
     };
@@ -158,13 +159,14 @@ pub async fn build(
         .await
         .map_err(Problem::internal)?;
     let worker = api.clone();
-    let owner = caller.role >= AdminRole::Owner;
+    let caller = caller.clone();
     let built = argosy_util::task::blocking(move || {
         let _permit = permit;
-        let view: Arc<View> = worker.node.view();
+        let view = caller.visible(worker.node.view());
         let now = worker.node.clock.now();
         let context = ParseContext {
-            owner,
+            owner: caller.rights.role >= AdminRole::Owner,
+            tenants: caller.tenants(),
             valid_at: (!allow_expired).then_some(now),
             legacy_dsa: objects.iter().any(|(key, desired, _)| desired.accepts_dsa(key.kind)),
             ..ParseContext::new(&view, &worker.node, now)

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use argosy_api::changes::{Action, FieldDiff, ObjectDiff};
-use argosy_model::catalog::{ObjectKey, Spec};
+use argosy_model::catalog::{Administrator, ApiToken, ObjectKey, Spec};
 use serde_json::{Value, json};
 
 use crate::{dto, limits};
@@ -50,10 +50,9 @@ pub fn field_names(diff: &ObjectDiff) -> Vec<String> {
 }
 
 /// Returns the fields of a new object that differ from their defaults, in the form of [`ObjectDiff::fields`].
-pub(super) fn initial_fields(spec: &Spec) -> Vec<FieldDiff> {
-    let (mut value, mut fields) = (dto::spec_to_json(spec), Vec::new());
-    argosy_model::schema::omit_defaults(spec.kind().schema(), &mut value);
-    compare("spec", &json!({}), &value, &mut fields);
+pub fn initial_fields(spec: &Spec) -> Vec<FieldDiff> {
+    let mut fields = Vec::new();
+    compare("spec", &json!({}), &dto::spec_without_defaults(spec), &mut fields);
     fields
 }
 
@@ -129,6 +128,18 @@ fn absent_limits(spec: &Spec) -> Vec<&'static str> {
                 ),
             ],
         ),
+        Spec::Group(group) => (&group.allowed_networks, &*group.restrictions, Vec::new()),
+        Spec::Administrator(Administrator { tenants, .. }) | Spec::ApiToken(ApiToken { tenants, .. }) => {
+            return Vec::from_iter(tenants.is_empty().then_some("it is no longer limited to tenants"));
+        }
+        Spec::Tenant(tenant) => {
+            return Vec::from_iter(
+                tenant
+                    .services
+                    .is_empty()
+                    .then_some("its accounts can now use every service"),
+            );
+        }
         _ => return Vec::new(),
     };
     limits.extend([

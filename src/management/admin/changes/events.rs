@@ -1,23 +1,28 @@
 //! Records the outcome of a proposed change in the journal, with the fields that it changed.
 
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
 use argosy_api::Problem;
 use argosy_cluster::{Committed, ProposeError};
-use argosy_events::{Event, Requester};
+use argosy_events::Event;
 use argosy_model::catalog::history::Record;
 use argosy_model::catalog::tables::handler_cursors::DeliveryOp;
 use argosy_model::catalog::tables::migrations::MigrationOp;
 use argosy_model::catalog::tables::shares::ShareOp;
-use argosy_model::catalog::{Kind, OperationalOp, Outcome, Transaction};
+use argosy_model::catalog::{Kind, ObjectKey, OperationalOp, Outcome, Spec, Transaction, View};
 use serde_json::{Value, json};
 
-use super::history;
+use super::{approval, history};
 use crate::changes::diff;
 use crate::security::authn::Caller;
 use crate::{AdminApi, limits, problem};
 
+/// `before` is the view from which `transaction` was proposed.
 pub(super) async fn record_outcome(
-    api: &AdminApi,
+    api: &Arc<AdminApi>,
     caller: &Caller,
+    before: &View,
     transaction: &Transaction,
     result: &Result<Committed<Outcome>, ProposeError>,
 ) {
@@ -28,7 +33,22 @@ pub(super) async fn record_outcome(
     };
     let event = match result {
         Ok(Committed { revision, outcome }) => match outcome {
-            Outcome::Applied => catalog_changed(api, caller.requester(), transaction, *revision).await,
+            Outcome::Requested => return approval::announce_request(api, caller, *revision).await,
+            Outcome::Applied => match &transaction.decision {
+                None => catalog_changed(api, caller, transaction, *revision).await,
+                Some(decision) => {
+                    let request = before.change_requests.all.get(&decision.request);
+                    if let Some(approved) = request
+                        .and_then(|request| request.command())
+                        .filter(|_| decision.approves)
+                    {
+                        api.node
+                            .journal
+                            .record(catalog_changed(api, caller, &approved.transaction, *revision).await);
+                    }
+                    return approval::announce_decision(api, caller, decision.request, *revision).await;
+                }
+            },
             Outcome::Rejected(rejection) => rejected(problem::from_rejection(rejection)),
         },
         Err(error @ ProposeError::OutcomeUnknown { .. }) => Event::ChangeOutcomeUnknown {
@@ -40,7 +60,7 @@ pub(super) async fn record_outcome(
     api.node.journal.record(event);
 }
 
-async fn catalog_changed(api: &AdminApi, requester: Requester, transaction: &Transaction, revision: u64) -> Event {
+async fn catalog_changed(api: &Arc<AdminApi>, caller: &Caller, transaction: &Transaction, revision: u64) -> Event {
     let mut objects = list_objects(api, transaction, revision);
     let object_count = objects.len();
     objects.truncate(limits::MAX_EVENT_OBJECTS);
@@ -51,6 +71,25 @@ async fn catalog_changed(api: &AdminApi, requester: Requester, transaction: &Tra
         Vec::new()
     });
     let records = records.iter().filter(|(_, record)| record.revision == revision);
+    let first = records.clone().next().map(|(_, record)| record);
+    let justification = first.map(|record| record.justification.clone()).unwrap_or_default();
+    if justification.emergency_override {
+        approval::announce_override(api, caller, revision, &objects);
+    }
+    // Of a large change, only some records were read.
+    let versions = records
+        .clone()
+        .flat_map(|(_, record)| record.before.iter().chain(&record.after));
+    let tenants = BTreeSet::from_iter(versions.map(|object| match &object.spec {
+        Spec::Totp(_) => api.node.view().tenant_of(&ObjectKey::new(Kind::Totp, &object.name)),
+        spec => spec.tenant().cloned(),
+    }));
+    let is_complete = object_count == objects.len() || caller.tenants().is_some_and(|own| own.len() == 1);
+    let tenant = tenants
+        .first()
+        .filter(|_| tenants.len() == 1 && is_complete)
+        .cloned()
+        .flatten();
     let mut space = limits::MAX_EVENT_CHANGES_BYTES;
     let changes = records.map(|(_, record)| describe(record)).filter(|change| {
         let remaining = space.checked_sub(change.to_string().len());
@@ -58,7 +97,12 @@ async fn catalog_changed(api: &AdminApi, requester: Requester, transaction: &Tra
         remaining.is_some()
     });
     Event::CatalogChanged {
-        requester,
+        requester: caller.requester(),
+        requested_by: first
+            .filter(|_| justification.approved_by.is_some())
+            .map(|record| record.actor.clone()),
+        justification,
+        tenant,
         revision,
         objects,
         object_count,

@@ -5,9 +5,10 @@ use std::io::ErrorKind;
 use std::sync::Arc;
 
 use argosy_model::access::Access;
+use argosy_model::catalog::tables::change_requests::Person;
 use argosy_model::catalog::{
-    Account, AfterDelivery, FtpSecurity, Grant, GrantScope, Kind, ObjectKey, Operations, ProviderSource, Spec,
-    StorageBackend, StoragePath, Transfer, View, folders,
+    Account, AdminRole, AfterDelivery, FtpSecurity, Grant, GrantScope, Kind, ObjectKey, Operations, ProviderSource,
+    Spec, StorageBackend, StoragePath, Transfer, View, folders,
 };
 use argosy_util::text::enumerate;
 use futures_util::{StreamExt, stream};
@@ -30,6 +31,7 @@ pub async fn all(api: &AdminApi, [before, after]: [&Arc<View>; 2], changed: &[Ob
 "encryption cannot be turned off again; other programs cannot read or add files, and the files are lost if the cluster and its backups are".to_owned()]),
             Kind::Storage => exposure(before, after, key),
             Kind::Transfer => competitors(after, key),
+            Kind::Settings => Some(Vec::from_iter(lone_approver(after, key))),
             _ => None,
         };
         hazards.extend(
@@ -100,6 +102,27 @@ fn homes(before: &View, after: &View, key: &ObjectKey) -> Vec<String> {
         );
     }
     warnings
+}
+
+/// Warns of settings under which no owner could approve the request of another.
+pub fn lone_approver(view: &View, key: &ObjectKey) -> Option<String> {
+    view.approval_settings().filter(|_| key.kind == Kind::Settings)?;
+    let owners = view
+        .administrators
+        .values()
+        .filter(|object| object.spec.enabled && object.spec.role == AdminRole::Owner);
+    let owners = Vec::from_iter(owners.map(|owner| Person::administrator(view, &owner.name)));
+    let mut mappings = view
+        .identity_providers
+        .values()
+        .flat_map(|provider| &provider.spec.group_mappings);
+    let has_pair = mappings.any(|mapping| mapping.admin_role == Some(AdminRole::Owner))
+        || owners
+            .iter()
+            .any(|first| owners.iter().any(|second| first.is_independent_of(second)));
+    let warning = "changes need approval, but there are no two owners of whom neither has created the other; \
+                   add owners on a node with --emergency-override";
+    (!has_pair).then(|| warning.to_owned())
 }
 
 /// Warns of a storage that starts to be reached through a gateway without encryption.

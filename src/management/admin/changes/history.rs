@@ -8,7 +8,7 @@ use argosy_api::{Problem, ProblemCode};
 use argosy_cluster::RowQuery;
 use argosy_model::catalog::codec::decode_record;
 use argosy_model::catalog::history::{ROW_PREFIX, Record, parse_row_key, row_key};
-use argosy_model::catalog::{Object, ObjectKey, Spec};
+use argosy_model::catalog::{Object, ObjectKey, Rights, Spec};
 
 use crate::{AdminApi, limits, problem};
 
@@ -69,8 +69,17 @@ pub fn next_position(position: (u64, u32), reverse: bool) -> Option<(u64, u32)> 
     }
 }
 
-/// Returns all records of `revision`.
-pub async fn revision_records(api: &AdminApi, revision: u64) -> Result<Vec<IndexedRecord>, Problem> {
+/// Returns `record` without the versions that do not belong to the tenants of `rights`, unless that leaves none. An
+/// object that has moved between tenants then appears to have been created or deleted.
+pub fn visible(rights: &Rights, mut record: Record) -> Option<Record> {
+    for version in [&mut record.before, &mut record.after] {
+        version.take_if(|object| !rights.covers(object.spec.tenant()));
+    }
+    (record.before.is_some() || record.after.is_some()).then_some(record)
+}
+
+/// Returns the records of `revision` that are [`visible`].
+pub async fn revision_records(api: &AdminApi, rights: &Rights, revision: u64) -> Result<Vec<IndexedRecord>, Problem> {
     let mut records: Vec<IndexedRecord> = Vec::new();
     let mut from = Some((revision, 0));
     while let Some(position) = from {
@@ -78,7 +87,8 @@ pub async fn revision_records(api: &AdminApi, revision: u64) -> Result<Vec<Index
         let Some(last) = batch.last().map(|(index, record)| (record.revision, *index)) else {
             break;
         };
-        records.extend(batch.into_iter().filter(|(_, record)| record.revision == revision));
+        let own = batch.into_iter().filter(|(_, record)| record.revision == revision);
+        records.extend(own.filter_map(|(index, record)| Some((index, visible(rights, record)?))));
         from = if last.0 == revision {
             next_position(last, false)
         } else {
@@ -128,13 +138,20 @@ pub struct ChangedObject {
     pub deleted: Option<Object<Spec>>,
     /// The revision of its last change.
     pub last_revision: u64,
+    /// Whether it has entered or left the reader's tenants.
+    pub has_moved: bool,
 }
 
 /// The objects that have changed since a revision.
 pub type ChangedObjects = BTreeMap<ObjectKey, ChangedObject>;
 
-/// Returns the objects changed after `revision`. If `only` is not empty, other objects are ignored.
-pub async fn changed_since(api: &AdminApi, revision: u64, only: &[ObjectKey]) -> Result<ChangedObjects, Problem> {
+/// Returns the [`visible`] objects changed after `revision`. If `only` is not empty, other objects are ignored.
+pub async fn changed_since(
+    api: &AdminApi,
+    rights: &Rights,
+    revision: u64,
+    only: &[ObjectKey],
+) -> Result<ChangedObjects, Problem> {
     ensure_retained(api, revision).await?;
     let mut changes = ChangedObjects::new();
     let mut from = Some((u64::MAX, u32::MAX));
@@ -150,9 +167,19 @@ pub async fn changed_since(api: &AdminApi, revision: u64, only: &[ObjectKey]) ->
             if !only.is_empty() && !only.contains(&record.key) {
                 continue;
             }
+            let has_moved = record
+                .before
+                .iter()
+                .chain(&record.after)
+                .any(|object| !rights.covers(object.spec.tenant()));
+            let Some(record) = visible(rights, record) else {
+                continue;
+            };
             changes
                 .entry(record.key)
-                .and_modify(|object| object.original = record.before.clone())
+                .and_modify(|object| {
+                    (object.original, object.has_moved) = (record.before.clone(), object.has_moved || has_moved)
+                })
                 .or_insert_with(|| ChangedObject {
                     deleted: match record.after {
                         Some(_) => None,
@@ -161,6 +188,7 @@ pub async fn changed_since(api: &AdminApi, revision: u64, only: &[ObjectKey]) ->
                     original: record.before,
                     current: record.after,
                     last_revision: record.revision,
+                    has_moved,
                 });
             if changes.len() > argosy_model::catalog::limits::MAX_TRANSACTION_STEPS {
                 let detail = format!(

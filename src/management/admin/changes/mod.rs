@@ -1,6 +1,7 @@
 //! Proposes, plans, compares, reverts and watches changes to the catalog.
 
 pub mod access;
+pub mod approval;
 pub mod build;
 pub mod diff;
 pub mod enforced;

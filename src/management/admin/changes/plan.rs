@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use argosy_api::Problem;
 use argosy_api::changes::{Action, Changed, Plan, Planned};
-use argosy_model::catalog::{Object, ObjectKey, Outcome, Spec, Transaction, View};
+use argosy_model::catalog::{ApprovalOptions, Object, ObjectKey, Outcome, Spec, Transaction, View};
 use argosy_model::clock::UnixMillis;
 use futures_util::FutureExt;
 
@@ -47,19 +47,31 @@ pub fn substitute(view: &mut View, key: &ObjectKey, spec: Option<Spec>) -> Resul
     view.restore(key, object.as_ref()).map_err(Problem::internal)
 }
 
-/// Returns the objects as they would be after `transaction`. A rejection produces the same problem as a real change.
-pub async fn preview(
-    api: &AdminApi,
-    caller: &Caller,
-    view: &View,
-    transaction: Transaction,
-) -> Result<Arc<View>, Problem> {
+/// What a transaction would lead to, as far as the caller may see it.
+pub struct Preview {
+    /// The objects before it.
+    pub before: Arc<View>,
+    /// The objects after it.
+    pub after: Arc<View>,
+    /// Whether it would be stored as a change request.
+    pub needs_approval: bool,
+}
+
+/// Tries `transaction` on this node's view. A rejection produces the same problem as a real change.
+pub async fn preview(api: &AdminApi, caller: &Caller, mut transaction: Transaction) -> Result<Preview, Problem> {
     propose::check_safety(api, caller, &transaction).await?;
-    let proposal = api.node.propose(transaction.clone());
-    if let Outcome::Rejected(rejection) = proposal.by(caller.actor.clone(), caller.origin.address()).dry_run(view) {
-        return Err(propose::rejection_to_problem(&rejection, &transaction));
+    transaction.approval = ApprovalOptions {
+        reason: Some(String::new()),
+        ..caller.approval.clone()
+    };
+    let (view, proposal) = (api.node.view(), api.node.propose(transaction.clone()));
+    let outcome = proposal
+        .by(caller.actor.clone(), caller.origin.address())
+        .dry_run(&view);
+    if let Outcome::Rejected(rejection) = &outcome {
+        return Err(propose::rejection_to_problem(api, caller, rejection, &transaction));
     }
-    let mut after = view.clone();
+    let mut after = View::clone(&view);
     for key in &transaction.deletes {
         substitute(&mut after, key, None)?;
     }
@@ -73,18 +85,21 @@ pub async fn preview(
             Some(spec),
         )?;
     }
-    Ok(Arc::new(after))
+    Ok(Preview {
+        before: caller.visible(view),
+        after: caller.visible(Arc::new(after)),
+        needs_approval: outcome == Outcome::Requested,
+    })
 }
 
 /// Responds with the plan of `transaction` and its consequences, without applying it.
-pub async fn dry_run(
-    api: &AdminApi,
-    caller: &Caller,
-    view: &Arc<View>,
-    transaction: Transaction,
-) -> Result<Changed<Planned>, Problem> {
-    let mut plan = of(view, &transaction);
-    let after = preview(api, caller, view, transaction)
+pub async fn dry_run(api: &AdminApi, caller: &Caller, transaction: Transaction) -> Result<Changed<Planned>, Problem> {
+    let mut plan = of(&caller.visible(api.node.view()), &transaction);
+    let Preview {
+        before: view,
+        after,
+        needs_approval,
+    } = preview(api, caller, transaction)
         .boxed()
         .await
         .map_err(|problem| problem.with_plan(plan.clone()))?;
@@ -93,7 +108,7 @@ pub async fn dry_run(
         kind: change.kind,
         name: change.name.clone(),
     }));
-    for (key, warning) in hazards::all(api, [view, &after], &changed).boxed().await {
+    for (key, warning) in hazards::all(api, [&view, &after], &changed).boxed().await {
         if let Some(change) = plan
             .changes
             .iter_mut()
@@ -102,11 +117,13 @@ pub async fn dry_run(
             change.warnings.push(warning);
         }
     }
+    let needs_approval = needs_approval && !changed.is_empty();
     plan.access = access::review(api, [view.clone(), after], changed).await?;
     Ok(Changed {
         revision: view.revision,
         details: Planned {
             dry_run: true,
+            needs_approval,
             plan: Some(plan),
             skipped: None,
         },

@@ -10,7 +10,7 @@ use argosy_crypto::gateway::Token;
 use argosy_model::catalog::rules::ProposalError;
 use argosy_model::catalog::tables::operational::OperationalOp;
 use argosy_model::catalog::{
-    Kind, ObjectKey, Outcome, Precondition, Rejection, Transaction, View, codec, feature_level, rules,
+    Kind, ObjectKey, Outcome, Precondition, Rejection, Spec, Transaction, View, codec, feature_level, rules,
 };
 use argosy_util::crypto::{random, sha256};
 use futures_util::FutureExt;
@@ -19,6 +19,7 @@ use zeroize::Zeroizing;
 use super::enforced;
 use super::enforced::EnforcementTarget;
 use crate::security::authn::Caller;
+use crate::security::tenants;
 use crate::{AdminApi, dto, limits, problem};
 
 /// Identifies a request and its content, so that a retry can be recognized.
@@ -129,6 +130,10 @@ pub async fn commit(api: &Arc<AdminApi>, caller: &Caller, transaction: Transacti
 /// Rejects a transaction that would harm the cluster or lock out the caller. Runs before the catalog validates it.
 pub async fn check_safety(api: &AdminApi, caller: &Caller, transaction: &Transaction) -> Result<(), Problem> {
     check_feature_level(api, transaction)?;
+    // The catalog rejects whatever these checks concern, and their errors would describe the cluster.
+    if caller.tenants().is_some() {
+        return Ok(());
+    }
     let (view, now) = (api.node.view(), api.node.clock.now());
     rules::check_proposal(&view, transaction, caller.origin.address(), now).map_err(|error| {
         let problem = Problem::from_error(ProblemCode::Invalid, &error);
@@ -158,15 +163,17 @@ fn check_feature_level(api: &AdminApi, transaction: &Transaction) -> Result<(), 
 async fn propose(
     api: &Arc<AdminApi>,
     caller: &Caller,
-    transaction: Transaction,
+    mut transaction: Transaction,
     request: RequestFingerprint,
     will_retry: bool,
 ) -> Result<u64, Problem> {
+    transaction.approval = caller.approval.clone();
     check_safety(api, caller, &transaction)
         .await
         .map_err(|problem| problem.with_request(request.original_id.to_string()))?;
     let (api, caller) = (api.clone(), caller.clone());
     let task = argosy_util::task::spawn(async move {
+        let before = api.node.view();
         let result = api
             .node
             .propose(transaction.clone())
@@ -176,7 +183,7 @@ async fn propose(
             .await;
         let is_stale = |outcome: &Outcome| matches!(outcome, Outcome::Rejected(Rejection::PreconditionFailed { .. }));
         if !(will_retry && result.as_ref().is_ok_and(|committed| is_stale(&committed.outcome))) {
-            super::events::record_outcome(&api, &caller, &transaction, &result).await;
+            super::events::record_outcome(&api, &caller, &before, &transaction, &result).await;
         }
         match result {
             Ok(Committed {
@@ -186,7 +193,11 @@ async fn propose(
             Ok(Committed {
                 outcome: Outcome::Rejected(rejection),
                 ..
-            }) => Err(rejection_to_problem(&rejection, &transaction)),
+            }) => Err(rejection_to_problem(&api, &caller, &rejection, &transaction)),
+            Ok(Committed {
+                revision,
+                outcome: Outcome::Requested,
+            }) => Err(super::approval::pending(revision)),
             Err(error) => Err(problem::from_propose(&error)),
         }
     });
@@ -203,7 +214,7 @@ async fn propose(
 /// Proposes a change like [`commit`], and returns the revision, any new secrets and, if requested, the enforcement state
 /// of each member.
 pub async fn commit_and_respond(api: &Arc<AdminApi>, caller: &Caller, change: Change) -> Result<Changed, Problem> {
-    let mut warnings = warnings(&api.node.view(), &change.transaction);
+    let mut warnings = warnings(&caller.visible(api.node.view()), &change.transaction);
     let written = Vec::from_iter(change.transaction.puts.iter().map(|(name, spec)| ObjectKey {
         kind: spec.kind(),
         name: name.clone(),
@@ -211,9 +222,17 @@ pub async fn commit_and_respond(api: &Arc<AdminApi>, caller: &Caller, change: Ch
     let waited_for = change.wait.map(|wait| (wait, change.transaction.clone()));
     let revision = propose(api, caller, change.transaction, change.request, change.will_retry)
         .boxed()
-        .await?;
+        .await
+        .map_err(|problem| with_pending_secrets(&api.node.view(), &change.secrets, problem))?;
     let view = api.node.view();
-    let hazards = super::hazards::scripts(api, &view, &written).boxed().await;
+    let mut hazards = super::hazards::scripts(api, &caller.visible(view.clone()), &written)
+        .boxed()
+        .await;
+    hazards.extend(
+        written
+            .iter()
+            .filter_map(|key| Some((key.clone(), super::hazards::lone_approver(&view, key)?))),
+    );
     warnings.extend(
         hazards
             .iter()
@@ -251,25 +270,44 @@ pub async fn commit_operations(
     .await
 }
 
-/// A repeated request generates a second secret that is never stored, so null is returned in its place.
+impl GeneratedSecret {
+    /// Returns whether `spec` has this secret. A repeated request generates a second one, which is never stored.
+    fn is_in(&self, spec: &Spec) -> bool {
+        match (spec, Token::parse(&self.secret)) {
+            (Spec::Gateway(gateway), Some(token)) => gateway
+                .keys
+                .as_ref()
+                .is_some_and(|keys| keys.token_key == token.key.public()),
+            (Spec::ApiToken(token), None) => token.secret_hash == sha256(self.secret.as_bytes()),
+            _ => false,
+        }
+    }
+}
+
 fn reveal(new: &GeneratedSecret, view: &View) -> NewSecret {
-    let name = &new.key.name;
-    let is_stored = match Token::parse(&new.secret) {
-        Some(token) => view
-            .gateways
-            .get(name)
-            .and_then(|row| row.spec.keys.as_ref())
-            .is_some_and(|keys| keys.token_key == token.key.public()),
-        None => view
-            .api_tokens
-            .get(name)
-            .is_some_and(|row| row.spec.secret_hash == sha256(new.secret.as_bytes())),
-    };
+    let is_stored = view.object(&new.key).is_some_and(|object| new.is_in(&object.spec));
     NewSecret {
         kind: new.key.kind,
         name: new.key.name.clone(),
         secret: is_stored.then(|| new.secret.to_string()),
     }
+}
+
+/// Adds the secrets of a change that was stored as a request. Only its requester gets them.
+fn with_pending_secrets(view: &View, secrets: &[GeneratedSecret], problem: Problem) -> Problem {
+    let request = problem
+        .members
+        .change_request
+        .and_then(|id| view.change_requests.all.get(&id)?.command());
+    let is_stored = |new: &&GeneratedSecret| {
+        request
+            .iter()
+            .flat_map(|command| &command.transaction.puts)
+            .any(|(_, spec)| new.is_in(spec))
+    };
+    secrets.iter().filter(is_stored).fold(problem, |problem, new| {
+        problem.with_pending_secret(&new.key.name, Some(&new.secret))
+    })
 }
 
 /// Returns the first warnings about a transaction, each with its object.
@@ -286,8 +324,13 @@ fn warnings(view: &View, transaction: &Transaction) -> Vec<String> {
 }
 
 /// Converts the rejection of `transaction` to a problem.
-pub fn rejection_to_problem(rejection: &Rejection, transaction: &Transaction) -> Problem {
-    let mut problem = problem::from_rejection(rejection);
+pub fn rejection_to_problem(
+    api: &AdminApi,
+    caller: &Caller,
+    rejection: &Rejection,
+    transaction: &Transaction,
+) -> Problem {
+    let mut problem = tenants::redact(api, caller, transaction, problem::from_rejection(rejection));
     if let Rejection::PreconditionFailed {
         key,
         current: Some(revision),

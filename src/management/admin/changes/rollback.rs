@@ -151,6 +151,8 @@ mod tests {
 
     fn administrator(enabled: bool, role: AdminRole, password: Option<&str>) -> Spec {
         Spec::Administrator(Administrator {
+            email: None,
+            tenants: Vec::new(),
             enabled,
             role,
             password: password.map(|hash| PasswordHash(hash.to_owned())),

@@ -3,11 +3,11 @@
 //! It stores object keys rather than objects, so a watcher receives the current state of each changed object.
 //! `routes::watch` streams the changes to clients.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use argosy_model::catalog::{Kind, ObjectKey, View};
+use argosy_model::catalog::{Kind, ObjectKey, TenantSet, View};
 use argosy_node::NodeHandle;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -41,6 +41,8 @@ pub struct LoggedChange {
     pub key: ObjectKey,
     /// Whether the object was created, by this change or by an earlier one that this entry also stands for.
     pub created: bool,
+    /// The tenants that the object has belonged to before and after those changes.
+    pub tenants: TenantSet,
 }
 
 /// The most recent changes since this node started recording them.
@@ -95,18 +97,17 @@ impl ChangeLog {
         }
         let start = ring.entries.partition_point(|change| change.revision <= revision);
         let recent = || ring.entries.range(start..);
-        let created: BTreeSet<_> = recent()
-            .filter(|change| change.created)
-            .map(|change| &change.key)
-            .collect();
-        let mut visited = BTreeSet::new();
-        let latest = recent().rev().filter(|change| visited.insert(&change.key));
-        let mut entries: Vec<_> = latest
-            .map(|change| LoggedChange {
-                created: created.contains(&change.key),
-                ..change.clone()
-            })
-            .collect();
+        let (mut entries, mut positions) = (Vec::<LoggedChange>::new(), BTreeMap::new());
+        for change in recent().rev() {
+            let position = *positions.entry(&change.key).or_insert(entries.len());
+            match entries.get_mut(position) {
+                Some(latest) => {
+                    latest.created |= change.created;
+                    latest.tenants.extend(change.tenants.iter().cloned());
+                }
+                None => entries.push(change.clone()),
+            }
+        }
         entries.reverse();
         Ok((entries, *self.newest.borrow()))
     }
@@ -127,6 +128,10 @@ impl ChangeLog {
                 changed.push(LoggedChange {
                     revision: revision.or(deleted_at).unwrap_or(after.revision),
                     created: revision.is_some() && (deleted_at.is_some() || !before.contains(kind, &key.name)),
+                    tenants: [before, after]
+                        .into_iter()
+                        .filter_map(|view| view.tenant_of(&key))
+                        .collect(),
                     key,
                 });
             }
@@ -137,6 +142,7 @@ impl ChangeLog {
             revision,
             key,
             created: false,
+            tenants: TenantSet::new(),
         }));
         changed.sort_by_key(|change| change.revision);
         let mut ring = self.ring.lock();

@@ -14,7 +14,7 @@ use std::sync::LazyLock;
 
 use argosy_api::kinds::{Extended, input_fields, input_schema};
 use argosy_api::{Problem, ProblemCode, objects};
-use argosy_model::catalog::{FieldError, Kind, Object, ObjectKey, Registered, Secret, Spec, View};
+use argosy_model::catalog::{FieldError, Kind, Object, ObjectKey, Registered, Secret, Spec, TenantSet, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::schema::{for_each_node, omit_defaults, properties, retain};
@@ -42,6 +42,8 @@ pub struct ParseContext<'a> {
     pub hashes: Cell<usize>,
     /// Whether the caller is an owner, and so may import hashes.
     pub owner: bool,
+    /// The tenants to which the caller is limited. An object that names none keeps its own, or gets the only one.
+    pub tenants: Option<&'a TenantSet>,
     /// Whether a service in the same change accepts DSA user keys.
     pub legacy_dsa: bool,
     /// Whether parsing runs on a runtime thread against a possibly stale view. Anything that is expensive or depends on
@@ -59,6 +61,7 @@ impl<'a> ParseContext<'a> {
             valid_at: Some(now),
             hashes: Cell::new(0),
             owner: false,
+            tenants: None,
             legacy_dsa: false,
             quick: false,
         }
@@ -376,6 +379,17 @@ pub fn build(key: &ObjectKey, mut spec: Value, path: &str, context: &ParseContex
     validate::check(input_schema(key.kind), &mut spec, path)?;
     let defaults = key.kind.dependent_defaults(&spec);
     fill_defaults(&mut spec, defaults);
+    if let Some(tenants) = context
+        .tenants
+        .filter(|_| key.kind.schema()["properties"]["tenant"].is_object())
+    {
+        let only = tenants.first().filter(|_| tenants.len() == 1).cloned();
+        fill_defaults(&mut spec, json!({ "tenant": context.view.tenant_of(key).or(only) }));
+        // The catalog would reject it too, but only after checks that trust an object without a tenant.
+        if spec["tenant"].is_null() {
+            return Err(Problem::invalid("tenant", "must be one of your tenants"));
+        }
+    }
     let mut input = Map::new();
     if let Value::Object(fields) = &mut spec {
         input.extend(
@@ -439,6 +453,13 @@ pub fn spec_to_json(spec: &Spec) -> Value {
     if api(spec.kind()).has_secrets {
         secrets::redact(spec.kind().schema(), &mut value);
     }
+    value
+}
+
+/// Like [`spec_to_json`], without the fields that have their default value.
+pub fn spec_without_defaults(spec: &Spec) -> Value {
+    let mut value = spec_to_json(spec);
+    omit_defaults(spec.kind().schema(), &mut value);
     value
 }
 

@@ -4,9 +4,9 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use argosy_api::changes::Changed;
-use argosy_api::operation::{Declaration, Requirement};
+use argosy_api::operation::{Declaration, Place, Requirement};
 use argosy_api::{Operation, Problem, ProblemCode};
-use argosy_model::catalog::Kind;
+use argosy_model::catalog::{Kind, View};
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
@@ -21,6 +21,7 @@ use super::extract;
 use crate::changes::propose::RequestFingerprint;
 use crate::request::{etag, options};
 use crate::security::authn::{Caller, guard};
+use crate::security::tenants;
 use crate::{AdminApi, problem};
 
 /// The context of an authorized request. It dereferences to the API.
@@ -47,10 +48,19 @@ impl<C> Deref for Call<C> {
 }
 
 impl Call {
+    /// Returns what the caller may see of this node's latest view.
+    pub fn view(&self) -> Arc<View> {
+        self.caller.visible(self.node.view())
+    }
+
     /// Confirms the role that the operation declares; see [`Caller::confirm_role`].
     pub async fn confirm_role(&self) -> Result<(), Problem> {
         match self.requirement {
-            Requirement::Role(role) => self.caller.confirm_role(self, role).await,
+            Requirement::Role(role) => {
+                self.caller
+                    .confirm_role(self, self.caller.rights.needed_for(role))
+                    .await
+            }
             Requirement::Public | Requirement::Authenticated => Ok(()),
         }
     }
@@ -178,7 +188,26 @@ impl Route {
 
     async fn serve(&self, api: Arc<AdminApi>, kind: Option<Kind>, request: Request) -> Result<Response, Problem> {
         let (mut head, body) = request.into_parts();
+        if let Some(caller) = head.extensions.get_mut::<Caller>() {
+            tenants::check_operation(caller, self.declaration, kind)?;
+            options::read_approval(&head.headers, caller)?;
+        }
         let (parts, body) = extract::parts(self.declaration, kind, &mut head, body).await?;
+        if let Some(caller) = head.extensions.get::<Caller>() {
+            let name = self
+                .declaration
+                .parts
+                .iter()
+                .zip(&parts)
+                .find(|(part, _)| part.place == Place::Path && part.name == "name");
+            tenants::check_subject(
+                &api,
+                caller,
+                self.declaration,
+                name.and_then(|(_, value)| value.as_str()),
+            )
+            .await?;
+        }
         let call = Call {
             api,
             caller: (),

@@ -3,8 +3,8 @@
 use std::fmt::Display;
 
 use argosy_api::Problem;
-use argosy_model::catalog::apply::actor_role;
-use argosy_model::catalog::{Actor, AdminRole};
+use argosy_model::catalog::apply::actor_rights;
+use argosy_model::catalog::{Actor, AdminRole, Rights};
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
@@ -52,8 +52,13 @@ pub(crate) async fn denial(api: &AdminApi, caller: &Caller, required: AdminRole)
         return Some(error.to_string());
     }
     api.ban_reason(caller.origin)
-        .or_else(|| match actor_role(&api.node.view(), &actor, api.node.clock.now()) {
-            Ok(role) => (role < required).then(|| format!("the role {} is not allowed to read this", role.as_str())),
+        .or_else(|| match actor_rights(&api.node.view(), &actor, api.node.clock.now()) {
+            Ok(rights) if rights.tenants != caller.rights.tenants => {
+                Some("the administrator's tenants have changed".to_owned())
+            }
+            Ok(Rights { role, .. }) => {
+                (role < required).then(|| format!("the role {} is not allowed to read this", role.as_str()))
+            }
             Err(denial) => Some(denial.to_string()),
         })
 }

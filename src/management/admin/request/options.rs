@@ -3,14 +3,18 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use argosy_api::Problem;
+use argosy_api::approval::{OVERRIDE_HEADER, REASON_HEADER};
 use argosy_api::options::{Consistency, Paging, ReadOptions, WriteOptions};
+use argosy_api::{Problem, ProblemCode};
 use argosy_cluster::RequestId;
+use argosy_model::catalog::limits::MAX_REASON_CHARS;
 use argosy_model::catalog::{Account, Kind, Object, ObjectMap, Registered, View};
 use argosy_model::ids::Name;
 use argosy_util::crypto::random;
 use http::HeaderMap;
 
+use super::dispatch::Call;
+use crate::security::authn::Caller;
 use crate::{AdminApi, limits, problem};
 
 /// Returns how long to wait for every member to enforce a change, or `None` to respond without waiting.
@@ -52,8 +56,8 @@ pub fn cut_page<T>(entries: &mut Vec<T>, limit: usize) -> Option<&T> {
 }
 
 /// Returns a view that includes every change committed before the call.
-pub async fn current_view(api: &AdminApi) -> Result<Arc<View>, Problem> {
-    read_view(api, &ReadOptions::default()).await
+pub async fn current_view(call: &Call) -> Result<Arc<View>, Problem> {
+    read_view(call, &ReadOptions::default()).await
 }
 
 /// Returns the object `name`, or the problem that it does not exist.
@@ -71,8 +75,14 @@ pub fn find_account(view: &View, name: &Name) -> Result<Arc<Object<Account>>, Pr
         .ok_or_else(|| Problem::not_found(Kind::Account, name))
 }
 
-/// Waits until this node's view satisfies the consistency requirements of `query`, and returns it.
-pub async fn read_view(api: &AdminApi, query: &ReadOptions) -> Result<Arc<View>, Problem> {
+/// Waits until this node's view satisfies the consistency requirements of `query`, and returns what the caller may
+/// see of it.
+pub async fn read_view(call: &Call, query: &ReadOptions) -> Result<Arc<View>, Problem> {
+    wait_for_view(call, query).await?;
+    Ok(call.view())
+}
+
+async fn wait_for_view(api: &AdminApi, query: &ReadOptions) -> Result<(), Problem> {
     if query.consistency == Consistency::Linearizable {
         api.node
             .linearize(limits::READ_DEADLINE)
@@ -85,7 +95,34 @@ pub async fn read_view(api: &AdminApi, query: &ReadOptions) -> Result<Arc<View>,
             .await
             .map_err(|error| problem::from_read(&error).with_min_revision(revision))?;
     }
-    Ok(api.node.view())
+    Ok(())
+}
+
+/// Reads the reason for a change and the emergency override from the headers of a request.
+pub fn read_approval(headers: &HeaderMap, caller: &mut Caller) -> Result<(), Problem> {
+    if let Some(value) = headers.get(REASON_HEADER) {
+        let text = String::from_utf8(argosy_util::percent::decode(value.as_bytes()).into_owned()).ok();
+        let is_valid = |text: &&str| text.chars().count() <= MAX_REASON_CHARS && !text.contains(char::is_control);
+        let reason = text.as_deref().map(str::trim).filter(is_valid).ok_or_else(|| {
+            Problem::invalid(
+                "reason",
+                format!("must be one line of at most {MAX_REASON_CHARS} characters"),
+            )
+        })?;
+        caller.approval.reason = (!reason.is_empty()).then(|| reason.to_owned());
+    }
+    caller.approval.is_override = headers.get(OVERRIDE_HEADER).is_some_and(|value| value == "true");
+    if caller.approval.is_override && !caller.approval.is_from_socket {
+        let detail = "an emergency override works only on the local socket of a node, without a token";
+        return Err(Problem::new(ProblemCode::Forbidden, detail));
+    }
+    if caller.approval.is_override && caller.approval.reason.is_none() {
+        return Err(Problem::new(
+            ProblemCode::ReasonRequired,
+            "an emergency override needs a reason",
+        ));
+    }
+    Ok(())
 }
 
 /// Returns the request ID of a write: 32 hexadecimal digits from `Idempotency-Key` or `X-Request-Id`, or a random ID if

@@ -5,20 +5,23 @@ use std::sync::Arc;
 
 use argosy_api::accounts::{
     AccessReport, CheckAccess, CreateFolders, ExternalUsers, Folders, GetLastLogin, LastLogin, ListExternalUsers,
-    ServiceAccess,
+    Restriction, ServiceAccess,
 };
+use argosy_api::changes::FieldDiff;
 use argosy_api::diagnostics::FolderListing;
 use argosy_api::{Problem, ProblemCode};
 use argosy_audit::tracking::Topic;
+use argosy_auth::AuthError;
 use argosy_events::Event;
 use argosy_model::access::{Access, Explanation};
-use argosy_model::catalog::{Kind, Object, ObjectKey, Operation, Storage};
+use argosy_model::catalog::{Account, GrantScope, Kind, Object, ObjectKey, Operation, Storage, View, inherit};
 use argosy_model::health::DiskSpace;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use futures_util::future::BoxFuture;
 
 use super::events::search_failed;
+use crate::changes::diff;
 use crate::request::dispatch::{Call, Route, route};
 use crate::request::list_query::Glob;
 use crate::request::options::{current_view, cut_page, find_account, page_size};
@@ -53,6 +56,9 @@ pub trait AccountFiles: Send + Sync {
     fn space(&self, storage: Arc<Object<Storage>>) -> BoxFuture<'_, Option<DiskSpace>>;
 }
 
+/// Maximum number of folders that are created for an approved account.
+const MAX_GRANTED_FOLDERS: usize = 8;
+
 pub(super) fn routes() -> Vec<Route> {
     vec![route(check), route(create), route(last_login), route(external_users)]
 }
@@ -62,8 +68,8 @@ pub(super) fn files(api: &AdminApi) -> Result<&dyn AccountFiles, Problem> {
     api.files.as_deref().ok_or_else(missing)
 }
 
-async fn check(Call { api, .. }: Call, CheckAccess { name, query }: CheckAccess) -> Result<AccessReport, Problem> {
-    let view = api.node.view();
+async fn check(call: Call, CheckAccess { name, query }: CheckAccess) -> Result<AccessReport, Problem> {
+    let (view, api) = (call.view(), call.api);
     let account = find_account(&view, &name)?;
     let path = query
         .path
@@ -95,6 +101,12 @@ async fn check(Call { api, .. }: Call, CheckAccess { name, query }: CheckAccess)
         };
         let explanation = match (login.refusal, &path) {
             _ if !is_enabled => on_login(false, "the service is disabled".to_owned(), true),
+            (Some(ref error @ (AuthError::GroupNetwork(ref group, _) | AuthError::GroupHours(ref group, _))), _) => {
+                Explanation {
+                    object: ObjectKey::new(Kind::Group, group),
+                    ..on_login(false, format!("the login is refused: {error}"), false)
+                }
+            }
             (Some(error), _) => on_login(false, format!("the login is refused: {error}"), error.is_service_rule()),
             (None, None) => on_login(true, "the account may log in with a valid credential".to_owned(), false),
             (None, Some(path)) => {
@@ -131,7 +143,48 @@ async fn check(Call { api, .. }: Call, CheckAccess { name, query }: CheckAccess)
         decision: overall.decision.clone(),
         services: results,
         notes,
+        restrictions: restrictions(&view, &account),
     })
+}
+
+/// Lists the rules for logins and files that the account, its groups and the settings set.
+fn restrictions(view: &View, account: &Object<Account>) -> Vec<Restriction> {
+    const FIELDS: [&str; 4] = ["allowed_networks", "required_auth", "restrictions", "passwords"];
+    let groups = inherit::groups(view, &account.spec)
+        .unwrap_or_default()
+        .into_iter()
+        .map(|group| ObjectKey::new(Kind::Group, &group.name));
+    let settings = view.settings.keys().map(|name| ObjectKey::new(Kind::Settings, name));
+    let mut found = Vec::new();
+    for key in [ObjectKey::new(Kind::Account, &account.name)]
+        .into_iter()
+        .chain(groups)
+        .chain(settings)
+    {
+        let fields = view
+            .object(&key)
+            .map(|object| diff::initial_fields(&object.spec))
+            .unwrap_or_default();
+        for FieldDiff { field, after, .. } in fields
+            .iter()
+            .filter(|field| FIELDS.contains(&field.field.trim_start_matches("spec.")))
+        {
+            let (field, nested) = (
+                field.trim_start_matches("spec."),
+                after.as_object().into_iter().flatten(),
+            );
+            let values = nested.map(|(name, value)| (format!("{field}.{name}"), value));
+            for (field, value) in values.chain((!after.is_object()).then(|| (field.to_owned(), after))) {
+                let value = value.to_string().replace(['"', '[', ']'], "").replace(',', ", ");
+                found.push(Restriction {
+                    object: key.clone(),
+                    field,
+                    value,
+                });
+            }
+        }
+    }
+    found
 }
 
 async fn create(call: Call, CreateFolders { name, folders }: CreateFolders) -> Result<Folders, Problem> {
@@ -148,6 +201,36 @@ async fn create(call: Call, CreateFolders { name, folders }: CreateFolders) -> R
         result?;
     }
     Ok(folders)
+}
+
+/// Creates the folders that the grants of a new account let it list, which its requester could not do before the
+/// approval. Returns the failures.
+pub(super) async fn create_granted_folders(call: &Call, name: &Name) -> Vec<String> {
+    let view = call.node.view();
+    let Some(account) = view.accounts.get(name) else {
+        return Vec::new();
+    };
+    let (access, mut failures) = (Access::new(view.clone(), account.clone()), Vec::new());
+    for grant in account
+        .spec
+        .home
+        .iter()
+        .flat_map(|home| &home.grants)
+        .take(MAX_GRANTED_FOLDERS)
+    {
+        if let GrantScope::Below(path) = &grant.scope
+            && !path.is_root()
+            && grant.allow.contains(Operation::List)
+        {
+            failures.extend(
+                create_folder(call, &access, path)
+                    .await
+                    .err()
+                    .map(|problem| problem.detail),
+            );
+        }
+    }
+    failures
 }
 
 async fn create_folder(api: &AdminApi, access: &Access, path: &VirtualPath) -> Result<(), Problem> {
@@ -172,7 +255,7 @@ async fn create_folder(api: &AdminApi, access: &Access, path: &VirtualPath) -> R
 
 async fn last_login(call: Call, GetLastLogin { name }: GetLastLogin) -> Result<LastLogin, Problem> {
     let (name, index) = (
-        find_account(&call.node.view(), &name)?.name.to_string(),
+        find_account(&call.view(), &name)?.name.to_string(),
         &call.audit()?.index,
     );
     let login = index

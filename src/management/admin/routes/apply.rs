@@ -50,17 +50,16 @@ async fn apply(call: Call, operation: Apply) -> Result<Changed<Planned>, Problem
         .collect();
     check_steps(&keys)?;
     for key in keys {
-        call.caller.require_role(key.kind.metadata().write_role)?;
+        call.caller.require_write(key.kind)?;
     }
     // Accept expired certificates and CRLs, because the objects may come from an old export.
     let built = build(&call, &call.caller, objects, true).await?;
     let with_precondition = transaction.expected.iter().map(|(key, _)| key.clone()).collect();
     let secrets = add_puts(&mut transaction, built);
-    let view = call.node.view();
     if operation.dry_run.dry_run {
-        return plan::dry_run(&call, &call.caller, &view, transaction).await;
+        return plan::dry_run(&call, &call.caller, transaction).await;
     }
-    skip_unchanged(&mut transaction, &view, &with_precondition);
+    skip_unchanged(&mut transaction, &call.view(), &with_precondition);
     let change = Change {
         transaction,
         request,

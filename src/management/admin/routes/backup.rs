@@ -25,6 +25,7 @@ pub(super) fn routes() -> Vec<Route> {
 async fn create(call: Call, CreateBackup { read, options }: CreateBackup) -> Result<Response, Problem> {
     let passphrase = Passphrase::new(Zeroizing::new(options.passphrase.into_bytes()));
     let passphrase = passphrase.map_err(|_| Problem::invalid("passphrase", "is too long"))?;
+    crate::changes::approval::check_key_export(&call, "a backup")?;
     let started = start(&call, &read, passphrase).await;
     call.node.journal.record(Event::BackupRequested {
         request: call.caller.audit(&started),

@@ -72,9 +72,7 @@ async fn view_with(call: &Call, kind: Kind, name: &Name, spec: Option<Value>) ->
         .boxed()
         .await?,
     );
-    plan::preview(call, &call.caller, &call.node.view(), transaction)
-        .boxed()
-        .await
+    Ok(plan::preview(call, &call.caller, transaction).boxed().await?.after)
 }
 
 async fn test_smtp_server(call: Call, TestSmtpServer { name, options }: TestSmtpServer) -> Result<TestReport, Problem> {
@@ -224,7 +222,7 @@ fn describe_access(
 ) -> Result<UserAccess, NoAccount> {
     let (mut view, mut provider) = (view.clone(), provider.clone());
     provider.spec.enabled = true;
-    let admin_role = provider.spec.admin_role(identity);
+    let admin_role = provider.spec.admin_rights(identity).map(|rights| rights.role);
     view.identity_providers
         .insert(provider.name.clone(), Arc::new(provider));
     let (account, view) = (identity.account(&view)?, Arc::new(view));

@@ -63,7 +63,7 @@ async fn read(call: Call, GetEncryption { name }: GetEncryption) -> Result<Encry
     if let Some(migration) = status
         .migration
         .as_mut()
-        .filter(|_| call.caller.role < AdminRole::Operator)
+        .filter(|_| call.caller.rights.role < AdminRole::Operator)
     {
         migration.progress.unreadable.clear();
     }

@@ -37,7 +37,7 @@ pub(super) fn routes() -> Vec<Route> {
 /// Returns one line for each handler that is failing or has dead letters.
 pub(super) async fn warnings(api: &AdminApi) -> Vec<Finding> {
     let mut warnings = Vec::new();
-    for handler in statuses(api).await {
+    for handler in statuses(api, &api.node.view()).await {
         let name = &handler.name;
         let mut warn = |message| warnings.push(Finding::about(Kind::EventHandler, name, message));
         if let Some(failing) = handler
@@ -61,19 +61,18 @@ pub(super) async fn warnings(api: &AdminApi) -> Vec<Finding> {
 }
 
 async fn status(call: Call, _: ListHandlerStatus) -> Result<HandlerStatuses, Problem> {
-    let handlers = statuses(&call).await;
+    let handlers = statuses(&call, &call.view()).await;
     Ok(HandlerStatuses { handlers })
 }
 
-async fn statuses(api: &AdminApi) -> Vec<HandlerStatus> {
-    let view = api.node.view();
+async fn statuses(api: &AdminApi, view: &View) -> Vec<HandlerStatus> {
     if view.event_handlers.is_empty() {
         return Vec::new();
     }
     let responses = api.node.call_all(HANDLERS, &(), limits::PEER_DEADLINE).await;
     view.event_handlers
         .values()
-        .map(|handler| summarize(&view, handler, &responses))
+        .map(|handler| summarize(view, handler, &responses))
         .collect()
 }
 
@@ -157,7 +156,9 @@ async fn list(call: Call, ListDeadLetters { name, read }: ListDeadLetters) -> Re
             failed_at: letter.failed_at,
             error: letter.error,
             retry: letter.retry,
-            event: event.map(|record| json!(record.to_json())),
+            event: event
+                .filter(|record| record.fields().is_ok_and(|fields| fields.is_in(call.caller.tenants())))
+                .map(|record| json!(record.to_json())),
         });
     }
     dead_letters.sort_by_key(|letter| letter.failed_at);

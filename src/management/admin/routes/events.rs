@@ -41,10 +41,17 @@ pub(super) fn search_failed(error: SearchError) -> Problem {
     Problem::from_error(code, &error)
 }
 
-fn parse_filter(api: &AdminApi, filter: &EventFilter) -> Result<Filter, Problem> {
-    filter
-        .parse(api.node.clock.now(), &api.node.view().settings().zone())
-        .map_err(invalid_filter)
+fn parse_filter(call: &Call, filter: &EventFilter) -> Result<Filter, Problem> {
+    let mut filter = filter
+        .parse(call.node.clock.now(), &call.node.view().settings().zone())
+        .map_err(invalid_filter)?;
+    if let Some(own) = call.caller.tenants() {
+        filter
+            .tenants
+            .get_or_insert_with(|| own.clone())
+            .retain(|tenant| own.contains(tenant));
+    }
+    Ok(filter)
 }
 
 /// Returns one page of a search, and records the search.

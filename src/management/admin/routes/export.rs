@@ -11,6 +11,7 @@ use argosy_model::catalog::{AdminRole, Kind, Object, ObjectKey, Secret, Spec};
 use argosy_model::ids::Name;
 use serde_json::Value;
 
+use crate::changes::approval;
 use crate::request::dispatch::{Call, Route, route};
 use crate::request::options;
 use crate::request::options::read_view;
@@ -25,6 +26,7 @@ async fn export(call: Call, request: Export) -> Result<ExportPage, Problem> {
         return export_page(&call, &request).await;
     }
     call.caller.require_role(AdminRole::Owner)?;
+    approval::check_key_export(&call, "an export with credentials")?;
     let page = match call.caller.confirm_role(&call, AdminRole::Owner).await {
         Ok(()) => export_page(&call, &request).await,
         Err(problem) => Err(problem),
@@ -37,10 +39,10 @@ async fn export(call: Call, request: Export) -> Result<ExportPage, Problem> {
     page
 }
 
-async fn export_page(api: &AdminApi, request: &Export) -> Result<ExportPage, Problem> {
+async fn export_page(call: &Call, request: &Export) -> Result<ExportPage, Problem> {
     let limit = request.page.limit.unwrap_or(MAX_PAGE_SIZE);
     let after = options::cursor(&request.page, parse_cursor)?;
-    let view = read_view(api, &request.read).await?;
+    let view = read_view(call, &request.read).await?;
     let kinds = Kind::export_order()
         .iter()
         .copied()
@@ -58,6 +60,10 @@ async fn export_page(api: &AdminApi, request: &Export) -> Result<ExportPage, Pro
                 store.names(cursor.as_ref()).next().and_then(|name| store.object(name))
             };
             let Some(object) = object else { break };
+            if !call.caller.rights.covers(object.spec.tenant()) {
+                cursor = Some(object.name);
+                continue;
+            }
             if objects.len() == limit {
                 next = last;
                 break 'kinds;
@@ -77,7 +83,7 @@ async fn export_page(api: &AdminApi, request: &Export) -> Result<ExportPage, Pro
                 });
             }
             if let Some(mut spec) = export.spec {
-                unseal(api, &object, &mut spec).await?;
+                unseal(call, &object, &mut spec).await?;
                 objects.push(DesiredObject {
                     kind,
                     name: name.clone(),

@@ -1,6 +1,7 @@
 //! The routes of tracked files, their counts and their deadlines. They read this node's index of the audit log.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use argosy_api::files::{
     DueTimes, FileCounts, GetFile, GetFileCounts, ListDeadlines, ListFiles, Period, Resend, ResendFiles,
@@ -24,6 +25,7 @@ use super::events::{invalid_filter, record, search_failed};
 use crate::AdminApi;
 use crate::request::dispatch::{Call, Route, route, run_to_completion};
 use crate::request::options::{self, page_size};
+use crate::security::tenants::redact_file;
 
 const HOUR_MILLIS: i64 = 3_600_000;
 
@@ -66,6 +68,7 @@ async fn list(call: Call, ListFiles { filter, period, page }: ListFiles) -> Resu
     let search = FileSearch {
         filter,
         sender: None,
+        tenants: call.caller.tenants().cloned(),
         since,
         until,
         after: options::cursor(&page, FileCursor::parse)?,
@@ -74,10 +77,14 @@ async fn list(call: Call, ListFiles { filter, period, page }: ListFiles) -> Resu
     let gaps = gaps(&call).await?;
     let page = call.audit()?.index.files(search).await.map_err(search_failed);
     record(&call, "files", &page);
-    Ok(TrackedFiles { gaps, ..page? })
+    let (mut page, views) = (page?, [call.node.view(), call.view()]);
+    page.files
+        .iter_mut()
+        .for_each(|file| redact_file(&call.caller, views.each_ref().map(Arc::as_ref), file));
+    Ok(TrackedFiles { gaps, ..page })
 }
 
-async fn find(api: &AdminApi, id: &str) -> Result<TrackedFile, Problem> {
+async fn find(call: &Call, id: &str) -> Result<TrackedFile, Problem> {
     let missing = || {
         Problem::new(
             ProblemCode::NotFound,
@@ -85,12 +92,11 @@ async fn find(api: &AdminApi, id: &str) -> Result<TrackedFile, Problem> {
         )
         .with_hint("see `argosy file list`")
     };
-    api.audit()?
-        .index
-        .file(id)
-        .await
-        .map_err(search_failed)?
-        .ok_or_else(missing)
+    let file = call.audit()?.index.file(id).await.map_err(search_failed)?;
+    let is_own = |file: &TrackedFile| call.caller.tenants().is_none_or(|own| !own.is_disjoint(&file.tenants));
+    let mut file = file.filter(is_own).ok_or_else(missing)?;
+    redact_file(&call.caller, [&call.node.view(), &call.view()], &mut file);
+    Ok(file)
 }
 
 async fn show(call: Call, GetFile { id }: GetFile) -> Result<TrackedFile, Problem> {
@@ -135,7 +141,7 @@ async fn resend_one(call: &Call, selection: &ResendSelection, id: String) -> Res
                 id: id.clone(),
                 destination: selection.destination.clone(),
             };
-            options::find(&call.node.view().transfers, transfer)?;
+            options::find(&call.view().transfers, transfer)?;
             match super::transfer::execute(call, transfer, command).await {
                 Ok(TransferReply::Resending(to)) => reply.destinations.extend(to),
                 other => results.push(other.map(drop)),
@@ -224,11 +230,17 @@ async fn counts(call: Call, _: GetFileCounts) -> Result<FileCounts, Problem> {
     let hour = now.0 - (now.0 - now.start_of_day(&zone, 0).0) % HOUR_MILLIS;
     Ok(FileCounts {
         hours: index
-            .intervals((-23..=1).map(|hours| UnixMillis(hour + hours * HOUR_MILLIS)).collect())
+            .intervals(
+                (-23..=1).map(|hours| UnixMillis(hour + hours * HOUR_MILLIS)).collect(),
+                call.caller.tenants().cloned(),
+            )
             .await
             .map_err(search_failed)?,
         days: index
-            .intervals((-29..=1).map(|days| now.start_of_day(&zone, days)).collect())
+            .intervals(
+                (-29..=1).map(|days| now.start_of_day(&zone, days)).collect(),
+                call.caller.tenants().cloned(),
+            )
             .await
             .map_err(search_failed)?,
         time_zone: settings.time_zone,
@@ -239,7 +251,7 @@ async fn counts(call: Call, _: GetFileCounts) -> Result<FileCounts, Problem> {
 async fn due_times(call: Call, ListDeadlines { filter, period }: ListDeadlines) -> Result<DueTimes, Problem> {
     let (period, view, now, gaps) = (
         parse_period(&call, &period)?,
-        call.node.view(),
+        call.view(),
         call.node.clock.now(),
         gaps(&call).await?,
     );
@@ -247,7 +259,7 @@ async fn due_times(call: Call, ListDeadlines { filter, period }: ListDeadlines) 
         .since
         .unwrap_or_else(|| now.start_of_day(&view.settings().zone(), 0))
         ..period.until.unwrap_or(UnixMillis(i64::MAX));
-    let mut found = deadlines::list(&call.audit()?.index, &view, period, now)
+    let mut found = deadlines::list(&call.audit()?.index, &view, call.caller.tenants(), period, now)
         .await
         .map_err(search_failed)?;
     found

@@ -3,10 +3,10 @@
 
 use std::sync::LazyLock;
 
-use argosy_api::Problem;
 use argosy_api::status::{
     ClusterHealth, GetClusterHealth, GetLiveness, GetMetrics, GetOpenApi, GetReadiness, Liveness, Readiness,
 };
+use argosy_api::{Problem, ProblemCode};
 use axum::response::{IntoResponse, Response};
 use http::{StatusCode, header};
 
@@ -49,6 +49,18 @@ async fn cluster(call: Call<Origin>, _: GetClusterHealth) -> Result<Response, Pr
 }
 
 async fn metrics(call: Call<Origin>, _: GetMetrics) -> Result<Response, Problem> {
+    let networks = call.node.view().settings().metrics_networks;
+    if let Origin::Remote(peer) = call.caller
+        && !networks.is_empty()
+        && !networks
+            .iter()
+            .any(|network| network.0.contains(&peer.ip().to_canonical()))
+    {
+        return Err(Problem::new(
+            ProblemCode::Forbidden,
+            "this address is not in `metrics_networks` of the settings",
+        ));
+    }
     let content_type = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
     let text = call.metrics_cache.get_or_render(|| (call.health.metrics)()).await;
     Ok((content_type, text).into_response())

@@ -14,22 +14,19 @@ use crate::request::dispatch::{Call, Route, route};
 use crate::request::list_query::Glob;
 use crate::request::options;
 use crate::request::options::{current_view, cut_page, page_size};
-use crate::{AdminApi, dto, limits};
+use crate::{dto, limits};
 
 pub(super) fn routes() -> Vec<Route> {
     vec![route(list_entries), route(compare), route(read_revision)]
 }
 
-async fn list_entries(
-    Call { api, .. }: Call,
-    ListHistory { filter, pattern, page }: ListHistory,
-) -> Result<HistoryPage, Problem> {
+async fn list_entries(call: Call, ListHistory { filter, pattern, page }: ListHistory) -> Result<HistoryPage, Problem> {
     let (limit, pattern) = (page_size(&page), Glob::from(pattern));
     let mut from = match options::cursor(&page, parse_cursor)? {
         None => Some((u64::MAX, u32::MAX)),
         Some(position) => history::next_position(position, true),
     };
-    current_view(&api).await?;
+    current_view(&call).await?;
     let matches_filters = |record: &Record| {
         filter.kind.is_none_or(|kind| kind == record.key.kind)
             && pattern.matches(record.key.name.as_str())
@@ -37,7 +34,7 @@ async fn list_entries(
     };
     let (mut entries, mut next, mut scanned) = (Vec::new(), None, 0);
     'reading: while let Some(start) = from {
-        let batch = history::read(&api, Some(start), limits::HISTORY_BATCH_SIZE, true).await?;
+        let batch = history::read(&call, Some(start), limits::HISTORY_BATCH_SIZE, true).await?;
         from = None;
         for (index, record) in batch {
             if entries.len() == limit || scanned == limits::MAX_SCANNED_HISTORY_ROWS {
@@ -47,9 +44,11 @@ async fn list_entries(
             let position = (record.revision, index);
             next = Some(format!("{}-{index}", record.revision));
             from = history::next_position(position, true);
-            if matches_filters(&record) {
-                entries.push(to_entry(record));
-            }
+            entries.extend(
+                history::visible(&call.caller.rights, record)
+                    .filter(matches_filters)
+                    .map(to_entry),
+            );
         }
         if from.is_none() {
             next = None;
@@ -81,6 +80,7 @@ fn to_entry(record: Record) -> HistoryEntry {
         at: record.at,
         actor: record.actor,
         from: record.from,
+        justification: record.justification,
         kind: record.key.kind,
         name: record.key.name,
         action: difference.action,
@@ -94,7 +94,7 @@ fn to_entry(record: Record) -> HistoryEntry {
 async fn read_revision(call: Call, GetRevision { revision, page }: GetRevision) -> Result<RevisionPage, Problem> {
     let after = options::cursor(&page, parse_cursor)?.map(|(_, index)| index);
     current_view(&call).await?;
-    let records = history::revision_records(&call, revision).await?;
+    let records = history::revision_records(&call, &call.caller.rights, revision).await?;
     let Some((_, first)) = records.first() else {
         return Err(Problem::new(ProblemCode::NotFound, "the revision changed no object"));
     };
@@ -111,6 +111,7 @@ async fn read_revision(call: Call, GetRevision { revision, page }: GetRevision) 
         at: first.at,
         actor: first.actor.clone(),
         from: first.from,
+        justification: first.justification.clone(),
         objects: objects.collect(),
         next,
     })
@@ -128,7 +129,7 @@ async fn compare(call: Call, CompareRevisions { query }: CompareRevisions) -> Re
         return Err(Problem::new(ProblemCode::NotFound, detail));
     }
     let diff = diff::between(key.clone(), before.as_ref(), after.as_ref());
-    let mut views = [call.node.view(), call.node.view()];
+    let mut views = [call.view(), call.view()];
     for (view, spec) in views.iter_mut().zip([before, after]) {
         plan::substitute(std::sync::Arc::make_mut(view), &key, spec)?;
     }
@@ -137,10 +138,10 @@ async fn compare(call: Call, CompareRevisions { query }: CompareRevisions) -> Re
 }
 
 /// Returns the spec that an object had at `revision`, or `None` if it did not exist.
-async fn spec_at(api: &AdminApi, key: &ObjectKey, revision: u64) -> Result<Option<Spec>, Problem> {
+async fn spec_at(call: &Call, key: &ObjectKey, revision: u64) -> Result<Option<Spec>, Problem> {
     // Take the view before reading the history, so that a change between the two reads appears in the history.
-    let view = api.node.view();
-    let mut changes = history::changed_since(api, revision, std::slice::from_ref(key)).await?;
+    let view = call.view();
+    let mut changes = history::changed_since(call, &call.caller.rights, revision, std::slice::from_ref(key)).await?;
     let original = match changes.remove(key) {
         Some(changed) => changed.original,
         None => view.object(key),

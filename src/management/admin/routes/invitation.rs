@@ -27,7 +27,12 @@ async fn list_endpoints(call: Call, ListEndpoints { name, query }: ListEndpoints
     let view = current_view(&call).await?;
     let groups = inherit::group_names(&view, Some(find_account(&view, &name)?));
     Ok(Endpoints {
-        endpoints: endpoints::for_account(&view, &name, &groups, query.host.as_deref().unwrap_or("localhost")),
+        endpoints: endpoints::for_account(
+            &call.node.view(),
+            &name,
+            &groups,
+            query.host.as_deref().unwrap_or("localhost"),
+        ),
         public_host: view.settings().public_host,
     })
 }
@@ -63,12 +68,15 @@ async fn create(call: Call, request: CreateInvitation) -> Result<Changed<NewInvi
         });
         Ok(())
     };
-    let mut response = update(&call, &name, &write, &invite).await?.with(NewInvitation {
-        expires_at,
-        sent_to: None,
-        url: Some(url.clone()),
-        mail_error: None,
-    });
+    let mut response = update(&call, &name, &write, &invite)
+        .await
+        .map_err(|problem| problem.with_pending_secret("url", Some(&url)))?
+        .with(NewInvitation {
+            expires_at,
+            sent_to: None,
+            url: Some(url.clone()),
+            mail_error: None,
+        });
     let can_send = options.send != Some(false) && view.settings().mail.smtp_server.is_some();
     let Some(email) = account.spec.email.clone().filter(|_| can_send) else {
         return Ok(response);
@@ -107,7 +115,7 @@ async fn create(call: Call, request: CreateInvitation) -> Result<Changed<NewInvi
 /// Returns the URL of the web client at which `account` can accept an invitation.
 fn web_url(view: &View, account: &Arc<Object<Account>>) -> Result<String, Problem> {
     let groups = inherit::group_names(view, Some(account.clone()));
-    let may_set = |credential| links::may_set(&account.spec, credential);
+    let may_set = |credential| links::may_set(&account.spec, inherit::required_auth(view, &account.spec), credential);
     let (detail, hint) = match endpoints::web_service(view, &account.name, &groups) {
         _ if !account.spec.enabled => ("the account is disabled", "enable it first"),
         _ if !may_set(CredentialKind::Password) && !may_set(CredentialKind::Keys) => (

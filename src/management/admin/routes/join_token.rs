@@ -44,7 +44,8 @@ async fn issue(call: &Call, ttl: TimeSpan) -> Result<NewJoinToken, Problem> {
         puts: vec![(name.clone(), JoinToken { issuer, expires_at }.into())],
         ..Transaction::default()
     };
-    propose::commit(call, &call.caller, transaction).await?;
+    let committed = propose::commit(call, &call.caller, transaction).await;
+    committed.map_err(|problem| problem.with_pending_secret("token", Some(&issued.text)))?;
     Ok(NewJoinToken {
         name,
         token: issued.text,

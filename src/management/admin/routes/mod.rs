@@ -2,6 +2,7 @@
 
 pub mod access;
 mod apply;
+mod approval;
 mod audit;
 mod backup;
 mod cluster_keys;
@@ -40,6 +41,7 @@ pub fn all() -> Vec<Route> {
     let subjects = [
         access::routes,
         apply::routes,
+        approval::routes,
         audit::routes,
         backup::routes,
         cluster_keys::routes,

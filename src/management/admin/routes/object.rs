@@ -132,7 +132,7 @@ async fn write(
         transaction.expected.extend(expected.map(|state| (key.clone(), state)));
         let secrets = add_puts(&mut transaction, built);
         if dry_run {
-            return plan::dry_run(call, &call.caller, &call.node.view(), transaction).await;
+            return plan::dry_run(call, &call.caller, transaction).await;
         }
         if let Some(result) = retries.attempt(call, &call.caller, transaction, secrets).await {
             return Ok(result?.with(Planned::default()));
@@ -164,13 +164,8 @@ async fn remove(
         will_retry: false,
     };
     if dry_run.dry_run {
-        return plan::dry_run(
-            &call,
-            &call.caller,
-            &options::current_view(&call).await?,
-            change.transaction,
-        )
-        .await;
+        options::current_view(&call).await?;
+        return plan::dry_run(&call, &call.caller, change.transaction).await;
     }
     Ok(propose::commit_and_respond(&call, &call.caller, change)
         .await?

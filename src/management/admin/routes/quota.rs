@@ -16,6 +16,8 @@ use crate::changes::propose;
 use crate::request::dispatch::{Call, Route, route};
 use crate::request::options;
 use crate::request::options::page_size;
+use crate::security::authn::Caller;
+use crate::security::tenants::has_account;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![route(list), route(rescan)]
@@ -23,6 +25,7 @@ pub(super) fn routes() -> Vec<Route> {
 
 fn select<'a>(
     view: &'a Arc<View>,
+    caller: &Caller,
     filter: &QuotaFilter,
     after: Option<StoragePath>,
 ) -> impl Iterator<Item = &'a Arc<FolderUsage>> {
@@ -34,7 +37,8 @@ fn select<'a>(
     let folders = view.operational.quotas.folders.range((from, Bound::Unbounded));
     folders.map(|(_, usage)| usage).filter(move |usage| {
         let StoragePath { storage, path } = &usage.folder;
-        (filter.account.is_none() || filter.account == usage.label.account || own.contains(&usage.folder))
+        (caller.tenants().is_none() || view.is_in_tenant(&usage.folder))
+            && (filter.account.is_none() || filter.account == usage.label.account || own.contains(&usage.folder))
             && filter.storage.as_ref().is_none_or(|wanted| wanted == storage)
             && filter.folder.as_ref().is_none_or(|wanted| path.is_within(wanted))
     })
@@ -54,12 +58,16 @@ fn parse_cursor(text: &str) -> Option<StoragePath> {
 
 async fn list(call: Call, ListQuotas { filter, page }: ListQuotas) -> Result<QuotaPage, Problem> {
     let (limit, after) = (page_size(&page), options::cursor(&page, parse_cursor)?);
-    let (view, now) = (call.node.view(), call.node.clock.now());
-    let selected: Vec<_> = select(&view, &filter, after).take(limit).collect();
+    let (view, now) = (call.view(), call.node.clock.now());
+    let selected: Vec<_> = select(&view, &call.caller, &filter, after).take(limit).collect();
     let quotas = selected.iter().map(|usage| QuotaUsage {
         storage: usage.folder.storage.clone(),
         folder: usage.folder.path.to_string(),
-        account: usage.label.account.clone(),
+        account: usage
+            .label
+            .account
+            .clone()
+            .filter(|account| call.caller.tenants().is_none() || has_account(&view, account)),
         used_bytes: usage.used.bytes.max(0).unsigned_abs(),
         max_bytes: usage.label.limit.size.map(|size| size.0),
         used_files: usage.used.files.max(0).unsigned_abs(),
@@ -79,7 +87,7 @@ async fn rescan(call: Call, RescanQuotas { filter }: RescanQuotas) -> Result<Res
         folder: usage.folder.clone(),
         change: QuotaOp::Rescan,
     };
-    let scans: Vec<_> = select(&call.node.view(), &filter, None).map(request).collect();
+    let scans: Vec<_> = select(&call.view(), &call.caller, &filter, None).map(request).collect();
     for batch in scans.chunks(MAX_OPERATIONAL_OPS) {
         propose::commit_operations(&call, &call.caller, batch.to_vec()).await?;
     }

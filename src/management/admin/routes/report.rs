@@ -26,7 +26,7 @@ async fn report(
         at,
     }: GetReport,
 ) -> Result<Report, Problem> {
-    let (period, now, mut view) = (parse_period(&call, &period)?, call.node.clock.now(), call.node.view());
+    let (period, now, mut view) = (parse_period(&call, &period)?, call.node.clock.now(), call.view());
     let unused = [
         ("revision", at.revision.is_some() && name.has_period()),
         ("since", period.since.is_some() && !name.has_period()),
@@ -46,7 +46,7 @@ async fn report(
             revision,
             ..View::clone(&view)
         };
-        for (key, changed) in history::changed_since(&call, revision, &[]).await? {
+        for (key, changed) in history::changed_since(&call, &call.caller.rights, revision, &[]).await? {
             earlier
                 .restore(&key, changed.original.as_ref())
                 .map_err(Problem::internal)?;
@@ -64,6 +64,7 @@ async fn report(
             period: since..until,
             filter,
             view,
+            tenants: call.caller.tenants().cloned(),
             now,
         },
     )

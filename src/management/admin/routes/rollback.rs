@@ -40,19 +40,19 @@ async fn rollback(call: Call, request: Rollback) -> Result<Changed<Planned>, Pro
     let mut retries = Retries::new(fingerprint, wait, None, limits::MAX_PATCH_ATTEMPTS);
     loop {
         current_view(&call).await?;
-        let changes = history::changed_since(&call, target.revision, &target.objects).await?;
+        let changes = history::changed_since(&call, &call.caller.rights, target.revision, &target.objects).await?;
         let (transaction, skipped) = build_transaction(&call, changes, target).await?;
-        let puts = transaction.puts.iter().map(|(_, spec)| spec.kind());
-        for kind in puts.chain(transaction.deletes.iter().map(|key| key.kind)) {
-            call.caller.require_role(kind.metadata().write_role)?;
-        }
-        let view = call.node.view();
+        transaction
+            .keys()
+            .try_for_each(|key| call.caller.require_write(key.kind))?;
+        let view = call.view();
         if request.dry_run.dry_run {
-            let planned = plan::dry_run(&call, &call.caller, &view, transaction).await;
+            let planned = plan::dry_run(&call, &call.caller, transaction).await;
             return planned.map_err(|problem| add_hint(target, problem));
         }
         let details = Planned {
             dry_run: false,
+            needs_approval: false,
             plan: Some(plan::of(&view, &transaction)),
             skipped: Some(skipped),
         };
@@ -84,10 +84,14 @@ async fn build_transaction(
             original,
             current,
             deleted,
+            has_moved,
             ..
         },
     ) in changes
     {
+        if has_moved {
+            continue;
+        }
         let is_pruned = original
             .as_ref()
             .is_some_and(|original| original.revision > request.revision);
@@ -138,7 +142,7 @@ async fn build_transaction(
 }
 
 /// Checks that the secrets in `spec` can still be decrypted. They may be sealed with a data key that no longer exists.
-async fn check_secrets(api: &AdminApi, key: &ObjectKey, spec: &Spec) -> Result<(), Problem> {
+pub(super) async fn check_secrets(api: &AdminApi, key: &ObjectKey, spec: &Spec) -> Result<(), Problem> {
     let context = Secret::context(key.kind, &key.name);
     for (_, secret) in spec.secrets() {
         let unsealed = api.node.unseal(&context, &secret.sealed).await;

@@ -23,7 +23,14 @@ async fn list_sessions(call: Call, ListSessions { filter, mut page }: ListSessio
     let limit = page_size(&page);
     // One more shows whether there is a next page.
     page.limit = Some(limit + 1);
-    let (request, mut all) = (ListSessionsRequest { filter, page }, SessionPage::default());
+    let (request, mut all) = (
+        ListSessionsRequest {
+            filter,
+            page,
+            tenants: call.caller.tenants().cloned(),
+        },
+        SessionPage::default(),
+    );
     for response in call.node.call_all(SESSIONS, &request, limits::PEER_DEADLINE).await {
         let node = response.member.name;
         all.count += response.result.as_ref().map_or(0, |page| page.count);
@@ -59,7 +66,15 @@ async fn close(call: Call, CloseSession { id }: CloseSession) -> Result<ClosedSe
 async fn close_on_any_node(call: &Call, id: SessionId) -> Result<String, Problem> {
     call.confirm_role().await?;
     let mut unreachable = Vec::new();
-    for response in call.node.call_all(CLOSE_SESSION, &id, limits::PEER_DEADLINE).await {
+    for response in call
+        .node
+        .call_all(
+            CLOSE_SESSION,
+            &(id, call.caller.tenants().cloned()),
+            limits::PEER_DEADLINE,
+        )
+        .await
+    {
         let node = response.member.name;
         match response.result.map_err(|error| error.to_string()) {
             Ok(true) => return Ok(node),

@@ -7,22 +7,27 @@ use argosy_api::options::Revision;
 use argosy_api::usage::{ListShares, RevokeShare, SharePage};
 use argosy_api::{Problem, ProblemCode};
 use argosy_events::{Event, Requester};
-use argosy_model::catalog::OperationalOp;
 use argosy_model::catalog::tables::shares::{Share, ShareOp};
+use argosy_model::catalog::{OperationalOp, View};
 use argosy_model::ids::Name;
 
 use crate::changes::propose;
 use crate::request::dispatch::{Call, Route, route};
 use crate::request::options;
 use crate::request::options::page_size;
+use crate::security::tenants::has_account;
 
 pub(super) fn routes() -> Vec<Route> {
     vec![route(list), route(revoke)]
 }
 
+fn is_visible(call: &Call, view: &View, share: &Share) -> bool {
+    call.caller.tenants().is_none() || has_account(view, &share.owner().to_string())
+}
+
 async fn list(call: Call, ListShares { filter, page }: ListShares) -> Result<SharePage, Problem> {
     let (limit, after) = (page_size(&page), options::cursor(&page, |text| Name::parse(text).ok())?);
-    let (view, now) = (call.node.view(), call.node.clock.now());
+    let (view, now) = (call.view(), call.node.clock.now());
     let shares = &view.operational.shares;
     let from = after.clone().map_or(Bound::Unbounded, Bound::Excluded);
     let selected: Box<dyn Iterator<Item = &Arc<Share>>> = match &filter.account {
@@ -37,7 +42,7 @@ async fn list(call: Call, ListShares { filter, page }: ListShares) -> Result<Sha
         ),
         None => Box::new(shares.all().range((from, Bound::Unbounded)).map(|(_, share)| share)),
     };
-    let unexpired = selected.filter(|share| now < share.expires_at);
+    let unexpired = selected.filter(|share| now < share.expires_at && is_visible(&call, &view, share));
     let shares: Vec<_> = unexpired.take(limit).map(|share| share.summary(&view, now)).collect();
     let next = shares.get(limit - 1).map(|last| last.id.clone());
     Ok(SharePage { shares, next })
@@ -47,7 +52,9 @@ async fn revoke(call: Call, RevokeShare { name }: RevokeShare) -> Result<Revisio
     let share = call.node.view().operational.shares.all().get(name.as_str()).cloned();
     let missing =
         || Problem::new(ProblemCode::NotFound, "no share link has this ID").with_hint("see `argosy share list`");
-    let share = share.ok_or_else(missing)?;
+    let share = share
+        .filter(|share| is_visible(&call, &call.view(), share))
+        .ok_or_else(missing)?;
     let revoke = OperationalOp::Share(ShareOp::Revoke(share.id.clone()));
     let revision = propose::commit_operations(&call, &call.caller, vec![revoke]).await?;
     call.node.journal.record(Event::ShareRevoked {

@@ -1,12 +1,13 @@
 //! The contents and the users of a storage.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 
-use argosy_api::diagnostics::{FolderListing, GetStorageUsage, ListFolder, StorageUsage};
+use argosy_api::diagnostics::{FolderEntry, FolderListing, GetStorageUsage, ListFolder, StorageUsage};
 use argosy_api::{Problem, ProblemCode};
 use argosy_events::Event;
-use argosy_model::catalog::{AdminRole, Kind, ObjectKey, folders};
+use argosy_model::catalog::{AdminRole, Kind, ObjectKey, StoragePath, View, folders};
+use argosy_model::clock::UnixMillis;
 use argosy_model::path::VirtualPath;
 use tokio::time::timeout;
 
@@ -23,9 +24,9 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 async fn usage(call: Call, GetStorageUsage { name }: GetStorageUsage) -> Result<StorageUsage, Problem> {
-    let (view, mut usage) = (call.node.view(), StorageUsage::default());
+    let (view, mut usage) = (call.view(), StorageUsage::default());
     let storage = find(&view.storages, &name)?;
-    if storage.spec.posix().is_some() {
+    if storage.spec.posix().is_some() && call.caller.tenants().is_none() {
         usage.space = timeout(limits::PEER_DEADLINE, files(&call)?.space(storage))
             .await
             .ok()
@@ -54,17 +55,22 @@ async fn usage(call: Call, GetStorageUsage { name }: GetStorageUsage) -> Result<
 }
 
 async fn list(call: Call, ListFolder { name, query }: ListFolder) -> Result<FolderListing, Problem> {
-    let view = call.node.view();
+    let view = call.view();
     let storage = find(&view.storages, &name)?;
-    if view
-        .storages
-        .values()
-        .any(|other| other.spec.restricted && folders::storages_overlap(&view, &name, &other.name))
+    if call.caller.tenants().is_none()
+        && view
+            .storages
+            .values()
+            .any(|other| other.spec.restricted && folders::storages_overlap(&view, &name, &other.name))
     {
         call.caller.require_role(AdminRole::Owner)?;
     }
     let path = VirtualPath::resolve(&VirtualPath::root(), query.path.as_deref().unwrap_or("/").as_bytes());
     let path = path.map_err(|error| Problem::invalid("path", format!("is not valid: {error}")))?;
+    let location = StoragePath::new(&name, &path);
+    if call.caller.tenants().is_some() && !view.is_in_tenant(&location) {
+        return way_to_tenants(&view, &location);
+    }
     let folder = path.to_string();
     let listing = timeout(
         limits::FOLDER_DEADLINE,
@@ -83,4 +89,35 @@ async fn list(call: Call, ListFolder { name, query }: ListFolder) -> Result<Fold
         folder,
     });
     listing
+}
+
+/// Lists the subfolders of `parent` that lead to the folders of the tenants in `view`, without reading the storage.
+fn way_to_tenants(view: &View, parent: &StoragePath) -> Result<FolderListing, Problem> {
+    let folders = view
+        .tenants
+        .values()
+        .flat_map(|tenant| tenant.spec.locations())
+        .filter(|folder| folder.is_within(parent));
+    let depth = parent.path.components().count();
+    let names = BTreeSet::from_iter(
+        folders.filter_map(|folder| Some(String::from_utf8_lossy(folder.path.components().nth(depth)?).into_owned())),
+    );
+    if names.is_empty() {
+        return Err(Problem::new(
+            ProblemCode::Forbidden,
+            format!("the folder {} is outside your tenants", parent.path),
+        ));
+    }
+    let entries = names
+        .into_iter()
+        .map(|name| FolderEntry {
+            name,
+            size: None,
+            modified: UnixMillis(0),
+        })
+        .collect();
+    Ok(FolderListing {
+        entries,
+        truncated: false,
+    })
 }

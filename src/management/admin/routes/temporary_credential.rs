@@ -60,7 +60,14 @@ async fn create(call: Call, request: CreateTemporaryCredential) -> Result<Change
         existing.push(new.clone());
         Ok(())
     };
-    Ok(update(&call, &request.name, &request.write, &add).await?.with(secrets))
+    let changed = update(&call, &request.name, &request.write, &add)
+        .await
+        .map_err(|problem| {
+            problem
+                .with_pending_secret("password", secrets.password.as_deref())
+                .with_pending_secret("private_key", secrets.private_key.as_deref())
+        })?;
+    Ok(changed.with(secrets))
 }
 
 /// Returns the credential that `options` describe, and its secrets.

@@ -44,6 +44,8 @@ async fn enroll(Call { api, caller, .. }: Call, EnrollTotp { name }: EnrollTotp)
                 problem.hint = Some(format!("run `argosy totp delete {owner}` first"));
             }
             problem
+                .with_pending_secret("uri", Some(&secret.uri(&owner)))
+                .with_pending_secret("recovery_codes", Some(&codes.0.join(" ")))
         })?;
     Ok(TotpEnrollment {
         revision,

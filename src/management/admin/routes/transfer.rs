@@ -82,19 +82,18 @@ fn describe(
     }
 }
 
-async fn statuses(api: &AdminApi, role: AdminRole) -> Vec<TransferStatus> {
-    let view = api.node.view();
+async fn statuses(api: &AdminApi, view: &View, role: AdminRole) -> Vec<TransferStatus> {
     if view.transfers.is_empty() {
         return Vec::new();
     }
     let nodes = api.node.call_all(REPORTS_ROUTE, &(), limits::PEER_DEADLINE).await;
     view.transfers
         .values()
-        .map(|transfer| describe(&view, transfer, &nodes, role))
+        .map(|transfer| describe(view, transfer, &nodes, role))
         .collect()
 }
 
-async fn add_history(api: &AdminApi, statuses: &mut [TransferStatus]) -> Option<()> {
+async fn add_history(Call { api, caller, .. }: &Call, statuses: &mut [TransferStatus]) -> Option<()> {
     let [start, end] = [0, 1].map(|days| {
         api.node
             .clock
@@ -102,13 +101,22 @@ async fn add_history(api: &AdminApi, statuses: &mut [TransferStatus]) -> Option<
             .start_of_day(&api.node.view().settings().zone(), days)
     });
     let today = api
-        .try_index(|index| index.totals(Scope::Transfer, start..end).boxed())
+        .try_index(|index| {
+            index
+                .totals(Scope::Transfer, start..end, caller.tenants().cloned())
+                .boxed()
+        })
         .await?;
     let deliveries = api.try_index(|index| index.latest(Topic::Delivery).boxed()).await?;
     for status in statuses {
         let totals = today.get(status.name.as_str()).copied().unwrap_or_default();
+        // The name may have been that of another tenant's transfer.
+        let tenant = caller
+            .tenants()
+            .and_then(|_| api.node.view().tenant_of(&ObjectKey::new(Kind::Transfer, &status.name)));
+        let subject = tenant.map_or(status.name.to_string(), |tenant| format!("{tenant}/{}", status.name));
         status.history = Some(TransferHistory {
-            last_delivery: deliveries.get(status.name.as_str()).map(|latest| latest.time),
+            last_delivery: deliveries.get(&subject).map(|latest| latest.time),
             delivered_today: totals.delivered.files,
             failed_today: totals.failures.files,
         });
@@ -153,7 +161,7 @@ async fn with_files(
 /// Returns one line for each way in which a transfer needs attention.
 pub(super) async fn warnings(api: &AdminApi) -> Vec<Finding> {
     let mut warnings = Vec::new();
-    for status in statuses(api, AdminRole::Viewer).await {
+    for status in statuses(api, &api.node.view(), AdminRole::Viewer).await {
         let (name, Some(report)) = (status.name, status.report) else {
             continue;
         };
@@ -188,7 +196,7 @@ pub(super) async fn warnings(api: &AdminApi) -> Vec<Finding> {
 }
 
 async fn status_of_all(call: Call, _: ListTransferStatus) -> Result<TransferStatuses, Problem> {
-    let mut transfers = statuses(&call, call.caller.role).await;
+    let mut transfers = statuses(&call, &call.view(), call.caller.rights.role).await;
     add_history(&call, &mut transfers).await;
     Ok(TransferStatuses { transfers })
 }
@@ -198,16 +206,16 @@ async fn status(call: Call, GetTransferStatus { name }: GetTransferStatus) -> Re
     if !call.node.view().transfers.contains_key(&name) {
         let _ = call.node.linearize(limits::READ_DEADLINE).await;
     }
-    let view = call.node.view();
+    let view = call.view();
     let transfer = find(&view.transfers, &name)?;
     let nodes = call.node.call_all(REPORTS_ROUTE, &(), limits::PEER_DEADLINE).await;
-    let mut status = describe(&view, &transfer, &nodes, call.caller.role);
+    let mut status = describe(&view, &transfer, &nodes, call.caller.rights.role);
     add_history(&call, std::slice::from_mut(&mut status)).await;
     Ok(status)
 }
 
-async fn find_current(api: &AdminApi, name: &Name) -> Result<Arc<Object<Transfer>>, Problem> {
-    find(&current_view(api).await?.transfers, name)
+async fn find_current(call: &Call, name: &Name) -> Result<Arc<Object<Transfer>>, Problem> {
+    find(&current_view(call).await?.transfers, name)
 }
 
 /// Has the node that runs the transfer `name` carry out `command`. Waits for a lease that is being assigned or moved.

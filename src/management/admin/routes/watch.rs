@@ -39,10 +39,8 @@ pub(super) fn routes() -> Vec<Route> {
     vec![raw_route(start_watch)]
 }
 
-async fn start_watch(
-    Call { api, caller, head, .. }: Call,
-    Watch { query, resume }: Watch,
-) -> Result<Response, Problem> {
+async fn start_watch(call: Call, Watch { query, resume }: Watch) -> Result<Response, Problem> {
+    let (api, caller) = (call.api.clone(), call.caller.clone());
     let kinds = parse_kinds(query.kinds.as_deref())?;
     let last_id = resume.last_event_id.map(|id| id.parse()).transpose();
     let from = last_id
@@ -56,12 +54,12 @@ async fn start_watch(
         min_revision: from,
         ..ReadOptions::default()
     };
-    let view = read_view(&api, &read).await?;
+    let view = read_view(&call, &read).await?;
     let changes = api.changes();
     let cursor = from.unwrap_or(view.revision);
     let backlog = match changes.since(cursor) {
         Ok(_) => None,
-        Err(too_old) => Some(read_backlog(&api, &changes, cursor, too_old, &kinds).await?),
+        Err(too_old) => Some(read_backlog(&call, &changes, cursor, too_old, &kinds).await?),
     };
     let (response, frames, end_slot) = event_stream::open()?;
     let watcher = Watcher {
@@ -72,13 +70,13 @@ async fn start_watch(
         frames,
         _permit: permit,
     };
-    argosy_util::task::spawn(watcher.run(changes, backlog, end_slot, head.extensions.get().cloned()));
+    argosy_util::task::spawn(watcher.run(changes, backlog, end_slot, call.head.extensions.get().cloned()));
     Ok(response)
 }
 
 /// Reads the changes after `from` from the history. Returns them with the revision up to which they are complete.
 async fn read_backlog(
-    api: &AdminApi,
+    Call { api, caller, .. }: &Call,
     changes: &ChangeLog,
     from: u64,
     too_old: RevisionTooOldError,
@@ -87,7 +85,7 @@ async fn read_backlog(
     // Take the revision before reading the history. A change between the two reads is then sent again from the change
     // log.
     let until = api.node.view().revision;
-    let changed_objects = history::changed_since(api, from, &[]).await;
+    let changed_objects = history::changed_since(api, &caller.rights, from, &[]).await;
     let changed_objects = changed_objects.map_err(|problem| match problem.code {
         ProblemCode::Gone | ProblemCode::TooLarge => {
             let oldest_retained = problem.members.oldest;
@@ -110,6 +108,11 @@ async fn read_backlog(
             revision: object.last_revision,
             key,
             created: object.original.is_none(),
+            tenants: [&object.original, &object.current, &object.deleted]
+                .into_iter()
+                .flatten()
+                .filter_map(|object| object.spec.tenant().cloned())
+                .collect(),
         })
         .collect();
     backlog.sort();
@@ -250,18 +253,30 @@ impl Watcher {
     }
 
     async fn send_changes(&mut self, changed: Vec<LoggedChange>) -> Result<(), EndReason> {
-        let view = self.api.node.view();
+        let (view, rights) = (self.api.node.view(), self.caller.rights.clone());
         let mut text = String::new();
         // Advance the cursor only past sent events, so that a watch that ends while waiting to send reports the correct
         // revision to resume from.
         let mut complete_until = self.cursor;
-        for (index, LoggedChange { revision, key, created }) in changed.iter().enumerate() {
+        for (
+            index,
+            LoggedChange {
+                revision,
+                key,
+                created,
+                tenants,
+            },
+        ) in changed.iter().enumerate()
+        {
             let is_last_of_revision = changed.get(index + 1).is_none_or(|next| next.revision != *revision);
-            if self.kinds.contains(&key.kind) {
+            if self.kinds.contains(&key.kind)
+                && (rights.covers(None) || tenants.iter().any(|tenant| rights.covers(Some(tenant))))
+            {
                 // Only the last event of a revision carries the ID, so that a client that resumes from it misses
                 // nothing.
                 let id = is_last_of_revision.then_some(*revision);
-                let object = view.object(key).as_ref().map(dto::describe);
+                let object = view.object(key).filter(|_| rights.covers(view.tenant_of(key).as_ref()));
+                let object = object.as_ref().map(dto::describe);
                 let name = if object.is_some() { "put" } else { "delete" };
                 let change = WatchedChange {
                     revision: object.as_ref().map_or(*revision, |object| object.revision),

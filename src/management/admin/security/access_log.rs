@@ -61,7 +61,7 @@ impl AccessLog {
         journal.record(Event::AdminLogin {
             requester: caller.requester(),
             method,
-            role: caller.role.as_str(),
+            role: caller.rights.role.as_str(),
         });
     }
 

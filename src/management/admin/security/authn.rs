@@ -10,8 +10,10 @@ use argosy_api::operation::Requirement;
 use argosy_api::{Problem, ProblemCode};
 use argosy_crypto::TOKEN_PREFIX;
 use argosy_events::{AdminRequest, Event, EventOutcome, ReasonCode, Requester};
-use argosy_model::catalog::apply::actor_role;
-use argosy_model::catalog::{Actor, AdminRole, ApiToken, Denial, Memo, ObjectMap, View};
+use argosy_model::catalog::apply::actor_rights;
+use argosy_model::catalog::{
+    Actor, AdminRole, ApiToken, ApprovalOptions, Denial, Kind, Memo, ObjectMap, Rights, TenantSet, View,
+};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_net::http::RequestLimiter;
@@ -70,13 +72,50 @@ impl Origin {
 pub struct Caller {
     /// The identity that is recorded in catalog commands.
     pub actor: Actor,
-    /// The caller's role.
-    pub role: AdminRole,
+    /// The caller's role, and the tenants to which it is limited.
+    pub rights: Rights,
     /// The listener that received the request.
     pub origin: Origin,
+    /// What the headers of the request say about its change.
+    pub approval: ApprovalOptions,
 }
 
 impl Caller {
+    /// Creates a caller who has given no reason.
+    pub fn new(actor: Actor, rights: Rights, origin: Origin) -> Self {
+        let approval = ApprovalOptions {
+            is_from_socket: matches!(actor, Actor::Root { .. }),
+            ..ApprovalOptions::default()
+        };
+        Self {
+            actor,
+            rights,
+            origin,
+            approval,
+        }
+    }
+
+    /// Returns the part of `view` that the caller may see.
+    pub fn visible(&self, view: Arc<View>) -> Arc<View> {
+        match &self.rights.tenants {
+            Some(tenants) => Arc::new(view.for_tenants(tenants)),
+            None => view,
+        }
+    }
+
+    /// Returns the tenants to which the caller is limited.
+    pub fn tenants(&self) -> Option<&TenantSet> {
+        self.rights.tenants.as_ref()
+    }
+
+    /// Fails if the caller may change no object of `kind`.
+    pub fn require_write(&self, kind: Kind) -> Result<(), Problem> {
+        if self.tenants().is_some() && !kind.metadata().allows_tenant {
+            return Err(Problem::new(ProblemCode::Forbidden, Denial::ClosedToTenants { kind }));
+        }
+        self.require_role(self.rights.needed_for(kind.metadata().write_role))
+    }
+
     /// Describes a request by this caller and its result for the event journal.
     pub fn audit<T>(&self, result: &Result<T, Problem>) -> AdminRequest {
         AdminRequest {
@@ -126,7 +165,7 @@ impl Caller {
 
     /// Fails if the caller's role is below `role`.
     pub fn require_role(&self, role: AdminRole) -> Result<(), Problem> {
-        if self.role >= role {
+        if self.rights.role >= role {
             return Ok(());
         }
         Err(Problem::new(
@@ -134,7 +173,7 @@ impl Caller {
             format!(
                 "this operation requires the role {}, but {self} has the role {}",
                 role.as_str(),
-                self.role.as_str()
+                self.rights.role.as_str()
             ),
         )
         .with_role_needed(role))
@@ -153,12 +192,14 @@ impl Caller {
             Problem::new(ProblemCode::NotConfirmed, detail).with_hint("try another node, or use the local socket")
         })?;
         let forbidden = |denial: Denial| Problem::new(ProblemCode::Forbidden, denial);
-        let current_role = actor_role(&api.node.view(), &self.actor, api.node.clock.now()).map_err(forbidden)?;
-        let current = Self {
-            role: current_role,
-            ..self.clone()
-        };
-        current.require_role(role)
+        let rights = actor_rights(&api.node.view(), &self.actor, api.node.clock.now()).map_err(forbidden)?;
+        if rights.tenants != self.rights.tenants {
+            return Err(Problem::new(
+                ProblemCode::Forbidden,
+                format!("the tenants of {self} have just changed"),
+            ));
+        }
+        Self { rights, ..self.clone() }.require_role(role)
     }
 }
 
@@ -252,7 +293,7 @@ fn authorize(
             let detail = format!("{}", Denial::EnrollmentRequired);
             Err(Problem::new(ProblemCode::EnrollmentRequired, detail).with_hint("use `POST /api/v1/whoami/totp`"))
         }
-        Some(Some(Requirement::Role(role))) => caller.require_role(role),
+        Some(Some(Requirement::Role(role))) => caller.require_role(caller.rights.needed_for(role)),
     }
 }
 
@@ -273,11 +314,11 @@ async fn authenticate(api: &AdminApi, origin: Option<Origin>, credential: Creden
     let is_session = matches!(credential, Credential::Session(_));
     reject_banned(api, origin, if is_session { "session" } else { "token" }).await?;
     if let (Origin::Local { uid }, Credential::Missing) = (origin, &credential) {
-        return Ok(Caller {
-            actor: local_user::socket_actor(&api.node.name, uid),
-            role: AdminRole::Owner,
+        return Ok(Caller::new(
+            local_user::socket_actor(&api.node.name, uid),
+            AdminRole::Owner.into(),
             origin,
-        });
+        ));
     }
     let verified = match &credential {
         Credential::Missing => return Err(unauthorized()),
@@ -286,7 +327,7 @@ async fn authenticate(api: &AdminApi, origin: Option<Origin>, credential: Creden
         Credential::Session(token) => session::verify(api, token).await,
     };
     match verified {
-        Ok((actor, role)) => Ok(Caller { actor, role, origin }),
+        Ok((actor, rights)) => Ok(Caller::new(actor, rights, origin)),
         Err(failure) => {
             throttle_failure(api, origin, failure).await?;
             Err(if is_session { session::ended() } else { unauthorized() })
@@ -408,7 +449,7 @@ pub type TokenIndex = Memo<ObjectMap<ApiToken>, HashMap<[u8; 32], Name>>;
 ///
 /// An unauthenticated client can present any number of tokens, so the lookup uses an index instead of scanning all
 /// tokens. It need not be constant-time, because a partial hash match reveals nothing about the secret.
-fn verify_token(api: &AdminApi, token: &str) -> Result<(Actor, AdminRole), LoginFailure> {
+fn verify_token(api: &AdminApi, token: &str) -> Result<(Actor, Rights), LoginFailure> {
     let (view, now) = (api.node.view(), api.node.clock.now());
     let names = api.tokens.get_or_compute(
         |tokens| tokens.ptr_eq(&view.api_tokens),
@@ -434,7 +475,7 @@ fn verify_token(api: &AdminApi, token: &str) -> Result<(Actor, AdminRole), Login
         token: stored.name.clone(),
         secret_hash: stored.spec.secret_hash,
     };
-    Ok((actor, administrator.spec.role))
+    Ok((actor, administrator.spec.rights().limited_to(&stored.spec.tenants)))
 }
 
 /// Builds the token index. If two tokens have the same secret, the first one wins.

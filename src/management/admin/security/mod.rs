@@ -4,4 +4,5 @@ pub mod access_log;
 pub mod authn;
 pub mod route_authz;
 pub mod session;
+pub mod tenants;
 pub mod token_throttle;

@@ -4,7 +4,7 @@ use argosy_api::{Problem, ProblemCode};
 use argosy_auth::AuthError;
 use argosy_auth::reason::Reason;
 use argosy_events::ReasonCode;
-use argosy_model::catalog::{Actor, AdminRole, AdminSession, AdminUser, Denial};
+use argosy_model::catalog::{Actor, AdminSession, AdminUser, Denial, Rights};
 use argosy_net::sealed;
 use serde::{Deserialize, Serialize};
 
@@ -46,24 +46,24 @@ pub(crate) async fn open(api: &AdminApi, token: &str) -> Option<AdminSession> {
 }
 
 /// Checks a session token against this node's view and, for an external user, with the identity provider.
-pub(super) async fn verify(api: &AdminApi, token: &str) -> Result<(Actor, AdminRole), LoginFailure> {
+pub(super) async fn verify(api: &AdminApi, token: &str) -> Result<(Actor, Rights), LoginFailure> {
     let invalid = || LoginFailure::new("session", ReasonCode::InvalidToken, "invalid session token");
     let mut session = open(api, token).await.ok_or_else(invalid)?;
     let actor = session.user.id().to_string();
     let failure = |code, reason: String| LoginFailure::new("session", code, &reason).by(&actor);
-    let role = |session: &AdminSession| {
-        let role = session.role(&api.node.view(), api.node.clock.now());
-        role.map_err(|denial| match denial {
+    let rights = |session: &AdminSession| {
+        let rights = session.rights(&api.node.view(), api.node.clock.now());
+        rights.map_err(|denial| match denial {
             Denial::SessionExpired => failure(ReasonCode::CredentialExpired, denial.to_string()),
             _ => failure(ReasonCode::Revoked, denial.to_string()),
         })
     };
     // A session that has ended causes no request to the provider.
-    role(&session)?;
+    rights(&session)?;
     let rechecked = recheck(api, &mut session).await;
     rechecked.map_err(|error| failure(Reason::from(&error).code, error.to_string()))?;
-    let role = role(&session)?;
-    Ok((Actor::Session(Box::new(session)), role))
+    let rights = rights(&session)?;
+    Ok((Actor::Session(Box::new(session)), rights))
 }
 
 /// Updates the groups of an external user, and fails if the provider no longer accepts the user. The provider is queried

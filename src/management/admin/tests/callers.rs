@@ -300,10 +300,13 @@ async fn cluster_operations_confirm_callers_role() {
         token: argosy_model::ids::Name::parse("anna").unwrap(),
         secret_hash,
     };
-    let caller = |secret_hash| crate::security::authn::Caller {
-        actor: actor(secret_hash),
-        role: argosy_model::catalog::AdminRole::Owner,
-        origin: Origin::Remote("192.0.2.9:50000".parse().unwrap()),
+    let caller = |secret_hash| {
+        let origin = Origin::Remote("192.0.2.9:50000".parse().unwrap());
+        crate::security::authn::Caller::new(
+            actor(secret_hash),
+            argosy_model::catalog::AdminRole::Owner.into(),
+            origin,
+        )
     };
     let owner = argosy_model::catalog::AdminRole::Owner;
     assert!(caller(row.secret_hash).confirm_role(&node.api, owner).await.is_ok());

@@ -120,14 +120,11 @@ async fn stale_precondition_changes_nothing() {
 #[tokio::test]
 async fn retries_after_concurrent_delete() {
     let node = TestNode::new();
-    let caller = Caller {
-        actor: Actor::Root {
-            node: "node-1".to_owned(),
-            user: None,
-        },
-        role: AdminRole::Owner,
-        origin: Origin::Local { uid: 0 },
+    let actor = Actor::Root {
+        node: "node-1".to_owned(),
+        user: None,
     };
+    let caller = Caller::new(actor, AdminRole::Owner.into(), Origin::Local { uid: 0 });
     let name = Name::parse("alice").unwrap();
     let kind = Kind::Account;
     let key = ObjectKey { kind, name };

@@ -236,6 +236,8 @@ async fn viewer_changes_only_own_password() {
     let actor = Actor::Session(Box::new(session::open(&node.api, token(&old)).await.unwrap()));
     let put = async |name: &str, role| {
         let spec = Administrator {
+            email: None,
+            tenants: Vec::new(),
             enabled: true,
             role,
             password: None,

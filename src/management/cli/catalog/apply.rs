@@ -84,7 +84,13 @@ impl Run for ApplyArgs {
         let applied = if self.batched && (manifest.objects.len() > BATCH_SIZE || steps > MAX_TRANSACTION_STEPS) {
             apply_in_batches(context, manifest, &self.change).await
         } else {
-            let changed = send(context, &body, Some(&self.change)).await?;
+            let changed = send(context, &body, Some(&self.change)).await.inspect_err(|error| {
+                if error.exit == Exit::Pending && !folders.is_empty() {
+                    output::warn(
+                        "`folders` is not part of the request; to create them, apply the file again after the approval",
+                    );
+                }
+            })?;
             edit::print_result(context, &manifest.summary(), &changed)
         };
         if applied.as_ref().err().is_none_or(|error| error.exit == Exit::Partial) {
@@ -236,7 +242,7 @@ fn batch_error(error: CliError) -> CliError {
     CliError { message, ..error }.with_hint("apply the same file again (earlier batches remain applied)")
 }
 
-/// Sorts objects so that each follows the groups and grant sets in the same list that it refers to.
+/// Sorts objects so that each follows the tenants, groups and grant sets in the same list that it refers to.
 ///
 /// An export is sorted by name, so an object could otherwise refer to one in a later batch. The order is otherwise
 /// preserved. Cycles are passed on for the cluster to reject.
@@ -247,12 +253,19 @@ fn sort_by_dependency(mut remaining: Vec<Value>) -> Vec<Value> {
             names_of_kind("group", &remaining),
             names_of_kind("grant-set", &remaining),
         );
+        let tenants = names_of_kind("tenant", &remaining);
         let is_blocked = |object: &Value| {
             let refers_to = |list: &str, pending: &BTreeSet<String>| {
                 let names = object["spec"][list].as_array().into_iter().flatten();
                 names.filter_map(Value::as_str).any(|name| pending.contains(name))
             };
-            refers_to("groups", &groups) || refers_to("grant_sets", &grant_sets)
+            let has_tenant = object["spec"]["tenant"]
+                .as_str()
+                .is_some_and(|name| tenants.contains(name));
+            has_tenant
+                || refers_to("tenants", &tenants)
+                || refers_to("groups", &groups)
+                || refers_to("grant_sets", &grant_sets)
         };
         let (blocked, ready): (Vec<Value>, Vec<Value>) = remaining.into_iter().partition(is_blocked);
         if ready.is_empty() {

@@ -2,7 +2,7 @@
 
 use argosy_api::changes::{CompareRevisions, ComparisonQuery, HistoryEntry, HistoryFilter, ListHistory};
 use argosy_api::objects::NamePattern;
-use argosy_model::catalog::Kind;
+use argosy_model::catalog::{Justification, Kind};
 use argosy_model::ids::Name;
 use clap::Args;
 use serde_json::json;
@@ -16,6 +16,10 @@ const COLUMNS: &[ColumnOf<HistoryEntry>] = &[
     ("REVISION", |row| json!(row.revision)),
     ("TIME", |row| json!(row.at)),
     ("ACTOR", |row| json!(row.actor)),
+    ("APPROVED BY", |row| match row.justification.emergency_override {
+        true => json!("(override)"),
+        false => json!(row.justification.approved_by),
+    }),
     ("FROM", |row| json!(row.from)),
     ("ACTION", |row| json!(row.action)),
     ("KIND", |row| json!(row.kind)),
@@ -72,7 +76,11 @@ impl Run for HistoryArgs {
         let limit = usize::try_from(self.limit).unwrap_or(usize::MAX);
         let mut entries = context.client.list_first(limit, list).await?.entries;
         entries.truncate(limit);
-        output::print_table(context.format, COLUMNS, &entries, &json!(entries))
+        let is_used = |(title, cell): &&ColumnOf<HistoryEntry>| {
+            *title != "APPROVED BY" || entries.iter().any(|row| !cell(row).is_null())
+        };
+        let columns = Vec::from_iter(COLUMNS.iter().filter(is_used).copied());
+        output::print_table(context.format, &columns, &entries, &json!(entries))
     }
 }
 
@@ -86,7 +94,22 @@ async fn show_revision(context: &Context, revision: u64) -> Result<(), CliError>
         .from
         .map_or("on the node itself".to_owned(), |from| format!("from {from}"));
     let (at, actor) = (format_time(page.at), one_line(&page.actor));
-    let mut text = format!("Revision {revision}, {at}, by {actor} {from}\n\n");
+    let mut text = format!("Revision {revision}, {at}, by {actor} {from}\n");
+    let Justification {
+        reason,
+        change_request,
+        approved_by,
+        emergency_override,
+    } = &page.justification;
+    text.extend(
+        approved_by
+            .iter()
+            .zip(change_request)
+            .map(|(by, id)| format!("Approved by {} (change request {id})\n", one_line(by))),
+    );
+    text.extend(emergency_override.then_some("Made with an emergency override, without approval\n"));
+    text.extend(reason.iter().map(|reason| format!("Reason: {}\n", one_line(reason))));
+    text.push('\n');
     for change in &page.objects {
         text += &diff::render_change(&change.diff, change.after.as_ref().map(|object| &object.spec));
     }

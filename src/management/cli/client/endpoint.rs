@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use argosy_api::Problem;
 use argosy_api::operation::Request;
+use argosy_api::{Problem, ProblemCode};
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
 use http::{HeaderValue, Response};
@@ -109,7 +109,7 @@ impl Endpoint {
         let http_request = self.build_request(remote, request).map_err(RequestError::NotSent)?;
         let response = self.connect_and_send(remote, http_request, connect_timeout).await?;
         let status = response.status().as_u16();
-        if status < 400 {
+        if status < 400 && status != ProblemCode::ApprovalPending.status() {
             return Ok(response);
         }
         let body = read_json(response)

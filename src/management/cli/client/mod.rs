@@ -36,6 +36,8 @@ pub struct Client {
     remote: Option<RemoteConfig>,
     /// How long a change with an unknown outcome is retried.
     retry_timeout: Duration,
+    /// Headers that are added to every request except reads.
+    change_headers: Vec<(String, String)>,
 }
 
 /// A successful response.
@@ -71,6 +73,7 @@ impl Client {
             endpoints,
             remote,
             retry_timeout: limits::RETRY_TIMEOUT,
+            change_headers: Vec::new(),
         }
     }
 
@@ -87,9 +90,12 @@ impl Client {
     /// Sends the request of an operation, and decodes the response.
     pub async fn request<T>(
         &self,
-        request: Request,
+        mut request: Request,
         decode: fn(&[u8]) -> serde_json::Result<T>,
     ) -> Result<Reply<T>, CliError> {
+        if request.method != Method::GET {
+            request.headers.extend(self.change_headers.iter().cloned());
+        }
         let Reply { value, json } = self.send(&request).boxed_local().await?;
         match decode(&value) {
             Ok(value) => Ok(Reply { value, json }),

@@ -1,6 +1,7 @@
 //! Fetches the pages of a list, and merges them into one.
 
 use argosy_api::Operation;
+use argosy_api::approval::RequestPage;
 use argosy_api::changes::{ExportPage, HistoryPage, RevisionPage};
 use argosy_api::files::TrackedFiles;
 use argosy_api::objects::ObjectPage;
@@ -48,6 +49,7 @@ pages! {
     HistoryPage: entries;
     ObjectPage: objects;
     QuotaPage: quotas;
+    RequestPage: requests;
     RevisionPage: objects;
     SharePage: shares;
     TrackedFiles: files;

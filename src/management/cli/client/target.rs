@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 use std::path::PathBuf;
 
+use argosy_api::approval::{OVERRIDE_HEADER, REASON_HEADER};
 use clap::Args;
 use zeroize::Zeroizing;
 
@@ -35,6 +36,12 @@ pub struct GlobalArgs {
     /// Output format: table, json or yaml
     #[arg(short, long, global = true, value_enum, default_value_t = Format::Table, value_name = "FORMAT", hide_possible_values = true, help_heading = "Global options")]
     pub output: Format,
+    /// The reason for a change, for the history; required if the change needs approval
+    #[arg(long, global = true, value_name = "TEXT", help_heading = "Global options")]
+    pub reason: Option<String>,
+    /// On a node, make a change without the approval that it needs; requires --reason, and raises an alert
+    #[arg(long, global = true, help_heading = "Global options")]
+    pub emergency_override: bool,
 }
 
 pub(super) fn env_var(name: &str) -> Option<OsString> {
@@ -51,6 +58,19 @@ impl GlobalArgs {
     /// Creates a client for the selected target. Flags take precedence over the environment, and a named profile over
     /// the default one.
     pub fn client(&self) -> Result<Client, CliError> {
+        let reason = self
+            .reason
+            .iter()
+            .map(|reason| (REASON_HEADER, argosy_util::percent::encode(reason)));
+        let headers = reason.chain(self.emergency_override.then(|| (OVERRIDE_HEADER, true.to_string())));
+        let change_headers = headers.map(|(name, value)| (name.to_owned(), value)).collect();
+        Ok(Client {
+            change_headers,
+            ..self.select_target()?
+        })
+    }
+
+    fn select_target(&self) -> Result<Client, CliError> {
         if !self.server.is_empty() {
             if self.data.is_some() || self.profile.is_some() {
                 let message = "only one of --server, --data and --profile can be used";

@@ -91,6 +91,9 @@ pub struct FilterArgs {
     /// Name of a transfer; can be repeated
     #[arg(long, value_name = "NAME")]
     transfer: Vec<String>,
+    /// Name of a tenant; can be repeated
+    #[arg(long, value_name = "NAME")]
+    tenant: Vec<String>,
     /// The client's IP address, or a network such as 10.0.0.0/8
     #[arg(long, value_name = "NETWORK")]
     address: Option<String>,
@@ -126,6 +129,7 @@ impl FilterArgs {
             provider: self.provider,
             actor: self.actor,
             transfer: self.transfer,
+            tenant: self.tenant,
             address: self.address,
             path: self.path,
             sha256: Vec::from_iter(self.sha256),

@@ -28,7 +28,7 @@ pub const SUBJECTS: &[(&str, &str)] = &[
     ),
     (
         "Configuration commands",
-        "apply get export import history diff rollback watch",
+        "apply get export import history diff rollback change-request watch",
     ),
     ("File commands", "file expected-file report report-schedule"),
     ("Transfer commands", "transfer calendar pgp-key"),
@@ -36,7 +36,7 @@ pub const SUBJECTS: &[(&str, &str)] = &[
     ("Backup commands", "backup backup-schedule recover decrypt"),
     (
         "Admin access commands",
-        "console administrator api-token profile login logout whoami",
+        "console administrator tenant api-token profile login logout whoami",
     ),
     ("Other commands", ""),
 ];

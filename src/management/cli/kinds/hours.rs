@@ -1,10 +1,11 @@
-//! The `--hours` flag of accounts and services.
+//! The `--hours` flag of accounts, groups and services.
 
 use clap::Args;
 use serde_json::{Value, json};
 
+use crate::error::CliError;
 use crate::parse::{NONE, ValueError};
-use crate::resource::{Fields, put};
+use crate::resource::{Fields, ToPatch, put};
 
 const DAYS: [&str; 7] = ["mon", "tue", "wed", "thu", "fri", "sat", "sun"];
 
@@ -22,6 +23,14 @@ impl HoursArgs {
         let is_set = !self.hours.is_empty();
         let hours: Vec<_> = self.hours.into_iter().filter(|hours| !hours.is_null()).collect();
         put(fields, "restrictions.hours", is_set.then_some(hours));
+    }
+}
+
+impl ToPatch for HoursArgs {
+    fn to_patch(self, _label: &str) -> Result<Fields, CliError> {
+        let mut fields = Fields::new();
+        self.put(&mut fields);
+        Ok(fields)
     }
 }
 

@@ -6,6 +6,7 @@ mod account_key;
 mod account_token;
 mod api_token;
 mod authority;
+mod ban;
 mod certificate;
 mod display;
 mod encryption;
@@ -26,6 +27,7 @@ mod service;
 mod smtp_server;
 mod storage;
 mod temporary_credential;
+mod tenant;
 mod totp;
 mod transfer;
 
@@ -88,6 +90,10 @@ pub fn extension(kind: Kind) -> Extension {
             extension.set = CustomFlags::of::<authority::AuthorityArgs>();
             extension.verbs = CustomVerbs::of::<authority::AuthorityCommand>();
         }
+        Kind::Ban => {
+            extension.create = CustomFlags::of::<ban::BanArgs>();
+            extension.set = CustomFlags::of::<ban::BanArgs>();
+        }
         Kind::Certificate => {
             extension.create = CustomFlags::of::<certificate::NewCertificateArgs>();
             extension.set = CustomFlags::of::<certificate::SourceArgs>();
@@ -95,7 +101,11 @@ pub fn extension(kind: Kind) -> Extension {
         }
         Kind::EventHandler => event_handler::customize(&mut extension),
         Kind::Gateway => gateway::customize(&mut extension),
-        Kind::Group => extension.verbs = CustomVerbs::of::<group::GroupCommand>(),
+        Kind::Group => {
+            extension.create = CustomFlags::of::<hours::HoursArgs>();
+            extension.set = CustomFlags::of::<hours::HoursArgs>();
+            extension.verbs = CustomVerbs::of::<group::GroupCommand>();
+        }
         Kind::HostKey => {
             extension.create = CustomFlags::of::<host_key::HostKeyArgs>();
             extension.set = CustomFlags::of::<host_key::CertificateArgs>();
@@ -123,6 +133,7 @@ pub fn extension(kind: Kind) -> Extension {
         }
         Kind::StorageKey => extension.verbs = CustomVerbs::of::<encryption::StorageKeyCommand>(),
         Kind::SmtpServer => extension.verbs = CustomVerbs::of::<smtp_server::SmtpServerCommand>(),
+        Kind::Tenant => tenant::customize(&mut extension),
         Kind::Totp => extension.verbs = CustomVerbs::of::<totp::TotpCommand>(),
         Kind::Transfer => transfer::customize(&mut extension),
         Kind::Settings => extension.headings = SETTINGS_HEADINGS,

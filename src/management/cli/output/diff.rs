@@ -52,6 +52,11 @@ pub fn render_plan(planned: &Planned) -> String {
         (false, unchanged) => text.push_str(&format!("{unchanged} unchanged.\n")),
     }
     text.extend(planned.plan.iter().map(|plan| render_access(&plan.access)));
+    text.extend(
+        planned
+            .needs_approval
+            .then_some("\nThe change needs the approval of another administrator.\n"),
+    );
     text
 }
 

@@ -37,7 +37,7 @@ use crate::{input, output};
 pub const ID_PREFIX: &str = "spec.";
 
 /// The global flags, whose names no field of a tagged union may take.
-const GLOBAL_FLAGS: [&str; 6] = ["data", "server", "ca", "token-file", "profile", "output"];
+const GLOBAL_FLAGS: [&str; 7] = ["data", "server", "ca", "token-file", "profile", "output", "reason"];
 
 /// A flag that sets one field.
 pub struct Flag {

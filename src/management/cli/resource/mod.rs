@@ -113,6 +113,7 @@ fn add_verbs(group: Command) -> Command {
         .about(format!("Update {updated}"))
         .long_about(format!("Update {updated}\n\n{SET_NOTES}"));
     let list = ListArgs::augment_args(Command::new("list")).about(format!("List {plural}"));
+    let list = list.mut_arg("tenant", |arg| arg.hide(!metadata.allows_tenant || kind == Kind::Totp));
     let mut verbs = Vec::new();
     if metadata.singleton.is_some() {
         verbs.extend([show.about(format!("Show the {plural}")), set]);
@@ -308,7 +309,15 @@ pub async fn list(context: &Context, kind: Kind, filter: &ListArgs) -> Result<()
     let mut objects: Vec<_> = objects.iter().map(|object| json!(object)).collect();
     (extension.add_status)(context, &mut objects).await?;
     let rows: Vec<_> = objects.iter().cloned().flat_map(extension.rows).collect();
-    output::print_rows(context.format, kind.metadata().columns, &rows, &Value::Array(objects))
+    let mut columns = kind.metadata().columns.to_vec();
+    let is_used = |field: &str| {
+        objects
+            .iter()
+            .any(|object| !output::describe::is_empty(&object["spec"][field]))
+    };
+    columns.extend(is_used("tenant").then_some(("TENANT", "spec.tenant")));
+    columns.extend(is_used("tenants").then_some(("TENANTS", "spec.tenants")));
+    output::print_rows(context.format, &columns, &rows, &Value::Array(objects))
 }
 
 /// Returns the name of an object for use in messages: ``host key `main` ``, or `settings` for a singleton.

@@ -35,6 +35,9 @@ pub struct ListArgs {
     /// Filter by a condition such as enabled=true; can be repeated; an unknown filter prints the available ones
     #[arg(long = "where", value_name = "FILTER=VALUE", value_parser = parse_condition)]
     conditions: Vec<(String, String)>,
+    /// Filter by tenant
+    #[arg(long, value_name = "NAME")]
+    tenant: Option<String>,
     #[command(flatten)]
     read: ReadArgs,
 }
@@ -80,10 +83,11 @@ pub async fn spec<T: Extended>(context: &Context, name: &Name) -> Result<Shown<T
 
 /// Fetches all objects of a kind that match `filter`.
 pub async fn list_all(context: &Context, kind: Kind, filter: &ListArgs) -> Result<Vec<Object>, CliError> {
-    let filters: BTreeMap<_, _> = filter.conditions.iter().cloned().collect();
+    let mut filters: BTreeMap<_, _> = filter.conditions.iter().cloned().collect();
     if filters.len() < filter.conditions.len() {
         return Err(CliError::failed("--where: each filter can be given only once"));
     }
+    filters.extend(filter.tenant.clone().map(|tenant| ("tenant".to_owned(), tenant)));
     let list = |page| ListObjects {
         kind,
         read: filter.read.options(),

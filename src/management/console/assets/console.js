@@ -137,6 +137,13 @@ document.addEventListener("argosy:updated", () => {
   invalid?.querySelector("[aria-invalid]")?.focus();
 });
 
+// The form's own first button would start the review again.
+on("keydown", ".review dialog input", (input, event) => {
+  if (event.key !== "Enter") return;
+  event.preventDefault();
+  $(".review [name=confirm]", input.form).click();
+});
+
 // A second click would replace the result, which may contain a token that is shown only once.
 on("argosy:busy", "form", (form, { detail: isBusy }) => $(".review [name=confirm]", form)?.toggleAttribute("disabled", isBusy));
 on("argosy:busy", "button, output", (control, { detail: isBusy }) => (control.ariaBusy = isBusy));

@@ -11,7 +11,9 @@ const FIELDS: &[(&str, &str)] = &[
     ("admin_role", "Administrator role"), ("admin_session_lifetime", "Length of an administrator's session"),
     ("after", "After delivery"), ("after_script", "Script after delivery"),
     ("allow_missing_close_notify", "Accept uploads without a TLS close notification"),
-    ("ambient_credentials", "Use the node's own cloud credentials"), ("armor", "ASCII armor"), ("ascii", "ASCII mode"),
+    ("ambient_credentials", "Use the node's own cloud credentials"), ("approval.kinds", "Kinds that need approval"),
+    ("approval.lifetime", "Requests expire after"), ("approval.notify", "Also send mail to"),
+    ("approval.tenants", "Tenants that need approval"), ("armor", "ASCII armor"), ("ascii", "ASCII mode"),
     ("bind_dn", "Service account"), ("bind_password", "Password of the service account"),
     ("body_idle", "Idle timeout of a request body"), ("cron", "Schedule"),
     ("data_idle", "Idle timeout of data connections"), ("data_peer", "Allowed source of data connections"),
@@ -71,7 +73,7 @@ const EVENT_GROUPS: [(&str, &str); 9] = [
     ("Share links", "share-"),
     (
         "Administration",
-        "admin- catalog- change- credentials- backup- scheduled-",
+        "admin- approval- catalog- change- credentials- backup- scheduled-",
     ),
     (
         "Storages and integrations",

@@ -70,9 +70,10 @@ fn main_fields(kind: Kind, spec: &Value) -> &'static str {
         (Kind::Authority, "tls-client") => "kind certificates crls revocation_source",
         (Kind::Authority, _) => "kind keys",
         (Kind::Settings, _) => "organization public_host time_zone mail",
-        (Kind::Administrator, _) => "role password enabled",
+        (Kind::Administrator, _) => "role password email enabled",
         (Kind::ApiToken, _) => "administrator expires_at",
         (Kind::Gateway, _) => "address service_address passive_address weights enabled",
+        (Kind::Tenant, _) => "description folders folders.storage folders.path",
         (Kind::HostKey, _) => "algorithm",
         (Kind::PgpKey, _) => "user_id algorithm valid_for public private passphrase",
         (Kind::BackupSchedule, _) => "storage folder passphrase interval retention enabled",
@@ -97,6 +98,8 @@ pub fn tabs(kind: Kind) -> &'static [(&'static str, &'static str)] {
         Kind::Group => &[
             ("Folders", ""),
             ("Permissions", "grants grant_sets groups"),
+            ("Login", "required_auth passwords"),
+            ("Limits", "allowed_networks restrictions"),
             ("Quotas", "quota_size quota_files"),
             ("Sharing", "sharing"),
         ],
@@ -132,9 +135,18 @@ pub fn tabs(kind: Kind) -> &'static [(&'static str, &'static str)] {
             ("Second factor", "mfa"),
             ("Failed logins", "login_delay max_login_delay failure_window throttle"),
             ("Audit log", "audit"),
+            ("Approval", "approval"),
             ("Uploads", "temporary_names max_staged_age object_store_memory"),
         ],
         Kind::Storage => &[("Connection", "")],
+        Kind::Tenant => &[
+            ("Folders", ""),
+            (
+                "Limits",
+                "max_accounts max_objects max_size services allow_private_network",
+            ),
+            ("Shared objects", "shared"),
+        ],
         _ => &[],
     }
 }
@@ -145,6 +157,7 @@ pub fn initial_spec(kind: Kind) -> Value {
         Kind::Transfer => json!({ "destinations": [{}] }),
         Kind::EventHandler => json!({ "filter": { "events": [""] }, "action": { "type": "email" } }),
         Kind::Service => json!({ "host_keys": [""] }),
+        Kind::Tenant => json!({ "folders": [{}] }),
         _ => json!({}),
     }
 }
@@ -254,7 +267,7 @@ fn annotate(kind: Kind, schema: &mut Value, path: &str, main: &[&str], defaults:
                 }
                 .into();
             }
-            (Kind::Service | Kind::Storage, "gateways") => field["items"]["x-ref"] = "gateway".into(),
+            (Kind::Service | Kind::Storage | Kind::Tenant, "gateways") => field["items"]["x-ref"] = "gateway".into(),
             (Kind::EventHandler | Kind::Service, "accounts") => field["items"]["x-ref"] = "account".into(),
             _ => {}
         }

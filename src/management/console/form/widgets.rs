@@ -57,6 +57,8 @@ pub struct Widget<'a> {
     choices: Vec<Choice>,
     /// The kind of object that the text names.
     picker: Option<Kind>,
+    /// Whether the administrator can create such an object.
+    can_create: bool,
     /// The ID of the control with the storage, if the text is a folder on it.
     storage_input: Option<String>,
     /// Whether a list or group that can be absent is present.
@@ -122,6 +124,8 @@ pub struct Builder<'a> {
     pub exists: bool,
     /// Its kind.
     pub kind: Kind,
+    /// The request, which says whether to mention tenants.
+    pub ctx: &'a Context,
     /// The API's objection to the form, until a widget has taken it.
     pub error: Option<Error>,
 }
@@ -173,6 +177,7 @@ impl<'a> Builder<'a> {
             placeholder: String::new(),
             choices: Vec::new(),
             picker: None,
+            can_create: false,
             storage_input: None,
             switch: None,
             children: Vec::new(),
@@ -201,6 +206,7 @@ impl<'a> Builder<'a> {
             Control::Rows | Control::Map => self.add_entries(&mut widget, schema, value),
             _ => describe_input(&mut widget, schema, value),
         }
+        widget.can_create = widget.picker.is_some_and(|kind| self.ctx.can_write(kind));
         // Nested widgets come first, so the most specific one takes the error.
         if let Some(error) = self.error.take_if(|error| concerns(error, &widget)) {
             let detail = crate::html::prose(&error);
@@ -249,7 +255,14 @@ impl<'a> Builder<'a> {
                 }
                 .to_owned();
             }
+            let is_about_tenants = matches!(name.as_str(), "tenant" | "tenants");
+            widget
+                .choices
+                .retain(|choice| choice.value != "tenant" || self.ctx.has_tenants);
             let place = match widget.control {
+                _ if is_about_tenants && !self.ctx.chooses_tenant() && widget.error.is_empty() => continue,
+                _ if !self.ctx.has_tenants && widget.help.contains("tenant") && !widget.is_set => continue,
+                _ if is_about_tenants => &mut group.children,
                 // A value that is set stays visible, so that it can be removed.
                 _ if field.flag("x-unused") && !widget.is_set => continue,
                 _ if !has_main_fields || widget.is_required || rank(field).is_some() => &mut group.children,

@@ -269,7 +269,10 @@ async fn change_one(ctx: Context, Path(name): Path<String>) -> Result {
         let response = review::respond(&ctx, &change).await;
         return response.or_else(|error| review::reject(error, &[("spec.keys", "key")]));
     };
-    match review::submit(&ctx, &change).await? {
+    match review::submit(&ctx, &change)
+        .await
+        .map_err(|error| error.with_password(&name, password.as_deref()))?
+    {
         Step::Dialog(response) => Ok(response),
         Step::Applied(reply) => {
             let handover = Handover {

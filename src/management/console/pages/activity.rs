@@ -198,6 +198,7 @@ fn event_filter(query: &Fields) -> EventFilter {
         until: query.optional("until"),
         types: all("type"),
         exclude_type: Vec::new(),
+        tenant: all("tenant"),
         outcome: all("outcome"),
         severity: all("severity"),
         account: all("account"),

@@ -124,6 +124,7 @@ async fn undo(ctx: Context, Path(revision): Path<u64>) -> Result {
     }
     let later = ctx.call(rollback(revision, true)).await;
     let mut review = Review::new(&plan, &[]);
+    review.needs_approval = planned.details.needs_approval;
     review.notice = match changes.is_empty() {
         true if with_credentials => "",
         true => {

@@ -117,7 +117,7 @@ impl<'a> Card<'a> {
             let id = node.member.id.to_string();
             card.drain = ctx.call(GetDrain { id }).await.ok();
         }
-        if ctx.role >= AdminRole::Owner {
+        if ctx.rights.role >= AdminRole::Owner {
             card.add_actions(status);
             card.actions.retain(|action| ctx.quorum || action.name == "undrain");
         }

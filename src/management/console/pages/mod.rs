@@ -22,6 +22,7 @@ mod overview;
 mod sessions;
 
 // Resources.
+pub mod approvals;
 mod changes;
 pub mod resources;
 pub mod schedule;
@@ -57,6 +58,7 @@ pub fn routes() -> Router {
         overview::routes(),
         sessions::routes(),
         // Resources.
+        approvals::routes(),
         changes::routes(),
         resources::routes(),
         schedule::routes(),

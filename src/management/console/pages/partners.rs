@@ -10,6 +10,7 @@ use argosy_util::crypto::fill_random;
 use http::uri::Authority;
 
 use super::accounts::account_url;
+use crate::html::ValueExt;
 use crate::prelude::*;
 use crate::review::{self, Change, Step};
 
@@ -96,6 +97,17 @@ struct WizardPage<'a> {
     can_invite: bool,
 }
 
+impl WizardPage<'_> {
+    fn folder_hint(&self) -> String {
+        let within = if self.ctx.has_tenants {
+            ", within the folder of the account’s tenant"
+        } else {
+            ""
+        };
+        format!("If empty, /partners/ followed by the user name{within}.")
+    }
+}
+
 async fn form(ctx: Context) -> Result {
     let storages = super::storages::own(&ctx).await?;
     let storages = storages.iter().map(|storage| storage.name.to_string()).collect();
@@ -113,7 +125,13 @@ async fn create(ctx: Context) -> Result {
     let name = &field("name").ok_or_else(|| Error::invalid("enter a user name"))?;
     let layout = LAYOUTS.iter().find(|layout| layout.id == ctx.form.get("layout"));
     let layout = layout.ok_or_else(|| Error::invalid("choose a template"))?;
-    let folder = field("folder").unwrap_or_else(|| format!("/partners/{name}"));
+    let folder = match field("folder") {
+        Some(folder) => folder,
+        None => match tenant_folder(&ctx).await {
+            Ok(parent) => format!("{}/partners/{name}", parent.trim_end_matches('/')),
+            Err(error) => return review::reject_input(&error, "tenant"),
+        },
+    };
     let grants: Value = layout
         .folders
         .iter()
@@ -163,7 +181,7 @@ async fn create(ctx: Context) -> Result {
                 "folder",
             );
         }
-        Err(error) => return review::reject(error, INPUTS),
+        Err(error) => return review::reject(error.with_password(name, handover.password.as_deref()), INPUTS),
     };
     // The account exists now, so a later failure must not hide its password.
     handover.result = format!("Created the account. {}.", review::enforcement(&reply));
@@ -180,6 +198,24 @@ async fn create(ctx: Context) -> Result {
         }
     }
     hand_over(&ctx, name, handover).await
+}
+
+/// Returns the first folder that the form's tenant has on the form's storage, or an empty string.
+async fn tenant_folder(ctx: &Context) -> Result<String> {
+    let Some(name) = ctx
+        .form
+        .trimmed("tenant")
+        .or(ctx.only_tenant().map(ToString::to_string))
+    else {
+        return Ok(String::new());
+    };
+    let tenant = ctx.object(Kind::Tenant, &name).await?;
+    let folder = tenant
+        .spec
+        .items("folders")
+        .iter()
+        .find(|folder| folder["storage"] == ctx.form.get("storage"));
+    Ok(folder.map(|folder| folder.text("path")).unwrap_or_default())
 }
 
 async fn create_folders(ctx: &Context, name: &str, layout: &Layout) -> Result<Folders> {

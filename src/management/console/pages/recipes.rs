@@ -46,6 +46,11 @@ impl RecipesPage<'_> {
         !self.has_mail_server && !recipe.fields.contains("action.type")
     }
 
+    /// A tenant has only e-mail and webhook handlers, and cannot add a mail server.
+    fn is_offered(&self, recipe: &Recipe) -> bool {
+        !self.ctx.is_limited() || !recipe.events.is_empty() && !self.needs_mail_server(recipe)
+    }
+
     fn href(&self, recipe: &Recipe) -> String {
         let events = Vec::from_iter(recipe.events.split(' ').map(|event| ("filter.events", event)));
         let form = url(

@@ -46,13 +46,13 @@ async fn search(ctx: Context) -> Result {
         ctx.can_operate()
             .then_some(("New partner", "/partners/new", "add user account")),
     );
-    if ctx.can_own() {
+    if ctx.can_write(Kind::Transfer) {
         pages.extend([
             ("New transfer", "/transfers/new", "push pull move dispatch"),
             ("New event handler", "/recipes", "email siem webhook notify"),
-            ("Setup", "/setup", ""),
         ]);
     }
+    pages.extend(ctx.can_own().then_some(("Setup", "/setup", "")));
     pages.extend([
         ("Your profile", "/profile", "time zone"),
         ("Documentation", "/docs/SUMMARY.md", "help guides"),
@@ -92,7 +92,10 @@ async fn search(ctx: Context) -> Result {
 }
 
 async fn add_from_audit_log(ctx: &Context, text: &str, matches: &mut Vec<Match>) -> Result<()> {
-    let users = super::directory::find(ctx, text, first(MAX_OBJECTS)).await?.users;
+    let users = match ctx.is_limited() {
+        true => Vec::new(),
+        false => super::directory::find(ctx, text, first(MAX_OBJECTS)).await?.users,
+    };
     matches.extend(users.into_iter().map(|user| Match {
         href: url("/console/directory", &[("q", &user.name)]),
         category: format!("User of {}", user.provider.unwrap_or_default()),

@@ -2,7 +2,8 @@
 
 use std::net::SocketAddr;
 
-use argosy_api::cluster::{ListNodes, NodePage};
+use argosy_api::cluster::Member;
+use argosy_api::status::GetStatus;
 use argosy_api::usage::{CloseSession, ListSessions, Session, SessionFilter, SessionPage};
 use jiff::{SignedDuration, Timestamp};
 
@@ -26,7 +27,7 @@ pub fn routes() -> Router {
 struct ListPage<'a> {
     ctx: &'a Context,
     page: SessionPage,
-    nodes: NodePage,
+    nodes: Vec<Member>,
     services: ObjectPage,
 }
 
@@ -37,21 +38,18 @@ async fn list(ctx: Context) -> Result {
         node: ctx.query.trimmed("node"),
         ..SessionFilter::default()
     };
-    let (page, nodes, services) = tokio::try_join!(
+    let (page, status, services) = tokio::try_join!(
         ctx.call(ListSessions {
             filter,
             page: ctx.paging(PAGE_SIZE)
         }),
-        ctx.call(ListNodes {
-            pattern: Default::default(),
-            page: Paging::default()
-        }),
+        ctx.call(GetStatus {}),
         ctx.call(list_local(Kind::Service, Paging::default()))
     )?;
     render(&ListPage {
         ctx: &ctx,
         page,
-        nodes,
+        nodes: status.nodes.into_iter().map(|node| node.member).collect(),
         services,
     })
 }

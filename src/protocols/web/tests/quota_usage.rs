@@ -32,7 +32,14 @@ async fn file_api_webdav_and_folder_page_show_quota() {
             used_before: Amount::ZERO,
             started_revision: 0,
         };
-        for change in [QuotaOp::Track(QuotaLabel { limit, account: None }), scanned] {
+        for change in [
+            QuotaOp::Track(QuotaLabel {
+                tenant: None,
+                limit,
+                account: None,
+            }),
+            scanned,
+        ] {
             view.operational.quotas.apply(&folder, &change, 0, UnixMillis(0));
         }
     });

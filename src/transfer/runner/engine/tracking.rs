@@ -9,7 +9,7 @@ use argosy_api::transfers::{FileAction, FileState, TransferError};
 use argosy_delivery::Record;
 use argosy_events::tracking::{Delivery, FileCopy, LocationRole, TrackedFile, Tracking, TrackingState};
 use argosy_events::{Event, FileOrigin, TransferredFile};
-use argosy_model::catalog::{OverwriteRule, StoragePath, TransferDestination};
+use argosy_model::catalog::{Kind, ObjectKey, OverwriteRule, StoragePath, TransferDestination};
 use argosy_model::clock::UnixMillis;
 use argosy_vfs::FileVersion;
 use tokio::sync::oneshot;
@@ -201,12 +201,17 @@ impl TransferRun {
         let is_unfinished = |delivery: &&Delivery| delivery.state <= TrackingState::Waiting;
         let mut event = self.describe(source.location.clone(), source.size, Some(&tracking));
         event.resend = true;
+        // The file may also have copies that this transfer's tenant must not read.
+        let view = (self.node.views)();
+        let tenant = view.tenant_of(&ObjectKey::new(Kind::Transfer, &self.name));
+        let visible = tenant.map(|tenant| view.for_tenants(&[tenant].into()));
+        let is_readable = |copy: &&FileCopy| visible.as_ref().is_none_or(|view| view.is_in_tenant(&copy.location));
         let is_candidate = |copy: &&FileCopy| {
             copy.location == source.location
                 || copy.role != LocationRole::Delivered
                     && (is_only_source || copy.location.path.file_name() == source.location.path.file_name())
         };
-        let copies: Vec<_> = file.copies.iter().filter(is_candidate).collect();
+        let copies: Vec<_> = file.copies.iter().filter(is_readable).filter(is_candidate).collect();
         let resends = copies
             .iter()
             .map(|copy| FileKey::of_resend(&copy.location.storage, &copy.location.path));

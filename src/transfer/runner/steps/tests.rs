@@ -25,6 +25,7 @@ impl Fixture {
         for name in ["ours", "other"] {
             let key = Key::generate(name, KeyAlgorithm::Ed25519, None).unwrap();
             let spec = PgpKey {
+                tenant: None,
                 public: key.armored_public().unwrap(),
                 private: Some(Secret::new(key.armored_private().unwrap().unwrap().as_bytes().into())),
                 fingerprint: key.fingerprint(),

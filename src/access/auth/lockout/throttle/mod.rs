@@ -13,7 +13,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use argosy_model::catalog::{Settings, View, ViewSource};
+use argosy_model::catalog::{Settings, View, ViewSource, inherit};
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_session::slots::LeaderError;
 use argosy_util::task::spawn;
@@ -496,8 +496,8 @@ impl Throttle {
 fn account_key(view: &View, username: &str, client_ip: IpAddr) -> FailureKey {
     let client_ip = client_ip.to_canonical();
     let is_allowed = view.account(username).is_none_or(|account| {
-        let networks = &account.spec.allowed_networks;
-        networks.is_empty() || networks.iter().any(|network| network.contains(&client_ip))
+        inherit::rule_sets(view, &account.spec)
+            .all(|rules| crate::revalidate::allows_address(rules.allowed_networks, client_ip))
     });
     if is_allowed {
         FailureKey::account(username)

@@ -18,7 +18,7 @@ use parking_lot::RwLock;
 
 use super::limits::{ACCOUNT_CACHE_CAPACITY, ACCOUNT_CACHE_WAYS};
 use super::view::{Changed, ObjectStore};
-use super::{Account, Kind, Mount, Object, Spec, codec, folders};
+use super::{Account, Kind, Mount, Object, Spec, TenantSet, codec, folders};
 use crate::ids::{Name, skeleton};
 use crate::path::fold_case;
 
@@ -27,6 +27,8 @@ use crate::path::fold_case;
 pub struct Accounts {
     /// Maps each encoded account to its revision.
     rows: OrdMap<AccountRow, u64>,
+    /// The part of `rows` that belongs to each tenant.
+    by_tenant: OrdMap<Name, OrdMap<AccountRow, u64>>,
     /// The case-folded form of each name that differs from it, with the number of such names.
     folded: OrdMap<Vec<u8>, usize>,
     /// The accounts whose home or mounts have a quota.
@@ -87,7 +89,9 @@ impl Accounts {
             .homes
             .range((key.clone(), None)..)
             .take_while(move |(home, _)| *home == key);
-        homes.filter_map(|(_, name)| name.as_ref())
+        homes
+            .filter_map(|(_, name)| name.as_ref())
+            .filter(|name| self.contains_key(name))
     }
 
     /// Returns an account whose home is below the folder of `mount`, ignoring case.
@@ -95,16 +99,46 @@ impl Accounts {
         let key = folders::key(mount);
         let first: Box<[u8]> = [&key[..], &[0]].concat().into();
         let (home, name) = self.homes.range((first, None)..).next()?;
-        name.as_ref().filter(|_| home.starts_with(&key))
+        name.as_ref()
+            .filter(|name| home.starts_with(&key) && self.contains_key(name))
     }
 
-    /// Removes the current home of the account `name` from the index.
-    fn forget_home(&mut self, name: &[u8]) {
-        if let Some(account) = self.rows.get_key_value(name).and_then(|(row, _)| row.decode())
-            && let Some(home) = &account.spec.home
-        {
+    /// Returns the number of accounts of `tenant`.
+    pub fn count_in(&self, tenant: &Name) -> usize {
+        self.by_tenant.get(tenant).map_or(0, OrdMap::len)
+    }
+
+    /// Returns the accounts of `tenants`, for reading only. Takes constant time for one tenant.
+    pub(super) fn of_tenants(&self, tenants: &TenantSet) -> Self {
+        let by_tenant: OrdMap<Name, OrdMap<AccountRow, u64>> = tenants
+            .iter()
+            .filter_map(|tenant| Some((tenant.clone(), self.by_tenant.get(tenant)?.clone())))
+            .collect();
+        Self {
+            rows: OrdMap::unions(by_tenant.values().cloned()),
+            by_tenant,
+            homes: self.homes.clone(),
+            cache: self.cache.clone(),
+            ..Self::default()
+        }
+    }
+
+    /// Removes the current home and tenant of the account `name` from their indexes.
+    fn forget(&mut self, name: &[u8]) {
+        let Some(account) = self.rows.get_key_value(name).and_then(|(row, _)| row.decode()) else {
+            return;
+        };
+        if let Some(home) = &account.spec.home {
             self.homes
                 .remove(&(folders::key(home).into(), Some(account.name.clone())));
+        }
+        if let Some(tenant) = account.spec.tenant.as_deref()
+            && let Some(rows) = self.by_tenant.get_mut(tenant)
+        {
+            rows.remove(name);
+            if rows.is_empty() {
+                self.by_tenant.remove(tenant);
+            }
         }
     }
 
@@ -164,7 +198,7 @@ impl Accounts {
 
     /// Removes the account `name`, and returns whether it existed.
     pub fn remove(&mut self, name: &(impl Borrow<str> + ?Sized)) -> bool {
-        self.forget_home(name_bytes(name));
+        self.forget(name_bytes(name));
         let existed = self.rows.remove(name_bytes(name)).is_some();
         if existed {
             self.count_folded(name_bytes(name), -1);
@@ -222,16 +256,31 @@ impl ObjectStore for Accounts {
         Box::new(rows.filter_map(|row| codec::decode_row(Kind::Account, &row.0).ok()))
     }
 
+    fn tenant(&self, name: &str) -> Option<Name> {
+        self.get(name)?.spec.tenant.as_deref().cloned()
+    }
+
+    fn names_in(&self, tenants: &TenantSet) -> Vec<&str> {
+        let rows = tenants.iter().filter_map(|tenant| self.by_tenant.get(tenant));
+        rows.flat_map(OrdMap::keys).map(AccountRow::name).collect()
+    }
+
     fn row(&self, name: &str) -> Option<Arc<[u8]>> {
         let (row, _) = self.rows.get_key_value(name.as_bytes())?;
         Some(row.0.clone())
     }
 
     fn store(&mut self, object: &Object<Spec>, row: &Arc<[u8]>) {
-        self.forget_home(name_bytes(&object.name));
+        self.forget(name_bytes(&object.name));
         if let Spec::Account(Account { home: Some(home), .. }) = &object.spec {
             self.homes
                 .insert((folders::key(home).into(), Some(object.name.clone())));
+        }
+        if let Some(tenant) = object.spec.tenant() {
+            self.by_tenant
+                .entry(tenant.clone())
+                .or_default()
+                .insert(AccountRow(row.clone()), object.revision);
         }
         if self.rows.insert(AccountRow(row.clone()), object.revision).is_none() {
             self.skeletons

@@ -253,7 +253,7 @@ proptest! {
                 Outcome::Applied => Ok(()),
                 Outcome::Rejected(Rejection::MissingReference { .. }) => Err("dangling"),
                 Outcome::Rejected(Rejection::InUse { .. }) => Err("in use"),
-                Outcome::Rejected(other) => panic!("{other:?}"),
+                other => panic!("{other:?}"),
             };
             prop_assert_eq!(result, model.step(step, revision), "{:?}", step);
             let view = catalog.view(revision);

@@ -3,7 +3,10 @@
 //! Each spec was validated before it was proposed. Apply checks what depends on the current state: authorization,
 //! preconditions and `rules::integrity`.
 
+mod approval;
+
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use argosy_state_machine::{
@@ -11,14 +14,15 @@ use argosy_state_machine::{
 };
 
 use super::history::{self, HistoryRetention, Record};
-use super::rules::integrity;
+use super::rules::{self, integrity};
+use super::tables::change_requests::Person;
 use super::tables::handler_cursors::Creation;
 use super::tables::totp_usage::TotpOp;
 use super::tables::{LastUse, migrations, operational};
 use super::{
-    Account, Actor, AdminRole, Ban, Command, CredentialKind, Denial, EncodedCommand, JoinToken, Kind, Object,
-    ObjectKey, OperationalOp, Outcome, Precondition, Rejection, Spec, Tombstones, TotpOwner, Transaction, View,
-    Violation, codec, feature_level, folders, limits,
+    Account, Actor, AdminRole, Ban, Command, CredentialKind, Denial, EncodedCommand, JoinToken, Justification, Kind,
+    Object, ObjectKey, OperationalOp, Outcome, Rejection, Rights, Spec, Tombstones, TotpOwner, Transaction, View,
+    Violation, codec, feature_level, folders, inherit, limits,
 };
 use crate::clock::UnixMillis;
 use crate::identity::AccountId;
@@ -41,6 +45,23 @@ pub(super) struct Put {
 
 /// The objects that a command puts (`Some`) or deletes (`None`).
 pub(super) type Touched = BTreeMap<ObjectKey, Option<Put>>;
+
+/// Who is recorded as having made a change.
+struct Author {
+    name: String,
+    from: Option<IpAddr>,
+    /// Who may know the credentials that the change issues.
+    person: Option<Person>,
+    justification: Justification,
+}
+
+/// A command that has passed every check.
+struct Prepared {
+    next: View,
+    touched: Touched,
+    /// The changed rows that are not objects.
+    rows: Vec<Change>,
+}
 
 impl StateMachine for Catalog {
     type Command = EncodedCommand;
@@ -76,6 +97,7 @@ impl StateMachine for Catalog {
                 catalog.history.restore(revision, index);
             } else if !(catalog.view.last_used.restore(key, row)?
                 || catalog.view.ephemeral.restore(key, row)?
+                || catalog.view.change_requests.restore(key, row)?
                 || catalog.view.operational.restore(key, row)?)
             {
                 let key = codec::parse_row_key(key)?;
@@ -96,7 +118,7 @@ impl StateMachine for Catalog {
 
     fn apply(&mut self, context: ApplyContext, command: &EncodedCommand) -> Applied<Outcome> {
         let (outcome, changes) = match self.try_apply(context.revision, command) {
-            Ok(changes) => (Outcome::Applied, changes),
+            Ok(applied) => applied,
             Err(rejection) => (Outcome::Rejected(rejection), Vec::new()),
         };
         Applied { outcome, changes }
@@ -124,7 +146,7 @@ impl StateMachine for Catalog {
                 ..Transaction::default()
             },
         };
-        self.try_apply(context.revision, &command.encode()).ok()
+        Some(self.try_apply(context.revision, &command.encode()).ok()?.1)
     }
 
     fn view(&self, revision: u64) -> View {
@@ -144,31 +166,56 @@ impl Catalog {
             ..Self::default()
         };
         let result = copy.try_apply(view.revision + 1, command);
-        result.map_or_else(Outcome::Rejected, |_| Outcome::Applied)
+        result.map_or_else(Outcome::Rejected, |(outcome, _)| outcome)
     }
 
     /// Applies a command and returns the changed rows. On error the catalog is unchanged.
-    fn try_apply(&mut self, revision: u64, command: &EncodedCommand) -> Result<Vec<Change>, Rejection> {
-        authorize(&self.view, command)?;
-        check_limits(&command.transaction)?;
-        check_preconditions(&self.view, &command.transaction)?;
+    fn try_apply(&mut self, revision: u64, command: &EncodedCommand) -> Result<(Outcome, Vec<Change>), Rejection> {
+        if let Some(decision) = &command.transaction.decision {
+            return Ok((Outcome::Applied, self.decide(revision, command, decision)?));
+        }
+        let (name, options) = (command.actor.to_string(), &command.transaction.approval);
+        let prepared = prepare(&self.view, revision, command, &name)?;
+        let (is_administrator, may_override) = match &command.actor {
+            Actor::Root { .. } => (options.is_from_socket, true),
+            Actor::Administrator { .. } => (true, false),
+            Actor::Session(session) => (!session.changes_own_password(&self.view, &command.transaction), false),
+            Actor::Account { .. } => (false, false),
+        };
+        let needs_approval = is_administrator && rules::approval::is_required(&self.view, &prepared.next, command);
+        if needs_approval && !(options.is_override && may_override && options.reason.is_some()) {
+            return Ok((
+                Outcome::Requested,
+                self.store_request(revision, command, &prepared.next)?,
+            ));
+        }
+        let justification = Justification {
+            reason: options.reason.clone(),
+            emergency_override: needs_approval,
+            ..Justification::default()
+        };
+        let author = Author {
+            name,
+            from: command.from,
+            person: approval::issuer(&self.view, command),
+            justification,
+        };
+        Ok((Outcome::Applied, self.commit(revision, command, &author, prepared)))
+    }
 
-        // Cloning is cheap because the maps share their structure.
-        let mut next = self.view.clone();
-        let mut touched = change_objects(&mut next, revision, command);
-        delete_invalid_join_tokens(&self.view, &mut next, command.at, &mut touched);
-        delete_orphaned_totps(&mut next, &mut touched);
-        authorize_result(&self.view, &next, command)?;
-        integrity::check(&next, &touched)?;
-        integrity::check_new(&self.view, &next, &touched)?;
-        super::rules::encryption::check(&self.view, &next, &touched, &command.transaction)?;
-        let ephemeral = change_ephemeral(&mut next, command, &touched)?;
-        let operational = change_operational(&self.view, &mut next, revision, command, &touched)?;
-        // A row may have changed several times, and only its final value is stored.
-        let mut rows = BTreeMap::new();
-        rows.extend(ephemeral.into_iter().chain(operational).map(|row| (row.key, row.value)));
-        let mut changes = Vec::from_iter(rows.into_iter().map(|(key, value)| Change { key, value }));
-
+    /// Makes a prepared command take effect, and returns the changed rows.
+    fn commit(&mut self, revision: u64, command: &Command, author: &Author, prepared: Prepared) -> Vec<Change> {
+        let Prepared {
+            mut next,
+            touched,
+            rows: mut changes,
+        } = prepared;
+        changes.extend(approval::record_issuers(
+            &self.view,
+            &mut next,
+            &touched,
+            author.person.as_ref(),
+        ));
         let before = std::mem::replace(&mut self.view, next);
         for (key, _) in touched.iter().filter(|(_, put)| put.is_none()) {
             self.view.deleted.add(revision, key.clone());
@@ -176,9 +223,9 @@ impl Catalog {
                 changes.push(self.view.last_used.delete(&key.name));
             }
         }
-        changes.extend(self.record_history(revision, command, &before, touched));
+        changes.extend(self.record_history(revision, command, author, &before, touched));
         changes.extend(self.record_usage(&command.transaction.last_used));
-        Ok(changes)
+        changes
     }
 
     /// Updates [`Self::rows`] after the view has been changed, and returns the row that was there before.
@@ -191,7 +238,14 @@ impl Catalog {
     }
 
     /// Returns the rows of the touched objects and of their history, and the removal of expired history rows.
-    fn record_history(&mut self, revision: u64, command: &Command, before: &View, touched: Touched) -> Vec<Change> {
+    fn record_history(
+        &mut self,
+        revision: u64,
+        command: &Command,
+        author: &Author,
+        before: &View,
+        touched: Touched,
+    ) -> Vec<Change> {
         let requested_deletes: BTreeSet<_> = command.transaction.deletes.iter().collect();
         let mut changes = Vec::with_capacity(touched.len());
         for (key, put) in touched {
@@ -200,8 +254,9 @@ impl Catalog {
             let previous_row = previous_row.or_else(|| before.objects(key.kind).row(key.name.as_str()));
             let record = Record {
                 revision,
-                actor: command.actor.to_string(),
-                from: command.from,
+                actor: author.name.clone(),
+                from: author.from,
+                justification: author.justification.clone(),
                 at: command.at,
                 before: before.object(&key),
                 after,
@@ -232,8 +287,32 @@ impl Catalog {
     }
 }
 
+/// Checks `command` and performs it on a copy of `view`. `author` is recorded in the objects.
+fn prepare(view: &View, revision: u64, command: &EncodedCommand, author: &str) -> Result<Prepared, Rejection> {
+    authorize(view, command)?;
+    check_limits(&command.transaction)?;
+    check_preconditions(view, &command.transaction)?;
+    // Cloning is cheap because the maps share their structure.
+    let mut next = view.clone();
+    let mut touched = change_objects(&mut next, revision, command, author);
+    delete_invalid_join_tokens(view, &mut next, command.at, &mut touched);
+    delete_orphaned_totps(&mut next, &mut touched);
+    // First, because the errors of the other rules tell which objects exist outside the tenant.
+    rules::tenants::check(view, &next, &touched)?;
+    authorize_result(view, &next, command)?;
+    integrity::check(&next, &touched)?;
+    integrity::check_new(view, &next, &touched)?;
+    rules::encryption::check(view, &next, &touched, &command.transaction)?;
+    let ephemeral = change_ephemeral(&mut next, command, &touched)?;
+    let operational = change_operational(view, &mut next, revision, command, &touched)?;
+    // A row may have changed several times, and only its final value is stored.
+    let rows = BTreeMap::from_iter(ephemeral.into_iter().chain(operational).map(|row| (row.key, row.value)));
+    let rows = rows.into_iter().map(|(key, value)| Change { key, value }).collect();
+    Ok(Prepared { next, touched, rows })
+}
+
 /// Performs the deletes and puts of `command` on `next`, and evicts excess automatic bans.
-fn change_objects(next: &mut View, revision: u64, command: &EncodedCommand) -> Touched {
+fn change_objects(next: &mut View, revision: u64, command: &EncodedCommand, author: &str) -> Touched {
     let mut touched = Touched::new();
     for key in &command.transaction.deletes {
         if next.objects_mut(key.kind).delete(key.name.as_str()) {
@@ -246,7 +325,7 @@ fn change_objects(next: &mut View, revision: u64, command: &EncodedCommand) -> T
             name: name.clone(),
             spec: spec.clone(),
             revision,
-            changed_by: command.actor.to_string(),
+            changed_by: author.to_owned(),
             changed_at: command.at,
         };
         let row = codec::encode_row(&object, encoded);
@@ -382,13 +461,13 @@ fn change_operational(
     Ok(changes)
 }
 
-/// Returns the role that `actor` has in `view` at the time `at`.
-pub fn actor_role(view: &View, actor: &Actor, at: UnixMillis) -> Result<AdminRole, Denial> {
+/// Returns the rights that `actor` has in `view` at the time `at`.
+pub fn actor_rights(view: &View, actor: &Actor, at: UnixMillis) -> Result<Rights, Denial> {
     let (name, token, secret_hash) = match actor {
-        Actor::Root { .. } => return Ok(AdminRole::Owner),
+        Actor::Root { .. } => return Ok(AdminRole::Owner.into()),
         Actor::Account { .. } => return Err(Denial::NotAdministrator),
         Actor::Session(session) if session.must_enroll(view) => return Err(Denial::EnrollmentRequired),
-        Actor::Session(session) => return session.role(view, at),
+        Actor::Session(session) => return session.rights(view, at),
         Actor::Administrator {
             name,
             token,
@@ -413,11 +492,26 @@ pub fn actor_role(view: &View, actor: &Actor, at: UnixMillis) -> Result<AdminRol
         }),
         Some(stored) if stored.secret_hash != *secret_hash => Err(Denial::TokenRotated { token }),
         Some(stored) if stored.expires_at.is_some_and(|expiry| expiry <= at) => Err(Denial::TokenExpired { token }),
-        Some(_) => Ok(administrator.spec.role),
+        Some(stored) => Ok(administrator.spec.rights().limited_to(&stored.tenants)),
     }
 }
 
-fn authorize(view: &View, command: &Command) -> Result<(), Denial> {
+fn authorize(view: &View, command: &Command) -> Result<(), Rejection> {
+    authorize_role(view, command)?;
+    match actor_rights(view, &command.actor, command.at) {
+        Ok(rights) if rights.tenants.is_some() && !concerns_own_session(view, command) => {
+            rules::tenants::authorize(view, &rights, &command.transaction)
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Returns whether a signed-in administrator only signs out or sets a new password.
+fn concerns_own_session(view: &View, Command { actor, transaction, .. }: &Command) -> bool {
+    matches!(actor, Actor::Session(session) if *transaction == session.sign_out() || session.changes_own_password(view, transaction))
+}
+
+fn authorize_role(view: &View, command: &Command) -> Result<(), Denial> {
     let transaction = &command.transaction;
     if !transaction.last_used.is_empty() && !matches!(command.actor, Actor::Root { .. }) {
         return Err(Denial::UsageReportByNonNode);
@@ -435,10 +529,15 @@ fn authorize(view: &View, command: &Command) -> Result<(), Denial> {
         _ => false,
     };
     if !transaction.operational.iter().all(is_part_of_put) && !matches!(command.actor, Actor::Root { .. }) {
-        let role = actor_role(view, &command.actor, command.at).ok();
+        let rights = actor_rights(view, &command.actor, command.at).ok();
+        let has = |role| {
+            rights
+                .as_ref()
+                .is_some_and(|rights| rights.role >= rights.needed_for(role))
+        };
         let is_allowed = |change: &OperationalOp| match change.is_for_operators() {
-            true => role >= Some(AdminRole::Operator),
-            false => role == Some(AdminRole::Owner) && change.is_administrative(),
+            true => has(AdminRole::Operator),
+            false => has(AdminRole::Owner) && change.is_administrative(),
         };
         if !transaction.operational.iter().all(is_allowed) {
             return Err(Denial::OperationalChange);
@@ -453,10 +552,11 @@ fn authorize(view: &View, command: &Command) -> Result<(), Denial> {
             return Ok(());
         }
         if session.changes_own_password(view, transaction) {
-            return actor_role(view, &command.actor, command.at).map(drop);
+            return actor_rights(view, &command.actor, command.at).map(drop);
         }
     }
-    let role = actor_role(view, &command.actor, command.at)?;
+    let rights = actor_rights(view, &command.actor, command.at)?;
+    let role = rights.role;
     if !transaction.ephemeral_ops.is_empty() && role < AdminRole::Operator {
         let actor = command.actor.to_string();
         return Err(Denial::EphemeralByViewer { actor });
@@ -478,10 +578,13 @@ fn authorize(view: &View, command: &Command) -> Result<(), Denial> {
         }
         _ => kind,
     });
-    match kinds.find(|kind| role < kind.metadata().write_role) {
+    match kinds.find(|kind| !rights.may_write(*kind)) {
+        Some(kind) if rights.tenants.is_some() && !kind.metadata().allows_tenant => {
+            Err(Denial::ClosedToTenants { kind })
+        }
         Some(kind) => Err(Denial::RoleTooLow {
             kind,
-            needed: kind.metadata().write_role,
+            needed: rights.needed_for(kind.metadata().write_role),
             actor: command.actor.to_string(),
             role,
         }),
@@ -493,13 +596,14 @@ fn authorize(view: &View, command: &Command) -> Result<(), Denial> {
 fn authorize_result(before: &View, next: &View, command: &Command) -> Result<(), Denial> {
     if let Actor::Session(session) = &command.actor
         && session.user.totp(next) != session.user.totp(before)
-        && session.user.role(next, command.at).is_ok()
+        && session.user.rights(next, command.at).is_ok()
     {
         return Err(Denial::OwnSecondFactor);
     }
-    if !actor_role(before, &command.actor, command.at).is_ok_and(|role| role < AdminRole::Owner) {
-        return Ok(());
-    }
+    let is_for_tenants = match actor_rights(before, &command.actor, command.at) {
+        Ok(rights) if rights.role < AdminRole::Owner => rights.tenants.is_some(),
+        _ => return Ok(()),
+    };
     let puts = command.transaction.puts.iter().filter_map(|(name, spec)| {
         let key = ObjectKey {
             kind: spec.kind(),
@@ -510,9 +614,11 @@ fn authorize_result(before: &View, next: &View, command: &Command) -> Result<(),
             .is_none_or(|object| object.spec != *spec)
             .then_some(key)
     });
-    if let Some((key, target)) =
-        folders::restricted_dependent(before, puts.chain(command.transaction.deletes.iter().cloned()))
-    {
+    if let Some((key, target)) = folders::restricted_dependent(
+        before,
+        puts.chain(command.transaction.deletes.iter().cloned()),
+        is_for_tenants,
+    ) {
         return Err(Denial::Restricted { key, target });
     }
     for (name, spec) in &command.transaction.puts {
@@ -525,7 +631,7 @@ fn authorize_result(before: &View, next: &View, command: &Command) -> Result<(),
         if matches!(spec, Spec::Ban(ban) if ban.blocks_administrators() || was_for_administrators()) {
             return Err(Denial::AdministratorBan { ban: name.clone() });
         }
-        let Some(target) = folders::restricted_target(next, name, spec) else {
+        let Some(target) = folders::restricted_target(next, name, spec, is_for_tenants) else {
             continue;
         };
         let key = ObjectKey {
@@ -588,7 +694,7 @@ fn authorize_account(view: &View, id: &AccountId, transaction: &Transaction, at:
     // A password that must be changed can be changed even if it is locked.
     let must_change = before
         .password_state
-        .requires_change(view.settings().passwords.max_age, at);
+        .requires_change(inherit::password_rules(view, before).max_age, at);
     let password_changed = (&spec.password, &spec.password_state) != (&before.password, &before.password_state);
     for (credential, changed) in [
         (CredentialKind::Password, password_changed && !must_change),
@@ -619,15 +725,8 @@ fn check_limits(transaction: &Transaction) -> Result<(), Violation> {
     if transaction.operational.len() > limits::MAX_OPERATIONAL_OPS {
         return Err(Violation::JobStateTooLarge);
     }
-    let puts = transaction.puts.iter().map(|(name, spec)| ObjectKey {
-        kind: spec.kind(),
-        name: name.clone(),
-    });
     let mut keys = BTreeSet::new();
-    match puts
-        .chain(transaction.deletes.iter().cloned())
-        .find_map(|key| keys.replace(key))
-    {
+    match transaction.keys().find_map(|key| keys.replace(key)) {
         Some(key) => Err(Violation::DuplicateKey { key }),
         None => Ok(()),
     }
@@ -636,12 +735,7 @@ fn check_limits(transaction: &Transaction) -> Result<(), Violation> {
 fn check_preconditions(view: &View, transaction: &Transaction) -> Result<(), Rejection> {
     for (key, expected) in &transaction.expected {
         let current = view.revision_of(key);
-        let is_met = match expected {
-            Precondition::Absent => current.is_none(),
-            Precondition::Present => current.is_some(),
-            Precondition::Revision(revision) => current == Some(*revision),
-        };
-        if !is_met {
+        if !expected.is_met_by(current) {
             let key = key.clone();
             return Err(Rejection::PreconditionFailed { key, current });
         }

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::history::Record;
-use super::{Account, Command, Kind, Object, ObjectKey, Spec, Transaction};
+use super::{Account, Command, Justification, Kind, Object, ObjectKey, Spec, Transaction};
 use crate::clock::UnixMillis;
 use crate::ids::Name;
 use crate::schema;
@@ -130,6 +130,12 @@ impl EncodedCommand {
     pub(super) fn puts(&self) -> impl Iterator<Item = (&Name, &Spec, &RawValue)> {
         let puts = self.transaction.puts.iter().zip(&self.specs);
         puts.map(|((name, spec), encoded)| (name, spec, &**encoded))
+    }
+
+    /// Returns the same changes as a command of the administrator who gave `approval`.
+    pub(super) fn on_behalf_of(mut self, approval: &Command) -> Self {
+        (self.command.actor, self.command.from, self.command.at) = (approval.actor.clone(), approval.from, approval.at);
+        self
     }
 
     pub(super) fn to_bytes(&self) -> Vec<u8> {
@@ -251,6 +257,8 @@ struct StoredRecord<'a> {
     actor: String,
     from: Option<IpAddr>,
     at: UnixMillis,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    justification: Option<Justification>,
     key: ObjectKey,
     #[serde(borrow)]
     before: Option<StoredVersion<'a>>,
@@ -287,6 +295,7 @@ pub(super) fn encode_record(record: &Record, before: Option<&[u8]>, after: Optio
         actor: record.actor.clone(),
         from: record.from,
         at: record.at,
+        justification: Some(record.justification.clone()).filter(|given| *given != Justification::default()),
         key: record.key.clone(),
         before: before.and_then(StoredVersion::from_row),
         after: after.and_then(StoredVersion::from_row),
@@ -312,6 +321,7 @@ pub fn decode_record(bytes: &[u8]) -> Result<Record, CodecError> {
         actor: stored.actor,
         from: stored.from,
         at: stored.at,
+        justification: stored.justification.unwrap_or_default(),
         key: stored.key,
     })
 }

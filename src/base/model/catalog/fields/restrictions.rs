@@ -14,7 +14,7 @@ use crate::units::ByteSize;
 
 const MINUTES_PER_DAY: u16 = 24 * 60;
 
-/// Restrictions for an account or for all users of a service. If both set one, both apply.
+/// Restrictions for an account, a group or a service. If several set one, all apply.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Restrictions {

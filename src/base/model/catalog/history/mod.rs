@@ -7,7 +7,7 @@ use std::net::IpAddr;
 
 use argosy_state_machine::Change;
 
-use super::{Actor, Authority, Command, Object, ObjectKey, Spec, limits};
+use super::{Actor, Authority, Command, Justification, Object, ObjectKey, Spec, limits};
 use crate::clock::UnixMillis;
 use crate::x509::RevocationList;
 
@@ -22,6 +22,8 @@ pub struct Record {
     pub from: Option<IpAddr>,
     /// The time of the change, according to the proposer's clock.
     pub at: UnixMillis,
+    /// The reason for the change, and its approval.
+    pub justification: Justification,
     /// The changed object.
     pub key: ObjectKey,
     /// The previous version, or `None` if the object was created.

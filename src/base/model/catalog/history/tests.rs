@@ -10,6 +10,7 @@ const MAX_BAN_ROWS: usize = 7;
 
 fn record(revision: u64) -> Record {
     Record {
+        justification: Default::default(),
         revision,
         actor: "root@node-1".to_owned(),
         from: None,

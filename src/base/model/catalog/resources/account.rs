@@ -11,7 +11,7 @@ use crate::catalog::limits::{
 };
 use crate::catalog::{
     AccountToken, AdminRole, BoxedDefault, CredentialKind, FieldError, Grant, GrantSet, Group, KindMetadata, Mount,
-    Network, PasswordHash, Ref, Resource, Restrictions, Sharing, TemporaryCredential,
+    Network, PasswordHash, Ref, Resource, Restrictions, Sharing, TemporaryCredential, Tenant,
 };
 use crate::clock::UnixMillis;
 use crate::credential::Credential;
@@ -25,6 +25,8 @@ use crate::x509::{self, ClientCertificate};
 #[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Account {
+    /// The tenant that it belongs to.
+    pub tenant: Option<Ref<Tenant>>,
     /// Free-form description, such as the name of the person or company.
     #[schemars(length(max = MAX_TEXT_BYTES), extend("x-multiline" = true))]
     pub description: String,
@@ -132,6 +134,7 @@ impl Account {
 
 impl Resource for Account {
     const METADATA: KindMetadata = KindMetadata {
+        allows_tenant: true,
         write_role: AdminRole::Operator,
         columns: &[
             ("NAME", "name"),
@@ -153,6 +156,10 @@ Examples:
       --allowed-network 192.0.2.0/24 --expires-at 90d --wait",
         ..KindMetadata::new("account", "accounts", "Manage the accounts that access files")
     };
+
+    fn tenant(&self) -> Option<&Name> {
+        self.tenant.as_deref()
+    }
 
     fn validate(&mut self) -> Result<(), FieldError> {
         if let Some(index) = self.principals.iter().position(|principal| principal.contains(',')) {

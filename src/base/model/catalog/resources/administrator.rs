@@ -3,8 +3,9 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::catalog::limits::MAX_TENANT_REFERENCES;
 use crate::catalog::resource::enabled;
-use crate::catalog::{KindMetadata, PasswordHash, Resource};
+use crate::catalog::{FieldError, KindMetadata, PasswordHash, Ref, Resource, Rights, Tenant};
 
 /// A person or program that may use the admin API.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -17,6 +18,14 @@ pub struct Administrator {
     /// The administrator's permission level.
     #[schemars(extend("x-filter" = true))]
     pub role: AdminRole,
+    /// If not empty, the administrator sees and manages only these tenants.
+    #[serde(default)]
+    #[schemars(length(max = MAX_TENANT_REFERENCES), extend("uniqueItems" = true))]
+    pub tenants: Vec<Ref<Tenant>>,
+    /// The address that receives mail about change requests.
+    #[serde(default)]
+    #[schemars(length(max = 254), extend("format" = "email"))]
+    pub email: Option<String>,
     /// The password for signing in. If unset, the administrator can only use tokens.
     #[schemars(skip)]
     pub password: Option<PasswordHash>,
@@ -30,7 +39,7 @@ pub enum AdminRole {
     Viewer,
     /// Also searches, exports and verifies the audit log.
     Auditor,
-    /// Also changes accounts, groups and bans, and closes sessions.
+    /// Also changes accounts, groups and bans, and closes sessions. If limited to tenants, changes everything of them.
     Operator,
     /// Changes everything, including services, keys, storages, administrators and nodes.
     Owner,
@@ -48,6 +57,37 @@ impl AdminRole {
     }
 }
 
+impl Administrator {
+    /// Creates an enabled administrator of the whole cluster, without a password.
+    pub fn new(role: AdminRole) -> Self {
+        Self {
+            enabled: true,
+            role,
+            tenants: Vec::new(),
+            email: None,
+            password: None,
+        }
+    }
+
+    /// Returns what the administrator may do while enabled.
+    pub fn rights(&self) -> Rights {
+        Rights::from(self.role).limited_to(&self.tenants)
+    }
+}
+
+/// Checks that the list of tenants in `field` does not limit an owner.
+pub(super) fn validate_tenants(
+    field: &str,
+    role: Option<AdminRole>,
+    tenants: &[Ref<Tenant>],
+) -> Result<(), FieldError> {
+    if tenants.is_empty() || role.is_some_and(|role| role < AdminRole::Owner) {
+        return Ok(());
+    }
+    let reason = "needs the role `viewer`, `auditor` or `operator`; an operator manages everything of these tenants";
+    Err(FieldError::new(field, reason))
+}
+
 impl Resource for Administrator {
     const METADATA: KindMetadata = KindMetadata {
         columns: &[
@@ -59,6 +99,10 @@ impl Resource for Administrator {
         example: "Example:\n  argosy administrator create anna --role operator",
         ..KindMetadata::new("administrator", "administrators", "Manage administrators")
     };
+
+    fn validate(&mut self) -> Result<(), FieldError> {
+        validate_tenants("tenants", Some(self.role), &self.tenants)
+    }
 
     fn keep_credentials(&mut self, current: Option<&Self>) -> Vec<&'static str> {
         self.enabled = current.is_some_and(|current| current.enabled);

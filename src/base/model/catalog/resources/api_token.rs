@@ -3,7 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::{Administrator, KindMetadata, Ref, Resource};
+use crate::catalog::limits::MAX_TENANT_REFERENCES;
+use crate::catalog::{Administrator, KindMetadata, Ref, Resource, Tenant};
 use crate::clock::UnixMillis;
 
 /// A bearer token for the admin API. Only its hash is stored.
@@ -12,6 +13,10 @@ use crate::clock::UnixMillis;
 pub struct ApiToken {
     /// The administrator that the token authenticates.
     pub administrator: Ref<Administrator>,
+    /// If not empty, the token works only for these tenants, as far as its administrator does, and at most as an operator.
+    #[serde(default)]
+    #[schemars(length(max = MAX_TENANT_REFERENCES), extend("uniqueItems" = true))]
+    pub tenants: Vec<Ref<Tenant>>,
     /// SHA-256 of the secret, which has 256 random bits.
     #[serde(default, with = "hex")]
     #[schemars(skip)]

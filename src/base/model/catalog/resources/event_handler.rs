@@ -1,11 +1,14 @@
 //! The `event-handler` resource.
 
+use std::sync::LazyLock;
+
+use regex::Regex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::actions::ActionSpec;
 use crate::catalog::limits::{MAX_FILTER_VALUES, MAX_NETWORKS};
-use crate::catalog::{FieldError, Group, KindMetadata, Network, Ref, Resource};
+use crate::catalog::{FieldError, Group, KindMetadata, Network, Ref, Resource, Tenant};
 use crate::events::{Outcome, Severity};
 use crate::ids::Name;
 use crate::units::TimeSpan;
@@ -14,6 +17,9 @@ use crate::units::TimeSpan;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct EventHandler {
+    /// The tenant that it belongs to.
+    #[serde(default)]
+    pub tenant: Option<Ref<Tenant>>,
     /// A disabled handler delivers nothing. When it is enabled again, it continues where it stopped.
     #[serde(default = "crate::catalog::resource::enabled")]
     #[schemars(extend("x-filter" = true))]
@@ -85,6 +91,7 @@ impl EventHandler {
     /// Creates an enabled handler for all events.
     pub fn new(action: ActionSpec) -> Self {
         Self {
+            tenant: None,
             enabled: true,
             filter: EventFilter::default(),
             action,
@@ -96,6 +103,7 @@ impl EventHandler {
 
 impl Resource for EventHandler {
     const METADATA: KindMetadata = KindMetadata {
+        allows_tenant: true,
         columns: &[
             ("NAME", "name"),
             ("ACTION", "spec.action.type"),
@@ -111,12 +119,81 @@ Example:
         ..KindMetadata::new("event-handler", "event-handlers", "Manage the handlers that send events to other systems")
     };
 
+    fn tenant(&self) -> Option<&Name> {
+        self.tenant.as_deref()
+    }
+
     fn validate(&mut self) -> Result<(), FieldError> {
         let glob = self.filter.path.as_deref().filter(|glob| glob.contains('/'));
         if let Some(glob) = glob.filter(|glob| !glob.starts_with(['/', '{']) && !glob.starts_with("**")) {
             let reason = format!("never matches, because paths begin with a slash; for any folder, use **/{glob}");
             return Err(FieldError::new("filter.path", reason));
         }
+        let templates = match &self.action {
+            _ if self.tenant.is_none() => Vec::new(),
+            ActionSpec::Email(mail) => Vec::from_iter(
+                [("subject", &mail.subject), ("body", &mail.body)]
+                    .into_iter()
+                    .filter_map(|(field, text)| Some((field, text.as_ref()?))),
+            ),
+            ActionSpec::Webhook(hook) => {
+                let headers = hook.headers.iter().map(|line| ("headers", line));
+                headers
+                    .chain(hook.template.iter().map(|text| ("template", text)))
+                    .collect()
+            }
+            _ => Vec::new(),
+        };
+        if let Some((field, _)) = templates.into_iter().find(|(_, text)| !is_plain_template(text)) {
+            let reason = "can have only variables, comparisons, `if` and simple filters, because the handler belongs to a tenant";
+            return Err(FieldError::new(field, reason).within("action"));
+        }
         self.action.validate().map_err(|error| error.within("action"))
+    }
+}
+
+/// Returns whether rendering `template` takes time in proportion to its length. The engine's own limit does not cover the
+/// work within one operation, such as the comparison of deeply nested lists.
+fn is_plain_template(template: &str) -> bool {
+    static TAG: LazyLock<Option<Regex>> = LazyLock::new(|| {
+        let value = r#"(?:[a-zA-Z0-9_.]+|"[^"\\{}]*"|'[^'\\{}]*')"#;
+        let names = "basename|dirname|lower|upper|title|trim|length|int|string|tojson|escape|e";
+        let term = format!(r"(?:not )?{value}(?: ?\| ?(?:{names}|default\({value}\))){{0,3}}");
+        let expression = format!("{term}(?: (?:[=!<>]=|<|>|and|or|in|if|else) {term})*");
+        let statement = format!("(?:if|elif) {expression}|else|endif");
+        Regex::new(&format!(
+            r"^(?:\{{\{{-? *{expression} *-?\}}\}}|\{{%-? *(?:{statement}) *-?%\}})"
+        ))
+        .ok()
+    });
+    let openings = template.match_indices('{').map(|(start, _)| &template[start..]);
+    let mut tags = openings.filter(|rest| rest.starts_with("{{") || rest.starts_with("{%"));
+    tags.all(|tag| TAG.as_ref().is_some_and(|regex| regex.is_match(tag)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn plain_templates_cannot_build_large_values() {
+        for plain in [
+            r#"{"name": "{{ path | basename }}", "size": {{size|default(0)}}}"#,
+            "{% if outcome == 'success' and not fields.resend %}ok{% else %}{{ reason }}{% endif %}",
+        ] {
+            assert!(is_plain_template(plain), "{plain}");
+        }
+        for costly in [
+            "{% set a = [a, a] %}",
+            "{% for a in fields %}{% endfor %}",
+            "{{ [[0] * 9999] * 9999 == path }}",
+            "{{ path | tojson | tojson | tojson | tojson }}",
+            "{{ path | indent(999999999) }}",
+            "{{ range(99999) }}",
+            r#"{{ "}}" * 999 }}"#,
+            "{{{1: 2}}}",
+        ] {
+            assert!(!is_plain_template(costly), "{costly}");
+        }
     }
 }

@@ -11,7 +11,8 @@ use crate::access::Access;
 use crate::catalog::fields::{FilePattern, deserialize_patterns, serialize_patterns};
 use crate::catalog::limits::MAX_FILE_PATTERNS;
 use crate::catalog::{
-    Account, AdminRole, Calendar, FieldError, KindMetadata, Pattern, Ref, Resource, StoragePath, TransferDeadline, View,
+    Account, AdminRole, Calendar, FieldError, KindMetadata, Pattern, Ref, Resource, StoragePath, Tenant,
+    TransferDeadline, View,
 };
 use crate::clock::UnixMillis;
 use crate::ids::Name;
@@ -22,6 +23,9 @@ use crate::units::TimeSpan;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ExpectedFile {
+    /// The tenant that it belongs to.
+    #[serde(default)]
+    pub tenant: Option<Ref<Tenant>>,
     /// The account.
     #[schemars(extend("x-filter" = true))]
     pub account: Ref<Account>,
@@ -101,6 +105,7 @@ impl ExpectedFile {
 
 impl Resource for ExpectedFile {
     const METADATA: KindMetadata = KindMetadata {
+        allows_tenant: true,
         write_role: AdminRole::Operator,
         columns: &[
             ("NAME", "name"),
@@ -121,6 +126,10 @@ Example:
             "Manage the files that must arrive by a certain time",
         )
     };
+
+    fn tenant(&self) -> Option<&Name> {
+        self.tenant.as_deref()
+    }
 
     fn validate(&mut self) -> Result<(), FieldError> {
         self.include_at(UnixMillis(0), &TimeZone::UTC)?;

@@ -4,16 +4,22 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::fields::validate_mounts;
-use crate::catalog::limits::{MAX_GRANTS, MAX_MEMBERSHIPS, MAX_MOUNTS, MAX_TEXT_BYTES};
-use crate::catalog::{
-    AdminRole, BoxedDefault, FieldError, Grant, GrantSet, KindMetadata, Mount, Quota, Ref, Resource, Sharing,
+use crate::catalog::limits::{
+    MAX_GRANTS, MAX_MEMBERSHIPS, MAX_MOUNTS, MAX_NETWORKS, MAX_PASSWORD_HISTORY, MAX_TEXT_BYTES,
 };
-use crate::units::ByteSize;
+use crate::catalog::{
+    AdminRole, BoxedDefault, FieldError, Grant, GrantSet, KindMetadata, Mount, Network, Quota, Ref, RequiredAuth,
+    Resource, Restrictions, Sharing, Tenant,
+};
+use crate::ids::Name;
+use crate::units::{ByteSize, TimeSpan};
 
-/// Mounts, grants and grant sets that the group's members inherit. Membership is stored in the member.
+/// Mounts, grants and restrictions that the group's members inherit. Membership is stored in the member.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Group {
+    /// The tenant that it belongs to.
+    pub tenant: Option<Ref<Tenant>>,
     /// Free-form description.
     #[schemars(length(max = MAX_TEXT_BYTES), extend("x-multiline" = true))]
     pub description: String,
@@ -37,6 +43,35 @@ pub struct Group {
     /// The share links that members may create, unless their account says otherwise.
     #[schemars(title = "Share links", extend("x-flag-prefix" = "share"))]
     pub sharing: BoxedDefault<Sharing>,
+    /// If not empty, members can log in only from these networks, and only if their other lists allow that too.
+    #[schemars(length(max = MAX_NETWORKS))]
+    pub allowed_networks: Vec<Network>,
+    /// The credentials that members need to log in, in addition to what their account requires.
+    pub required_auth: RequiredAuth,
+    /// Restrictions on the file names, file sizes, login hours and bandwidth of each member, in addition to its own.
+    #[schemars(title = "Restrictions")]
+    pub restrictions: BoxedDefault<Restrictions>,
+    /// Rules for the passwords of members. They can only be stricter than those of the settings.
+    #[schemars(title = "Passwords", extend("x-flag-prefix" = "password"))]
+    pub passwords: GroupPasswordRules,
+}
+
+/// Password rules of a group. Of these and the cluster's rules, the strictest applies.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct GroupPasswordRules {
+    /// Minimum length in characters.
+    #[schemars(range(min = 1, max = 1024))]
+    pub min_length: Option<u32>,
+    /// Minimum estimated entropy in bits.
+    #[schemars(range(max = 256))]
+    pub min_entropy: Option<u32>,
+    /// A password must be changed after this time.
+    #[schemars(extend("x-min" = "1d", "x-max" = "3650d"))]
+    pub max_age: Option<TimeSpan>,
+    /// Number of previous passwords that cannot be reused.
+    #[schemars(range(max = MAX_PASSWORD_HISTORY))]
+    pub history_count: Option<u32>,
 }
 
 impl Group {
@@ -51,6 +86,7 @@ impl Group {
 
 impl Resource for Group {
     const METADATA: KindMetadata = KindMetadata {
+        allows_tenant: true,
         write_role: AdminRole::Operator,
         columns: &[
             ("NAME", "name"),
@@ -70,7 +106,12 @@ A folder that one group reads and another writes:
         ..KindMetadata::new("group", "groups", "Manage groups of accounts")
     };
 
+    fn tenant(&self) -> Option<&Name> {
+        self.tenant.as_deref()
+    }
+
     fn validate(&mut self) -> Result<(), FieldError> {
-        validate_mounts(&self.mounts)
+        validate_mounts(&self.mounts)?;
+        self.restrictions.validate()
     }
 }

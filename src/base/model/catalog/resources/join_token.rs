@@ -6,7 +6,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::apply::actor_role;
+use crate::catalog::apply::actor_rights;
 use crate::catalog::{Actor, KindMetadata, Resource, View};
 use crate::clock::UnixMillis;
 use crate::ids::{Name, NameError};
@@ -46,6 +46,7 @@ impl JoinToken {
 
     /// Returns whether the token has not expired at the time `at`, and its issuer could still create it in `view`.
     pub fn is_valid(&self, view: &View, at: UnixMillis) -> bool {
-        at < self.expires_at && actor_role(view, &self.issuer, at).is_ok_and(|role| role >= Self::METADATA.write_role)
+        at < self.expires_at
+            && actor_rights(view, &self.issuer, at).is_ok_and(|rights| rights.role >= Self::METADATA.write_role)
     }
 }

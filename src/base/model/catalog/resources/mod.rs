@@ -17,6 +17,7 @@ registry! {
     host_key::HostKey in host_keys,
     certificate::Certificate in certificates,
     authority::Authority in authorities,
+    tenant::Tenant in tenants,
     grant_set::GrantSet in grant_sets,
     group::Group in groups,
     administrator::Administrator in administrators,

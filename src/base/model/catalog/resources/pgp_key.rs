@@ -3,13 +3,17 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::{KindMetadata, Resource, Secret};
+use crate::catalog::{KindMetadata, Ref, Resource, Secret, Tenant};
 use crate::clock::UnixMillis;
+use crate::ids::Name;
 
 /// An OpenPGP key for the steps of transfers: a partner's public key, or a key pair of this cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct PgpKey {
+    /// The tenant that it belongs to.
+    #[serde(default)]
+    pub tenant: Option<Ref<Tenant>>,
     /// The public key with its subkeys, in ASCII armor.
     pub public: String,
     /// The private key in ASCII armor, without a passphrase.
@@ -32,6 +36,7 @@ pub struct PgpKey {
 
 impl Resource for PgpKey {
     const METADATA: KindMetadata = KindMetadata {
+        allows_tenant: true,
         is_credential: true,
         columns: &[
             ("NAME", "name"),
@@ -50,4 +55,8 @@ Examples:
   argosy pgp-key create old-server --private-file secret.asc --passphrase-file passphrase.txt",
         ..KindMetadata::new("pgp-key", "pgp-keys", "Manage the OpenPGP keys of transfers")
     };
+
+    fn tenant(&self) -> Option<&Name> {
+        self.tenant.as_deref()
+    }
 }

@@ -10,7 +10,8 @@ use smart_default::SmartDefault;
 
 use crate::catalog::limits::{MAX_FILE_PATTERNS, MAX_NETWORKS, MAX_PASSWORD_HISTORY};
 use crate::catalog::{
-    Certificate, FieldError, FilePattern, KindMetadata, MfaSettings, Network, Ref, Resource, SmtpServer, TemporaryNames,
+    Certificate, FieldError, FilePattern, Kind, KindMetadata, MfaSettings, Network, Ref, Resource, SmtpServer,
+    TemporaryNames, Tenant,
 };
 use crate::units::{ByteSize, TimeSpan};
 
@@ -69,6 +70,9 @@ pub struct Settings {
     #[default(TimeSpan::hours(8))]
     #[schemars(extend("x-min" = "1m", "x-max" = "30d"))]
     pub admin_session_lifetime: TimeSpan,
+    /// If not empty, only these networks can read `/metrics`, which needs no token and names transfers and storages.
+    #[schemars(length(max = 100))]
+    pub metrics_networks: Vec<crate::catalog::Network>,
     /// Password policy for accounts.
     #[schemars(title = "Passwords", extend("x-flag-prefix" = "password"))]
     pub passwords: PasswordRules,
@@ -84,6 +88,29 @@ pub struct Settings {
     /// Retention and guarantees of the audit log.
     #[schemars(title = "Audit log", extend("x-flag-prefix" = "audit"))]
     pub audit: AuditSettings,
+    /// Which changes need a second administrator.
+    #[schemars(title = "Approval", extend("x-flag-prefix" = "approval"))]
+    pub approval: ApprovalSettings,
+}
+
+/// Which changes need the approval of a second administrator. While any does, so do changes to these settings, to
+/// administrators and their tokens, to join tokens and to backup schedules.
+#[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct ApprovalSettings {
+    /// Changes to objects of these kinds need approval.
+    #[schemars(length(max = 100), extend("uniqueItems" = true, "x-comma" = true))]
+    pub kinds: Vec<Kind>,
+    /// Changes to these tenants, to their objects and to whatever else reaches their folders need approval.
+    #[schemars(length(max = 10_000), extend("uniqueItems" = true))]
+    pub tenants: Vec<Ref<Tenant>>,
+    /// A change request expires after this time.
+    #[default(TimeSpan::days(7))]
+    #[schemars(extend("x-min" = "1s", "x-max" = "90d"))]
+    pub lifetime: TimeSpan,
+    /// Addresses that get mail about every request, in addition to the administrators who can approve it.
+    #[schemars(length(max = 20), inner(email, length(max = 254)), extend("uniqueItems" = true, "x-flag" = "approval-notify"))]
+    pub notify: Vec<String>,
 }
 
 /// E-mail to the owners of accounts.

@@ -53,6 +53,7 @@ pub enum TotpAlgorithm {
 impl Resource for Totp {
     const METADATA: KindMetadata = KindMetadata {
         write_role: AdminRole::Operator,
+        allows_tenant: true,
         is_credential: true,
         columns: &[("NAME", "name"), ("CHANGED", "changed_at"), ("BY", "changed_by")],
         example: "\

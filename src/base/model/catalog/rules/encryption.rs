@@ -53,7 +53,9 @@ fn storage_violation(before: &View, next: &View, name: &Name) -> Option<Violatio
     let mut others = next
         .storages
         .values()
-        .filter(|other| other.spec.encryption.enabled != is_encrypted);
+        .filter(|other| other.spec.encryption.enabled != is_encrypted)
+        // One tenant must not learn of the partners of another, or keep it from adding them.
+        .filter(|other| spec.tenant.is_none() || other.spec.tenant.is_none() || spec.tenant == other.spec.tenant);
     if let Some(other) = others.find(|other| folders::storages_overlap(next, name, &other.name)) {
         return Some(Violation::MixedEncryption {
             storage,

@@ -4,8 +4,10 @@
 //! - [`check_proposal`] is checked by the node that proposes an administrator's change. It is for rules that concern
 //!   the caller, or whose result may differ between releases, which must all apply a command in the same way.
 
+pub(super) mod approval;
 pub(super) mod encryption;
 pub(super) mod integrity;
 mod proposal;
+pub(super) mod tenants;
 
 pub use proposal::{ProposalError, check_proposal};

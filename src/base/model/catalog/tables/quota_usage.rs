@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::{Row, Table};
 use crate::catalog::{Quota, StoragePath};
 use crate::clock::UnixMillis;
+use crate::ids::Name;
 
 /// Time without a report after which a reservation is void, in milliseconds.
 pub const RESERVATION_TTL_MILLIS: i64 = 30_000;
@@ -99,6 +100,9 @@ pub struct QuotaLabel {
     pub limit: Quota,
     /// The account, as `NAME` or `PROVIDER/NAME`, or `None` if the folder is shared.
     pub account: Option<String>,
+    /// The tenant whose `max_size` applies to the folder.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<Name>,
 }
 
 impl QuotaLabel {

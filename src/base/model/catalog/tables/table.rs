@@ -103,6 +103,7 @@ text_key! { (), |()| "", |text| text.is_empty().then_some(()) }
 text_key! { String, |key| key.as_str(), |text| Some(text.to_owned()) }
 text_key! { Name, |name| name.as_str(), |text| Name::parse(text).ok() }
 text_key! { JobId, |job| job.as_str(), |text| Some(JobId(text.to_owned())) }
+text_key! { u64, |number| number.to_string(), |text| text.parse().ok() }
 text_key! { u128, |number| format!("{number:032x}"), |text| u128::from_str_radix(text, 16).ok() }
 text_key! { (Name, String), |(name, rest)| format!("{name}/{rest}"), |text| {
     let (name, rest) = text.split_once('/')?;

@@ -55,7 +55,11 @@ impl Simulation {
             size: Some(ByteSize(bytes)),
             files: Some(files),
         };
-        let label = QuotaLabel { limit, account: None };
+        let label = QuotaLabel {
+            tenant: None,
+            limit,
+            account: None,
+        };
         let mut simulation = Self {
             nodes: (0..3).map(node).collect(),
             log: View::default(),

@@ -9,10 +9,11 @@ use argosy_api::Problem;
 use argosy_api::changes::{AccessChange, AccessReview, Effect, FolderChange};
 use argosy_model::access::Access;
 use argosy_model::catalog::fields::pattern::Syntax;
+use argosy_model::catalog::inherit::RuleSet;
 use argosy_model::catalog::tables::shares::SharePolicy;
 use argosy_model::catalog::{
-    Account, AdminRole, GrantScope, Hours, Kind, Network, Object, ObjectKey, Operation, Operations, Pattern,
-    RequiredAuth, USERNAME_PLACEHOLDER, View, inherit,
+    Account, GrantScope, Hours, IdentityProvider, Kind, Network, Object, ObjectKey, Operation, Operations, Pattern,
+    RequiredAuth, Restrictions, Rights, StaticDefault, TenantSet, USERNAME_PLACEHOLDER, View, inherit,
 };
 use argosy_model::clock::UnixMillis;
 use argosy_model::identity::ExternalIdentity;
@@ -53,7 +54,9 @@ fn compare(views: [&Arc<View>; 2], changed: &[ObjectKey]) -> AccessReview {
         )
     };
     let is_shared = changed.iter().any(|key| match key.kind {
-        Kind::Group | Kind::GrantSet | Kind::Storage => views.iter().all(|view| view.revision_of(key).is_some()),
+        Kind::Group | Kind::GrantSet | Kind::Storage | Kind::Tenant => {
+            views.iter().all(|view| view.revision_of(key).is_some())
+        }
         kind => matches!(kind, Kind::Service | Kind::Settings),
     });
     let candidates = |kind| {
@@ -72,7 +75,7 @@ fn compare(views: [&Arc<View>; 2], changed: &[ObjectKey]) -> AccessReview {
             view.administrators
                 .get(name)
                 .filter(|object| object.spec.enabled)
-                .map(|object| object.spec.role)
+                .map(|object| object.spec.rights())
         }));
         change.add_to(&mut review, format!("administrator {name}"));
     }
@@ -142,12 +145,11 @@ fn compare_provider(review: &mut AccessReview, views: [&Arc<View>; 2], name: &st
             ))
         }));
         change.role(providers.map(|provider| {
-            let spec = &provider.filter(|provider| provider.spec.enabled)?.spec;
-            spec.group_mappings
-                .iter()
-                .filter(|mapping| groups.contains(&mapping.external))
-                .filter_map(|mapping| mapping.admin_role)
-                .max()
+            IdentityProvider {
+                allowed_groups: Vec::new(),
+                ..provider?.spec.clone()
+            }
+            .admin_rights(&identity)
         }));
         if let [Some(old), Some(new)] = providers {
             let groups = [old, new].map(|provider| &provider.spec.allowed_groups[..]);
@@ -184,7 +186,7 @@ struct User {
 impl User {
     fn new(view: &Arc<View>, object: Arc<Object<Account>>, provider: Option<&Name>) -> Self {
         let (account, groups) = (&object.spec, inherit::group_names(view, Some(object.clone())));
-        let (sharing, auth) = (SharePolicy::of(view, account), account.required_auth);
+        let (sharing, auth) = (SharePolicy::of(view, account), inherit::required_auth(view, account));
         let has_password = provider.is_some() || account.password.is_some();
         let abilities = [
             (sharing.downloads, "share files with people who have no account"),
@@ -226,11 +228,15 @@ impl User {
             let is_listed = service.accounts.is_empty() && service.groups.is_empty()
                 || service.accounts.contains(&object.name)
                 || service.groups.iter().any(|group| groups.contains(group.name()));
+            let is_listed = is_listed
+                && view
+                    .tenant(account.tenant.as_ref())
+                    .is_none_or(|tenant| tenant.uses_service(name));
             if service.enabled && is_listed && provider.is_none_or(|provider| service.uses_provider(provider)) {
                 abilities.insert(format!("use the service {name}"));
             }
         }
-        let denied = account.restrictions.files_denied.iter();
+        let denied = inherit::rule_sets(view, account).flat_map(|rules| &rules.restrictions.files_denied);
         let mut limits = BTreeSet::from_iter(denied.map(|pattern| format!("use files named {}", pattern.source())));
         for rule in view
             .settings
@@ -351,9 +357,29 @@ impl Difference<'_> {
         }
     }
 
-    fn role(&mut self, [old, new]: [Option<AdminRole>; 2]) {
-        if let Some(role) = old.max(new).filter(|_| old != new) {
-            self.can(new > old, &format!("administer the cluster as {}", role.as_str()));
+    fn role(&mut self, [old, new]: [Option<Rights>; 2]) {
+        let includes = |outer: &Option<Rights>, inner: &Rights| {
+            outer.as_ref().is_some_and(|outer| {
+                let covers = |tenants: &TenantSet| tenants.iter().all(|tenant| outer.covers(Some(tenant)));
+                outer.role >= inner.role && inner.tenants.as_ref().map_or(outer.covers(None), covers)
+            })
+        };
+        for (is_gained, rights, other) in [(true, &new, &old), (false, &old, &new)] {
+            let Some(rights) = rights.as_ref().filter(|rights| !includes(other, rights)) else {
+                continue;
+            };
+            let subject = rights
+                .tenants
+                .as_ref()
+                .map(|tenants| format!("the tenant {}", enumerate(tenants.iter().map(Name::as_str))));
+            self.can(
+                is_gained,
+                &format!(
+                    "administer {} as {}",
+                    subject.as_deref().unwrap_or("the cluster"),
+                    rights.role.as_str()
+                ),
+            );
         }
     }
 
@@ -445,15 +471,32 @@ impl Difference<'_> {
                 self.expiry([old.expires_at, key.expires_at], &verb);
             }
         }
-        let within = |outer: &Network, inner: &Network| outer.contains(&**inner);
+        self.expiry(accounts.map(|account| account.expires_at), "log in until");
+        let sets = [old, new].map(|user| Vec::from_iter(inherit::rule_sets(user.access.view(), user.access.account())));
+        for group in BTreeSet::from_iter(sets.iter().flatten().map(|rules| rules.group)) {
+            let first = self.effects.len();
+            self.rule_set(
+                sets.each_ref()
+                    .map(|sets| sets.iter().find(|rules| rules.group == group)),
+            );
+            for (effect, group) in self.effects[first..].iter_mut().zip(group.into_iter().cycle()) {
+                effect.text += &format!(", as far as group {group} is concerned");
+            }
+        }
+    }
+
+    /// Compares the rules of the account, or of a group that it joins, leaves or stays in.
+    fn rule_set(&mut self, sets: [Option<&RuleSet<'_>>; 2]) {
+        let networks = sets.map(|rules| rules.map_or(&[][..], |rules| rules.allowed_networks));
+        let restrictions = sets.map(|rules| rules.map_or(Restrictions::static_default(), |rules| rules.restrictions));
         self.allow_list(
-            accounts.map(|account| &account.allowed_networks[..]),
+            networks,
             ["log in from", "any address"],
-            within,
+            |outer: &Network, inner| outer.contains(&**inner),
             Network::to_string,
         );
         self.allow_list(
-            accounts.map(|account| &account.restrictions.files_allowed[..]),
+            restrictions.map(|all| &all.files_allowed[..]),
             ["use files named", "anything"],
             Pattern::eq,
             |pattern| pattern.source().to_owned(),
@@ -470,14 +513,13 @@ impl Difference<'_> {
             .replace('"', "")
         };
         self.allow_list(
-            accounts.map(|account| &account.restrictions.hours[..]),
+            restrictions.map(|all| &all.hours[..]),
             ["log in", "at any time"],
             Hours::eq,
             show,
         );
-        self.expiry(accounts.map(|account| account.expires_at), "log in until");
         self.allow_list(
-            accounts.map(|account| account.restrictions.max_upload_size.as_slice()),
+            restrictions.map(|all| all.max_upload_size.as_slice()),
             ["upload files up to", "any size"],
             |outer, inner| outer.0 >= inner.0,
             ToString::to_string,

@@ -25,9 +25,12 @@ const SAFEGUARDS: &[(Kind, &str, WeakenedBy, &str)] = &[
     (Kind::Account, "tokens", Adding, "has a new token, or one with another scope or expiry"),
     (Kind::Account, "locked_credentials", Removing, "can now change more of its own credentials"),
     (Kind::ApiToken, "administrator", Adding, "can now act as its administrator"),
+    (Kind::ApiToken, "tenants", Widening, "may now work for further tenants"),
     (Kind::ApiToken, "expires_at", Removing, "may now work for longer"),
     (Kind::Authority, "keys certificates", Adding, "trusts a new CA, whose certificates can log in"),
     (Kind::Authority, "revoked_ids revoked_keys revoked_serials", Removing, "accepts certificates that were revoked"),
+    (Kind::Group, "passwords.min_length passwords.min_entropy passwords.max_age passwords.history_count", Removing,
+      "may now allow weaker passwords"),
     (Kind::IdentityProvider, "user_filter", Removing, "may now admit users whom its filter excluded"),
     (Kind::IdentityProvider, "base_dn group_base_dn bind_template servers username_attribute ssh_key_attribute url issuer \
         client_id username_claim groups_claim", AnyChange, "may now admit other users"),
@@ -44,6 +47,11 @@ const SAFEGUARDS: &[(Kind, &str, WeakenedBy, &str)] = &[
     (Kind::Service, "ftp.require_tls_control ftp.require_tls_data", Becoming("false"), "now accepts unencrypted connections"),
     (Kind::Settings, "mfa.required_for_administrators", Becoming("false"), "administrators no longer need a second factor"),
     (Kind::Settings, "mail.password_reset", Becoming("true"), "passwords can now be reset by e-mail"),
+    (Kind::Settings, "approval.kinds approval.tenants", Removing, "fewer changes now need a second administrator"),
+    (Kind::Tenant, "folders", Adding, "can now give its accounts and transfers further folders"),
+    (Kind::Tenant, "shared.groups shared.grant_sets shared.smtp_servers shared.scanners shared.scripts shared.pgp_keys \
+      shared.gateways", Adding, "can now use further shared objects"),
+    (Kind::Tenant, "allow_private_network", Becoming("true"), "can now reach private addresses"),
     (Kind::Storage, "restricted", Becoming("false"), "can now be mounted and browsed by operators"),
     (Kind::Totp, "id", Removing, "no longer protects its user"),
 ];
@@ -75,5 +83,9 @@ pub(super) fn weakened(views: [&View; 2], key: &ObjectKey) -> Vec<&'static str> 
     let found = SAFEGUARDS
         .iter()
         .filter(|(kind, paths, rule, _)| *kind == key.kind && paths.split(' ').any(|path| is_weakened(path, rule)));
-    found.map(|(.., effect)| *effect).collect()
+    let is_moved = specs.iter().all(Value::is_object) && is_weakened("tenant", &Adding);
+    found
+        .map(|(.., effect)| *effect)
+        .chain(is_moved.then_some("can now be changed by the administrators of its new tenant"))
+        .collect()
 }

@@ -9,7 +9,7 @@ use argosy_auth::password_formats::imported_algorithm;
 use argosy_auth::password_policy;
 use argosy_crypto::keys::{SshKeyError, line_fingerprint, parse_user_key};
 use argosy_model::catalog::limits::MAX_TEXT_BYTES;
-use argosy_model::catalog::{Account, AccountToken, AuthorizedKey, PasswordState, TokenScope};
+use argosy_model::catalog::{Account, AccountToken, AuthorizedKey, PasswordState, TokenScope, inherit};
 use serde_json::json;
 
 use crate::dto::credentials::Password;
@@ -29,8 +29,9 @@ impl Extension for Account {
 
     fn build(input: Input, request: &mut Request<'_>) -> Result<Self, Problem> {
         let has_default_folder = request.fields["home"]["folder"].is_null();
+        let default_folder = default_folder(request);
         if let Some(home) = request.fields.get_mut("home").and_then(|home| home.as_object_mut()) {
-            home.entry("folder").or_insert(format!("/{}", request.key.name).into());
+            home.entry("folder").or_insert(default_folder.into());
         }
         let mut account: Self = request.parse()?;
         let context = request.context;
@@ -51,7 +52,7 @@ impl Extension for Account {
 
         let password = request.password(input.password, input.password_hash, 1)?;
         if let Password::New(text) = &password {
-            check_policy(text, request)?;
+            check_policy(text, &account, request)?;
         }
         let is_import = matches!(password, Password::Replace(Some(_)));
         let previous = current.and_then(|current| current.password.as_ref());
@@ -62,7 +63,11 @@ impl Extension for Account {
         if account.password.as_ref() != previous {
             // The holder of an earlier invitation must not be able to replace the new password.
             account.invitation = None;
-            state = state.after_change(previous, context.now, context.view.settings().passwords.history_count);
+            state = state.after_change(
+                previous,
+                context.now,
+                inherit::password_rules(context.view, &account).history_count,
+            );
             state.restored_at = is_import.then_some(context.now);
             state.changed_at = state.changed_at.filter(|_| account.password.is_some());
         }
@@ -127,6 +132,21 @@ impl Extension for Account {
     }
 }
 
+/// Returns `/NAME`, within the first folder that the account's tenant has on the storage of its home.
+fn default_folder(request: &Request<'_>) -> String {
+    let (fields, view) = (&request.fields, request.context.view);
+    let tenant = fields["tenant"].as_str().and_then(|name| view.tenants.get(name));
+    let mut folders = tenant.into_iter().flat_map(|tenant| &tenant.spec.folders);
+    let parent = folders
+        .find(|folder| fields["home"]["storage"] == folder.storage.as_str())
+        .map(|folder| folder.path.to_string());
+    format!(
+        "{}/{}",
+        parent.unwrap_or_default().trim_end_matches('/'),
+        request.key.name
+    )
+}
+
 /// Returns whether `text` contains `part`, ignoring case.
 fn contains(text: &str, part: &str) -> bool {
     text.to_lowercase().contains(&part.to_lowercase())
@@ -167,8 +187,8 @@ fn check_default_folder(account: &Account, current: Option<&Account>, request: &
 
 /// Checks `password` against the policy. It is not compared with the account's current and earlier passwords, because
 /// the response would confirm a guess.
-fn check_policy(password: &str, request: &Request<'_>) -> Result<(), Problem> {
-    let policy = request.context.view.settings().passwords;
+fn check_policy(password: &str, account: &Account, request: &Request<'_>) -> Result<(), Problem> {
+    let policy = inherit::password_rules(request.context.view, account);
     let violations = password_policy::violations(&policy, password, request.key.name.as_str());
     if !violations.is_empty() {
         return Err(request.invalid("password", violations.join("; it ")));

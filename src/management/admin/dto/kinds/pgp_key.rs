@@ -20,6 +20,8 @@ impl Extension for PgpKey {
         let context = request.context;
         let current = context.view.pgp_keys.get(&request.key.name).map(|object| &object.spec);
         request.uses_current = true;
+        let tenant = request.fields.get("tenant").cloned().unwrap_or_default();
+        let tenant = serde_json::from_value(tenant).map_err(|error| request.invalid("tenant", error))?;
         // A patch repeats the current public key.
         let public = (input.public.as_ref()).filter(|public| current.is_none_or(|current| current.public != **public));
         if let (Some(current), None, None) = (current, public, &input.private) {
@@ -27,7 +29,10 @@ impl Extension for PgpKey {
                 let reason = "cannot be changed; create a new key under another name";
                 return Err(request.invalid("user_id", reason));
             }
-            return Ok(current.clone());
+            return Ok(Self {
+                tenant,
+                ..current.clone()
+            });
         }
         context.count_expensive()?;
         let public = match public {
@@ -66,6 +71,7 @@ impl Extension for PgpKey {
             return Err(request.invalid("public", TOO_LARGE));
         }
         Ok(Self {
+            tenant,
             public,
             private,
             fingerprint: key.fingerprint(),

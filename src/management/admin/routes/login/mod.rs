@@ -135,12 +135,10 @@ async fn login(call: Call<Origin>, Login { credentials: given }: Login) -> Resul
 
 /// Returns the caller of a new or changed session, and the response body with its token.
 fn start(api: &AdminApi, origin: Origin, session: AdminSession) -> Result<(Caller, NewSession), Problem> {
-    let role = session.role(&api.node.view(), api.node.clock.now());
-    let caller = Caller {
-        role: role.map_err(|_| session::ended())?,
-        actor: Actor::Session(Box::new(session.clone())),
-        origin,
-    };
+    let rights = session
+        .rights(&api.node.view(), api.node.clock.now())
+        .map_err(|_| session::ended())?;
+    let caller = Caller::new(Actor::Session(Box::new(session.clone())), rights, origin);
     let body = NewSession {
         caller: whoami::describe(api, &caller),
         token: session::issue(api, session)?,
@@ -160,8 +158,7 @@ async fn logout(call: Call<Origin>, _: Logout) -> Result<SignedOut, Problem> {
     let session = session.filter(is_open).ok_or_else(session::ended)?;
     if !session.is_signed_out(&api.node.view()) {
         let result = revoke(&api, &session, origin).await;
-        let (actor, role) = (Actor::Session(Box::new(session)), AdminRole::Viewer);
-        let request = Caller { actor, role, origin }.audit(&result);
+        let request = Caller::new(Actor::Session(Box::new(session)), AdminRole::Viewer.into(), origin).audit(&result);
         api.node.journal.record(Event::AdminLogout { request });
         result?;
     }

@@ -36,7 +36,10 @@ pub(super) fn describe(api: &AdminApi, caller: &Caller) -> CallerSummary {
     let (view, session) = (api.node.view(), session_of(caller).ok());
     CallerSummary {
         actor: caller.to_string(),
-        role: caller.role,
+        role: caller.rights.role,
+        tenants: caller.tenants().map(|tenants| tenants.iter().cloned().collect()),
+        has_tenants: !view.tenants.is_empty(),
+        has_approval: view.approval_settings().is_some(),
         credential: caller.credential_type().to_owned(),
         expires_at: caller.expires_at(&view),
         must_enroll_totp: caller.must_enroll(&view),
@@ -153,7 +156,7 @@ async fn enroll(
     // The node commits the enrollment in its own name, so the catalog does not authorize the session again.
     let linearized = api.node.linearize(crate::limits::READ_DEADLINE).await;
     linearized.map_err(|_| to_problem(TotpError::NoQuorum))?;
-    let role = session.role(&api.node.view(), api.node.clock.now());
+    let role = session.rights(&api.node.view(), api.node.clock.now());
     role.map_err(|_| session::ended())?;
     let verified = api
         .authenticator

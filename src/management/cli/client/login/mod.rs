@@ -214,10 +214,18 @@ pub(crate) async fn whoami(context: &Context) -> Result<(), CliError> {
 
 fn describe(caller: &CallerSummary) -> String {
     let until = caller.expires_at.map(|time| format!(" until {}", time.to_rfc3339()));
+    let tenants = caller.tenants.as_ref().map(|tenants| match &tenants[..] {
+        [] => " of no tenant".to_owned(),
+        _ => format!(
+            " of {}",
+            argosy_util::text::enumerate(tenants.iter().map(|name| name.as_str()))
+        ),
+    });
     format!(
-        "{} ({}){}",
+        "{} ({}{}){}",
         caller.actor,
         caller.role.as_str(),
+        tenants.unwrap_or_default(),
         until.unwrap_or_default()
     )
 }

@@ -18,6 +18,8 @@ use crate::prelude::*;
 /// Maximum number of items that need attention to list.
 const MAX_ATTENTION_ITEMS: usize = 30;
 
+/// Maximum number of change requests among them.
+const MAX_REQUESTS: usize = 5;
 /// Maximum number of due times to list. The most urgent come first.
 const MAX_DUE_TIMES: usize = 8;
 
@@ -112,7 +114,18 @@ async fn overview(ctx: Context) -> Result {
             href,
         ));
     }
-    if !is_empty && !has_any(&ctx, Kind::BackupSchedule).await? {
+    for request in super::approvals::pending(&ctx, MAX_REQUESTS).await? {
+        let message = format!(
+            "{} asks for approval of a change to {}",
+            request.requested_by,
+            request.subject()
+        );
+        attention.push(Attention {
+            since: Some(request.requested_at),
+            ..Attention::warning(message, format!("/console/approvals/{}", request.id))
+        });
+    }
+    if !is_empty && !ctx.is_limited() && !has_any(&ctx, Kind::BackupSchedule).await? {
         let message = "No backups of the configuration are scheduled".to_owned();
         let href = "/console/resources/backup-schedules".to_owned();
         attention.push(Attention::warning(message, href));
@@ -129,7 +142,7 @@ async fn overview(ctx: Context) -> Result {
         .as_ref()
         .map_or_else(|error| vec![error.to_string()], |counts| counts.gaps.clone());
     let charts = match &counts {
-        Ok(counts) if range.name != "hour" => chart::of_files(
+        Ok(counts) if range.name != "hour" || ctx.is_limited() => chart::of_files(
             if range.name == "month" {
                 &counts.days
             } else {
@@ -139,7 +152,11 @@ async fn overview(ctx: Context) -> Result {
             &TimeZone::get(&counts.time_zone).unwrap_or(TimeZone::UTC),
         ),
         _ => {
-            let traffic = ctx.call(GetTraffic {}).await?;
+            let traffic = if ctx.is_limited() {
+                Default::default()
+            } else {
+                ctx.call(GetTraffic {}).await?
+            };
             gaps.extend(
                 traffic
                     .unreachable

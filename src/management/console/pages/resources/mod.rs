@@ -71,6 +71,7 @@ fn first_step(kind: Kind) -> &'static str {
         Kind::StorageKey => "A key is generated when you turn on encryption for a storage.",
         Kind::VaultServer => "Add Vault or OpenBao, so that the disk of a node is not enough to read encrypted files.",
         Kind::Gateway => "Add one to give partners a single address in the DMZ, with no files or keys there.",
+        Kind::Tenant => "Create one for each business unit that is to have its own administrators.",
         Kind::JoinToken => "A token is created when you add a node.",
         _ => "Add the first one with the button above.",
     }
@@ -220,6 +221,11 @@ async fn list(ctx: Context, Path(plural): Path<String>) -> Result {
         Kind::Service => &[("PORT", "spec.port")],
         _ => &[],
     });
+    columns.retain(|(_, path)| !path.starts_with("spec.tenant"));
+    let field = ["spec.tenant", "spec.tenants"]
+        .into_iter()
+        .find(|path| kind.schema()["properties"][&path["spec.".len()..]].is_object());
+    columns.extend(field.filter(|_| ctx.chooses_tenant()).map(|path| ("TENANT", path)));
     let heading = |(heading, path): (&str, _)| (label(heading.to_lowercase().replace(' ', "_")), path);
     let columns = columns.into_iter().map(heading).collect();
     let nodes = match kind {
@@ -309,6 +315,14 @@ impl FormState {
         }
     }
 
+    fn is_editable(&self, ctx: &Context) -> bool {
+        if self.exists() {
+            ctx.can_change(self.kind, &self.draft)
+        } else {
+            ctx.can_write(self.kind)
+        }
+    }
+
     fn exists(&self) -> bool {
         self.revision > 0 || self.kind.metadata().singleton.is_some()
     }
@@ -329,6 +343,7 @@ impl FormState {
             action: &action,
             exists: self.exists(),
             kind: self.kind,
+            ctx,
             error,
         };
         let tabs = builder.build(&form_schema(self.kind, &self.draft), &self.draft);
@@ -495,9 +510,16 @@ async fn show(ctx: &Context, kind: Kind, object: Option<&Object>) -> Result {
 /// Reviews or saves a form. A request with a query only changes the form, for example by adding an entry to a list.
 async fn submit(ctx: Context, Path(plural): Path<String>) -> Result {
     let kind = parse_kind(&plural)?;
-    let role = kind.metadata().write_role;
-    if ctx.role < role {
-        let detail = format!("this change requires the role {}", role.as_str());
+    if !ctx.rights.may_write(kind) {
+        let scope = if ctx.is_limited() && !kind.metadata().allows_tenant {
+            " for the whole cluster"
+        } else {
+            ""
+        };
+        let detail = format!(
+            "this change requires the role {}{scope}",
+            kind.metadata().write_role.as_str()
+        );
         return Err(Error::new(StatusCode::FORBIDDEN, detail));
     }
     let shown: Value = serde_json::from_str(ctx.form.get("draft"))

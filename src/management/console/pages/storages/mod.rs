@@ -128,13 +128,13 @@ async fn show(ctx: Context, Path(name): Path<String>) -> Result {
             .iter()
             .filter_map(|node| node.storages.get(&storage.name))
             .all(|state| state.state != "unreachable");
-    let is_listed = !ctx.is_script() && ctx.role >= AdminRole::Operator && (is_quick || ctx.query.has("path"));
+    let is_listed = !ctx.is_script() && ctx.rights.role >= AdminRole::Operator && (is_quick || ctx.query.has("path"));
     let folder = if is_listed {
         Some(Folder::read(&ctx, &name).await?)
     } else {
         None
     };
-    let encryption = if storage.spec.encryption.enabled {
+    let encryption = if storage.spec.encryption.enabled && !ctx.is_limited() {
         Some(
             ctx.call(GetEncryption {
                 name: storage.name.clone(),

@@ -115,7 +115,7 @@ fn values(spec: &Value, storages: &[Typed<Storage>]) -> Option<Fields> {
 }
 
 async fn edited(ctx: &Context, name: Option<Path<String>>) -> Result<Option<Object>> {
-    if ctx.role < Kind::Transfer.metadata().write_role {
+    if !ctx.rights.may_write(Kind::Transfer) {
         return Err(Error::new(
             StatusCode::FORBIDDEN,
             "only an owner can create or change a transfer",

@@ -30,6 +30,7 @@ These fields have the same meaning in every event that has them, and are omitted
 |---|---|
 | `reason` | A human-readable explanation. Its wording may change. |
 | `peer` | The client's address and port. Behind a load balancer, it is taken from the PROXY header. |
+| `tenant` | The [tenant](../how-to/tenants.md) of the account, transfer or other object that the event is about. |
 | `account` | The account that a client used. |
 | `groups` | The account's direct and inherited groups at the time of the event. |
 | `actor` | Who made a change or an admin API request: an administrator, a local user or an account. |
@@ -125,9 +126,16 @@ fn reason_codes(source: &str) -> String {
 
 pub fn page() -> String {
     let read = |file: &str| std::fs::read_to_string(repository_path("src/base/events").join(file)).unwrap();
-    let source = ["event.rs", "file.rs", "request.rs", "tracking.rs", "transfer.rs"]
-        .map(read)
-        .concat();
+    let source = [
+        "event.rs",
+        "file.rs",
+        "request.rs",
+        "tracking.rs",
+        "transfer.rs",
+        "../model/catalog/command.rs",
+    ]
+    .map(read)
+    .concat();
     let pattern = r#"((?: *///.*\n)+) *#\[event\((\d+), "([a-z-]+)"(?:, (\w+))?.*\n *\w+(?:,| \{([^}]*)\})"#;
     let mut events = find_all::<5>(pattern, &source);
     assert_eq!(events.len(), argosy_events::EVENT_NAMES.len());

@@ -5,6 +5,8 @@ fn administrator(role: AdminRole, enabled: bool) -> Transaction {
     put(
         "anna",
         Spec::Administrator(Administrator {
+            email: None,
+            tenants: Vec::new(),
             enabled,
             role,
             password,
@@ -14,6 +16,7 @@ fn administrator(role: AdminRole, enabled: bool) -> Transaction {
 
 fn api_token(administrator: &str, secret: u8, expires_at: Option<i64>) -> Transaction {
     let token = ApiToken {
+        tenants: Vec::new(),
         administrator: name(administrator).into(),
         secret_hash: [secret; 32],
         expires_at: expires_at.map(UnixMillis),

@@ -49,6 +49,8 @@ fn storage() -> Spec {
 
 fn owner() -> Spec {
     Spec::Administrator(Administrator {
+        email: None,
+        tenants: Vec::new(),
         enabled: true,
         role: AdminRole::Owner,
         password: None,
@@ -231,6 +233,8 @@ fn rejects_deletion_of_last_owner() {
 fn change_requires_role_and_valid_credential() {
     let mut fixture = Fixture::new();
     let operator = Administrator {
+        email: None,
+        tenants: Vec::new(),
         enabled: true,
         role: AdminRole::Operator,
         password: None,
@@ -238,6 +242,7 @@ fn change_requires_role_and_valid_credential() {
     fixture.apply_as_root(put("olga", Spec::Administrator(operator.clone())));
     let token = |expiry| {
         Spec::ApiToken(ApiToken {
+            tenants: Vec::new(),
             administrator: name("olga").into(),
             secret_hash: [0; 32],
             expires_at: expiry,

@@ -12,7 +12,7 @@ fn check<const N: usize>(fixture: &mut Fixture, cases: [(Actor, Transaction, &st
                 assert!(!stored.contains(&b' '), "{}", String::from_utf8_lossy(&stored));
                 assert_eq!(Catalog::decode_outcome(&stored).unwrap(), outcome);
             }
-            Outcome::Applied => panic!("the change was applied, expected: {message}"),
+            _ => panic!("the change was accepted, expected: {message}"),
         }
     }
 }
@@ -51,6 +51,8 @@ fn ephemeral_change(ops: Vec<EphemeralOp>) -> Transaction {
 fn rejects_unauthorized_actor_with_reason() {
     let administrator = |role, enabled| {
         Spec::Administrator(Administrator {
+            email: None,
+            tenants: Vec::new(),
             enabled,
             role,
             password: None,
@@ -58,6 +60,7 @@ fn rejects_unauthorized_actor_with_reason() {
     };
     let token = |owner: &str, expiry: Option<i64>| {
         Spec::ApiToken(ApiToken {
+            tenants: Vec::new(),
             administrator: name(owner).into(),
             secret_hash: [0; 32],
             expires_at: expiry.map(UnixMillis),

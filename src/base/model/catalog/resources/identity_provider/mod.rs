@@ -14,11 +14,11 @@ pub use self::oidc::*;
 use crate::catalog::fields::{Home, USERNAME_PLACEHOLDER, validate_mounts};
 use crate::catalog::limits::{
     MAX_CONNECTION_LIMIT, MAX_EXTERNAL_GROUP_CHARS, MAX_EXTERNAL_GROUPS, MAX_MEMBERSHIPS, MAX_MOUNTS, MAX_NETWORKS,
-    MAX_TEXT_BYTES,
+    MAX_TENANT_REFERENCES, MAX_TEXT_BYTES,
 };
 use crate::catalog::{
     Account, AdminRole, BoxedDefault, CredentialKind, FieldError, Group, KindMetadata, Mount, Network, Ref,
-    RequiredAuth, Resource, Restrictions, Sharing,
+    RequiredAuth, Resource, Restrictions, Rights, Sharing, Tenant,
 };
 use crate::identity::ExternalIdentity;
 use crate::path::VirtualPath;
@@ -134,6 +134,10 @@ pub struct GroupMapping {
     /// The role with which its members can sign in as administrators.
     #[serde(default)]
     pub admin_role: Option<AdminRole>,
+    /// If not empty, that role applies only to these tenants.
+    #[serde(default)]
+    #[schemars(length(max = MAX_TENANT_REFERENCES), extend("uniqueItems" = true))]
+    pub tenants: Vec<Ref<Tenant>>,
 }
 
 impl Resource for IdentityProvider {
@@ -173,6 +177,10 @@ Example:
         if let Some(index) = self.group_mappings.iter().position(is_empty) {
             let path = format!("group_mappings[{index}]");
             return Err(FieldError::new(path, "has no effect; add `groups` or `admin_role`"));
+        }
+        for (index, mapping) in self.group_mappings.iter().enumerate() {
+            let field = format!("group_mappings[{index}].tenants");
+            super::administrator::validate_tenants(&field, mapping.admin_role, &mapping.tenants)?;
         }
         self.restrictions.validate()?;
         match &mut self.source {
@@ -243,14 +251,21 @@ impl IdentityProvider {
         self.allowed_groups.is_empty() || self.allowed_groups.iter().any(|group| self.is_member(identity, group))
     }
 
-    /// Returns the highest administrator role that is mapped to one of the user's groups. Returns `None` if the provider
-    /// is disabled or does not admit the user.
-    pub fn admin_role(&self, identity: &ExternalIdentity) -> Option<AdminRole> {
+    /// Returns the highest administrator role that is mapped to one of the user's groups, for the tenants of all mappings
+    /// with that role. Returns `None` if the provider is disabled or does not admit the user.
+    pub fn admin_rights(&self, identity: &ExternalIdentity) -> Option<Rights> {
         let role = self
             .mappings_of(identity)
             .filter_map(|mapping| mapping.admin_role)
             .max();
-        role.filter(|_| self.enabled && self.admits(identity))
+        let role = role.filter(|_| self.enabled && self.admits(identity))?;
+        let mappings = self
+            .mappings_of(identity)
+            .filter(|mapping| mapping.admin_role == Some(role));
+        let lists: Option<Vec<_>> = mappings
+            .map(|mapping| Some(&mapping.tenants[..]).filter(|list| !list.is_empty()))
+            .collect();
+        Some(Rights::from(role).limited_to(&lists.unwrap_or_default().concat()))
     }
 
     /// Returns the user's Argosy groups in order of precedence, without duplicates.

@@ -12,7 +12,8 @@ use smart_default::SmartDefault;
 
 pub use self::object::*;
 pub use self::remote::*;
-use crate::catalog::{FieldError, KindMetadata, Ref, Resource, Scanner, VaultServer};
+use crate::catalog::{FieldError, KindMetadata, Ref, Resource, Scanner, Tenant, VaultServer};
+use crate::ids::Name;
 use crate::path::{PathError, VirtualPath};
 use crate::units::ByteSize;
 
@@ -22,6 +23,8 @@ use crate::units::ByteSize;
 #[serde(default)]
 #[schemars(transform = make_type_optional)]
 pub struct Storage {
+    /// The tenant that it belongs to. Only for the types `sftp`, `ftp`, `webdav` and `http`.
+    pub tenant: Option<Ref<Tenant>>,
     /// Keep interrupted uploads so that they can be resumed.
     #[default(true)]
     pub keep_partial_uploads: bool,
@@ -134,6 +137,7 @@ pub enum Durability {
 
 impl Resource for Storage {
     const METADATA: KindMetadata = KindMetadata {
+        allows_tenant: true,
         columns: &[
             ("NAME", "name"),
             ("TYPE", "spec.type"),
@@ -148,6 +152,10 @@ Examples:
   argosy storage create partner --type sftp --host sftp.example.org --username acme --generate-key",
         ..KindMetadata::new("storage", "storages", "Manage the storages that hold files")
     };
+
+    fn tenant(&self) -> Option<&Name> {
+        self.tenant.as_deref()
+    }
 
     fn dependent_defaults(spec: &Value) -> Value {
         match spec["type"].as_str() {

@@ -31,6 +31,8 @@ pub struct RemoteSettings {
     // Plain names, so that a compromised gateway can be deleted at once.
     #[schemars(length(max = 8), extend("uniqueItems" = true))]
     pub gateways: Vec<Name>,
+    /// Let the storage of a tenant connect to private and loopback addresses. Other storages always can.
+    pub allow_private_network: bool,
     /// The proxy through which the server is reached: `socks5://HOST:PORT` or `http://HOST:PORT`.
     #[schemars(length(min = 1, max = 300))]
     pub proxy: Option<String>,

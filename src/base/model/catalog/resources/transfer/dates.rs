@@ -26,7 +26,14 @@ pub fn expand_folder(field: &str, path: &VirtualPath, time: &ZonedDateTime) -> R
     let Ok(text) = str::from_utf8(path.as_bytes()) else {
         return Ok(path.clone());
     };
-    VirtualPath::parse(expand(field, text, time)?.as_bytes()).map_err(|error| FieldError::new(field, error))
+    let expanded = expand(field, text, time)?;
+    if expanded
+        .split('/')
+        .any(|name| name.starts_with("..") && name.trim_matches(['.', ' ']).is_empty())
+    {
+        return Err(FieldError::new(field, "has a date that would be written as `..`"));
+    }
+    VirtualPath::parse(expanded.as_bytes()).map_err(|error| FieldError::new(field, error))
 }
 
 pub(crate) fn expand_globs(field: &str, patterns: &mut [Pattern], time: &ZonedDateTime) -> Result<(), FieldError> {

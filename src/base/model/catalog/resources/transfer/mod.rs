@@ -22,7 +22,9 @@ pub(crate) use self::loops::check_transfers;
 pub use self::schedule::*;
 pub use self::source::*;
 pub use self::steps::*;
-use crate::catalog::{Calendar, FieldError, JobId, KindMetadata, NameTemplate, Ref, Resource, Script, Storage};
+use crate::catalog::{
+    Calendar, FieldError, JobId, KindMetadata, NameTemplate, Ref, Resource, Script, Storage, StoragePath, Tenant,
+};
 use crate::ids::Name;
 use crate::path::VirtualPath;
 use crate::units::{ByteSize, TimeSpan};
@@ -31,6 +33,9 @@ use crate::units::{ByteSize, TimeSpan};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Transfer {
+    /// The tenant that it belongs to.
+    #[serde(default)]
+    pub tenant: Option<Ref<Tenant>>,
     /// A paused transfer starts no further file.
     #[serde(default)]
     #[schemars(extend("x-filter" = true))]
@@ -201,6 +206,19 @@ impl Transfer {
             .map(|storage| storage.name())
     }
 
+    /// Iterates over the folders that the transfer reads and writes, with their dates unexpanded.
+    pub fn locations(&self) -> impl Iterator<Item = StoragePath> {
+        let destinations = self
+            .destinations
+            .iter()
+            .map(|to| StoragePath::new(&to.storage, &to.path));
+        let folders = self.archive.iter().chain(&self.error_folder);
+        let folders = folders.map(|to| StoragePath::new(to.storage.as_ref().unwrap_or(&self.source.storage), &to.path));
+        destinations
+            .chain(folders)
+            .chain([StoragePath::new(&self.source.storage, &self.source.path)])
+    }
+
     fn as_destination(&self, folder: &TransferArchive) -> TransferDestination {
         let storage = folder.storage.as_ref().unwrap_or(&self.source.storage);
         TransferDestination {
@@ -279,6 +297,7 @@ impl Transfer {
 
 impl Resource for Transfer {
     const METADATA: KindMetadata = KindMetadata {
+        allows_tenant: true,
         columns: &[
             ("NAME", "name"),
             ("FROM", "from"),
@@ -299,6 +318,10 @@ Examples:
   argosy transfer create clean-up --mode retention --from files:/archive --recursive true --min-age 90d --after delete",
         ..KindMetadata::new("transfer", "transfers", "Manage the transfers that push, pull and dispatch files")
     };
+
+    fn tenant(&self) -> Option<&Name> {
+        self.tenant.as_deref()
+    }
 
     fn validate(&mut self) -> Result<(), FieldError> {
         self.validate_mode()?;

@@ -1,0 +1,221 @@
+//! Stores a change that needs approval, and applies it once a second administrator has approved.
+
+use std::collections::BTreeMap;
+
+use argosy_state_machine::Change;
+
+use super::{Author, Catalog, Touched, actor_rights, authorize, prepare};
+use crate::catalog::limits::{
+    MAX_CLOSED_REQUESTS, MAX_PENDING_REQUEST_BYTES, MAX_PENDING_REQUESTS, MAX_REQUEST_SUMMARY_OBJECTS,
+    REQUEST_RETENTION,
+};
+use crate::catalog::tables::change_requests::{ChangeRequest, Person, RequestState, Verdict};
+use crate::catalog::{
+    Actor, Command, Decision, Denial, EncodedCommand, Justification, Kind, ObjectKey, Precondition, Rejection, Spec,
+    View, Violation,
+};
+
+impl Catalog {
+    /// Stores `command`, which would lead to `next`, as a change request.
+    pub(super) fn store_request(
+        &mut self,
+        revision: u64,
+        command: &EncodedCommand,
+        next: &View,
+    ) -> Result<Vec<Change>, Rejection> {
+        let (view, transaction) = (&self.view, &command.transaction);
+        let reason = transaction.approval.reason.clone().ok_or(Denial::ReasonRequired)?;
+        let requester = Person::of(view, &command.actor);
+        let (mut requests, mut changes) = (view.change_requests.all.clone(), Vec::new());
+        let (mut pending, mut bytes, mut closed) = (0, 0, 0);
+        for (id, request) in view.change_requests.all.iter().rev() {
+            if request.expires_at + REQUEST_RETENTION.0 < command.at {
+                changes.push(requests.delete(id));
+            } else if request.requester.is(&requester) {
+                let state = request.state(view, command.at);
+                closed += usize::from(state != RequestState::Pending);
+                if state == RequestState::Pending {
+                    (pending, bytes) = (pending + 1, bytes + request.command.len());
+                } else if closed > MAX_CLOSED_REQUESTS {
+                    changes.push(requests.delete(id));
+                } else if state != request.stored_state {
+                    changes.push(requests.put(*id, request.close(state, None)));
+                }
+            }
+        }
+        if pending >= MAX_PENDING_REQUESTS || bytes >= MAX_PENDING_REQUEST_BYTES {
+            return Err(Violation::TooManyChangeRequests.into());
+        }
+        let keys = Vec::from_iter(transaction.keys());
+        let versions = [view, next].into_iter().flat_map(|view| {
+            keys.iter()
+                .filter(|key| view.contains(key.kind, &key.name))
+                .map(|key| view.tenant_of(key))
+        });
+        let request = ChangeRequest {
+            id: revision,
+            requested_by: command.actor.to_string(),
+            requester,
+            requested_at: command.at,
+            expires_at: command.at + view.settings().approval.lifetime.0,
+            reason,
+            objects: keys.iter().take(MAX_REQUEST_SUMMARY_OBJECTS).cloned().collect(),
+            object_count: keys.len(),
+            tenants: versions.collect(),
+            stored_state: RequestState::Pending,
+            verdict: None,
+            reviewed: reviewed_objects(view, command),
+            command: String::from_utf8_lossy(&command.to_bytes()).into_owned(),
+        };
+        changes.push(requests.put(revision, request));
+        self.view.change_requests.all = requests;
+        Ok(changes)
+    }
+
+    /// Closes a change request, and applies it if `decision` approves.
+    pub(super) fn decide(
+        &mut self,
+        revision: u64,
+        command: &Command,
+        decision: &Decision,
+    ) -> Result<Vec<Change>, Rejection> {
+        let (view, id) = (&self.view, decision.request);
+        let rights = actor_rights(view, &command.actor, command.at)?;
+        let request = view
+            .change_requests
+            .all
+            .get(&id)
+            .filter(|request| request.is_visible_to(&rights));
+        let request = request.ok_or(Violation::UnknownChangeRequest { id })?.clone();
+        let state = request.state(view, command.at);
+        let requested = request.command().filter(|_| state == RequestState::Pending);
+        let requested = requested.ok_or(Violation::ChangeRequestClosed { id, state })?;
+        let (person, from) = (Person::of(view, &command.actor), requested.from);
+        let requested = requested.on_behalf_of(command);
+        let (state, mut changes) = if decision.approves {
+            if person.is(&request.requester) {
+                return Err(Denial::OwnRequest.into());
+            } else if !person.is_independent_of(&request.requester) {
+                return Err(Denial::RelatedApprover {
+                    requester: request.requested_by.clone(),
+                }
+                .into());
+            }
+            let justification = Justification {
+                reason: Some(request.reason.clone()),
+                change_request: Some(id),
+                approved_by: Some(command.actor.to_string()),
+                emergency_override: false,
+            };
+            let author = Author {
+                name: request.requested_by.clone(),
+                from,
+                person: Some(request.requester.clone()),
+                justification,
+            };
+            let prepared = prepare(view, revision, &requested, &author.name)?;
+            (
+                RequestState::Approved,
+                self.commit(revision, &requested, &author, prepared),
+            )
+        } else if person.is(&request.requester) {
+            (RequestState::Withdrawn, Vec::new())
+        } else {
+            authorize(view, &requested)?;
+            (RequestState::Rejected, Vec::new())
+        };
+        let reason = command.transaction.approval.reason.clone();
+        let verdict = Verdict {
+            by: command.actor.to_string(),
+            at: command.at,
+            reason,
+            revision,
+        };
+        changes.push(
+            self.view
+                .change_requests
+                .all
+                .put(id, request.close(state, Some(verdict))),
+        );
+        Ok(changes)
+    }
+}
+
+/// Returns the present state of the objects that `command` changes, and of all that they will refer to, because those
+/// decide what the change means. A request also ends with the credential and the role with which it was made.
+fn reviewed_objects(view: &View, command: &Command) -> Vec<(ObjectKey, Precondition)> {
+    let transaction = &command.transaction;
+    let references = transaction.puts.iter().flat_map(|(_, spec)| spec.references());
+    let expected = transaction.expected.iter().map(|(key, _)| key.clone());
+    let state = |key: ObjectKey| (key.clone(), Precondition::exactly(view.revision_of(&key)));
+    let mut reviewed = BTreeMap::from_iter(
+        transaction
+            .keys()
+            .chain(expected)
+            .chain(command.actor.credential_objects())
+            .map(state),
+    );
+    // A tenant only sets limits, which are checked again. A certificate is renewed by the cluster.
+    let is_relevant = |key: &ObjectKey| !matches!(key.kind, Kind::Tenant | Kind::Certificate);
+    let mut pending = Vec::from_iter(references.filter(is_relevant));
+    while let Some(key) = pending.pop() {
+        if !reviewed.contains_key(&key) {
+            pending.extend(
+                view.object(&key)
+                    .into_iter()
+                    .flat_map(|object| object.spec.references())
+                    .filter(is_relevant),
+            );
+            reviewed.extend([state(key)]);
+        }
+    }
+    reviewed.into_iter().collect()
+}
+
+/// Returns the person who makes a change without approval, unless that says nothing about who knows a credential.
+pub(super) fn issuer(view: &View, command: &Command) -> Option<Person> {
+    let is_person = match command.actor {
+        Actor::Administrator { .. } | Actor::Session(_) => true,
+        // Every cluster is set up through the local socket.
+        Actor::Root { .. } => command.transaction.approval.is_from_socket && view.approval_settings().is_some(),
+        Actor::Account { .. } => false,
+    };
+    is_person.then(|| Person::of(view, &command.actor))
+}
+
+/// Records who has issued the credentials of administrators among `touched`, and returns the changed rows.
+pub(super) fn record_issuers(
+    before: &View,
+    next: &mut View,
+    touched: &Touched,
+    person: Option<&Person>,
+) -> Vec<Change> {
+    let mut changes = Vec::new();
+    let is_relevant = |kind| matches!(kind, Kind::Administrator | Kind::ApiToken | Kind::IdentityProvider);
+    for (key, put) in touched.iter().filter(|(key, _)| is_relevant(key.kind)) {
+        let is_issued = match (
+            before.object(key).map(|object| object.spec),
+            put.as_ref().map(|put| &put.object.spec),
+        ) {
+            (_, None) => {
+                changes.extend(next.change_requests.remove_issuers(key));
+                false
+            }
+            (Some(Spec::Administrator(old)), Some(Spec::Administrator(new))) => {
+                new.password.is_some() && old.password != new.password
+            }
+            (Some(Spec::ApiToken(old)), Some(Spec::ApiToken(new))) => {
+                old.secret_hash != new.secret_hash || old.administrator != new.administrator
+            }
+            (old, Some(_)) => old.is_none(),
+        };
+        // The users of one provider must be able to approve each other's requests.
+        let needed_approval = before.approval_settings().is_some() && key.kind != Kind::IdentityProvider;
+        changes.extend(
+            person
+                .filter(|_| is_issued)
+                .map(|person| next.change_requests.add_issuer(key, person, needed_approval)),
+        );
+    }
+    changes
+}

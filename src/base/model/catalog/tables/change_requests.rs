@@ -1,0 +1,283 @@
+//! The changes that wait for a second administrator, and what is needed to tell that this is another person.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use argosy_state_machine::{Change, CodecError};
+use serde::{Deserialize, Serialize};
+
+use super::{Row, Table};
+use crate::catalog::{Actor, AdminUser, EncodedCommand, Kind, ObjectKey, Precondition, Rights, TenantSet, View};
+use crate::clock::UnixMillis;
+use crate::ids::Name;
+
+/// Stands for everyone who uses the local socket of a node. No administrator can have this name.
+const SOCKET_USER: &str = "/socket";
+
+/// The change requests, and the issuers of administrators' credentials. Cloning is cheap.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ChangeRequests {
+    /// The requests by their IDs.
+    pub all: Table<ChangeRequest, Arc<ChangeRequest>>,
+    issuers: Table<Issuers>,
+}
+
+impl ChangeRequests {
+    /// Loads a stored row. Returns `false` if it belongs to another table.
+    pub(crate) fn restore(&mut self, key: &[u8], row: &[u8]) -> Result<bool, CodecError> {
+        Ok(self.all.restore(key, row)? || self.issuers.restore(key, row)?)
+    }
+
+    /// Records that `person` has created the administrator, token or provider `key`, or has set its secret.
+    pub(crate) fn add_issuer(&mut self, key: &ObjectKey, person: &Person, needed_approval: bool) -> Change {
+        let mut issuers = self.issuers_of(key);
+        issuers.merge(&person.issuers);
+        *issuers.0.entry(person.name.clone()).or_default() |= needed_approval;
+        self.issuers.put(Issuers::key(key), issuers)
+    }
+
+    /// Forgets the issuers of an object that has been deleted.
+    pub(crate) fn remove_issuers(&mut self, key: &ObjectKey) -> Option<Change> {
+        let key = Issuers::key(key);
+        self.issuers.contains_key(&key).then(|| self.issuers.delete(&key))
+    }
+
+    fn issuers_of(&self, key: &ObjectKey) -> Issuers {
+        self.issuers.get(&Issuers::key(key)).cloned().unwrap_or_default()
+    }
+}
+
+/// The people who may know a credential, because they or an administrator of their making issued it. The value tells
+/// whether they did so while changes needed approval.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Issuers(BTreeMap<String, bool>);
+
+impl Row for Issuers {
+    type Key = String;
+    const PREFIX: &str = "issuers/";
+}
+
+impl Issuers {
+    fn key(object: &ObjectKey) -> String {
+        format!("{}/{}", object.kind, object.name)
+    }
+
+    fn merge(&mut self, other: &Self) {
+        for (name, needed_approval) in &other.0 {
+            *self.0.entry(name.clone()).or_default() |= needed_approval;
+        }
+    }
+}
+
+impl Actor {
+    /// Returns the administrator, token and provider from which the actor has its rights.
+    pub(crate) fn credential_objects(&self) -> Vec<ObjectKey> {
+        match self {
+            Self::Root { .. } | Self::Account { .. } => Vec::new(),
+            Self::Administrator { name, token, .. } => vec![
+                ObjectKey::new(Kind::Administrator, name),
+                ObjectKey::new(Kind::ApiToken, token),
+            ],
+            Self::Session(session) => match &session.user {
+                AdminUser::Local { name, .. } => vec![ObjectKey::new(Kind::Administrator, name)],
+                AdminUser::Link { issuer, .. } => issuer.credential_objects(),
+                AdminUser::External(identity) => vec![ObjectKey::new(Kind::IdentityProvider, &identity.provider)],
+            },
+        }
+    }
+}
+
+/// Who is, or may be, behind a credential.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Person {
+    /// In lower case and without a provider, because a local administrator and a directory user may be the same person.
+    name: String,
+    /// The `administrator` object, if there is one.
+    pub administrator: Option<Name>,
+    issuers: Issuers,
+}
+
+impl Person {
+    /// Identifies the person behind `actor`.
+    pub fn of(view: &View, actor: &Actor) -> Self {
+        let mut person = match actor {
+            Actor::Root { .. } | Actor::Account { .. } => Self::named(SOCKET_USER),
+            Actor::Administrator { name, .. } => Self::administrator(view, name),
+            Actor::Session(session) => match &session.user {
+                AdminUser::Local { name, .. } => Self::administrator(view, name),
+                AdminUser::Link { issuer, .. } => Self::of(view, issuer),
+                AdminUser::External(identity) => Self {
+                    issuers: view
+                        .change_requests
+                        .issuers_of(&ObjectKey::new(Kind::IdentityProvider, &identity.provider)),
+                    ..Self::named(identity.username.as_str())
+                },
+            },
+        };
+        if let Actor::Administrator { token, .. } = actor {
+            person
+                .issuers
+                .merge(&view.change_requests.issuers_of(&ObjectKey::new(Kind::ApiToken, token)));
+        }
+        person
+    }
+
+    /// Identifies the administrator `name`, who has signed in with a password.
+    pub fn administrator(view: &View, name: &Name) -> Self {
+        Self {
+            administrator: Some(name.clone()),
+            issuers: view
+                .change_requests
+                .issuers_of(&ObjectKey::new(Kind::Administrator, name)),
+            ..Self::named(name.as_str())
+        }
+    }
+
+    fn named(name: &str) -> Self {
+        Self {
+            name: name.to_lowercase(),
+            administrator: None,
+            issuers: Issuers::default(),
+        }
+    }
+
+    /// Returns whether both have the same name.
+    pub fn is(&self, other: &Self) -> bool {
+        self.name == other.name
+    }
+
+    /// Returns whether neither has issued the other's credential, and nobody has issued both.
+    ///
+    /// Whoever set up the cluster has issued all credentials, so a common issuer counts only since approval is needed.
+    pub fn is_independent_of(&self, other: &Self) -> bool {
+        let (own, theirs) = (&self.issuers.0, &other.issuers.0);
+        let is_common = |(name, needed_approval): (&String, &bool)| {
+            name != SOCKET_USER && theirs.get(name).is_some_and(|also| *also || *needed_approval)
+        };
+        !self.is(other)
+            && !own.contains_key(&other.name)
+            && !theirs.contains_key(&self.name)
+            && !own.iter().any(is_common)
+    }
+}
+
+/// The state of a change request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum RequestState {
+    /// It waits for a decision.
+    Pending,
+    /// It was approved and applied.
+    Approved,
+    /// Another administrator has rejected it.
+    Rejected,
+    /// The requester has taken it back.
+    Withdrawn,
+    /// Nobody has decided in time.
+    Expired,
+    /// One of its objects, or one that they refer to, has changed; or the requester's administrator object, token or provider has.
+    Outdated,
+}
+
+impl std::fmt::Display for RequestState {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.serialize(f)
+    }
+}
+
+/// How a change request was decided.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
+pub struct Verdict {
+    /// The administrator who decided.
+    pub by: String,
+    /// The time of the decision.
+    pub at: UnixMillis,
+    /// The reason that the administrator gave.
+    pub reason: Option<String>,
+    /// The revision of the decision. After an approval, the history has the change under it.
+    pub revision: u64,
+}
+
+/// A change that needs approval.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ChangeRequest {
+    /// The revision at which it was stored.
+    pub id: u64,
+    /// The requester, as the history names them.
+    pub requested_by: String,
+    /// Who may be behind the requester's credential.
+    pub requester: Person,
+    /// When it was made.
+    pub requested_at: UnixMillis,
+    /// It cannot be approved from this time on.
+    pub expires_at: UnixMillis,
+    /// Why the change is wanted.
+    pub reason: String,
+    /// The first of the objects that it changes.
+    pub objects: Vec<ObjectKey>,
+    /// The number of all of them.
+    pub object_count: usize,
+    /// The tenants of those objects, or `None` if one of them belongs to no tenant.
+    pub tenants: Option<TenantSet>,
+    /// The state as it was last stored. See [`Self::state`].
+    pub(crate) stored_state: RequestState,
+    /// The decision, if there is one.
+    pub verdict: Option<Verdict>,
+    /// The objects that were reviewed, as they must still be.
+    pub(crate) reviewed: Vec<(ObjectKey, Precondition)>,
+    /// The encoded command, with its secrets sealed. It is emptied when the request is closed.
+    pub(crate) command: String,
+}
+
+impl Row for ChangeRequest {
+    type Key = u64;
+    const PREFIX: &str = "change-request/";
+}
+
+impl ChangeRequest {
+    /// Returns the state in `view` at the time `now`.
+    pub fn state(&self, view: &View, now: UnixMillis) -> RequestState {
+        if self.stored_state != RequestState::Pending {
+            self.stored_state
+        } else if self.expires_at <= now {
+            RequestState::Expired
+        } else if self.changed_object(view).is_some() {
+            RequestState::Outdated
+        } else {
+            RequestState::Pending
+        }
+    }
+
+    /// Returns an object that is no longer as it was when the request was made.
+    pub fn changed_object(&self, view: &View) -> Option<&ObjectKey> {
+        let changed = self
+            .reviewed
+            .iter()
+            .find(|(key, expected)| !expected.is_met_by(view.revision_of(key)));
+        changed.map(|(key, _)| key)
+    }
+
+    /// Returns the requested command, unless the request has been closed.
+    pub fn command(&self) -> Option<EncodedCommand> {
+        EncodedCommand::from_bytes(self.command.as_bytes()).ok()
+    }
+
+    /// Returns whether an administrator with `rights` may see every object of the request.
+    pub fn is_visible_to(&self, rights: &Rights) -> bool {
+        match &self.tenants {
+            Some(tenants) => tenants.iter().all(|tenant| rights.covers(Some(tenant))),
+            None => rights.covers(None),
+        }
+    }
+
+    /// Returns the request in a final state, without its content.
+    pub(crate) fn close(&self, stored_state: RequestState, verdict: Option<Verdict>) -> Self {
+        Self {
+            stored_state,
+            verdict,
+            reviewed: Vec::new(),
+            command: String::new(),
+            ..self.clone()
+        }
+    }
+}

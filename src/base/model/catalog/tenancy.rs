@@ -1,0 +1,200 @@
+//! What an administrator who is limited to tenants may do and see.
+//!
+//! `rules::tenants` keeps a tenant's objects within its boundary, whoever changes them.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::{AdminRole, Kind, Object, ObjectKey, Ref, Service, Settings, Spec, StoragePath, Tenant, TotpOwner, View};
+use crate::ids::Name;
+
+/// The names of tenants.
+pub type TenantSet = BTreeSet<Name>;
+
+/// What an administrator may do.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Rights {
+    /// At most `operator` if there are `tenants`.
+    pub role: AdminRole,
+    /// The tenants to which the role is limited, or `None` if it applies to the whole cluster. An empty set allows nothing.
+    pub tenants: Option<TenantSet>,
+}
+
+impl From<AdminRole> for Rights {
+    fn from(role: AdminRole) -> Self {
+        Self { role, tenants: None }
+    }
+}
+
+impl Rights {
+    /// Narrows the rights to `tenants`, unless that list is empty.
+    #[must_use]
+    pub fn limited_to(self, tenants: &[Ref<Tenant>]) -> Self {
+        if tenants.is_empty() {
+            return self;
+        }
+        let tenants = tenants.iter().map(Ref::name).filter(|tenant| self.covers(Some(tenant)));
+        Self {
+            role: self.role.min(AdminRole::Operator),
+            tenants: Some(tenants.cloned().collect()),
+        }
+    }
+
+    /// Returns whether the role applies to what belongs to `tenant`, or to no tenant.
+    pub fn covers(&self, tenant: Option<&Name>) -> bool {
+        self.tenants
+            .as_ref()
+            .is_none_or(|own| tenant.is_some_and(|tenant| own.contains(tenant)))
+    }
+
+    /// Returns the role that stands for `required` in an operation that is open to tenants. Their operators own them.
+    pub fn needed_for(&self, required: AdminRole) -> AdminRole {
+        if self.tenants.is_some() {
+            required.min(AdminRole::Operator)
+        } else {
+            required
+        }
+    }
+
+    /// Returns whether some objects of `kind` may be changed.
+    pub fn may_write(&self, kind: Kind) -> bool {
+        let metadata = kind.metadata();
+        self.role >= self.needed_for(metadata.write_role) && (self.tenants.is_none() || metadata.allows_tenant)
+    }
+}
+
+impl View {
+    /// Returns the tenant that an object belongs to. A second factor belongs to that of its account.
+    pub fn tenant_of(&self, key: &ObjectKey) -> Option<Name> {
+        match key.kind {
+            _ if self.tenants.is_empty() => None,
+            Kind::Totp => self.tenant_of(&TotpOwner::parse(key.name.as_str())?.parent()),
+            kind => self.objects(kind).tenant(key.name.as_str()),
+        }
+    }
+
+    /// Returns the tenant `name`, as the field `tenant` of an object has it.
+    pub fn tenant(&self, name: Option<&Ref<Tenant>>) -> Option<&Tenant> {
+        Some(&self.tenants.get(name?.name())?.spec)
+    }
+
+    /// Returns whether `location` is in a folder or on a storage of one of the tenants in this view.
+    pub fn is_in_tenant(&self, location: &StoragePath) -> bool {
+        self.tenant_of(&ObjectKey::new(Kind::Storage, &location.storage))
+            .is_some()
+            || self.tenants.values().any(|tenant| tenant.spec.contains(location))
+    }
+
+    /// Returns what the administrators of `tenants` see: the objects of these tenants, and those that they may use.
+    ///
+    /// The result is for reading only. Its `operational` state is still that of the whole cluster.
+    pub fn for_tenants(&self, tenants: &TenantSet) -> Self {
+        let mut view = Self {
+            revision: self.revision,
+            accounts: self.accounts.of_tenants(tenants),
+            last_used: self.last_used.clone(),
+            operational: self.operational.clone(),
+            ..Self::default()
+        };
+        let mut pending = Vec::from_iter(tenants.iter().map(|name| ObjectKey::new(Kind::Tenant, name)));
+        for kind in Kind::ALL
+            .into_iter()
+            .filter(|kind| kind.metadata().allows_tenant && *kind != Kind::Account)
+        {
+            for object in self
+                .objects(kind)
+                .names_in(tenants)
+                .into_iter()
+                .filter_map(|name| self.objects(kind).object(name))
+            {
+                view.copy(&object);
+            }
+        }
+        while let Some(key) = pending.pop() {
+            let Some(object) = self.object(&key).filter(|_| !view.contains(key.kind, &key.name)) else {
+                continue;
+            };
+            view.copy(&object);
+            // What a shared group inherits also decides the access of its members.
+            let is_inherited = |to: &ObjectKey| matches!(to.kind, Kind::Group | Kind::GrantSet);
+            let references = object
+                .spec
+                .references()
+                .into_iter()
+                .filter(|to| to.kind != Kind::Service);
+            pending.extend(references.filter(|to| key.kind == Kind::Tenant || is_inherited(to)));
+        }
+        for name in self
+            .objects(Kind::Account)
+            .names_in(tenants)
+            .into_iter()
+            .take_while(|_| !self.totps.is_empty())
+        {
+            if let Some(totp) = self.totps.get(&format!("account:{name}")) {
+                view.totps.insert(totp.name.clone(), totp.clone());
+            }
+        }
+        for service in self.services.values() {
+            if let Some(spec) = view.visible_service(service) {
+                // Partners need their fingerprints.
+                for key in spec.host_keys.iter().filter_map(|name| self.host_keys.get(name.name())) {
+                    view.host_keys.insert(key.name.clone(), key.clone());
+                }
+                view.services.insert(
+                    service.name.clone(),
+                    Arc::new(Object::clone(service).map_spec(|_| spec)),
+                );
+            }
+        }
+        for settings in self.settings.values() {
+            let visible = Object::clone(settings).map_spec(|spec| view.visible_settings(spec));
+            view.settings.insert(settings.name.clone(), Arc::new(visible));
+        }
+        view
+    }
+
+    /// Adds an object that is not an account.
+    fn copy(&mut self, object: &Object<Spec>) {
+        self.objects_mut(object.spec.kind()).store(object, &Arc::default());
+    }
+
+    /// Returns a service without the users that this view lacks, or `None` if it is only for others.
+    fn visible_service(&self, service: &Object<Service>) -> Option<Service> {
+        let mut spec = service.spec.clone();
+        let is_for_everyone = |spec: &Service| spec.accounts.is_empty() && spec.groups.is_empty();
+        spec.accounts.retain(|name| self.accounts.contains_key(name));
+        spec.groups.retain(|name| self.groups.contains_key(name.name()));
+        spec.identity_providers = None;
+        let is_used = self
+            .tenants
+            .values()
+            .any(|tenant| tenant.spec.uses_service(&service.name));
+        (is_used && is_for_everyone(&spec) == is_for_everyone(&service.spec)).then_some(spec)
+    }
+
+    /// Returns the settings that concern the tenants in this view, and the defaults of the others.
+    fn visible_settings(&self, mut all: Settings) -> Settings {
+        all.approval
+            .tenants
+            .retain(|name| self.tenants.contains_key(name.name()));
+        all.approval.notify.clear();
+        all.mfa.required_for.retain_mut(|rule| {
+            let is_for_everyone = rule.groups.is_empty();
+            rule.groups.retain(|name| self.groups.contains_key(name.name()));
+            is_for_everyone || !rule.groups.is_empty()
+        });
+        Settings {
+            public_host: all.public_host,
+            organization: all.organization,
+            time_zone: all.time_zone,
+            temporary_names: all.temporary_names,
+            max_inactivity: all.max_inactivity,
+            passwords: all.passwords,
+            mfa: all.mfa,
+            mail: all.mail,
+            audit: all.audit,
+            approval: all.approval,
+            ..Settings::default()
+        }
+    }
+}

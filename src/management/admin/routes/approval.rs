@@ -1,0 +1,211 @@
+//! `/api/v1/change-requests`: lists, reviews, approves and rejects the changes that need a second administrator.
+
+use std::sync::Arc;
+
+use argosy_api::approval::{
+    self as api, ApproveChangeRequest, GetChangeRequest, ListChangeRequests, RejectChangeRequest, RequestPage,
+    RequestReview, RequestState,
+};
+use argosy_api::changes::{Action, Changed, DesiredObject, Plan};
+use argosy_api::options::{Consistency, ReadOptions};
+use argosy_api::{Problem, ProblemCode};
+use argosy_model::catalog::tables::change_requests::ChangeRequest;
+use argosy_model::catalog::{ApprovalOptions, Decision, Kind, ObjectKey, Outcome, Spec, Transaction, Violation};
+use argosy_node::local_user;
+use argosy_util::crypto::sha256;
+use futures_util::FutureExt;
+use serde_json::json;
+
+use crate::changes::approval::describe;
+use crate::changes::enforced::{self, EnforcementTarget};
+use crate::changes::{plan, propose};
+use crate::request::dispatch::{Call, Route, route};
+use crate::request::options::{self, cut_page, page_size, read_view};
+use crate::security::authn::Caller;
+use crate::{dto, limits, problem};
+
+pub(super) fn routes() -> Vec<Route> {
+    vec![route(list), route(show), route(approve), route(reject)]
+}
+
+async fn list(
+    call: Call,
+    ListChangeRequests { read, filter, page }: ListChangeRequests,
+) -> Result<RequestPage, Problem> {
+    let (limit, after) = (page_size(&page), options::cursor(&page, |text| text.parse().ok())?);
+    read_view(&call, &read).await?;
+    let (view, now) = (call.node.view(), call.node.clock.now());
+    let all = view
+        .change_requests
+        .all
+        .range(..after.unwrap_or(u64::MAX))
+        .rev()
+        .map(|(_, request)| request);
+    let visible = all
+        .filter(|request| request.is_visible_to(&call.caller.rights))
+        .map(|request| describe(&view, request, now));
+    let selected = visible.filter(|request| filter.state.is_none_or(|state| state == request.state));
+    let mut requests = Vec::from_iter(selected.take(limit + 1));
+    let next = cut_page(&mut requests, limit).map(|last| last.id.to_string());
+    Ok(RequestPage { requests, next })
+}
+
+async fn find(call: &Call, id: u64, read: &ReadOptions) -> Result<Arc<ChangeRequest>, Problem> {
+    read_view(call, read).await?;
+    let request = call.node.view().change_requests.all.get(&id).cloned();
+    let missing = || problem::from_rejection(&Violation::UnknownChangeRequest { id }.into());
+    request
+        .filter(|request| request.is_visible_to(&call.caller.rights))
+        .ok_or_else(missing)
+}
+
+/// Returns what the request would change, unless it is no longer pending.
+fn pending_transaction(call: &Call, request: &ChangeRequest) -> Option<Transaction> {
+    let is_pending = request.state(&call.node.view(), call.node.clock.now()) == RequestState::Pending;
+    Some(request.command().filter(|_| is_pending)?.transaction.clone())
+}
+
+/// Plans `transaction` as far as the caller sees its effects, whether or not the caller could make it.
+async fn review(call: &Call, transaction: Transaction) -> Result<Plan, Problem> {
+    let reader = Caller {
+        actor: local_user::node_actor(&call.node.name),
+        approval: ApprovalOptions::default(),
+        ..call.caller.clone()
+    };
+    Ok(plan::dry_run(call, &reader, transaction)
+        .boxed()
+        .await?
+        .details
+        .plan
+        .unwrap_or_default())
+}
+
+/// Identifies the effects of a plan. Warnings are left out, because they depend on other servers.
+fn digest(plan: &Plan) -> String {
+    let changes = Vec::from_iter(
+        plan.changes
+            .iter()
+            .map(|change| (change.kind, &change.name, change.action, &change.fields)),
+    );
+    hex::encode(sha256(json!([changes, plan.access]).to_string().as_bytes()))
+}
+
+fn decision(request: u64, approves: bool) -> Transaction {
+    Transaction {
+        decision: Some(Decision { request, approves }),
+        ..Transaction::default()
+    }
+}
+
+async fn show(call: Call, GetChangeRequest { id, read }: GetChangeRequest) -> Result<RequestReview, Problem> {
+    let (request, view) = (find(&call, id, &read).await?, call.node.view());
+    let transaction = pending_transaction(&call, &request);
+    let objection = |approves| {
+        let proposal = call
+            .node
+            .propose(decision(id, approves))
+            .by(call.caller.actor.clone(), None);
+        let Outcome::Rejected(rejection) = proposal.dry_run(&view) else {
+            return None;
+        };
+        Some(propose::rejection_to_problem(
+            &call,
+            &call.caller,
+            &rejection,
+            &transaction.clone().unwrap_or_default(),
+        ))
+    };
+    let mut shown = RequestReview {
+        request: describe(&view, &request, call.node.clock.now()),
+        plan: None,
+        created: Vec::new(),
+        digest: None,
+        obstacle: objection(true).map(|problem| problem.to_string()),
+        can_reject: objection(false).is_none(),
+    };
+    let Some(transaction) = transaction else {
+        let changed = request
+            .changed_object(&view)
+            .filter(|key| call.view().contains(key.kind, &key.name));
+        shown.obstacle = changed.map(|key| format!("{key} has changed since the request was made"));
+        return Ok(shown);
+    };
+    let plan = match review(&call, transaction.clone()).await {
+        Ok(plan) => plan,
+        Err(mut problem) => {
+            shown.obstacle.get_or_insert(problem.to_string());
+            problem.members.plan.take().unwrap_or_default()
+        }
+    };
+    let is_created = |key: ObjectKey| {
+        let position = plan
+            .changes
+            .binary_search_by_key(&(key.kind, &key.name), |change| (change.kind, &change.name));
+        position.is_ok_and(|index| plan.changes[index].action == Action::Create)
+    };
+    for (name, spec) in transaction
+        .puts
+        .iter()
+        .filter(|(name, spec)| is_created(ObjectKey::new(spec.kind(), name)))
+    {
+        shown.created.push(DesiredObject {
+            kind: spec.kind(),
+            name: name.clone(),
+            spec: dto::spec_without_defaults(spec),
+        });
+    }
+    Ok(RequestReview {
+        digest: Some(digest(&plan)),
+        plan: Some(plan),
+        ..shown
+    })
+}
+
+async fn approve(
+    call: Call,
+    ApproveChangeRequest { id, write, approval }: ApproveChangeRequest,
+) -> Result<Changed, Problem> {
+    let (wait, request) = (options::wait(&write)?, find(&call, id, &ReadOptions::default()).await?);
+    // The catalog says why a request that is not pending cannot be approved.
+    let transaction = pending_transaction(&call, &request).unwrap_or_default();
+    propose::check_safety(&call, &call.caller, &transaction).await?;
+    for (name, spec) in &transaction.puts {
+        let usable = super::rollback::check_secrets(&call, &ObjectKey::new(spec.kind(), name), spec).await;
+        usable.map_err(|problem| problem.with_hint("request the change again"))?;
+    }
+    if let Some(reviewed) = approval.digest.filter(|_| transaction.keys().next().is_some())
+        && reviewed != digest(&review(&call, transaction.clone()).await?)
+    {
+        let detail = "the change would now have other effects than those that you reviewed; nothing was changed";
+        return Err(Problem::new(ProblemCode::PreconditionFailed, detail).with_hint("review it again"));
+    }
+    let new_account = match &transaction.puts[..] {
+        [(name, Spec::Account(_))] if !call.view().contains(Kind::Account, name) => Some(name),
+        _ => None,
+    };
+    let revision = propose::commit(&call, &call.caller, decision(id, true)).await?;
+    let mut changed = Changed {
+        revision,
+        ..Changed::default()
+    };
+    if let Some(name) = new_account {
+        let _ = call.node.applied(revision, limits::READ_DEADLINE).await;
+        changed.warnings = super::access::create_granted_folders(&call, name).await;
+    }
+    if let Some(wait) = wait {
+        let objects = enforced::affected_objects(&call.view(), &transaction);
+        changed.enforced = enforced::wait_for_members(&call, &EnforcementTarget { revision, objects }, wait).await;
+    }
+    Ok(changed)
+}
+
+async fn reject(call: Call, RejectChangeRequest { id }: RejectChangeRequest) -> Result<api::ChangeRequest, Problem> {
+    find(&call, id, &ReadOptions::default()).await?;
+    let revision = propose::commit(&call, &call.caller, decision(id, false)).await?;
+    let local = ReadOptions {
+        consistency: Consistency::Local,
+        min_revision: Some(revision),
+    };
+    let request = find(&call, id, &local).await?;
+    Ok(describe(&call.node.view(), &request, call.node.clock.now()))
+}

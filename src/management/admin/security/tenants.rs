@@ -1,0 +1,127 @@
+//! Keeps an administrator who is limited to tenants from learning of anything else.
+//!
+//! The catalog rejects changes outside those tenants. Reads use [`Call::view`](crate::request::dispatch::Call::view),
+//! and this module covers what is not in a view.
+
+use argosy_api::operation::{Declaration, Requirement};
+use argosy_api::{Problem, ProblemCode};
+use argosy_events::tracking::{TrackedFile, TrackingState};
+use argosy_model::catalog::{Kind, ObjectKey, Transaction, View};
+use argosy_model::ids::Name;
+
+use super::authn::Caller;
+use crate::{AdminApi, limits};
+
+/// Fails unless the operation is open to `caller`. `kind` is the one in its path.
+pub fn check_operation(caller: &Caller, operation: &Declaration, kind: Option<Kind>) -> Result<(), Problem> {
+    match kind {
+        _ if caller.tenants().is_none() || (operation.requirement)(kind) == Requirement::Public => Ok(()),
+        _ if !operation.is_open_to_tenants => {
+            let detail = format!("this operation concerns the whole cluster, but {caller} is limited to tenants");
+            Err(Problem::new(ProblemCode::Forbidden, detail))
+        }
+        Some(kind) if operation.method != "GET" => caller.require_write(kind),
+        _ => Ok(()),
+    }
+}
+
+/// Fails if an operation such as `/transfers/{name}/run` names an object that is not the caller's. A shared object
+/// can be read.
+pub async fn check_subject(
+    api: &AdminApi,
+    caller: &Caller,
+    operation: &Declaration,
+    name: Option<&str>,
+) -> Result<(), Problem> {
+    let collection = operation.path.split('/').nth(3);
+    let kind = Kind::ALL
+        .into_iter()
+        .find(|kind| Some(kind.metadata().plural) == collection);
+    let (Some(_), Some(kind), Some(Ok(name))) = (caller.tenants(), kind, name.map(Name::parse)) else {
+        return Ok(());
+    };
+    let (key, is_read) = (ObjectKey { kind, name }, operation.method == "GET");
+    if !api.node.view().contains(kind, &key.name) {
+        // The handler may find an object that this node does not know yet.
+        let _ = api.node.linearize(limits::READ_DEADLINE).await;
+    }
+    let view = api.node.view();
+    if !view.contains(kind, &key.name) || caller.rights.covers(view.tenant_of(&key).as_ref()) {
+        Ok(())
+    } else if !caller.visible(view).contains(kind, &key.name) {
+        Err(Problem::not_found(kind, &key.name))
+    } else if is_read {
+        Ok(())
+    } else {
+        Err(Problem::new(
+            ProblemCode::Forbidden,
+            format!("{key} is shared, so only an owner may do this"),
+        ))
+    }
+}
+
+/// Removes the names of the objects that `caller` cannot see from the rejection of `transaction`.
+///
+/// Names that the caller has given stay, because hiding one would show that it exists.
+pub fn redact(api: &AdminApi, caller: &Caller, transaction: &Transaction, mut problem: Problem) -> Problem {
+    if caller.tenants().is_none() {
+        return problem;
+    }
+    let (all, visible) = (api.node.view(), caller.visible(api.node.view()));
+    let specs = || transaction.puts.iter().map(|(_, spec)| spec);
+    let keys = transaction
+        .keys()
+        .chain(transaction.expected.iter().map(|(key, _)| key.clone()));
+    let mut given = Vec::from_iter(
+        keys.chain(specs().flat_map(|spec| spec.references()))
+            .map(|key| key.name),
+    );
+    given.extend(specs().flat_map(|spec| spec.gateways()).cloned());
+    let has = |view: &View, name: &Name| Kind::ALL.into_iter().any(|kind| view.contains(kind, name));
+    let is_hidden = |name: &Name| has(&all, name) && !has(&visible, name) && !given.contains(name);
+    for text in [&mut problem.detail].into_iter().chain(&mut problem.hint) {
+        let parts = text
+            .split('`')
+            .enumerate()
+            .map(|(index, part)| match Name::parse(part) {
+                Ok(name) if index % 2 == 1 && is_hidden(&name) => "(outside your tenants)".to_owned(),
+                _ if index % 2 == 1 => format!("`{part}`"),
+                _ => part.to_owned(),
+            });
+        *text = parts.collect();
+    }
+    problem
+        .members
+        .used_by
+        .take_if(|key| !visible.contains(key.kind, &key.name));
+    problem
+}
+
+/// Returns whether `view` has the local account that an event or a list names as `NAME` or `PROVIDER/NAME`.
+pub fn has_account(view: &View, account: &str) -> bool {
+    view.objects(Kind::Account).revision(account).is_some()
+}
+
+/// Removes what has happened to `file` outside the tenants of `caller`, who sees `visible` of the view `all`.
+pub fn redact_file(caller: &Caller, [all, visible]: [&View; 2], file: &mut TrackedFile) {
+    let Some(tenants) = caller.tenants() else { return };
+    // An object that has been deleted may have been theirs.
+    let is_foreign =
+        |kind, name: &str| all.objects(kind).revision(name).is_some() && visible.objects(kind).revision(name).is_none();
+    let count = file.deliveries.len();
+    file.tenants.retain(|tenant| tenants.contains(tenant));
+    file.sender.take_if(|sender| is_foreign(Kind::Account, sender));
+    file.storage
+        .take_if(|storage| is_foreign(Kind::Storage, storage.as_str()));
+    file.copies.retain(|copy| visible.is_in_tenant(&copy.location));
+    file.downloads
+        .retain(|download| visible.is_in_tenant(&download.location) && !is_foreign(Kind::Account, &download.account));
+    file.deliveries.retain(|delivery| {
+        visible.is_in_tenant(&delivery.source.location) && !is_foreign(Kind::Transfer, delivery.transfer.as_str())
+    });
+    if file.deliveries.len() < count && file.state != TrackingState::Rejected {
+        let urgent = file.deliveries.iter().min_by_key(|delivery| delivery.state);
+        file.reason = urgent.and_then(|delivery| delivery.reason.clone());
+        file.state = urgent.map_or(file.state, |delivery| delivery.state);
+    }
+}

@@ -1,0 +1,44 @@
+//! The `--folder` flag of `argosy tenant`.
+
+use clap::Args;
+use serde_json::{Value, json};
+
+use crate::error::CliError;
+use crate::output::format_scalar;
+use crate::parse::{self, NONE, ValueError};
+use crate::resource::nested::items;
+use crate::resource::{CustomFlags, Extension, Fields, ToPatch, put};
+
+/// Adds the flag, and the folders to the list.
+pub fn customize(extension: &mut Extension) {
+    extension.create = CustomFlags::of::<TenantArgs>();
+    extension.set = CustomFlags::of::<TenantArgs>();
+    extension.rows = |mut row| {
+        let folder = |folder: &Value| ["storage", "path"].map(|field| format_scalar(&folder[field])).join(":");
+        row["folders"] = items(&row["spec"]["folders"]).iter().map(folder).collect();
+        vec![row]
+    };
+}
+
+#[derive(Debug, Args)]
+struct TenantArgs {
+    /// A folder that its accounts and transfers may use, such as files:/finance; can be repeated
+    #[arg(long, value_name = "STORAGE:PATH", value_parser = parse_folder)]
+    folder: Vec<Value>,
+}
+
+impl ToPatch for TenantArgs {
+    fn to_patch(self, _label: &str) -> Result<Fields, CliError> {
+        let mut fields = Fields::new();
+        put(&mut fields, "folders", parse::list(self.folder));
+        Ok(fields)
+    }
+}
+
+fn parse_folder(text: &str) -> Result<Value, ValueError> {
+    match text.split_once(":/") {
+        Some((storage, path)) => Ok(json!({ "storage": storage, "path": format!("/{path}") })),
+        None if text == NONE => Ok(NONE.into()),
+        None => Err(ValueError::Expected("a storage and a path, such as files:/finance")),
+    }
+}

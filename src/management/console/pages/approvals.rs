@@ -1,0 +1,155 @@
+//! The changes that wait for a second administrator, and what a requester sees in place of a saved change.
+
+use std::collections::BTreeSet;
+
+use argosy_api::approval::{
+    Approval, ApproveChangeRequest, ChangeRequest, GetChangeRequest, ListChangeRequests, RejectChangeRequest,
+    RequestFilter, RequestPage, RequestReview, RequestState,
+};
+use argosy_api::changes::AccessReview;
+
+use crate::api::{REASON_FIELD, write_options};
+use crate::diff::ObjectDiff;
+use crate::prelude::*;
+use crate::review::{self, Review};
+
+const PAGE: &str = "/console/approvals";
+const PAGE_SIZE: usize = 50;
+
+/// Returns the routes.
+pub fn routes() -> Router {
+    Router::new()
+        .route(PAGE, get(list))
+        .route("/console/approvals/{id}", get(show).post(decide))
+}
+
+#[derive(Template)]
+#[template(path = "approvals/list.html")]
+struct ListPage<'a> {
+    ctx: &'a Context,
+    page: RequestPage,
+}
+
+fn tone(request: &ChangeRequest) -> &'static str {
+    match request.state {
+        RequestState::Pending => "warning",
+        RequestState::Approved => "ok",
+        RequestState::Rejected => "danger",
+        RequestState::Withdrawn | RequestState::Expired | RequestState::Outdated => "",
+    }
+}
+
+/// Returns the first `limit` requests that wait for approval.
+pub async fn pending(ctx: &Context, limit: usize) -> Result<Vec<ChangeRequest>> {
+    let filter = RequestFilter {
+        state: Some(RequestState::Pending),
+    };
+    let mut list = ListChangeRequests {
+        read: Default::default(),
+        filter,
+        page: first(limit),
+    };
+    list.read.consistency = argosy_api::options::Consistency::Local;
+    Ok(ctx.call(list).await?.requests)
+}
+
+async fn list(ctx: Context) -> Result {
+    let filter = RequestFilter {
+        state: (!ctx.query.is("tab", "all")).then_some(RequestState::Pending),
+    };
+    let page = ctx
+        .call(ListChangeRequests {
+            read: Default::default(),
+            filter,
+            page: ctx.paging(PAGE_SIZE),
+        })
+        .await?;
+    render(&ListPage { ctx: &ctx, page })
+}
+
+#[derive(Template)]
+#[template(path = "approvals/show.html")]
+struct RequestView<'a> {
+    ctx: &'a Context,
+    review: &'a RequestReview,
+    diffs: Vec<ObjectDiff>,
+    warnings: BTreeSet<String>,
+    access: AccessReview,
+}
+
+async fn show(ctx: Context, Path(id): Path<u64>) -> Result {
+    let review = ctx
+        .call(GetChangeRequest {
+            id,
+            read: Default::default(),
+        })
+        .await?;
+    // An approver answers for every object, so none is left out.
+    let shown = review
+        .plan
+        .as_ref()
+        .map(|plan| Review::of_first(usize::MAX, plan, &review.created));
+    let Review {
+        diffs,
+        warnings,
+        access,
+        ..
+    } = shown.unwrap_or_default();
+    render(&RequestView {
+        ctx: &ctx,
+        review: &review,
+        diffs,
+        warnings,
+        access,
+    })
+}
+
+async fn decide(ctx: Context, Path(id): Path<u64>) -> Result {
+    let page = format!("{PAGE}/{id}");
+    if !ctx.form.is("decision", "approve") {
+        let request = ctx.call(RejectChangeRequest { id }).await?;
+        return Ok(ctx.redirect(&page, &format!("The request is {}", request.state)));
+    }
+    let approval = Approval {
+        digest: Some(ctx.form.get("digest").to_owned()),
+    };
+    let reply = ctx
+        .call(ApproveChangeRequest {
+            id,
+            write: write_options(false),
+            approval,
+        })
+        .await?;
+    let parts = ["Approved".to_owned(), review::enforcement(&reply)]
+        .into_iter()
+        .chain(reply.warnings);
+    Ok(ctx.redirect(&page, &Vec::from_iter(parts).join(". ")))
+}
+
+#[derive(Template)]
+#[template(path = "approvals/requested.html")]
+struct Requested<'a> {
+    id: u64,
+    error: &'a Error,
+}
+
+/// Submits a form again, with a reason.
+#[derive(Template)]
+#[template(path = "approvals/reason.html")]
+struct ReasonPage<'a> {
+    ctx: &'a Context,
+}
+
+/// Returns the response to a change that was not saved because it needs approval, if that is what `error` says.
+pub fn interrupt(ctx: &Context, error: &Error) -> Option<Result> {
+    match (error.code?, error.members.change_request) {
+        (ProblemCode::ApprovalPending, Some(id)) if ctx.form.has("confirm") && ctx.is_script() => {
+            Some(render(&Requested { id, error }))
+        }
+        (ProblemCode::ApprovalPending, Some(id)) => Some(Ok(
+            ctx.redirect(&format!("{PAGE}/{id}"), "The change waits for approval")
+        )),
+        (ProblemCode::ReasonRequired, _) if !ctx.is_script() => Some(render(&ReasonPage { ctx })),
+        _ => None,
+    }
+}
