@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use argosy_as2::As2;
 use argosy_audit::AuditIndex;
 use argosy_audit::replication::Replication;
 use argosy_audit::tracking::FileTracker;
@@ -66,6 +67,7 @@ pub struct Components {
     pub provider_monitor: Arc<ProviderMonitor>,
     pub locks: Arc<LockService>,
     pub gateways: Arc<Links>,
+    pub as2: Arc<As2>,
     pub vfs: Vfs,
     pub keyring: Arc<Keyring>,
     pub probes: StorageProbes,
@@ -123,7 +125,14 @@ impl Components {
             file_reader(vfs.clone()),
         );
         let transfers = Transfers::default();
+        let links = gateways.clone();
+        let as2 = As2::new(
+            node.clone(),
+            &config.data_dir,
+            Box::new(move |name| links.gateway(name)),
+        );
         let deps = TransferDeps {
+            as2: as2.clone(),
             node: &node,
             data_dir: &config.data_dir,
             vfs: vfs.clone(),
@@ -159,6 +168,7 @@ impl Components {
             provider_monitor,
             locks: LockService::new(node.clone()),
             gateways,
+            as2,
             vfs,
             keyring,
             probes: StorageProbes::default(),

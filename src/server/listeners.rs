@@ -24,6 +24,7 @@ pub struct PortOpener {
     flow: Arc<NodeFlowControl>,
     ftp: ftp::SharedResources,
     sweeper: Arc<argosy_web::Sweeper>,
+    as2: Arc<argosy_as2::As2>,
     listener_context: ListenerContext,
     challenges: ChallengeSource,
     gateways: Arc<Links>,
@@ -43,6 +44,7 @@ impl PortOpener {
             flow: Arc::new(NodeFlowControl::new(cx.object_store_memory.clone())),
             ftp: ftp::SharedResources::default(),
             sweeper,
+            as2: cx.as2.clone(),
             listener_context,
             challenges: argosy_certificates::renewal::challenge_source(cx.node.clone()),
             gateways: cx.gateways.clone(),
@@ -78,7 +80,8 @@ impl PortOpener {
                 Some(keys.tls),
             ),
             ServiceKind::Http | ServiceKind::Https => {
-                argosy_web::HttpService::new(service.clone(), self.service_context.clone(), keys.tls, &self.sweeper)?
+                let (context, as2) = (self.service_context.clone(), Some(self.as2.clone()));
+                argosy_web::HttpService::new(service.clone(), context, keys.tls, as2, &self.sweeper)?
             }
         })
     }

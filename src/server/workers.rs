@@ -178,6 +178,7 @@ fn job_context(cx: Components) -> JobContext {
             node: node.clone(),
             vfs,
         }),
+        Arc::new(argosy_as2::ReceiptJob(cx.as2)),
         Arc::new(cx.transfer_job),
     ];
     JobContext { node, kinds }

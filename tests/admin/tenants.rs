@@ -84,6 +84,7 @@ pub fn populate(cluster: &Cluster) -> Victim {
         ("transfers", json!({"tenant": VICTIM, "source": at(VICTIM), "destinations": [at(SECRET)], "after": "keep"})),
         ("event-handlers", json!({"tenant": VICTIM, "max_attempts": 1, "filter": {"events": ["file-arrived"]},
             "action": {"type": "webhook", "url": "http://127.0.0.1:1/hush", "allow_private_network": true}})),
+        ("as2-partners", json!({"tenant": VICTIM, "local_name": SECRET, "partner_name": SECRET})),
         ("grant-sets", json!({"description": SECRET})),
         ("smtp-servers", json!({"host": "hush.invalid", "from": "a@example.org"})),
         ("scripts", json!({"source": "#!/bin/sh\necho hush\n"})),
@@ -517,7 +518,7 @@ fn tenant_administrator_runs_own_transfers_within_the_limits() {
     );
     assert!(fiona.run("history").contains("erp") && fiona.run("report volume").contains("acme"));
 
-    // A link, whoever has made it, must not become a way out as the folder of a mount or of a transfer.
+    // An existing link must not become a way out as the folder of a mount or of a transfer.
     std::fs::create_dir_all(cluster.path("files/victim")).unwrap();
     std::fs::write(cluster.path("files/victim/hush.txt"), "content").unwrap();
     std::os::unix::fs::symlink("../victim", cluster.path("files/finance/door")).unwrap();

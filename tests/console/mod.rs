@@ -13,6 +13,7 @@ mod operations;
 
 // Resources.
 mod approval;
+mod as2;
 mod everyday;
 mod resources;
 mod review;

@@ -1,5 +1,6 @@
 //! Tests of managed transfers.
 
+pub mod as2;
 mod dispatch;
 mod dmz;
 pub mod failures;

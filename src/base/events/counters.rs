@@ -54,6 +54,7 @@ pub struct Counters {
     bytes: CounterVec<3>,
     changes: Counter,
     overrides: Counter,
+    as2: CounterVec<2>,
     shares: CounterVec<1>,
     journal_failures: Counter,
     events_dropped: Counter,
@@ -114,6 +115,11 @@ impl Counters {
             overrides: metrics.counter(
                 "argosy_approval_overrides_total",
                 "Changes that were made on this node with an emergency override instead of an approval.",
+            ),
+            as2: metrics.counter_vec(
+                "argosy_as2_events_total",
+                "AS2 messages and receipts that were received and sent, by whether they were accepted.",
+                ["action", "outcome"],
             ),
             shares: metrics.counter_vec(
                 "argosy_share_link_events_total",
@@ -211,8 +217,22 @@ impl Counters {
             Event::ShareDenied { .. } => self.shares.with(["denied"]).add(1),
             Event::CatalogChanged { .. } | Event::CredentialChanged { .. } => self.changes.add(1),
             Event::ApprovalOverridden { .. } => self.overrides.add(1),
+            Event::As2Received { .. } => self.as2.with(["message-received", "success"]).add(1),
+            Event::As2Rejected { .. } => self.as2.with(["message-received", "failure"]).add(1),
+            Event::As2Sent { outcome, .. } => self.count_as2("message-sent", outcome),
+            Event::As2ReceiptReceived { outcome, .. } => self.count_as2("receipt-received", outcome),
+            Event::As2ReceiptSent { outcome, .. } => self.count_as2("receipt-sent", outcome),
             _ => {}
         }
+    }
+
+    fn count_as2(&self, action: &str, outcome: &EventOutcome) {
+        let outcome = if *outcome == EventOutcome::Success {
+            "success"
+        } else {
+            "failure"
+        };
+        self.as2.with([action, outcome]).add(1);
     }
 
     /// Records the duration of an fsync on a storage, whether or not it succeeded.

@@ -8,6 +8,7 @@ use argosy_model::ids::{Name, SessionId};
 use argosy_model::path::VirtualPath;
 use serde::Serialize;
 
+use crate::As2Subject;
 use crate::{
     AdminRequest, DeadlineProgress, EventOutcome, FileOperation, FileOrigin, FileVerb, Outcome, ReasonCode, Requester,
     Severity, TransferredFile, json,
@@ -267,6 +268,65 @@ events! {
         /// Set if all objects belong to this tenant.
         #[serde(skip)]
         tenant: Option<Name>,
+    },
+    /// The file of an AS2 message was stored at `path`, or had been before if `repeated` is set. `receipt` is the receipt for
+    /// the partner, as a MIME entity in base64.
+    #[event(430, "as2-received", Info, Success)]
+    As2Received {
+        #[serde(flatten)]
+        message: As2Subject,
+        account: Name,
+        peer: SocketAddr,
+        #[serde(flatten, serialize_with = "json::path")]
+        path: VirtualPath,
+        size: u64,
+        sha256: String,
+        mic: String,
+        repeated: bool,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        receipt: Option<String>,
+    },
+    /// An AS2 message or receipt was refused. `partner` is missing if no partner has its names.
+    #[event(431, "as2-rejected", Warning, *code)]
+    As2Rejected {
+        #[serde(skip_serializing_if = "Option::is_none")]
+        partner: Option<Name>,
+        #[serde(serialize_with = "json::truncated")]
+        message_id: String,
+        peer: SocketAddr,
+        #[serde(skip)]
+        code: ReasonCode,
+        #[serde(serialize_with = "json::truncated")]
+        reason: String,
+    },
+    /// A request with an AS2 message has ended. `mic` is the digest that its receipt must state.
+    #[event(432, "as2-sent", Info, outcome.code())]
+    As2Sent {
+        #[serde(flatten)]
+        message: As2Subject,
+        size: u64,
+        sha256: String,
+        mic: String,
+        #[serde(flatten)]
+        outcome: EventOutcome,
+    },
+    /// A partner has confirmed or refused an AS2 message. `receipt` is its receipt, as a MIME entity in base64.
+    #[event(433, "as2-receipt-received", Info, outcome.code())]
+    As2ReceiptReceived {
+        #[serde(flatten)]
+        message: As2Subject,
+        signed: bool,
+        receipt: String,
+        #[serde(flatten)]
+        outcome: EventOutcome,
+    },
+    /// An asynchronous AS2 receipt was sent. A failure is recorded for the first attempt and when Argosy gives up.
+    #[event(434, "as2-receipt-sent", Info, outcome.code())]
+    As2ReceiptSent {
+        #[serde(flatten)]
+        message: As2Subject,
+        #[serde(flatten)]
+        outcome: EventOutcome,
     },
     /// A change needs approval, and was stored as the request `change_request`. `objects` are the first that it changes.
     #[event(420, "change-requested", Info, Success)]
@@ -859,6 +919,13 @@ StorageMigrated { storage: Name, rewritten_files: u64, unreadable_files: u64, },
         provider: Name,
         #[serde(serialize_with = "json::truncated", skip_serializing_if = "String::is_empty")]
         account: String,
+    },
+    /// An administrator had a test message sent to an AS2 partner.
+    #[event(435, "as2-partner-tested", Info, request.outcome.code())]
+    As2PartnerTested {
+        #[serde(flatten)]
+        request: AdminRequest,
+        partner: Name,
     },
     /// An administrator tested a scanner.
     #[event(252, "scanner-tested", Info, request.outcome.code())]

@@ -37,7 +37,7 @@ pub use record::{ChainHash, Fields, Head, JournalId, Record, RecordError};
 pub use request::{AdminRequest, Requester};
 pub use segments::{Segment, list_segments};
 pub use store::{AppendError, JournalExtent, JournalStore, Reader};
-pub use transfer::{DeadlineProgress, FileOrigin, TransferredFile};
+pub use transfer::{As2Subject, DeadlineProgress, FileOrigin, TransferredFile};
 
 #[cfg(test)]
 mod tests;

@@ -53,6 +53,11 @@ const SENTENCES: &[(&str, &str, &str)] = &[
     ("credential-expiring", "{credential} {expires} at {expires_at}", "Your {kind} {expires} at {expires_at}"),
     ("quota-nearly-full", "{storage}:{folder} uses {percent}% of its quota", "You use {percent}% of your quota"),
     ("catalog-changed", "{user} changed the configuration", ""),
+    ("as2-received", "{file} was received from AS2 partner {partner}", "We have received {file}"),
+    ("as2-rejected", "An AS2 request from {peer} was refused", ""),
+    ("as2-sent", "A message was sent to AS2 partner {partner}", ""),
+    ("as2-receipt-received", "AS2 partner {partner} sent a receipt", ""),
+    ("as2-receipt-sent", "A receipt was sent to AS2 partner {partner}", ""),
     ("change-requested", "{user} asked for approval of change request {change_request}", ""),
     ("change-request-closed", "{user} has {state} change request {change_request} of {requested_by}", ""),
     ("approval-overridden", "{user} made change {revision} without approval", ""),
@@ -67,6 +72,7 @@ const SENTENCES: &[(&str, &str, &str)] = &[
     ("file-undecryptable", "{storage}:{path} could not be decrypted", ""),
     ("storage-migrated", "The migration of storage {storage} has ended", ""),
     ("storage-listed", "{user} browsed {storage}:{folder}", ""),
+    ("as2-partner-tested", "{user} tested AS2 partner {partner}", ""),
     ("scanner-tested", "{user} tested scanner {scanner}", ""),
     ("smtp-server-tested", "{user} tested SMTP server {smtp_server}", ""),
     ("provider-tested", "{user} tested identity provider {provider}", ""),
@@ -138,7 +144,7 @@ const FIELDS: [(&str, &str); 13] = [
 const ACCOUNT_FIELDS: usize = 9;
 
 /// The fields that say nothing more to a person.
-const OMITTED: &str = "number hash prev_hash reason_code severity outcome bytes duration_us session members pending changes days reminder reminders";
+const OMITTED: &str = "number hash prev_hash reason_code severity outcome bytes duration_us session members pending changes days reminder reminders receipt";
 
 /// Turns a name such as `storage_path` into `Storage path`.
 pub fn label(name: &str) -> String {

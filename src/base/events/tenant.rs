@@ -72,6 +72,11 @@ impl Event {
             | Self::StorageListed { storage, .. }
             | Self::StorageTested { storage, .. }
             | Self::FileUndecryptable { storage, .. } => (Kind::Storage, storage.as_str()),
+            Self::As2Received { message, .. }
+            | Self::As2Sent { message, .. }
+            | Self::As2ReceiptReceived { message, .. }
+            | Self::As2ReceiptSent { message, .. } => (Kind::As2Partner, message.partner.as_str()),
+            Self::As2Rejected { partner: Some(partner), .. } | Self::As2PartnerTested { partner, .. } => (Kind::As2Partner, partner.as_str()),
             _ => return None,
         };
         view.objects(kind).tenant(name)

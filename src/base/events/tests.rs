@@ -697,7 +697,70 @@ fn handler_events() -> Vec<(u32, &'static str, Event)> {
         provider: name(),
         account: "x".repeat(100_000),
     };
+    let message = || crate::As2Subject {
+        partner: name(),
+        message_id: "<x@y>".to_owned(),
+        tracking_id: None,
+    };
+    let (text, outcome) = (|| "x".to_owned(), || EventOutcome::Success);
+    let received = Event::As2Received {
+        message: message(),
+        account: name(),
+        peer: peer(),
+        path: VirtualPath::root(),
+        size: 0,
+        sha256: text(),
+        mic: text(),
+        repeated: false,
+        receipt: Some(text()),
+    };
+    let rejected = Event::As2Rejected {
+        partner: Some(name()),
+        message_id: "x".repeat(100_000),
+        peer: peer(),
+        code: ReasonCode::ProtocolError,
+        reason: "x".repeat(100_000),
+    };
     vec![
+        (430, "as2-received", received),
+        (431, "as2-rejected", rejected),
+        (
+            432,
+            "as2-sent",
+            Event::As2Sent {
+                message: message(),
+                size: 0,
+                sha256: text(),
+                mic: text(),
+                outcome: outcome(),
+            },
+        ),
+        (
+            433,
+            "as2-receipt-received",
+            Event::As2ReceiptReceived {
+                message: message(),
+                signed: true,
+                receipt: text(),
+                outcome: outcome(),
+            },
+        ),
+        (
+            434,
+            "as2-receipt-sent",
+            Event::As2ReceiptSent {
+                message: message(),
+                outcome: outcome(),
+            },
+        ),
+        (
+            435,
+            "as2-partner-tested",
+            Event::As2PartnerTested {
+                request: request(),
+                partner: name(),
+            },
+        ),
         (180, "provider-unavailable", provider_failed),
         (181, "provider-recovered", Event::ProviderRecovered { provider: name() }),
         (182, "provider-tested", provider_tested),

@@ -132,3 +132,15 @@ pub struct DeadlineProgress {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub arrived_at: Option<UnixMillis>,
 }
+
+/// The AS2 message that an event is about.
+#[derive(Debug, Clone, Serialize)]
+pub struct As2Subject {
+    /// The AS2 partner.
+    pub partner: Name,
+    /// The message's ID.
+    pub message_id: String,
+    /// The tracking ID of its file.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tracking_id: Option<String>,
+}

@@ -48,6 +48,8 @@ pub enum Credential {
     Temporary(Box<(Name, Credential)>),
     /// The ID of a share link. Its holder acts as the account, within the scope of the link.
     Share(Name),
+    /// A message that meets the requirements of this AS2 partner.
+    As2(Name),
 }
 
 impl Credential {
@@ -70,6 +72,7 @@ impl Credential {
             | Self::ClientCertificate(_)
             | Self::Token { .. }
             | Self::Share(_)
+            | Self::As2(_)
             | Self::SingleSignOn => false,
             Self::WithClientCertificate(pair) => pair.0.has_password(),
             Self::Temporary(temporary) => temporary.1.has_password(),
@@ -80,7 +83,7 @@ impl Credential {
     /// Returns whether the credential is or includes a key or certificate.
     pub fn has_key(&self) -> bool {
         match self {
-            Self::Password { .. } | Self::Token { .. } | Self::Share(_) | Self::SingleSignOn => false,
+            Self::Password { .. } | Self::Token { .. } | Self::Share(_) | Self::As2(_) | Self::SingleSignOn => false,
             Self::Key { .. } | Self::Certificate(_) | Self::ClientCertificate(_) => true,
             Self::WithClientCertificate(pair) => pair.0.has_key(),
             Self::Temporary(temporary) => temporary.1.has_key(),
@@ -98,6 +101,7 @@ impl Credential {
             | Self::Token { .. }
             | Self::Temporary(_)
             | Self::Share(_)
+            | Self::As2(_)
             | Self::SingleSignOn => false,
             Self::Both(both) => both.0.has_client_certificate() || both.1.has_client_certificate(),
         }
@@ -123,6 +127,7 @@ impl Credential {
             | Self::SingleSignOn
             | Self::Temporary(_)
             | Self::Share(_)
+            | Self::As2(_)
             | Self::Both(_) => None,
         }
     }
@@ -149,7 +154,7 @@ impl Credential {
     /// Returns the fingerprint of the SSH key or the TLS client certificate, if the credential includes one.
     pub fn fingerprint(&self) -> Option<String> {
         match self {
-            Self::Password { .. } | Self::Token { .. } | Self::Share(_) | Self::SingleSignOn => None,
+            Self::Password { .. } | Self::Token { .. } | Self::Share(_) | Self::As2(_) | Self::SingleSignOn => None,
             Self::Key { fingerprint, .. } => Some(fingerprint.clone()),
             Self::Temporary(temporary) => temporary.1.fingerprint(),
             Self::Certificate(certified) => Some(certified.fingerprint.clone()),
@@ -166,6 +171,7 @@ impl Credential {
             Self::Password { .. } => "password".to_owned(),
             Self::SingleSignOn => "single sign-on".to_owned(),
             Self::Share(id) => format!("share link {id}"),
+            Self::As2(partner) => format!("AS2 message of partner {partner}"),
             Self::Token { name, .. } => format!("token \"{name}\""),
             Self::Key { fingerprint, .. } => fingerprint.clone(),
             Self::Temporary(temporary) => {

@@ -110,7 +110,8 @@ fn public_host(view: &View) -> Option<&str> {
     view.settings.get(SETTINGS_NAME)?.spec.public_host.as_deref()
 }
 
-fn origin(service: &Service, host: &str) -> String {
+/// Returns the URL of `service` on `host`, without a path.
+pub fn origin(service: &Service, host: &str) -> String {
     let (scheme, default_port) = match service.kind {
         ServiceKind::Sftp => ("sftp", 22),
         ServiceKind::Ftp => ("ftp", 21),

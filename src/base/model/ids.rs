@@ -59,6 +59,11 @@ impl Name {
         Ok(Self(text.into()))
     }
 
+    /// Returns what stands for a required name in a spec that has not been validated.
+    pub(crate) fn placeholder() -> Self {
+        Self("none".into())
+    }
+
     /// Returns the name as a string slice.
     pub fn as_str(&self) -> &str {
         &self.0

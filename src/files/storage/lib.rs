@@ -17,6 +17,7 @@ mod probe;
 mod reorder;
 mod request;
 mod rewrite;
+pub mod spool;
 #[cfg(any(test, feature = "testing"))]
 #[allow(clippy::unwrap_used, reason = "test support")]
 pub mod testing;

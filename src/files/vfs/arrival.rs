@@ -53,6 +53,22 @@ impl Vfs {
         }
     }
 
+    /// Records an upload and its arrival, because its node may have failed between publishing it and recording that.
+    pub fn repeat_arrival(
+        &self,
+        session: &Arc<Session>,
+        path: &VirtualPath,
+        tracking: argosy_events::tracking::Tracking,
+        size: u64,
+    ) {
+        let mut context = self.context(session);
+        context.tracking = Some(tracking);
+        let mut event = context.describe(FileVerb::Uploaded, path, None, None);
+        event.details.size = Some(size);
+        context.emit(event.clone());
+        context.emit_arrival(event, ArrivalRoute::Upload, None);
+    }
+
     /// Records the arrival of the file at `path`, which was copied from `source` [without one](Self::without_arrivals).
     ///
     /// # Errors

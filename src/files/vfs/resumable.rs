@@ -107,6 +107,13 @@ impl ResumableUpload {
         Ok(())
     }
 
+    /// Chooses the identity that the file gets when it is published.
+    ///
+    /// The caller then removes an upload that a scanner or a quota refuses, so that it does not vanish like a published one.
+    pub fn set_tracking(&self, tracking: argosy_events::tracking::Tracking) {
+        let _ = self.file.inner().io_state.assigned.set(tracking);
+    }
+
     /// Discards all data after the first `size` bytes.
     ///
     /// # Errors

@@ -143,7 +143,7 @@ pub async fn presented(index: &Arc<AuditIndex>, view: &View) -> Result<Vec<Crede
         .collect())
 }
 
-/// Returns the API tokens and the OpenPGP keys.
+/// Returns the API tokens, the OpenPGP keys and the certificates of AS2 partners.
 pub fn of_administrators(view: &View) -> Vec<Credential> {
     let tokens = view.api_tokens.iter().map(|(name, token)| {
         Owner(Kind::ApiToken, name)
@@ -159,7 +159,20 @@ pub fn of_administrators(view: &View) -> Vec<Credential> {
             )
             .valid(Some(key.spec.created_at), key.spec.expires_at)
     });
-    tokens.chain(keys).collect()
+    let certificates = view.as2_partners.iter().flat_map(|(name, partner)| {
+        let mut certificates = partner.spec.verifying_certificates();
+        let others = partner
+            .spec
+            .encrypting_certificates()
+            .into_iter()
+            .filter(|one| !certificates.contains(one));
+        certificates.extend(Vec::from_iter(others));
+        let owner = Owner(Kind::As2Partner, name);
+        certificates
+            .into_iter()
+            .filter_map(move |one| Some(owner.certificate("as2-certificate", one.metadata()?)))
+    });
+    tokens.chain(keys).chain(certificates).collect()
 }
 
 /// Returns the keys and certificates with which the cluster identifies itself or verifies others.

@@ -85,6 +85,7 @@ fn of_credential(credential: &Credential, now: UnixMillis) -> Option<Reminder> {
             "Add a new key in the web client, or send us one.",
         ),
         "client-certificate" => (format!("client certificate {name}"), "Replace it with a new one."),
+        "as2-certificate" => (format!("certificate {name}"), ""),
         "token" => (format!("token {name}"), "Create a new one in the web client."),
         "temporary-credential" => return None,
         _ => (String::new(), ""),

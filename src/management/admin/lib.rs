@@ -41,7 +41,7 @@ use tokio::sync::Semaphore;
 use self::changes::watch::{ChangeLog, ChangeRecorder};
 use self::metrics_cache::MetricsCache;
 use self::routes::access::AccountFiles;
-use self::routes::diagnostics::StorageTester;
+use self::routes::diagnostics::{As2Tester, StorageTester};
 use self::security::token_throttle::TokenThrottle;
 
 /// Callbacks that report the node's health.
@@ -77,6 +77,8 @@ pub struct AdminApiDeps {
     pub scanners: Arc<Scanners>,
     /// Tests a storage from this node.
     pub storage_tester: StorageTester,
+    /// Sends test messages to AS2 partners.
+    pub as2_tester: As2Tester,
     /// The files of accounts and storages. Only tests have none.
     pub files: Option<Arc<dyn AccountFiles>>,
     /// The node's authenticator.
@@ -97,6 +99,7 @@ pub struct AdminApi {
     pub(crate) handlers: Option<Arc<Engine>>,
     pub(crate) scanners: Arc<Scanners>,
     pub(crate) storage_tester: StorageTester,
+    pub(crate) as2_tester: As2Tester,
     pub(crate) files: Option<Arc<dyn AccountFiles>>,
     pub(crate) authenticator: argosy_auth::Authenticator,
     secret: SharedSecret,
@@ -125,6 +128,7 @@ impl AdminApi {
             handlers: deps.handlers,
             scanners: deps.scanners,
             storage_tester: deps.storage_tester,
+            as2_tester: deps.as2_tester,
             files: deps.files,
             authenticator: deps.authenticator,
             secret: deps.secret,

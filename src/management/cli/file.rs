@@ -1,5 +1,6 @@
 //! `argosy file ...`: follows files, and sends them again.
 
+use argosy_api::audit::{EventFilter, EventOrder, Order, SearchEvents};
 use argosy_api::files::{
     AccountFilter, Delivery, DueTime, GetFile, ListDeadlines, ListFiles, MAX_RESENT_FILES, Period, ResendFiles,
     ResendSelection, TrackedFile, TrackingFilter, TrackingState,
@@ -98,6 +99,17 @@ pub enum FileCommand {
         #[arg(value_parser = parse::name)]
         id: String,
     },
+    /// Write the latest AS2 receipt of a file to standard output
+    ///
+    /// Check it with `openssl cms -verify -in RECEIPT -CAfile CERTIFICATE -partial_chain -purpose any`.
+    Receipt {
+        /// The tracking ID, as shown by `argosy file list`
+        #[arg(value_parser = parse::name)]
+        id: String,
+        /// Only a receipt from or for this AS2 partner
+        #[arg(long, value_name = "NAME")]
+        partner: Option<String>,
+    },
     /// Deliver files again, from the source or the archive
     ///
     /// A file that a transfer holds as failed or in doubt goes only to the destinations that are not known to have it. The
@@ -125,6 +137,27 @@ pub enum FileCommand {
         #[command(flatten)]
         period: PeriodArgs,
     },
+}
+
+async fn print_receipt(context: &Context, id: String, partner: Option<String>) -> Result<(), CliError> {
+    let filter = EventFilter {
+        tracking_id: Some(id),
+        types: vec!["as2-received".to_owned(), "as2-receipt-received".to_owned()],
+        ..EventFilter::default()
+    };
+    let order = EventOrder { order: Order::Newest };
+    let found = context
+        .call(SearchEvents {
+            filter,
+            order,
+            page: Default::default(),
+        })
+        .await?;
+    let records = found.json["events"].as_array().into_iter().flatten();
+    let mut records = records.filter(|record| partner.as_ref().is_none_or(|partner| record["partner"] == **partner));
+    let receipt = records.find_map(argosy_api::audit::as2_receipt);
+    let receipt = receipt.ok_or_else(|| CliError::other("the audit log has no AS2 receipt for this file"))?;
+    std::io::Write::write_all(&mut std::io::stdout(), &receipt).map_err(CliError::other)
 }
 
 impl Run for FileCommand {
@@ -169,6 +202,7 @@ impl Run for FileCommand {
                     format => output::print_value(format, &file.json),
                 }
             }
+            Self::Receipt { id, partner } => print_receipt(context, id, partner).await,
             Self::Resend {
                 ids,
                 destination,

@@ -50,6 +50,7 @@ pub const SECTIONS: &[Section] = &[
         page("Accounts", "/accounts", "how-to/partner-drop-box", "users partners password quota permissions invitation"),
         page("Groups", "/resources/groups", "how-to/shared-folder", "shared folder team"),
         page("Partner servers", "/servers", "how-to/remote-storage", "remote location sftp ftps webdav"),
+        page("AS2 partners", "/resources/as2-partners", "how-to/as2", "edi mdn receipt trading"),
         page("Transfers", "/transfers", "how-to/transfers", "push pull move dispatch schedule retention job"),
         page("Event handlers", "/handlers", "how-to/email-on-arrival", "email e-mail notification alert webhook siem syslog splunk"),
     ] },
@@ -98,7 +99,8 @@ const FOR_AUDITORS: [&str; 5] = ["/activity", "/files", "/reports", "/directory"
 /// The pages of an administrator who is limited to tenants, besides those of the first two sections.
 const FOR_TENANTS: &str = "/resources/storages /changes /approvals /resources/tenants /access /links /resources/totp-enrollments /resources/pgp-keys";
 /// Paths, and the page of the sidebar to which they belong.
-const ALIASES: [(&str, &str); 8] = [
+const ALIASES: [(&str, &str); 9] = [
+    ("/as2-partners", "/resources/as2-partners"),
     ("/partners", "/accounts"),
     ("/recipes", "/handlers"),
     ("/storages", "/resources/storages"),

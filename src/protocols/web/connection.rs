@@ -35,7 +35,7 @@ use super::limits::{
 use super::receipts::{Receipts, WatchedStream};
 use super::repoll::Repoller;
 use super::response::{self, Response};
-use super::{HttpService, account_api, dav, files, pages, web_session};
+use super::{HttpService, account_api, as2, dav, files, pages, web_session};
 
 /// The request slots of all HTTP services on this node.
 static REQUEST_POOL: RequestPool = RequestPool::new();
@@ -61,6 +61,8 @@ pub struct Connection {
     /// The cache key of the latest request's `Authorization` header, if that header was accepted.
     pub(super) accepted_credentials: Mutex<Option<crate::session_cache::CacheKey>>,
     failures: AtomicU32,
+    /// When the connection is closed unless it is authenticated.
+    login_deadline: Mutex<Instant>,
     /// Notified when the maximum number of failed logins is reached.
     too_many_failures: Notify,
     /// Set if an HTTP/2 client has started a request on a drained node, and must send later ones elsewhere.
@@ -81,8 +83,19 @@ impl Connection {
     /// Marks the connection as authenticated, so that it no longer counts against the limit on unauthenticated
     /// connections.
     pub(super) fn set_authenticated(&self, session: &argosy_session::Session) {
-        self.limiter.set_authenticated(session.account_id());
+        self.set_authenticated_as(session.account_id());
+    }
+
+    /// Like [`set_authenticated`](Self::set_authenticated), for a client without a session.
+    pub(super) fn set_authenticated_as(&self, user: &dyn std::fmt::Display) {
+        self.limiter.set_authenticated(user);
         self.activity.set_authenticated();
+    }
+
+    /// Gives the client `extra` time to authenticate, but at most `limit` from now.
+    pub(super) fn postpone_login(&self, extra: Duration, limit: Duration) {
+        let mut deadline = self.login_deadline.lock();
+        *deadline = (*deadline + extra).min(Instant::now() + limit).max(*deadline);
     }
 
     /// Counts a failed login and triggers a shutdown once the limit is reached.
@@ -169,7 +182,7 @@ async fn serve_requests(
         }
     };
     let activity = Arc::new(Activity::default());
-    let login_deadline = accepted_at + settings.spec.login_grace.0;
+    let login_deadline = Mutex::new(accepted_at + settings.spec.login_grace.0);
     let connection = Arc::new(Connection {
         login_client: argosy_auth::LoginClient {
             service: service.name.clone(),
@@ -189,6 +202,7 @@ async fn serve_requests(
         limiter: RequestLimiter::new(&REQUEST_POOL, Some(permit)),
         accepted_credentials: Mutex::new(None),
         failures: AtomicU32::new(0),
+        login_deadline,
         needs_goaway: AtomicBool::new(false),
         too_many_failures: Notify::new(),
     });
@@ -259,7 +273,7 @@ async fn serve_requests(
                     Liveness::Idle => true,
                     // GOAWAY lets the running requests finish.
                     Liveness::Active if connection.needs_goaway.load(Ordering::Relaxed) => true,
-                    Liveness::Active => now >= login_deadline && !connection.is_authenticated() || connection.lacks_certificate(),
+                    Liveness::Active => now >= *connection.login_deadline.lock() && !connection.is_authenticated() || connection.lacks_certificate(),
                 }
             }
         };
@@ -267,7 +281,10 @@ async fn serve_requests(
             serving.as_mut().graceful_shutdown();
             shutting_down = true;
         }
-        if should_close && !connection.is_authenticated() && Instant::now() >= login_deadline + WATCHDOG_INTERVAL {
+        if should_close
+            && !connection.is_authenticated()
+            && Instant::now() >= *connection.login_deadline.lock() + WATCHDOG_INTERVAL
+        {
             // The peer never sent a complete request, so there is nothing to shut down gracefully.
             return;
         }
@@ -407,7 +424,14 @@ async fn route(connection: &Arc<Connection>, http: &HttpSettings, head: &Parts, 
         return redirect(head, port);
     }
     let path = head.uri.path();
-    if path.strip_prefix(files::PREFIX).is_some_and(is_segment_boundary) {
+    if let Some(endpoint) = connection
+        .service
+        .as2
+        .as_ref()
+        .filter(|_| http.as2 && as2::PATHS.contains(&path))
+    {
+        return as2::handle(connection, endpoint, head, body).boxed().await;
+    } else if path.strip_prefix(files::PREFIX).is_some_and(is_segment_boundary) {
         // The file manager uses the file API even when the API is disabled for other clients.
         if http.file_api || (http.file_manager && web_session::uses_cookie(connection, &head.headers)) {
             return files::handle(connection, head, body).await;

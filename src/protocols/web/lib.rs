@@ -5,6 +5,7 @@
 
 mod account_api;
 mod activity;
+mod as2;
 mod auth;
 mod conditions;
 mod connection;
@@ -41,6 +42,7 @@ pub struct HttpService {
     name: Name,
     node: ServiceContext,
     tls: TlsSource,
+    as2: Option<Arc<argosy_as2::As2>>,
     sessions: SessionCache,
     page_cache: PageCache,
     /// The listings and archives of each account's folder links.
@@ -55,7 +57,13 @@ impl HttpService {
     ///
     /// # Errors
     /// Fails if the random number generator fails.
-    pub fn new(name: Name, node: ServiceContext, tls: TlsSource, sweeper: &Sweeper) -> Result<Arc<Self>, RandomError> {
+    pub fn new(
+        name: Name,
+        node: ServiceContext,
+        tls: TlsSource,
+        as2: Option<Arc<argosy_as2::As2>>,
+        sweeper: &Sweeper,
+    ) -> Result<Arc<Self>, RandomError> {
         let sessions = SessionCache::new().ok_or(RandomError)?;
         // Requests with the same credentials and address share a session but may come from different programs, so the
         // VFS must not treat them as one client.
@@ -67,6 +75,7 @@ impl HttpService {
             name,
             node,
             tls,
+            as2,
             sessions,
             page_cache: PageCache::default(),
             shared_archives: Default::default(),

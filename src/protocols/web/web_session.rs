@@ -121,7 +121,11 @@ impl WebSession {
                 return self.record_credential(&temporary.1);
             }
             Credential::Both(both) => return self.record_credential(&both.0) && self.record_credential(&both.1),
-            Credential::Key { .. } | Credential::Certificate(_) | Credential::Token { .. } | Credential::Share(_) => {
+            Credential::Key { .. }
+            | Credential::Certificate(_)
+            | Credential::Token { .. }
+            | Credential::Share(_)
+            | Credential::As2(_) => {
                 return false;
             }
         }

@@ -46,7 +46,7 @@ pub fn peer_routes(cx: &Components, stop: StopSignal) -> PeerRouter {
 
 /// Creates the API, and records changes for its watches until `stop` is set.
 pub fn start(cx: &Components, stop: StopSignal) -> Arc<AdminApi> {
-    let (probed, warning) = (cx.clone(), cx.clone());
+    let (probed, warning, as2) = (cx.clone(), cx.clone(), cx.as2.clone());
     let (metrics, supervisor) = (cx.node.metrics.clone(), cx.supervisor.clone());
     let api = AdminApi::new(AdminApiDeps {
         node: cx.node.clone(),
@@ -58,6 +58,15 @@ pub fn start(cx: &Components, stop: StopSignal) -> Arc<AdminApi> {
         scanners: cx.scanners.clone(),
         files: Some(Arc::new(account_files::VfsFiles(cx.vfs.clone(), cx.keyring.clone()))),
         storage_tester: storage_test::tester(cx.vfs.clone(), object_stores::unsealer(&cx.node), cx.gateways.clone()),
+        as2_tester: Arc::new(move |partner| {
+            let as2 = as2.clone();
+            Box::pin(async move {
+                as2.test(&partner)
+                    .await
+                    .map(str::to_owned)
+                    .map_err(|error| error.to_string())
+            })
+        }),
         authenticator: cx.authenticator.clone(),
         secret: services::shared_secret(&cx.node),
         health: NodeHealth {

@@ -10,6 +10,7 @@ use std::time::Duration;
 use argosy_delivery::{Fault, FaultKind};
 use argosy_storage::PrefixHash;
 use argosy_storage::encrypted::{Cipher, Encryptor};
+use argosy_storage::spool::{SPACE_CHECK_BYTES, check_space};
 use argosy_util::task::blocking;
 use argosy_vfs::{ByteStream, FileWriter, VfsError};
 use bytes::Bytes;
@@ -20,7 +21,6 @@ use tokio::io::AsyncWriteExt;
 use tokio::time::Instant;
 
 use crate::endpoint::StoredFile;
-use crate::steps::{SPACE_CHECK_BYTES, check_space};
 
 /// Size of one read from a spool file.
 const SPOOL_READ_BYTES: u64 = 256 * 1024;

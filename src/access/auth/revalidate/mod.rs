@@ -119,7 +119,7 @@ pub(super) fn check_required_auth(required_auth: RequiredAuth, credential: &Cred
     match required_auth {
         // Creating the token or link required a fully authenticated session.
         _ if credential.token_hash().is_some() || credential.share().is_some() => Ok(()),
-        _ if credential.is_single_sign_on() => Ok(()),
+        _ if credential.is_single_sign_on() || matches!(credential, Credential::As2(_)) => Ok(()),
         RequiredAuth::Any => Ok(()),
         RequiredAuth::Password if password => Ok(()),
         RequiredAuth::Key if key => Ok(()),
@@ -288,6 +288,15 @@ impl<'a> AuthContext<'a> {
                     Some(expires_at) if expires_at <= self.now => Err(AuthError::TokenExpired),
                     _ => Ok(()),
                 }
+            }
+            Credential::As2(partner) => {
+                let partner = self
+                    .view
+                    .as2_partners
+                    .get(partner)
+                    .filter(|partner| partner.spec.enabled);
+                let is_linked = partner.is_some_and(|partner| partner.spec.receive.account.as_deref() == Some(name));
+                is_linked.then_some(()).ok_or(AuthError::NoCredential)
             }
             Credential::Share(id) => {
                 let share = self.view.operational.shares.all().get(id);

@@ -128,7 +128,12 @@ impl AuthContext<'_> {
         };
         let mut tokens = account.tokens.iter();
         match tokens.find(|token| Some(&token.secret_hash) == credential.token_hash()) {
-            _ if !is_needed || credential.share().is_some() => Ok(()),
+            _ if !is_needed
+                || credential.share().is_some()
+                || matches!(credential, argosy_model::credential::Credential::As2(_)) =>
+            {
+                Ok(())
+            }
             _ if enrolled.is_none() && credential.temporary().is_some() => Err(TotpError::TemporaryCredential),
             _ if enrolled.is_none() => Err(TotpError::NotEnrolled),
             Some(token) if token.totp == enrolled => Ok(()),

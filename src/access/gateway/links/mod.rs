@@ -136,7 +136,8 @@ impl Links {
         names.map(|name| self.gateway(name)).collect()
     }
 
-    fn gateway(self: &Arc<Self>, name: &Name) -> Arc<dyn Gateway> {
+    /// Returns the gateway `name`, which need not exist yet.
+    pub fn gateway(self: &Arc<Self>, name: &Name) -> Arc<dyn Gateway> {
         Arc::new(NamedGateway {
             links: self.clone(),
             name: name.clone(),

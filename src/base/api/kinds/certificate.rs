@@ -65,3 +65,11 @@ pub struct Output {
     /// Whether a first or a requested certificate has yet to be obtained.
     pub renewal_pending: bool,
 }
+
+/// The DNS name in an AS2 certificate if no other is known. Partners compare the whole certificate, and ignore its names.
+pub const AS2_HOST: &str = "as2.invalid";
+
+/// Returns the spec of a new certificate for AS2. It is not renewed automatically, because partners must install each one.
+pub fn for_as2(host: &str) -> serde_json::Value {
+    serde_json::json!({ "algorithm": "rsa-3072", "self_signed": { "names": [host], "days": 3 * 365, "auto_renew": false } })
+}

@@ -61,6 +61,7 @@ extended! {
     Account: account::Input, account::Output;
     Administrator: administrator::Input, administrator::Output;
     ApiToken: api_token::Input, NoFields;
+    As2Partner: NoFields, NoFields;
     Authority: authority::Pem, authority::Output;
     Ban: NoFields, NoFields;
     Certificate: certificate::Input, certificate::Output;

@@ -203,3 +203,8 @@ pub struct VerifyQuery {
 }
 
 display_as_serialized!(Order);
+
+/// Returns the AS2 receipt in the record of an event, as the MIME entity that was exchanged.
+pub fn as2_receipt(record: &Value) -> Option<Vec<u8>> {
+    base64::Engine::decode(&base64::engine::general_purpose::STANDARD, record["receipt"].as_str()?).ok()
+}

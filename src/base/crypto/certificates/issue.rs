@@ -89,6 +89,15 @@ impl GeneratedKey {
         params.not_after = epoch + whole_seconds(now.0) + Duration::from_secs(u64::from(days) * 24 * 3600);
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        // AS2 signs and encrypts with such a key (RFC 8550, section 4.4).
+        if self.0.algorithm() == &rcgen::PKCS_RSA_SHA256 {
+            params
+                .extended_key_usages
+                .push(ExtendedKeyUsagePurpose::EmailProtection);
+            params
+                .key_usages
+                .extend([KeyUsagePurpose::ContentCommitment, KeyUsagePurpose::KeyEncipherment]);
+        }
         let certificate = params.self_signed(&self.0)?;
         Ok(Certificate::parse(certificate.der())?)
     }

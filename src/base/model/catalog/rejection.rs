@@ -294,6 +294,15 @@ pub enum Violation {
         "tenant `{tenant}` has reached its limit of {max} objects; delete some, or have an owner raise `max_objects`"
     )]
     TooManyTenantObjects { tenant: Name, max: u32 },
+    #[error("another AS2 partner has the same `local_name` and `partner_name`; change one of them")]
+    As2NamesTaken,
+    #[error(
+        "AS2 partner `{partner}` cannot use certificate `{certificate}`, because it needs an RSA key and must not be renewed \
+         automatically; create one with `argosy as2-partner certificate`"
+    )]
+    As2Certificate { certificate: Name, partner: Name },
+    #[error("the state of the AS2 message has changed in the meantime")]
+    As2MessageChanged,
     #[error("you have too many pending change requests; withdraw some, or wait for their approval")]
     TooManyChangeRequests,
     #[error("change request {id} does not exist")]

@@ -323,7 +323,7 @@ impl Kind {
     }
 
     /// Returns all kinds, each after the kinds that it refers to, so that an export can be applied in batches.
-    /// A tenant refers to kinds that it can have itself, so whoever makes batches must put its objects after it.
+    /// A tenant refers to kinds that it can have itself, so a client that makes batches must put its objects after it.
     pub fn export_order() -> &'static [Self] {
         fn add(kind: Kind, visited: &mut BTreeSet<Kind>, order: &mut Vec<Kind>) {
             if visited.insert(kind) {

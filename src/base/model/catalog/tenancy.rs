@@ -1,6 +1,6 @@
 //! What an administrator who is limited to tenants may do and see.
 //!
-//! `rules::tenants` keeps a tenant's objects within its boundary, whoever changes them.
+//! `rules::tenants` keeps a tenant's objects within its boundary, for every administrator.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -68,7 +68,13 @@ impl OpenFileInner {
         }
         self.context.set_caching(true);
         let mut upload = self.context.clone();
-        upload.tracking = self.io_state.original.get().cloned().or_else(|| upload.new_tracking());
+        upload.tracking = self
+            .io_state
+            .original
+            .get()
+            .or(self.io_state.assigned.get())
+            .cloned()
+            .or_else(|| upload.new_tracking());
         let result = self.publish(&upload).await;
         if result.is_err() {
             self.trim_partials().await;
@@ -106,12 +112,21 @@ impl OpenFileInner {
             upload.scan(&*self.file).await
         };
         if let Err(error) = check.await {
-            self.file.fail(&error);
             self.settle_in_place(self.file.state(), None);
-            self.file.release(self.keeps_partial()).await;
-            return Err(error);
+            return Err(self.refuse(error, self.keeps_partial()).await);
         }
         self.commit_charged().await
+    }
+
+    /// Releases a file that must not be published, and returns `error`.
+    pub(crate) async fn refuse(&self, error: VfsError, keep: bool) -> VfsError {
+        if self.io_state.assigned.get().is_some() {
+            let _ = self.file.suspend().await;
+        } else {
+            self.file.fail(&error);
+            self.file.release(keep).await;
+        }
+        error
     }
 
     /// Performs the checks that precede a commit. The backend authorizes an upload itself, at the last moment.

@@ -52,6 +52,8 @@ pub(super) struct IoState {
     pub(super) copied_from: OnceLock<VirtualPath>,
     /// The identity of the file of which this is a complete copy.
     pub(super) original: OnceLock<Tracking>,
+    /// The identity that the caller has chosen for a new file.
+    pub(super) assigned: OnceLock<Tracking>,
     /// Whether the file was closed explicitly rather than dropped.
     closed: AtomicBool,
 }

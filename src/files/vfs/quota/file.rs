@@ -124,9 +124,7 @@ impl OpenFileInner {
             }
         };
         if let Err(error) = self.hold_final_size(charge, location).await {
-            self.file.fail(&error);
-            self.file.release(false).await;
-            return Err(error);
+            return Err(self.refuse(error, false).await);
         }
         let state = self.file.state();
         let races = self.context.check_races(&[location]);

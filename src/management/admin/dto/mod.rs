@@ -545,7 +545,19 @@ pub fn page(view: &View, kind: Kind, selection: &ListQuery) -> Page {
         })
     };
     let (objects, mut page, mut last) = (view.objects(kind), Page::default(), None);
-    for (examined, name) in objects.names(selection.after.as_ref()).enumerate() {
+    let tenant = selection
+        .filters
+        .iter()
+        .find(|(name, _)| name == "tenant" && kind.metadata().allows_tenant);
+    let names = match tenant.and_then(|(_, tenant)| Name::parse(tenant).ok()) {
+        Some(tenant) => {
+            let mut own = objects.names_in(&[tenant].into());
+            own.retain(|name| selection.after.as_ref().is_none_or(|after| *name > after.as_str()));
+            Box::new(own.into_iter())
+        }
+        None => objects.names(selection.after.as_ref()),
+    };
+    for (examined, name) in names.enumerate() {
         if page.objects.len() == selection.limit || examined == limits::MAX_SCANNED_OBJECTS {
             page.next = last.and_then(|name| Name::parse(name).ok());
             break;

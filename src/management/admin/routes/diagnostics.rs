@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use argosy_api::Problem;
 use argosy_api::diagnostics::{
-    MountAccess, ProviderTest, StorageTest, StorageTestOptions, TestLogin, TestProvider, TestReport, TestScanner,
-    TestSmtpServer, TestStorage, UserAccess,
+    MountAccess, ProviderTest, StorageTest, StorageTestOptions, TestAs2Partner, TestLogin, TestProvider, TestReport,
+    TestScanner, TestSmtpServer, TestStorage, UserAccess,
 };
 use argosy_auth::provider::{ExternalIdentity, LoginCredential, ProviderError};
 use argosy_auth::{AuthError, LoginClient};
@@ -36,12 +36,16 @@ pub(super) fn routes() -> Vec<Route> {
         route(test_scanner),
         route(test_provider),
         route(test_smtp_server),
+        route(test_as2_partner),
     ]
 }
 
 /// Tests a storage from this node, within a bounded time.
 pub type StorageTester =
     Arc<dyn Fn(Arc<Object<Storage>>, StorageTestOptions) -> BoxFuture<'static, StorageTest> + Send + Sync>;
+
+/// Sends a test message to the AS2 partner with a name, and returns the result or the failure in words.
+pub type As2Tester = Arc<dyn Fn(Name) -> BoxFuture<'static, Result<String, String>> + Send + Sync>;
 
 /// Describes a test and its result for the event journal.
 fn audit(call: &Call, report: &TestReport) -> AdminRequest {
@@ -93,6 +97,22 @@ async fn test_smtp_server(call: Call, TestSmtpServer { name, options }: TestSmtp
         request: audit(&call, &report),
         smtp_server: name,
         email: options.to.unwrap_or_default(),
+    });
+    Ok(report)
+}
+
+async fn test_as2_partner(call: Call, TestAs2Partner { name }: TestAs2Partner) -> Result<TestReport, Problem> {
+    call.confirm_role().await?;
+    find(&current_view(&call).await?.as2_partners, &name)?;
+    let result = (call.as2_tester)(name.clone()).await;
+    let report = TestReport {
+        node: call.node.name.clone(),
+        error: result.clone().err(),
+        steps: Vec::from_iter(result),
+    };
+    call.node.journal.record(Event::As2PartnerTested {
+        request: audit(&call, &report),
+        partner: name,
     });
     Ok(report)
 }

@@ -31,7 +31,7 @@ pub const SUBJECTS: &[(&str, &str)] = &[
         "apply get export import history diff rollback change-request watch",
     ),
     ("File commands", "file expected-file report report-schedule"),
-    ("Transfer commands", "transfer calendar pgp-key"),
+    ("Transfer commands", "transfer as2-partner calendar pgp-key"),
     ("Event commands", "events audit event-handler smtp-server script"),
     ("Backup commands", "backup backup-schedule recover decrypt"),
     (

@@ -5,6 +5,7 @@ mod account_certificate;
 mod account_key;
 mod account_token;
 mod api_token;
+mod as2_partner;
 mod authority;
 mod ban;
 mod certificate;
@@ -85,6 +86,7 @@ pub fn extension(kind: Kind) -> Extension {
             extension.set = CustomFlags::of::<PasswordArgs>();
         }
         Kind::ApiToken => extension.verbs = CustomVerbs::of::<api_token::ApiTokenCommand>(),
+        Kind::As2Partner => extension.verbs = CustomVerbs::of::<as2_partner::As2PartnerCommand>(),
         Kind::Authority => {
             extension.create = CustomFlags::of::<authority::NewAuthorityArgs>();
             extension.set = CustomFlags::of::<authority::AuthorityArgs>();

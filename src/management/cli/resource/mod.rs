@@ -331,7 +331,10 @@ pub fn label(kind: Kind, name: &Name) -> String {
 
 /// Converts a kind's name for display: `api-token` becomes `API token`.
 fn display_name(name: &str) -> String {
-    name.replace("api-", "API-").replace("smtp-", "mail-").replace('-', " ")
+    name.replace("api-", "API-")
+        .replace("as2-", "AS2-")
+        .replace("smtp-", "mail-")
+        .replace('-', " ")
 }
 
 /// Sets the field at the dotted `path` if there is a value, creating the objects above it.

@@ -48,11 +48,14 @@ const FIELDS: &[(&str, &str)] = &[
     ("stable_for", "Unchanged for"), ("start_tls", "Use STARTTLS"), ("stat", "Look up single files (stat)"),
     ("stdout", "Write to standard output"), ("throttle.allow", "Exempt networks"),
     ("gateway.rotate", "Generate a new token"), ("publish_unencrypted", "Publish on gateways without TLS"),
+    ("local_name", "Our AS2 name"), ("partner_name", "The partner’s AS2 name"), ("as2-partner.certificates", "Our certificates"),
     ("trigger.manual", "Only on request"), ("zone", "Time zone"),
 ];
 
 #[rustfmt::skip]
 const CHOICES: &[(&str, &str)] = &[
+    ("3des", "Triple DES"), ("aes-128", "AES-128"), ("aes-192", "AES-192"), ("aes-256", "AES-256"),
+    ("sha1", "SHA-1"), ("sha256", "SHA-256"), ("sha384", "SHA-384"), ("sha512", "SHA-512"),
     ("", "Not set"), ("active-directory", "Active Directory"), ("azure", "Azure Blob Storage"), ("clamd", "ClamAV"),
     ("false", "No"), ("ftps-implicit", "Implicit FTPS"), ("gcs", "Google Cloud Storage"), ("glob", "Wildcard pattern"),
     ("oidc", "Single sign-on (OpenID Connect)"), ("password+key", "Password and key"), ("posix", "File system"),
@@ -65,7 +68,7 @@ const EVENT_GROUPS: [(&str, &str); 9] = [
         "Files",
         "file- folder- upload- download- renamed linked attributes- quota-",
     ),
-    ("Transfers and deadlines", "transfer- deadline- resend-"),
+    ("Transfers and deadlines", "transfer- deadline- resend- as2-"),
     (
         "Logins and accounts",
         "login- session- connection- ban- account- failures- credential- password- invitation- reminder- second- recovery-",

@@ -35,9 +35,13 @@ fn main_fields(kind: Kind, spec: &Value) -> &'static str {
              access_key_id secret_access_key access_key service_account_key scanner encryption encryption.enabled"
         }
         (Kind::Transfer, _) => {
-            "source source.storage source.path source.include source.recursive destinations destinations.storage \
+            "source source.storage source.path source.include source.recursive destinations destinations.storage destinations.as2_partner \
              destinations.path destinations.overwrite trigger trigger.cron steps after archive archive.storage \
              archive.path archive.name deadlines.name deadlines.cron deadlines.min_files"
+        }
+        (Kind::As2Partner, _) => {
+            "local_name partner_name url certificates partner_certificates enabled receive receive.account receive.folder \
+             receive.require_signature receive.require_encryption send send.sign send.encrypt send.compression send.receipt send.receipt_url"
         }
         (Kind::ExpectedFile, _) => "account folder include cron time_zone min_files",
         (Kind::ReportSchedule, _) => "report cron to storage folder enabled",
@@ -57,7 +61,7 @@ fn main_fields(kind: Kind, spec: &Value) -> &'static str {
             "kind port tls tls.certificates ftp ftp.passive_address ftp.passive_ports enabled"
         }
         (Kind::Service, "https") => {
-            "kind port tls tls.certificates enabled http.portal_name http.portal_color http.portal_logo http.file_manager http.webdav"
+            "kind port tls tls.certificates enabled http.portal_name http.portal_color http.portal_logo http.file_manager http.webdav http.as2"
         }
         (Kind::Service, _) => "kind port enabled",
         (Kind::IdentityProvider, _) => {
@@ -95,6 +99,7 @@ pub fn tabs(kind: Kind) -> &'static [(&'static str, &'static str)] {
             ("Limits", "allowed_networks max_sessions restrictions"),
             ("Sharing", "sharing"),
         ],
+        Kind::As2Partner => &[("General", ""), ("Receiving", "receive"), ("Sending", "send")],
         Kind::Group => &[
             ("Folders", ""),
             ("Permissions", "grants grant_sets groups"),
@@ -267,7 +272,9 @@ fn annotate(kind: Kind, schema: &mut Value, path: &str, main: &[&str], defaults:
                 }
                 .into();
             }
-            (Kind::Service | Kind::Storage | Kind::Tenant, "gateways") => field["items"]["x-ref"] = "gateway".into(),
+            (Kind::As2Partner | Kind::Service | Kind::Storage | Kind::Tenant, "gateways") => {
+                field["items"]["x-ref"] = "gateway".into()
+            }
             (Kind::EventHandler | Kind::Service, "accounts") => field["items"]["x-ref"] = "account".into(),
             _ => {}
         }

@@ -165,7 +165,7 @@ fn relation(transfer: &Transfer, folders: &[StoragePath]) -> Option<&'static str
     let mut targets = transfer
         .destinations
         .iter()
-        .map(|to| StoragePath::new(to.storage.name(), &to.path));
+        .filter_map(|to| Some(StoragePath::new(to.storage.as_ref()?, &to.path)));
     targets
         .any(|target| folders.iter().any(|folder| target.is_within(folder)))
         .then_some("Delivers to it")

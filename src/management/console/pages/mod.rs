@@ -4,6 +4,7 @@
 mod access;
 mod account_activity;
 mod accounts;
+pub mod as2;
 mod directory;
 mod partners;
 mod setup;
@@ -43,6 +44,7 @@ pub fn routes() -> Router {
         // Access.
         access::routes(),
         accounts::routes(),
+        as2::routes(),
         directory::routes(),
         partners::routes(),
         setup::routes(),

@@ -170,7 +170,7 @@ impl Fixture {
         };
         let tls: TlsSource = Arc::new(|| Err(argosy_net::tls::TlsConfigError::NoCertificate));
         let sweeper = Arc::new(crate::Sweeper::default());
-        let service = HttpService::new(name("web"), node, tls, &sweeper).unwrap();
+        let service = HttpService::new(name("web"), node, tls, None, &sweeper).unwrap();
         tokio::spawn(sweeper.run());
         let bind_address = "127.0.0.1:0".parse().unwrap();
         let listener = Listener::open(

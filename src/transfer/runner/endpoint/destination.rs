@@ -40,6 +40,19 @@ pub struct Handle {
 }
 
 impl Handle {
+    /// Returns the handle of the AS2 message `id`, which has the file `path` for the partner that `storage` stands for.
+    pub fn of_message(storage: Name, path: VirtualPath, id: String) -> Self {
+        Self {
+            storage,
+            location: String::new(),
+            path,
+            temporary: Some(id),
+            size: 0,
+            sha256: None,
+            is_marker: false,
+        }
+    }
+
     /// Returns the handle as that of a marker.
     #[must_use]
     pub fn into_marker(self) -> Self {

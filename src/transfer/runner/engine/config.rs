@@ -24,6 +24,8 @@ pub(super) struct Route {
     pub key: String,
     /// Identifies its folder, which has one sequence whatever the template.
     pub sequence_key: String,
+    /// The storage, or what stands for an AS2 partner.
+    pub storage: Name,
     pub spec: TransferDestination,
     /// The settings with which its markers are written.
     pub marker_spec: TransferDestination,
@@ -183,7 +185,7 @@ impl Config {
         output: &[u8],
         context: NameContext<'_>,
     ) -> Result<VirtualPath, Fault> {
-        let (mut namer, endpoint) = (self.namer(), self.endpoints.get(destination.storage.name()));
+        let (mut namer, endpoint) = (self.namer(), self.endpoints.get(&destination.storage_name()));
         namer.allows_unsafe_names = endpoint.is_some_and(|endpoint| endpoint.storage().spec.allow_unsafe_names);
         namer.target(destination, file, output, context).map_err(name_fault)
     }
@@ -208,7 +210,7 @@ impl Config {
         file: &SourceFile,
         now: UnixMillis,
     ) -> Result<Disposal, Fault> {
-        let endpoint = self.endpoints.get(folder.storage.name());
+        let endpoint = self.endpoints.get(&folder.storage_name());
         let endpoint = endpoint.ok_or_else(|| Fault::new(FaultKind::Failed, "the storage does not exist"))?;
         let target = self.target(folder, file, file.name(), NameContext::at(now))?;
         Ok(Disposal::Archive(endpoint.clone(), target))
@@ -233,8 +235,9 @@ fn routes(configured: &Transfer, spec: &Transfer, regex: Option<&Pattern>) -> Re
     let mut routes = Vec::new();
     for (destination, spec) in configured.destinations.iter().zip(&spec.destinations) {
         let name = destination.name.as_deref().unwrap_or_default();
+        let storage = destination.storage_name();
         let mut parts = vec![
-            destination.storage.name().as_str().as_bytes(),
+            storage.as_str().as_bytes(),
             destination.path.as_bytes(),
             name.as_bytes(),
         ];
@@ -257,6 +260,7 @@ fn routes(configured: &Transfer, spec: &Transfer, regex: Option<&Pattern>) -> Re
         routes.push(Route {
             key: key_of(&parts),
             sequence_key: key_of(&parts[..2]),
+            storage: spec.storage_name(),
             spec: spec.clone(),
             marker_spec: TransferDestination {
                 overwrite: OverwriteRule::Replace,

@@ -142,7 +142,7 @@ impl TransferRun {
                     let target = config.target(destination, file, name, NameContext::at(now));
                     target.map_or_else(
                         |fault| fault.message,
-                        |path| format!("{}:{path}", destination.storage.name()),
+                        |path| format!("{}:{path}", destination.storage_name()),
                     )
                 });
             PlannedFile {

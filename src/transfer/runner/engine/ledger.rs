@@ -109,6 +109,9 @@ pub(super) struct FileDetails {
     /// Set if `path` is a copy of a file that is sent again.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub resend: Option<Resend>,
+    /// A random value from which the IDs of the file's AS2 messages are derived.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub message_seed: Option<String>,
 }
 
 /// What an administrator has asked to send again.
@@ -136,6 +139,7 @@ impl FileDetails {
             sha256: None,
             delivered: Vec::new(),
             has_run_script: false,
+            message_seed: None,
             arrived: file
                 .marker
                 .map_or(file.arrived, |marker| marker.arrived.max(file.arrived)),

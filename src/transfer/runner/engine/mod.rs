@@ -4,6 +4,7 @@
 //! tasks share their commits. Only files that are in flight, failed or remembered have a replicated record, so a successor
 //! finishes those and finds the others by a scan.
 
+mod as2;
 mod attempt;
 mod batch;
 mod config;
@@ -91,6 +92,8 @@ pub struct TransferNode {
     pub record: Arc<dyn Fn(Event) + Send + Sync>,
     /// Knows the tracking IDs and the senders of files.
     pub tracker: Arc<dyn Tracker>,
+    /// Sends AS2 messages.
+    pub as2: Option<Arc<argosy_as2::As2>>,
 }
 
 /// What a run has done so far.
@@ -537,7 +540,7 @@ impl TransferRun {
                 .chain(&config.spec.archive_destination())
                 .chain(&config.spec.error_destination())
             {
-                let Some(endpoint) = config.endpoints.get(spec.storage.name()) else {
+                let Some(endpoint) = spec.storage.as_deref().and_then(|name| config.endpoints.get(name)) else {
                     continue;
                 };
                 if let Err(error) = Destination::new(&self.endpoints, endpoint, spec)

@@ -106,7 +106,7 @@ impl Attempt<'_> {
 
     fn destination(&self, key: &str, is_marker: bool) -> Result<Destination<'_>, Fault> {
         let route = self.route(key)?;
-        let endpoint = self.config.endpoints.get(route.spec.storage.name());
+        let endpoint = self.config.endpoints.get(&route.storage);
         let endpoint = endpoint.ok_or_else(|| failed("the storage of the destination does not exist"))?;
         if is_marker {
             return Ok(Destination::new(&self.run.endpoints, endpoint, &route.marker_spec));
@@ -252,7 +252,7 @@ impl Attempt<'_> {
             .await;
         let own = self.watch(
             Dependency::Destination(route.key.clone()),
-            route.spec.storage.name(),
+            &route.storage,
             own.map_err(step_fault),
         )?;
         let files = own.files.into_iter().map(|file| OutputFile {
@@ -345,14 +345,17 @@ impl Attempt<'_> {
         number: usize,
         previous: Option<&Handle>,
     ) -> Result<Option<Handle>, Fault> {
-        let (destination, OutputFile { name, content }) =
-            (self.destination(&route.key, false)?, self.output_file(route, number)?);
+        let OutputFile { name, content } = self.output_file(route, number)?;
         let target = self.file_target(route, number, &name)?;
         // A record has two handles for each destination and eight more at most.
         if json_length(&target) > MAX_HANDLE_PATH_BYTES / (2 * self.config.routes.len() + 8) {
             let message = "the path at the destination is too long; rename the file";
             return Err(Fault::new(FaultKind::Permanent, message));
         }
+        if route.spec.as2_partner.is_some() {
+            return self.reserve_message(route, number, target, previous).map(Some);
+        }
+        let destination = self.destination(&route.key, false)?;
         destination.check_not_source(&target, self.file.version.size).await?;
         let handle = destination.reserve(&target, previous).await?;
         if handle.is_none() {
@@ -364,14 +367,13 @@ impl Attempt<'_> {
             }
             self.record_skipped(TransferredFile {
                 destination: Some(route.label()),
-                ..self.describe(Some((route.spec.storage.name(), &target)))
+                ..self.describe(Some((&route.storage, &target)))
             });
         }
         Ok(handle)
     }
 
     async fn write_output(&self, route: &Route, index: u32, handle: &Handle) -> Result<Handle, Fault> {
-        let destination = self.destination(&route.key, handle.is_marker)?;
         let mut content = match self.output(route, index)? {
             Output::File(number) => self.output_file(route, number)?.content,
             marker => self.marker_content(route, &marker).await?,
@@ -382,6 +384,10 @@ impl Attempt<'_> {
         self.progress.size.store(content.size(), Ordering::Relaxed);
         self.progress.copied.store(0, Ordering::Relaxed);
         *self.quota.lock() = None;
+        if let Some(partner) = &route.spec.as2_partner {
+            return self.send_message(partner, handle, &content).boxed().await;
+        }
+        let destination = self.destination(&route.key, handle.is_marker)?;
         let (endpoint, replace) = (
             destination.endpoint,
             destination.spec.overwrite == OverwriteRule::Replace,
@@ -447,11 +453,7 @@ impl Destinations for Attempt<'_> {
             Output::File(number) => self.reserve_file(route, number, previous).boxed().await,
             marker => self.reserve_marker(route, &marker).boxed().await,
         };
-        match self.watch(
-            Dependency::Destination(key.to_owned()),
-            route.spec.storage.name(),
-            reserved,
-        ) {
+        match self.watch(Dependency::Destination(key.to_owned()), &route.storage, reserved) {
             // Every file that is recorded as being written under its final name is in doubt after a crash.
             Ok(Some(handle)) if handle.is_direct() => self.take_slot().await.map(|()| Some(handle)),
             // A file that has been withdrawn is not worth retrying.
@@ -481,6 +483,9 @@ impl Destinations for Attempt<'_> {
     }
 
     async fn publish(&self, key: &str, handle: &Handle) -> Result<Completion, Fault> {
+        if self.route(key)?.spec.as2_partner.is_some() {
+            return Ok(Completion::Published);
+        }
         let published = self.destination(key, handle.is_marker)?.publish(handle).boxed().await;
         *self.quota.lock() = None;
         self.watch(Dependency::Destination(key.to_owned()), &handle.storage, published)
@@ -489,7 +494,20 @@ impl Destinations for Attempt<'_> {
     async fn probe(&self, key: &str, handle: &Handle) -> Result<Probe, Fault> {
         let dependency = Dependency::Destination(key.to_owned());
         self.check_available(&dependency)?;
-        let probed = self.destination(key, handle.is_marker)?.probe(handle).boxed().await;
+        let doubt = self
+            .route(key)?
+            .spec
+            .as2_partner
+            .as_ref()
+            .map(|partner| self.doubt(partner, handle));
+        let probed = match &doubt {
+            Some(doubt) => Ok(if doubt.is_some() {
+                Probe::Unknown
+            } else {
+                Probe::Published
+            }),
+            None => self.destination(key, handle.is_marker)?.probe(handle).boxed().await,
+        };
         let probe = self.watch(dependency, &handle.storage, probed)?;
         let step = self
             .saved
@@ -509,18 +527,17 @@ impl Destinations for Attempt<'_> {
                 }
                 _ => "the temporary file is gone, and there is no matching file under the final name",
             };
-            let (file, reason) = (self.describe_output(key, handle), reason.to_owned());
+            let (file, reason) = (
+                self.describe_output(key, handle),
+                doubt.flatten().unwrap_or_else(|| reason.to_owned()),
+            );
             (self.run.node.record)(Event::TransferInDoubt { file, action, reason });
         }
         Ok(probe)
     }
 
     async fn discard(&self, handle: &Handle) -> Result<(), Fault> {
-        let same_storage = self
-            .config
-            .routes
-            .iter()
-            .find(|route| *route.spec.storage.name() == handle.storage);
+        let same_storage = self.config.routes.iter().find(|route| route.storage == handle.storage);
         if let Some(route) = same_storage {
             self.check_available(&Dependency::Destination(route.key.clone()))?;
         }

@@ -144,6 +144,8 @@ pub struct TransferJob {
 
 /// What transfers need from the node.
 pub struct TransferDeps<'a> {
+    /// Sends AS2 messages.
+    pub as2: Arc<argosy_as2::As2>,
     /// This node.
     pub node: &'a NodeHandle,
     /// The node's data directory.
@@ -185,6 +187,7 @@ impl TransferJob {
             undelivered_dir: deps.data_dir.join("transfer-undelivered"),
             record,
             tracker: deps.tracker,
+            as2: Some(deps.as2),
         });
         Ok(Self { transfers, node })
     }

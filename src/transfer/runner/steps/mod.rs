@@ -31,7 +31,6 @@ use tokio::sync::Semaphore;
 use zeroize::Zeroizing;
 
 use self::spool::{CHUNK_BYTES, Spool, SpoolFile};
-pub(crate) use self::spool::{SPACE_CHECK_BYTES, check_space};
 use self::transform::{StoredKey, Transformation};
 
 /// Maximum number of OpenPGP and ZIP steps that run at once on a node. Each uses one thread.

@@ -2,21 +2,16 @@
 
 use std::fs::{self, File};
 use std::io::{self, BufWriter, Read, Seek, SeekFrom, Write};
-use std::os::fd::AsFd;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
+use argosy_storage::spool::{SPACE_CHECK_BYTES, SpoolKey, check_space};
 use argosy_util::task::blocking;
-use aws_lc_rs::cipher::{AES_256, EncryptingKey, EncryptionContext, UnboundCipherKey};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
 
-/// Space that is left free for the Raft log and the journal, which are on the same disk.
-const MIN_FREE_BYTES: u64 = 1 << 30;
-/// The free space is checked each time that this much has been written to a file.
-pub(crate) const SPACE_CHECK_BYTES: u64 = 8 << 20;
 /// The size of the chunks in which a file is read and written.
 pub(super) const CHUNK_BYTES: usize = 256 * 1024;
 
@@ -33,16 +28,6 @@ pub(super) fn prepare_folder(folder: &Path) -> io::Result<Arc<Path>> {
     }
     // Scripts have another working directory.
     Ok(folder.canonicalize()?.into())
-}
-
-/// Fails unless `size` more bytes in `file` leave enough of the node's disk free.
-pub(crate) fn check_space(file: impl AsFd, size: u64) -> io::Result<()> {
-    let disk = rustix::fs::fstatvfs(file)?;
-    if disk.f_bavail.saturating_mul(disk.f_frsize) < MIN_FREE_BYTES.saturating_add(size) {
-        let message = "less than 1GiB would be free in the node's data directory; free some space";
-        return Err(io::Error::new(io::ErrorKind::StorageFull, message));
-    }
-    Ok(())
 }
 
 /// Creates and opens spool files for one run. They fail once that run is dropped, which ends its blocking work.
@@ -81,31 +66,6 @@ impl Spool {
             0 => Err(io::Error::other("the transfer has stopped")),
             _ => Ok(()),
         }
-    }
-}
-
-/// The AES-256-CTR key of one spool file. It exists only in memory, and the mode lets a ZIP archive complete its headers.
-#[derive(Debug, Clone)]
-pub(super) struct SpoolKey(Arc<EncryptingKey>);
-
-impl SpoolKey {
-    fn generate() -> io::Result<Self> {
-        let secret = zeroize::Zeroizing::new(argosy_util::crypto::random::<32>().map_err(io::Error::other)?);
-        Ok(Self(Arc::new(
-            UnboundCipherKey::new(&AES_256, &*secret)
-                .and_then(EncryptingKey::ctr)
-                .map_err(io::Error::other)?,
-        )))
-    }
-
-    /// Encrypts or decrypts the `data` at `offset`.
-    fn apply(&self, offset: u64, data: &[u8]) -> io::Result<Bytes> {
-        let (counter, skipped) = (u128::from(offset / 16).to_be_bytes(), offset as usize % 16);
-        let mut aligned = [&[0; 16][..skipped], data].concat();
-        self.0
-            .less_safe_encrypt(&mut aligned, EncryptionContext::Iv128(counter.into()))
-            .map_err(io::Error::other)?;
-        Ok(Bytes::from(aligned).slice(skipped..))
     }
 }
 

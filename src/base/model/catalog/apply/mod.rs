@@ -303,6 +303,12 @@ fn prepare(view: &View, revision: u64, command: &EncodedCommand, author: &str) -
     integrity::check(&next, &touched)?;
     integrity::check_new(view, &next, &touched)?;
     rules::encryption::check(view, &next, &touched, &command.transaction)?;
+    if touched
+        .keys()
+        .any(|key| matches!(key.kind, Kind::As2Partner | Kind::Certificate))
+    {
+        super::check_as2_partners(&next)?;
+    }
     let ephemeral = change_ephemeral(&mut next, command, &touched)?;
     let operational = change_operational(view, &mut next, revision, command, &touched)?;
     // A row may have changed several times, and only its final value is stored.
@@ -428,6 +434,12 @@ fn change_operational(
     for key in touched.keys().filter(|key| key.kind == Kind::Totp) {
         let id = next.totps.get(&key.name).map(|totp| totp.spec.id);
         next.operational.totp.follow(&key.name, id, &mut changes);
+    }
+    for key in touched
+        .keys()
+        .filter(|key| key.kind == Kind::As2Partner && !next.as2_partners.contains_key(&key.name))
+    {
+        next.operational.as2_messages.remove_partner(&key.name, &mut changes);
     }
     // Share links end with their account, and with the password that may have created them.
     for key in touched.keys().filter(|key| key.kind == Kind::Account) {

@@ -50,7 +50,8 @@ impl ClientTls {
     }
 }
 
-fn parse_pem(field: &str, text: Option<&str>) -> Result<Vec<Certificate>, FieldError> {
+/// Parses the certificates in the PEM `text` of `field`. There are none only without a text.
+pub(crate) fn parse_pem(field: &str, text: Option<&str>) -> Result<Vec<Certificate>, FieldError> {
     let Some(text) = text else { return Ok(Vec::new()) };
     if text.contains("PRIVATE KEY-----") {
         let reason = "contains a private key, which every viewer could read; give the key as `client_key`";

@@ -22,6 +22,7 @@ pub use account_token::{AccountToken, CredentialKind, TokenAccess, TokenScope};
 pub use after_download::{AfterDownload, DownloadAction};
 pub use boxed_default::{BoxedDefault, StaticDefault};
 pub use client_tls::ClientTls;
+pub(crate) use client_tls::parse_pem;
 pub use cron::{CronError, CronSchedule};
 pub use mount::{Grant, GrantScope, Mount, USERNAME_PLACEHOLDER};
 pub(super) use mount::{Home, validate_mounts};

@@ -131,6 +131,7 @@ impl Spec {
     pub fn gateways(&self) -> &[Name] {
         match self {
             Self::Service(service) => &service.gateways,
+            Self::As2Partner(partner) => &partner.gateways,
             Self::Storage(storage) => storage.remote().map_or(&[], |remote| &remote.gateways),
             _ => &[],
         }

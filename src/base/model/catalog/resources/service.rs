@@ -609,6 +609,8 @@ pub struct HttpSettings {
     /// Serve the file API under `/api/files/v1`.
     #[default(true)]
     pub file_api: bool,
+    /// Accept AS2 messages and receipts at `/as2`.
+    pub as2: bool,
     /// Serve WebDAV under `/dav`.
     #[default(true)]
     pub webdav: bool,

@@ -6,8 +6,8 @@ use smart_default::SmartDefault;
 
 use crate::catalog::limits::{MAX_TENANT_FOLDERS, MAX_TENANT_REFERENCES, MAX_TEXT_BYTES};
 use crate::catalog::{
-    Calendar, FieldError, GrantSet, Group, KindMetadata, PgpKey, Ref, Resource, Scanner, Script, Service, SmtpServer,
-    Storage, StoragePath,
+    Calendar, Certificate, FieldError, GrantSet, Group, KindMetadata, PgpKey, Ref, Resource, Scanner, Script, Service,
+    SmtpServer, Storage, StoragePath,
 };
 use crate::ids::Name;
 use crate::path::VirtualPath;
@@ -75,6 +75,9 @@ pub struct SharedObjects {
     /// OpenPGP keys. Its transfers can sign and decrypt with one that has a private key.
     #[schemars(length(max = MAX_TENANT_REFERENCES), extend("uniqueItems" = true))]
     pub pgp_keys: Vec<Ref<PgpKey>>,
+    /// Certificates with which its AS2 partners sign and decrypt.
+    #[schemars(length(max = MAX_TENANT_REFERENCES), extend("uniqueItems" = true))]
+    pub certificates: Vec<Ref<Certificate>>,
     /// Calendars of holidays.
     #[schemars(length(max = MAX_TENANT_REFERENCES), extend("uniqueItems" = true))]
     pub calendars: Vec<Ref<Calendar>>,

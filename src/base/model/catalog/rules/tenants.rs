@@ -220,6 +220,7 @@ fn check_fields(key: &ObjectKey, spec: &Spec, name: &Name, tenant: &Tenant) -> R
                 });
             }
         },
+        Spec::As2Partner(partner) => partner.allow_private_network,
         Spec::EventHandler(handler) => match &handler.action {
             ActionSpec::Webhook(webhook) => webhook.allow_private_network,
             ActionSpec::Email(_) => false,

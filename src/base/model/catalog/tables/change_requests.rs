@@ -148,7 +148,7 @@ impl Person {
 
     /// Returns whether neither has issued the other's credential, and nobody has issued both.
     ///
-    /// Whoever set up the cluster has issued all credentials, so a common issuer counts only since approval is needed.
+    /// The first owner has issued all credentials, so a common issuer counts only since approval is needed.
     pub fn is_independent_of(&self, other: &Self) -> bool {
         let (own, theirs) = (&self.issuers.0, &other.issuers.0);
         let is_common = |(name, needed_approval): (&String, &bool)| {

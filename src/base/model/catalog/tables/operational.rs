@@ -9,6 +9,7 @@ use std::fmt;
 use argosy_state_machine::{Change, CodecError, NodeId};
 use serde::{Deserialize, Serialize};
 
+use super::as2_messages::{As2Messages, As2Op};
 use super::checkpoints::{CommittedJournals, JournalOp};
 use super::claims::{Claim, ClaimOp};
 use super::handler_cursors::{DeliveryOp, HandlerCursors};
@@ -111,6 +112,8 @@ pub struct OperationalState {
     pub claims: Table<Claim>,
     /// The running or last migration of each encrypted storage.
     pub migrations: Table<Migration>,
+    /// The recent AS2 messages.
+    pub as2_messages: As2Messages,
 }
 
 /// A change to the operational state. Each `token` must be the lease's current one, or the transaction is rejected.
@@ -163,6 +166,8 @@ pub enum OperationalOp {
     Migration { storage: Name, change: MigrationOp },
     /// Changes nothing, but allows the transaction to delete this storage key.
     DestroyKey(Name),
+    /// Changes the state of an AS2 message.
+    As2(Box<As2Op>),
 }
 
 impl OperationalOp {
@@ -256,6 +261,7 @@ impl OperationalState {
                 changes.extend(self.migrations.apply(storage, change, revision, at))
             }
             OperationalOp::DestroyKey(_) => {}
+            OperationalOp::As2(change) => self.as2_messages.apply(change, revision, at, changes)?,
             OperationalOp::Claim(change) => self.claims.apply(change, at, changes),
             OperationalOp::Share(change) => self.shares.apply(change, at, changes)?,
             OperationalOp::Quota { folder, change } => changes.extend(self.quotas.apply(folder, change, revision, at)),
@@ -277,6 +283,7 @@ impl OperationalState {
             || self.quotas.folders.restore(key, row)?
             || self.migrations.restore(key, row)?
             || self.claims.restore(key, row)?
+            || self.as2_messages.restore(key, row)?
             || self.shares.restore(key, row)?)
     }
 

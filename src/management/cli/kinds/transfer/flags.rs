@@ -31,9 +31,9 @@ pub struct TransferArgs<const REQUIRED: bool> {
     /// The folder to take files from
     #[arg(long = "from", value_name = "STORAGE:PATH", value_parser = parse_folder, required = REQUIRED)]
     source: Option<Value>,
-    /// A folder to deliver to; can be repeated. The options below apply to every destination, and one that stays keeps
+    /// A folder to deliver to, or `as2:PARTNER`; can be repeated. The options below apply to every destination, and one that stays keeps
     /// its other options; use `argosy apply` for different options or filters, for steps and for deadlines
-    #[arg(long = "to", value_name = "STORAGE:PATH", value_parser = parse_optional_folder, required_unless_present_any = REQUIRED.then_some("spec.mode"))]
+    #[arg(long = "to", value_name = "STORAGE:PATH", value_parser = parse_destination, required_unless_present_any = REQUIRED.then_some("spec.mode"))]
     destinations: Vec<Value>,
     /// The name of a delivered file, such as `{stem}-{date:%Y%m%d}{ext}`; `{name}`, `{date-1d}`, `{mtime}`,
     /// `{seq:6}`, `{uuid}`, `{sender}` and the groups of --regex also work, and `none` keeps the name
@@ -135,9 +135,16 @@ pub fn update(spec: &mut Value, fields: Fields) -> Result<(), CliError> {
         Value::Array(folders) => {
             let is_replacement = current.len() == 1 && folders.len() == 1;
             let keep_options = |folder: &Value| {
-                let stays = |old: &&Value| old["storage"] == folder["storage"] && old["path"] == folder["path"];
+                let stays = |old: &&Value| {
+                    ["storage", "as2_partner", "path"]
+                        .iter()
+                        .all(|field| old[field] == folder[field])
+                };
                 let old = current.iter().find(|old| is_replacement || stays(old));
-                with(old.cloned().unwrap_or_default(), folder)
+                let mut old = old.cloned().unwrap_or_default();
+                old.as_object_mut()
+                    .map(|old| (old.remove("storage"), old.remove("as2_partner")));
+                with(old, folder)
             };
             folders.iter().map(keep_options).collect()
         }
@@ -170,6 +177,15 @@ fn parse_folder(text: &str) -> Result<Value, ValueError> {
     let expected = ValueError::Expected("the form STORAGE:PATH, such as files:/inbox");
     let (storage, path) = text.split_once(':').ok_or(expected)?;
     Ok(json!({ "storage": parse::name(storage)?, "path": parse::virtual_path(path)? }))
+}
+
+fn parse_destination(text: &str) -> Result<Value, ValueError> {
+    // The name of a partner has no slash, so a storage can be named `as2`.
+    match text.strip_prefix("as2:").filter(|partner| !partner.starts_with('/')) {
+        Some(partner) if partner.contains('/') => Err(ValueError::Expected("the form as2:PARTNER, without a folder")),
+        Some(partner) => Ok(json!({ "as2_partner": parse::name(partner)?, "path": "/" })),
+        None => parse_optional_folder(text),
+    }
 }
 
 fn parse_optional_folder(text: &str) -> Result<Value, ValueError> {

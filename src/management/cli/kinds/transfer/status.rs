@@ -27,6 +27,9 @@ pub async fn add_status(context: &Context, transfers: &mut [Value]) -> Result<()
 /// Adds the columns `from` and `to`.
 pub fn rows(mut row: Value) -> Vec<Value> {
     let folder = |folder: &Value| {
+        if let Some(partner) = folder["as2_partner"].as_str() {
+            return format!("as2:{partner}");
+        }
         format!(
             "{}:{}",
             format_scalar(&folder["storage"]),

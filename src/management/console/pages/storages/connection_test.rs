@@ -28,7 +28,11 @@ impl<'a> TestPage<'a> {
         let (Some(transfer), Some(_)) = (&self.transfer, self.storage.spec.remote()) else {
             return VirtualPath::root();
         };
-        let destinations = transfer.spec.destinations.iter().map(|to| (&to.storage, &to.path));
+        let destinations = transfer
+            .spec
+            .destinations
+            .iter()
+            .filter_map(|to| Some((to.storage.as_ref()?, &to.path)));
         let mut places = destinations.chain([(&transfer.spec.source.storage, &transfer.spec.source.path)]);
         let place = places.find(|(storage, _)| **storage == self.storage.name);
         place.map_or_else(VirtualPath::root, |(_, path)| path.clone())

@@ -136,7 +136,7 @@ pub fn page() -> String {
     ]
     .map(read)
     .concat();
-    let pattern = r#"((?: *///.*\n)+) *#\[event\((\d+), "([a-z-]+)"(?:, (\w+))?.*\n *\w+(?:,| \{([^}]*)\})"#;
+    let pattern = r#"((?: *///.*\n)+) *#\[event\((\d+), "([a-z0-9-]+)"(?:, (\w+))?.*\n *\w+(?:,| \{([^}]*)\})"#;
     let mut events = find_all::<5>(pattern, &source);
     assert_eq!(events.len(), argosy_events::EVENT_NAMES.len());
     events.sort_by_key(|[_, number, ..]| number.parse::<u32>().unwrap());

@@ -219,6 +219,7 @@ impl Fixture {
         };
         let vfs = Vfs::new(views.clone(), clock.clone(), Journal::default(), 1, hooks);
         let node = Arc::new(TransferNode {
+            as2: None,
             cluster: "test".to_owned(),
             vfs,
             tracker: Arc::new(Alice(folder.path().to_owned())),

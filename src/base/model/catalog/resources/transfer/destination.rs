@@ -7,7 +7,8 @@ use super::Step;
 use super::source::is_recognizable;
 use crate::catalog::fields::{FilePattern, deserialize_patterns, serialize_patterns, validate_patterns};
 use crate::catalog::limits::MAX_FILE_PATTERNS;
-use crate::catalog::{FieldError, NameTemplate, Pattern, Ref, Storage};
+use crate::catalog::{As2Partner, FieldError, NameTemplate, Pattern, Ref, Storage};
+use crate::ids::Name;
 use crate::path::VirtualPath;
 
 /// The value of `temporary_name` that turns temporary files off.
@@ -15,12 +16,16 @@ const NO_TEMPORARY_NAME: &str = "none";
 /// The part of `temporary_name` that differs for each attempt.
 const ID_PLACEHOLDER: &str = "{id}";
 
-/// A folder that files are delivered to.
+/// A folder or an AS2 partner that files are delivered to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct TransferDestination {
-    /// The storage.
-    pub storage: Ref<Storage>,
+    /// The storage, unless the files go to an `as2_partner`.
+    #[serde(default)]
+    pub storage: Option<Ref<Storage>>,
+    /// The AS2 partner to which the files are sent instead.
+    #[serde(default)]
+    pub as2_partner: Option<Ref<As2Partner>>,
     /// The folder within the storage, created on first use. It can contain dates, such as `/in/{date:%Y%m}`.
     #[serde(default)]
     pub path: VirtualPath,
@@ -146,17 +151,30 @@ pub enum InDoubtRule {
 impl TransferDestination {
     /// Returns what events and commands call the destination: `STORAGE:PATH`, followed by the name template if there is one.
     pub fn label(&self) -> String {
-        let folder = format!("{}:{}", self.storage, self.path);
+        let folder = match self.as2_partner {
+            Some(_) => self.storage_name().to_string(),
+            None => format!("{}:{}", self.storage_name(), self.path),
+        };
         match &self.name {
             Some(name) => format!("{}/{name}", folder.trim_end_matches('/')),
             None => folder,
         }
     }
 
+    /// Returns the storage, or what stands for it in events if the files go to an AS2 partner.
+    pub fn storage_name(&self) -> Name {
+        match (&self.storage, &self.as2_partner) {
+            (Some(storage), _) => storage.name().clone(),
+            (None, Some(partner)) => As2Partner::storage_name(partner),
+            (None, None) => Name::placeholder(),
+        }
+    }
+
     /// Creates a destination with the default options.
     pub fn new(storage: Ref<Storage>, path: VirtualPath) -> Self {
         Self {
-            storage,
+            storage: Some(storage),
+            as2_partner: None,
             path,
             include: Vec::new(),
             exclude: Vec::new(),
@@ -182,7 +200,7 @@ impl TransferDestination {
 
     /// Returns whether both destinations give a file the same path. Those of one transfer then differ in their filters.
     pub fn has_same_names(&self, other: &Self) -> bool {
-        (&self.storage, &self.path, &self.name) == (&other.storage, &other.path, &other.name)
+        (self.storage_name(), &self.path, &self.name) == (other.storage_name(), &other.path, &other.name)
     }
 
     /// Returns whether the destination takes the source file `name`.
@@ -202,6 +220,14 @@ impl TransferDestination {
     }
 
     pub(super) fn validate(&self, regex: Option<&Pattern>) -> Result<(), FieldError> {
+        if self.storage.is_some() == self.as2_partner.is_some() {
+            return Err(FieldError::new("storage", "or `as2_partner` is required, but not both"));
+        } else if self.as2_partner.is_some() && (self.marker.is_some() || !self.path.is_root()) {
+            return Err(FieldError::new(
+                "as2_partner",
+                "names an AS2 partner, which cannot have a `path` or a `marker`",
+            ));
+        }
         validate_patterns("include", &self.include)?;
         validate_patterns("exclude", &self.exclude)?;
         if let Some(marker) = &self.marker {

@@ -80,7 +80,9 @@ pub(crate) fn check_transfers(view: &View, is_affected: impl Fn(&Name) -> bool) 
     });
     let sources: Vec<_> = sources.collect();
     for start in view.transfers.values().filter(|transfer| is_affected(&transfer.name)) {
-        let written = outputs(&start.spec).into_iter().map(|(output, _)| output.storage);
+        let written = outputs(&start.spec)
+            .into_iter()
+            .filter_map(|(output, _)| output.storage);
         let removes_files = start.spec.after != AfterDelivery::Keep || start.spec.error_folder.is_some();
         let emptied = removes_files.then(|| start.spec.source.storage.clone());
         if let Some(name) = written
@@ -93,14 +95,16 @@ pub(crate) fn check_transfers(view: &View, is_affected: impl Fn(&Name) -> bool) 
         let (mut reached, mut pending) = (BTreeSet::new(), vec![start]);
         while let Some(writer) = pending.pop() {
             for (output, is_recursive) in outputs(&writer.spec) {
-                let Some(spec) = storage(&output.storage) else { continue };
+                let Some(spec) = output.storage.as_deref().and_then(storage) else {
+                    continue;
+                };
                 let folder = Folder::new(spec, &output.path, is_recursive);
                 for (reader, _) in sources.iter().filter(|(_, source)| source.overlaps(&folder)) {
                     if reader.name == start.name {
                         return Err(Violation::TransferLoop {
                             transfer: start.name.clone(),
                             through: writer.name.clone(),
-                            folder: format!("{}:{}", output.storage, output.path),
+                            folder: format!("{}:{}", output.storage_name(), output.path),
                         });
                     }
                     if reached.insert(&reader.name) {

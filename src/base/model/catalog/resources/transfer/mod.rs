@@ -194,7 +194,7 @@ impl Transfer {
 
     /// Iterates over the storages that the transfer uses, destinations first.
     pub fn storages(&self) -> impl Iterator<Item = &Name> {
-        let destinations = self.destinations.iter().map(|destination| &destination.storage);
+        let destinations = self.destinations.iter().flat_map(|destination| &destination.storage);
         let folders = self
             .archive
             .iter()
@@ -211,7 +211,7 @@ impl Transfer {
         let destinations = self
             .destinations
             .iter()
-            .map(|to| StoragePath::new(&to.storage, &to.path));
+            .filter_map(|to| Some(StoragePath::new(to.storage.as_ref()?, &to.path)));
         let folders = self.archive.iter().chain(&self.error_folder);
         let folders = folders.map(|to| StoragePath::new(to.storage.as_ref().unwrap_or(&self.source.storage), &to.path));
         destinations

@@ -1,0 +1,368 @@
+//! The `as2-partner` resource (RFC 4130).
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use smart_default::SmartDefault;
+
+use crate::catalog::fields::parse_pem;
+use crate::catalog::limits::MAX_TEXT_BYTES;
+use crate::catalog::{
+    Account, Certificate, ClientTls, FieldError, KindMetadata, Ref, Resource, Secret, Tenant, View, Violation,
+};
+use crate::ids::Name;
+use crate::path::VirtualPath;
+use crate::units::{ByteSize, TimeSpan};
+use crate::x509::{self, KeyKind};
+
+/// What events and `--to` put before the name of a partner, in place of a storage.
+const STORAGE_PREFIX: &str = "as2:";
+
+/// A trading partner with which files are exchanged as signed and encrypted AS2 messages.
+#[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+#[schemars(extend("required" = ["local_name", "partner_name"]))]
+pub struct As2Partner {
+    /// The tenant that it belongs to.
+    pub tenant: Option<Ref<Tenant>>,
+    /// Free-form description.
+    #[schemars(length(max = MAX_TEXT_BYTES), extend("x-multiline" = true))]
+    pub description: String,
+    /// Whether messages are sent and accepted.
+    #[default(true)]
+    pub enabled: bool,
+    /// Our AS2 name, as the partner knows it. Case matters.
+    #[schemars(length(min = 1, max = 128))]
+    pub local_name: String,
+    /// The partner's AS2 name. Case matters.
+    #[schemars(length(min = 1, max = 128))]
+    pub partner_name: String,
+    /// Our certificate, with an RSA key. During a rollover there are two: the first signs, and both decrypt.
+    #[schemars(length(max = 2), extend("uniqueItems" = true))]
+    pub certificates: Vec<Ref<Certificate>>,
+    /// Our certificate for signing, if it is another than the first of `certificates`.
+    pub signing_certificate: Option<Ref<Certificate>>,
+    /// The partner's certificate in PEM format, or two during a rollover. Both verify signatures.
+    #[schemars(length(max = 32_768), extend("x-verbatim" = true, "x-file" = true, "x-flag" = "partner-certificate-file"))]
+    pub partner_certificates: Option<String>,
+    /// The partner's certificates for encryption, if they are others. The newest one that is valid is used.
+    #[schemars(length(max = 32_768), extend("x-verbatim" = true, "x-file" = true, "x-flag" = "partner-encryption-certificate-file"))]
+    pub partner_encryption_certificates: Option<String>,
+    /// Accept SHA-1 and 3DES, and allow them for sending.
+    pub allow_weak_algorithms: bool,
+    /// The partner's AS2 URL. Without it, nothing can be sent.
+    #[schemars(length(max = 2048), extend("format" = "http-url"))]
+    pub url: Option<String>,
+    /// The user name for HTTP authentication at the partner.
+    #[schemars(length(min = 1, max = 256))]
+    pub username: Option<String>,
+    /// The password for HTTP authentication at the partner.
+    pub password: Option<Secret>,
+    /// The CAs that verify the partner's HTTPS server, and a client certificate.
+    #[schemars(title = "TLS")]
+    pub tls: ClientTls,
+    /// Gateways through which the partner is reached, in order of preference.
+    #[schemars(length(max = 8), extend("uniqueItems" = true))]
+    pub gateways: Vec<Name>,
+    /// Let the partner of a tenant have a private or loopback address. Other partners always can.
+    pub allow_private_network: bool,
+    /// How long the partner's server may make no progress, including the time until a synchronous receipt.
+    #[default(TimeSpan::mins(5))]
+    #[schemars(extend("x-min" = "1s", "x-max" = "1h"))]
+    pub timeout: TimeSpan,
+    /// What is required of the partner's messages, and where their files go.
+    #[schemars(title = "Receiving")]
+    pub receive: As2Receiving,
+    /// How messages are sent.
+    #[schemars(title = "Sending")]
+    pub send: As2Sending,
+}
+
+/// The handling of a partner's messages.
+#[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct As2Receiving {
+    /// The account as which its files are uploaded, with that account's quota and restrictions. Without one, only receipts are accepted.
+    pub account: Option<Ref<Account>>,
+    /// The folder for its files, as the account sees it.
+    pub folder: VirtualPath,
+    /// Refuse messages that are not signed. Without this or `require_login`, anyone who knows both names can send files.
+    #[default(true)]
+    pub require_signature: bool,
+    /// Refuse messages that are not encrypted.
+    #[default(true)]
+    pub require_encryption: bool,
+    /// Also require HTTP authentication as the account.
+    pub require_login: bool,
+    /// The maximum size of a message, also after decompression.
+    #[default(ByteSize(4 << 30))]
+    #[schemars(extend("x-min" = "1KiB"))]
+    pub max_size: ByteSize,
+    /// The URLs at or below which the partner may ask for asynchronous receipts, besides the host and port of `url`.
+    #[schemars(length(max = 8), inner(length(max = 2048), regex(pattern = "^https?://")), extend("x-flag" = "allowed-receipt-url"))]
+    pub receipt_urls: Vec<String>,
+}
+
+/// The form of the messages to a partner.
+#[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct As2Sending {
+    /// Sign messages.
+    #[default(true)]
+    pub sign: bool,
+    /// Encrypt messages.
+    #[default(true)]
+    pub encrypt: bool,
+    /// Whether and when messages are compressed (RFC 5402).
+    pub compression: As2Compression,
+    /// The digest of signatures and receipts.
+    pub digest: As2Digest,
+    /// Write the digest's name as `sha-256` instead of `sha256`.
+    pub hyphenate_digest: bool,
+    /// The cipher, in CBC mode.
+    pub cipher: As2Cipher,
+    /// The media type of the files, such as `application/edi-x12`.
+    #[default("application/octet-stream".to_owned())]
+    #[schemars(length(min = 3, max = 128))]
+    pub content_type: String,
+    /// The receipt to ask for.
+    pub receipt: As2Receipt,
+    /// Our own AS2 URL. If it is set, the partner sends the receipt there later, instead of in its response.
+    #[schemars(length(max = 2048), extend("format" = "http-url"))]
+    pub receipt_url: Option<String>,
+    /// How long to wait for an asynchronous receipt before the message is sent again.
+    #[default(TimeSpan::mins(10))]
+    #[schemars(extend("x-min" = "1s", "x-max" = "1d"))]
+    pub receipt_timeout: TimeSpan,
+    /// How often a message without a valid receipt is sent again, with the same ID, before its file is in doubt.
+    #[default(2)]
+    #[schemars(range(max = 20))]
+    pub max_resends: u32,
+}
+
+/// The compression of a message.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum As2Compression {
+    /// No compression.
+    #[default]
+    None,
+    /// The compressed file is signed.
+    BeforeSigning,
+    /// The signed file is compressed.
+    AfterSigning,
+}
+
+/// A digest algorithm.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum As2Digest {
+    /// SHA-1, which needs `allow_weak_algorithms`.
+    Sha1,
+    /// SHA-256.
+    #[default]
+    Sha256,
+    /// SHA-384.
+    Sha384,
+    /// SHA-512.
+    Sha512,
+}
+
+/// A cipher.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum As2Cipher {
+    /// Triple DES, which needs `allow_weak_algorithms`.
+    #[serde(rename = "3des")]
+    TripleDes,
+    /// AES-128.
+    #[serde(rename = "aes-128")]
+    Aes128,
+    /// AES-192.
+    #[serde(rename = "aes-192")]
+    Aes192,
+    /// AES-256.
+    #[default]
+    #[serde(rename = "aes-256")]
+    Aes256,
+}
+
+/// The kind of receipt (message disposition notification, MDN).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum As2Receipt {
+    /// A signed receipt, which proves the delivery.
+    #[default]
+    Signed,
+    /// A receipt without a signature.
+    Unsigned,
+    /// No receipt. A file counts as delivered when the partner's server has accepted the request.
+    None,
+}
+
+impl As2Partner {
+    /// Returns what stands for the storage in the events of transfers to the partner `name`.
+    pub fn storage_name(name: &Name) -> Name {
+        Name::parse(&format!("{STORAGE_PREFIX}{name}")).unwrap_or_else(|_| name.clone())
+    }
+
+    /// Returns the certificates that verify the partner's signatures.
+    pub fn verifying_certificates(&self) -> Vec<x509::Certificate> {
+        parse_pem("", self.partner_certificates.as_deref()).unwrap_or_default()
+    }
+
+    /// Returns the certificates to which messages can be encrypted.
+    pub fn encrypting_certificates(&self) -> Vec<x509::Certificate> {
+        let text = self
+            .partner_encryption_certificates
+            .as_ref()
+            .or(self.partner_certificates.as_ref());
+        let mut certificates = parse_pem("", text.map(String::as_str)).unwrap_or_default();
+        certificates.retain(|certificate| matches!(key_kind(certificate), KeyKind::Rsa(_)));
+        certificates
+    }
+
+    /// Returns our certificate with which messages and receipts are signed.
+    pub fn signer(&self) -> Option<&Ref<Certificate>> {
+        self.signing_certificate.as_ref().or(self.certificates.first())
+    }
+
+    fn validate_needs(&self) -> Result<(), FieldError> {
+        let (send, receive) = (
+            self.url.as_ref().map(|_| &self.send),
+            Some(&self.receive).filter(|receive| receive.account.is_some()),
+        );
+        let sends = |test: fn(&As2Sending) -> bool| send.is_some_and(test);
+        let verifies = sends(|send| send.receipt == As2Receipt::Signed)
+            || receive.is_some_and(|receive| receive.require_signature);
+        let is_weak = self.send.digest == As2Digest::Sha1 || self.send.cipher == As2Cipher::TripleDes;
+        let is_media_type = |text: &str| {
+            text.contains('/') && is_printable(text) && !text.to_ascii_lowercase().starts_with("multipart/")
+        };
+        let (field, reason) = if self.certificates.is_empty()
+            && receive.is_some_and(|receive| receive.require_encryption)
+            || self.signer().is_none() && sends(|send| send.sign)
+        {
+            (
+                "certificates",
+                "is needed to sign and decrypt; create one with `argosy as2-partner certificate`",
+            )
+        } else if verifies && self.partner_certificates.is_none() {
+            (
+                "partner_certificates",
+                "is needed to verify signatures; ask the partner for its certificate",
+            )
+        } else if sends(|send| send.encrypt) && self.encrypting_certificates().is_empty() {
+            (
+                "partner_certificates",
+                "needs a certificate with an RSA key, to encrypt to",
+            )
+        } else if is_weak && !self.allow_weak_algorithms {
+            ("allow_weak_algorithms", "must be true to send with SHA-1 or 3DES")
+        } else if self.send.receipt_url.is_some() && self.send.receipt == As2Receipt::None {
+            ("send.receipt_url", "has no effect with `receipt: none`")
+        } else if !is_media_type(&self.send.content_type) {
+            (
+                "send.content_type",
+                "must be a media type such as `application/edi-x12`",
+            )
+        } else if self.username.is_some() != self.password.is_some() {
+            ("username", "and `password` must be given together")
+        } else {
+            return Ok(());
+        };
+        Err(FieldError::new(field, reason))
+    }
+}
+
+fn key_kind(certificate: &x509::Certificate) -> KeyKind {
+    certificate
+        .metadata()
+        .map_or(KeyKind::Other, |metadata| KeyKind::from_spki(&metadata.spki))
+}
+
+fn is_printable(text: &str) -> bool {
+    text.bytes().all(|byte| (b' '..=b'~').contains(&byte))
+}
+
+impl Resource for As2Partner {
+    const METADATA: KindMetadata = KindMetadata {
+        allows_tenant: true,
+        columns: &[
+            ("NAME", "name"),
+            ("ENABLED", "spec.enabled"),
+            ("OUR AS2 NAME", "spec.local_name"),
+            ("THEIR AS2 NAME", "spec.partner_name"),
+            ("URL", "spec.url"),
+            ("ACCOUNT", "spec.receive.account"),
+        ],
+        example: "\
+Example:
+  argosy as2-partner create acme --local-name EXAMPLE --partner-name ACME --certificate as2 \\
+    --partner-certificate-file acme.pem --url https://as2.acme.example/as2 --account acme",
+        ..KindMetadata::new(
+            "as2-partner",
+            "as2-partners",
+            "Manage the partners that exchange files over AS2",
+        )
+    };
+
+    fn tenant(&self) -> Option<&Name> {
+        self.tenant.as_deref()
+    }
+
+    fn validate(&mut self) -> Result<(), FieldError> {
+        for (field, name) in [("local_name", &self.local_name), ("partner_name", &self.partner_name)] {
+            if !is_printable(name) || name.trim() != name {
+                return Err(FieldError::new(
+                    field,
+                    "must be printable ASCII, without a space at either end",
+                ));
+            }
+        }
+        for (field, text) in [
+            ("partner_certificates", &self.partner_certificates),
+            ("partner_encryption_certificates", &self.partner_encryption_certificates),
+        ] {
+            let certificates = parse_pem(field, text.as_deref())?;
+            let is_usable = |certificate| {
+                matches!(
+                    key_kind(certificate),
+                    KeyKind::Rsa(2048..=8192) | KeyKind::P256 | KeyKind::P384
+                )
+            };
+            if certificates.len() > 2 || !certificates.iter().all(is_usable) {
+                let reason = "must be one or two certificates without their CAs, each with an RSA key of at least 2048 bits or an ECDSA key";
+                return Err(FieldError::new(field, reason));
+            }
+        }
+        self.tls.validate().map_err(|error| error.within("tls"))?;
+        self.validate_needs()
+    }
+}
+
+/// Checks that a message identifies one partner, and that our certificates are fit for AS2.
+pub(crate) fn check_as2_partners(view: &View) -> Result<(), Violation> {
+    let mut names = std::collections::BTreeSet::new();
+    for partner in view.as2_partners.values() {
+        let spec = &partner.spec;
+        if !names.insert((&spec.local_name, &spec.partner_name)) {
+            return Err(Violation::As2NamesTaken);
+        }
+        for certificate in spec
+            .certificates
+            .iter()
+            .chain(&spec.signing_certificate)
+            .filter_map(|name| view.certificates.get(name.name()))
+        {
+            let leaf = certificate.spec.issued.as_ref().and_then(|issued| issued.chain.first());
+            if !leaf.is_some_and(|leaf| matches!(key_kind(leaf), KeyKind::Rsa(_)))
+                || certificate.spec.renews_at().is_some()
+            {
+                return Err(Violation::As2Certificate {
+                    certificate: certificate.name.clone(),
+                    partner: partner.name.clone(),
+                });
+            }
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,217 @@
+//! One HTTP request to a partner.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use argosy_model::catalog::{As2Partner, Kind, Object};
+use argosy_net::dial::{self, AddressPolicy, Dialer, Stream};
+use argosy_net::outbound::client_config;
+use argosy_util::error::root_cause;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream};
+use http::{Request, StatusCode, Uri, header};
+use http_body_util::{BodyExt, Limited, StreamBody};
+use hyper::body::Frame;
+use hyper_util::rt::TokioIo;
+
+use crate::blob::{Blob, CHUNK_BYTES};
+use crate::mime::{Headers, quote};
+use crate::receipt::MAX_RECEIPT_BYTES;
+use crate::{As2, Error};
+
+/// Time allowed for connecting.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Returns the scheme, the host and the port of a URL without credentials.
+fn origin(url: &Uri) -> Option<(&str, String, u16)> {
+    let (scheme, authority) = (
+        url.scheme_str()?,
+        url.authority().filter(|authority| !authority.as_str().contains('@'))?,
+    );
+    let port = url.port_u16().unwrap_or(if scheme == "https" { 443 } else { 80 });
+    matches!(scheme, "http" | "https").then(|| {
+        (
+            scheme,
+            authority.host().trim_matches(['[', ']']).to_ascii_lowercase(),
+            port,
+        )
+    })
+}
+
+fn has_origin_of(url: &Uri, other: &str) -> bool {
+    other
+        .parse()
+        .is_ok_and(|other| origin(url).is_some() && origin(url) == origin(&other))
+}
+
+/// Returns whether `partner` may have receipts sent to `url`, which its request names.
+pub fn allows_receipts_at(partner: &As2Partner, url: &str) -> bool {
+    let Ok(url) = url.parse::<Uri>() else { return false };
+    let is_below = |allowed: &String| {
+        let Ok(prefix) = allowed.parse::<Uri>() else {
+            return false;
+        };
+        let rest = url.path().strip_prefix(prefix.path().trim_end_matches('/'));
+        has_origin_of(&url, allowed)
+            && rest.is_some_and(|rest| {
+                rest.is_empty() || rest.starts_with('/') && !rest.contains("..") && !rest.contains(['%', '\\'])
+            })
+    };
+    partner.url.iter().any(|own| has_origin_of(&url, own)) || partner.receive.receipt_urls.iter().any(is_below)
+}
+
+/// Returns the headers that every message and receipt has.
+pub fn envelope_headers(partner: &As2Partner, message_id: &str) -> Headers {
+    let name = |name: &str| {
+        if name.contains([' ', '"', '\\']) {
+            quote(name)
+        } else {
+            name.to_owned()
+        }
+    };
+    Headers::new(&[
+        ("AS2-Version", "1.1"),
+        ("AS2-From", &name(&partner.local_name)),
+        ("AS2-To", &name(&partner.partner_name)),
+        ("Message-ID", message_id),
+        ("MIME-Version", "1.0"),
+    ])
+}
+
+/// A connection on which nothing has been sent yet.
+pub struct Connection {
+    stream: Box<dyn Stream>,
+    request: http::request::Builder,
+    timeout: Duration,
+}
+
+/// A partner's response.
+pub struct Reply {
+    pub status: StatusCode,
+    pub headers: Headers,
+    /// Empty if it is too large or incomplete.
+    pub body: Bytes,
+}
+
+impl As2 {
+    pub(crate) async fn connect(&self, partner: &Object<As2Partner>, url: &str) -> Result<Connection, Error> {
+        let (spec, invalid) = (&partner.spec, || Error::Unavailable("the URL is invalid".to_owned()));
+        let url: Uri = url.parse().map_err(|_| invalid())?;
+        let (scheme, host, port) = origin(&url).ok_or_else(invalid)?;
+        let failed =
+            |reason: &dyn std::fmt::Display| Error::Unavailable(format!("cannot connect to {host}:{port}: {reason}"));
+        let dialer = Dialer {
+            gateways: spec.gateways.iter().map(&*self.gateway).collect(),
+            proxy: None,
+            timeout: CONNECT_TIMEOUT.min(spec.timeout.0),
+            policy: match spec.tenant {
+                None => AddressPolicy::Any,
+                Some(_) if spec.allow_private_network => AddressPolicy::Private,
+                Some(_) => AddressPolicy::Public,
+            },
+        };
+        let mut stream: Box<dyn Stream> = Box::new(
+            dialer
+                .connect(&host, port, &|_| {})
+                .await
+                .map_err(|error| Error::Unavailable(error.to_string()))?,
+        );
+        if scheme == "https" {
+            let key = self
+                .unseal(Kind::As2Partner, &partner.name, spec.tls.client_key.as_ref())
+                .await?;
+            let config =
+                Arc::new(client_config(&spec.tls, key.as_ref().map(|key| &key[..])).map_err(|error| failed(&error))?)
+                    .into();
+            let handshake = tokio::time::timeout(dialer.timeout, dial::start_tls(&config, &host, stream)).await;
+            stream = Box::new(
+                handshake
+                    .map_err(|_| failed(&"the TLS handshake timed out"))?
+                    .map_err(|error| failed(&error))?,
+            );
+        }
+        let mut request = Request::post(url.path_and_query().map_or("/", |target| target.as_str()))
+            .header(header::HOST, url.authority().map_or("", |authority| authority.as_str()))
+            .header(header::USER_AGENT, concat!("argosy/", env!("CARGO_PKG_VERSION")))
+            .header(header::CONNECTION, "close");
+        if let Some(user) = spec
+            .username
+            .as_ref()
+            .filter(|_| spec.url.iter().any(|own| has_origin_of(&url, own)))
+            && let Some(password) = self
+                .unseal(Kind::As2Partner, &partner.name, spec.password.as_ref())
+                .await?
+        {
+            request = request.header(
+                header::AUTHORIZATION,
+                format!("Basic {}", STANDARD.encode([user.as_bytes(), b":", &password].concat())),
+            );
+        }
+        Ok(Connection {
+            stream,
+            request,
+            timeout: spec.timeout.0,
+        })
+    }
+}
+
+impl Connection {
+    /// Sends the request, with a `Content-Length` because some partners refuse chunks. After a failure, it may have arrived.
+    pub async fn post(self, headers: &Headers, body: Blob) -> Result<Reply, Error> {
+        let failed = |error: &(dyn std::error::Error + 'static)| {
+            Error::Unavailable(format!("the request failed: {}", root_cause(error)))
+        };
+        let request = headers
+            .0
+            .iter()
+            .fold(self.request, |request, (name, value)| request.header(name, value));
+        let (length, progress) = (body.len(), Arc::new(AtomicU64::new(0)));
+        let sent = progress.clone();
+        let chunks = stream::iter((0..length).step_by(CHUNK_BYTES)).then(move |offset| {
+            sent.store(offset, Ordering::Relaxed);
+            let body = body.clone();
+            async move { body.chunk(offset).await }
+        });
+        let request = request
+            .header(header::CONTENT_LENGTH, length)
+            .body(StreamBody::new(chunks.map_ok(Frame::data).boxed()));
+        let request = request.map_err(|error| failed(&error))?;
+        let handshake = hyper::client::conn::http1::Builder::new()
+            .title_case_headers(true)
+            .allow_obsolete_multiline_headers_in_responses(true)
+            .handshake(TokioIo::new(self.stream));
+        let (mut sender, connection) = handshake.await.map_err(|error| failed(&error))?;
+        let exchange = async {
+            let (head, body) = sender
+                .send_request(request)
+                .await
+                .map_err(|error| failed(&error))?
+                .into_parts();
+            let body = Limited::new(body, MAX_RECEIPT_BYTES)
+                .collect()
+                .await
+                .map(|body| body.to_bytes())
+                .unwrap_or_default();
+            Ok(Reply {
+                status: head.status,
+                headers: Headers::from_http(&head.headers),
+                body,
+            })
+        };
+        let stall = async {
+            let mut seen = None;
+            while seen.replace(progress.load(Ordering::Relaxed)) != Some(progress.load(Ordering::Relaxed)) {
+                tokio::time::sleep(self.timeout).await;
+            }
+        };
+        // The exchange reports a failure of the connection.
+        let drive = async { (connection.await, std::future::pending::<()>().await) };
+        tokio::select! {
+            reply = exchange => reply,
+            _ = async { tokio::select! { _ = drive => {}, () = stall => {} } } => Err(Error::Unavailable(format!("there was no response for {:?}", self.timeout))),
+        }
+    }
+}

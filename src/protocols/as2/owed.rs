@@ -1,0 +1,153 @@
+//! The job that sends asynchronous receipts. They are in the replicated state until then, so they outlast any node.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use argosy_events::{As2Subject, Event, EventOutcome, ReasonCode};
+use argosy_model::catalog::tables::as2_messages::{As2State, Inbound, MessageKey};
+use argosy_model::catalog::{As2Partner, Object, View};
+use argosy_model::ids::Name;
+use argosy_node::jobs::{Job, JobError, Lease};
+use argosy_util::backoff;
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
+
+use crate::client::allows_receipts_at;
+use crate::message::NamedDigest;
+use crate::mime::{Entity, Headers};
+use crate::receipt::Statement;
+use crate::{As2, Error};
+
+/// How long a receipt is tried.
+const MAX_AGE: Duration = Duration::from_secs(24 * 3600);
+const FIRST_DELAY: Duration = Duration::from_secs(1);
+const MAX_DELAY: Duration = Duration::from_secs(600);
+/// The shortest time between two looks for new receipts.
+const INTERVAL: Duration = Duration::from_millis(50);
+
+/// Sends the asynchronous receipts of all partners.
+pub struct ReceiptJob(pub Arc<As2>);
+
+impl Job for ReceiptJob {
+    fn kind(&self) -> &'static str {
+        "as2"
+    }
+
+    fn instances(&self, view: &View) -> Vec<Name> {
+        Name::parse("receipts")
+            .into_iter()
+            .filter(|_| !view.as2_partners.is_empty())
+            .collect()
+    }
+
+    fn run(&self, _: Name, _: Lease) -> BoxFuture<'static, Result<(), JobError>> {
+        let as2 = self.0.clone();
+        Box::pin(async move {
+            let (mut revisions, mut active, mut tasks) =
+                (as2.node.revisions(), HashSet::new(), FuturesUnordered::new());
+            loop {
+                for key in as2
+                    .node
+                    .view()
+                    .operational
+                    .as2_messages
+                    .owed()
+                    .iter()
+                    .filter(|key| active.insert(MessageKey::clone(key)))
+                {
+                    let (as2, key) = (as2.clone(), key.clone());
+                    tasks.push(async move {
+                        as2.settle(&key).await;
+                        key
+                    });
+                }
+                let mut changed = std::pin::pin!(tokio::time::sleep(INTERVAL).then(|()| revisions.changed()));
+                loop {
+                    tokio::select! {
+                        result = &mut changed => break result?,
+                        Some(key) = tasks.next() => drop(active.remove(&key)),
+                    }
+                }
+            }
+        })
+    }
+}
+
+impl As2 {
+    /// Sends the receipts that are owed for the message `key`, until there is none.
+    async fn settle(&self, key: &MessageKey) -> Option<()> {
+        let mut failures = 0;
+        loop {
+            let (message, partner) = (self.message(key)?, self.node.view().as2_partners.get(&key.0)?.clone());
+            let As2State::Inbound(inbound) = &message.state else {
+                return None;
+            };
+            let owed = inbound.owed.as_ref()?;
+            let digest = owed.digest.as_deref().and_then(NamedDigest::parse);
+            let statement = Statement {
+                message_id: owed.message_id.clone(),
+                result: Ok(owed.mic.clone()),
+                digest,
+                at: inbound.received_at,
+            };
+            let send = async {
+                self.post_receipt(&partner, &owed.url, self.build_receipt(&partner.spec, statement).await?)
+                    .await
+            };
+            let result = send.await;
+            let is_over = result.is_ok() || owed.since + MAX_AGE < self.node.clock.now();
+            if is_over || failures == 0 {
+                let next = if is_over { "it is given up" } else { "it is tried again" };
+                self.node.journal.record(Event::As2ReceiptSent {
+                    message: As2Subject {
+                        partner: key.0.clone(),
+                        message_id: owed.message_id.clone(),
+                        tracking_id: Some(inbound.tracking_id.clone()),
+                    },
+                    outcome: result.map_or_else(
+                        |error| EventOutcome::Failed(ReasonCode::DeliveryFailed, format!("{error}; {next}")),
+                        |()| EventOutcome::Success,
+                    ),
+                });
+            }
+            let settled = As2State::Inbound(Inbound {
+                owed: None,
+                ..inbound.clone()
+            });
+            if !is_over
+                || matches!(
+                    self.commit(key, Some(message.version), Some(settled)).await,
+                    Err(Error::Unavailable(_))
+                )
+            {
+                failures += 1;
+                tokio::time::sleep(backoff::jittered(FIRST_DELAY, MAX_DELAY, failures)).await;
+            }
+        }
+    }
+
+    pub(crate) async fn post_receipt(
+        &self,
+        partner: &Object<As2Partner>,
+        url: &str,
+        (headers, receipt): (Headers, Entity),
+    ) -> Result<(), Error> {
+        if !allows_receipts_at(&partner.spec, url) {
+            return Err(Error::Unavailable("the URL is no longer allowed".to_owned()));
+        }
+        let budget = self.budget(Some(&partner.name));
+        let _permit = budget.receipts.acquire().await;
+        match self
+            .connect(partner, url)
+            .await?
+            .post(&headers, receipt.body)
+            .await?
+            .status
+        {
+            status if status.is_success() => Ok(()),
+            status => Err(Error::Unavailable(format!("the partner responded with {status}"))),
+        }
+    }
+}

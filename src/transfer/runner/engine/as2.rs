@@ -1,0 +1,103 @@
+//! An AS2 partner as a destination.
+//!
+//! Sending a message again under the same ID is harmless, so it takes the place of writing a temporary object, and nothing is
+//! left to publish. A message without a receipt is like a temporary object that has vanished.
+
+use std::io;
+use std::sync::atomic::Ordering;
+
+use argosy_as2::{Outgoing, Progress, SendError};
+use argosy_delivery::{Fault, FaultKind};
+use argosy_model::ids::Name;
+use argosy_model::path::VirtualPath;
+use argosy_util::crypto::{random, sha256};
+use futures_util::{StreamExt, TryStreamExt};
+
+use super::attempt::Attempt;
+use super::config::Route;
+use crate::copy::Content;
+use crate::endpoint::Handle;
+
+fn fault(partner: &Name, error: SendError) -> Fault {
+    let kind = match &error {
+        SendError::Source(error) => match error.get_ref().and_then(|error| error.downcast_ref::<Fault>()) {
+            Some(fault) => return fault.clone(),
+            None => FaultKind::Failed,
+        },
+        SendError::Unavailable(_) => FaultKind::Outage,
+        SendError::Rejected(_) => FaultKind::Failed,
+        SendError::Refused(_) => FaultKind::Permanent,
+        SendError::InDoubt(_) => FaultKind::Vanished,
+    };
+    Fault::new(kind, format!("AS2 partner `{partner}`: {error}"))
+}
+
+impl Attempt<'_> {
+    /// Returns the handle of the message for the file with this number. It is the same for as long as the record exists.
+    pub(super) fn reserve_message(
+        &self,
+        route: &Route,
+        number: usize,
+        target: VirtualPath,
+        previous: Option<&Handle>,
+    ) -> Result<Handle, Fault> {
+        let new_seed = hex::encode(random::<16>().map_err(|error| Fault::new(FaultKind::Outage, error))?);
+        let seed = self.info.lock().message_seed.get_or_insert(new_seed).clone();
+        let id = hex::encode(&sha256(format!("{seed}/{}/{number}", route.key).as_bytes())[..16]);
+        let path = previous.map_or(target, |previous| previous.path.clone());
+        Ok(Handle::of_message(route.storage.clone(), path, id))
+    }
+
+    fn outgoing<'a>(&self, partner: &'a Name, handle: &'a Handle) -> Outgoing<'a> {
+        Outgoing {
+            partner,
+            id: handle.temporary.as_deref().unwrap_or_default(),
+            name: String::from_utf8_lossy(handle.path.file_name().unwrap_or_default()).into_owned(),
+            tracking_id: self.tracking.as_ref().map(|tracking| tracking.id.clone()),
+        }
+    }
+
+    /// Sends `content` until the partner has confirmed it, and returns the handle with its size and hash.
+    pub(super) async fn send_message(
+        &self,
+        partner: &Name,
+        handle: &Handle,
+        content: &Content,
+    ) -> Result<Handle, Fault> {
+        let as2 = self
+            .run
+            .node
+            .as2
+            .as_ref()
+            .ok_or_else(|| Fault::new(FaultKind::Outage, "this node cannot send AS2 messages"))?;
+        let file = self.outgoing(partner, handle);
+        loop {
+            let chunks = content.stream().map_err(io::Error::other).boxed();
+            if let Progress::Delivered(size, sha256) =
+                as2.send(&file, chunks).await.map_err(|error| fault(partner, error))?
+            {
+                let mut written = handle.clone();
+                (written.size, written.sha256) = (size, Some(sha256));
+                return Ok(written);
+            }
+            // Other files are sent while this one waits for its receipt, unless its steps take space on the node's disk.
+            if !self.common_outputs.initialized() {
+                self.progress.is_moving.store(false, Ordering::Relaxed);
+                *self.slot.lock() = None;
+            }
+            as2.wait(&file).await.map_err(|error| fault(partner, error))?;
+            if as2.doubt(&file).is_some() {
+                self.take_slot().await?;
+            }
+        }
+    }
+
+    /// Returns why it is not known whether the partner has the message, or `None` if it has.
+    pub(super) fn doubt(&self, partner: &Name, handle: &Handle) -> Option<String> {
+        match &self.run.node.as2 {
+            _ if handle.sha256.is_some() => None,
+            Some(as2) => as2.doubt(&self.outgoing(partner, handle)),
+            None => Some("this node cannot send AS2 messages".to_owned()),
+        }
+    }
+}
