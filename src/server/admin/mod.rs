@@ -61,10 +61,12 @@ pub fn start(cx: &Components, stop: StopSignal) -> Arc<AdminApi> {
         as2_tester: Arc::new(move |partner| {
             let as2 = as2.clone();
             Box::pin(async move {
-                as2.test(&partner)
-                    .await
-                    .map(str::to_owned)
-                    .map_err(|error| error.to_string())
+                let mut report = argosy_api::diagnostics::TestReport::default();
+                match as2.test(&partner).await {
+                    Ok(step) => report.steps.push(step.to_owned()),
+                    Err(error) => report.error = Some(error.to_string()),
+                }
+                report
             })
         }),
         authenticator: cx.authenticator.clone(),

@@ -44,8 +44,8 @@ pub(super) fn routes() -> Vec<Route> {
 pub type StorageTester =
     Arc<dyn Fn(Arc<Object<Storage>>, StorageTestOptions) -> BoxFuture<'static, StorageTest> + Send + Sync>;
 
-/// Sends a test message to the AS2 partner with a name, and returns the result or the failure in words.
-pub type As2Tester = Arc<dyn Fn(Name) -> BoxFuture<'static, Result<String, String>> + Send + Sync>;
+/// Sends a test message to the AS2 partner with a name.
+pub type As2Tester = Arc<dyn Fn(Name) -> BoxFuture<'static, TestReport> + Send + Sync>;
 
 /// Describes a test and its result for the event journal.
 fn audit(call: &Call, report: &TestReport) -> AdminRequest {
@@ -104,12 +104,8 @@ async fn test_smtp_server(call: Call, TestSmtpServer { name, options }: TestSmtp
 async fn test_as2_partner(call: Call, TestAs2Partner { name }: TestAs2Partner) -> Result<TestReport, Problem> {
     call.confirm_role().await?;
     find(&current_view(&call).await?.as2_partners, &name)?;
-    let result = (call.as2_tester)(name.clone()).await;
-    let report = TestReport {
-        node: call.node.name.clone(),
-        error: result.clone().err(),
-        steps: Vec::from_iter(result),
-    };
+    let mut report = (call.as2_tester)(name.clone()).await;
+    report.node = call.node.name.clone();
     call.node.journal.record(Event::As2PartnerTested {
         request: audit(&call, &report),
         partner: name,
