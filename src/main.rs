@@ -1,8 +1,14 @@
-//! Entry point of the `argosy` binary. The commands are implemented in [`argosy_node_cli`].
+//! Entry point of the `argosy` binary. On Linux it has all commands, and elsewhere those that work over the admin API.
 
+#[cfg(target_os = "linux")]
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
+#[cfg(not(target_os = "linux"))]
+use argosy_cli::standalone::run;
+#[cfg(target_os = "linux")]
+use argosy_node_cli::run;
+
 fn main() -> std::process::ExitCode {
-    argosy_node_cli::run(std::env::args_os())
+    run(std::env::args_os())
 }

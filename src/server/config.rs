@@ -152,7 +152,9 @@ impl NodeConfig {
     /// Loads the configuration from `data_dir`. `environment` looks up an environment variable by name.
     pub fn load(data_dir: &Path, environment: &dyn Fn(&str) -> Option<String>) -> Result<Self, ConfigError> {
         let path = data_dir.join(FILE_NAME);
-        let text = std::fs::read_to_string(&path).map_err(|error| {
+        let decode =
+            |bytes: Vec<u8>| argosy_util::text::decode_text(&bytes).ok_or(std::io::ErrorKind::InvalidData.into());
+        let text = std::fs::read(&path).and_then(decode).map_err(|error| {
             let advice = if error.kind() == std::io::ErrorKind::PermissionDenied {
                 "run the node as the user that owns the data directory, or select another directory with --data"
             } else if is_unfinished(data_dir) {

@@ -2,7 +2,9 @@
 
 mod command_line;
 mod demo;
+mod follow;
 mod history;
 mod ordinary_user;
 pub(super) mod profiles;
 mod tutorial;
+mod windows;

@@ -1,19 +1,25 @@
 """Runs HTTP and SMTP servers that report what they receive. Their certificates and keys are written to `folder`."""
 
 import asyncio
+import base64
 import email
 import email.policy
 import http.server
+import json
 import logging
 import os
 import ssl
 import subprocess
 import threading
+import time
+import urllib.parse
 import warnings
 
 import client
 from aiosmtpd.smtp import SMTP, AuthResult
 from client import ARGS
+from cryptography.hazmat.primitives import hashes, serialization
+from cryptography.hazmat.primitives.asymmetric import padding, rsa
 from standardwebhooks import Webhook, WebhookVerificationError
 
 REPORT_LOCK = threading.Lock()
@@ -66,8 +72,49 @@ class HookHandler(http.server.BaseHTTPRequestHandler):
         pass
 
 
-def serve_http(context=None):
-    server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), HookHandler)
+class TokenHandler(http.server.BaseHTTPRequestHandler):
+    """Issues tokens as Microsoft and Google do, and keeps each in a file `token-N`. The path is their lifetime in seconds."""
+
+    issued = 0
+    account_key = None
+
+    def is_valid(self, form):
+        if form["grant_type"] == "client_credentials":
+            expected = {"client_id": "app", "client_secret": ARGS["password"], "scope": "https://outlook.office365.com/.default"}
+            return expected.items() <= form.items()
+        signed, _, signature = form["assertion"].rpartition(".")
+        self.account_key.public_key().verify(base64.urlsafe_b64decode(signature + "=="), signed.encode(), padding.PKCS1v15(), hashes.SHA256())
+        claims = json.loads(base64.urlsafe_b64decode(signed.split(".")[1] + "=="))
+        expected = {"iss": "robot@example.org", "sub": "mft@example.org", "scope": "https://mail.google.com/"}
+        expected["aud"] = "https://" + self.headers["Host"] + self.path
+        is_current = time.time() < claims["exp"] <= claims["iat"] + 3600
+        return form["grant_type"] == "urn:ietf:params:oauth:grant-type:jwt-bearer" and expected.items() <= claims.items() and is_current
+
+    def do_POST(self):
+        form = dict(urllib.parse.parse_qsl(self.rfile.read(int(self.headers["Content-Length"])).decode()))
+        status, body = 401, {"error": "invalid_client", "error_description": "%s is wrong" % form.get("client_secret")}
+        if self.is_valid(form):
+            TokenHandler.issued += 1
+            status, body = 200, {"access_token": "token-%d" % self.issued, "expires_in": int(self.path[1:])}
+            open(body["access_token"], "w").close()
+        self.send_response(status)
+        self.send_header("Content-Length", len(json.dumps(body)))
+        self.end_headers()
+        self.wfile.write(json.dumps(body).encode())
+
+    def log_message(self, *_):
+        pass
+
+
+def write_account_key():
+    key = TokenHandler.account_key = rsa.generate_private_key(65537, 2048)
+    pem = key.private_bytes(serialization.Encoding.PEM, serialization.PrivateFormat.PKCS8, serialization.NoEncryption())
+    with open("account.json", "w") as file:
+        json.dump({"type": "service_account", "client_email": "robot@example.org", "private_key": pem.decode()}, file, indent=2)
+
+
+def serve_http(context=None, handler=HookHandler):
+    server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler)
     if context:
         server.socket = context.wrap_socket(server.socket, server_side=True)
     threading.Thread(target=server.serve_forever, daemon=True).start()
@@ -75,6 +122,15 @@ def serve_http(context=None):
 
 
 class MailHandler:
+    async def auth_XOAUTH2(self, server, arguments):
+        """Accepts a token whose file exists, and refuses any other in two steps, as Gmail does."""
+        user, bearer, *rest = base64.b64decode(arguments[1]).decode().split("\x01")
+        token = bearer.removeprefix("auth=Bearer ")
+        is_valid = (user, rest) == ("user=mft@example.org", ["", ""]) and os.path.exists(token)
+        if not is_valid:
+            await server.challenge_auth('{"status":"401"}')
+        return AuthResult(success=is_valid, handled=False, auth_data=token)
+
     async def handle_RCPT(self, server, session, envelope, address, options):
         if address.startswith("unknown@"):
             return "550 5.1.1 No such user"
@@ -87,6 +143,7 @@ class MailHandler:
             recipients=envelope.rcpt_tos,
             sender=envelope.mail_from,
             authenticated=bool(session.authenticated),
+            token=session.auth_data,
             headers={name.lower(): str(value) for name, value in message.items()},
             body=message.get_body().get_content(),
             attachments={part.get_filename(): part.get_content() for part in message.iter_attachments()},
@@ -112,6 +169,7 @@ async def main():
     logging.disable()
     issue("ca")
     issue("other-ca")
+    write_account_key()
     leaf = ["-CA", "ca.pem", "-CAkey", "ca.key", "-addext", "basicConstraints=CA:FALSE", "-addext"]
     issue("server", *leaf, "subjectAltName=DNS:localhost")
     issue("client", *leaf, "extendedKeyUsage=clientAuth")
@@ -119,6 +177,7 @@ async def main():
     ports = {
         "http": serve_http(),
         "https": serve_http(mutual_tls),
+        "tokens": serve_http(tls, TokenHandler),
         "none": await serve_smtp(),
         "starttls": await serve_smtp(tls_context=tls, require_starttls=True, auth_required=True),
         # aiosmtpd does not count implicit TLS as TLS. Like Exchange, this server offers only AUTH LOGIN.

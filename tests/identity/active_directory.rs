@@ -8,11 +8,13 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
 use super::ldap::{assert_refused, login_as, open_session, root_names, start_cluster};
+use super::radius::{FreeRadius, require, submit, ticket};
+use crate::auth::auth_methods::sftp_on_terminal;
 use crate::support::account::public_key;
 use crate::support::ldap::{credentials, put_provider};
 use crate::support::process::{self, Process};
 use crate::support::tls::TestCa;
-use crate::support::{Account, Login, concurrent_guard, eventually, limits, temp_dir};
+use crate::support::{Account, Login, Service, concurrent_guard, eventually, limits, temp_dir};
 
 const ADMIN_PASSWORD: &str = "Administrator 1";
 const USERS: &str = "CN=Users,DC=ad,DC=test";
@@ -193,5 +195,118 @@ fn active_directory_users_have_one_identity_and_nested_groups() {
     put_provider(&cluster, "domain", &spec);
     check_names();
     assert_refused(&cluster, &by_password("OTHER\\alice"), "denied");
+    cluster.assert_no_panics();
+}
+
+#[test]
+#[ignore = "full: provisions a Samba domain"]
+fn expired_password_is_changed_after_the_second_factor() {
+    let _guard = concurrent_guard();
+    let (cluster, samba) = (start_cluster(1, &[]), Samba::start());
+    let (alice, service) = (credentials(&cluster, "alice"), credentials(&cluster, "argosy"));
+    let dn = format!("CN=alice,{USERS}");
+    samba.add_user(&dn, &alice, "alice@ad.test");
+    samba.add_user(&format!("CN=argosy,{USERS}"), &service, "argosy@ad.test");
+    let mut spec = json!({
+        "type": "ldap",
+        "preset": "active-directory",
+        "servers": [format!("ldaps://{}", samba.address)],
+        "tls": {"ca_certificates": samba.ca},
+        "base_dn": "DC=ad,DC=test",
+        "bind_dn": "argosy@ad.test",
+        "bind_password": service.password,
+        "home": {"storage": "files", "folder": "/ldap/{username}", "grants": [{"allow": ["list"]}]},
+    });
+    put_provider(&cluster, "domain", &spec);
+    let http = Service::create_as(&cluster, "http", &json!({}));
+    let post = |path: &str, fields: &[(&str, &str)]| submit(&cluster, &http, 0, path, fields);
+    let sign_in = |password: &str| post("/sign-in", &[("name", "CORP\\alice"), ("password", password)]);
+    let change = |old: &str, new: &str, ticket: &str| {
+        let fields = [
+            ("name", "alice"),
+            ("password", old),
+            ("new", new),
+            ("confirmation", new),
+            ("ticket", ticket),
+        ];
+        post("/sign-in", &fields)
+    };
+    let expire = || samba.set(&dn, "pwdLastSet", "0");
+    let assert_says = |(_, page): (u16, String), expected: &str| {
+        assert!(page.contains(expected) && !page.contains("set-cookie"), "{page}");
+    };
+    let [second, third, fourth, fifth] = [
+        "Second pass \u{1f600}2",
+        "Third \"pass\" 3",
+        "Fourth pass 4",
+        "Fifth pass 5",
+    ];
+
+    assert_says(change(&alice.password, second, ""), "cannot be set here");
+    expire();
+    assert_says(sign_in("Wrong password 1"), "Incorrect username or password");
+    assert_says(sign_in(&alice.password), "the password has expired");
+    assert_says(change("Wrong password 1", second, ""), "Incorrect username or password");
+    assert_says(change(&alice.password, "short", ""), "does not meet");
+    assert_eq!((change(&alice.password, second, "").0, sign_in(second).0), (303, 303));
+    let events = cluster
+        .api(0)
+        .get("/api/v1/events?type=credential-changed&provider=domain")
+        .text();
+    assert!(
+        events.contains("password-changed") && !events.contains("Second pass"),
+        "{events}"
+    );
+
+    expire();
+    let steps = json!([
+        ["Password:", second],
+        ["has expired", null],
+        ["New password:", third],
+        ["Retype", third],
+        ["sftp>", "bye"]
+    ]);
+    let options = ["PreferredAuthentications=keyboard-interactive"];
+    sftp_on_terminal(&login_as(&cluster, &alice, "alice"), &options, steps, &[third]).assert_ok();
+
+    // Neither the password alone nor the second factor alone gets past the change.
+    let radius = FreeRadius::start(&cluster);
+    put_provider(
+        &cluster,
+        "tokens",
+        &radius.spec(json!({"second_factor": "code", "nas_identifier": "tokens"})),
+    );
+    require(&cluster, json!({"provider": "tokens"}));
+    expire();
+    assert_eq!(change(third, fourth, "").0, 401);
+    let asked = ticket(sign_in(third), "Passcode");
+    let confirmed = ticket(
+        post("/sign-in/challenge", &[("ticket", &asked), ("response", "424242")]),
+        "must be changed",
+    );
+    assert_eq!(change(third, fourth, &confirmed).0, 303);
+
+    require(&cluster, json!({}));
+    let secret = "A".repeat(32);
+    let enrollment = "/api/v1/totp-enrollments/account@domain:alice?wait=enforced";
+    cluster
+        .api(0)
+        .put(enrollment, &json!({"secret": secret}))
+        .assert_enforced();
+    expire();
+    let asked = ticket(sign_in(fourth), "One-time code");
+    let code = super::totp::code(&secret, 0);
+    let confirmed = ticket(
+        post("/sign-in/code", &[("ticket", &asked), ("code", &code)]),
+        "must be changed",
+    );
+    assert_eq!(change(fourth, fifth, &confirmed).0, 303);
+
+    // Without a service account, nothing can make the change.
+    spec["bind_template"] = json!("{username}@ad.test");
+    (spec["bind_dn"], spec["bind_password"]) = (Value::Null, Value::Null);
+    put_provider(&cluster, "domain", &spec);
+    expire();
+    assert_says(sign_in(fifth), "Your password has expired");
     cluster.assert_no_panics();
 }

@@ -7,5 +7,6 @@ mod http;
 mod import;
 mod ldap;
 mod login;
+mod radius;
 mod sso;
 pub(super) mod totp;

@@ -144,3 +144,60 @@ fn path_in(message: &serde_json::Value) -> serde_json::Value {
         .find_map(|line| line.strip_prefix("Path: "))
         .into()
 }
+
+#[test]
+fn oauth_tokens_are_cached_and_renewed() {
+    let _guard = concurrent_guard();
+    let mut fixture = Fixture::start();
+    let endpoint = format!("--oauth-token-url https://localhost:{}", fixture.ports["tokens"]);
+    let client = "--oauth-client-id app --oauth-client-secret-file -";
+    let flags = format!(
+        "--username mft@example.org {endpoint}/3600 {client} --ca-file {}",
+        fixture.path("ca.pem")
+    );
+    create_server(&fixture, "starttls", &flags, "an old secret");
+    let output = fixture.cli("smtp-server test starttls", "").assert_failed().combined();
+    assert!(
+        output.contains("401 Unauthorized: invalid_client [redacted] is wrong"),
+        "{output}"
+    );
+    let set = |fixture: &Fixture, flags: &str| {
+        fixture.cli(&format!("smtp-server set starttls --wait {flags}"), SMTP_PASSWORD)
+    };
+    set(&fixture, client).assert_ok();
+    for flags in ["--host 127.0.0.1", "--oauth-token-url https://127.0.0.1/1"] {
+        let output = set(&fixture, flags).assert_failed().combined();
+        assert!(
+            output.contains("oauth_client_secret") || output.contains("oauth-client-secret"),
+            "{output}"
+        );
+    }
+
+    let action = json!({"type": "email", "smtp_server": "starttls", "to": ["ops@example.org"]});
+    fixture.put_handler("mail", "**/*.csv", action);
+    let send = |fixture: &mut Fixture| {
+        fixture.cli("event-handler test mail", "").assert_ok();
+        fixture.servers.expect("recipients")["token"]
+            .as_str()
+            .unwrap()
+            .to_owned()
+    };
+    assert_eq!([send(&mut fixture), send(&mut fixture)], ["token-1", "token-1"]);
+    std::fs::remove_file(fixture.path("token-1")).unwrap();
+    assert_eq!(send(&mut fixture), "token-2", "the revoked token is replaced");
+    set(&fixture, &format!("{endpoint}/0 {client}")).assert_ok();
+    assert_eq!([send(&mut fixture), send(&mut fixture)], ["token-3", "token-4"]);
+
+    let (key, port) = (fixture.path("account.json"), &fixture.ports["starttls"]);
+    let line = format!(
+        "smtp-server create google --host localhost --port {port} --from mft@example.org --username mft@example.org \
+         {endpoint}/3600 --oauth-service-account-key-file {key} --ca-file {}",
+        fixture.path("ca.pem")
+    );
+    fixture.cli(&line, "").assert_ok();
+    fixture
+        .cli("smtp-server test google --to ops@example.org", "")
+        .assert_ok();
+    assert_eq!(fixture.servers.expect("recipients")["token"], "token-5");
+    fixture.assert_hidden(&[SMTP_PASSWORD, "an old secret", "token-1", "PRIVATE KEY"]);
+}

@@ -35,7 +35,8 @@ async fn propose_and_record(node: &NodeHandle, change: CredentialChange) -> Resu
             protocol,
             change: action,
             subject,
-            revision,
+            provider: None,
+            revision: Some(revision),
         }),
         Err(AccountWriteError::Stale) => return Err(AccountWriteError::Stale),
         Err(error) => {

@@ -128,7 +128,8 @@ impl Authenticator {
     async fn throttle_administrator(&self, attempt: Attempt) -> Result<(AdminUser, Option<TotpId>), AuthError> {
         let (view, throttle, client_ip) = (self.inner.node.view(), &self.throttle, attempt.peer.ip());
         let providers = view.identity_providers.values();
-        let chain = self.provider_chain(providers.filter(|provider| has_administrators(&provider.spec)));
+        let mut chain = self.provider_chain(providers.filter(|provider| has_administrators(&provider.spec)));
+        chain.sort_by_key(|provider| provider.object.spec.radius().is_some());
         let (name, is_local) = match &attempt.credential {
             AdminCredential::Password { password, .. } if password.is_empty() => return Err(AuthError::EmptyPassword),
             AdminCredential::Password { username, .. } if view.administrators.contains_key(username.as_str()) => {
@@ -142,7 +143,7 @@ impl Authenticator {
         let refuse_at = (!chain.is_empty()).then(|| Instant::now() + MIN_PASSWORD_REFUSAL + padding(&chain));
         let slot = match is_local {
             true => throttle.reserve_slot(&name, client_ip).await,
-            false => throttle.reserve_external_slot(&name, client_ip).await,
+            false => throttle.reserve_external_slot(&chain, &name, client_ip).await,
         };
         let slot = slot.ok_or(AuthError::Busy)?;
         self.check_passwords_accepted(&name, client_ip)?;
@@ -266,6 +267,7 @@ impl Authenticator {
         let attempt = LoginAttempt {
             username,
             credential: LoginCredential::Password(password.clone()),
+            challenge: None,
             protocol: SERVICE,
             service: Name::parse(SERVICE).map_err(|_| AuthError::VerificationFailed)?,
             peer,

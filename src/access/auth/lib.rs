@@ -50,7 +50,7 @@ use argosy_util::task::spawn;
 use argosy_util::text::{replace_hidden, truncate};
 use bounded_map::BoundedMap;
 pub use certificates::SshSignatureError;
-pub use external::{LoginClient, ProviderChain, ProviderTest, WaitHook};
+pub use external::{LoginClient, PendingLogin, Prompt, ProviderChain, ProviderTest, WaitHook};
 pub use host_identity::{HostIdentity, host_certificate_expiry, parse_host_certificate};
 pub use hours::HoursError;
 pub use lockout::bans::{BanIndex, BanIndexCache};
@@ -106,6 +106,13 @@ pub enum AuthError {
     InvalidName,
     #[error("identity provider {0}: {1}")]
     Provider(Name, #[source] provider::ProviderError),
+    /// Protocols that can ask the user continue with [`Authenticator::answer_challenge`].
+    #[error(
+        "identity provider {} asks \"{}\", which only SSH keyboard-interactive and the web client can answer",
+        .0.prompt.provider,
+        .0.prompt.challenge.text
+    )]
+    Challenge(Box<PendingLogin>),
     #[error("the account has no password")]
     NoPassword,
     #[error("the password was changed during the login")]
@@ -256,6 +263,13 @@ impl AuthError {
     /// Returns `true` if the credential could not be checked because an identity provider is unavailable.
     pub fn is_outage(&self) -> bool {
         matches!(self, Self::Provider(_, provider::ProviderError::Unavailable(_)))
+    }
+
+    /// Returns `true` if a directory has accepted the password, but it has expired and cannot be changed through Argosy.
+    /// The client may learn this.
+    pub fn is_expired_in_directory(&self) -> bool {
+        let expired = provider::ReasonCode::PasswordChangeRequired;
+        matches!(self, Self::Provider(_, provider::ProviderError::Denied { code, .. }) if *code == expired)
     }
 }
 

@@ -132,6 +132,12 @@ pub const FAILURE_REPORT_TIMEOUT: std::time::Duration = std::time::Duration::fro
 pub const MAX_TRACE_STEPS: usize = 200;
 /// Maximum number of concurrent calls from one node to one identity provider.
 pub const MAX_PROVIDER_CALLS: usize = 32;
+/// Maximum number of logins on one node that wait for RADIUS servers, which may in turn wait for their users.
+pub const MAX_PENDING_PUSHES: usize = 512;
+/// Time for which the answer of a RADIUS server also admits the further connections of a running HTTP session.
+pub const RADIUS_ANSWER_TTL: std::time::Duration = std::time::Duration::from_secs(3600);
+/// Time for which a login that waits for RADIUS keeps the others from its address waiting.
+pub const PUSH_SLOT_TIME: std::time::Duration = std::time::Duration::from_millis(250);
 /// Maximum number of those calls that recheck running sessions.
 pub const MAX_CONCURRENT_RECHECKS: usize = 8;
 /// Time after a provider's `timeout` at which a call that is still running is cancelled.

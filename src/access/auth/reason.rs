@@ -71,6 +71,8 @@ impl From<&AuthError> for Reason {
             E::UnknownAccount | E::Provider(_, ProviderError::UnknownUser) => ReasonCode::UnknownAccount,
             E::InvalidName => ReasonCode::InvalidName,
             E::Provider(_, ProviderError::Denied { code, .. }) => *code,
+            E::Provider(_, ProviderError::Challenge(_)) | E::Challenge(_) => ReasonCode::SecondFactorRequired,
+            E::Provider(_, ProviderError::PasswordExpired(_)) => ReasonCode::PasswordChangeRequired,
             E::Provider(_, ProviderError::Unavailable(_)) => ReasonCode::ProviderUnavailable,
             E::NoPassword | E::EmptyPassword | E::WrongPassword => ReasonCode::WrongPassword,
             E::SharingNotAllowed => ReasonCode::Permission,
@@ -125,6 +127,7 @@ impl From<&AuthError> for Reason {
         let provider = match error {
             E::Provider(_, ProviderError::UnknownUser | ProviderError::Unsupported) => None,
             E::Provider(provider, _) => Some(provider.clone()),
+            E::Challenge(pending) => Some(pending.prompt.provider.clone()),
             _ => None,
         };
         Self {

@@ -1,9 +1,9 @@
-//! Clients for identity providers: LDAP, HTTP and OpenID Connect.
+//! Clients for identity providers: LDAP, HTTP, OpenID Connect and RADIUS.
 
 mod http;
-mod oidc;
-
 mod ldap;
+mod oidc;
+mod radius;
 
 use std::sync::Arc;
 
@@ -70,5 +70,6 @@ pub async fn build(provider: &Object<IdentityProvider>, node: &NodeHandle) -> Re
         ProviderSource::Http(spec) => Ok(Arc::new(http::HttpClient::new(&context, spec)?)),
         // Single sign-on
         ProviderSource::Oidc(spec) => Ok(Arc::new(oidc::OidcClient::new(&context, spec)?)),
+        ProviderSource::Radius(spec) => Ok(Arc::new(radius::RadiusClient::new(&context, spec)?)),
     }
 }

@@ -215,7 +215,7 @@ impl Counters {
             Event::ShareCreated { .. } => self.shares.with(["created"]).add(1),
             Event::ShareRevoked { .. } => self.shares.with(["revoked"]).add(1),
             Event::ShareDenied { .. } => self.shares.with(["denied"]).add(1),
-            Event::CatalogChanged { .. } | Event::CredentialChanged { .. } => self.changes.add(1),
+            Event::CatalogChanged { .. } | Event::CredentialChanged { provider: None, .. } => self.changes.add(1),
             Event::ApprovalOverridden { .. } => self.overrides.add(1),
             Event::As2Received { .. } => self.as2.with(["message-received", "success"]).add(1),
             Event::As2Rejected { .. } => self.as2.with(["message-received", "failure"]).add(1),

@@ -571,6 +571,9 @@ events! {
     #[event(46, "credential-changed", Info, Success)]
     CredentialChanged {
         account: Name,
+        /// The directory in which an external user has changed an expired password.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        provider: Option<Name>,
         #[serde(skip_serializing_if = "Vec::is_empty")]
         groups: Vec<Name>,
         peer: SocketAddr,
@@ -580,7 +583,9 @@ events! {
         /// The key's fingerprint or the token's name. Empty for the password.
         #[serde(serialize_with = "json::truncated")]
         subject: String,
-        revision: u64,
+        /// Absent for a change in a directory.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        revision: Option<u64>,
     },
     /// A password reset link was requested, and was sent if the outcome is `success`. `account` is the name that the
     /// client sent.

@@ -1,8 +1,7 @@
 //! The files of a journal: naming, appending, searching and crash recovery.
 
-use std::fs::{DirBuilder, File, OpenOptions};
+use std::fs::{DirBuilder, File, Metadata, OpenOptions};
 use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -55,9 +54,24 @@ pub(super) fn ignore_missing<T>(result: io::Result<T>) -> io::Result<Option<T>> 
 
 /// Creates a directory and its parents, and makes its name durable.
 pub(super) fn create_dir(dir: &Path) -> io::Result<()> {
+    let mut builder = DirBuilder::new();
     // A journal reveals accounts, addresses and file names, and the parent directory may be world-readable.
-    DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+    #[cfg(unix)]
+    std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700);
+    builder.recursive(true).create(dir)?;
     sync_dir(&dir.join(".."))
+}
+
+#[cfg(unix)]
+fn is_same_file(one: &Metadata, other: &Metadata) -> bool {
+    use std::os::unix::fs::MetadataExt;
+    (one.dev(), one.ino()) == (other.dev(), other.ino())
+}
+
+/// Only nodes write journals, and they run on Linux.
+#[cfg(not(unix))]
+fn is_same_file(one: &Metadata, other: &Metadata) -> bool {
+    one.created().ok() == other.created().ok()
 }
 
 /// Syncs the directory, so that the names of its files are durable.
@@ -155,7 +169,7 @@ impl OpenSegment {
     pub(super) fn check(&mut self) -> io::Result<Option<Alteration>> {
         self.finish_truncation()?;
         let (open, named) = (self.file.metadata()?, ignore_missing(self.path.metadata())?);
-        let is_in_place = named.is_some_and(|named| (named.dev(), named.ino()) == (open.dev(), open.ino()));
+        let is_in_place = named.is_some_and(|named| is_same_file(&named, &open));
         if is_in_place && open.len() == self.bytes {
             return Ok(None);
         }

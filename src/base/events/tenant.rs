@@ -26,7 +26,7 @@ impl Event {
             | Self::ShareMailed { account, provider: None, .. }
             | Self::ShareConfirmed { account, provider: None, .. }
             | Self::ShareRevoked { requester: Requester { account: Some(account), .. }, provider: None, .. }
-            | Self::CredentialChanged { account, .. }
+            | Self::CredentialChanged { account, provider: None, .. }
             | Self::InvitationSent { account, .. }
             | Self::PasswordRehashed { account, .. }
             | Self::AccountFolderCreated { owner: account, .. } => (Kind::Account, account.as_str()),

@@ -247,7 +247,8 @@ fn change_events() -> Vec<(u32, &'static str, Event)> {
         protocol: "https",
         change: "key-added",
         subject: text(),
-        revision: 1,
+        provider: None,
+        revision: Some(1),
     };
     let unknown = Event::ChangeOutcomeUnknown {
         requester: requester(),

@@ -121,3 +121,6 @@ pub const RESET_DELAY: Duration = Duration::from_millis(500);
 
 /// Size of one socket read on a tunnel to or from a gateway.
 pub const TUNNEL_READ_BYTES: usize = 128 * 1024;
+
+/// Maximum time by which waiting for identity providers extends the time allowed for logging in.
+pub const MAX_LOGIN_EXTENSION: Duration = Duration::from_secs(5 * 60);

@@ -159,8 +159,9 @@ impl Permit {
     /// afterwards. In between, up to [`MAX_SUSPENDED_PERMITS`] connections do not count as unauthenticated, so that an
     /// outage of that system does not keep other clients out.
     pub fn wait_hook(&self) -> Arc<dyn Fn(bool) + Send + Sync> {
-        let (permits, id) = (self.permits.clone(), self.id);
+        let (permits, id, state) = (self.permits.clone(), self.id, self.state.clone());
         Arc::new(move |is_waiting| {
+            state.set_waiting(is_waiting);
             let mut table = permits.table.lock();
             if !is_waiting {
                 table.resume(id);

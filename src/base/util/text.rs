@@ -43,6 +43,27 @@ pub fn excerpt(text: &str, max_chars: usize) -> String {
     characters.skip(1).take(max_chars).collect()
 }
 
+/// Decodes UTF-8, or UTF-16 with a byte order mark as Windows PowerShell writes it. Removes the byte order mark, and
+/// replaces CRLF with LF.
+pub fn decode_text(bytes: &[u8]) -> Option<String> {
+    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| match bytes.as_chunks::<2>() {
+        (pairs, []) => char::decode_utf16(pairs.iter().copied().map(unit))
+            .map(Result::ok)
+            .collect::<Option<String>>(),
+        _ => None,
+    };
+    let text = match bytes {
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        [0xef, 0xbb, 0xbf, rest @ ..] | rest => std::str::from_utf8(rest).ok().map(str::to_owned),
+    }?;
+    Some(if text.contains("\r\n") {
+        text.replace("\r\n", "\n")
+    } else {
+        text
+    })
+}
+
 /// Returns the first `max_chars` characters of `text`.
 pub fn truncate(text: &str, max_chars: usize) -> String {
     text.chars().take(max_chars).collect()
@@ -98,6 +119,20 @@ pub fn parse_decimal<T: std::str::FromStr>(digits: &[u8]) -> Option<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn decodes_text_according_to_byte_order_mark() {
+        for bytes in [
+            &b"a\xc3\xa9"[..],
+            b"\xef\xbb\xbfa\xc3\xa9",
+            b"\xff\xfea\0\xe9\0",
+            b"\xfe\xff\0a\0\xe9",
+        ] {
+            assert_eq!(decode_text(bytes).as_deref(), Some("a\u{e9}"));
+        }
+        assert_eq!(decode_text(b"#!/bin/sh\r\na\r").as_deref(), Some("#!/bin/sh\na\r"));
+        assert_eq!((decode_text(b"a\xe9"), decode_text(b"\xff\xfea")), (None, None));
+    }
 
     #[test]
     fn no_hidden_character_passes() {

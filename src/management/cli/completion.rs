@@ -18,6 +18,7 @@ enum ShellArg {
     Bash,
     Zsh,
     Fish,
+    Powershell,
 }
 
 /// Prints the completion script.
@@ -26,6 +27,7 @@ pub fn run(mut root: clap::Command, args: &CompletionArgs) -> Result<(), CliErro
         ShellArg::Bash => Shell::Bash,
         ShellArg::Zsh => Shell::Zsh,
         ShellArg::Fish => Shell::Fish,
+        ShellArg::Powershell => Shell::PowerShell,
     };
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut root, "argosy", &mut script);

@@ -38,7 +38,9 @@ pub fn is_interactive() -> bool {
 pub fn prompt(question: &str) -> Result<(), CliError> {
     let text = format!("{} [y/N] ", output::sanitize(question));
     // Standard error may be redirected, and the user must see what they are confirming.
-    let terminal = std::fs::File::options().write(true).open("/dev/tty");
+    let terminal = std::fs::File::options()
+        .write(true)
+        .open(if cfg!(windows) { "CONOUT$" } else { "/dev/tty" });
     if terminal.and_then(|mut tty| tty.write_all(text.as_bytes())).is_err() {
         eprint!("{text}");
     }

@@ -3,6 +3,7 @@
 use std::io::{BufRead, Read};
 use std::path::Path;
 
+use argosy_util::text::decode_text;
 use clap::Args;
 use zeroize::Zeroizing;
 
@@ -77,14 +78,20 @@ fn unreadable_secret(source_name: &str, reason: &str) -> CliError {
 }
 
 fn read_line(source: impl BufRead, source_name: &str) -> Result<Zeroizing<String>, CliError> {
-    let mut line = Zeroizing::new(String::new());
-    source
-        .take(MAX_SECRET_BYTES)
-        .read_line(&mut line)
-        .map_err(|error| unreadable_secret(source_name, "the input is not valid UTF-8").with_source(error))?;
-    let trimmed = line.strip_suffix('\n').unwrap_or(&line);
-    let trimmed = trimmed.strip_suffix('\r').unwrap_or(trimmed);
-    Ok(Zeroizing::new(trimmed.to_owned()))
+    let (mut source, mut bytes) = (source.take(MAX_SECRET_BYTES), Zeroizing::new(Vec::new()));
+    let failed = |error| unreadable_secret(source_name, "the input cannot be read").with_source(error);
+    source.read_until(b'\n', &mut bytes).map_err(failed)?;
+    // In UTF-16, a line feed has two bytes, and other characters can contain one of them.
+    while bytes.starts_with(&[0xff, 0xfe]) && !(bytes.len() % 2 == 0 && bytes.ends_with(b"\n\0")) {
+        if source.by_ref().take(1).read_to_end(&mut bytes).map_err(failed)? == 0 {
+            break;
+        }
+    }
+    let text = decode_text(&bytes).map(Zeroizing::new);
+    let text = text.ok_or_else(|| unreadable_secret(source_name, "the input is not valid UTF-8"))?;
+    Ok(Zeroizing::new(
+        text.strip_suffix(['\n', '\r']).unwrap_or(&text).to_owned(),
+    ))
 }
 
 /// Reads a token from the first line of a file.
@@ -134,21 +141,6 @@ pub fn read_text(path: &Path) -> Result<String, CliError> {
 pub fn read_text_limited(path: &Path, max_bytes: u64) -> Result<String, CliError> {
     let bytes = Zeroizing::new(read_bytes_limited(path, max_bytes)?);
     decode_text(&bytes).ok_or_else(|| CliError::failed(format!("cannot read {}: it is not UTF-8 text", path.display())))
-}
-
-/// Decodes UTF-8, or UTF-16 with a byte order mark as Windows PowerShell writes it. Removes the byte order mark.
-fn decode_text(bytes: &[u8]) -> Option<String> {
-    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| match bytes.as_chunks::<2>() {
-        (pairs, []) => char::decode_utf16(pairs.iter().copied().map(unit))
-            .map(Result::ok)
-            .collect::<Option<String>>(),
-        _ => None,
-    };
-    match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, rest @ ..] | rest => std::str::from_utf8(rest).ok().map(str::to_owned),
-    }
 }
 
 /// Reads a binary file, or standard input if `path` is `-`.
@@ -222,19 +214,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn decodes_text_according_to_byte_order_mark() {
-        for bytes in [
-            &b"a\xc3\xa9"[..],
-            b"\xef\xbb\xbfa\xc3\xa9",
-            b"\xff\xfea\0\xe9\0",
-            b"\xfe\xff\0a\0\xe9",
-        ] {
-            assert_eq!(decode_text(bytes).as_deref(), Some("a\u{e9}"));
-        }
-        assert_eq!((decode_text(b"a\xe9"), decode_text(b"\xff\xfea")), (None, None));
-    }
-
-    #[test]
     fn reads_secret_from_first_line() {
         let read = |text: &str| {
             read_secret_line(text.as_bytes(), "test")
@@ -245,5 +224,8 @@ mod tests {
         assert_eq!(read(" s3 cret \r\nmore"), Some(" s3 cret ".to_owned()));
         assert_eq!(read("\n"), None);
         assert_eq!(read(""), None);
+        assert_eq!(read("\u{feff}s3cret\r\n"), Some("s3cret".to_owned()));
+        let utf16 = Vec::from_iter("\u{feff}\u{10a}a\r\ncode\r\n".encode_utf16().flat_map(u16::to_le_bytes));
+        assert_eq!(*read_secret_line(&utf16[..], "test").unwrap(), "\u{10a}a");
     }
 }

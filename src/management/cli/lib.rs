@@ -22,6 +22,7 @@ mod completion;
 pub mod confirm;
 mod console;
 pub mod error;
+mod event_log;
 mod events;
 mod file;
 mod health;
@@ -34,6 +35,8 @@ pub mod output;
 pub mod parse;
 mod report;
 mod resource;
+#[cfg(any(test, not(target_os = "linux")))]
+pub mod standalone;
 mod status;
 pub mod sys;
 
@@ -124,6 +127,9 @@ pub enum Command {
     /// Search and follow the events of all nodes
     #[command(subcommand)]
     Events(Box<events::EventsCommand>),
+    /// Forward events to the Windows Event Log (Windows only)
+    #[command(subcommand)]
+    EventLog(Box<event_log::EventLogCommand>),
     /// Follow files from arrival to delivery, and send them again
     #[command(subcommand)]
     File(file::FileCommand),
@@ -303,6 +309,7 @@ impl Command {
             },
             Self::Session(command) => block_on(command.run(&context()?)),
             Self::Events(command) => block_on(command.run(&context()?)),
+            Self::EventLog(command) => command.run(global),
             Self::File(command) => block_on(command.run(&context()?)),
             Self::Report(command) => block_on(command.run(&context()?)),
             Self::Node(command) => block_on(command.run(&context()?)),

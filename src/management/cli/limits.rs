@@ -60,3 +60,7 @@ pub const DRAIN_FORCE_TIMEOUT: Duration = Duration::from_secs(30);
 pub const DRAIN_RETRY_TIMEOUT: Duration = Duration::from_secs(15);
 /// Interval at which the status of a transfer is fetched while it is watched or waited for.
 pub const TRANSFER_POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Time for which a node may lack the events of others before a follower tries the next server. It doubles each time.
+pub const FIRST_SWITCH_DELAY: Duration = Duration::from_secs(15);
+/// The most that this time grows to.
+pub const MAX_SWITCH_DELAY: Duration = Duration::from_secs(600);

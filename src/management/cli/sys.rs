@@ -2,6 +2,7 @@
 
 use std::fs::File;
 use std::io::Write;
+#[cfg(unix)]
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
@@ -42,11 +43,13 @@ pub fn runtime() -> Result<tokio::runtime::Runtime, SysError> {
         .map_err(SysError::Runtime)
 }
 
-/// Creates a directory and any missing parents with mode 0700.
+/// Creates a directory and any missing parents with mode 0700. On Windows, they inherit the permissions of their parent.
 pub fn create_private_dir(path: &Path) -> Result<(), SysError> {
-    std::fs::DirBuilder::new()
+    let mut builder = std::fs::DirBuilder::new();
+    #[cfg(unix)]
+    builder.mode(0o700);
+    builder
         .recursive(true)
-        .mode(0o700)
         .create(path)
         .map_err(|error| SysError::CreateDir(path.to_owned(), error))
 }
@@ -63,15 +66,14 @@ impl AtomicFile {
     /// Creates the temporary file next to `path`.
     ///
     /// Its name is random. With a predictable name, an existing file of another user could be overwritten, or that user
-    /// could read the content.
+    /// could read the content. On Windows, the file inherits the permissions of its directory instead of `mode`.
+    #[cfg_attr(not(unix), expect(unused_variables))]
     pub fn create(path: &Path, mode: u32) -> Result<Self, SysError> {
         let temp_path = parent_dir(path).join(format!(".argosy-{}.new", new_request_id()?));
-        let file = File::options()
-            .read(true)
-            .write(true)
-            .create_new(true)
-            .mode(mode)
-            .open(&temp_path);
+        let mut options = File::options();
+        #[cfg(unix)]
+        options.mode(mode);
+        let file = options.read(true).write(true).create_new(true).open(&temp_path);
         Ok(Self {
             file: file.map_err(|error| SysError::Write(path.to_owned(), error))?,
             temp_path,
@@ -91,7 +93,7 @@ impl AtomicFile {
         self.file
             .sync_all()
             .and_then(|()| std::fs::rename(&self.temp_path, &self.path))
-            .and_then(|()| File::open(parent_dir(&self.path))?.sync_all())
+            .and_then(|()| sync_dir(parent_dir(&self.path)))
             .map_err(|error| SysError::Write(self.path.clone(), error))
     }
 }
@@ -99,6 +101,15 @@ impl AtomicFile {
 impl Drop for AtomicFile {
     fn drop(&mut self) {
         let _ = std::fs::remove_file(&self.temp_path);
+    }
+}
+
+/// Windows cannot sync a directory.
+fn sync_dir(dir: &Path) -> std::io::Result<()> {
+    if cfg!(unix) {
+        File::open(dir)?.sync_all()
+    } else {
+        Ok(())
     }
 }
 

@@ -81,7 +81,7 @@ pub const SECTIONS: &[Section] = &[
         page("Join tokens", "/resources/join-tokens", "operations/nodes", "add node"),
     ] },
     Section { heading: "Integrations", is_folded: true, pages: &[
-        page("Identity providers", "/resources/identity-providers", "how-to/ldap", "ldap sso openldap active directory single sign-on oidc entra okta"),
+        page("Identity providers", "/resources/identity-providers", "how-to/ldap", "ldap sso openldap active directory single sign-on oidc entra okta radius nps duo"),
         page("Mail servers", "/resources/smtp-servers", "how-to/email-on-arrival", "email e-mail smtp"),
         page("Virus scanners", "/resources/scanners", "how-to/virus-scanning", "antivirus malware clamav icap quarantine"),
         page("Vault servers", "/resources/vault-servers", "how-to/vault", "openbao kms transit"),

@@ -212,10 +212,7 @@ impl ServiceContext {
             protocol,
             method,
             groups: session.group_names(&view),
-            credential: match session.principal.second_factor {
-                Some(_) => format!("{} and one-time code", session.principal.credential.describe()),
-                None => session.principal.credential.describe(),
-            },
+            credential: describe_credentials(&view, &session.principal),
             fingerprint: session.principal.credential.fingerprint(),
             certificate: session.principal.credential.client_certificate().map(|certificate| {
                 argosy_events::PresentedCertificate {
@@ -322,5 +319,15 @@ impl ServiceContext {
             bytes_in,
             bytes_out,
         });
+    }
+}
+
+/// Names the credentials of a login, with its second factor.
+fn describe_credentials(view: &argosy_model::catalog::View, principal: &Principal) -> String {
+    let first = principal.credential.describe();
+    match argosy_auth::totp::second_factor_provider(view, principal) {
+        Some(provider) => format!("{first} and second factor of {provider}"),
+        None if principal.second_factor.is_some() => format!("{first} and one-time code"),
+        None => first,
     }
 }

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use argosy_auth::reason::{Reason, ReasonCode};
 use argosy_auth::totp::TotpError;
 use argosy_auth::{
-    AuthError, AuthProgress, PasswordChangeContext, PasswordChangeError, PasswordOutcome, password_policy, self_service,
+    AuthError, AuthProgress, PasswordChangeContext, PasswordChangeError, PasswordOutcome, Prompt, password_policy,
+    self_service,
 };
 use argosy_model::catalog::TotpId;
 use argosy_model::identity::AccountId;
@@ -141,13 +142,13 @@ pub async fn authenticate(connection: &Connection, headers: &HeaderMap) -> Resul
     if let Some(guard) = accepted_session(connection, &cache_key) {
         return Ok(guard);
     }
-    let mut code = None;
+    let (mut code, mut sent_password) = (None, None);
     let result = match &authorization {
         Authorization::Basic { user, password } => {
             let (password, suffix) = split_code(connection, user, password);
-            code = suffix;
+            (code, sent_password) = (suffix, Some(password.clone()));
             let has_session = || sessions.get(&cache_key).is_some();
-            verify_session_credentials(connection, user, &password, has_session)
+            verify_session_credentials(connection, user, &password, None, has_session)
                 .boxed()
                 .await
         }
@@ -161,7 +162,9 @@ pub async fn authenticate(connection: &Connection, headers: &HeaderMap) -> Resul
                 Ok(guard)
             }
             None => {
-                let started = start_with_code(connection, principal, method, code).boxed().await;
+                let started = start_with_code(connection, principal, method, sent_password, code)
+                    .boxed()
+                    .await;
                 started.map(|guard| sessions.insert(cache_key, guard))
             }
         },
@@ -197,16 +200,17 @@ fn split_code(connection: &Connection, user: &str, password: &str) -> (Zeroizing
         .split_code(user, password, &service.name, connection.peer)
 }
 
-/// Verifies the code that came with the credentials, if any, and starts their session.
+/// Verifies the second factor without asking the user, and starts the session.
 async fn start_with_code(
     connection: &Connection,
     principal: Principal,
     method: &'static str,
+    password: Option<Zeroizing<String>>,
     code: Option<Zeroizing<String>>,
 ) -> Result<SessionGuard, LoginError> {
     let authenticator = &connection.service.node.authenticator;
     let verified = authenticator
-        .verify_appended_code(principal, code, connection.peer)
+        .verify_second_factor(principal, password, code, &connection.login_client)
         .await;
     let principal = verified.map_err(|error| LoginError::Rejected(Reason::from(&error)))?;
     let slot = shared_slot_id(connection, &principal);
@@ -312,7 +316,7 @@ pub enum AuthOutcome {
     Authenticated(Principal, &'static str),
     /// The credentials are valid, but the password must be changed first. The reason may be shown to the user.
     MustChange(String),
-    /// Like `MustChange`, but the user must first give a one-time code or enroll. The principal must not start a session.
+    /// Like `MustChange`, but the user must first pass the second factor or enroll. The principal must not start a session.
     MustChangeAfterCode(Principal, String),
 }
 
@@ -376,13 +380,14 @@ fn verify_token(connection: &Connection, user: Option<&str>, secret: &str) -> Re
 
 /// Verifies the client certificate of the connection, if any, and the password.
 ///
-/// With a certificate, an empty password counts as no password.
+/// With a certificate, an empty password counts as no password. With a `prompt`, the password is the response to it.
 pub async fn verify_credentials(
     connection: &Connection,
     user: &str,
     password: &Zeroizing<String>,
+    prompt: Option<Prompt>,
 ) -> Result<AuthOutcome, AuthError> {
-    verify_session_credentials(connection, user, password, || false).await
+    verify_session_credentials(connection, user, password, prompt, || false).await
 }
 
 /// Like [`verify_credentials`], but a correct password is not delayed if `has_session` returns `true`.
@@ -390,6 +395,7 @@ async fn verify_session_credentials(
     connection: &Connection,
     user: &str,
     password: &Zeroizing<String>,
+    prompt: Option<Prompt>,
     has_session: impl Fn() -> bool + Send,
 ) -> Result<AuthOutcome, AuthError> {
     let service = &connection.service;
@@ -416,16 +422,30 @@ async fn verify_session_credentials(
         "password"
     };
     let mut pending = PendingLogin::new(connection, user);
-    let result = authenticator
-        .log_in_with_password(user, password.clone(), &connection.login_client, has_session)
-        .await;
+    let (password, client) = (password.clone(), &connection.login_client);
+    let result = match prompt.map(|prompt| argosy_auth::PendingLogin {
+        prompt,
+        principal: None,
+    }) {
+        Some(login) => authenticator
+            .answer_challenge(login, password, client)
+            .await
+            .map(PasswordOutcome::Authenticated),
+        None => {
+            authenticator
+                .log_in_with_password(user, password, client, has_session)
+                .await
+        }
+    };
     pending.complete();
     let principal = match result? {
         PasswordOutcome::Authenticated(principal) => principal,
         PasswordOutcome::MustChange { principal, reason } => {
             let context = password_change_context(connection, partial.as_ref(), None);
             return match authenticator.authorize_password_change(&principal, &context) {
-                Err(AuthError::SecondFactor(TotpError::CodeRequired | TotpError::NotEnrolled)) => {
+                Err(AuthError::SecondFactor(
+                    TotpError::CodeRequired | TotpError::NotEnrolled | TotpError::ProviderRequired(_),
+                )) => {
                     let (AuthProgress::Complete(principal) | AuthProgress::Partial(principal, _)) =
                         authenticator.combine_credentials(partial.as_ref(), principal, &service.name, peer_ip)?;
                     Ok(AuthOutcome::MustChangeAfterCode(principal, reason))

@@ -163,6 +163,7 @@ async fn serve_requests(
         peer,
         accepted_at,
         permit,
+        state,
         mut drain,
         ..
     } = accepted;
@@ -239,6 +240,7 @@ async fn serve_requests(
     let idle = spec.idle.non_zero();
     let stall = spec.http.body_idle.0;
     let mut watchdog = Watchdog::new(Instant::now());
+    let login_deadline = || state.extend_login(*connection.login_deadline.lock());
     let mut shutting_down = false;
     let mut repoller = None::<Repoller>;
     loop {
@@ -273,7 +275,7 @@ async fn serve_requests(
                     Liveness::Idle => true,
                     // GOAWAY lets the running requests finish.
                     Liveness::Active if connection.needs_goaway.load(Ordering::Relaxed) => true,
-                    Liveness::Active => now >= *connection.login_deadline.lock() && !connection.is_authenticated() || connection.lacks_certificate(),
+                    Liveness::Active => now >= login_deadline() && !connection.is_authenticated() || connection.lacks_certificate(),
                 }
             }
         };
@@ -281,10 +283,7 @@ async fn serve_requests(
             serving.as_mut().graceful_shutdown();
             shutting_down = true;
         }
-        if should_close
-            && !connection.is_authenticated()
-            && Instant::now() >= *connection.login_deadline.lock() + WATCHDOG_INTERVAL
-        {
+        if should_close && !connection.is_authenticated() && Instant::now() >= login_deadline() + WATCHDOG_INTERVAL {
             // The peer never sent a complete request, so there is nothing to shut down gracefully.
             return;
         }

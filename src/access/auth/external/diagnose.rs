@@ -40,15 +40,21 @@ impl Authenticator {
                     LoginCredential::SshKey { .. } | LoginCredential::ClientCertificate(_) => "key",
                 };
                 let (chain, attempt) = (std::slice::from_ref(&provider), client.attempt(username, credential));
-                identity = Some(self.ask(chain, &attempt, false, &trace).await?);
+                // A second factor is also asked about local accounts.
+                identity = Some(match provider.object.spec.second_factor() {
+                    Some(_) => provider.authenticate(&attempt, &trace).await.map_err(failed)?,
+                    None => self.ask(chain, &attempt, false, &trace).await?,
+                });
                 trace.step(format_args!("the {noun} was accepted"));
             }
             if identity.is_none() {
                 let view = self.inner.node.view();
-                check_name(&view, username, is_directory(&provider))?;
+                if provider.object.spec.second_factor().is_none() {
+                    check_name(&view, username, is_directory(&provider))?;
+                }
                 identity = Some(provider.look_up(username, &trace).await.map_err(failed)?.identity);
             }
-            Ok(identity)
+            Ok(identity.filter(|_| provider.object.spec.second_factor().is_none()))
         };
         let result = test.await;
         ProviderTest {

@@ -3,7 +3,9 @@
 //! The name of a local account never reaches a provider. Otherwise the first provider that knows the name decides, and
 //! one that is unavailable ends the attempt without counting it as a failure.
 
+mod challenge;
 mod diagnose;
+mod expired_password;
 mod recheck;
 mod sign_on;
 
@@ -24,16 +26,18 @@ use russh::keys::PublicKey;
 use tokio::time::{Instant, sleep_until};
 use zeroize::Zeroizing;
 
+pub use self::challenge::{PendingLogin, Prompt};
 pub use self::diagnose::ProviderTest;
 use crate::limits::{
     KEY_ANSWER_TTL, MAX_PASSWORD_BYTES, MAX_REFUSAL_PADDING, MIN_PASSWORD_REFUSAL, PROVIDER_RETRY_DELAY,
+    RADIUS_ANSWER_TTL,
 };
 use crate::lockout::throttle::{AuthMethod, Lockout};
 use crate::provider::{
     DirectoryEntry, ExternalIdentity, LoginAttempt, LoginCredential, Provider, ProviderClient, ProviderError,
     ReasonCode, Trace,
 };
-use crate::totp::TotpUser;
+use crate::totp::{TotpUser, has_provider_rule};
 use crate::{AuthError, Authenticator, PasswordOutcome};
 
 /// Is called with `true` when a login starts to wait for an identity provider, and with `false` afterwards.
@@ -57,6 +61,7 @@ impl LoginClient {
         LoginAttempt {
             username: username.to_owned(),
             credential,
+            challenge: None,
             protocol: self.protocol,
             service: self.service.clone(),
             peer: self.peer,
@@ -93,9 +98,10 @@ impl Authenticator {
         &self,
         providers: impl IntoIterator<Item = &'a Arc<Object<IdentityProvider>>>,
     ) -> ProviderChain {
-        let usable = providers
-            .into_iter()
-            .filter(|provider| provider.spec.enabled && !matches!(provider.spec.source, ProviderSource::Oidc(_)));
+        let usable = providers.into_iter().filter(|provider| {
+            let spec = &provider.spec;
+            spec.enabled && spec.second_factor().is_none() && !matches!(spec.source, ProviderSource::Oidc(_))
+        });
         usable.map(|provider| self.inner.providers.client(provider)).collect()
     }
 
@@ -126,13 +132,10 @@ impl Authenticator {
         Box::pin(async move {
             let ((chain, is_local), client_ip) = (self.route(username, client), client.peer.ip());
             if !is_local {
-                let (this, service) = (self.clone(), client.service.clone());
-                let accept = move |identity| {
-                    let credential = Credential::Password { hash_digest: [0; 32] };
-                    this.admit_external(identity, credential, &service, client_ip)
-                };
-                let verified = self.verify_external_password(chain, username, password, client, has_session(), accept);
-                return verified.await.map(PasswordOutcome::Authenticated);
+                let attempt = client.attempt(username, LoginCredential::Password(password));
+                return self
+                    .verify_external_password(chain, attempt, client, has_session())
+                    .await;
             }
             // A refusal that the client can predict needs no padding.
             let is_padded =
@@ -208,28 +211,25 @@ impl Authenticator {
         })
     }
 
-    /// Verifies a password with the providers in `chain`, subject to the limits on failed logins.
-    ///
-    /// `accept` decides whether the user whom a provider has authenticated may log in. Its refusal counts as a failure.
-    pub async fn verify_external_password<T: Send + 'static>(
+    /// Verifies a password, or the response to a challenge, with the providers in `chain`, subject to the limits on
+    /// failed logins.
+    async fn verify_external_password(
         &self,
         chain: ProviderChain,
-        username: &str,
-        password: Zeroizing<String>,
+        attempt: LoginAttempt,
         client: &LoginClient,
         has_session: bool,
-        accept: impl FnOnce(ExternalIdentity) -> Result<T, AuthError> + Send + 'static,
-    ) -> Result<T, AuthError> {
-        if password.is_empty() {
-            return Err(AuthError::EmptyPassword);
-        }
+    ) -> Result<PasswordOutcome, AuthError> {
+        let password = match &attempt.credential {
+            LoginCredential::Password(password) if !password.is_empty() => password.clone(),
+            _ => return Err(AuthError::EmptyPassword),
+        };
         let (throttle, client_ip) = (&self.throttle, client.peer.ip());
-        let attempt = client.attempt(username, LoginCredential::Password(password.clone()));
         let name = self.lockout_name(&chain, &attempt);
         self.check_passwords_accepted(&name, client_ip)?;
         let waiting = client.start_waiting();
         let refuse_at = Instant::now() + MIN_PASSWORD_REFUSAL + padding(&chain);
-        let slot = throttle.reserve_external_slot(&name, client_ip).await;
+        let slot = throttle.reserve_external_slot(&chain, &name, client_ip).await;
         let slot = slot.ok_or(AuthError::Busy)?;
         self.check_passwords_accepted(&name, client_ip)?;
         let delay = self.delay(&name, client_ip);
@@ -240,17 +240,20 @@ impl Authenticator {
             let asked = this.ask_unless_locked_out(&chain, &attempt, has_session).await;
             // The provider may have revealed the user's canonical name.
             let name = this.lockout_name(&chain, &attempt);
-            // An attacker with only the password must not be able to reset the count of wrong codes.
-            let is_enrolled = asked.as_ref().is_ok_and(|identity| {
-                let view = this.inner.node.view();
-                let users = [false, true].map(|is_administrator| TotpUser::external(identity, is_administrator));
-                users.iter().any(|user| user.enrollment(&view).is_some())
-            });
-            let result = asked.and_then(accept);
+            let result = this.password_outcome(asked, &attempt);
             match &result {
-                Ok(_) if is_enrolled => {}
-                Ok(_) => throttle.record_success(&name, client_ip),
+                // An attacker with only the password must not be able to reset the count of wrong codes.
+                Ok(PasswordOutcome::Authenticated(principal) | PasswordOutcome::MustChange { principal, .. }) => {
+                    if !has_second_factor(&this.inner.node.view(), principal) {
+                        throttle.record_success(&name, client_ip);
+                    }
+                }
+                Err(AuthError::Challenge(_)) => {}
                 Err(error) if error.is_outage() => {}
+                // To a RADIUS server, the same password can be another push, or another guess at a code.
+                Err(AuthError::Provider(provider, _)) if is_radius(&chain, provider) => {
+                    throttle.record_failure(&name, client_ip).await;
+                }
                 Err(_) => {
                     let id = throttle.attempt_id(&name, "", &password, client_ip);
                     throttle.record_failure_once(id, false, &name, client_ip).await;
@@ -268,6 +271,24 @@ impl Authenticator {
             tokio::time::sleep(delay).await;
         }
         result
+    }
+
+    /// Decides on a login with a password, given what the providers have said.
+    fn password_outcome(
+        &self,
+        asked: Result<ExternalIdentity, AuthError>,
+        attempt: &LoginAttempt,
+    ) -> Result<PasswordOutcome, AuthError> {
+        let credential = Credential::Password { hash_digest: [0; 32] };
+        let admit = |identity| self.admit_external(identity, credential, &attempt.service, attempt.peer.ip());
+        match asked {
+            Ok(identity) => admit(identity).map(PasswordOutcome::Authenticated),
+            Err(AuthError::Provider(_, ProviderError::PasswordExpired(identity))) => Ok(PasswordOutcome::MustChange {
+                principal: admit(*identity)?,
+                reason: "the password has expired".to_owned(),
+            }),
+            Err(error) => Err(challenge::suspend(error, &attempt.username, None)),
+        }
     }
 
     async fn verify_external_key(
@@ -311,7 +332,15 @@ impl Authenticator {
         if let Some(canonical) = self.inner.canonical_names.lock().get(&spelling(attempt)) {
             return canonical.as_str().to_lowercase();
         }
-        let has_directory = chain.iter().any(|provider| is_directory(provider));
+        let has_domains = |provider: &Arc<ProviderClient>| {
+            is_directory(provider)
+                || provider
+                    .object
+                    .spec
+                    .radius()
+                    .is_some_and(|radius| radius.domain.is_some())
+        };
+        let has_directory = chain.iter().any(has_domains);
         short_name(&attempt.username, has_directory).to_lowercase()
     }
 
@@ -343,6 +372,7 @@ impl Authenticator {
         let result = self.ask(chain, attempt, has_session, &Trace::default()).await;
         let canonical = match &result {
             Ok(identity) => Some(&identity.username),
+            Err(AuthError::Provider(_, ProviderError::PasswordExpired(identity))) => Some(&identity.username),
             Err(AuthError::Provider(_, ProviderError::Denied { username, .. })) => username.as_ref(),
             Err(error) if error.is_outage() => return result,
             Err(_) => None,
@@ -427,7 +457,9 @@ impl Authenticator {
                 }
             }
             // Only HTTP clients send their credentials again and again.
-            _ if !attempt.protocol.starts_with("http") => return provider.authenticate(attempt, trace).await,
+            _ if !attempt.protocol.starts_with("http") || attempt.challenge.is_some() => {
+                return provider.authenticate(attempt, trace).await;
+            }
             LoginCredential::Password(password) => self.request_key(attempt, "password", password),
             LoginCredential::ClientCertificate(certificate) => {
                 self.request_key(attempt, "certificate", &certificate.fingerprint_hex())
@@ -486,10 +518,28 @@ fn is_directory(provider: &ProviderClient) -> bool {
     matches!(provider.object.spec.source, ProviderSource::Ldap(_))
 }
 
+fn is_radius(chain: &[Arc<ProviderClient>], name: &Name) -> bool {
+    let mut providers = chain.iter().map(|provider| &provider.object);
+    providers.any(|provider| provider.name == *name && provider.spec.radius().is_some())
+}
+
+/// Returns whether the password of an external user may have to be followed by a second factor.
+fn has_second_factor(view: &View, principal: &Principal) -> bool {
+    let users = principal
+        .external
+        .iter()
+        .flat_map(|identity| [false, true].map(|is_administrator| TotpUser::external(identity, is_administrator)));
+    let account = principal.effective_account(view);
+    users.into_iter().any(|user| user.enrollment(view).is_some())
+        || account.is_ok_and(|account| has_provider_rule(view, &account.spec))
+}
+
 /// Returns how old a provider's answer may be to decide `attempt`.
 fn reuse_period(provider: &ProviderClient, attempt: &LoginAttempt, has_session: bool) -> Duration {
     match attempt.credential {
         LoginCredential::SshKey { .. } => KEY_ANSWER_TTL,
+        // Asking again would send another push, or repeat a code that has been used.
+        _ if has_session && provider.object.spec.radius().is_some() => RADIUS_ANSWER_TTL,
         _ if has_session => provider.object.spec.recheck_interval.0,
         _ => Duration::ZERO,
     }

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::backoff::FailureKey;
 use crate::limits::{MAX_CONCURRENT_ATTEMPTS, MAX_QUEUED_ATTEMPTS, SLOT_TIMEOUT};
@@ -42,6 +42,21 @@ impl Drop for QueueEntry {
 pub(crate) struct AttemptSlot {
     permits: Vec<OwnedSemaphorePermit>,
     entries: Vec<QueueEntry>,
+    /// Dropping it releases the slot that was passed to [`with_brief`](Self::with_brief).
+    release: Option<oneshot::Sender<()>>,
+}
+
+impl AttemptSlot {
+    /// Also keeps `other`, but for no longer than `limit`.
+    pub(crate) fn with_brief(mut self, other: Self, limit: std::time::Duration) -> Self {
+        let (release, released) = oneshot::channel();
+        self.release = Some(release);
+        tokio::spawn(async move {
+            let _other = other;
+            let _ = tokio::time::timeout(limit, released).await;
+        });
+        self
+    }
 }
 
 /// The slots of one node.
@@ -52,14 +67,19 @@ pub(crate) struct AttemptSlots {
 
 impl Default for AttemptSlots {
     fn default() -> Self {
-        Self {
-            queues: Queues::default(),
-            total: Arc::new(Semaphore::new(MAX_CONCURRENT_ATTEMPTS)),
-        }
+        Self::new(MAX_CONCURRENT_ATTEMPTS)
     }
 }
 
 impl AttemptSlots {
+    /// Creates the slots for `total` concurrent attempts.
+    pub(crate) fn new(total: usize) -> Self {
+        Self {
+            queues: Queues::default(),
+            total: Arc::new(Semaphore::new(total)),
+        }
+    }
+
     /// Waits until no other attempt has one of `keys`. Returns `None` if a queue is full or after [`SLOT_TIMEOUT`].
     ///
     /// To avoid deadlocks, all callers must list the types of keys in the same order.

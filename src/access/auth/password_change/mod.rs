@@ -133,6 +133,9 @@ impl Authenticator {
         context: PasswordChangeContext<'a>,
     ) -> BoxFuture<'a, Result<Principal, PasswordChangeError>> {
         Box::pin(async move {
+            if self.is_external(username, &context) {
+                return self.change_expired_password(username, old, new, context).await;
+            }
             let client_ip = context.peer.ip();
             // A new hash of the old password would conflict with the change.
             let _no_rehash = self.reserve_rehash(username);
@@ -141,10 +144,6 @@ impl Authenticator {
                 outcome.map_err(PasswordChangeError::Auth)?;
             self.authorize_password_change(&principal, &context)
                 .map_err(PasswordChangeError::Auth)?;
-            if principal.external.is_some() {
-                let violation = "cannot be set here: change it at your organization's identity provider";
-                return Err(PasswordChangeError::Policy(vec![violation.to_owned()]));
-            }
             let unavailable = |reason: &str| PasswordChangeError::Unavailable(reason.to_owned());
             let writer = &self.inner.account_writer;
             let view = self.inner.node.view();

@@ -19,8 +19,8 @@ use super::{
 };
 use crate::bounded_map::BoundedMap;
 use crate::limits::{
-    MAX_CACHED_ANSWERS, MAX_PROVIDER_CALLS, MAX_SLOW_FAILURES, PROVIDER_RETRY_DELAY, PROVIDER_TIMEOUT_GRACE,
-    SLOW_FAILURE,
+    MAX_CACHED_ANSWERS, MAX_PENDING_PUSHES, MAX_PROVIDER_CALLS, MAX_SLOW_FAILURES, PROVIDER_RETRY_DELAY,
+    PROVIDER_TIMEOUT_GRACE, SLOW_FAILURE,
 };
 
 /// The name that is looked up to test a directory. It need not exist.
@@ -70,7 +70,12 @@ impl Providers {
             factory: self.factory.clone(),
             monitor: None,
             provider: OnceCell::new(),
-            permits: Semaphore::new(MAX_PROVIDER_CALLS),
+            permits: Semaphore::new(
+                provider
+                    .spec
+                    .radius()
+                    .map_or(MAX_PROVIDER_CALLS, |_| MAX_PENDING_PUSHES),
+            ),
             state: Mutex::new(CallState {
                 slow_failures: 0,
                 retry_at: Instant::now(),
@@ -182,8 +187,11 @@ impl ProviderClient {
             return Err(self.not_sent("too many calls are waiting for the provider"));
         };
         // The provider's own timeout comes first, because its error says which step was slow.
-        let (started, deadline) = (Instant::now(), limit.0 + PROVIDER_TIMEOUT_GRACE);
-        if !self.may_send(started, deadline) {
+        let push_timeout = self.object.spec.radius().map(|radius| radius.push_timeout.0);
+        let deadline = limit.0 + push_timeout.unwrap_or_default() + PROVIDER_TIMEOUT_GRACE;
+        let started = Instant::now();
+        // A call that tests the provider would make all others fail for as long as its user takes.
+        if push_timeout.is_none() && !self.may_send(started, deadline) {
             return Err(self.not_sent("the provider did not respond to the latest calls"));
         }
         let attempt = async {
@@ -251,6 +259,10 @@ impl Provider for ProviderClient {
             }
             result
         })
+    }
+
+    fn change_password<'a>(&'a self, username: &'a str, old: &'a str, new: &'a str) -> ProviderFuture<'a, bool> {
+        Box::pin(self.call(move |provider| async move { provider.change_password(username, old, new).await }))
     }
 
     fn check<'a>(&'a self, trace: &'a Trace) -> ProviderFuture<'a, ()> {

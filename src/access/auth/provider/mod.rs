@@ -1,4 +1,4 @@
-//! The interface to identity providers. `argosy-identity` implements it for LDAP, HTTP and OpenID Connect.
+//! The interface to identity providers. `argosy-identity` implements it for LDAP, HTTP, OpenID Connect and RADIUS.
 
 mod client;
 mod monitor;
@@ -47,6 +47,12 @@ pub trait Provider: Send + Sync {
         unsupported()
     }
 
+    /// Replaces the password of a user for whom [`authenticate`](Self::authenticate) has failed with
+    /// [`ProviderError::PasswordExpired`]. Returns `false` if the provider's policy refuses the new one.
+    fn change_password<'a>(&'a self, _username: &'a str, _old: &'a str, _new: &'a str) -> ProviderFuture<'a, bool> {
+        unsupported()
+    }
+
     /// Checks that the provider is reachable and accepts this node, without naming a user.
     fn check<'a>(&'a self, _trace: &'a Trace) -> ProviderFuture<'a, ()> {
         unsupported()
@@ -78,6 +84,8 @@ pub struct LoginAttempt {
     pub username: String,
     /// The credential.
     pub credential: LoginCredential,
+    /// The challenge to which the password is the response.
+    pub challenge: Option<Challenge>,
     /// The protocol: `sftp` (for all of SSH), `ftp`, `ftps`, `http`, `https` or `admin`.
     pub protocol: &'static str,
     /// The service that the client connected to.
@@ -100,6 +108,19 @@ pub enum LoginCredential {
     },
     /// A TLS client certificate that the service trusts.
     ClientCertificate(Arc<ClientCertificate>),
+}
+
+/// A question that the user must answer before a provider decides.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Challenge {
+    /// The question, on one line and without hidden characters.
+    pub text: String,
+    /// The server that asked and must get the response. `None` if no server has been contacted yet.
+    pub server: Option<SocketAddr>,
+    /// What that server needs to continue. The client must not see it.
+    pub state: Vec<u8>,
+    /// The number of the server's challenges in this login so far.
+    pub round: u8,
 }
 
 /// What a directory holds about a user.
@@ -144,6 +165,12 @@ pub enum ProviderError {
         /// The canonical name, if it is known.
         username: Option<Name>,
     },
+    /// The provider needs the answer to a question. This does not count towards lockout.
+    #[error("the user must answer \"{}\", which only SSH keyboard-interactive and the web client can ask", .0.text)]
+    Challenge(Box<Challenge>),
+    /// The password is correct, but must be changed with [`Provider::change_password`].
+    #[error("the password must be changed in the directory")]
+    PasswordExpired(Box<ExternalIdentity>),
     /// The provider is unreachable, misconfigured or sent a malformed response. The attempt does not count towards
     /// lockout, and no other provider is tried.
     #[error("{0}")]

@@ -38,7 +38,7 @@ impl ProviderMonitor {
             record_event: Box::new(record_event),
             calls: metrics.counter_vec(
                 "argosy_identity_provider_calls_total",
-                "Calls to identity providers by result: ok, denied, unknown-user, unavailable or not-sent.",
+                "Calls to identity providers by result: ok, denied, challenge, unknown-user, unavailable or not-sent.",
                 ["name", "result"],
             ),
             durations: metrics.histogram_vec(
@@ -61,7 +61,8 @@ impl ProviderMonitor {
             None => ("ok", None),
             Some(ProviderError::Unsupported) => return,
             Some(ProviderError::UnknownUser) => ("unknown-user", None),
-            Some(ProviderError::Denied { .. }) => ("denied", None),
+            Some(ProviderError::Denied { .. } | ProviderError::PasswordExpired(_)) => ("denied", None),
+            Some(ProviderError::Challenge(_)) => ("challenge", None),
             Some(ProviderError::Unavailable(reason)) => ("unavailable", Some(reason)),
         };
         self.calls.with([name.as_str(), result]).add(1);

@@ -6,7 +6,9 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use argosy_model::catalog::{Account, MfaRule, ProviderSource, SETTINGS_NAME, TotpOwner, View, inherit};
+use argosy_model::catalog::{
+    Account, MfaRule, ProviderSource, RadiusFactor, SETTINGS_NAME, TotpId, TotpOwner, View, inherit,
+};
 use argosy_model::identity::ExternalIdentity;
 use argosy_model::ids::Name;
 use argosy_model::path::fold_case;
@@ -20,10 +22,12 @@ use crate::revalidate::AuthContext;
 use crate::{AuthError, Authenticator};
 
 /// What the rules in the settings say about one connection of one user.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 enum Policy {
     /// A rule requires a code.
     Required,
+    /// A rule requires that this identity provider confirms the login.
+    Provider(Name),
     /// Rules cover the user, but not this protocol or network.
     Exempt,
     /// No rule covers the user.
@@ -98,31 +102,52 @@ impl AuthContext<'_> {
             let mut listed = rule.groups.iter();
             rule.groups.is_empty() || listed.any(|listed| groups.iter().any(|group| *listed == group.name))
         };
-        let kind = self.view.services.get(self.service).map(|service| service.spec.kind);
         let mut own = rules.iter().filter(covers_user).peekable();
         if own.peek().is_none() {
-            Policy::Voluntary
-        } else if own.any(|rule| rule.covers(kind, Some(self.from).filter(|_| !self.through_gateway))) {
-            Policy::Required
-        } else {
-            Policy::Exempt
+            return Policy::Voluntary;
         }
+        // A user who has only the password could enroll an app, so no rule for apps overrides one with a provider.
+        let providers = own.filter(|rule| self.is_covered(rule)).map(|rule| &rule.provider);
+        match providers.min_by_key(|provider| provider.is_none()) {
+            Some(Some(provider)) => Policy::Provider(provider.name().clone()),
+            Some(None) => Policy::Required,
+            None => Policy::Exempt,
+        }
+    }
+
+    /// Returns whether `rule` applies to the protocol and the network.
+    fn is_covered(&self, rule: &MfaRule) -> bool {
+        let kind = self.view.services.get(self.service).map(|service| service.spec.kind);
+        rule.covers(kind, Some(self.from).filter(|_| !self.through_gateway))
+    }
+
+    /// Returns whether `provider` expects a passcode.
+    fn takes_code(&self, provider: &Name) -> bool {
+        let provider = self.view.identity_providers.get(provider);
+        provider.is_some_and(|provider| provider.spec.second_factor() == Some(RadiusFactor::Code))
     }
 
     /// Checks that `principal`, whose effective account is `account`, has given a code if it needs one.
     pub(crate) fn check_second_factor(&self, principal: &Principal, account: &Account) -> Result<(), TotpError> {
-        let enrolled = TotpUser::of(principal).enrollment(self.view).map(|totp| totp.spec.id);
-        if principal.second_factor.is_some() {
-            return (principal.second_factor == enrolled)
-                .then_some(())
-                .ok_or(TotpError::Replaced);
+        let policy = self.policy(account);
+        let own = TotpUser::of(principal).enrollment(self.view).map(|totp| totp.spec.id);
+        let enrolled = match &policy {
+            Policy::Provider(provider) => Some(TotpId::of_provider(provider, &principal.account)),
+            _ => own,
+        };
+        match principal.second_factor {
+            Some(proved) if Some(proved) == enrolled => return Ok(()),
+            // The rules have changed, or the client has moved to another network.
+            Some(_) if second_factor_provider(self.view, principal).is_some() => {}
+            Some(_) => return Err(TotpError::Replaced),
+            None => {}
         }
         let credential = &principal.credential;
         // The holder of a temporary password is not the account's user, and has no codes.
         let is_interactive =
             credential.is_single_sign_on() || (credential.has_password() && credential.temporary().is_none());
-        let is_needed = match self.policy(account) {
-            Policy::Required => true,
+        let is_needed = match policy {
+            Policy::Required | Policy::Provider(_) => true,
             Policy::Exempt => false,
             Policy::Voluntary => enrolled.is_some() && is_interactive,
         };
@@ -138,7 +163,11 @@ impl AuthContext<'_> {
             _ if enrolled.is_none() => Err(TotpError::NotEnrolled),
             Some(token) if token.totp == enrolled => Ok(()),
             Some(_) => Err(TotpError::TokenWithoutFactor),
-            None => Err(TotpError::CodeRequired),
+            None => Err(match policy {
+                Policy::Provider(_) if credential.temporary().is_some() => TotpError::TemporaryCredential,
+                Policy::Provider(provider) => TotpError::ProviderRequired(provider),
+                _ => TotpError::CodeRequired,
+            }),
         }
     }
 }
@@ -164,10 +193,15 @@ impl Authenticator {
         Ok(context.check_second_factor(principal, &account.spec)?)
     }
 
-    /// Records the correct password of a local account as a successful login, unless the account is enrolled.
+    /// Records the correct password of a local account as a successful login, unless the account has a second factor.
     /// Otherwise an attacker with the password could reset the count of wrong codes.
     pub(crate) fn record_correct_password(&self, username: &str, client_ip: IpAddr) {
-        if !is_enrolled(&self.inner.node.view(), None, username) {
+        let view = self.inner.node.view();
+        let is_confirmed = || {
+            view.account(username)
+                .is_some_and(|account| has_provider_rule(&view, &account.spec))
+        };
+        if !is_enrolled(&view, None, username) && !is_confirmed() {
             self.throttle.record_success(username, client_ip);
         }
     }
@@ -190,11 +224,18 @@ impl Authenticator {
 
     fn appends_code(&self, username: &str, service: &Name, peer: SocketAddr) -> bool {
         let view = self.inner.node.view();
+        let context = self.auth_context(&view, service, peer.ip());
         if let Some(account) = view.account(username) {
-            let policy = self.auth_context(&view, service, peer.ip()).policy(&account.spec);
-            return policy != Policy::Exempt && is_enrolled(&view, None, username);
+            return match context.policy(&account.spec) {
+                Policy::Provider(provider) => context.takes_code(&provider),
+                Policy::Exempt => false,
+                Policy::Required | Policy::Voluntary => is_enrolled(&view, None, username),
+            };
         }
         // An external user's groups and canonical name are not known before the provider has seen the password.
+        if let Policy::Provider(provider) = context.policy(&Account::default()) {
+            return context.takes_code(&provider);
+        }
         let lower = username.to_lowercase();
         let spelling = (service.clone(), lower.clone());
         let known = self.inner.canonical_names.lock().get(&spelling).cloned();
@@ -295,6 +336,29 @@ impl Authenticator {
     }
 }
 
+/// Returns the identity provider that has confirmed the login of `principal`, if one has.
+pub fn second_factor_provider<'a>(view: &'a View, principal: &Principal) -> Option<&'a Name> {
+    let proved = principal.second_factor?;
+    let mut providers = view.identity_providers.keys();
+    providers.find(|provider| TotpId::of_provider(provider, &principal.account) == proved)
+}
+
+/// Returns whether an identity provider must confirm some logins of `account`.
+pub(crate) fn has_provider_rule(view: &View, account: &Account) -> bool {
+    let rules = view
+        .settings
+        .values()
+        .flat_map(|settings| &settings.spec.mfa.required_for);
+    rules.filter(|rule| rule.provider.is_some()).any(|rule| {
+        let groups = inherit::groups(view, account).unwrap_or_default();
+        rule.groups.is_empty()
+            || rule
+                .groups
+                .iter()
+                .any(|listed| groups.iter().any(|group| *listed == group.name))
+    })
+}
+
 /// Returns whether a user of the file transfer services is enrolled.
 fn is_enrolled(view: &View, provider: Option<&Name>, name: &str) -> bool {
     let user = Name::parse(name).map(|name| TotpUser::account(provider.cloned(), name));
@@ -302,7 +366,7 @@ fn is_enrolled(view: &View, provider: Option<&Name>, name: &str) -> bool {
 }
 
 /// Returns the name under which the user's wrong passwords are counted.
-fn lockout_name(principal: &Principal) -> String {
+pub(crate) fn lockout_name(principal: &Principal) -> String {
     match principal.external {
         Some(_) => principal.account.as_str().to_lowercase(),
         None => principal.account.to_string(),

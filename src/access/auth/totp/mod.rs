@@ -23,6 +23,8 @@ use argosy_node::{CommitError, NodeHandle};
 use argosy_util::crypto::RandomError;
 use argosy_util::task::spawn;
 pub use codes::{InvalidSecret, RecoveryCodes, TotpSecret, split_suffix};
+pub use login::second_factor_provider;
+pub(crate) use login::{has_provider_rule, lockout_name};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
@@ -73,6 +75,8 @@ impl TotpUser {
 pub enum TotpError {
     #[error("a one-time code is required")]
     CodeRequired,
+    #[error("identity provider {0} must confirm the login")]
+    ProviderRequired(Name),
     #[error("a second factor is required, but the user has not enrolled")]
     NotEnrolled,
     #[error("a second factor is required, and a temporary credential cannot enroll one")]

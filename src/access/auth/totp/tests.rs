@@ -169,6 +169,7 @@ async fn rules_decide_which_logins_need_a_code() {
     };
     let credentials = [Credential::Password { hash_digest }, key];
     let rule = |groups: &[&str], protocols: &[MfaProtocol], networks: &[&str]| MfaRule {
+        provider: None,
         groups: groups.iter().map(|group| name(group).into()).collect(),
         protocols: protocols.to_vec(),
         except_networks: networks.iter().map(|network| network.parse().unwrap()).collect(),

@@ -1,4 +1,4 @@
-//! An LDAP connection (RFC 4511) that runs one bind or search at a time.
+//! An LDAP connection (RFC 4511) that runs one operation at a time.
 //!
 //! `ldap3` only parses filters here. Its own connection buffers responses of any size, parses them recursively and
 //! panics on malformed ones.
@@ -34,6 +34,8 @@ mod tag {
     pub const SEARCH: u8 = 0x63;
     pub const ENTRY: u8 = 0x64;
     pub const SEARCH_DONE: u8 = 0x65;
+    pub const MODIFY: u8 = 0x66;
+    pub const MODIFY_DONE: u8 = 0x67;
     pub const REFERENCE: u8 = 0x73;
     pub const EXTENDED: u8 = 0x77;
     pub const EXTENDED_DONE: u8 = 0x78;
@@ -231,6 +233,32 @@ impl Connection {
         let request = Zeroizing::new(fields.concat());
         self.send(tag::BIND, &request).await?;
         self.receive_outcome(tag::BIND_DONE).await
+    }
+
+    /// Changes a password in Active Directory (MS-ADTS, section 3.1.1.3.1.5.1). Deleting the old value and adding the new
+    /// one is the user's own change, which needs no privilege and obeys the whole password policy.
+    pub async fn change_password(&mut self, dn: &str, old: &str, new: &str) -> Result<Outcome, LdapError> {
+        let change = |operation: u8, password: &str| {
+            let quoted = "\""
+                .encode_utf16()
+                .chain(password.encode_utf16())
+                .chain("\"".encode_utf16());
+            let value = Zeroizing::new(Vec::from_iter(quoted.flat_map(u16::to_le_bytes)));
+            let attribute = [
+                encode(tag::STRING, b"unicodePwd"),
+                encode(tag::SET, &encode(tag::STRING, &value)),
+            ];
+            let fields = [
+                vec![tag::ENUMERATED, 1, operation],
+                encode(tag::SEQUENCE, &attribute.concat()),
+            ];
+            encode(tag::SEQUENCE, &fields.concat())
+        };
+        let (add, delete) = (0, 1);
+        let changes = encode(tag::SEQUENCE, &[change(delete, old), change(add, new)].concat());
+        let request = Zeroizing::new([encode(tag::STRING, dn.as_bytes()), changes].concat());
+        self.send(tag::MODIFY, &request).await?;
+        self.receive_outcome(tag::MODIFY_DONE).await
     }
 
     /// Returns the matching entries, or `None` if there are more than `max_entries` or than the server allows.

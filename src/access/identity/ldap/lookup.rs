@@ -64,7 +64,9 @@ impl<'a> Lookup<'a> {
         if !has_bound && self.is_locked(&user.entry).await? {
             return Err(user.deny(account::LOCKED));
         }
-        if let Some(refusal) = refusal {
+        // Active Directory says this only if the password is correct.
+        let can_change = refusal == Some(account::MUST_CHANGE) && client.can_change_passwords(self.server);
+        if let Some(refusal) = refusal.filter(|_| !can_change) {
             return Err(user.deny(refusal));
         }
         if has_bound && account::is_true(&user.entry, "pwdReset") {
@@ -83,6 +85,9 @@ impl<'a> Lookup<'a> {
             expires_at,
             ..ExternalIdentity::new(client.context.name.clone(), user.name.clone(), now)
         };
+        if can_change {
+            return Err(ProviderError::PasswordExpired(Box::new(identity)).into());
+        }
         let keys = entry.texts(self.key_attribute()).into_iter();
         let keys: Vec<_> = keys.map(|key| key.trim().to_owned()).collect();
         let attribute = self.key_attribute();
@@ -95,6 +100,18 @@ impl<'a> Lookup<'a> {
                 .step(format_args!("{count} SSH key(s) in the attribute {attribute}")),
         }
         Ok(DirectoryEntry { identity, keys })
+    }
+
+    /// Replaces a user's password. Returns `false` if the password policy refuses the new one.
+    pub async fn change_password(&mut self, login: &str, old: &str, new: &str) -> Result<bool, Failure> {
+        let user = self.find_user(login).await?;
+        let outcome = self.connection.change_password(&user.entry.dn, old, new).await?;
+        match outcome.code {
+            0 => Ok(true),
+            // The Windows error ERROR_PASSWORD_RESTRICTION.
+            code::CONSTRAINT_VIOLATION if outcome.message.starts_with("0000052D") => Ok(false),
+            _ => Err(ProviderError::unavailable(format!("the change of the password failed: {outcome}")).into()),
+        }
     }
 
     fn name_attribute(&self) -> &'a str {

@@ -86,6 +86,26 @@ impl LdapClient {
         self.spec.preset == LdapPreset::ActiveDirectory
     }
 
+    /// A user whose password has expired cannot bind, so the change needs the service account's connection. The directory
+    /// accepts it only over TLS.
+    fn can_change_passwords(&self, server: &Server) -> bool {
+        self.is_active_directory() && self.spec.bind_dn.is_some() && server.address.transport != LdapTransport::Plain
+    }
+
+    /// Changes a password on the server that has just answered. It is not repeated, because it may have succeeded.
+    async fn change(&self, login: &str, old: &str, new: &str) -> Result<bool, Failure> {
+        let mut servers = pool::in_order(&self.servers).into_iter();
+        let server = servers.find(|server| self.can_change_passwords(server));
+        let (server, trace) = (server.ok_or(ProviderError::Unsupported)?, &Trace::default());
+        let mut lookup = Lookup {
+            connection: self.open(server, Purpose::Service, trace).await?,
+            client: self,
+            server,
+            trace,
+        };
+        lookup.change_password(login, old, new).await
+    }
+
     /// Sends `request` to the first server that works. A refusal is final: trying a wrong password on each server
     /// would lock the account sooner.
     async fn ask(&self, request: Request<'_>, trace: &Trace) -> Result<DirectoryEntry, ProviderError> {
@@ -219,6 +239,15 @@ impl Provider for LdapClient {
                 return Err(ProviderError::Unsupported);
             }
             self.ask(Request { login, password: None }, trace).await
+        })
+    }
+
+    fn change_password<'a>(&'a self, username: &'a str, old: &'a str, new: &'a str) -> ProviderFuture<'a, bool> {
+        Box::pin(async move {
+            self.change(username, old, new).await.map_err(|failure| match failure {
+                Failure::Refused(error) => error,
+                Failure::Ldap(error) => ProviderError::unavailable(error),
+            })
         })
     }
 

@@ -19,6 +19,11 @@ use crate::{CompletenessSource, MissingEvents};
 pub struct FollowCursor(BTreeMap<JournalId, u64>);
 
 impl FollowCursor {
+    /// Moves past `record`, which must be the next one that is returned from its journal.
+    pub fn advance(&mut self, record: &Record) {
+        self.0.insert(record.journal(), record.sequence());
+    }
+
     fn get(&self, journal: &JournalId) -> u64 {
         self.0.get(journal).copied().unwrap_or(0)
     }
@@ -52,6 +57,7 @@ pub struct Follower {
     completeness: CompletenessSource,
     filter: Arc<Filter>,
     cursor: FollowCursor,
+    expired: u64,
     _permit: OwnedSemaphorePermit,
 }
 
@@ -66,20 +72,24 @@ impl Follower {
         blocking(move || {
             let is_resuming = after.is_some();
             let mut cursor = after.unwrap_or_default();
+            let mut expired = 0;
             for journal in store.journals() {
+                let position = cursor.0.get(&journal.id);
+                expired += position.map_or(0, |position| journal.first.saturating_sub(1).saturating_sub(*position));
                 let start = match filter.since {
                     _ if cursor.0.contains_key(&journal.id) => continue,
                     Some(since) => store.sequence_before(&journal.id, since)?,
                     None if is_resuming => 0,
                     None => journal.head.sequence,
                 };
-                cursor.0.insert(journal.id, start);
+                cursor.0.insert(journal.id, start.max(journal.first.saturating_sub(1)));
             }
             Ok(Self {
                 store,
                 completeness,
                 filter: Arc::new(filter),
                 cursor,
+                expired,
                 _permit: permit,
             })
         })
@@ -92,6 +102,11 @@ impl Follower {
     /// Returns the position after the events that have been returned.
     pub fn cursor(&self) -> &FollowCursor {
         &self.cursor
+    }
+
+    /// Returns the number of events after the initial cursor that this node no longer has.
+    pub fn expired(&self) -> u64 {
+        self.expired
     }
 
     /// Returns the nodes whose latest events may not have reached this node.

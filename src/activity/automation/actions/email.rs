@@ -37,7 +37,7 @@ pub(super) async fn build(spec: &EmailAction, context: &ActionContext) -> Result
         .ok_or_else(|| DeliveryError::temporary(format!("smtp-server {name} does not exist")))?
         .spec;
     let (mut password, mut key) = (None, None);
-    if let Some(secret) = &server.password {
+    if let Some(secret) = server.credential() {
         password = Some(context.unseal_from(Kind::SmtpServer, name, secret).await?);
     }
     if let Some(secret) = &server.tls.client_key {

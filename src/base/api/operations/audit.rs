@@ -18,6 +18,8 @@ operations! {
         Query filter: EventFilter, Query order: EventOrder, Query page: Paging,
     } -> EventPage;
     /// Follow the events of all nodes as server-sent events.
+    ///
+    /// The `id` of each one is a cursor. Sent as `Last-Event-ID` to any node, it continues with exactly the next event.
     FollowEvents: GET "/api/v1/events/follow", Auditor + Tenants {
         Query filter: EventFilter, Headers resume: Resume,
     } -> EventStream;
@@ -152,6 +154,9 @@ impl std::fmt::Display for MissingEvents {
 pub struct FollowStatus {
     /// The nodes whose latest events may be missing.
     pub missing: Vec<MissingEvents>,
+    /// In `begin`, the number of events after the cursor that this node no longer has, whether or not they match.
+    #[serde(default)]
+    pub expired: u64,
 }
 
 /// The state of the replication of the journals.

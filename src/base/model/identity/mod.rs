@@ -185,7 +185,7 @@ impl ExternalIdentity {
         let provider = view.identity_providers.get(&self.provider);
         let provider = provider.ok_or(NoAccount::ProviderDeleted)?;
         let spec = &provider.spec;
-        if !spec.enabled {
+        if !spec.enabled || spec.second_factor().is_some() {
             return Err(NoAccount::ProviderDisabled);
         }
         let name = self.username.as_str();
@@ -298,7 +298,9 @@ impl Service {
             Some(listed) => listed.iter().filter_map(|name| all.get(name.name())).collect(),
             None => all.values().collect(),
         };
-        providers.retain(|provider| provider.spec.enabled);
+        providers.retain(|provider| provider.spec.enabled && provider.spec.second_factor().is_none());
+        // A RADIUS server cannot say that it does not know a name, so no provider after it would be asked.
+        providers.sort_by_key(|provider| provider.spec.radius().is_some());
         providers
     }
 }

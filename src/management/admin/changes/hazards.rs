@@ -95,6 +95,7 @@ fn homes(before: &View, after: &View, key: &ObjectKey) -> Vec<String> {
     }
     if let Spec::IdentityProvider(provider) = &new.spec
         && provider.home.is_none()
+        && provider.second_factor().is_none()
         && !matches!(&provider.source, ProviderSource::Http(http) if !http.allowed_folders.is_empty())
     {
         warnings.push(

@@ -144,7 +144,7 @@ pub async fn check_safety(api: &AdminApi, caller: &Caller, transaction: &Transac
             }),
             ProposalError::TotpOwnerCase { .. } => problem.with_field("name"),
             ProposalError::UnknownGateway { .. } => problem.with_field("gateways"),
-            ProposalError::SelfBan { .. } => problem,
+            ProposalError::SelfBan { .. } | ProposalError::NotSecondFactor { .. } => problem,
         }
     })?;
     super::storage_roots::check(api, transaction).await

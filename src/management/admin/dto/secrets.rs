@@ -84,7 +84,7 @@ pub(super) fn seal_all(
 }
 
 /// The fields that decide who receives the secrets beside them, and whether they are encrypted on the way.
-const ENDPOINT_FIELDS: [&str; 15] = [
+const ENDPOINT_FIELDS: [&str; 16] = [
     "account",
     "directory",
     "driver",
@@ -92,6 +92,7 @@ const ENDPOINT_FIELDS: [&str; 15] = [
     "host",
     "issuer",
     "node_endpoints",
+    "oauth_token_url",
     "port",
     "proxy",
     "security",

@@ -216,6 +216,12 @@ fn explain(error: &AuthError, provider: &IdentityProvider) -> String {
             "the {} has no such user",
             if source == "ldap" { "directory" } else { "service" }
         ),
+        (AuthError::Provider(_, ProviderError::Challenge(challenge)), _) => {
+            format!(
+                "the server asks \"{}\"; log in with SFTP or the web client to answer",
+                challenge.text
+            )
+        }
         (AuthError::Provider(_, error), _) => error.to_string(),
         (error, _) => error.to_string(),
     }

@@ -133,7 +133,8 @@ async fn stream_events(
 ) -> (EndCode, String, &'static str) {
     let status = |name: &str, follower: &Follower| {
         let missing = follower.missing();
-        format_event(name, Some(follower.cursor()), &json!(FollowStatus { missing }))
+        let expired = if name == "begin" { follower.expired() } else { 0 };
+        format_event(name, Some(follower.cursor()), &json!(FollowStatus { missing, expired }))
     };
     let mut heartbeat = tokio::time::interval(api.watch_timing.heartbeat);
     heartbeat.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -148,20 +149,22 @@ async fn stream_events(
             let reason = format!("the client read nothing for {deadline:?}");
             return (EndCode::SlowReader, reason, "use a narrower filter, or read faster");
         }
+        let before = follower.cursor().clone();
         text = tokio::select! {
             _ = heartbeat.tick() => status("heartbeat", &follower),
             batch = follower.next_batch() => match batch {
-                Ok(events) => format_batch(&events, follower.cursor()),
+                Ok(events) => format_batch(&events, before),
                 Err(error) => return (EndCode::Failed, error.to_string(), "see the node's log"),
             },
         };
     }
 }
 
-/// Only the last event carries the ID, so that a client that resumes from it misses nothing.
-fn format_batch(events: &[Record], cursor: &FollowCursor) -> String {
-    let format = |(index, event): (usize, &Record)| {
-        format_event("record", (index + 1 == events.len()).then_some(cursor), &event.line())
+/// Each event carries the cursor after it, so that a client that resumes there neither misses nor repeats one.
+fn format_batch(events: &[Record], mut cursor: FollowCursor) -> String {
+    let format = |event: &Record| {
+        cursor.advance(event);
+        format_event("record", Some(&cursor), &event.line())
     };
-    events.iter().enumerate().map(format).collect()
+    events.iter().map(format).collect()
 }

@@ -36,6 +36,7 @@ impl Run for WatchArgs {
                 let query = query.clone();
                 Watch { query, resume }.to_request()
             },
+            &mut event_stream::Cursor::default(),
             |name, data| match name {
                 "begin" | "heartbeat" => Ok(true),
                 name => print_change(context.format, name, data).map(|()| true),

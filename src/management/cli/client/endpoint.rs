@@ -17,7 +17,7 @@ use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use rustls_pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::TcpStream;
 use zeroize::Zeroizing;
 
 use crate::client::Reply;
@@ -126,8 +126,15 @@ impl Endpoint {
         connect_timeout: Duration,
     ) -> Result<Response<Incoming>, RequestError> {
         match self {
+            #[cfg(not(target_os = "linux"))]
+            Self::Socket(_) => Err(RequestError::NotSent(
+                CliError::usage("no cluster is selected, and nodes run only on Linux").with_hint(
+                    "run `argosy profile add NAME --server https://HOST:8443 --use`, or use --profile or --server",
+                ),
+            )),
+            #[cfg(target_os = "linux")]
             Self::Socket(path) => {
-                let stream = with_timeout(connect_timeout, UnixStream::connect(path)).await;
+                let stream = with_timeout(connect_timeout, tokio::net::UnixStream::connect(path)).await;
                 let stream = stream.map_err(|error| RequestError::NotSent(self.connect_error(error)))?;
                 self.exchange(stream, http_request).await
             }

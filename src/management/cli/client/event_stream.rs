@@ -1,5 +1,7 @@
 //! Reads server-sent events from the admin API. If the connection is lost, the stream resumes on the next server.
 
+use std::ops::ControlFlow;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use argosy_api::operation::Request;
@@ -13,7 +15,7 @@ use serde_json::Value;
 use super::Client;
 use crate::client::unexpected_response;
 use crate::error::{CliError, Exit};
-use crate::{limits, output};
+use crate::{input, limits, output, sys};
 
 /// A server-sent event (WHATWG HTML standard).
 #[derive(Debug, Default, PartialEq)]
@@ -66,41 +68,90 @@ impl EventParser {
     }
 }
 
-/// Passes the name and data of each event of `request` to `on_event`, until it returns false or the node ends the stream.
+/// The ID of the last event that has been handled, from which any node can resume.
+#[derive(Debug, Default)]
+pub struct Cursor {
+    id: Option<String>,
+    /// Keeps the ID between runs.
+    file: Option<PathBuf>,
+    is_unsaved: bool,
+}
+
+impl Cursor {
+    /// Reads the cursor from `file`, if that is given and exists.
+    pub fn open(file: Option<PathBuf>) -> Result<Self, CliError> {
+        let is_missing = |file: &&PathBuf| matches!(file.try_exists(), Ok(false));
+        let text = file
+            .as_ref()
+            .filter(|file| !is_missing(file))
+            .map(|file| input::read_text(file));
+        let id = text.transpose()?.map(|text| text.trim().to_owned());
+        Ok(Self {
+            id: id.filter(|id| !id.is_empty()),
+            file,
+            is_unsaved: false,
+        })
+    }
+
+    /// Returns whether there is a position to resume from.
+    pub fn is_set(&self) -> bool {
+        self.id.is_some()
+    }
+
+    fn advance(&mut self, id: Option<String>) {
+        if id.is_some() && id != self.id {
+            (self.id, self.is_unsaved) = (id, true);
+        }
+    }
+
+    fn save(&mut self) -> Result<(), CliError> {
+        if let (Some(file), Some(id), true) = (&self.file, &self.id, self.is_unsaved) {
+            sys::write_file(file, format!("{id}\n").as_bytes(), 0o600)?;
+        }
+        self.is_unsaved = false;
+        Ok(())
+    }
+}
+
+/// Passes the name and data of each event of `request` after `cursor` to `on_event`, until it returns false or the node
+/// ends the stream. Cancel safe: the cursor is saved before each wait.
 ///
 /// `on_interrupt` receives the reason and the last event ID before the stream resumes.
 pub async fn read(
     client: &Client,
     request: impl Fn(Resume) -> Request,
+    cursor: &mut Cursor,
     mut on_event: impl FnMut(&str, &Value) -> Result<bool, CliError>,
     on_interrupt: impl Fn(&str, &str),
 ) -> Result<(), CliError> {
-    let mut last_id: Option<String> = None;
-    let mut interrupted_at = Instant::now();
+    // Reconnect only if the stream was established before.
+    let mut interrupted_at = None::<Instant>;
     loop {
-        let last_event_id = last_id.clone();
-        match client.stream(&request(Resume { last_event_id })).await {
+        let request = request(Resume {
+            last_event_id: cursor.id.clone(),
+        });
+        let opened = tokio::time::timeout(limits::STREAM_IDLE_TIMEOUT, client.stream(&request)).await;
+        match opened.unwrap_or_else(|_| Err(CliError::unavailable("no server responded in time"))) {
             Ok(response) => {
-                let Some(reason) = read_body(response.into_body(), &mut on_event, &mut last_id).await? else {
+                let Some(reason) = read_body(response.into_body(), &mut on_event, cursor).await? else {
                     return Ok(());
                 };
-                interrupted_at = Instant::now();
-                on_interrupt(&output::sanitize(&reason), last_id.as_deref().unwrap_or("0"));
+                interrupted_at = Some(Instant::now());
+                on_interrupt(&output::sanitize(&reason), cursor.id.as_deref().unwrap_or("0"));
             }
-            // Reconnect only if the stream was established before.
-            Err(error) if last_id.is_none() || error.exit != Exit::Unavailable => return Err(error),
-            Err(error) if interrupted_at.elapsed() > limits::RETRY_TIMEOUT => return Err(error),
+            Err(error) if error.exit != Exit::Unavailable => return Err(error),
+            Err(error) if interrupted_at.is_none_or(|at| at.elapsed() > limits::RETRY_TIMEOUT) => return Err(error),
             Err(_) => {}
         }
         tokio::time::sleep(limits::RETRY_INTERVAL).await;
     }
 }
 
-/// Reads one response and updates `last_id`. Returns the reason if the stream was interrupted and can resume.
+/// Reads one response and advances `cursor`. Returns the reason if the stream was interrupted and can resume.
 async fn read_body(
     mut body: Incoming,
     on_event: &mut impl FnMut(&str, &Value) -> Result<bool, CliError>,
-    last_id: &mut Option<String>,
+    cursor: &mut Cursor,
 ) -> Result<Option<String>, CliError> {
     let mut parser = EventParser::default();
     loop {
@@ -108,21 +159,37 @@ async fn read_body(
             Ok(bytes) => bytes,
             Err(reason) => return Ok(Some(reason.to_string())),
         };
-        for event in parser.feed(&bytes)? {
-            let data: Value = serde_json::from_str(&event.data).unwrap_or_default();
-            if event.name == "end" {
-                let end = StreamEnd::deserialize(&data).map_err(unexpected_response)?;
-                if end.code == EndCode::ShuttingDown {
-                    return Ok(Some(end.reason));
-                }
-                return Err(CliError::failed(format!("the stream ended: {}", end.reason)).with_hint(end.advice));
-            }
-            if !on_event(&event.name, &data)? {
-                return Ok(None);
-            }
-            *last_id = event.id.or(last_id.take());
+        let handled = handle(parser.feed(&bytes)?, on_event, cursor);
+        cursor.save()?;
+        if let ControlFlow::Break(reason) = handled? {
+            return Ok(reason);
         }
     }
+}
+
+fn handle(
+    events: Vec<Event>,
+    on_event: &mut impl FnMut(&str, &Value) -> Result<bool, CliError>,
+    cursor: &mut Cursor,
+) -> Result<ControlFlow<Option<String>>, CliError> {
+    for event in events {
+        let data: Value = serde_json::from_str(&event.data).unwrap_or_default();
+        if event.name == "end" {
+            let end = StreamEnd::deserialize(&data).map_err(unexpected_response)?;
+            if end.code == EndCode::ShuttingDown {
+                return Ok(ControlFlow::Break(Some(end.reason)));
+            }
+            return Err(CliError::failed(format!("the stream ended: {}", end.reason)).with_hint(end.advice));
+        }
+        let continues = on_event(&event.name, &data)?;
+        if continues || event.name == "begin" {
+            cursor.advance(event.id);
+        }
+        if !continues {
+            return Ok(ControlFlow::Break(None));
+        }
+    }
+    Ok(ControlFlow::Continue(()))
 }
 
 /// Why a stream delivered no more data.

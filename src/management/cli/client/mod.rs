@@ -13,6 +13,7 @@ mod profile_store;
 pub mod target;
 pub mod trust;
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use argosy_api::Operation;
@@ -38,6 +39,8 @@ pub struct Client {
     retry_timeout: Duration,
     /// Headers that are added to every request except reads.
     change_headers: Vec<(String, String)>,
+    /// The index of the endpoint at which the next stream starts.
+    stream_start: AtomicUsize,
 }
 
 /// A successful response.
@@ -74,6 +77,7 @@ impl Client {
             remote,
             retry_timeout: limits::RETRY_TIMEOUT,
             change_headers: Vec::new(),
+            stream_start: AtomicUsize::new(0),
         }
     }
 
@@ -172,10 +176,17 @@ impl Client {
         None
     }
 
-    /// Opens a stream on the first endpoint that responds. The request must be safe to repeat.
+    /// Returns whether there is a server to fail over to.
+    pub fn has_fallback(&self) -> bool {
+        self.endpoints.len() > 1
+    }
+
+    /// Opens a stream on the first endpoint that responds, starting after the one that was tried last. The request must be
+    /// safe to repeat.
     pub async fn stream(&self, request: &Request) -> Result<Response<Incoming>, CliError> {
         let mut attempts = Attempts::default();
-        for endpoint in &self.endpoints {
+        for _ in &self.endpoints {
+            let endpoint = &self.endpoints[self.stream_start.fetch_add(1, Ordering::Relaxed) % self.endpoints.len()];
             match endpoint
                 .stream(self.remote.as_ref(), request, limits::CONNECT_TIMEOUT)
                 .await

@@ -1,9 +1,11 @@
-//! Stores connection profiles in `~/.config/argosy/profiles.toml`, which only the user can access.
+//! Stores connection profiles in `~/.config/argosy/profiles.toml` or `%APPDATA%\argosy\profiles.toml`,
+//! which only the user can access.
 //!
 //! That file never contains a token. A token is stored in a separate file or comes from an environment variable or a
 //! command. The `argosy profile` commands are in `profile`.
 
 use std::collections::BTreeMap;
+#[cfg(unix)]
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -69,10 +71,14 @@ impl ProfileStore {
     /// Locates the `argosy` directory in the user's configuration directory. `get_env` looks up environment variables.
     pub fn from_env(get_env: impl Fn(&str) -> Option<std::ffi::OsString>) -> Result<Self, CliError> {
         let env_path = |name: &str| get_env(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-        let dir = env_path("XDG_CONFIG_HOME").or_else(|| env_path("HOME").map(|home| home.join(".config")));
+        let (dir, reason) = if cfg!(windows) {
+            (env_path("APPDATA"), "APPDATA is not set")
+        } else {
+            let dir = env_path("XDG_CONFIG_HOME").or_else(|| env_path("HOME").map(|home| home.join(".config")));
+            (dir, "neither HOME nor XDG_CONFIG_HOME is set")
+        };
         let dir = dir.ok_or_else(|| {
-            CliError::usage("cannot locate profiles because neither HOME nor XDG_CONFIG_HOME is set")
-                .with_hint("use --server")
+            CliError::usage(format!("cannot locate profiles because {reason}")).with_hint("use --server")
         })?;
         Ok(Self {
             dir: dir.join("argosy"),
@@ -85,6 +91,7 @@ impl ProfileStore {
         if !path.exists() {
             return Ok(Profiles::default());
         }
+        #[cfg(unix)]
         ensure_private(&path)?;
         toml::from_str(&input::read_text(&path)?).map_err(|error| {
             CliError::failed(format!("failed to parse the profiles in {}", path.display())).with_source(error)
@@ -181,6 +188,7 @@ impl ProfileStore {
 
     fn read_token(&self, file: &Path) -> Result<Zeroizing<String>, CliError> {
         let path = self.path(file);
+        #[cfg(unix)]
         ensure_private(&path)?;
         input::read_token_file(&path)
     }
@@ -226,14 +234,15 @@ fn run_token_command(program: &str, arguments: &[String]) -> Result<Zeroizing<St
     if !output.status.success() {
         return Err(failed(format!("failed ({})", output.status)));
     }
-    let line = stdout.split(|byte| *byte == b'\n').next().unwrap_or_default();
-    match std::str::from_utf8(line).map(str::trim) {
-        Ok(token) if !token.is_empty() => Ok(Zeroizing::new(token.to_owned())),
+    let text = Zeroizing::new(argosy_util::text::decode_text(&stdout).unwrap_or_default());
+    match text.lines().next().map(str::trim) {
+        Some(token) if !token.is_empty() => Ok(Zeroizing::new(token.to_owned())),
         _ => Err(failed("printed no token".to_owned())),
     }
 }
 
 /// Rejects a file that other users can access, or that is owned by a user other than the caller or root.
+#[cfg(unix)]
 fn ensure_private(path: &Path) -> Result<(), CliError> {
     let failed = |reason: String| CliError::failed(format!("cannot use {}: {reason}", path.display()));
     let metadata =

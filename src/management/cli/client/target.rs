@@ -102,6 +102,25 @@ impl GlobalArgs {
         }
     }
 
+    /// Returns the selected servers and their CA, and a token that is not the profile's.
+    #[cfg(windows)]
+    pub fn service_target(&self) -> Result<(Vec<String>, TrustSource, Zeroizing<String>), CliError> {
+        let (servers, trust) = match (&self.ca, self.selected_profile()?) {
+            (Some(trust), _) if !self.server.is_empty() => (self.server.clone(), trust.clone()),
+            (None, Some((store, name))) if self.server.is_empty() => {
+                let profile = store.get(&name)?;
+                (profile.servers.clone(), store.trust(&profile)?)
+            }
+            _ => {
+                return Err(CliError::usage(
+                    "name the cluster with a profile, or with --server and --ca",
+                ));
+            }
+        };
+        let token = self.token()?.map_or_else(|| prompt_required_token("the service"), Ok)?;
+        Ok((servers, trust, token))
+    }
+
     /// Creates a client for `profile`, whose name is `name`.
     pub fn client_for_profile(&self, store: &ProfileStore, name: &str, profile: &Profile) -> Result<Client, CliError> {
         if self.ca.is_some() {
@@ -157,7 +176,7 @@ fn prompt_required_token(label: &str) -> Result<Zeroizing<String>, CliError> {
 }
 
 /// Creates a client for `servers`. It sends no credential if `token` is empty.
-pub(super) fn remote_client(
+pub(crate) fn remote_client(
     servers: &[String],
     trust: &TrustSource,
     token: Zeroizing<String>,

@@ -1,21 +1,19 @@
 //! `argosy events ...`: searches and follows the events of all nodes.
 
+pub mod follow;
 mod print;
 
-use argosy_api::audit::{
-    EventFilter, EventOrder, EventPage, FollowEvents, FollowStatus, MissingEvents, Order, SearchEvents,
-};
+use argosy_api::ProblemCode;
+use argosy_api::audit::{EventFilter, EventOrder, EventPage, MissingEvents, Order, SearchEvents};
 use argosy_api::options::Paging;
-use argosy_api::{Operation, ProblemCode};
 use argosy_model::catalog::Kind;
 use argosy_model::clock::Clock;
 use argosy_model::ids::Name;
 use clap::{Args, Subcommand};
-use serde::Deserialize;
 use serde_json::{Value, json};
 
 use self::print::Printer;
-use crate::client::{event_stream, unexpected_response};
+use crate::client::event_stream::Cursor;
 use crate::error::{CliError, Exit};
 use crate::output::{self, Format, format_time, one_line};
 use crate::resource::read;
@@ -54,6 +52,9 @@ pub enum EventsCommand {
     Follow {
         #[command(flatten)]
         filter: FilterArgs,
+        /// Keep the position in this file, and continue from it on any node; --since applies only if it does not exist
+        #[arg(long, value_name = "FILE", help_heading = "Options")]
+        cursor_file: Option<std::path::PathBuf>,
         /// Print CSV
         #[arg(long, help_heading = "Options")]
         csv: bool,
@@ -117,7 +118,7 @@ pub struct FilterArgs {
 
 impl FilterArgs {
     /// Validates the filters. Durations are resolved once, so that all pages cover the same period.
-    fn into_filter(self, until: Option<String>, id: Option<String>) -> Result<EventFilter, CliError> {
+    pub fn into_filter(self, until: Option<String>, id: Option<String>) -> Result<EventFilter, CliError> {
         let mut filter = EventFilter {
             since: self.since,
             until,
@@ -174,24 +175,15 @@ impl Run for EventsCommand {
                 let order = if oldest_first { Order::Oldest } else { Order::Newest };
                 search(context, filter.into_filter(until, id)?, order, limit, csv).await
             }
-            Self::Follow { filter, csv } => {
-                let filter = filter.into_filter(None, None)?;
-                let request = |resume| {
-                    let filter = filter.clone();
-                    FollowEvents { filter, resume }.to_request()
-                };
+            Self::Follow {
+                filter,
+                cursor_file,
+                csv,
+            } => {
+                let (filter, mut cursor) = (filter.into_filter(None, None)?, Cursor::open(cursor_file)?);
                 let mut printer = Printer::new(context.format, csv)?;
-                let mut warned = Vec::new();
-                let on_event = |name: &str, data: &Value| {
-                    if name == "record" {
-                        return printer.print(std::slice::from_ref(data));
-                    }
-                    let status = FollowStatus::deserialize(data).map_err(unexpected_response)?;
-                    warn_about_missing(&status.missing, &mut warned);
-                    printer.print(&[])
-                };
-                let on_interrupt = |reason: &str, _: &str| eprintln!("stream interrupted ({reason}); resuming");
-                event_stream::read(&context.client, request, on_event, on_interrupt).await
+                let print = |event: Option<&Value>| printer.print(event.map(std::slice::from_ref).unwrap_or_default());
+                follow::follow(&context.client, filter, &mut cursor, print, |text| output::warn(text)).await
             }
         }
     }
@@ -253,7 +245,7 @@ async fn search(
         let page = fetch(context, &filter, order, Paging { limit, after }).await?;
         let events: Vec<_> = page.events.iter().map(|event| json!(event)).collect();
         let is_open = printer.print(&events)?;
-        warn_about_missing(&page.missing, &mut warned);
+        warn_about_missing(&page.missing, &mut warned, |text| output::warn(text));
         if let Some(time) = page.expired_until.map(format_time)
             && !std::mem::replace(&mut has_expired, true)
         {
@@ -282,11 +274,11 @@ async fn search(
     Ok(())
 }
 
-/// Prints a warning for each node in `missing`, except for those in `warned`, the nodes of the previous response.
-fn warn_about_missing(missing: &[MissingEvents], warned: &mut Vec<String>) {
+/// Warns of each node in `missing`, except for those in `warned`, the nodes of the previous response.
+fn warn_about_missing(missing: &[MissingEvents], warned: &mut Vec<String>, warn: impl Fn(&str)) {
     for MissingEvents { node, since, reason } in missing.iter().filter(|missing| !warned.contains(&missing.node)) {
         let period = since.map_or(String::new(), |since| format!(" after {}", format_time(since)));
-        output::warn(format!("events of {node}{period} may be missing: {reason}"));
+        warn(&format!("events of {node}{period} may be missing: {reason}"));
     }
     *warned = missing.iter().map(|missing| missing.node.clone()).collect();
 }

@@ -32,7 +32,10 @@ pub const SUBJECTS: &[(&str, &str)] = &[
     ),
     ("File commands", "file expected-file report report-schedule"),
     ("Transfer commands", "transfer as2-partner calendar pgp-key"),
-    ("Event commands", "events audit event-handler smtp-server script"),
+    (
+        "Event commands",
+        "events audit event-handler event-log smtp-server script",
+    ),
     ("Backup commands", "backup backup-schedule recover decrypt"),
     (
         "Admin access commands",
@@ -126,7 +129,10 @@ fn sections(command: &Command, is_root: bool) -> Vec<(&str, Vec<(String, String)
         .collect();
     let other = listed.last().map_or("Commands", |(heading, _)| *heading);
     let position = |command: &Command| listed.iter().position(|(_, name)| *name == command.get_name());
-    let mut subcommands: Vec<_> = command.get_subcommands().collect();
+    let mut subcommands: Vec<_> = command
+        .get_subcommands()
+        .filter(|command| !command.is_hide_set())
+        .collect();
     subcommands.sort_by_key(|subcommand| position(subcommand).unwrap_or(usize::MAX));
     for subcommand in subcommands {
         let heading = position(subcommand).map_or(other, |index| listed[index].0);

@@ -4,7 +4,7 @@ pub mod describe;
 pub mod diff;
 mod yaml;
 
-use std::io::{IsTerminal, Write};
+use std::io::Write;
 
 use argosy_model::clock::UnixMillis;
 pub use argosy_util::text::sanitize;
@@ -109,11 +109,7 @@ pub fn try_emit(text: &str) -> Result<bool, CliError> {
 
 /// Returns the terminal width in characters, or `None` if standard output is not a terminal or its width is unknown.
 pub fn terminal_width() -> Option<usize> {
-    let out = std::io::stdout();
-    let size = out.is_terminal().then(|| rustix::termios::tcgetwinsize(&out).ok());
-    size.flatten()
-        .map(|size| usize::from(size.ws_col))
-        .filter(|columns| *columns > 0)
+    terminal_size::terminal_size_of(std::io::stdout()).map(|(width, _)| usize::from(width.0))
 }
 
 fn render_table(columns: &[(&str, &str)], rows: &[Value], max_width: Option<usize>) -> String {

@@ -32,7 +32,7 @@ const FIELDS: &[(&str, &str)] = &[
     ("max_unauthenticated_per_address", "Maximum connections before login, per address"),
     ("login_grace", "Time allowed for logging in"), ("max_inactivity", "Lock unused accounts after"),
     ("max_staged_age", "Keep unfinished uploads for"), ("max_staleness", "Stop serving without a leader after"),
-    ("mfa.required_for", "Rules"), ("mounts.grants", "Permissions"), ("mounts.path", "Appears as"),
+    ("mfa.required_for", "Rules"), ("second_factor", "Use only as a second factor"), ("mounts.grants", "Permissions"), ("mounts.path", "Appears as"),
     ("mounts", "Additional folders"), ("on_arrival", "Start when a file arrives"), ("on_failure", "If it fails"),
     ("overwrite", "If the name exists"), ("parallel", "Files at a time"), ("path", "Folder"),
     ("path_regex", "Files by regular expression"), ("preset", "Directory"),

@@ -65,7 +65,7 @@ fn main_fields(kind: Kind, spec: &Value) -> &'static str {
         }
         (Kind::Service, _) => "kind port enabled",
         (Kind::IdentityProvider, _) => {
-            "preset servers base_dn bind_dn bind_password url issuer client_id client_secret display_name allow_private_network home \
+            "preset servers shared_secret second_factor domain base_dn bind_dn bind_password url issuer client_id client_secret display_name allow_private_network home \
              groups group_mappings group_mappings.external group_mappings.groups group_mappings.admin_role enabled"
         }
         (Kind::Certificate, _) => {

@@ -32,20 +32,35 @@ pub(super) async fn authenticate_password(
     partial: Option<Principal>,
 ) -> Result<Principal, AuthError> {
     let authenticator = service.node.authenticator.clone();
+    // If the certificate is the only other credential, the whole argument is for the provider of the second factor.
+    if let Some(certified) = partial.clone()
+        && let Ok(AuthProgress::Complete(certified)) =
+            authenticator.combine_credentials(None, certified, &service.name, client.peer.ip())
+        && authenticator.awaited_provider(&certified, &client).is_some()
+    {
+        let (password, code) = (Some(password.clone()), Some(password));
+        return authenticator
+            .verify_second_factor(certified, password, code, &client)
+            .await;
+    }
     let (password, code) = authenticator.split_code(&user, &password, &service.name, client.peer);
     // After a certificate, the code can take the place of the password.
     if let Some(certified) = partial.clone().filter(|_| password.is_empty() && code.is_some()) {
         return authenticator.verify_appended_code(certified, code, client.peer).await;
     }
     let principal = match authenticator
-        .log_in_with_password(&user, password, &client, || false)
+        .log_in_with_password(&user, password.clone(), &client, || false)
         .await?
     {
         PasswordOutcome::Authenticated(principal) => principal,
         PasswordOutcome::MustChange { reason, .. } => return Err(AuthError::MustChangePassword(reason)),
     };
     match authenticator.combine_credentials(partial.as_ref(), principal, &service.name, client.peer.ip()) {
-        Ok(AuthProgress::Complete(principal)) => authenticator.verify_appended_code(principal, code, client.peer).await,
+        Ok(AuthProgress::Complete(principal)) => {
+            authenticator
+                .verify_second_factor(principal, Some(password), code, &client)
+                .await
+        }
         Ok(AuthProgress::Partial(..)) => Err(AuthError::Incomplete),
         Err(error) => Err(error),
     }

@@ -20,7 +20,7 @@ use russh::{MethodKind, MethodSet};
 use zeroize::Zeroizing;
 
 use super::PROTOCOL;
-use super::auth_state::PendingPrompt;
+use super::auth_state::{AfterSecondFactor, PendingChallenge, PendingPrompt};
 use super::handler::{ConnectionHandler, Notification};
 
 const KEYBOARD_INTERACTIVE: &str = "keyboard-interactive";
@@ -155,11 +155,11 @@ impl ConnectionHandler {
             return self.handle_code(user, Zeroizing::new(code.to_owned())).await;
         }
         let authenticator = self.service.node.authenticator.clone();
-        let (password, code) = authenticator.split_code(user, password, &self.service.name, self.peer);
+        let (password, mut code) = authenticator.split_code(user, password, &self.service.name, self.peer);
         match self.verify_password(user, password).await {
             Some(Ok(PasswordOutcome::MustChange { principal, reason })) => {
                 match self.authorize_password_change(&principal) {
-                    Ok(()) | Err(AuthError::SecondFactor(TotpError::CodeRequired)) => {
+                    Ok(()) | Err(AuthError::SecondFactor(TotpError::CodeRequired | TotpError::ProviderRequired(_))) => {
                         let mut methods = self.remaining_methods();
                         methods.remove(MethodKind::Password);
                         let reason = format!("{reason}; use keyboard-interactive authentication to change it");
@@ -174,6 +174,9 @@ impl ConnectionHandler {
                 }
             }
             Some(Ok(PasswordOutcome::Authenticated(principal))) => {
+                // A provider is asked only when all other credentials have been verified.
+                self.login.code =
+                    code.take_if(|_| authenticator.awaited_provider(&principal, &self.login_client).is_some());
                 let verified = authenticator.verify_appended_code(principal, code, self.peer).await;
                 self.finish_attempt(user, verified, "password").await
             }
@@ -193,6 +196,9 @@ impl ConnectionHandler {
             return self.reject();
         }
         let Some(responses) = responses else {
+            if let Some(challenge) = self.login.challenge.take() {
+                return self.prompt_challenge(challenge, KEYBOARD_INTERACTIVE);
+            }
             if self.login.awaiting_code().is_some() {
                 return self.prompt_code(PendingPrompt::Code);
             }
@@ -205,6 +211,21 @@ impl ConnectionHandler {
             PendingPrompt::Code => {
                 let [code] = <[_; 1]>::try_from(responses).unwrap_or_default();
                 self.handle_code(user, code).await
+            }
+            PendingPrompt::Challenge(PendingChallenge { login, then }) => {
+                let [response] = <[_; 1]>::try_from(responses).unwrap_or_default();
+                let authenticator = &self.service.node.authenticator;
+                let answered = tokio::select! {
+                    answered = authenticator.answer_challenge(*login, response, &self.login_client) => answered,
+                    () = self.socket_control.aborted() => Err(AuthError::ConnectionClosing),
+                };
+                match then {
+                    None => self.finish_attempt(user, answered, KEYBOARD_INTERACTIVE).await,
+                    Some(then) => {
+                        self.finish_second_factor(user, answered, then, KEYBOARD_INTERACTIVE)
+                            .await
+                    }
+                }
             }
             PendingPrompt::CodeBeforeChange {
                 principal,
@@ -227,6 +248,71 @@ impl ConnectionHandler {
     fn prompt_code(&mut self, prompt: PendingPrompt) -> Auth {
         self.login.expect_code(prompt);
         hidden_prompts(String::new(), &[CODE_PROMPT])
+    }
+
+    /// Asks a provider's question or, in any other method, makes the client continue with keyboard-interactive.
+    fn prompt_challenge(&mut self, challenge: PendingChallenge, method: &'static str) -> Auth {
+        if method != KEYBOARD_INTERACTIVE {
+            self.login.challenge = Some(challenge);
+            return Auth::Reject {
+                proceed_with_methods: Some(MethodSet::from(&[MethodKind::KeyboardInteractive][..])),
+                partial_success: true,
+            };
+        }
+        if challenge.login.can_retry() {
+            self.login.challenge = Some(challenge.clone());
+        }
+        let text = format!("{} ", challenge.login.prompt.challenge.text);
+        self.login.expect_code(PendingPrompt::Challenge(challenge));
+        Auth::Partial {
+            name: Cow::Borrowed(""),
+            instructions: Cow::Borrowed(""),
+            prompts: Cow::Owned(vec![(Cow::Owned(text), false)]),
+        }
+    }
+
+    /// Has the provider of the second factor confirm the login.
+    async fn ask_provider(
+        &mut self,
+        user: &str,
+        principal: Principal,
+        then: AfterSecondFactor,
+        method: &'static str,
+    ) -> Auth {
+        let (password, code) = (self.login.password.clone(), self.login.code.take());
+        let authenticator = &self.service.node.authenticator;
+        let verified = tokio::select! {
+            verified = authenticator.verify_second_factor(principal, password, code, &self.login_client) => verified,
+            () = self.socket_control.aborted() => Err(AuthError::ConnectionClosing),
+        };
+        self.finish_second_factor(user, verified, then, method).await
+    }
+
+    async fn finish_second_factor(
+        &mut self,
+        user: &str,
+        verified: Result<Principal, AuthError>,
+        then: AfterSecondFactor,
+        method: &'static str,
+    ) -> Auth {
+        match (verified, then) {
+            (Err(AuthError::Challenge(login)), then) => self.prompt_challenge(
+                PendingChallenge {
+                    login,
+                    then: Some(then),
+                },
+                method,
+            ),
+            (Err(error), _) => self.fail_login(user, method, Reason::from(&error)),
+            (Ok(principal), AfterSecondFactor::ChangePassword(instructions)) => {
+                (self.login.second_factor, self.login.challenge) = (principal.second_factor, None);
+                let old = self.login.password.clone().unwrap_or_default();
+                self.prompt_new_password(user, old, instructions)
+            }
+            (Ok(principal), AfterSecondFactor::StartSession(methods)) => {
+                self.accept(user, principal, methods, method).await
+            }
+        }
     }
 
     /// Handles the one-time code that completes a login. After a wrong one, the client can send another.
@@ -260,11 +346,22 @@ impl ConnectionHandler {
                             instructions,
                         })
                     }
+                    Err(AuthError::SecondFactor(TotpError::ProviderRequired(_))) => {
+                        let then = AfterSecondFactor::ChangePassword(instructions);
+                        self.ask_provider(user, principal, then, KEYBOARD_INTERACTIVE).await
+                    }
                     Err(error) => self.require_key_first(user, error, KEYBOARD_INTERACTIVE),
                 }
             }
             Some(Ok(PasswordOutcome::Authenticated(principal))) => {
                 self.finish_attempt(user, Ok(principal), KEYBOARD_INTERACTIVE).await
+            }
+            Some(Err(error)) if error.is_expired_in_directory() => {
+                self.fail_login(user, KEYBOARD_INTERACTIVE, Reason::from(&error));
+                hidden_prompts(
+                    "Your password has expired. Change it, and then log in again.".to_owned(),
+                    &[],
+                )
             }
             Some(Err(error)) => self.finish_attempt(user, Err(error), KEYBOARD_INTERACTIVE).await,
             None => self.reject(),
@@ -361,15 +458,17 @@ impl ConnectionHandler {
 
     /// Verifies a password. Returns `None` if the connection is aborted in the meantime.
     async fn verify_password(
-        &self,
+        &mut self,
         user: &str,
         password: Zeroizing<String>,
     ) -> Option<Result<PasswordOutcome, AuthError>> {
         let authenticator = &self.service.node.authenticator;
-        tokio::select! {
-            outcome = authenticator.log_in_with_password(user, password, &self.login_client, || false) => Some(outcome),
-            () = self.socket_control.aborted() => None,
-        }
+        let outcome = tokio::select! {
+            outcome = authenticator.log_in_with_password(user, password.clone(), &self.login_client, || false) => outcome,
+            () = self.socket_control.aborted() => return None,
+        };
+        (self.login.password, self.login.challenge) = (outcome.is_ok().then_some(password), None);
+        Some(outcome)
     }
 
     async fn verify_key(&self, user: &str, key: &PublicKey, algorithm: &Algorithm) -> Result<Principal, AuthError> {
@@ -398,32 +497,43 @@ impl ConnectionHandler {
         let progress = verified.and_then(|new| {
             authenticator.combine_credentials(self.login.partial_principal(), new, &service_name, peer_ip)
         });
-        let started = match progress {
-            Err(error) => Err(SessionStartError::Rejected(error)),
+        let (principal, methods) = match progress {
+            Err(AuthError::Challenge(login)) => {
+                return self.prompt_challenge(PendingChallenge { login, then: None }, method);
+            }
+            Err(error) => return self.fail_login(user, method, Reason::from(&error)),
             Ok(AuthProgress::Partial(principal, missing)) => {
                 self.login.set_partial_success(principal, missing, method);
-                return Auth::Reject {
-                    proceed_with_methods: Some(self.remaining_methods()),
-                    partial_success: true,
-                };
+                return self.partial_success();
             }
-            Ok(AuthProgress::Complete(principal)) => {
-                let checked = authenticator.check_second_factor(&principal, &service_name, self.peer);
-                if checked == Err(TotpError::CodeRequired.into()) {
-                    self.login.await_code(principal, method);
-                    return match method {
-                        KEYBOARD_INTERACTIVE => self.prompt_code(PendingPrompt::Code),
-                        _ => Auth::Reject {
-                            proceed_with_methods: Some(self.remaining_methods()),
-                            partial_success: true,
-                        },
-                    };
+            Ok(AuthProgress::Complete(principal)) => (principal, self.login.combined_method_name(method)),
+        };
+        match authenticator.check_second_factor(&principal, &service_name, self.peer) {
+            Err(AuthError::SecondFactor(TotpError::CodeRequired)) => {
+                self.login.await_code(principal, method);
+                match method {
+                    KEYBOARD_INTERACTIVE => self.prompt_code(PendingPrompt::Code),
+                    _ => self.partial_success(),
                 }
-                self.start_session(principal, self.login.combined_method_name(method))
+            }
+            Err(AuthError::SecondFactor(TotpError::ProviderRequired(_))) => {
+                self.ask_provider(user, principal, AfterSecondFactor::StartSession(methods), method)
                     .await
             }
-        };
-        match started {
+            _ => self.accept(user, principal, methods, method).await,
+        }
+    }
+
+    fn partial_success(&self) -> Auth {
+        Auth::Reject {
+            proceed_with_methods: Some(self.remaining_methods()),
+            partial_success: true,
+        }
+    }
+
+    /// Starts the session of a login with `methods`, of which `method` is the last, or rejects the attempt.
+    async fn accept(&mut self, user: &str, principal: Principal, methods: &'static str, method: &'static str) -> Auth {
+        match self.start_session(principal, methods).await {
             Ok(()) => {
                 self.login.finish();
                 Auth::Accept

@@ -3,7 +3,7 @@
 //! Pending prompts and partial successes are discarded when the user name changes. `auth` verifies the credentials.
 //! russh closes a connection that requests any service other than `ssh-connection`.
 
-use argosy_auth::MissingMethod;
+use argosy_auth::{MissingMethod, PendingLogin};
 use argosy_model::catalog::TotpId;
 use argosy_session::Principal;
 use zeroize::Zeroizing;
@@ -23,9 +23,32 @@ pub struct LoginState {
     awaiting_code: Option<(Principal, &'static str)>,
     /// The second factor that was verified before a password change.
     pub second_factor: Option<TotpId>,
+    /// The verified password, which the provider of a second factor may need.
+    pub password: Option<Zeroizing<String>>,
+    /// The code for that provider, if one was appended to the password.
+    pub code: Option<Zeroizing<String>>,
+    /// The provider's question that the next keyboard-interactive request gets.
+    pub challenge: Option<PendingChallenge>,
     done: bool,
     /// A failed login has been recorded for this connection.
     failure_recorded: bool,
+}
+
+/// A question of an identity provider.
+#[derive(Clone)]
+pub struct PendingChallenge {
+    pub login: Box<PendingLogin>,
+    /// `None` if the provider is verifying the password, and not a second factor.
+    pub then: Option<AfterSecondFactor>,
+}
+
+/// What follows when a provider has confirmed the second factor.
+#[derive(Clone)]
+pub enum AfterSecondFactor {
+    /// The session starts. Events record this name of the methods.
+    StartSession(&'static str),
+    /// The user is asked for a new password, with these instructions.
+    ChangePassword(String),
 }
 
 /// The keyboard-interactive prompt that awaits a response.
@@ -38,6 +61,8 @@ pub enum PendingPrompt {
     Password,
     /// The prompt for the one-time code that completes the login.
     Code,
+    /// The question of an identity provider.
+    Challenge(PendingChallenge),
     /// The prompt for the one-time code that must precede a password change.
     CodeBeforeChange {
         /// The result of verifying the current password.
@@ -83,7 +108,7 @@ impl LoginState {
         self.pending_prompt = PendingPrompt::Password;
     }
 
-    /// Records that the client was prompted for a one-time code.
+    /// Records that the client was prompted for a one-time code or the response to a challenge.
     pub fn expect_code(&mut self, prompt: PendingPrompt) {
         self.pending_prompt = prompt;
     }
@@ -166,6 +191,7 @@ impl LoginState {
     /// Marks the login as complete. Further authentication messages are rejected.
     pub fn finish(&mut self) {
         self.partial = None;
+        (self.password, self.code, self.challenge) = (None, None, None);
         self.pending_prompt = PendingPrompt::None;
         self.done = true;
     }

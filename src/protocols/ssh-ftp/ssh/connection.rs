@@ -254,8 +254,10 @@ impl Supervisor {
                         reason: Reason::new(ReasonCode::Limit, BUSY_MESSAGE),
                     };
                 }
-                () = sleep_until(self.login_deadline), if !logged_in => {
-                    return Termination::by_server(ReasonCode::Timeout, "login timed out");
+                () = sleep_until(self.state.extend_login(self.login_deadline)), if !logged_in => {
+                    if self.state.extend_login(self.login_deadline) <= Instant::now() {
+                        return Termination::by_server(ReasonCode::Timeout, "login timed out");
+                    }
                 }
                 () = sleep_until(idle_at), if logged_in && !self.idle_timeout.is_zero() => {
                     // A connection with a request in flight is not idle.

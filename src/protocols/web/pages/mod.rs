@@ -19,6 +19,7 @@
 mod account;
 mod assets;
 mod branding;
+mod challenge;
 mod credentials;
 mod folder;
 pub mod html;
@@ -81,7 +82,7 @@ pub async fn handle(connection: &Arc<Connection>, head: &Parts, body: &mut Incom
     let account_form = account::Form::at(path);
     let allowed = match path {
         "/sign-in" | "/account" | "/forgot-password" | argosy_auth::links::PATH | shares::PATH => "GET, HEAD, POST",
-        "/sign-out" | "/sign-in/code" | "/sign-in/sso" => "POST",
+        "/sign-out" | "/sign-in/code" | "/sign-in/challenge" | "/sign-in/sso" => "POST",
         _ if account_form.is_some() => "POST",
         sign_on::CALLBACK_PATH => "GET",
         _ => "GET, HEAD",
@@ -97,6 +98,7 @@ pub async fn handle(connection: &Arc<Connection>, head: &Parts, body: &mut Incom
         "/sign-in" if is_safe_method => sign_in::get(connection, head).boxed().await,
         "/sign-in" => sign_in::post(connection, body).boxed().await,
         "/sign-in/code" => second_factor::post_code(connection, body).boxed().await,
+        "/sign-in/challenge" => challenge::post(connection, body).boxed().await,
         "/sign-in/sso" => sign_on::begin(connection, head, body).boxed().await,
         sign_on::CALLBACK_PATH => sign_on::finish(connection, head).boxed().await,
         "/sign-out" => sign_in::sign_out(connection, head).boxed().await,

@@ -41,6 +41,8 @@ struct Ticket {
     expires_at: UnixMillis,
     /// The secret that the user is enrolling.
     secret: Option<TotpSecret>,
+    /// Only the ticket knows this about the user of a directory.
+    must_change_password: bool,
 }
 
 enum Step<'a> {
@@ -71,23 +73,29 @@ impl Ticket {
         format!("second factor/{}", connection.service.name)
     }
 
-    fn issue(connection: &Connection, principal: &Principal, secret: Option<TotpSecret>) -> Result<String, LoginError> {
+    fn issue(
+        connection: &Connection,
+        principal: &Principal,
+        secret: Option<TotpSecret>,
+        must_change_password: bool,
+    ) -> Result<String, LoginError> {
         let node = &connection.service.node;
         let session = WebSession::new(connection, principal);
         let ticket = Self {
             session: session.ok_or_else(|| unavailable("cannot start a web session with this credential"))?,
             expires_at: UnixMillis(node.clock.now().0.saturating_add(TICKET_LIFETIME_MILLIS)),
             secret,
+            must_change_password,
         };
         sealed::seal(&node.secret, &Self::purpose(connection), &ticket).map_err(unavailable)
     }
 
-    /// Returns the principal and the secret, unless the ticket has expired or its credentials are no longer valid.
-    fn redeem(connection: &Connection, sealed: &str) -> Option<(Principal, Option<TotpSecret>)> {
+    /// Returns the principal and the ticket, unless that has expired or its credentials are no longer valid.
+    fn redeem(connection: &Connection, sealed: &str) -> Option<(Principal, Self)> {
         let node = &connection.service.node;
         let ticket: Self = sealed::open(&node.secret, &Self::purpose(connection), sealed)?;
         let principal = ticket.session.principal(connection).ok()?;
-        (node.clock.now() < ticket.expires_at).then_some((principal, ticket.secret))
+        (node.clock.now() < ticket.expires_at).then_some((principal, ticket))
     }
 }
 
@@ -160,21 +168,59 @@ pub(super) fn challenge(
     principal: &Principal,
     next: &str,
 ) -> Option<Result<Response, LoginError>> {
+    Some(ask(connection, principal, missing(connection, principal)?, false, next))
+}
+
+/// What a user is asked to do.
+#[derive(Clone, Copy, PartialEq)]
+enum Task {
+    GiveCode,
+    Enroll,
+}
+
+fn missing(connection: &Connection, principal: &Principal) -> Option<Task> {
     let (service, authenticator) = (&connection.service.name, &connection.service.node.authenticator);
     match authenticator.check_second_factor(principal, service, connection.peer) {
-        Err(AuthError::SecondFactor(TotpError::CodeRequired)) => Some(ask(connection, principal, false, next)),
-        Err(AuthError::SecondFactor(TotpError::NotEnrolled)) => Some(ask(connection, principal, true, next)),
+        Err(AuthError::SecondFactor(TotpError::CodeRequired)) => Some(Task::GiveCode),
+        Err(AuthError::SecondFactor(TotpError::NotEnrolled)) => Some(Task::Enroll),
         // Any other error also prevents the session from starting.
         _ => None,
     }
 }
 
-fn ask(connection: &Connection, principal: &Principal, enrolls: bool, next: &str) -> Result<Response, LoginError> {
-    let secret = enrolls.then(TotpSecret::generate).transpose().map_err(unavailable)?;
+/// Returns the form for a required password change, or first the page for the second factor.
+pub(super) fn before_password_change(
+    connection: &Connection,
+    principal: &Principal,
+    next: &str,
+) -> Result<Response, LoginError> {
+    if let Some(task) = missing(connection, principal) {
+        return ask(connection, principal, task, true, next);
+    }
+    let ticket = Ticket::issue(connection, principal, None, true)?;
+    Ok(sign_in::ask_for_new_password(
+        connection,
+        principal.account.as_str(),
+        &ticket,
+        next,
+    ))
+}
+
+fn ask(
+    connection: &Connection,
+    principal: &Principal,
+    task: Task,
+    must_change_password: bool,
+    next: &str,
+) -> Result<Response, LoginError> {
+    let secret = (task == Task::Enroll)
+        .then(TotpSecret::generate)
+        .transpose()
+        .map_err(unavailable)?;
     let form = CodeForm {
         principal,
         secret: secret.as_ref(),
-        ticket: &Ticket::issue(connection, principal, secret.clone())?,
+        ticket: &Ticket::issue(connection, principal, secret.clone(), must_change_password)?,
         next,
     };
     Ok(form.to_response(connection, StatusCode::OK, ""))
@@ -201,13 +247,16 @@ pub(super) async fn post_code(connection: &Connection, body: &mut Incoming) -> R
         form.message = message;
         form.to_response(connection, status)
     };
-    let expired = || {
-        start_over(
-            StatusCode::UNAUTHORIZED,
-            "Your sign-in has expired. Sign in again to continue.",
-        )
-    };
-    let Some((principal, secret)) = Ticket::redeem(connection, &ticket) else {
+    let expired = || start_over(StatusCode::UNAUTHORIZED, sign_in::EXPIRED);
+    let Some((
+        principal,
+        Ticket {
+            secret,
+            must_change_password,
+            ..
+        },
+    )) = Ticket::redeem(connection, &ticket)
+    else {
         return expired();
     };
     let form = CodeForm {
@@ -222,9 +271,11 @@ pub(super) async fn post_code(connection: &Connection, body: &mut Incoming) -> R
         Err(error) => return form.reject(connection, &error),
     };
     let credential = &verified.credential;
-    let must_change = credential.has_password()
-        && credential.temporary().is_none()
-        && auth::must_change_password(connection, &verified.id());
+    let by_password = credential.has_password() && credential.temporary().is_none();
+    let must_change = match verified.external {
+        Some(_) => must_change_password,
+        None => by_password && auth::must_change_password(connection, &verified.id()),
+    };
     let started = match codes {
         Some(codes) => {
             // The codes cannot be shown again, so they are shown even without a session. The user then signs in again.
@@ -234,8 +285,7 @@ pub(super) async fn post_code(connection: &Connection, body: &mut Incoming) -> R
             }
             return response;
         }
-        None if must_change => Ticket::issue(connection, &verified, None)
-            .map(|ticket| sign_in::ask_for_new_password(connection, verified.account.as_str(), &ticket, next)),
+        None if must_change => before_password_change(connection, &verified, next),
         None => sign_in::start_session(connection, &verified, METHOD, next).await,
     };
     match started {
@@ -270,7 +320,13 @@ pub(super) async fn post_account(context: &AccountContext<'_>, path: &str, form:
         return context.render_error(&error, &Query::default()).await;
     }
     if path == "/account/totp" {
-        let page = ask(connection, &session.principal, true, "/account?done=totp");
+        let page = ask(
+            connection,
+            &session.principal,
+            Task::Enroll,
+            false,
+            "/account?done=totp",
+        );
         let text = format!("{UNAVAILABLE}.");
         return page.unwrap_or_else(|_| message_page(connection, StatusCode::SERVICE_UNAVAILABLE, "Try again", &text));
     }

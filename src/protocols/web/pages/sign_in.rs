@@ -12,7 +12,7 @@ use zeroize::Zeroizing;
 
 use super::html::{Layout, display_name, render};
 use super::sign_on::{self, ProviderButton};
-use super::{field, message_page, read_form, redirect, second_factor};
+use super::{challenge, field, message_page, read_form, redirect, second_factor};
 use crate::auth::{self, AuthOutcome, LoginError};
 use crate::connection::Connection;
 use crate::response::Response;
@@ -21,6 +21,41 @@ use crate::web_session;
 
 /// The same message is used for every failure, so that it does not reveal the cause.
 const SIGN_IN_FAILED: &str = "Incorrect username or password, or this account can’t sign in here.";
+
+const EXPIRED_IN_DIRECTORY: &str = "Your password has expired. Change it where you usually do, and then sign in again.";
+pub(super) const EXPIRED: &str = "Your sign-in has expired. Sign in again to continue.";
+
+/// A sign-in whose password has been verified.
+#[derive(Clone, Copy)]
+pub(super) struct SignIn<'a> {
+    /// The name of the authentication method in events.
+    pub method: &'static str,
+    pub must_change_password: bool,
+    /// The URL to redirect to at the end.
+    pub next: &'a str,
+}
+
+impl SignIn<'_> {
+    /// Takes the next step: the second factor, a new password, or the start of the session. A provider of the second factor
+    /// may need `password`.
+    pub(super) async fn proceed(
+        self,
+        connection: &Connection,
+        principal: Principal,
+        password: Option<Zeroizing<String>>,
+    ) -> Result<Response, LoginError> {
+        let authenticator = &connection.service.node.authenticator;
+        let verified = authenticator.verify_second_factor(principal, password, None, &connection.login_client);
+        let principal = match verified.await {
+            Ok(principal) => principal,
+            Err(error) => return challenge::ask_or_reject(connection, error, self),
+        };
+        if self.must_change_password {
+            return second_factor::before_password_change(connection, &principal, self.next);
+        }
+        start_session(connection, &principal, self.method, self.next).await
+    }
+}
 
 /// The state of the sign-in form.
 pub(super) struct SignInForm<'a> {
@@ -103,6 +138,7 @@ pub(super) async fn post(connection: &Connection, body: &mut Incoming) -> Respon
     let (password, ticket) = (Zeroizing::new(field(&fields, "password")), field(&fields, "ticket"));
     let mut form = SignInForm::new(safe_redirect_target(&next));
     form.name = &name;
+    let mut must_change_password = false;
     let authenticated = if fields.get("new").is_some() {
         form.change_password = true;
         form.ticket = &ticket;
@@ -112,7 +148,7 @@ pub(super) async fn post(connection: &Connection, body: &mut Incoming) -> Respon
             return form.to_response(connection, StatusCode::UNPROCESSABLE_ENTITY);
         }
         let verified = second_factor::verified_in(connection, &ticket, &name);
-        match auth::change_password(connection, &name, password, new, verified).await {
+        match auth::change_password(connection, &name, password.clone(), new, verified).await {
             Ok(principal) => Ok((principal, "password")),
             Err(PasswordChangeError::Policy(violations)) => {
                 let text = format!("The new password {}.", violations.join("; it "));
@@ -130,7 +166,7 @@ pub(super) async fn post(connection: &Connection, body: &mut Incoming) -> Respon
             }
         }
     } else {
-        match auth::verify_credentials(connection, &name, &password).await {
+        match auth::verify_credentials(connection, &name, &password, None).await {
             Ok(AuthOutcome::Authenticated(principal, method)) => Ok((principal, method)),
             Ok(AuthOutcome::MustChange(reason)) => {
                 let text = format!("You can’t sign in yet: {reason}.");
@@ -138,18 +174,22 @@ pub(super) async fn post(connection: &Connection, body: &mut Incoming) -> Respon
                 form.message = &text;
                 return form.to_response(connection, StatusCode::OK);
             }
-            Ok(AuthOutcome::MustChangeAfterCode(principal, reason)) => {
-                match second_factor::challenge(connection, &principal, form.next) {
-                    Some(Ok(response)) => return response,
-                    Some(Err(_)) | None => Err(AuthError::MustChangePassword(reason)),
-                }
+            Ok(AuthOutcome::MustChangeAfterCode(principal, _)) => {
+                must_change_password = true;
+                Ok((principal, "password"))
             }
             Err(error) => Err(error),
         }
     };
+    let sign_in = |method| SignIn {
+        method,
+        must_change_password,
+        next: form.next,
+    };
+    let has_expired = authenticated.as_ref().is_err_and(AuthError::is_expired_in_directory);
     let result = match authenticated {
-        Ok((principal, method)) => start_session(connection, &principal, method, form.next).await,
-        Err(error) => Err(LoginError::Rejected((&error).into())),
+        Ok((principal, method)) => sign_in(method).proceed(connection, principal, Some(password)).await,
+        Err(error) => challenge::ask_or_reject(connection, error, sign_in("password")),
     };
     match result {
         Ok(response) => response,
@@ -159,7 +199,11 @@ pub(super) async fn post(connection: &Connection, body: &mut Incoming) -> Respon
         }
         Err(LoginError::Rejected(reason)) => {
             auth::record_failed_password(connection, &name, reason);
-            form.message = SIGN_IN_FAILED;
+            form.message = if has_expired {
+                EXPIRED_IN_DIRECTORY
+            } else {
+                SIGN_IN_FAILED
+            };
             form.to_response(connection, StatusCode::UNAUTHORIZED)
         }
     }

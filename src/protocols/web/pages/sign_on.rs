@@ -164,6 +164,16 @@ async fn start_session(
         principal = principal.with_client_certificate(certificate);
     }
     let next = &super::folder::landing(connection, &principal, next);
+    let verified = authenticator.verify_second_factor(principal, None, None, &connection.login_client);
+    let sign_in = super::sign_in::SignIn {
+        method: METHOD,
+        must_change_password: false,
+        next,
+    };
+    let principal = match verified.await {
+        Ok(principal) => principal,
+        Err(error) => return super::challenge::ask_or_reject(connection, error, sign_in),
+    };
     if let Some(page) = second_factor::challenge(connection, &principal, next) {
         return page;
     }

@@ -29,7 +29,11 @@ use super::bans::{BanEntry, BanIndex, BanIndexCache};
 use super::slots::{AttemptSlot, AttemptSlots};
 use crate::AuthError;
 use crate::bounded_map::BoundedMap;
-use crate::limits::{FAILURE_REPORT_TIMEOUT, MAX_RECENT_LOGINS, MAX_REMEMBERED_ATTEMPTS, RECENT_LOGIN_TTL_SECONDS};
+use crate::limits::{
+    FAILURE_REPORT_TIMEOUT, MAX_PENDING_PUSHES, MAX_RECENT_LOGINS, MAX_REMEMBERED_ATTEMPTS, PUSH_SLOT_TIME,
+    RECENT_LOGIN_TTL_SECONDS,
+};
+use crate::provider::ProviderClient;
 
 /// This node's view of the cluster's leadership.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -101,6 +105,8 @@ pub(crate) struct Throttle {
     slots: Arc<AttemptSlots>,
     /// Separate slots for identity providers, so that a slow provider delays no local account.
     external_slots: Arc<AttemptSlots>,
+    /// The slots of the attempts that may wait for their users, by user.
+    push_slots: Arc<AttemptSlots>,
     bans: BanIndexCache,
 }
 
@@ -117,6 +123,7 @@ impl Throttle {
             failed_attempts: Arc::new(Mutex::new(BoundedMap::new(MAX_REMEMBERED_ATTEMPTS))),
             slots: Arc::default(),
             external_slots: Arc::default(),
+            push_slots: Arc::new(AttemptSlots::new(MAX_PENDING_PUSHES)),
             bans: BanIndexCache::default(),
         }
     }
@@ -131,6 +138,7 @@ impl Throttle {
             failed_attempts: self.failed_attempts.clone(),
             slots: self.slots.clone(),
             external_slots: self.external_slots.clone(),
+            push_slots: self.push_slots.clone(),
             bans: BanIndexCache::for_gateways(),
             ..Self::new(self.views.clone(), self.clock.clone(), self.leader.clone())
         }
@@ -152,9 +160,22 @@ impl Throttle {
         self.slots.reserve(self.slot_keys(username, client_ip)).await
     }
 
-    /// Like [`reserve_slot`](Self::reserve_slot), for a password that an identity provider verifies.
-    pub(crate) async fn reserve_external_slot(&self, username: &str, client_ip: IpAddr) -> Option<AttemptSlot> {
-        self.external_slots.reserve(self.slot_keys(username, client_ip)).await
+    /// Like [`reserve_slot`](Self::reserve_slot), for a password that one of the providers in `chain` verifies.
+    ///
+    /// A RADIUS server may wait for its user, and meanwhile only that user's attempts wait. Concurrent guesses still gain
+    /// nothing, because the caller checks for a lockout again when it has the answer.
+    pub(crate) async fn reserve_external_slot(
+        &self,
+        chain: &[Arc<ProviderClient>],
+        username: &str,
+        client_ip: IpAddr,
+    ) -> Option<AttemptSlot> {
+        let shared = self.external_slots.reserve(self.slot_keys(username, client_ip));
+        if chain.iter().all(|provider| provider.object.spec.radius().is_none()) {
+            return shared.await;
+        }
+        let own = self.push_slots.reserve(vec![FailureKey::account(username)]).await?;
+        Some(own.with_brief(shared.await?, PUSH_SLOT_TIME))
     }
 
     fn slot_keys(&self, username: &str, client_ip: IpAddr) -> Vec<FailureKey> {

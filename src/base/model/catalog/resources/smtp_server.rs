@@ -33,11 +33,25 @@ pub struct SmtpServer {
     pub username: Option<String>,
     /// The password for authentication.
     pub password: Option<Secret>,
+    /// The token endpoint of OAuth 2.0. With it, `username` logs in with XOAUTH2 instead of a password.
+    #[schemars(length(max = 2048), extend("format" = "http-url"))]
+    pub oauth_token_url: Option<String>,
+    /// The ID of the application, for the client credentials grant of Microsoft 365.
+    #[schemars(length(min = 1, max = 254))]
+    pub oauth_client_id: Option<String>,
+    /// The secret of that application.
+    pub oauth_client_secret: Option<Secret>,
+    /// Instead of a client ID and secret, the JSON key of a service account of Google Workspace.
+    #[schemars(extend("x-multiline" = true))]
+    pub oauth_service_account_key: Option<Secret>,
+    /// The scope of the token. The default is the one that Microsoft 365 needs or, with a key, Google Workspace.
+    #[schemars(length(min = 1, max = 1024))]
+    pub oauth_scope: Option<String>,
     /// Time allowed for sending one message.
     #[default(TimeSpan::mins(1))]
     #[schemars(extend("x-min" = "1s", "x-max" = "10m"))]
     pub timeout: TimeSpan,
-    /// The CAs that verify the server, and a client certificate.
+    /// The CAs that verify the server and the token endpoint, and a client certificate.
     #[schemars(title = "TLS")]
     pub tls: ClientTls,
 }
@@ -63,6 +77,62 @@ impl SmtpServer {
             SmtpSecurity::Tls => 465,
             SmtpSecurity::None => 25,
         })
+    }
+
+    /// Returns the password, client secret or key that the login needs.
+    pub fn credential(&self) -> Option<&Secret> {
+        let oauth = self
+            .oauth_client_secret
+            .as_ref()
+            .or(self.oauth_service_account_key.as_ref());
+        self.password.as_ref().or(oauth)
+    }
+
+    fn validate_login(&self) -> Result<(), FieldError> {
+        let (has_secret, has_key) = (
+            self.oauth_client_secret.is_some(),
+            self.oauth_service_account_key.is_some(),
+        );
+        let Some(url) = &self.oauth_token_url else {
+            if has_secret || has_key || self.oauth_client_id.is_some() || self.oauth_scope.is_some() {
+                return Err(FieldError::new("oauth_token_url", "is required for OAuth"));
+            }
+            if self.username.is_some() != self.password.is_some() {
+                return Err(FieldError::new("username", "and `password` must be given together"));
+            }
+            return Ok(());
+        };
+        let has_id = self.oauth_client_id.is_some();
+        let rules = [
+            (
+                !url.starts_with("https://"),
+                "oauth_token_url",
+                "must start with `https://`",
+            ),
+            (
+                self.security == SmtpSecurity::None,
+                "security",
+                "must be `starttls` or `tls` with OAuth",
+            ),
+            (
+                self.username.is_none(),
+                "username",
+                "is required with OAuth; it is the mailbox that sends",
+            ),
+            (self.password.is_some(), "password", "is not used with OAuth; remove it"),
+            (
+                has_id != has_secret,
+                "oauth_client_id",
+                "and `oauth_client_secret` must be given together",
+            ),
+            (
+                has_secret == has_key,
+                "oauth_client_secret",
+                "or `oauth_service_account_key` is required, but not both",
+            ),
+        ];
+        let broken = rules.into_iter().find(|(is_broken, ..)| *is_broken);
+        broken.map_or(Ok(()), |(_, field, reason)| Err(FieldError::new(field, reason)))
     }
 }
 
@@ -99,9 +169,7 @@ Example:
                 "must be in ASCII; write an international domain as Punycode",
             ));
         }
-        if self.username.is_some() != self.password.is_some() {
-            return Err(FieldError::new("username", "and `password` must be given together"));
-        }
+        self.validate_login()?;
         if self.security == SmtpSecurity::None && self.tls != ClientTls::default() {
             return Err(FieldError::new("tls", "has no effect with `security: none`"));
         }

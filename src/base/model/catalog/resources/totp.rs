@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::catalog::limits::{MAX_NETWORKS, MAX_TEXT_BYTES};
 use crate::catalog::{
-    AdminRole, Group, Kind, KindMetadata, Network, Object, ObjectKey, Ref, Resource, Secret, ServiceKind, View,
+    AdminRole, Group, IdentityProvider, Kind, KindMetadata, Network, Object, ObjectKey, Ref, Resource, Secret,
+    ServiceKind, View,
 };
 use crate::ids::Name;
 
@@ -36,6 +37,13 @@ pub struct Totp {
 /// Identifies the secret of an enrollment, however it is sealed. Sessions and tokens record the one that they proved.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TotpId(#[serde(with = "hex")] pub [u8; 8]);
+
+impl TotpId {
+    /// Returns the ID that takes the place of an enrollment's when `provider` has confirmed a login of `user`.
+    pub fn of_provider(provider: &Name, user: &Name) -> Self {
+        Self(argosy_util::crypto::short_hash(format!("second factor/{provider}/{user}").as_bytes()).to_be_bytes())
+    }
+}
 
 /// The hash function of one-time codes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -145,14 +153,14 @@ impl fmt::Display for TotpOwner {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct MfaSettings {
-    /// A login needs a one-time code if any of these rules applies to it.
+    /// A login needs a second factor if any of these rules applies to it. If several do, the first with a `provider` decides.
     #[schemars(length(max = 100))]
     pub required_for: Vec<MfaRule>,
     /// Administrators who sign in need a one-time code. API tokens are not affected.
     pub required_for_administrators: bool,
 }
 
-/// Requires a one-time code for some logins.
+/// Requires a second factor for some logins.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct MfaRule {
@@ -165,6 +173,8 @@ pub struct MfaRule {
     /// The rule does not apply to clients in these networks, unless they connect through a gateway.
     #[schemars(length(max = MAX_NETWORKS))]
     pub except_networks: Vec<Network>,
+    /// A RADIUS provider that verifies the second factor, instead of the user's authenticator app.
+    pub provider: Option<Ref<IdentityProvider>>,
 }
 
 /// A family of protocols.

@@ -17,7 +17,7 @@ use crate::ssh_algorithms::{self, SshSettingsError};
 pub enum ProposalError {
     #[error("service `{service}` would reject every client: its `ssh.{}` {}", error.field, error.reason)]
     UnusableSshService { service: Name, error: SshSettingsError },
-    #[error("`name` must have the name of an LDAP user in lower case; use `{canonical}`")]
+    #[error("`name` must have the name of an LDAP or RADIUS user in lower case; use `{canonical}`")]
     TotpOwnerCase { canonical: TotpOwner },
     #[error(
         "ban `{ban}` would lock out your own address {address}, and you could not lift it; choose a network that \
@@ -26,6 +26,11 @@ pub enum ProposalError {
     SelfBan { ban: Name, address: IpAddr },
     #[error("gateway `{gateway}` does not exist; create it with `argosy gateway create`, or leave it out")]
     UnknownGateway { gateway: Name },
+    #[error(
+        "a rule in `mfa.required_for` names the identity provider `{provider}`, which must therefore have the type \
+         `radius` and a `second_factor`"
+    )]
+    NotSecondFactor { provider: Name },
 }
 
 /// Checks a transaction that an administrator requests at the time `now`. `from` is `None` on the local socket.
@@ -38,6 +43,7 @@ pub fn check_proposal(
     check_ssh_services(view, transaction)?;
     check_totp_owners(view, transaction)?;
     check_gateways(view, transaction)?;
+    check_second_factors(view, transaction)?;
     from.map_or(Ok(()), |address| check_self_ban(view, transaction, address, now))
 }
 
@@ -110,12 +116,31 @@ fn check_gateways(view: &View, transaction: &Transaction) -> Result<(), Proposal
     Ok(())
 }
 
+/// Rejects a rule that no user could satisfy.
+fn check_second_factors(view: &View, transaction: &Transaction) -> Result<(), ProposalError> {
+    let (settings, providers) = (
+        after(&view.settings, transaction),
+        after(&view.identity_providers, transaction),
+    );
+    let rules = settings.values().flat_map(|settings| &settings.mfa.required_for);
+    let mut named = rules.filter_map(|rule| Some(rule.provider.as_ref()?.name()));
+    match named.find(|name| {
+        providers
+            .get(name)
+            .is_some_and(|provider| provider.second_factor().is_none())
+    }) {
+        Some(name) => Err(ProposalError::NotSecondFactor { provider: name.clone() }),
+        None => Ok(()),
+    }
+}
+
 /// Rejects a second factor that would protect no one, because the canonical names of LDAP users are in lower case.
 fn check_totp_owners(view: &View, transaction: &Transaction) -> Result<(), ProposalError> {
     let providers = after(&view.identity_providers, transaction);
     for owner in puts::<Totp>(transaction).filter_map(|(name, _)| TotpOwner::parse(name.as_str())) {
         let provider = owner.provider.as_ref().and_then(|name| providers.get(name));
-        if provider.is_some_and(|provider| matches!(provider.source, ProviderSource::Ldap(_)))
+        if provider
+            .is_some_and(|provider| matches!(provider.source, ProviderSource::Ldap(_) | ProviderSource::Radius(_)))
             && let Ok(name) = Name::parse(&owner.name.as_str().to_lowercase())
             && name != owner.name
         {

@@ -251,9 +251,10 @@ impl User {
                         .unwrap_or_default()
                 };
                 limits.insert(format!(
-                    "log in{}{} without a second factor",
+                    "log in{}{} without a second factor{}",
                     list("over", json!(rule.protocols)),
-                    list("from outside", json!(rule.except_networks))
+                    list("from outside", json!(rule.except_networks)),
+                    list("of", json!(Vec::from_iter(&rule.provider)))
                 ));
             }
         }

@@ -33,7 +33,9 @@ const SAFEGUARDS: &[(Kind, &str, WeakenedBy, &str)] = &[
       "may now allow weaker passwords"),
     (Kind::IdentityProvider, "user_filter", Removing, "may now admit users whom its filter excluded"),
     (Kind::IdentityProvider, "base_dn group_base_dn bind_template servers username_attribute ssh_key_attribute url issuer \
-        client_id username_claim groups_claim", AnyChange, "may now admit other users"),
+        client_id username_claim groups_claim second_factor domain group_attribute nas_identifier", AnyChange,
+      "may now admit other users"),
+    (Kind::IdentityProvider, "require_message_authenticator", Becoming("false"), "now accepts responses that can be forged"),
     (Kind::IdentityProvider, "allowed_folders", Adding, "can now give its users further folders"),
     (Kind::Scanner, "on_failure", Becoming(r#""accept""#), "now accepts files that could not be scanned"),
     (Kind::Service, "user_authorities tls.authorities", Adding, "trusts a new CA, whose certificates can log in"),

@@ -45,8 +45,13 @@ pub(super) async fn obtain_grant(
     eprintln!("Open this URL in a browser on this machine:\n  {url}");
     if open {
         // The URL has been printed, so a failure needs no message.
-        let mut opener = Command::new("xdg-open");
-        opener.arg(&url).stdin(Stdio::null());
+        let (program, arguments): (_, &[&str]) = match std::env::consts::OS {
+            "windows" => ("rundll32", &["url.dll,FileProtocolHandler"]),
+            "macos" => ("open", &[]),
+            _ => ("xdg-open", &[]),
+        };
+        let mut opener = Command::new(program);
+        opener.args(arguments).arg(&url).stdin(Stdio::null());
         let _ = opener.stdout(Stdio::null()).stderr(Stdio::null()).spawn();
     }
     let grant = timeout(limits::SIGN_ON_TIMEOUT, receive_grant(&listener, &challenge)).await;

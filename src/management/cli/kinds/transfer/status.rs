@@ -75,7 +75,8 @@ pub async fn print(context: &Context, name: &Name, watch: bool) -> Result<(), Cl
         };
         let separator = match context.format {
             _ if !watch => "",
-            Format::Table if std::io::stdout().is_terminal() => CLEAR_SCREEN,
+            // The older console of Windows would print the escape sequence.
+            Format::Table if cfg!(unix) && std::io::stdout().is_terminal() => CLEAR_SCREEN,
             Format::Table if !previous.is_empty() => "\n",
             format => output::document_separator(format),
         };

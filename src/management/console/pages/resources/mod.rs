@@ -56,7 +56,9 @@ fn first_step(kind: Kind) -> &'static str {
             "Create a group to give several accounts the same folder, and then add them to it under Accounts."
         }
         Kind::GrantSet => "Create one to reuse the same permissions in several accounts and groups.",
-        Kind::IdentityProvider => "Add one to let your staff log in with LDAP, Active Directory or single sign-on.",
+        Kind::IdentityProvider => {
+            "Add one to let your staff log in with LDAP, Active Directory, RADIUS or single sign-on."
+        }
         Kind::SmtpServer => "Add one to send notifications, invitations, links and reports.",
         Kind::Scanner => "Connect ClamAV or an ICAP server to check uploads before they become visible.",
         Kind::Script => "Add one to run your own program for events, transfer steps or scans.",

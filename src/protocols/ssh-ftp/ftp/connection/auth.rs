@@ -122,8 +122,12 @@ impl Connection {
 
     fn needs_code(&self, principal: &Principal) -> bool {
         let authenticator = &self.service.node.authenticator;
-        authenticator.check_second_factor(principal, &self.service.name, self.peer)
-            == Err(TotpError::CodeRequired.into())
+        matches!(
+            authenticator.check_second_factor(principal, &self.service.name, self.peer),
+            Err(AuthError::SecondFactor(
+                TotpError::CodeRequired | TotpError::ProviderRequired(_)
+            ))
+        )
     }
 
     pub(super) async fn finish_password_login(
@@ -196,7 +200,12 @@ impl Connection {
                         .disconnect(ReasonCode::Limit, "too many failed login attempts")
                         .await);
                 }
-                self.send_reply(&Reply::new(530, "Login incorrect.")).await
+                let text = match &reason {
+                    AuthError::MustChangePassword(_) => "Your password must be changed; use the web client.",
+                    reason if reason.is_expired_in_directory() => "Your password has expired.",
+                    _ => "Login incorrect.",
+                };
+                self.send_reply(&Reply::new(530, text)).await
             }
         }
     }

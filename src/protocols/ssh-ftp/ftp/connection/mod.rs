@@ -263,7 +263,7 @@ impl Connection {
         let idle = self.settings.spec.idle.0;
         let far_future = Instant::now() + Duration::from_secs(3600);
         let mut deadline = match (&self.registered, &self.job) {
-            (None, _) => self.login_deadline,
+            (None, _) => self.admission.extend_login(self.login_deadline),
             (Some(_), Some(job)) => job.next_check(),
             (Some(_), None) if !idle.is_zero() => self.last_activity + idle,
             (Some(_), None) => far_future,
@@ -373,7 +373,7 @@ impl Connection {
             return self.close_if_draining().await;
         }
         if self.registered.is_none() {
-            if self.login_deadline <= now {
+            if self.admission.extend_login(self.login_deadline) <= now {
                 return Err(self.disconnect(ReasonCode::Timeout, "login timeout").await);
             }
             return Ok(());

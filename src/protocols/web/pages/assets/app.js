@@ -187,3 +187,9 @@ if (rows.currentFolder() !== null) {
 } else {
   rows.enhance();
 }
+
+// The server may be waiting for the user to approve a push.
+document.querySelector('form[data-may-wait]')?.addEventListener('submit', ({ target }) => {
+  const hint = 'Still signing in. If you get a request on your phone, approve it.';
+  setTimeout(() => { target.querySelector('[role=status]').textContent = hint; }, 3000);
+});

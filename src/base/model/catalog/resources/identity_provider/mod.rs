@@ -3,6 +3,7 @@
 mod http;
 mod ldap;
 mod oidc;
+mod radius;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -11,6 +12,7 @@ use smart_default::SmartDefault;
 pub use self::http::*;
 pub use self::ldap::*;
 pub use self::oidc::*;
+pub use self::radius::*;
 use crate::catalog::fields::{Home, USERNAME_PLACEHOLDER, validate_mounts};
 use crate::catalog::limits::{
     MAX_CONNECTION_LIMIT, MAX_EXTERNAL_GROUP_CHARS, MAX_EXTERNAL_GROUPS, MAX_MEMBERSHIPS, MAX_MOUNTS, MAX_NETWORKS,
@@ -101,6 +103,8 @@ pub enum ProviderSource {
     Http(HttpProvider),
     /// An OpenID Connect provider, for single sign-on.
     Oidc(OidcProvider),
+    /// RADIUS servers, for logins or as a second factor.
+    Radius(RadiusProvider),
 }
 
 impl Default for ProviderSource {
@@ -116,6 +120,7 @@ impl ProviderSource {
             Self::Ldap(_) => "ldap",
             Self::Http(_) => "http",
             Self::Oidc(_) => "oidc",
+            Self::Radius(_) => "radius",
         }
     }
 }
@@ -183,10 +188,17 @@ Example:
             super::administrator::validate_tenants(&field, mapping.admin_role, &mapping.tenants)?;
         }
         self.restrictions.validate()?;
+        let has_users = self.home.is_some() || !self.mounts.is_empty() || !self.groups.is_empty();
+        if self.second_factor().is_some() && (has_users || self.mentioned_groups().next().is_some()) {
+            let reason = "excludes `home`, `mounts`, `groups`, `allowed_groups` and `group_mappings`, because such a \
+                          provider has no users of its own";
+            return Err(FieldError::new("second_factor", reason));
+        }
         match &mut self.source {
             ProviderSource::Ldap(source) => source.validate(),
             ProviderSource::Http(source) => source.validate(),
             ProviderSource::Oidc(source) => source.validate(),
+            ProviderSource::Radius(source) => source.validate(),
         }
     }
 
@@ -223,6 +235,19 @@ impl IdentityProvider {
             locked_credentials: CredentialKind::ALL.to_vec(),
             ..Account::default()
         }
+    }
+
+    /// Returns the fields of a provider of the type `radius`.
+    pub fn radius(&self) -> Option<&RadiusProvider> {
+        match &self.source {
+            ProviderSource::Radius(radius) => Some(radius),
+            _ => None,
+        }
+    }
+
+    /// Returns what the provider is sent if it is a second factor. No one can log in with such a provider alone.
+    pub fn second_factor(&self) -> Option<RadiusFactor> {
+        self.radius()?.second_factor
     }
 
     /// Returns whether users can be looked up without their credentials, which shows that one has left.

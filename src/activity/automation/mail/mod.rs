@@ -3,6 +3,8 @@
 //! lettre formats the message. Its SMTP client is not used, because in version 0.11.23 it accepts plain-text replies that
 //! were injected before STARTTLS, reads lines of any length, and cannot take a `ClientConfig`.
 
+mod oauth;
+
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -23,6 +25,9 @@ use lettre::message::{Mailbox, Message, MultiPart, SinglePart};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio_rustls::TlsConnector;
 use zeroize::Zeroizing;
+
+pub use self::oauth::TokenError;
+use self::oauth::TokenSource;
 
 /// Maximum size of a reply with all its lines.
 const MAX_REPLY_BYTES: u64 = 16 * 1024;
@@ -130,7 +135,10 @@ async fn unsealed(node: &NodeHandle, server: &Object<SmtpServer>) -> Result<Mail
     let (context, mut spec) = (Secret::context(Kind::SmtpServer, &server.name), server.spec.clone());
     spec.timeout = spec.timeout.min(MAX_SEND_TIME);
     let (mut password, mut key) = (None, None);
-    for (secret, plaintext) in [(&spec.password, &mut password), (&spec.tls.client_key, &mut key)] {
+    for (secret, plaintext) in [
+        (spec.credential(), &mut password),
+        (spec.tls.client_key.as_ref(), &mut key),
+    ] {
         if let Some(secret) = secret {
             *plaintext = Some(node.unseal(&context, &secret.sealed).await.map_err(io::Error::other)?);
         }
@@ -147,6 +155,9 @@ pub fn test<'a>(
 ) -> BoxFuture<'a, Result<(), MailError>> {
     Box::pin(async move {
         let mailer = unsealed(node, server).await?;
+        if let Some(tokens) = &mailer.tokens {
+            tokens.forget().await;
+        }
         let timeout = mailer.server.timeout.0;
         let mut session = tokio::time::timeout(timeout, mailer.begin(steps))
             .await
@@ -188,6 +199,10 @@ pub enum MailError {
     NoStartTls,
     #[error("the server offers neither AUTH PLAIN nor AUTH LOGIN")]
     NoAuthMechanism,
+    #[error("the server does not offer AUTH XOAUTH2")]
+    NoOAuth,
+    #[error("cannot get an access token: {0}")]
+    Token(#[from] TokenError),
     #[error("the server rejected {what}: {code} {text}")]
     Rejected { what: String, code: u16, text: String },
     #[error("{0}; the other recipients have the message")]
@@ -203,15 +218,17 @@ pub enum MailError {
 pub struct Mailer {
     server: SmtpServer,
     password: Option<Zeroizing<Vec<u8>>>,
+    tokens: Option<TokenSource>,
     /// `None` if the connection is not encrypted.
     tls: Option<TlsConnector>,
 }
 
 impl Mailer {
-    /// Creates a mailer from a server and its unsealed secrets, without connecting.
+    /// Creates a mailer from a server and its unsealed secrets, without connecting. `credential` is the plaintext of
+    /// [`SmtpServer::credential`].
     pub fn new(
         server: &SmtpServer,
-        password: Option<Zeroizing<Vec<u8>>>,
+        mut credential: Option<Zeroizing<Vec<u8>>>,
         client_key: Option<&[u8]>,
     ) -> Result<Self, MailError> {
         let tls = match server.security {
@@ -220,9 +237,18 @@ impl Mailer {
                 Some(Arc::new(client_config(&server.tls, client_key)?).into())
             }
         };
+        let tokens = match credential.take_if(|_| server.oauth_token_url.is_some()) {
+            Some(secret) => Some(TokenSource::new(
+                server,
+                secret,
+                client_config(&server.tls, client_key)?,
+            )?),
+            None => None,
+        };
         Ok(Self {
             server: server.clone(),
-            password,
+            password: credential,
+            tokens,
             tls,
         })
     }
@@ -279,20 +305,39 @@ impl Mailer {
 
     /// Connects, logs in and names the sender. Adds what has succeeded to `steps`.
     async fn begin(&self, steps: &mut Vec<String>) -> Result<Session<Box<dyn Stream>>, MailError> {
+        let mut session = match (self.log_in(steps).await, &self.tokens) {
+            // A token can be revoked before it expires.
+            (Err(MailError::Rejected { code: 535, .. }), Some(tokens)) if tokens.forget_reused().await => {
+                self.log_in(steps).await?
+            }
+            (result, _) => result?,
+        };
+        session
+            .command(&format!("MAIL FROM:<{}>", self.server.from), 2, "the sender")
+            .await?;
+        steps.push(format!("the server accepts the sender {}", self.server.from));
+        Ok(session)
+    }
+
+    async fn log_in(&self, steps: &mut Vec<String>) -> Result<Session<Box<dyn Stream>>, MailError> {
+        let mut token = None;
+        if let Some(tokens) = &self.tokens {
+            token = Some(tokens.get().await?);
+            steps.push("obtained an access token".to_owned());
+        }
         let (mut session, extensions) = self.connect().await?;
         steps.push(format!(
             "connected to {} {} encryption",
             self.server.host,
             if self.tls.is_some() { "with" } else { "without" }
         ));
-        if let (Some(username), Some(password)) = (&self.server.username, &self.password) {
-            session.authenticate(&extensions, username, password).await?;
-            steps.push(format!("logged in as {username}"));
+        let username = self.server.username.as_deref().unwrap_or_default();
+        match (token, &self.password) {
+            (Some(token), _) => session.present_token(&extensions, username, &token).await?,
+            (None, Some(password)) => session.authenticate(&extensions, username, password).await?,
+            (None, None) => return Ok(session),
         }
-        session
-            .command(&format!("MAIL FROM:<{}>", self.server.from), 2, "the sender")
-            .await?;
-        steps.push(format!("the server accepts the sender {}", self.server.from));
+        steps.push(format!("logged in as {username}"));
         Ok(session)
     }
 
@@ -400,16 +445,10 @@ impl<S: Stream> Session<S> {
 
     /// Authenticates with PLAIN (RFC 4616), or with LOGIN, which is all that Exchange offers.
     async fn authenticate(&mut self, extensions: &[String], username: &str, password: &[u8]) -> Result<(), MailError> {
-        let offers = |mechanism: &str| {
-            extensions.iter().map(|line| line.to_ascii_uppercase()).any(|line| {
-                let mut words = line.split([' ', '=']);
-                words.next() == Some("AUTH") && words.any(|word| word == mechanism)
-            })
-        };
-        let secret = Zeroizing::new(if offers("PLAIN") {
+        let secret = Zeroizing::new(if offers(extensions, "PLAIN") {
             self.command("AUTH PLAIN", 3, "AUTH").await?;
             [&b""[..], username.as_bytes(), password].join(&0)
-        } else if offers("LOGIN") {
+        } else if offers(extensions, "LOGIN") {
             self.command("AUTH LOGIN", 3, "AUTH").await?;
             self.command(&STANDARD.encode(username), 3, "the user name").await?;
             password.to_vec()
@@ -419,6 +458,36 @@ impl<S: Stream> Session<S> {
         let response = Zeroizing::new(STANDARD.encode(&*secret));
         self.command(&response, 2, "the user name or password").await.map(drop)
     }
+
+    /// Authenticates with XOAUTH2, as Google and Microsoft define it.
+    async fn present_token(&mut self, extensions: &[String], username: &str, token: &str) -> Result<(), MailError> {
+        if !offers(extensions, "XOAUTH2") {
+            return Err(MailError::NoOAuth);
+        }
+        let plain = Zeroizing::new(format!("user={username}\x01auth=Bearer {token}\x01\x01"));
+        let (encoded, what) = (Zeroizing::new(STANDARD.encode(&*plain)), "the access token");
+        let mut result = self
+            .command(&Zeroizing::new(format!("AUTH XOAUTH2 {}", *encoded)), 2, what)
+            .await;
+        // Google first sends the details of a refusal as a challenge.
+        if matches!(result, Err(MailError::Rejected { code: 334, .. })) {
+            result = self.command("", 2, what).await;
+        }
+        // A server that does not understand a command may quote it.
+        if let Err(MailError::Rejected { text, .. }) = &mut result
+            && let Some(start) = encoded.get(..8).and_then(|start| text.find(start))
+        {
+            text.truncate(start);
+        }
+        result.map(drop)
+    }
+}
+
+fn offers(extensions: &[String], mechanism: &str) -> bool {
+    extensions.iter().map(|line| line.to_ascii_uppercase()).any(|line| {
+        let mut words = line.split([' ', '=']);
+        words.next() == Some("AUTH") && words.any(|word| word == mechanism)
+    })
 }
 
 #[cfg(test)]
@@ -439,6 +508,7 @@ mod tests {
         Mailer {
             server,
             password: None,
+            tokens: None,
             tls: None,
         }
     }
