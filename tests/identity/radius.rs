@@ -294,6 +294,12 @@ fn second_factor_is_needed_on_every_protocol() {
             && !ftp_accepts(&cluster, &ftp, &name, &password)
     );
     assert_eq!((basic(&password), basic(&format!("{password}{CODE}"))), (401, 200));
+    let order = [
+        "PreferredAuthentications=publickey,password",
+        "PubkeyAuthentication=yes",
+        &format!("IdentityFile={}", account.key.display()),
+    ];
+    process::run(by_password().sftp_with(&order, Some(CODE)), b"ls\n").assert_ok();
     let asked = ticket(sign_in(), "Passcode");
     for (response, expected) in [("000000", 401), (CODE, 303)] {
         let fields = [("ticket", &*asked), ("response", response)];
@@ -317,9 +323,45 @@ fn second_factor_is_needed_on_every_protocol() {
         ("Retype new password:", new),
     ];
     converse(&by_password, &steps);
+    let url = files.replace("files/v1/tree/", "account/v1/password");
+    let change = |old: &str| {
+        curl_response(&[
+            "--user",
+            &format!("{name}:{old}"),
+            "--json",
+            r#"{"new": "a third password"}"#,
+            &url,
+        ])
+        .0
+    };
+    assert_eq!((change(new), change(&format!("{new}{CODE}"))), (401, 204));
     let events = cluster.api(0).get("/api/v1/events?type=login-accepted").text();
     assert!(events.contains("password and second factor of tokens"), "{events}");
     cluster.assert_no_panics();
+}
+
+#[test]
+fn challenges_that_are_never_completed_lead_to_a_ban() {
+    let _guard = concurrent_guard();
+    let cluster = start_cluster(1, &[]);
+    let server = FreeRadius::start(&cluster);
+    put_provider(&cluster, "radius", &server.spec(json!({"home": home()})));
+    let carol = login_as(&cluster, &credentials(&cluster, "carol"), "carol");
+    let ftp = Service::create_as(&cluster, "ftp", &json!({}));
+    let (user, url) = (
+        format!("carol:{}", carol.account.password),
+        format!("ftp://{}/", cluster.nodes[0].socket_addr(ftp.port)),
+    );
+    let source = carol.source_ip.to_string();
+    for _ in 0..30 {
+        let mut command = process::command("curl");
+        command.args(["--silent", "--interface", &source, "--user", &user, &url]);
+        process::run(command, b"").assert_failed();
+    }
+    eventually("the ban", limits::LINE, || {
+        let bans = cluster.api(0).get("/api/v1/bans").text();
+        bans.contains(&source).then_some(()).ok_or(bans)
+    });
 }
 
 /// Keeps a push of each protocol pending for `duration`, while another user logs in from the same address.

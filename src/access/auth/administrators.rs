@@ -246,7 +246,14 @@ impl Authenticator {
         if result.as_ref().is_err_and(|error| !error.is_outage()) {
             let throttle = &self.throttle;
             let id = throttle.attempt_id(&name, "", &password, peer.ip());
-            throttle.record_failure_once(id, false, &name, peer.ip()).await;
+            let view = self.inner.node.view();
+            // To a RADIUS server, the same password can be another push.
+            match &result {
+                Err(AuthError::Provider(provider, _)) if crate::external::is_radius(&view, provider) => {
+                    throttle.record_failure(&name, peer.ip()).await;
+                }
+                _ => throttle.record_failure_once(id, false, &name, peer.ip()).await,
+            }
         }
         result
     }

@@ -134,6 +134,16 @@ pub const MAX_TRACE_STEPS: usize = 200;
 pub const MAX_PROVIDER_CALLS: usize = 32;
 /// Maximum number of logins on one node that wait for RADIUS servers, which may in turn wait for their users.
 pub const MAX_PENDING_PUSHES: usize = 512;
+/// Maximum number of those from one address whose password is not known to be correct.
+pub const MAX_PUSHES_PER_ADDRESS: usize = 32;
+/// Maximum number of those for one user.
+pub const MAX_PUSHES_PER_USER: usize = 4;
+/// Time for which a further login waits for one of them to end. It exceeds the default of `push_timeout`.
+pub const PUSH_SLOT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(100);
+/// Number of challenges without a complete login after which each counts as a failure.
+pub const FREE_CHALLENGES: u32 = 3;
+/// Number of users whose challenges a node counts.
+pub const MAX_CHALLENGED_USERS: usize = 10_000;
 /// Time for which the answer of a RADIUS server also admits the further connections of a running HTTP session.
 pub const RADIUS_ANSWER_TTL: std::time::Duration = std::time::Duration::from_secs(3600);
 /// Time for which a login that waits for RADIUS keeps the others from its address waiting.

@@ -254,6 +254,10 @@ impl Authenticator {
             {
                 "the account may not set its password"
             }
+            // A link cannot ask a RADIUS server, which may need the forgotten password.
+            _ if crate::totp::has_provider_rule(view, &account.spec) => {
+                "the account's second factor is a RADIUS server"
+            }
             None => "the account has no e-mail address",
             Some(email) => return Ok(email.clone()),
         };

@@ -11,7 +11,7 @@ use crate::{Context, Program};
 /// Creates and prints a link with the rights of the caller.
 pub async fn run(context: &Context, program: &Program) -> Result<(), CliError> {
     let created = context.call(CreateLink {}).await?;
-    let authority = match context.client.first_endpoint() {
+    let authority = match context.client.last_endpoint() {
         Some(Endpoint::Server { authority, .. }) => authority.clone(),
         Some(Endpoint::Socket(socket)) => (program.admin_authority)(socket.parent().unwrap_or(socket))?,
         None => return Err(CliError::usage("the profile has no server")),

@@ -73,7 +73,8 @@ Examples:
   argosy account create alice --home-storage files --password
 
   # Administer a remote cluster
-  argosy profile add prod --server https://10.0.0.1:8443 --ca ca.crt --use
+  argosy profile add prod --server https://10.0.0.1:8443 --ca ca.crt --no-token --use
+  argosy login --user anna
   argosy account list";
 
 /// Argosy is a clustered managed file transfer server.

@@ -503,13 +503,19 @@ pub async fn change_basic_password(
 ) -> Result<Principal, PasswordChangeError> {
     let (old, code) = split_code(connection, name, old);
     let mut second_factor = None;
-    if code.is_some() {
+    let authenticator = &connection.service.node.authenticator;
+    let has_providers = (connection.service.node.views)()
+        .settings()
+        .mfa
+        .required_for
+        .iter()
+        .any(|rule| rule.provider.is_some());
+    if code.is_some() || has_providers {
         let outcome = verify_password(connection, name, old.clone()).await;
         let (PasswordOutcome::Authenticated(principal) | PasswordOutcome::MustChange { principal, .. }) =
             outcome.map_err(PasswordChangeError::Auth)?;
-        let authenticator = &connection.service.node.authenticator;
         let verified = authenticator
-            .verify_appended_code(principal, code, connection.peer)
+            .verify_second_factor(principal, Some(old.clone()), code, &connection.login_client)
             .await;
         second_factor = verified.map_err(PasswordChangeError::Auth)?.second_factor;
     }

@@ -160,8 +160,7 @@ impl Authenticator {
     ) -> Result<Principal, AuthError> {
         let (name, client_ip) = (lockout_name(&principal), client.peer.ip());
         let waiting = client.start_waiting();
-        let chain = std::slice::from_ref(&provider);
-        let slot = self.throttle.reserve_external_slot(chain, &name, client_ip).await;
+        let slot = self.throttle.reserve_second_factor_slot(&name).await;
         let (slot, this, delay) = (slot.ok_or(AuthError::Busy)?, self.clone(), self.delay(&name, client_ip));
         // Run in a separate task, so that the attempt is counted even if the client disconnects.
         let task = spawn(async move {
@@ -175,10 +174,15 @@ impl Authenticator {
             check_lockout()?;
             let provider = &provider.object.name;
             match answer {
-                Ok(_) => throttle.record_success(&name, client_ip),
+                Ok(_) => {
+                    throttle.record_success(&name, client_ip);
+                    throttle.forget_challenges(&name);
+                }
                 Err(error) => {
-                    if matches!(error, ProviderError::Denied { .. }) {
-                        throttle.record_failure(&name, client_ip).await;
+                    match error {
+                        ProviderError::Denied { .. } => throttle.record_failure(&name, client_ip).await,
+                        ProviderError::Challenge(_) => throttle.record_challenge(&name, client_ip).await,
+                        _ => {}
                     }
                     let error = AuthError::Provider(provider.clone(), error);
                     return Err(suspend(error, &attempt.username, Some(principal)));

@@ -244,14 +244,17 @@ impl Authenticator {
             match &result {
                 // An attacker with only the password must not be able to reset the count of wrong codes.
                 Ok(PasswordOutcome::Authenticated(principal) | PasswordOutcome::MustChange { principal, .. }) => {
+                    if attempt.challenge.is_some() {
+                        throttle.forget_challenges(&name);
+                    }
                     if !has_second_factor(&this.inner.node.view(), principal) {
                         throttle.record_success(&name, client_ip);
                     }
                 }
-                Err(AuthError::Challenge(_)) => {}
+                Err(AuthError::Challenge(_)) => throttle.record_challenge(&name, client_ip).await,
                 Err(error) if error.is_outage() => {}
                 // To a RADIUS server, the same password can be another push, or another guess at a code.
-                Err(AuthError::Provider(provider, _)) if is_radius(&chain, provider) => {
+                Err(AuthError::Provider(provider, _)) if is_radius(&this.inner.node.view(), provider) => {
                     throttle.record_failure(&name, client_ip).await;
                 }
                 Err(_) => {
@@ -518,9 +521,10 @@ fn is_directory(provider: &ProviderClient) -> bool {
     matches!(provider.object.spec.source, ProviderSource::Ldap(_))
 }
 
-fn is_radius(chain: &[Arc<ProviderClient>], name: &Name) -> bool {
-    let mut providers = chain.iter().map(|provider| &provider.object);
-    providers.any(|provider| provider.name == *name && provider.spec.radius().is_some())
+pub(crate) fn is_radius(view: &View, name: &Name) -> bool {
+    view.identity_providers
+        .get(name)
+        .is_some_and(|provider| provider.spec.radius().is_some())
 }
 
 /// Returns whether the password of an external user may have to be followed by a second factor.

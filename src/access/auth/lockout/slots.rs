@@ -5,12 +5,15 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use super::backoff::FailureKey;
-use crate::limits::{MAX_CONCURRENT_ATTEMPTS, MAX_QUEUED_ATTEMPTS, SLOT_TIMEOUT};
+use crate::limits::{
+    MAX_CONCURRENT_ATTEMPTS, MAX_PENDING_PUSHES, MAX_QUEUED_ATTEMPTS, PUSH_SLOT_TIMEOUT, SLOT_TIMEOUT,
+};
 
 type Queues = Arc<Mutex<HashMap<FailureKey, Queue>>>;
 
@@ -42,13 +45,20 @@ impl Drop for QueueEntry {
 pub(crate) struct AttemptSlot {
     permits: Vec<OwnedSemaphorePermit>,
     entries: Vec<QueueEntry>,
-    /// Dropping it releases the slot that was passed to [`with_brief`](Self::with_brief).
+    /// Dropping it releases the slot that was passed to [`and_briefly`](Self::and_briefly).
     release: Option<oneshot::Sender<()>>,
 }
 
 impl AttemptSlot {
+    /// Adds `other` to this slot.
+    pub(crate) fn and(mut self, mut other: Self) -> Self {
+        self.permits.append(&mut other.permits);
+        self.entries.append(&mut other.entries);
+        self
+    }
+
     /// Also keeps `other`, but for no longer than `limit`.
-    pub(crate) fn with_brief(mut self, other: Self, limit: std::time::Duration) -> Self {
+    pub(crate) fn and_briefly(mut self, other: Self, limit: Duration) -> Self {
         let (release, released) = oneshot::channel();
         self.release = Some(release);
         tokio::spawn(async move {
@@ -63,24 +73,33 @@ impl AttemptSlot {
 pub(crate) struct AttemptSlots {
     queues: Queues,
     total: Arc<Semaphore>,
+    per_key: usize,
+    timeout: Duration,
 }
 
 impl Default for AttemptSlots {
     fn default() -> Self {
-        Self::new(MAX_CONCURRENT_ATTEMPTS)
+        Self {
+            queues: Queues::default(),
+            total: Arc::new(Semaphore::new(MAX_CONCURRENT_ATTEMPTS)),
+            per_key: 1,
+            timeout: SLOT_TIMEOUT,
+        }
     }
 }
 
 impl AttemptSlots {
-    /// Creates the slots for `total` concurrent attempts.
-    pub(crate) fn new(total: usize) -> Self {
+    /// Creates the slots for attempts that may wait for their users, of which `per_key` can have the same key.
+    pub(crate) fn for_pushes(per_key: usize) -> Self {
         Self {
             queues: Queues::default(),
-            total: Arc::new(Semaphore::new(total)),
+            total: Arc::new(Semaphore::new(MAX_PENDING_PUSHES)),
+            per_key,
+            timeout: PUSH_SLOT_TIMEOUT,
         }
     }
 
-    /// Waits until no other attempt has one of `keys`. Returns `None` if a queue is full or after [`SLOT_TIMEOUT`].
+    /// Waits until each of `keys` has room for another attempt. Returns `None` if a queue is full or the wait is too long.
     ///
     /// To avoid deadlocks, all callers must list the types of keys in the same order.
     pub(crate) async fn reserve(&self, keys: Vec<FailureKey>) -> Option<AttemptSlot> {
@@ -94,13 +113,13 @@ impl AttemptSlots {
             slot.permits.push(self.total.clone().acquire_owned().await.ok()?);
             Some(slot)
         };
-        tokio::time::timeout(SLOT_TIMEOUT, acquire).await.ok()?
+        tokio::time::timeout(self.timeout, acquire).await.ok()?
     }
 
     fn enqueue(&self, key: FailureKey) -> Option<(QueueEntry, Arc<Semaphore>)> {
         let mut queues = self.queues.lock();
         let queue = queues.entry(key.clone()).or_insert_with(|| Queue {
-            semaphore: Arc::new(Semaphore::new(1)),
+            semaphore: Arc::new(Semaphore::new(self.per_key)),
             attempts: 0,
         });
         if queue.attempts >= MAX_QUEUED_ATTEMPTS {

@@ -165,7 +165,7 @@ pub enum ProviderError {
         /// The canonical name, if it is known.
         username: Option<Name>,
     },
-    /// The provider needs the answer to a question. This does not count towards lockout.
+    /// The provider needs the answer to a question.
     #[error("the user must answer \"{}\", which only SSH keyboard-interactive and the web client can ask", .0.text)]
     Challenge(Box<Challenge>),
     /// The password is correct, but must be changed with [`Provider::change_password`].

@@ -110,7 +110,7 @@ fn absent_limits(spec: &Spec) -> Vec<&'static str> {
             &provider.allowed_networks,
             &*provider.restrictions,
             vec![(
-                provider.allowed_groups.is_empty(),
+                provider.allowed_groups.is_empty() && provider.second_factor().is_none(),
                 "every user of the provider can now log in",
             )],
         ),

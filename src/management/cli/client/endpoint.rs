@@ -128,9 +128,8 @@ impl Endpoint {
         match self {
             #[cfg(not(target_os = "linux"))]
             Self::Socket(_) => Err(RequestError::NotSent(
-                CliError::usage("no cluster is selected, and nodes run only on Linux").with_hint(
-                    "run `argosy profile add NAME --server https://HOST:8443 --use`, or use --profile or --server",
-                ),
+                CliError::usage("no cluster is selected, and nodes run only on Linux")
+                    .with_hint("run `argosy profile add NAME --server https://HOST:8443 --ca ca.crt --no-token --use`"),
             )),
             #[cfg(target_os = "linux")]
             Self::Socket(path) => {

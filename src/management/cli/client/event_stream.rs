@@ -86,6 +86,13 @@ impl Cursor {
             .filter(|file| !is_missing(file))
             .map(|file| input::read_text(file));
         let id = text.transpose()?.map(|text| text.trim().to_owned());
+        let is_position = |part: &str| argosy_events::filter::parse_id(part).is_some();
+        if let (Some(file), Some(id)) = (&file, id.as_ref().filter(|id| !id.is_empty()))
+            && !id.split(',').all(is_position)
+        {
+            let message = format!("{} does not contain a cursor", file.display());
+            return Err(CliError::usage(message).with_hint("name another file, or delete it to start again"));
+        }
         Ok(Self {
             id: id.filter(|id| !id.is_empty()),
             file,

@@ -41,6 +41,8 @@ pub struct Client {
     change_headers: Vec<(String, String)>,
     /// The index of the endpoint at which the next stream starts.
     stream_start: AtomicUsize,
+    /// The index of the endpoint that has answered the latest request.
+    answered: AtomicUsize,
 }
 
 /// A successful response.
@@ -78,12 +80,13 @@ impl Client {
             retry_timeout: limits::RETRY_TIMEOUT,
             change_headers: Vec::new(),
             stream_start: AtomicUsize::new(0),
+            answered: AtomicUsize::new(0),
         }
     }
 
-    /// Returns the endpoint that is tried first.
-    pub fn first_endpoint(&self) -> Option<&Endpoint> {
-        self.endpoints.first()
+    /// Returns the endpoint that has answered the latest request.
+    pub fn last_endpoint(&self) -> Option<&Endpoint> {
+        self.endpoints.get(self.answered.load(Ordering::Relaxed))
     }
 
     /// Performs an operation.
@@ -145,7 +148,8 @@ impl Client {
             _ => limits::FAILOVER_CONNECT_TIMEOUT,
         };
         attempts.errors.clear();
-        for endpoint in &self.endpoints {
+        for (index, endpoint) in self.endpoints.iter().enumerate() {
+            self.answered.store(index, Ordering::Relaxed);
             let failure = match endpoint.send(self.remote.as_ref(), request, connect_timeout).await {
                 Ok(response) => return Some(Ok(response)),
                 Err(failure) => failure,

@@ -109,6 +109,9 @@ pub fn install(global: &GlobalArgs, filter: EventFilter) -> Result<(), CliError>
     // The service must also get the events between now and its first connection.
     let mut cursor = Cursor::open(Some(dir.join(CURSOR_FILE)))?;
     let has_position = cursor.is_set();
+    if has_position && filter.since.is_some() {
+        output::warn("--since has no effect, because the service has a position; uninstall it to start again");
+    }
     if !has_position {
         crate::block_on(follow(
             &client,

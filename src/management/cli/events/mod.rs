@@ -182,6 +182,8 @@ impl Run for EventsCommand {
             } => {
                 let (filter, mut cursor) = (filter.into_filter(None, None)?, Cursor::open(cursor_file)?);
                 let mut printer = Printer::new(context.format, csv)?;
+                // The output may be appended to that of the last run.
+                printer.has_header = csv && cursor.is_set();
                 let print = |event: Option<&Value>| printer.print(event.map(std::slice::from_ref).unwrap_or_default());
                 follow::follow(&context.client, filter, &mut cursor, print, |text| output::warn(text)).await
             }

@@ -26,7 +26,7 @@ const MAX_COLUMN_WIDTH: usize = 40;
 pub struct Printer {
     format: Format,
     is_csv: bool,
-    has_header: bool,
+    pub has_header: bool,
     /// Columns grow when a later event needs more space.
     widths: [usize; TABLE_COLUMNS.len()],
 }

@@ -25,7 +25,12 @@ fn to_flags(message: &str, command: &Command, matches: &ArgMatches) -> String {
     };
     let flags = || command.get_arguments().filter(|arg| arg.get_long().is_some());
     let name = |arg: &Arg| format!("--{}", arg.get_long().unwrap_or_default());
-    let derived = |path: &str| flags().find(|arg| arg.get_id().as_str().strip_prefix(ID_PREFIX) == Some(path));
+    // Several types can have a field with the same path, each with its own flag.
+    let derived = |path: &str| {
+        let sets_path = |id: &str| id.strip_prefix(ID_PREFIX).and_then(|rest| rest.split('#').next()) == Some(path);
+        let found = flags().filter(|arg| sets_path(arg.get_id().as_str()));
+        found.min_by_key(|arg| matches.value_source(arg.get_id().as_str()).is_none())
+    };
     let segments: Vec<_> = subject.split('.').filter_map(|part| part.split('[').next()).collect();
     // The innermost field that has a flag. A hand-written flag is named after its field, and must have been given.
     let flag = (0..segments.len()).rev().find_map(|last| {

@@ -45,7 +45,9 @@ fn main_fields(kind: Kind, spec: &Value) -> &'static str {
         }
         (Kind::ExpectedFile, _) => "account folder include cron time_zone min_files",
         (Kind::ReportSchedule, _) => "report cron to storage folder enabled",
-        (Kind::SmtpServer, _) => "host port security from from_name username password",
+        (Kind::SmtpServer, _) => {
+            "host port security from from_name username password oauth_token_url oauth_client_id oauth_client_secret"
+        }
         (Kind::EventHandler, _) => {
             "action filter filter.events filter.accounts action.smtp_server action.to action.to_account action.url action.allow_private_network \
              action.script \

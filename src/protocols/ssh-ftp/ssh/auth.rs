@@ -149,6 +149,11 @@ impl ConnectionHandler {
         if !self.start_attempt(user) {
             return self.reject();
         }
+        if let Some(challenge) = self.challenge_after_key() {
+            return self
+                .answer_challenge(user, challenge, Zeroizing::new(password.to_owned()), "password")
+                .await;
+        }
         if self.login.awaiting_code().is_some() {
             // A client that sends its password again is not guessing a code.
             let code = split_suffix(password).map_or("", |(_, code)| code);
@@ -212,20 +217,10 @@ impl ConnectionHandler {
                 let [code] = <[_; 1]>::try_from(responses).unwrap_or_default();
                 self.handle_code(user, code).await
             }
-            PendingPrompt::Challenge(PendingChallenge { login, then }) => {
+            PendingPrompt::Challenge(challenge) => {
                 let [response] = <[_; 1]>::try_from(responses).unwrap_or_default();
-                let authenticator = &self.service.node.authenticator;
-                let answered = tokio::select! {
-                    answered = authenticator.answer_challenge(*login, response, &self.login_client) => answered,
-                    () = self.socket_control.aborted() => Err(AuthError::ConnectionClosing),
-                };
-                match then {
-                    None => self.finish_attempt(user, answered, KEYBOARD_INTERACTIVE).await,
-                    Some(then) => {
-                        self.finish_second_factor(user, answered, then, KEYBOARD_INTERACTIVE)
-                            .await
-                    }
-                }
+                self.answer_challenge(user, challenge, response, KEYBOARD_INTERACTIVE)
+                    .await
             }
             PendingPrompt::CodeBeforeChange {
                 principal,
@@ -254,8 +249,12 @@ impl ConnectionHandler {
     fn prompt_challenge(&mut self, challenge: PendingChallenge, method: &'static str) -> Auth {
         if method != KEYBOARD_INTERACTIVE {
             self.login.challenge = Some(challenge);
+            let mut methods = super::auth_methods(Some(MissingMethod::Password));
+            if self.challenge_after_key().is_none() {
+                methods.remove(MethodKind::Password);
+            }
             return Auth::Reject {
-                proceed_with_methods: Some(MethodSet::from(&[MethodKind::KeyboardInteractive][..])),
+                proceed_with_methods: Some(methods),
                 partial_success: true,
             };
         }
@@ -269,6 +268,32 @@ impl ConnectionHandler {
             instructions: Cow::Borrowed(""),
             prompts: Cow::Owned(vec![(Cow::Owned(text), false)]),
         }
+    }
+
+    async fn answer_challenge(
+        &mut self,
+        user: &str,
+        challenge: PendingChallenge,
+        response: Zeroizing<String>,
+        method: &'static str,
+    ) -> Auth {
+        let authenticator = &self.service.node.authenticator;
+        let answered = tokio::select! {
+            answered = authenticator.answer_challenge(*challenge.login, response, &self.login_client) => answered,
+            () = self.socket_control.aborted() => Err(AuthError::ConnectionClosing),
+        };
+        match challenge.then {
+            None => self.finish_attempt(user, answered, method).await,
+            Some(then) => self.finish_second_factor(user, answered, then, method).await,
+        }
+    }
+
+    /// Returns the question that the `password` method can answer, which is the first one after a key.
+    fn challenge_after_key(&self) -> Option<PendingChallenge> {
+        self.login
+            .challenge
+            .clone()
+            .filter(|challenge| challenge.login.can_retry() && self.login.password.is_none())
     }
 
     /// Has the provider of the second factor confirm the login.

@@ -136,6 +136,14 @@ async fn requests_are_limited_and_reveal_no_account() {
         fixture.change_alice(|alice| *alice = original);
     }
     assert!(outbox.try_recv().is_err(), "too many links were sent");
+    // A link cannot verify the second factor of a provider.
+    fixture.change_view(|view| {
+        let mut settings = view.settings.get("cluster").unwrap().spec.clone();
+        settings.mfa = serde_json::from_str(r#"{"required_for": [{"provider": "duo"}]}"#).unwrap();
+        let settings = object("cluster", settings);
+        view.settings.insert(settings.name.clone(), settings)
+    });
+    assert_eq!(open(&fixture, &token).await, 404);
 }
 
 #[tokio::test(flavor = "multi_thread")]

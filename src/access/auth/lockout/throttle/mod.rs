@@ -6,6 +6,7 @@
 //! of the limit.
 
 mod ipv6_prefix;
+mod radius;
 mod repeats;
 mod totals;
 
@@ -29,10 +30,7 @@ use super::bans::{BanEntry, BanIndex, BanIndexCache};
 use super::slots::{AttemptSlot, AttemptSlots};
 use crate::AuthError;
 use crate::bounded_map::BoundedMap;
-use crate::limits::{
-    FAILURE_REPORT_TIMEOUT, MAX_PENDING_PUSHES, MAX_RECENT_LOGINS, MAX_REMEMBERED_ATTEMPTS, PUSH_SLOT_TIME,
-    RECENT_LOGIN_TTL_SECONDS,
-};
+use crate::limits::{FAILURE_REPORT_TIMEOUT, MAX_RECENT_LOGINS, MAX_REMEMBERED_ATTEMPTS, RECENT_LOGIN_TTL_SECONDS};
 use crate::provider::ProviderClient;
 
 /// This node's view of the cluster's leadership.
@@ -105,8 +103,7 @@ pub(crate) struct Throttle {
     slots: Arc<AttemptSlots>,
     /// Separate slots for identity providers, so that a slow provider delays no local account.
     external_slots: Arc<AttemptSlots>,
-    /// The slots of the attempts that may wait for their users, by user.
-    push_slots: Arc<AttemptSlots>,
+    radius: Arc<radius::RadiusLimits>,
     bans: BanIndexCache,
 }
 
@@ -123,7 +120,7 @@ impl Throttle {
             failed_attempts: Arc::new(Mutex::new(BoundedMap::new(MAX_REMEMBERED_ATTEMPTS))),
             slots: Arc::default(),
             external_slots: Arc::default(),
-            push_slots: Arc::new(AttemptSlots::new(MAX_PENDING_PUSHES)),
+            radius: Arc::default(),
             bans: BanIndexCache::default(),
         }
     }
@@ -138,7 +135,7 @@ impl Throttle {
             failed_attempts: self.failed_attempts.clone(),
             slots: self.slots.clone(),
             external_slots: self.external_slots.clone(),
-            push_slots: self.push_slots.clone(),
+            radius: self.radius.clone(),
             bans: BanIndexCache::for_gateways(),
             ..Self::new(self.views.clone(), self.clock.clone(), self.leader.clone())
         }
@@ -161,21 +158,16 @@ impl Throttle {
     }
 
     /// Like [`reserve_slot`](Self::reserve_slot), for a password that one of the providers in `chain` verifies.
-    ///
-    /// A RADIUS server may wait for its user, and meanwhile only that user's attempts wait. Concurrent guesses still gain
-    /// nothing, because the caller checks for a lockout again when it has the answer.
     pub(crate) async fn reserve_external_slot(
         &self,
         chain: &[Arc<ProviderClient>],
         username: &str,
         client_ip: IpAddr,
     ) -> Option<AttemptSlot> {
-        let shared = self.external_slots.reserve(self.slot_keys(username, client_ip));
-        if chain.iter().all(|provider| provider.object.spec.radius().is_none()) {
-            return shared.await;
+        if chain.iter().any(|provider| provider.object.spec.radius().is_some()) {
+            return self.reserve_radius_slot(username, client_ip).await;
         }
-        let own = self.push_slots.reserve(vec![FailureKey::account(username)]).await?;
-        Some(own.with_brief(shared.await?, PUSH_SLOT_TIME))
+        self.external_slots.reserve(self.slot_keys(username, client_ip)).await
     }
 
     fn slot_keys(&self, username: &str, client_ip: IpAddr) -> Vec<FailureKey> {

@@ -95,7 +95,9 @@ impl SmtpServer {
         );
         let Some(url) = &self.oauth_token_url else {
             if has_secret || has_key || self.oauth_client_id.is_some() || self.oauth_scope.is_some() {
-                return Err(FieldError::new("oauth_token_url", "is required for OAuth"));
+                let reason = "is required for OAuth; to do without, also set `oauth_client_id`, `oauth_client_secret`, \
+                              `oauth_service_account_key` and `oauth_scope` to none";
+                return Err(FieldError::new("oauth_token_url", reason));
             }
             if self.username.is_some() != self.password.is_some() {
                 return Err(FieldError::new("username", "and `password` must be given together"));
@@ -119,7 +121,11 @@ impl SmtpServer {
                 "username",
                 "is required with OAuth; it is the mailbox that sends",
             ),
-            (self.password.is_some(), "password", "is not used with OAuth; remove it"),
+            (
+                self.password.is_some(),
+                "password",
+                "and OAuth cannot both be used; set `password` or `oauth_token_url` to none",
+            ),
             (
                 has_id != has_secret,
                 "oauth_client_id",

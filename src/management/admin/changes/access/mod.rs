@@ -133,8 +133,11 @@ fn compare_provider(review: &mut AccessReview, views: [&Arc<View>; 2], name: &st
         };
         let mut change = Difference::default();
         change.users(views.map(|view| {
-            let account =
-                Object::clone(view.identity_providers.get(&name)?).map_spec(|spec| spec.account_template(&identity));
+            let provider = view
+                .identity_providers
+                .get(&name)
+                .filter(|provider| provider.spec.second_factor().is_none());
+            let account = Object::clone(provider?).map_spec(|spec| spec.account_template(&identity));
             Some(User::new(
                 view,
                 Arc::new(Object {

@@ -50,7 +50,7 @@ fn identity_provider_accepts_only_the_fields_of_its_type() {
     let url = "https://example.org/";
     for (spec, field) in [
         (json!({ "url": url }), "spec.type"),
-        (json!({ "type": "radius" }), "spec.type"),
+        (json!({ "type": "kerberos" }), "spec.type"),
         (json!({ "type": "http" }), "spec.url"),
         (json!({ "type": "http", "url": url, "base_dn": "dc=a" }), "spec.base_dn"),
         (json!({ "type": "http", "url": url, "timeout": "1h" }), "spec.timeout"),

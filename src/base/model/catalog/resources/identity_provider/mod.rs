@@ -151,6 +151,7 @@ impl Resource for IdentityProvider {
             ("NAME", "name"),
             ("TYPE", "spec.type"),
             ("ENABLED", "spec.enabled"),
+            ("SECOND FACTOR", "spec.second_factor"),
             ("HOME", "spec.home.folder"),
             ("DESCRIPTION", "spec.description"),
         ],
@@ -188,11 +189,15 @@ Example:
             super::administrator::validate_tenants(&field, mapping.admin_role, &mapping.tenants)?;
         }
         self.restrictions.validate()?;
-        let has_users = self.home.is_some() || !self.mounts.is_empty() || !self.groups.is_empty();
-        if self.second_factor().is_some() && (has_users || self.mentioned_groups().next().is_some()) {
-            let reason = "excludes `home`, `mounts`, `groups`, `allowed_groups` and `group_mappings`, because such a \
-                          provider has no users of its own";
-            return Err(FieldError::new("second_factor", reason));
+        let has_users = !self.mounts.is_empty() || !self.groups.is_empty() || self.mentioned_groups().next().is_some();
+        if self.second_factor().is_some() {
+            if has_users {
+                let reason =
+                    "excludes mounts, groups and group mappings, because such a provider has no users of its own";
+                return Err(FieldError::new("second_factor", reason));
+            }
+            // The form for a new provider proposes one.
+            self.home = None;
         }
         match &mut self.source {
             ProviderSource::Ldap(source) => source.validate(),

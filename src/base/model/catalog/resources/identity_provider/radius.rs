@@ -21,8 +21,8 @@ pub struct RadiusProvider {
     pub servers: Vec<String>,
     /// The secret that the servers share with every node.
     pub shared_secret: Option<Secret>,
-    /// If set, the provider has no users of its own. It is the second factor in the rules of `mfa.required_for` that name
-    /// it, and this is what it is sent as the password.
+    /// If set, the provider has no users of its own, and rules for second factors can name it. The value says what the
+    /// server is sent as the password.
     pub second_factor: Option<RadiusFactor>,
     /// The domain that is added to user names, as `user@domain`. Users may type it or leave it out.
     #[schemars(length(min = 1, max = 180))]
@@ -48,7 +48,7 @@ pub struct RadiusProvider {
 pub enum RadiusFactor {
     /// A passcode that the user is asked for.
     Code,
-    /// The word `push`, without asking the user.
+    /// The word `push`, so that the server asks the user to approve.
     Push,
     /// The user's password, which the server verifies again.
     Password,
