@@ -169,7 +169,7 @@ fn administers_a_cluster() {
     for (line, expected) in [
         ("events search --type admin-login", "anna"),
         ("audit export exported", "exported"),
-        ("audit verify exported", "intact"),
+        ("audit verify exported", "findings: 0"),
         ("file search", ""),
         ("report accounts", "alice"),
         ("history", "bob"),

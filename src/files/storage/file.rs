@@ -1,6 +1,8 @@
 //! The interface of an open file.
 
 use std::any::Any;
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
 
 use argosy_model::clock::UnixMillis;
 use async_trait::async_trait;
@@ -117,6 +119,13 @@ pub trait File: Any + Send + Sync {
 
     /// Reads exactly `length` bytes at `offset` if they are in memory.
     fn try_read_at(&self, _offset: u64, _length: usize) -> Option<Chunk> {
+        None
+    }
+
+    /// Sends up to `length` bytes at `offset` to the non-blocking `socket`, without copying them through the process.
+    /// Returns their number, which is 0 if the socket is full or the file ends there. After `None`, the caller must read
+    /// and write them, which also reports any error.
+    async fn send_to(&self, _socket: Arc<OwnedFd>, _offset: u64, _length: usize) -> Option<usize> {
         None
     }
 

@@ -2,6 +2,7 @@
 //!
 //! It authorizes, throttles and counts each call, and leaves the I/O to the backend. `file` holds the shared state.
 
+use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use argosy_events::FileVerb;
@@ -72,21 +73,35 @@ impl OpenFile {
     ///
     /// Otherwise returns `None` without side effects. [`read_at`](Self::read_at) then returns the data or the error.
     pub fn try_read_at(&self, offset: u64, length: usize) -> Option<Bytes> {
-        let file = self.inner();
-        file.check_read(offset, length).ok()?;
-        if !file
-            .read_permission
-            .as_ref()
-            .is_some_and(CachedPermission::is_unthrottled)
-        {
-            return None;
-        }
+        let file = self.unthrottled(offset, length)?;
         let chunk = file.file.try_read_at(offset, length)?;
         if let Some(hash) = &file.download_hash {
             hash.record_read(offset, chunk.as_ref());
         }
         file.count_read(offset, length);
         Some(chunk.into())
+    }
+
+    /// Sends up to `length` bytes at `offset` to the non-blocking `socket` with sendfile(2). Returns their number, which is
+    /// 0 if the socket is full or the file ends there.
+    ///
+    /// Returns `None` without side effects if the bytes must pass through the process, for example to be decrypted, hashed
+    /// or throttled, or if there is an error. [`read_at`](Self::read_at) then returns the data or the error.
+    pub async fn send_to(&self, socket: &Arc<OwnedFd>, offset: u64, length: usize) -> Option<usize> {
+        let file = self
+            .unthrottled(offset, 0)
+            .filter(|file| file.download_hash.is_none())?;
+        let sent = file.file.send_to(socket.clone(), offset, length).await?;
+        file.count_read(offset, sent);
+        Some(sent)
+    }
+
+    /// Returns the file if this read is permitted and no rate limit applies.
+    fn unthrottled(&self, offset: u64, length: usize) -> Option<&OpenFileInner> {
+        let file = self.inner();
+        file.check_read(offset, length).ok()?;
+        let permission = file.read_permission.as_ref();
+        permission.is_some_and(CachedPermission::is_unthrottled).then_some(file)
     }
 
     /// Writes all of `chunk` at `offset`, or at the end if the file was opened for appending.

@@ -16,7 +16,7 @@ use super::{limits, terms};
 use crate::tracking::{self, Update};
 
 /// Changes with the schema and with the terms. An index of another version is rebuilt.
-const VERSION: i64 = 4;
+const VERSION: i64 = 5;
 
 const SCHEMA: &str = "
     CREATE TABLE journals (number INTEGER PRIMARY KEY, id TEXT NOT NULL UNIQUE, sequence INTEGER NOT NULL, time INTEGER);
@@ -220,12 +220,16 @@ impl Writer {
         let mut add_terms = self
             .db
             .prepare_cached("INSERT INTO terms (rowid, text) VALUES (?, ?)")?;
-        let mut texts = Vec::new();
+        let (mut texts, mut previous) = (Vec::new(), -1);
         for record in &records {
             // `audit verify` reports a damaged record.
             let Ok(fields) = record.fields() else { continue };
-            let (mut first, mut last) = keys_at(record.time().map_or(0, |time| time.0));
+            let time = UnixMillis::from_rfc3339(&fields.time).unwrap_or(UnixMillis(0));
+            let (mut first, mut last) = keys_at(time.0);
             let key = loop {
+                if (first..last).contains(&previous) {
+                    break previous + 1;
+                }
                 match last_key.query_row([first, last], |row| row.get::<_, Option<i64>>(0))? {
                     None => break first,
                     Some(key) if key < last => break key + 1,
@@ -233,9 +237,10 @@ impl Writer {
                     Some(_) => (first, last) = (last + 1, last + (1 << COUNTER_BITS)),
                 }
             };
+            previous = key;
             add_event.execute([key, number, record.sequence().cast_signed()])?;
             texts.push((key, terms::of_event(&fields)));
-            files.add(record, &fields, key)?;
+            files.add(record, &fields, time, key)?;
         }
         // A statement in between could make FTS5 write a segment for each row.
         for (key, text) in texts {

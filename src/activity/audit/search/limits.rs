@@ -8,6 +8,12 @@ pub const INDEX_BATCH_RECORDS: usize = 5_000;
 pub const MAX_READ_BYTES: usize = 4 * 1024 * 1024;
 /// Time for which new records accumulate before they are indexed, unless a search waits for them.
 pub const INDEX_INTERVAL: Duration = Duration::from_millis(500);
+/// Number of new records in one [`INDEX_INTERVAL`] from which the cluster counts as busy, and indexing is postponed.
+pub const BUSY_RECORDS: u64 = 200;
+/// Maximum time for which indexing is postponed.
+pub const MAX_POSTPONEMENT: Duration = Duration::from_secs(10);
+/// Number of waiting records that ends a postponement. The index should add them within [`CATCH_UP_TIMEOUT`].
+pub const MAX_POSTPONED_RECORDS: u64 = 10_000;
 /// Interval at which an idle index looks for expired records.
 pub const EXPIRY_INTERVAL: Duration = Duration::from_secs(5);
 /// Number of database pages that one step of compaction merges or releases.

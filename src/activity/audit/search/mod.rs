@@ -13,7 +13,7 @@ pub(crate) mod tests;
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
 use argosy_events::filter::Filter;
@@ -66,6 +66,10 @@ pub struct AuditIndex {
     /// `None` while there is no database to search.
     positions: watch::Sender<Option<Positions>>,
     needs_rebuild: AtomicBool,
+    /// Set from the start of a postponement until the index has caught up.
+    is_postponed: AtomicBool,
+    /// Increases after each change.
+    version: AtomicU64,
     /// Makes the writer skip its delay.
     urgent: Notify,
     searches: Arc<Semaphore>,
@@ -80,8 +84,7 @@ impl AuditIndex {
         let positions = watch::Sender::new(None);
         let (scraped_store, scraped_positions) = (store.clone(), positions.subscribe());
         metrics.on_scrape("audit_index", move |samples| {
-            let (journals, positions) = (scraped_store.journals(), scraped_positions.borrow());
-            let lag: u64 = journals.iter().map(|journal| lag(journal, positions.as_ref())).sum();
+            let lag = total_lag(&scraped_store.journals(), scraped_positions.borrow().as_ref());
             samples.gauge(
                 "argosy_audit_index_lag_events",
                 "Events in the journals on this node that are not searchable yet.",
@@ -97,6 +100,8 @@ impl AuditIndex {
             lookups: Arc::default(),
             positions,
             needs_rebuild: AtomicBool::new(false),
+            is_postponed: AtomicBool::new(false),
+            version: AtomicU64::new(0),
             urgent: Notify::new(),
             searches: Arc::new(Semaphore::new(limits::MAX_SEARCHES as usize)),
             followers: Arc::new(Semaphore::new(limits::MAX_FOLLOWERS)),
@@ -122,9 +127,10 @@ impl AuditIndex {
             match self.update().await.inspect_err(|error| self.note_failure(error)) {
                 Ok(true) => {}
                 Ok(false) => {
+                    self.is_postponed.store(false, Ordering::SeqCst);
                     let collect = async {
                         let _ = timeout(limits::EXPIRY_INTERVAL, changes.changed()).await;
-                        tokio::time::sleep(limits::INDEX_INTERVAL).await;
+                        let _ = timeout(limits::MAX_POSTPONEMENT, self.wait_while_busy()).await;
                     };
                     tokio::select! {
                         () = collect => {}
@@ -135,6 +141,26 @@ impl AuditIndex {
                 Err(error) => return Err(error),
             }
         }
+    }
+
+    /// Lets records accumulate: for one interval, or while they arrive quickly. Clients then have the CPU during a burst,
+    /// and a large transaction costs less for each record.
+    async fn wait_while_busy(&self) {
+        let mut before = 0;
+        loop {
+            tokio::time::sleep(limits::INDEX_INTERVAL).await;
+            let waiting = total_lag(&self.store.journals(), self.positions.borrow().as_ref());
+            if waiting < before + limits::BUSY_RECORDS || waiting >= limits::MAX_POSTPONED_RECORDS {
+                return;
+            }
+            self.is_postponed.store(true, Ordering::SeqCst);
+            before = waiting;
+        }
+    }
+
+    /// Returns a number that increases after each change. A result is current if this was read before the query.
+    pub(crate) fn version(&self) -> u64 {
+        self.version.load(Ordering::SeqCst)
     }
 
     /// Does one batch of work, and returns whether there is more.
@@ -164,6 +190,7 @@ impl AuditIndex {
             };
             // What has been indexed remains searchable even if nothing can be added.
             let result = writer.step(&index.store);
+            index.version.fetch_add(1, Ordering::SeqCst);
             index.positions.send_replace(Some(writer.positions()?));
             result
         })
@@ -223,6 +250,9 @@ impl AuditIndex {
             };
             positions.is_some() && journals.iter().all(is_done)
         };
+        if self.is_postponed.load(Ordering::SeqCst) {
+            self.urgent.notify_one();
+        }
         let _ = self.positions.subscribe().wait_for(is_indexed).await;
     }
 
@@ -259,6 +289,9 @@ impl AuditIndex {
     }
 
     async fn run_query(self: &Arc<Self>, query: Query) -> Result<(), SearchError> {
+        if self.is_postponed.load(Ordering::SeqCst) {
+            self.wait_until_indexed().await;
+        }
         let Ok(Ok(permit)) = timeout(limits::QUEUE_TIMEOUT, self.searches.clone().acquire_owned()).await else {
             return Err(SearchError::Busy(limits::MAX_SEARCHES as usize));
         };
@@ -320,6 +353,10 @@ impl AuditIndex {
 /// Returns whether `filter` could match one of the missing events.
 fn concerns(filter: &Filter, missing: &MissingEvents) -> bool {
     filter.accepts("node", Some(&missing.node)) && filter.until.is_none_or(|until| missing.since < Some(until))
+}
+
+fn total_lag(journals: &[JournalExtent], positions: Option<&Positions>) -> u64 {
+    journals.iter().map(|journal| lag(journal, positions)).sum()
 }
 
 /// Returns the number of events of `journal` that have not been indexed.

@@ -3,7 +3,6 @@
 //! A query finds at least the events that the filter matches; the filter then decides. Terms can therefore be short
 //! hashes, which also keeps names out of the query syntax.
 
-use std::fmt::Write;
 use std::net::IpAddr;
 
 use argosy_events::Fields;
@@ -24,7 +23,11 @@ impl Terms {
         for byte in kind.as_bytes().iter().chain(value) {
             hash = (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
         }
-        let _ = write!(self.0, "{:x} ", (hash ^ (hash >> 40)) & 0xff_ffff_ffff);
+        // Forty bits, in characters that the tokenizer neither folds nor splits at.
+        let bits = hash ^ (hash >> 40);
+        let digit = |index: u32| char::from(b"0123456789abcdefghijklmnopqrstuv"[(bits >> (5 * index)) as usize % 32]);
+        self.0.extend((0..8).map(digit));
+        self.0.push(' ');
     }
 
     /// Adds the indexed networks that contain all of `network`.
@@ -62,7 +65,7 @@ impl Terms {
 
 /// Returns the terms of an event.
 pub(super) fn of_event(fields: &Fields<'_>) -> String {
-    let mut terms = Terms::default();
+    let mut terms = Terms(String::with_capacity(512));
     for (name, value) in filter::keywords(fields) {
         if let Some(value) = value {
             terms.add(name, value.to_lowercase().as_bytes());
@@ -77,14 +80,16 @@ pub(super) fn of_event(fields: &Fields<'_>) -> String {
     if let Some(address) = filter::address(fields) {
         terms.add_networks(address.into());
     }
-    let mut previous_name = "";
-    for path in filter::paths(fields) {
-        terms.add_components(path.to_lowercase().split('/'));
-        let name = filter::file_name(path);
-        if name != previous_name {
-            terms.add_ngrams(&name.to_lowercase());
+    // The paths of one event mostly end in the same components.
+    let mut previous = String::new();
+    for path in filter::paths(fields).map(str::to_lowercase) {
+        let shared = path.rsplit('/').zip(previous.rsplit('/'));
+        let shared = shared.take_while(|(new, old)| new == old).count();
+        terms.add_components(path.rsplit('/').skip(shared));
+        if shared == 0 {
+            terms.add_ngrams(filter::file_name(&path));
         }
-        previous_name = name;
+        previous = path;
     }
     terms.0
 }

@@ -426,3 +426,28 @@ fn only_early_expiry_concerns_a_period_without_a_start() {
         assert_eq!(reaches, expected, "{query} {expired}");
     }
 }
+
+#[tokio::test]
+async fn burst_postpones_indexing_up_to_a_bound() {
+    let node = Fixture::new();
+    node.update().await;
+    let is_postponed = || node.index.is_postponed.load(Ordering::SeqCst);
+    let append = |count| node.append("a", (0..count).map(|_| (NOW, json!({}))));
+    for (count, expected) in [
+        (limits::BUSY_RECORDS - 1, false),
+        (limits::MAX_POSTPONED_RECORDS, false),
+        (limits::BUSY_RECORDS, true),
+    ] {
+        node.update().await;
+        append(count);
+        node.index.wait_while_busy().await;
+        assert_eq!(is_postponed(), expected, "{count}");
+    }
+    // Every kind of query ends the postponement.
+    let (query, urgent) = (
+        node.index.latest(crate::tracking::Topic::Login),
+        node.index.urgent.notified(),
+    );
+    query.await.unwrap();
+    assert!(timeout(Duration::ZERO, urgent).await.is_ok());
+}

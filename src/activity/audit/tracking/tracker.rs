@@ -1,9 +1,9 @@
 //! Tells sessions and transfers which file is at a location, so that their events can carry its tracking ID.
 //!
-//! The index is about a second behind. So each node remembers the latest movements, and sends its own to the other nodes at
+//! The index is up to a few seconds behind. So each node remembers the latest movements, and sends its own to the other nodes at
 //! once. Nothing waits for that, and nothing is lost with it that the journals do not bring later.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -34,10 +34,13 @@ const MAX_AGE: Duration = Duration::from_secs(60);
 const MAX_RECENT_BYTES: usize = 16 << 20;
 const MAX_UNSENT_BYTES: usize = 256 << 10;
 
+/// Maximum size of the answers of the index that are remembered.
+const MAX_FOUND_BYTES: usize = 1 << 20;
+
 /// Timeout of a request, and the pause after one that has failed.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Minimum time between two requests to a member.
+/// Time for which movements accumulate after some have been sent.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Number of files on a page for an account.
@@ -105,11 +108,37 @@ impl Unsent {
     }
 }
 
+/// The answers of one version of the index, so that a popular file does not cost a query for each download.
+#[derive(Default)]
+struct Found {
+    version: u64,
+    by_location: HashMap<Vec<u8>, Option<Placement>>,
+    bytes: usize,
+}
+
+impl Found {
+    fn get(&self, version: u64, key: &[u8]) -> Option<Option<Placement>> {
+        self.by_location.get(key).filter(|_| version == self.version).cloned()
+    }
+
+    fn add(&mut self, version: u64, key: Vec<u8>, placement: Option<Placement>) {
+        if version != self.version || self.bytes > MAX_FOUND_BYTES {
+            *self = Self {
+                version,
+                ..Self::default()
+            };
+        }
+        self.bytes += size_of_movement(&key);
+        self.by_location.insert(key, placement);
+    }
+}
+
 /// The [`Tracker`] of a node.
 pub struct FileTracker {
     node: NodeHandle,
     index: Arc<AuditIndex>,
     recent: Mutex<Recent>,
+    found: Mutex<Found>,
     unsent: Mutex<Unsent>,
     has_unsent: Notify,
     /// Accounts take turns, so that they leave the other searches to administrators.
@@ -123,6 +152,7 @@ impl FileTracker {
             node,
             index,
             recent: Mutex::default(),
+            found: Mutex::default(),
             unsent: Mutex::default(),
             has_unsent: Notify::new(),
             account_turn: tokio::sync::Mutex::default(),
@@ -174,16 +204,9 @@ impl FileTracker {
             let node = self.node.clone();
             async move {
                 let started = tokio::time::Instant::now();
-                let result = node.call(member, ROUTE, &movements, REQUEST_TIMEOUT).await;
-                tokio::time::sleep_until(
-                    started
-                        + if result.is_ok() {
-                            REQUEST_INTERVAL
-                        } else {
-                            REQUEST_TIMEOUT
-                        },
-                )
-                .await;
+                if node.call(member, ROUTE, &movements, REQUEST_TIMEOUT).await.is_err() {
+                    tokio::time::sleep_until(started + REQUEST_TIMEOUT).await;
+                }
                 member
             }
         };
@@ -193,15 +216,11 @@ impl FileTracker {
                 () = self.has_unsent.notified() => None,
             };
             let mut ready = Vec::from_iter(finished);
-            if finished.is_none() {
-                let new = std::mem::take(&mut *self.unsent.lock()).movements;
-                for member in self
-                    .node
-                    .status()
-                    .members
-                    .into_keys()
-                    .filter(|member| *member != self.node.id())
-                {
+            ready.extend(std::iter::from_fn(|| requests.try_join_next()).flatten());
+            let new = std::mem::take(&mut *self.unsent.lock()).movements;
+            if !new.is_empty() {
+                let members = self.node.status().members.into_keys();
+                for member in members.filter(|member| *member != self.node.id()) {
                     ready.extend((!busy.contains_key(&member)).then_some(member));
                     busy.entry(member).or_default().extend(&new);
                 }
@@ -211,6 +230,9 @@ impl FileTracker {
                     busy.insert(member, Unsent::default());
                     requests.spawn(send(member, unsent.movements));
                 }
+            }
+            if !new.is_empty() {
+                tokio::time::sleep(REQUEST_INTERVAL).await;
             }
         }
     }
@@ -235,11 +257,17 @@ impl Tracker for FileTracker {
         if let Some(movement) = self.recent(location) {
             return movement.is_present.then_some(movement.placement);
         }
-        let key = location_key(location);
-        self.index
-            .look_up(move |db| select(db, "SELECT body FROM copies WHERE current_location = ?", [key]))
-            .await?
-            .pop()
+        let (version, key) = (self.index.version(), location_key(location));
+        if let Some(placement) = self.found.lock().get(version, &key) {
+            return placement;
+        }
+        let query = move |db: &rusqlite::Connection| {
+            let placement = select(db, "SELECT body FROM copies WHERE current_location = ?", [&key])?.pop();
+            Ok((key, placement))
+        };
+        let (key, placement): (_, Option<Placement>) = self.index.look_up(query).await?;
+        self.found.lock().add(version, key, placement.clone());
+        placement
     }
 
     async fn find_below(&self, folder: &StoragePath, limit: usize) -> Vec<Placement> {

@@ -53,8 +53,8 @@ impl<'a> Update<'a> {
     }
 
     /// Adds the record that has `key` in `events`.
-    pub fn add(&mut self, record: &Record, fields: &Fields<'_>, key: i64) -> Result<(), IndexError> {
-        let stamp = Stamp::new(record.time().unwrap_or(UnixMillis(0)), record.sequence());
+    pub fn add(&mut self, record: &Record, fields: &Fields<'_>, time: UnixMillis, key: i64) -> Result<(), IndexError> {
+        let stamp = Stamp::new(time, record.sequence());
         latest::add(self.db, record, fields, stamp, key)?;
         if fields.tracking_id.is_none() && !matches!(&*fields.event, "file-downloaded" | "transfer-failed") {
             return Ok(());

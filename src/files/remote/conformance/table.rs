@@ -30,7 +30,7 @@ pub(super) const UNCHECKED: &[(&str, &str)] = &[
     // These return what opening has authorized. The VFS checks `Granted` again before each read.
     (
         "File",
-        "open_result current_location state attributes try_read_at properties",
+        "open_result current_location state attributes try_read_at send_to properties",
     ),
     ("Folder", "unusable_names"),
     // Only the node's jobs call these, and they read or change nothing behind a link.

@@ -1,6 +1,7 @@
 //! Implements [`File`] by running each call on the pool, or inline if it cannot block.
 
 use std::any::Any;
+use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use argosy_model::clock::UnixMillis;
@@ -124,6 +125,23 @@ impl File for PosixHandle {
         let file = self.file().ok().filter(|file| !file.has_deferred_changes())?;
         let mut chunk = file.context.posix.env.buffers.take(length);
         (file.read_cached(offset, chunk.as_mut_slice()) == (length, true)).then_some(chunk)
+    }
+
+    async fn send_to(&self, socket: Arc<OwnedFd>, mut offset: u64, length: usize) -> Option<usize> {
+        let file = self.file().ok().filter(|file| !file.is_writable())?;
+        let pool = file.pool();
+        let send = move || {
+            Ok(rustix::fs::sendfile(
+                &*socket,
+                file.read_fd(),
+                Some(&mut offset),
+                length,
+            ))
+        };
+        match pool.run(send).await.ok()? {
+            Err(rustix::io::Errno::AGAIN) => Some(0),
+            sent => sent.ok(),
+        }
     }
 
     async fn write_at(&self, offset: u64, data: Bytes) -> Result<(), StorageError> {

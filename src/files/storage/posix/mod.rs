@@ -68,6 +68,7 @@ pub struct Posix {
     env: Environment,
     pools: Pools,
     uploads: UploadRegistry,
+    folder_syncs: sync::FolderSyncs,
     case_sensitivity: CaseSensitivity,
     data_dirs: DataDirs,
     /// The roots that the probe has found on a network file system. There, `fstatfs` is a request to every server.
@@ -82,6 +83,7 @@ impl Posix {
             env,
             pools: Pools::default(),
             uploads: UploadRegistry::default(),
+            folder_syncs: sync::FolderSyncs::default(),
             case_sensitivity: CaseSensitivity::default(),
             data_dirs: DataDirs::default(),
             network_roots: RwLock::default(),

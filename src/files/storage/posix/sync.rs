@@ -3,17 +3,73 @@
 //!
 //! The writer decides when to sync, and `staged` decides how a failure affects an upload.
 
+use std::collections::HashMap;
 use std::os::fd::{AsFd, OwnedFd};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use argosy_model::catalog::{Durability, Object, Storage};
 use argosy_model::ids::Name;
+use parking_lot::Mutex;
 use rustix::fs::{Mode, OFlags};
+use rustix::io::Errno;
 
 use super::resolve::{OpContext, ResolvedPath};
 use super::sys::{self, FaultPoint, map_errno};
 use super::{Posix, PosixSettings};
-use crate::{Observation, StorageError};
+use crate::{FileId, Observation, StorageError};
+
+/// Lets concurrent changes of one folder share an fsync.
+#[derive(Default)]
+pub(super) struct FolderSyncs(Mutex<HashMap<FileId, Weak<SyncGroup>>>);
+
+/// The requests to sync one folder, which are numbered from 1.
+#[derive(Default)]
+struct SyncGroup {
+    requested: AtomicU64,
+    /// Locked during an fsync.
+    results: Mutex<SyncResults>,
+}
+
+#[derive(Default)]
+struct SyncResults {
+    /// The last request that was made before the start of an fsync that has ended.
+    covered: u64,
+    /// The same for the last fsync that failed, and its error. Linux reports an error only once, so a later success
+    /// proves nothing about these requests.
+    failed: Option<(u64, Errno)>,
+}
+
+impl FolderSyncs {
+    /// Returns the result of an fsync of `folder` that starts after this call does: that of `fsync`, or another caller's.
+    fn sync(&self, folder: FileId, fsync: impl FnOnce() -> Result<(), Errno>) -> Result<(), Errno> {
+        let group = self.group(folder);
+        let request = group.requested.fetch_add(1, Ordering::SeqCst) + 1;
+        let mut results = group.results.lock();
+        if results.covered < request {
+            let covered = group.requested.load(Ordering::SeqCst);
+            if let Err(errno) = fsync() {
+                results.failed = Some((covered, errno));
+            }
+            results.covered = covered;
+        }
+        match results.failed {
+            Some((last, errno)) if request <= last => Err(errno),
+            _ => Ok(()),
+        }
+    }
+
+    fn group(&self, folder: FileId) -> Arc<SyncGroup> {
+        let mut groups = self.0.lock();
+        groups.get(&folder).and_then(Weak::upgrade).unwrap_or_else(|| {
+            groups.retain(|_, group| group.strong_count() > 0);
+            let group = Arc::default();
+            groups.insert(folder, Arc::downgrade(&group));
+            group
+        })
+    }
+}
 
 impl Posix {
     /// Flushes a file to stable storage.
@@ -47,7 +103,12 @@ impl OpContext {
         let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let synced = posix.faults.check(FaultPoint::SyncFolder).and_then(|()| {
             rustix::fs::openat(folder, c".", flags, Mode::empty())
-                .and_then(|folder| posix.fsync(&storage.name, folder))
+                .and_then(|folder| {
+                    let identity = sys::fstat(&folder)?.identity;
+                    posix
+                        .folder_syncs
+                        .sync(identity, || posix.fsync(&storage.name, &folder))
+                })
                 .map_err(|errno| map_errno("syncing the folder", errno))
         });
         self.track_health(storage, synced)
@@ -68,5 +129,44 @@ impl OpContext {
                 self.posix.observe(&storage.name, Observation::WriteFailed(error));
             }
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Makes three requests during a first fsync. Returns their results, and how many fsyncs they ran.
+    fn request_during_fsync(result: Result<(), Errno>) -> (Vec<Result<(), Errno>>, u64) {
+        let (syncs, calls) = (FolderSyncs::default(), AtomicU64::new(0));
+        let results = std::thread::scope(|scope| {
+            let mut threads = Vec::new();
+            let fsync = || {
+                let is_first = calls.fetch_add(1, Ordering::SeqCst) == 0;
+                if is_first { result } else { Ok(()) }
+            };
+            let first = syncs.sync((1, 1), || {
+                threads.extend([(); 3].map(|()| {
+                    let syncs = &syncs;
+                    scope.spawn(move || syncs.sync((1, 1), fsync))
+                }));
+                while syncs.group((1, 1)).requested.load(Ordering::SeqCst) < 4 {
+                    std::thread::yield_now();
+                }
+                assert_eq!(syncs.sync((1, 2), || Err(Errno::NOSPC)), Err(Errno::NOSPC));
+                Ok(())
+            });
+            assert_eq!(first, Ok(()));
+            threads.into_iter().map(|thread| thread.join().unwrap()).collect()
+        });
+        assert_eq!(syncs.sync((1, 1), || Ok(())), Ok(()));
+        (results, calls.into_inner())
+    }
+
+    #[test]
+    fn requests_during_an_fsync_share_the_next_one_and_its_result() {
+        for result in [Ok(()), Err(Errno::IO)] {
+            assert_eq!(request_during_fsync(result), (vec![result; 3], 1));
+        }
     }
 }

@@ -161,6 +161,39 @@ async fn events_have_locations_sizes_and_groups_but_no_hash_by_default() {
 }
 
 #[tokio::test]
+async fn sendfile_is_counted_and_used_only_if_nothing_needs_the_bytes() {
+    let recorder = Recorder::new();
+    recorder.fixture.write_file("a", b"content");
+    let alice = recorder.alice(1);
+    let (socket, client) = std::os::unix::net::UnixStream::pair().unwrap();
+    let socket = std::sync::Arc::new(socket.into());
+    let file = alice.open("/a", &reading()).await.unwrap();
+    assert_eq!(file.send_to(&socket, 0, 9).await, None, "not hashed");
+    file.suppress_event();
+
+    recorder.set_settings(json!({}));
+    let file = alice.open("/a", &reading()).await.unwrap();
+    for (offset, sent) in [(0, 4), (4, 3), (7, 0)] {
+        assert_eq!(file.send_to(&socket, offset, 4).await, Some(sent));
+    }
+    let mut spec = account("/alice");
+    let limits = argosy_model::catalog::Restrictions {
+        download_rate: Some(argosy_model::units::ByteSize(1_000_000)),
+        ..Default::default()
+    };
+    spec.restrictions = limits.into();
+    recorder.fixture.set_account("alice", spec);
+    assert_eq!(file.send_to(&socket, 0, 9).await, None, "not throttled");
+    recorder.fixture.set_account("alice", account("/alice"));
+    recorder.fixture.set_grants(Vec::new());
+    assert_eq!(file.send_to(&socket, 0, 9).await, None, "not authorized");
+    file.commit().await.unwrap();
+    recorder.expect(&[json!({"event": "file-downloaded", "outcome": "success", "bytes": 7})]);
+    drop(socket);
+    assert_eq!(std::io::read_to_string(client).unwrap(), "content");
+}
+
+#[tokio::test]
 async fn upload_hash_is_right_for_any_order_of_changes() {
     #[derive(Clone, Copy)]
     enum Step {

@@ -39,6 +39,10 @@ pub const DATA_CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 pub const MAX_LINGERING_CONNECTIONS: usize = 16;
 /// Chunk size for file reads, upload writes and data connection reads.
 pub const TRANSFER_CHUNK_BYTES: usize = 256 * 1024;
+/// Maximum number of bytes for one sendfile(2). The account's rights are checked before each.
+pub const SENDFILE_BYTES: usize = 4 * 1024 * 1024;
+/// Size of the ordinary write that waits for room in the socket between two such calls.
+pub const SENDFILE_WAIT_BYTES: usize = 4096;
 /// Initial size of a TLS data connection's read buffer.
 pub const INITIAL_READ_BUFFER_BYTES: usize = 16 * 1024;
 /// Number of concurrent file reads once a read has had to wait for the storage.

@@ -4,6 +4,7 @@
 
 use std::future::{Future, ready};
 use std::io;
+use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +25,7 @@ use super::data::stream::{DataStream, TransferProgress};
 use super::data::{self, DataEndpoint, DataTls, Direction, PendingConnection};
 use super::limits::{
     DATA_CLOSE_TIMEOUT, EARLY_WRITE_BYTES, EARLY_WRITE_DELAY, MAX_UNIQUE_NAME_ATTEMPTS, MAX_WRITE_BEHIND_BYTES,
-    READ_AHEAD_CHUNKS, TRANSFER_CHUNK_BYTES,
+    READ_AHEAD_CHUNKS, SENDFILE_BYTES, SENDFILE_WAIT_BYTES, TRANSFER_CHUNK_BYTES,
 };
 use super::listing::{ListFormat, ListingReader};
 use super::state::{Transfer, TransferKind};
@@ -161,7 +162,11 @@ async fn retrieve(task: TransferContext, endpoint: DataEndpoint, path: &VirtualP
     let connection = data::connect(endpoint).await?;
     task.send_opening_reply(&format!(" ({} bytes)", size - offset)).await;
     let mut stream = prepare_stream(&task, connection, Direction::Download).await?;
-    let sent = send_file(&file, &mut stream, offset, task.transfer.ascii).await;
+    let sent = async {
+        let position = send_without_copying(&task, &file, &mut stream, size).await?;
+        Ok(position - offset + send_file(&file, &mut stream, position, task.transfer.ascii).await?)
+    }
+    .await;
     let sent = match sent {
         // Return without close_notify, so that a TLS client also detects the truncation.
         Ok(sent) if sent < size - offset => {
@@ -455,6 +460,42 @@ fn crlf_to_lf(bytes: &mut [u8], length: usize, pending_cr: &mut bool) -> usize {
         }
     }
     write_index
+}
+
+/// Sends most of a large file of `size` bytes with sendfile(2), if nothing has to change its bytes. Returns the offset at
+/// which [`send_file`] must continue.
+async fn send_without_copying(
+    task: &TransferContext,
+    file: &OpenFile,
+    stream: &mut DataStream,
+    size: u64,
+) -> Result<u64, TransferError> {
+    let mut offset = task.transfer.offset;
+    let has_more = |offset: u64| size.saturating_sub(offset) > TRANSFER_CHUNK_BYTES as u64;
+    let is_eligible = has_more(offset) && !task.transfer.ascii && stream.tls().is_none();
+    let socket = (*stream.transport_mut()).as_ref().direct().filter(|_| is_eligible);
+    // The storage's thread may outlive a cancelled transfer, so it needs a descriptor of its own.
+    let Some(socket) = socket.and_then(|socket| socket.as_fd().try_clone_to_owned().ok().map(Arc::new)) else {
+        return Ok(offset);
+    };
+    while has_more(offset)
+        && let Some(sent) = file.send_to(&socket, offset, SENDFILE_BYTES).await
+    {
+        task.progress.record(Some(sent));
+        offset += sent as u64;
+        if sent < SENDFILE_BYTES {
+            let chunk = file.read_chunk(offset, SENDFILE_WAIT_BYTES).await?;
+            stream
+                .write_all(chunk.as_ref())
+                .await
+                .map_err(TransferError::Connection)?;
+            offset += chunk.len() as u64;
+            if chunk.len() < SENDFILE_WAIT_BYTES {
+                break;
+            }
+        }
+    }
+    Ok(offset)
 }
 
 /// Sends the file from `offset` to its end and returns the number of file bytes sent.
