@@ -14,6 +14,7 @@
 //! * `store`: the applied state in sled, which can be rebuilt, and snapshot files.
 //! * `identity`: this node's certificate and secrets, the cluster CA, join tokens and the key ring.
 //! * `transport`: HTTP/2 over mutual TLS between nodes. Payloads are opaque bytes.
+//! * [`bootstrap`]: how empty nodes with a shared secret form or join a cluster.
 //! * `sim`: a simulated cluster that runs the same core, for tests and the chaos harness.
 //! * `injected_bugs`: deliberate bugs that verify that the simulation and the harness detect failures.
 //! * `node`: the running node: [`Cluster`], forwarding, reads, membership, joining, removal, backup and recovery.
@@ -23,6 +24,7 @@
 //! The state machine has no access to a clock, randomness, the disk or the network. `transport` does not depend on
 //! openraft. `raft` does not use tokio directly: time, tasks and channels come from its runtime parameter.
 
+pub mod bootstrap;
 mod envelope;
 mod error;
 mod identity;
@@ -45,6 +47,7 @@ pub use argosy_state_machine::{
     Applied, ApplyContext, Change, CodecError, NodeId, RestoreError, StateMachine, StoredRow, TokenRedemption,
     interlaced,
 };
+pub use bootstrap::Admission;
 pub use envelope::PreviousCa;
 pub use error::NodeError;
 pub use identity::Passphrase;
@@ -57,3 +60,4 @@ pub use node::{
 pub use outcome::{Committed, ProposeError, ReadError, RequestId};
 pub use peer_address::{PeerAddress, PeerAddressError};
 pub use raft::PeerLink;
+pub use transport::BootstrapKey;

@@ -23,52 +23,49 @@ x-garage: &garage
   <<: *node
   image: localhost/argosy-garage
 
+x-bootstrap: &bootstrap
+  ARGOSY_BOOTSTRAP: auto
+  ARGOSY_BOOTSTRAP_PEERS: node-1:7400,node-2:7400,node-3:7400
+  ARGOSY_BOOTSTRAP_SECRET_FILE: /etc/argosy/bootstrap-secret
+  ARGOSY_APPLY_FILE: /etc/argosy/objects.yaml
+
 services:
   node-1:
     <<: *node
-    depends_on:
-      garage-setup: { condition: service_completed_successfully }
     build:
       context: ../..
       dockerfile: packaging/container/Containerfile
+    depends_on:
+      garage-setup: { condition: service_completed_successfully }
     environment:
+      <<: *bootstrap
       ARGOSY_NAME: node-1
       ARGOSY_PEER_ADDRESS: node-1:7400
-      ARGOSY_BOOTSTRAP: init
-      ARGOSY_BOOTSTRAP_APPLY: /etc/argosy/objects.yaml
-      ARGOSY_BOOTSTRAP_DIR: /run/argosy
-    volumes:
-      - node-1:/var/lib/argosy
-      - bootstrap:/run/argosy
-      - objects:/etc/argosy:ro
+    volumes: ["node-1:/var/lib/argosy", "objects:/etc/argosy:ro"]
     networks:
       default: { ipv4_address: 172.29.74.11 }
 
   node-2:
     <<: *node
-    depends_on: [node-1]
+    depends_on:
+      garage-setup: { condition: service_completed_successfully }
     environment:
+      <<: *bootstrap
       ARGOSY_NAME: node-2
       ARGOSY_PEER_ADDRESS: node-2:7400
-      ARGOSY_BOOTSTRAP: join
-      ARGOSY_BOOTSTRAP_DIR: /run/argosy
-    volumes:
-      - node-2:/var/lib/argosy
-      - bootstrap:/run/argosy
+    volumes: ["node-2:/var/lib/argosy", "objects:/etc/argosy:ro"]
     networks:
       default: { ipv4_address: 172.29.74.12 }
 
   node-3:
     <<: *node
-    depends_on: [node-1]
+    depends_on:
+      garage-setup: { condition: service_completed_successfully }
     environment:
+      <<: *bootstrap
       ARGOSY_NAME: node-3
       ARGOSY_PEER_ADDRESS: node-3:7400
-      ARGOSY_BOOTSTRAP: join
-      ARGOSY_BOOTSTRAP_DIR: /run/argosy
-    volumes:
-      - node-3:/var/lib/argosy
-      - bootstrap:/run/argosy
+    volumes: ["node-3:/var/lib/argosy", "objects:/etc/argosy:ro"]
     networks:
       default: { ipv4_address: 172.29.74.13 }
 
@@ -146,8 +143,6 @@ volumes:
   garage-1:
   garage-2:
   garage-3:
-  # These two have Garage's RPC secret and the access key.
+  # These two have Garage's RPC secret and access key, and the secret with which a node joins the cluster.
   garage-setup:
   objects:
-  # Anyone who can write to this volume can join the cluster.
-  bootstrap:

@@ -1,4 +1,4 @@
-# The initial objects of the cluster in compose.yaml. They are applied once, when the cluster is created.
+# The initial objects of the cluster in compose.yaml. They are applied when the cluster is created, and after a change.
 # garage-start adds the storage `files`.
 - kind: certificate
   name: self-signed

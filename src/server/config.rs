@@ -70,6 +70,8 @@ pub struct NodeConfig {
     /// How long the node keeps serving after a shutdown request while it reports not ready. If `None`, a default that
     /// suits most load balancers is used, but only if one is probing the node.
     pub shutdown_delay: Option<Duration>,
+    /// How long the node then waits for its connections to end, with its ports closed.
+    pub drain_timeout: Duration,
 }
 
 /// Log output format.
@@ -146,6 +148,7 @@ struct RawConfig {
     enable_scripts: Option<bool>,
     script_folders: Option<Vec<PathBuf>>,
     shutdown_delay: Option<TimeSpan>,
+    drain_timeout: Option<TimeSpan>,
 }
 
 impl NodeConfig {
@@ -182,6 +185,7 @@ impl NodeConfig {
             "passphrase_file",
             "output_dir",
             "shutdown_delay",
+            "drain_timeout",
         ] {
             if let Some(value) = environment(&format!("ARGOSY_{}", key.to_uppercase())) {
                 table.insert(key.to_owned(), toml::Value::String(value));
@@ -236,6 +240,7 @@ impl NodeConfig {
             enable_scripts: raw.enable_scripts.unwrap_or(false),
             script_folders,
             shutdown_delay,
+            drain_timeout: raw.drain_timeout.map_or(Duration::ZERO, |timeout| timeout.0),
         })
     }
 
@@ -347,7 +352,11 @@ impl NodeConfig {
             # reroute clients before the ports close. The default is 8s if a load balancer is probing the node (enough\n\
             # for HAProxy's defaults) and 0s otherwise. For other load balancers, use the check interval times the\n\
             # failure threshold, plus a margin. Above 30s, raise TimeoutStopSec= in the systemd unit by the same amount.\n\
-            {shutdown_delay}\n",
+            {shutdown_delay}\n\
+            \n\
+            # How long the node then waits for transfers to finish, with its ports closed. Raise TimeoutStopSec= by as much.\n\
+            drain_timeout = \"{drain_timeout}\"\n",
+            drain_timeout = TimeSpan(self.drain_timeout),
             name = toml::Value::from(self.name.as_str()),
             peer = self.peer_address,
             service = self.service_address,
@@ -383,6 +392,7 @@ mod tests {
             enable_scripts: false,
             script_folders: Vec::new(),
             shutdown_delay: None,
+            drain_timeout: Duration::from_secs(7),
         }
     }
 

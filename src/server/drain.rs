@@ -139,6 +139,19 @@ impl NodeDrain {
         }
     }
 
+    /// Drains the node without storing that, and waits until it has no connections.
+    pub async fn drain_until_restart(&self) {
+        self.mode.send_modify(|mode| {
+            if *mode == DrainMode::Serving {
+                *mode = DrainMode::Drained(Instant::now());
+            }
+        });
+        let mut enforced = self.enforced.clone();
+        let _ = enforced
+            .wait_for(|enforced| enforced.drained_connections == Some(0))
+            .await;
+    }
+
     /// Changes the mode, after making the change durable. Blocks.
     fn change(&self, request: DrainRequest) -> io::Result<()> {
         let _guard = self.change_lock.lock();

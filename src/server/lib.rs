@@ -21,9 +21,9 @@ mod shutdown_delay;
 pub(crate) mod workers;
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use argosy_cluster::{Cluster, Passphrase, StartOptions};
+use argosy_cluster::{Admission, Cluster, Passphrase, StartOptions};
 use argosy_events::metrics::Metrics;
 use argosy_events::{Event, Journal, JournalStore};
 use argosy_model::catalog::Catalog;
@@ -73,6 +73,7 @@ pub struct Node {
     cluster: Cluster<Catalog>,
     components: Components,
     shutdown_delay: Arc<shutdown_delay::ShutdownDelay>,
+    drain_timeout: Duration,
     stop: watch::Sender<bool>,
     reconciler: JoinHandle<()>,
     /// The event handlers have their own stop signal, because they run until all sessions have ended.
@@ -87,13 +88,22 @@ impl Node {
     /// Starts the components in this order: journal, cluster (recovering its state from disk), VFS, reconciler (which
     /// opens the service ports once there is a configuration to serve), admin API.
     ///
-    /// `passphrase` decrypts the node's key file if the file is sealed.
-    pub fn start(config: NodeConfig, passphrase: Option<Passphrase>) -> BoxFuture<'static, Result<Self, StartError>> {
+    /// `passphrase` decrypts the node's key file if the file is sealed. With `admission`, empty nodes that have the
+    /// bootstrap secret can join.
+    pub fn start(
+        config: NodeConfig,
+        passphrase: Option<Passphrase>,
+        admission: Option<Admission>,
+    ) -> BoxFuture<'static, Result<Self, StartError>> {
         // An `async fn` is compiled in the crate that awaits it, together with everything that it awaits.
-        Box::pin(Self::assemble(config, passphrase))
+        Box::pin(Self::assemble(config, passphrase, admission))
     }
 
-    async fn assemble(config: NodeConfig, passphrase: Option<Passphrase>) -> Result<Self, StartError> {
+    async fn assemble(
+        config: NodeConfig,
+        passphrase: Option<Passphrase>,
+        admission: Option<Admission>,
+    ) -> Result<Self, StartError> {
         let clocks = Clocks::from_system_clock();
         let metrics = Metrics::default();
         let journal = Journal::open_with_metrics(&config.events_dir(), &config.name, clocks.system.clone(), &metrics)
@@ -111,6 +121,7 @@ impl Node {
 
         let options = StartOptions {
             passphrase,
+            admission,
             ..StartOptions::new(config.cluster_dir(), config.peer_listen)
         };
         let peers = peers::PeerEndpoint::new(drain.subscribe(), journal.clone());
@@ -166,6 +177,7 @@ impl Node {
             cluster,
             components: cx,
             shutdown_delay,
+            drain_timeout: config.drain_timeout,
             stop,
             reconciler,
             stop_handlers,
@@ -195,14 +207,14 @@ impl Node {
     }
 
     /// Prepares for a graceful shutdown: reports the node as not ready, transfers leadership, and keeps serving for the
-    /// shutdown delay so that load balancers stop routing clients here.
+    /// shutdown delay so that load balancers stop routing clients here. Then drains the node for at most `drain_timeout`.
     ///
-    /// Dropping the future skips the rest of the delay.
+    /// Dropping the future skips the rest of both.
     pub async fn announce_shutdown(&self) {
         let delay = self.shutdown_delay.start(Instant::now());
         // Load balancers have already had time to notice a drain.
         let delay = self.components.drain.remaining_delay().unwrap_or(delay);
-        if delay.is_zero() {
+        if delay.is_zero() && self.drain_timeout.is_zero() {
             return;
         }
         tracing::info!(
@@ -211,6 +223,11 @@ impl Node {
                  again to stop now"
         );
         tokio::join!(self.cluster.step_down(), tokio::time::sleep(delay));
+        if !self.drain_timeout.is_zero() {
+            let seconds = self.drain_timeout.as_secs();
+            tracing::info!(seconds, "waiting for connections to end");
+            let _ = tokio::time::timeout(self.drain_timeout, self.components.drain.drain_until_restart()).await;
+        }
     }
 
     /// Stops the components in this order: ports, sessions, admin API, journal, cluster.

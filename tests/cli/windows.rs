@@ -170,7 +170,7 @@ fn administers_a_cluster() {
         ("events search --type admin-login", "anna"),
         ("audit export exported", "exported"),
         ("audit verify exported", "findings: 0"),
-        ("file search", ""),
+        ("file list", ""),
         ("report accounts", "alice"),
         ("history", "bob"),
         ("console", "https://"),

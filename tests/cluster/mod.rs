@@ -14,5 +14,6 @@ mod node_key;
 mod observability;
 mod paused_nodes;
 pub(super) mod secrets;
+mod self_replacement;
 mod services;
 mod storage_probe;

@@ -223,12 +223,12 @@ def main():
     health_check = build_image()
     create_network()
 
-    # A node that is waiting for its token stops when asked to.
+    set_up_garage(*GARAGES)
+    # A node that is waiting for its peers stops when asked to.
     start("node-2")
     eventually(lambda: run("grep", "Waiting", WORK / "node-2.log"))
     assert stop("node-2", "TERM") == 1
 
-    set_up_garage(*GARAGES)
     for name in ["haproxy", *reversed(NODES)]:
         start(name)
     cluster = wait_for_cluster(health_check)
@@ -248,7 +248,6 @@ def main():
     # The first node is lost. Its replacement joins instead of creating another cluster.
     assert stop("node-1", "TERM") == 0
     shutil.rmtree(WORK / "volume-node-1")
-    eventually(lambda: argosy("node-2", "node", "remove", "node-1"))
     start("node-1")
     assert wait_for_cluster(health_check) == cluster
     eventually(transfer_through_haproxy)

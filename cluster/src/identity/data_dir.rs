@@ -158,7 +158,7 @@ fn create_empty_dir(dir: &Path) -> Result<(), NodeError> {
     Ok(())
 }
 
-pub(super) fn write_atomically(path: &Path, bytes: &[u8], mode: u32) -> Result<(), NodeError> {
+pub(crate) fn write_atomically(path: &Path, bytes: &[u8], mode: u32) -> Result<(), NodeError> {
     let mut temp_path = path.as_os_str().to_owned();
     temp_path.push(".new");
     let temp_path = PathBuf::from(temp_path);

@@ -16,7 +16,7 @@ pub(crate) use authority::{
     CertificateAuthority, NodeCertificateError, NodeKey, ca_generation, node_of_certificate, server_name, sign_csr,
 };
 pub(crate) use cluster_keys::ClusterKeys;
-pub(crate) use data_dir::{Identity, KnownPeer, check_empty, to_pem};
+pub(crate) use data_dir::{Identity, KnownPeer, check_empty, to_pem, write_atomically};
 pub(crate) use key_file::{KeyStore, SecretsV1, reseal};
 pub(crate) use keyring::{DataKey, KeyRing, UnsealError, new_data_key};
 pub use seal::Passphrase;

@@ -62,6 +62,10 @@ pub(super) struct Node<M: StateMachine> {
     pub(super) membership_lock: tokio::sync::Mutex<()>,
     /// Held while a join request is being handled.
     pub(super) admission_slot: Semaphore,
+    /// Set if empty nodes may join with a bootstrap secret.
+    pub(super) admission: Option<crate::Admission>,
+    /// Held while such a node is given a token.
+    pub(super) bootstrap_slot: Semaphore,
     /// Held during the linearizable read that confirms that a join token does not exist.
     pub(super) token_lookup_lock: tokio::sync::Mutex<()>,
     /// Nodes whose admission or removal is incomplete. Tracked only on the leader.
@@ -178,7 +182,8 @@ impl<M: StateMachine> RunningNode<M> {
             identity.certificate.clone(),
             identity.ca_certificate.clone(),
             key_store.node_key(),
-        )?;
+        )?
+        .with_bootstrap_key(options.admission.as_ref().map(|admission| admission.key.clone()));
         let (peers, table) = watch::channel(Arc::new(peer_table(&identity.peers)));
         let client = Arc::new(Client::new(&credentials, table.clone())?);
         let leads_with_quorum = Arc::new(AtomicBool::new(false));
@@ -212,6 +217,8 @@ impl<M: StateMachine> RunningNode<M> {
             max_election_timeout,
             membership_lock: tokio::sync::Mutex::new(()),
             admission_slot: Semaphore::new(1),
+            admission: options.admission.clone(),
+            bootstrap_slot: Semaphore::new(1),
             token_lookup_lock: tokio::sync::Mutex::new(()),
             orphans: Mutex::default(),
             pending_key: Mutex::default(),

@@ -2,6 +2,7 @@
 //!
 //! Consensus is implemented in `raft`, networking in `transport` and secrets in `identity`.
 
+mod admission;
 pub(crate) mod backup;
 mod cluster_ca;
 mod find_leader;
@@ -74,6 +75,8 @@ pub struct StartOptions {
     pub snapshot_interval: u64,
     /// Passphrase of the key file, if it is sealed.
     pub passphrase: Option<Passphrase>,
+    /// Set if empty nodes may join with a bootstrap secret.
+    pub admission: Option<crate::Admission>,
 }
 
 impl StartOptions {
@@ -85,6 +88,7 @@ impl StartOptions {
             heartbeat: crate::limits::HEARTBEAT_INTERVAL,
             snapshot_interval: 5_000,
             passphrase: None,
+            admission: None,
         }
     }
 }

@@ -161,6 +161,13 @@ impl<M: StateMachine> Service for RpcServer<M> {
         })
     }
 
+    fn bootstrap<'a>(&'a self, from: SocketAddr, body: Bytes) -> ResponseFuture<'a> {
+        Box::pin(async move {
+            let request = Framed::decode(&body).map_err(|e| StatusError::new(400, e.to_string()))?;
+            Ok(self.0.answer_empty_node(from, request).await.encode())
+        })
+    }
+
     fn was_removed(&self, node: NodeId) -> bool {
         self.0.core.cluster_rows().was_removed(node)
     }

@@ -30,7 +30,9 @@ use tokio_rustls::client::TlsStream;
 use super::messages::{IncomingMessages, request_body};
 use super::reachability::Reachability;
 use super::stream::{RequestBody, full_body, upload_body};
-use super::{CallError, Lane, NOT_A_MEMBER, Peer, PeerTable, PeerTableReceiver, TlsCredentials, limits, tls};
+use super::{
+    BootstrapKey, CallError, Lane, NOT_A_MEMBER, Peer, PeerTable, PeerTableReceiver, TlsCredentials, limits, tls,
+};
 use crate::identity::{ClusterId, server_name};
 use crate::{NodeError, NodeId, PeerAddress};
 
@@ -49,6 +51,8 @@ enum ConnectError {
     NoResponse,
     #[error("the peer's key differs from the one in the membership")]
     CertificateMismatch,
+    #[error("it has a different bootstrap secret, or none")]
+    OtherSecret,
     #[error("TLS: {0}")]
     Tls(#[source] std::io::Error),
     #[error("HTTP/2: {0}")]
@@ -535,6 +539,35 @@ pub(crate) async fn join_request(
         Instant::now() + time_limit,
     )
     .await
+}
+
+/// Sends a request to the node at `address`, once that has proved that it has `key`. The error names the address.
+pub(crate) async fn bootstrap_request(
+    address: &PeerAddress,
+    key: &BootstrapKey,
+    body: Bytes,
+    time_limit: Duration,
+) -> Result<Bytes, String> {
+    let failed = |error: &dyn std::fmt::Display| format!("{address}: {error}");
+    let config = TlsCredentials::of_empty_node(key)
+        .client_config()
+        .map_err(|e| failed(&e))?;
+    let name = ServerName::try_from(tls::BOOTSTRAP_NAME).map_err(|e| failed(&e))?;
+    let attempt = |address: SocketAddr| {
+        let tls = connect_tls(address, config.clone(), name.clone());
+        async move {
+            let tls = tls.await?;
+            if !key.is_in(tls.get_ref().1.peer_certificates().unwrap_or_default()) {
+                return Err(ConnectError::OtherSecret);
+            }
+            handshake(tls, limits::BUSY_KEEP_ALIVE_TIMEOUT).await
+        }
+    };
+    let (sender, connection) = connect_any(address, attempt).await.map_err(|e| failed(&e))?;
+    let connection_task = tokio::spawn(connection);
+    let response = exchange(sender, "/bootstrap", full_body(body), Instant::now() + time_limit).await;
+    connection_task.abort();
+    response.map_err(|e| failed(&e))
 }
 
 async fn post_pinned(

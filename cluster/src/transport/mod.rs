@@ -17,10 +17,11 @@ mod stream;
 mod tests;
 mod tls;
 
-pub(crate) use client::{Client, join_request};
+pub(crate) use client::{Client, bootstrap_request, join_request};
 pub(crate) use messages::{IncomingMessages, OutgoingMessages};
 pub(crate) use server::{PeerListener, listen};
 pub(crate) use stream::IncomingUpload;
+pub use tls::BootstrapKey;
 pub(crate) use tls::TlsCredentials;
 
 use std::collections::BTreeMap;
@@ -138,6 +139,10 @@ pub(crate) trait Service: Send + Sync + 'static {
     fn duplex(&self, from: NodeId, path: &str, messages: IncomingMessages) -> Result<OutgoingMessages, StatusError>;
     /// Handles a join request from a client that has no certificate yet.
     fn join<'a>(&'a self, from: SocketAddr, body: Bytes) -> ResponseFuture<'a>;
+    /// Handles a request from a client that has proved that it knows the bootstrap secret.
+    fn bootstrap<'a>(&'a self, _from: SocketAddr, _body: Bytes) -> ResponseFuture<'a> {
+        Box::pin(async { Err(StatusError::new(404, "this node does not take part in a bootstrap")) })
+    }
     /// Returns whether `node` is known to have been removed permanently.
     fn was_removed(&self, _node: NodeId) -> bool {
         false

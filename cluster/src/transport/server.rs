@@ -26,8 +26,8 @@ use tokio_rustls::server::TlsStream;
 use super::handshake_limits::{HandshakeLimiter, HandshakePermit};
 use super::messages::{IncomingMessages, MessageBody, response_body};
 use super::{
-    IncomingUpload, NOT_A_MEMBER, PeerTable, PeerTableReceiver, REMOVED_PREFIX, Service, StatusError, TlsCredentials,
-    limits, tls,
+    BootstrapKey, IncomingUpload, NOT_A_MEMBER, PeerTable, PeerTableReceiver, REMOVED_PREFIX, Service, StatusError,
+    TlsCredentials, limits, tls,
 };
 use crate::identity::ClusterId;
 use crate::{NodeError, NodeId};
@@ -90,6 +90,7 @@ pub(crate) async fn listen(
     let address = listener.local_addr().map_err(bind_error)?;
     let server = Server {
         cluster: credentials.cluster,
+        bootstrap_key: credentials.bootstrap_key.clone(),
         acceptor: TlsAcceptor::from(credentials.server_config()?),
         peers,
         service,
@@ -104,6 +105,7 @@ pub(crate) async fn listen(
 #[derive(Clone)]
 struct Server {
     cluster: ClusterId,
+    bootstrap_key: Option<BootstrapKey>,
     acceptor: TlsAcceptor,
     peers: PeerTableReceiver,
     service: Arc<dyn Service>,
@@ -126,6 +128,8 @@ enum Caller {
     Rejected(String),
     /// A client without a certificate, which may only request to join.
     Anonymous(SocketAddr),
+    /// An empty node that has the bootstrap secret.
+    Bootstrap(SocketAddr),
 }
 
 impl Server {
@@ -176,6 +180,7 @@ impl Server {
         };
         let caller = match tls.get_ref().1.peer_certificates() {
             None => Caller::Anonymous(remote),
+            Some(chain) if self.bootstrap_key.as_ref().is_some_and(|key| key.is_in(chain)) => Caller::Bootstrap(remote),
             Some(chain) => match tls::peer_identity(self.cluster, chain) {
                 Ok((node, fingerprint)) => match check_member(&self.peers.borrow(), node, fingerprint) {
                     Ok(()) => Caller::Member(node, fingerprint),
@@ -201,7 +206,7 @@ impl Server {
                     () = removed => tracing::info!(%node, "peer was removed or has a new key; closing its connection"),
                 }
             }
-            Caller::Rejected(_) | Caller::Anonymous(_) => {
+            Caller::Rejected(_) | Caller::Anonymous(_) | Caller::Bootstrap(_) => {
                 tracing::debug!(%remote, ?caller, "accepted a connection from a non-member");
                 let _ = timeout(limits::MAX_UNAUTHENTICATED_LIFETIME, self.serve(tls, caller)).await;
                 drop(handshake_permit);
@@ -222,7 +227,7 @@ impl Server {
 
     async fn serve(&self, tls: TlsStream<TcpStream>, caller: Caller) {
         let max_streams = match caller {
-            Caller::Anonymous(_) => limits::MAX_UNAUTHENTICATED_STREAMS,
+            Caller::Anonymous(_) | Caller::Bootstrap(_) => limits::MAX_UNAUTHENTICATED_STREAMS,
             // A rejected peer may be a new member that this node has not learned about yet. Allow the full number of
             // streams so that all its concurrent requests receive the rejection.
             Caller::Rejected(_) | Caller::Member(..) => limits::MAX_STREAMS,
@@ -259,7 +264,13 @@ impl Server {
                 let body = read_body(body, limits::MAX_JOIN_BODY_BYTES).await?;
                 self.service.join(remote, body).await.map(ResponseBody::Left)
             }
-            Caller::Anonymous(_) => Err(StatusError::new(401, "a member certificate is required")),
+            Caller::Bootstrap(remote) if path == "/bootstrap" => {
+                let body = read_body(body, limits::MAX_JOIN_BODY_BYTES).await?;
+                self.service.bootstrap(remote, body).await.map(ResponseBody::Left)
+            }
+            Caller::Anonymous(_) | Caller::Bootstrap(_) => {
+                Err(StatusError::new(401, "a member certificate is required"))
+            }
             Caller::Member(node, fingerprint) => {
                 let membership = check_member(&self.peers.borrow(), node, fingerprint);
                 membership.map_err(|error| StatusError::new(NOT_A_MEMBER, self.rejection_message(node, error)))?;

@@ -4,6 +4,8 @@
 
 use std::sync::Arc;
 
+use ::aws_lc_rs::hmac;
+use ::aws_lc_rs::signature::Ed25519KeyPair;
 use arc_swap::ArcSwap;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{ResolvesClientCert, Resumption, verify_server_cert_signed_by_trust_anchor};
@@ -23,12 +25,54 @@ use crate::{NodeError, NodeId};
 
 const ALPN: &[u8] = b"h2";
 
+/// The name with which a client asks for the certificate of the [`BootstrapKey`].
+pub(super) const BOOTSTRAP_NAME: &str = "bootstrap.argosy.invalid";
+
+/// Anyone who reaches a peer port can test guesses against the public key, so a password is not enough.
+const MIN_BOOTSTRAP_SECRET_BYTES: usize = 32;
+
+/// The key that all holders of a bootstrap secret derive from it. Both ends of a connection present it.
+#[derive(Debug, Clone)]
+pub struct BootstrapKey(Arc<CertifiedKey>);
+
+impl BootstrapKey {
+    /// Derives an Ed25519 key from `secret`.
+    ///
+    /// # Errors
+    /// Fails if the secret has fewer than 32 bytes.
+    pub fn derive(secret: &[u8]) -> Result<Self, NodeError> {
+        if secret.len() < MIN_BOOTSTRAP_SECRET_BYTES {
+            return Err(NodeError(format!(
+                "the bootstrap secret must have at least {MIN_BOOTSTRAP_SECRET_BYTES} characters; create one with \
+                 `openssl rand -hex 32`"
+            )));
+        }
+        let seed = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, secret), b"argosy bootstrap key 1");
+        let pair = Ed25519KeyPair::from_seed_unchecked(seed.as_ref()).map_err(config_error)?;
+        let key = PrivatePkcs8KeyDer::from(pair.to_pkcs8v1().map_err(config_error)?.as_ref().to_vec());
+        let signer = rcgen::KeyPair::try_from(&key).map_err(config_error)?;
+        let params = rcgen::CertificateParams::new([BOOTSTRAP_NAME.to_owned()]).map_err(config_error)?;
+        let certificate = params.self_signed(&signer).map_err(config_error)?;
+        let certified = CertifiedKey::from_der(vec![certificate.into()], key.into(), &provider());
+        Ok(Self(Arc::new(certified.map_err(config_error)?)))
+    }
+
+    /// Returns whether the peer that presented `chain` in a completed handshake has this key.
+    pub(super) fn is_in(&self, chain: &[CertificateDer<'_>]) -> bool {
+        let mut leaves = chain.iter().zip(&self.0.cert);
+        leaves
+            .next()
+            .is_some_and(|(theirs, ours)| fingerprint(theirs) == fingerprint(ours))
+    }
+}
+
 /// This node's TLS identity. Clones and the configurations built from it share one certificate, which can be replaced.
 #[derive(Debug, Clone)]
 pub(crate) struct TlsCredentials {
     /// ID of the cluster that peer certificates must name.
     pub(crate) cluster: ClusterId,
     presented: Arc<ArcSwap<CertifiedKey>>,
+    pub(super) bootstrap_key: Option<BootstrapKey>,
 }
 
 impl TlsCredentials {
@@ -44,7 +88,22 @@ impl TlsCredentials {
         Ok(Self {
             cluster,
             presented: Arc::new(ArcSwap::from_pointee(presented.map_err(config_error)?)),
+            bootstrap_key: None,
         })
+    }
+
+    /// Creates the credentials of a node that belongs to no cluster yet.
+    pub(crate) fn of_empty_node(key: &BootstrapKey) -> Self {
+        Self {
+            cluster: ClusterId([0; 16]),
+            presented: Arc::new(ArcSwap::new(key.0.clone())),
+            bootstrap_key: Some(key.clone()),
+        }
+    }
+
+    /// Makes the server present and accept `bootstrap_key` as well.
+    pub(crate) fn with_bootstrap_key(self, bootstrap_key: Option<BootstrapKey>) -> Self {
+        Self { bootstrap_key, ..self }
     }
 
     /// Presents the certificate of `other` in all later handshakes.
@@ -87,8 +146,11 @@ impl TlsCredentials {
 }
 
 impl ResolvesServerCert for TlsCredentials {
-    fn resolve(&self, _hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(self.presented.load_full())
+    fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
+        match &self.bootstrap_key {
+            Some(key) if hello.server_name() == Some(BOOTSTRAP_NAME) => Some(key.0.clone()),
+            _ => Some(self.presented.load_full()),
+        }
     }
 }
 

@@ -77,15 +77,22 @@ pub struct NewNodeArgs {
 }
 
 impl NewNodeArgs {
+    /// Returns the node's name, its peer address, and the address on which it listens for other nodes.
+    pub fn identity(&self) -> (String, PeerAddress, SocketAddr) {
+        let listen = self.peer_listen.unwrap_or(self.peer.default_listen());
+        (self.name.clone(), self.peer.clone(), listen)
+    }
+
     /// Creates and locks the data directory, and returns the new node's configuration together with the lock.
     ///
     /// Root continues as the owner of `data`. Fails if `data` already contains a node.
     pub fn prepare(&self, data: &Path) -> Result<(NodeConfig, File), CliError> {
+        let (name, peer_address, peer_listen) = self.identity();
         let config = NodeConfig {
             data_dir: data.to_owned(),
-            name: self.name.clone(),
-            peer_address: self.peer.clone(),
-            peer_listen: self.peer_listen.unwrap_or(self.peer.default_listen()),
+            name,
+            peer_address,
+            peer_listen,
             service_address: self.service_address,
             admin_address: self.admin,
             admin_names: Vec::new(),
@@ -97,6 +104,7 @@ impl NewNodeArgs {
             enable_scripts: false,
             script_folders: Vec::new(),
             shutdown_delay: None,
+            drain_timeout: Duration::ZERO,
         };
         super::owner::switch_to_owner(data)?;
         create_data_dir(data)?;

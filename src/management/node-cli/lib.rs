@@ -1,6 +1,7 @@
 //! The commands that act on this machine and need server code. With those of [`argosy_cli`], they form the `argosy`
 //! program.
 
+mod apply_file;
 mod backup;
 mod bootstrap;
 mod decrypt;
@@ -44,9 +45,9 @@ enum Command {
     Join(join::JoinArgs),
     /// Run the node on this machine
     ///
-    /// If the data directory has no node and ARGOSY_BOOTSTRAP is `init`, `join` or `join-learner`, the node is first
-    /// created from ARGOSY_NAME and ARGOSY_PEER_ADDRESS. A join token is read from ARGOSY_JOIN_TOKEN_FILE, or requested
-    /// from the nodes that share ARGOSY_BOOTSTRAP_DIR.
+    /// If the data directory has no node and ARGOSY_BOOTSTRAP is set, the node is first created from ARGOSY_NAME and
+    /// ARGOSY_PEER_ADDRESS. With `auto`, it forms a cluster with ARGOSY_BOOTSTRAP_PEERS or joins theirs, using the secret in
+    /// ARGOSY_BOOTSTRAP_SECRET_FILE. `init` creates a cluster; `join` and `join-learner` use ARGOSY_JOIN_TOKEN_FILE.
     Serve(unlock::UnlockArgs),
     /// Manage the passphrase of this node's key file
     ///

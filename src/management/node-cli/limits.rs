@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use argosy_model::units::TimeSpan;
 
-/// Interval at which nodes look for requests and tokens in the bootstrap directory.
-pub const BOOTSTRAP_POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a new node waits for a join token in the bootstrap directory.
-pub const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(120);
-/// Lifetime of a join token in the bootstrap directory.
+/// Interval at which a node reads `ARGOSY_APPLY_FILE`, and the longest interval after failures to apply it.
+pub const APPLY_INTERVAL: Duration = Duration::from_secs(1);
+pub const MAX_APPLY_INTERVAL: Duration = Duration::from_secs(60);
+/// Delay before an empty node asks its peers again after it has failed to join.
+pub const BOOTSTRAP_RETRY_DELAY: Duration = Duration::from_secs(1);
+/// Lifetime of a join token for a node that has the bootstrap secret.
 pub const BOOTSTRAP_TOKEN_TTL: TimeSpan = TimeSpan::mins(5);
 /// Maximum number of key files that an import reads for one account.
 pub const MAX_IMPORTED_KEY_FILES: usize = 1_000;

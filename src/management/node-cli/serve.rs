@@ -11,8 +11,8 @@ use sd_notify::NotifyState;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing_subscriber::EnvFilter;
 
-use super::bootstrap;
 use super::unlock::UnlockArgs;
+use super::{apply_file, bootstrap};
 
 /// Errors of `argosy serve`, other than those from starting the node.
 #[derive(Debug, thiserror::Error)]
@@ -31,6 +31,7 @@ pub enum ServeError {
 /// balancers time to notice.
 pub fn run(data: &Path, unlock: &UnlockArgs) -> Result<(), Box<dyn Error>> {
     bootstrap::create_node_if_missing(data, unlock)?;
+    let admission = bootstrap::admission(data)?;
     let config = NodeConfig::load(data, &|key| std::env::var(key).ok())?;
     log_to_stderr(&config.log_filter, config.log_format)?;
     let passphrase = unlock.current_passphrase(config.passphrase_file.as_deref())?;
@@ -39,10 +40,10 @@ pub fn run(data: &Path, unlock: &UnlockArgs) -> Result<(), Box<dyn Error>> {
     let result: Result<(), Box<dyn Error>> = runtime.block_on(async {
         let mut terminate = signal(SignalKind::terminate()).map_err(ServeError::Signal)?;
         let mut interrupt = signal(SignalKind::interrupt()).map_err(ServeError::Signal)?;
-        let node = Node::start(config, passphrase).await?;
+        let node = Node::start(config, passphrase, admission).await?;
         // Readiness for clients is not awaited: a drained node, or the first node after an outage, must start too.
         notify_systemd(NotifyState::Ready);
-        bootstrap::on_node_started(data);
+        apply_file::follow(data);
         let reason = tokio::select! {
             _ = terminate.recv() => Ok("SIGTERM"),
             _ = interrupt.recv() => Ok("SIGINT"),

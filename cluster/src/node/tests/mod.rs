@@ -146,6 +146,7 @@ fn free_address() -> SocketAddr {
 impl Machine {
     async fn start(&mut self) -> Cluster<Map> {
         let options = StartOptions {
+            admission: None,
             dir: self.folder.clone(),
             peer_listen: self.address,
             heartbeat: Duration::from_millis(100),

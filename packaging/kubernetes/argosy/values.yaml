@@ -1,0 +1,81 @@
+# See "Kubernetes" in the manual.
+
+image:
+  # Required: the repository to which you have pushed the image.
+  repository: ""
+  # The default is the version of the chart.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# 1, 3, 5 or 7. Before you lower it, read the manual.
+replicas: 3
+
+# The name of a Secret whose key `secret` has at least 32 random characters. Whoever reads it can join the cluster and
+# obtain its keys. If empty, the chart generates one; that needs `helm install`, and does not work with `helm template`.
+existingBootstrapSecret: ""
+
+# Objects in the format of `argosy apply`. They are applied when the cluster is created and whenever this list changes.
+objects: []
+
+# The volume of each node for its configuration and audit log. It must not be a network file system.
+data:
+  size: 20Gi
+  storageClass: null
+
+# A ReadWriteMany claim to mount at /srv/argosy on all nodes. Leave it empty if the files are in a bucket.
+files:
+  existingClaim: ""
+
+# Publishes the ports of Argosy's services, except FTP.
+service:
+  type: LoadBalancer
+  annotations: {}
+  # `Local` keeps the clients' addresses, which bans and address restrictions need.
+  externalTrafficPolicy: Local
+  ports:
+    - { name: sftp, port: 22, targetPort: 2022 }
+
+# A data connection must reach the node that has its control connection, so each node gets a Service of its own.
+ftp:
+  enabled: false
+  type: LoadBalancer
+  annotations: {}
+  port: 21
+  # Each is a port of every Service, and many load balancers allow only 50.
+  passivePorts: { first: 50000, count: 40 }
+  # The public IPv4 address or host name of each node's Service, in order. Clients that use PASV instead of EPSV need them.
+  passiveAddresses: []
+  # Further fields of the Argosy service `ftp`, such as `tls: {certificates: [NAME]}`.
+  spec:
+    kind: ftps
+
+# Seconds for which a stopping node waits for transfers to finish.
+drainSeconds: 300
+
+# Whether two nodes may share a Kubernetes node. Losing that then loses the quorum.
+allowSharedHosts: false
+
+# Lets only the nodes reach the port on which they replicate.
+networkPolicy: true
+
+serviceMonitor:
+  enabled: false
+  labels: {}
+  # The certificate is from the cluster's own CA, which does not exist before the installation.
+  tlsConfig:
+    insecureSkipVerify: true
+
+resources:
+  requests: { cpu: 500m, memory: 512Mi }
+
+clusterDomain: cluster.local
+env: []
+volumes: []
+volumeMounts: []
+podAnnotations: {}
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+# An existing ServiceAccount, for access to a bucket with the workload's identity.
+serviceAccountName: ""

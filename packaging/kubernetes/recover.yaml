@@ -1,0 +1,22 @@
+# Runs `argosy recover` on the volume of a stopped node. Set the image and the claim. See "Kubernetes" in the manual.
+apiVersion: v1
+kind: Pod
+metadata:
+  name: argosy-recover
+spec:
+  restartPolicy: Never
+  enableServiceLinks: false
+  securityContext:
+    runAsNonRoot: true
+    seccompProfile: { type: RuntimeDefault }
+  containers:
+    - name: recover
+      image: IMAGE
+      args: [recover, --yes, --data, /var/lib/argosy/node]
+      securityContext:
+        allowPrivilegeEscalation: false
+        capabilities: { drop: [ALL] }
+      volumeMounts: [{ name: data, mountPath: /var/lib/argosy }]
+  volumes:
+    - name: data
+      persistentVolumeClaim: { claimName: CLAIM }
