@@ -101,11 +101,11 @@ fn curl_transfers_resumes_and_lists() {
 fn download_larger_than_the_socket_buffers_is_exact() {
     let shared = shared_cluster();
     let (account, service) = (Account::create(&shared), create_plain_service(&shared));
-    let (local, content) = (crate::support::temp_dir(), random_bytes(32, 24_000_001));
+    let (local, content) = (crate::support::temp_dir(), random_bytes(32, 48_000_001));
     std::fs::create_dir_all(&account.home).unwrap();
     std::fs::write(account.home.join("large"), &content).unwrap();
     let (path, remote) = (local.path().join("large"), url(&shared, &service, 0, "large"));
-    let args = ["--limit-rate", "20M", "-o", path.to_str().unwrap(), &remote];
+    let args = ["--limit-rate", "40M", "-o", path.to_str().unwrap(), &remote];
     process::run(curl(&account, &args), b"").assert_ok();
     assert!(std::fs::read(path).unwrap() == content);
 }

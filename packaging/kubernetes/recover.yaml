@@ -8,6 +8,8 @@ spec:
   enableServiceLinks: false
   securityContext:
     runAsNonRoot: true
+    fsGroup: 740
+    fsGroupChangePolicy: OnRootMismatch
     seccompProfile: { type: RuntimeDefault }
   containers:
     - name: recover

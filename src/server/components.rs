@@ -50,6 +50,8 @@ pub struct LocalState {
 /// The components of a running node. Clones share them.
 #[derive(Clone)]
 pub struct Components {
+    /// Why the file that this node applies by itself could not be applied.
+    pub apply_failure: watch::Sender<Option<String>>,
     pub node: NodeHandle,
     pub clocks: Clocks,
     pub drain: Arc<NodeDrain>,
@@ -152,6 +154,7 @@ impl Components {
             account_writer: Arc::new(node.clone()),
         })?;
         Ok(Self {
+            apply_failure: watch::Sender::default(),
             clocks: local.clocks,
             drain: local.drain,
             enforced: local.enforced,

@@ -21,6 +21,7 @@ impl Components {
             self.keyring.warnings(),
         ]
         .concat();
+        warnings.extend(self.apply_failure.borrow().clone());
         let (storages_revision, storages) = self.probes.reports();
         warnings.extend(storages.iter().filter_map(|(name, report)| {
             let endpoint = &report.object_store.as_ref().filter(|store| store.failed_over)?.endpoint;

@@ -186,6 +186,11 @@ impl Node {
         })
     }
 
+    /// Returns the access to the cluster, and where to report that a file could not be applied, for `argosy status`.
+    pub fn apply_context(&self) -> (NodeHandle, watch::Sender<Option<String>>) {
+        (self.components.node.clone(), self.components.apply_failure.clone())
+    }
+
     /// Resolves with the reason when the node cannot continue and must stop.
     pub async fn failed(&self) -> String {
         self.cluster.failed().await

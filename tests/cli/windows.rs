@@ -171,7 +171,7 @@ fn administers_a_cluster() {
         ("audit export exported", "exported"),
         ("audit verify exported", "findings: 0"),
         ("file list", ""),
-        ("report accounts", "alice"),
+        ("report access", "alice"),
         ("history", "bob"),
         ("console", "https://"),
         ("completion powershell", "Register-ArgumentCompleter"),

@@ -27,7 +27,11 @@ fn write_objects(cluster: &Cluster, group: &str) {
 fn start(cluster: &Cluster, node: &Node, name: &str, secret: &str) {
     let secret_file = node.data_dir.with_extension("secret");
     std::fs::write(&secret_file, secret).unwrap();
-    let peers = cluster.nodes.iter().map(|node| node.socket_addr(PEER_PORT).to_string());
+    let peers = cluster
+        .nodes
+        .iter()
+        .chain([node])
+        .map(|node| node.socket_addr(PEER_PORT).to_string());
     node.start_with(|command| {
         command
             .env("ARGOSY_BOOTSTRAP", "auto")
@@ -111,6 +115,14 @@ fn empty_nodes_form_one_cluster_and_replace_themselves() {
 
     // The first node joins like any other, and does not apply the file again.
     cluster.cli(1, &["group", "delete", "first", "--yes"], b"").assert_ok();
+    for line in [
+        "administrator create anna --role owner --password-stdin",
+        "settings set --approval-kind account",
+    ] {
+        cluster
+            .cli(1, &Vec::from_iter(line.split(' ')), b"a long enough phrase")
+            .assert_ok();
+    }
     lose(&nodes[0]);
     start_node(&cluster, 0);
     assert_eq!(wait_for_voters(&cluster), id);
@@ -123,6 +135,27 @@ fn empty_nodes_form_one_cluster_and_replace_themselves() {
     write_objects(&cluster, "second");
     wait_for_output(&cluster, &["group", "list"], "second", 1);
     wait_for_output(&cluster, &["group", "list"], "first", 0);
+
+    // Nor does a node that was down during a change.
+    let seen = |index: usize| std::fs::read(nodes[index].data_dir.join("applied-file.sha256")).unwrap_or_default();
+    let wait_until_seen = |index: usize, before: &[u8]| {
+        eventually("the new file", limits::START, || {
+            (seen(index) != before).then_some(()).ok_or(String::new())
+        });
+    };
+    eventually("the same file", limits::START, || {
+        (seen(0) == seen(2) && seen(1) == seen(2))
+            .then_some(())
+            .ok_or(String::new())
+    });
+    let before = seen(2);
+    nodes[2].stop();
+    write_objects(&cluster, "third");
+    (0..2).for_each(|index| wait_until_seen(index, &before));
+    cluster.cli(1, &["group", "delete", "third", "--yes"], b"").assert_ok();
+    start_node(&cluster, 2);
+    wait_until_seen(2, &before);
+    wait_for_output(&cluster, &["group", "list"], "third", 0);
 
     // Two empty nodes wait for an operator, whether or not the third answers.
     nodes[2].kill();

@@ -16,7 +16,7 @@ import tempfile
 import zipfile
 from pathlib import Path
 
-from common import REPOSITORY
+from workload import REPOSITORY
 
 BINARY, OUTPUT = map(Path, sys.argv[1:])
 TARGET = OUTPUT.parent

@@ -12,7 +12,7 @@ import sys
 from pathlib import Path
 
 import kubernetes
-from common import PASSWORD, REPOSITORY, Load, eventually, objects, run, stage, wait_for_cluster
+from workload import PASSWORD, REPOSITORY, Load, eventually, objects, run, stage, wait_for_cluster
 
 ARTIFACTS, TOOLS, WORK = map(Path, sys.argv[1:4])
 SERVICE_MONITORS = {
@@ -21,7 +21,7 @@ SERVICE_MONITORS = {
         {"name": "v1", "served": True, "storage": True, "schema": {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}}]},
 }
 VALUES = {
-    "image": {"repository": "localhost/argosy"}, "allowSharedHosts": True, "resources": {"requests": {"cpu": "100m"}},
+    "image": {"repository": "localhost/argosy"}, "allowSharedHosts": True, "resources": {"requests": {"cpu": "100m", "memory": "100Mi"}},
     "data": {"storageClass": ""}, "files": {"existingClaim": "files"}, "service": {"type": "ClusterIP"}, "serviceMonitor": {"enabled": True},
     "ftp": {"enabled": True, "type": "ClusterIP", "passivePorts": {"count": 5}, "spec": {"tls": {"certificates": ["ftp"]}}},
     "objects": [*objects("/srv/argosy"), {"kind": "certificate", "name": "ftp", "spec": {"self_signed": {"names": ["localhost"]}}}],
@@ -44,7 +44,7 @@ def add_volume(mode="ReadWriteOnce"):
     """Adds a volume with the owner and mode that a storage driver would give it."""
     name = f"volume-{os.urandom(4).hex()}"
     run("install", "-d", "-g", "740", "-m", "2770", WORK / name)
-    spec = {"capacity": {"storage": "20Gi"}, "accessModes": [mode], "hostPath": {"path": str(WORK / name)}}
+    spec = {"capacity": {"storage": "40Gi"}, "accessModes": [mode], "hostPath": {"path": str(WORK / name)}}
     kubectl("create -f -", input=json.dumps({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": name}, "spec": spec}))
     return WORK / name
 

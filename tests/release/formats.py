@@ -16,7 +16,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from common import PASSWORD, REPOSITORY, eventually, run
+from workload import PASSWORD, REPOSITORY, eventually, run
 
 ACTION, BINARY, ADDRESS, WORK = *sys.argv[1:4], Path(sys.argv[4])
 RECORDS, DATA, FILES = Path(__file__).parent / "formats", WORK / "data", WORK / "files"

@@ -5,7 +5,7 @@ import os
 import subprocess
 from pathlib import Path
 
-from common import eventually, run
+from workload import eventually, run
 
 HOST, PODS, SERVICES = "10.88.0.1", "10.88.0.0/24", "10.96.0.0/24"
 

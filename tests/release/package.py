@@ -10,7 +10,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from common import REPOSITORY, Load, eventually, objects, run, stage, wait_for_cluster
+from workload import REPOSITORY, Load, eventually, objects, run, stage, wait_for_cluster
 from machines import GATEWAY, Machine, Site, boot, run_isolated
 
 ARTIFACTS, TOOLS, WORK = map(Path, sys.argv[1:4])

@@ -60,7 +60,7 @@ pub struct DiscoverOptions {
     pub peer_address: PeerAddress,
     /// The address to listen on.
     pub peer_listen: SocketAddr,
-    /// The addresses of all nodes of the cluster, including this one, in any order. Without its own address, a node only joins.
+    /// The addresses of all nodes of the cluster, including this one, in any order.
     pub peers: Vec<PeerAddress>,
     /// A file in the data directory, which can be deleted once the node has been created.
     pub vote_file: PathBuf,
@@ -73,6 +73,12 @@ pub struct DiscoverOptions {
 /// Fails if the options are invalid, or the port or the file cannot be used.
 pub async fn discover(options: &DiscoverOptions, on_wait: impl Fn(&str)) -> Result<Decision, NodeError> {
     check_node_name(&options.name)?;
+    if !options.peers.contains(&options.peer_address) {
+        let address = &options.peer_address;
+        return Err(NodeError(format!(
+            "the list of peers must contain this node's peer address, {address}"
+        )));
+    }
     let mut peers = options.peers.clone();
     peers.sort_by_cached_key(ToString::to_string);
     peers.dedup();

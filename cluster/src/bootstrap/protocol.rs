@@ -121,7 +121,8 @@ impl Applicant {
                     problems.push(format!("{peer}: its own peer address is {address}"));
                 }
                 Ok(ReplyV1::Empty { peers, .. }) if peers != self.peers => {
-                    problems.push(format!("{peer}: it has a different list of peers"));
+                    let peers = Vec::from_iter(peers.iter().map(ToString::to_string)).join(",");
+                    problems.push(format!("{peer}: it has a different list of peers, {peers}"));
                 }
                 Ok(ReplyV1::Empty { disk, .. }) => voters.push((peer, disk)),
                 other => problems.push(describe(peer, other)),

@@ -51,7 +51,7 @@ enum ConnectError {
     NoResponse,
     #[error("the peer's key differs from the one in the membership")]
     CertificateMismatch,
-    #[error("it has a different bootstrap secret, or none")]
+    #[error("it is just starting, or has a different bootstrap secret or none")]
     OtherSecret,
     #[error("TLS: {0}")]
     Tls(#[source] std::io::Error),

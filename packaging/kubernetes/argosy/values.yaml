@@ -18,9 +18,9 @@ existingBootstrapSecret: ""
 # Objects in the format of `argosy apply`. They are applied when the cluster is created and whenever this list changes.
 objects: []
 
-# The volume of each node for its configuration and audit log. It must not be a network file system.
+# The volume of each node for its configuration and audit log. It must not be a network file system. See "Sizing" in the manual.
 data:
-  size: 20Gi
+  size: 40Gi
   storageClass: null
 
 # A ReadWriteMany claim to mount at /srv/argosy on all nodes. Leave it empty if the files are in a bucket.
@@ -67,7 +67,7 @@ serviceMonitor:
     insecureSkipVerify: true
 
 resources:
-  requests: { cpu: 500m, memory: 512Mi }
+  requests: { cpu: 500m, memory: 2Gi }
 
 clusterDomain: cluster.local
 env: []

@@ -1,65 +1,100 @@
-//! Applies the objects in `ARGOSY_APPLY_FILE` when the cluster is created, and whenever the file changes.
+//! Applies the objects in `ARGOSY_APPLY_FILE` once for each new content.
 //!
-//! A restart or a new node applies nothing, so that it cannot undo what an administrator has changed since.
+//! The cluster remembers what has been applied, so that a node that restarts or joins cannot undo what an administrator has
+//! changed since.
 
 use std::ffi::OsString;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use argosy_cli::error::CliError;
+use argosy_cli::error::Exit;
 use argosy_cli::sys;
+use argosy_model::catalog::OperationalOp;
+use argosy_node::NodeHandle;
+use argosy_server::Node;
 use argosy_util::crypto::sha256;
+use tokio::runtime::Handle;
 
 use crate::bootstrap::variable;
-use crate::limits::{APPLY_INTERVAL, MAX_APPLY_INTERVAL};
+use crate::limits::{APPLY_COMMIT_TIMEOUT, APPLY_INTERVAL, MAX_APPLY_INTERVAL};
 
-/// The file in the data directory that has the SHA-256 of the last content that needs no applying.
+/// The file in the data directory that has the SHA-256 of the last content that this node has dealt with.
 const HASH_FILE: &str = "applied-file.sha256";
 
-fn hash(file: &str) -> std::io::Result<String> {
-    std::fs::read(file).map(|content| hex::encode(sha256(&content)))
+struct AppliedFile {
+    path: String,
+    data: PathBuf,
+    node: NodeHandle,
+    runtime: Handle,
+    seen: Option<String>,
 }
 
-/// Notes whether the node that is being created in `data` is the first of its cluster, which alone applies the present content.
-pub fn prepare(data: &Path, is_first: bool) -> Result<(), CliError> {
-    if let Some(file) = variable("ARGOSY_APPLY_FILE") {
-        let unreadable = |error| CliError::usage(format!("failed to read ARGOSY_APPLY_FILE {file}")).with_source(error);
-        let hash = Some(hash(&file).map_err(unreadable)?).filter(|_| !is_first);
-        sys::write_file(&data.join(HASH_FILE), hash.unwrap_or_default().as_bytes(), 0o600)?;
-    }
-    Ok(())
-}
-
-/// Starts the thread that applies the file through the running node in `data`, if the variable is set.
-pub fn follow(data: &Path) {
-    let Some(file) = variable("ARGOSY_APPLY_FILE") else {
+/// Starts the thread that applies the file through `node`, whose data directory is `data`, if the variable is set.
+pub fn follow(data: &Path, node: &Node) {
+    let Some(path) = variable("ARGOSY_APPLY_FILE") else {
         return;
     };
-    let data = data.to_owned();
+    let (node, failure) = node.apply_context();
+    let mut file = AppliedFile {
+        path,
+        data: data.to_owned(),
+        node,
+        runtime: Handle::current(),
+        seen: std::fs::read_to_string(data.join(HASH_FILE)).ok(),
+    };
     std::thread::spawn(move || {
-        let mut applied = std::fs::read_to_string(data.join(HASH_FILE)).unwrap_or_default();
         let mut interval = APPLY_INTERVAL;
         loop {
-            interval = match apply_if_changed(&data, &file, &mut applied) {
-                Ok(()) => APPLY_INTERVAL,
-                Err(error) => {
-                    tracing::warn!(file, error, "failed to apply the file; will retry");
-                    (2 * interval).min(MAX_APPLY_INTERVAL)
-                }
-            };
+            let error = file.apply_if_changed().err();
+            interval = error.as_ref().map_or(APPLY_INTERVAL, |error| {
+                tracing::warn!(file = file.path, error, "failed to apply the file; will retry");
+                (2 * interval).min(MAX_APPLY_INTERVAL)
+            });
+            failure.send_replace(error.map(|error| format!("{} has not been applied: {error}", file.path)));
             std::thread::sleep(interval);
         }
     });
 }
 
-fn apply_if_changed(data: &Path, file: &str, applied: &mut String) -> Result<(), String> {
-    let hash = hash(file).map_err(|error| error.to_string())?;
-    if hash == *applied {
-        return Ok(());
+impl AppliedFile {
+    fn apply_if_changed(&mut self) -> Result<(), String> {
+        let content = std::fs::read(&self.path).map_err(|error| error.to_string())?;
+        let hash = hex::encode(sha256(&content));
+        if self.seen.as_ref() == Some(&hash) || content.trim_ascii() == b"[]" {
+            return Ok(());
+        }
+        let confirmed = self.runtime.block_on(self.node.linearize(APPLY_COMMIT_TIMEOUT));
+        confirmed.map_err(|error| error.to_string())?;
+        let applied = self.node.view().operational.applied_files.0.clone();
+        // A file that returns to an earlier content is a change. A new node may merely have an old copy.
+        let is_applied = applied.last() == Some(&hash) || (self.seen.is_none() && applied.contains(&hash));
+        if !is_applied {
+            self.apply()?;
+            let record = vec![OperationalOp::FileApplied(hash.clone())];
+            let recorded = self
+                .runtime
+                .block_on(self.node.commit_operations(record, APPLY_COMMIT_TIMEOUT));
+            recorded.map_err(|error| error.to_string())?;
+        }
+        let stored = sys::write_file(&self.data.join(HASH_FILE), hash.as_bytes(), 0o600);
+        self.seen = Some(hash);
+        stored.map_err(|error| error.to_string())
     }
-    let words = ["argosy", "apply", "--yes", "--file", file, "--data"];
-    match crate::execute(words.into_iter().map(OsString::from).chain([data.into()]).collect()) {
-        0 => *applied = hash,
-        exit => return Err(format!("`argosy apply` ended with exit code {exit}")),
+
+    fn apply(&self) -> Result<(), String> {
+        let words = [
+            "argosy",
+            "apply",
+            "--yes",
+            "--reason",
+            "ARGOSY_APPLY_FILE",
+            "--file",
+            &self.path,
+            "--data",
+        ];
+        let arguments = words.into_iter().map(OsString::from).chain([self.data.clone().into()]);
+        match crate::execute(arguments.collect()) {
+            exit if exit == 0 || exit == Exit::Pending as u8 => Ok(()),
+            _ => Err("`argosy apply` failed; see the node's log".to_owned()),
+        }
     }
-    sys::write_file(&data.join(HASH_FILE), applied.as_bytes(), 0o600).map_err(|error| error.to_string())
 }

@@ -1,15 +1,15 @@
 //! Lets `argosy serve` create its node from environment variables on the first start, as a container needs, and admit the
 //! empty nodes that have the bootstrap secret.
 
-use std::future::Future;
 use std::path::Path;
 use std::sync::Arc;
 
-use argosy_api::ProblemCode;
+use argosy_api::approval::{OVERRIDE_HEADER, REASON_HEADER};
 use argosy_api::cluster::{CreateJoinToken, JoinTokenOptions, RemoveNode};
+use argosy_api::{Operation, ProblemCode};
 use argosy_cli::client::Client;
 use argosy_cli::client::endpoint::Endpoint;
-use argosy_cli::error::{self, CliError};
+use argosy_cli::error::{self, CliError, Exit};
 use argosy_cli::{SOCKET_NAME, input, sys};
 use argosy_cluster::bootstrap::{Decision, DiscoverOptions, discover};
 use argosy_cluster::{Admission, BootstrapKey, NodeId, Passphrase};
@@ -18,11 +18,12 @@ use argosy_util::task::blocking;
 use clap::Parser;
 use futures_util::FutureExt;
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::oneshot;
 
 use super::init::{self, InitArgs};
 use super::join::{self, JoinArgs};
 use super::unlock::UnlockArgs;
-use crate::{Cli, Command, apply_file, limits};
+use crate::{Cli, Command, limits};
 
 /// Exists in the data directory while the node is being created, so that an interrupted attempt can be discarded.
 const CREATING_MARKER: &str = "creating";
@@ -115,7 +116,6 @@ impl Mode {
 
     fn create(&self, data: &Path, args: &InitArgs, passphrase: Option<&Passphrase>) -> Result<(), CliError> {
         let init = || {
-            apply_file::prepare(data, true)?;
             // The token is not printed, because the output of a container is a log.
             init::create(data, args, passphrase.cloned())?;
             eprintln!("Created a new cluster. For an API token, run `argosy api-token rotate first` on this node.");
@@ -127,7 +127,6 @@ impl Mode {
                 token_stdin: false,
                 learner,
             };
-            apply_file::prepare(data, false)?;
             join::create(data, &args, token, passphrase.cloned())?;
             eprintln!("Joined the cluster.");
             Ok::<_, CliError>(())
@@ -140,31 +139,26 @@ impl Mode {
             }
             Self::Auto(options) => options,
         };
-        let mut delay = std::time::Duration::ZERO;
         loop {
-            let decision = async {
-                tokio::time::sleep(delay).await;
-                let decision = discover(options, |reason| eprintln!("Waiting: {reason}")).await;
-                decision.map_err(CliError::other)
-            };
-            match sys::runtime()?.block_on(until_signal(decision))? {
+            let decision = discover(options, |reason| eprintln!("Waiting: {reason}"));
+            match sys::runtime()?.block_on(decision).map_err(CliError::other)? {
                 Decision::Init => return init(),
                 Decision::Join(token) => match join(&token, false) {
                     Err(error) if !config::is_unfinished(data) => eprintln!("Waiting: {}", error::format_chain(&error)),
                     result => return result,
                 },
             }
-            delay = limits::BOOTSTRAP_RETRY_DELAY;
+            std::thread::sleep(limits::BOOTSTRAP_RETRY_DELAY);
         }
     }
 }
 
-/// Creates a node in `data` if there is none and `ARGOSY_BOOTSTRAP` is set.
-pub fn create_node_if_missing(data: &Path, unlock: &UnlockArgs) -> Result<(), CliError> {
+/// Creates a node in `data` if there is none and `ARGOSY_BOOTSTRAP` is set. Drop the result once other code handles signals.
+pub fn create_node_if_missing(data: &Path, unlock: &UnlockArgs) -> Result<Option<oneshot::Sender<()>>, CliError> {
     let Some(mode) = variable("ARGOSY_BOOTSTRAP") else {
-        return Ok(());
+        return Ok(None);
     };
-    let marker = data.join(CREATING_MARKER);
+    let (marker, mut guard) = (data.join(CREATING_MARKER), None);
     if !init::is_node(data) {
         let args = node_arguments(&variable)?;
         let mode = Mode::new(&mode, data, &args)?;
@@ -177,26 +171,36 @@ pub fn create_node_if_missing(data: &Path, unlock: &UnlockArgs) -> Result<(), Cl
         }
         // Without the marker, the remains may be those of a working node, which must not tell its peers that it is empty.
         if config::is_unfinished(data) {
-            return args.node.prepare(data).map(drop);
+            return args.node.prepare(data).map(|_| None);
         }
         sys::write_file(&marker, b"", 0o600)?;
+        guard = Some(exit_on_signal()?);
         mode.create(data, &args, passphrase.as_ref())?;
     }
     for file in [marker, data.join(VOTE_FILE)] {
         let _ = std::fs::remove_file(file);
     }
-    Ok(())
+    Ok(guard)
 }
 
-/// Runs `work` unless a signal arrives first. The first process of a container ignores signals that it does not handle.
-async fn until_signal<T>(work: impl Future<Output = Result<T, CliError>>) -> Result<T, CliError> {
-    let mut terminate = signal(SignalKind::terminate()).map_err(CliError::other)?;
-    tokio::select! {
-        result = work => return result,
-        _ = terminate.recv() => {}
-        _ = tokio::signal::ctrl_c() => {}
-    }
-    Err(CliError::failed("stopped while waiting for the other nodes"))
+/// Ends the process on SIGTERM or SIGINT until the result is dropped. The first process of a container ignores signals that it
+/// does not handle, and the creation of a node can be interrupted at any point.
+fn exit_on_signal() -> Result<oneshot::Sender<()>, CliError> {
+    let ((guard, dropped), runtime) = (oneshot::channel(), sys::runtime()?);
+    let listen = |kind| runtime.block_on(async { signal(kind) }).map_err(CliError::other);
+    let (mut terminate, mut interrupt) = (listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?);
+    std::thread::spawn(move || {
+        runtime.block_on(async {
+            tokio::select! {
+                _ = dropped => return,
+                _ = terminate.recv() => {}
+                _ = interrupt.recv() => {}
+            }
+            eprintln!("error: stopped before the node had started");
+            std::process::exit(Exit::Failed as i32);
+        });
+    });
+    Ok(guard)
 }
 
 /// Returns how the node in `data` admits empty nodes, if it has a bootstrap secret.
@@ -223,15 +227,28 @@ pub fn admission(data: &Path) -> Result<Option<Admission>, CliError> {
 
 /// Does what an administrator would, so that the events are recorded and the secrets are sealed with a new key.
 async fn admit(client: &Client, former: Option<NodeId>) -> Result<String, CliError> {
+    let ttl = Some(limits::BOOTSTRAP_TOKEN_TTL);
+    let options = JoinTokenOptions { ttl };
+    // The token comes first, so that no node is removed for one that cannot join.
+    let token = call_without_approval(client, CreateJoinToken { options }).await?.token;
     if let Some(former) = former
-        && let Err(error) = client.call(RemoveNode { id: former.to_string() }).await
+        && let Err(error) = call_without_approval(client, RemoveNode { id: former.to_string() }).await
         && error.code != Some(ProblemCode::NotFound)
     {
         return Err(error);
     }
-    let ttl = Some(limits::BOOTSTRAP_TOKEN_TTL);
-    let options = JoinTokenOptions { ttl };
-    Ok(client.call(CreateJoinToken { options }).await?.value.token)
+    Ok(token)
+}
+
+/// Root on this node has allowed the change by providing the secret. If it needs approval, the override is recorded and reported.
+async fn call_without_approval<O: Operation>(client: &Client, operation: O) -> Result<O::Response, CliError> {
+    let mut request = operation.to_request();
+    let reason = argosy_util::percent::encode("an empty node has the bootstrap secret");
+    let headers = [(REASON_HEADER, reason), (OVERRIDE_HEADER, true.to_string())];
+    request
+        .headers
+        .extend(headers.map(|(name, value)| (name.to_owned(), value)));
+    Ok(client.request(request, O::decode_response).await?.value)
 }
 
 #[cfg(test)]

@@ -7,6 +7,8 @@ use argosy_model::units::TimeSpan;
 /// Interval at which a node reads `ARGOSY_APPLY_FILE`, and the longest interval after failures to apply it.
 pub const APPLY_INTERVAL: Duration = Duration::from_secs(1);
 pub const MAX_APPLY_INTERVAL: Duration = Duration::from_secs(60);
+/// Timeout for reading or recording which files the cluster has applied.
+pub const APPLY_COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay before an empty node asks its peers again after it has failed to join.
 pub const BOOTSTRAP_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Lifetime of a join token for a node that has the bootstrap secret.

@@ -30,7 +30,7 @@ pub enum ServeError {
 /// SIGTERM or SIGINT starts a graceful shutdown. A second signal skips the rest of the shutdown delay, which gives load
 /// balancers time to notice.
 pub fn run(data: &Path, unlock: &UnlockArgs) -> Result<(), Box<dyn Error>> {
-    bootstrap::create_node_if_missing(data, unlock)?;
+    let exit_on_signal = bootstrap::create_node_if_missing(data, unlock)?;
     let admission = bootstrap::admission(data)?;
     let config = NodeConfig::load(data, &|key| std::env::var(key).ok())?;
     log_to_stderr(&config.log_filter, config.log_format)?;
@@ -40,10 +40,11 @@ pub fn run(data: &Path, unlock: &UnlockArgs) -> Result<(), Box<dyn Error>> {
     let result: Result<(), Box<dyn Error>> = runtime.block_on(async {
         let mut terminate = signal(SignalKind::terminate()).map_err(ServeError::Signal)?;
         let mut interrupt = signal(SignalKind::interrupt()).map_err(ServeError::Signal)?;
+        drop(exit_on_signal);
         let node = Node::start(config, passphrase, admission).await?;
         // Readiness for clients is not awaited: a drained node, or the first node after an outage, must start too.
         notify_systemd(NotifyState::Ready);
-        apply_file::follow(data);
+        apply_file::follow(data, &node);
         let reason = tokio::select! {
             _ = terminate.recv() => Ok("SIGTERM"),
             _ = interrupt.recv() => Ok("SIGINT"),

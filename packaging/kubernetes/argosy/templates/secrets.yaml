@@ -12,6 +12,9 @@ data:
 {{- end }}
 {{- $objects := .Values.objects }}
 {{- if .Values.ftp.enabled }}
+{{- if and (ne .Values.ftp.spec.kind "ftp") (not .Values.ftp.spec.tls) }}
+{{- fail "FTPS needs a certificate: add one to objects, and name it in ftp.spec.tls.certificates" }}
+{{- end }}
 {{- $ports := .Values.ftp.passivePorts }}
 {{- $nodes := dict }}
 {{- range $index, $address := .Values.ftp.passiveAddresses }}

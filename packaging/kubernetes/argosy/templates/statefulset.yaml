@@ -69,7 +69,7 @@ spec:
             - { name: ARGOSY_PEER_ADDRESS, value: "$(ARGOSY_NAME){{ include "argosy.peerSuffix" . }}" }
             # The root of the volume belongs to root.
             - { name: ARGOSY_DATA, value: /var/lib/argosy/node }
-            - { name: ARGOSY_ADMIN_NAMES, value: "{{ $name }}-admin.{{ .Release.Namespace }}.svc" }
+            - { name: ARGOSY_ADMIN_NAMES, value: "{{ $name }}-admin,{{ $name }}-admin.{{ .Release.Namespace }}.svc" }
             - { name: ARGOSY_BOOTSTRAP, value: auto }
             - { name: ARGOSY_BOOTSTRAP_PEERS, value: {{ join "," $peers | quote }} }
             - { name: ARGOSY_BOOTSTRAP_SECRET_FILE, value: /etc/argosy/secret }

@@ -40,7 +40,7 @@ fn failed<E: std::error::Error + Send + Sync + 'static>(action: &str) -> impl Fn
     }
 }
 
-fn manager() -> Result<ServiceManager, CliError> {
+fn connect() -> Result<ServiceManager, CliError> {
     let access = ServiceManagerAccess::CONNECT | ServiceManagerAccess::CREATE_SERVICE;
     ServiceManager::local_computer(None::<&str>, access).map_err(failed("manage services"))
 }
@@ -104,7 +104,7 @@ pub fn install(global: &GlobalArgs, filter: EventFilter) -> Result<(), CliError>
     let (servers, trust, token) = global.service_target()?;
     let client = remote_client(&servers, &trust, token.clone())?;
     crate::block_on(check_token(&client))?;
-    let (manager, dir, program) = (manager()?, state_dir()?, program_path()?);
+    let (manager, dir, program) = (connect()?, state_dir()?, program_path()?);
     sys::create_private_dir(&dir)?;
     // The service must also get the events between now and its first connection.
     let mut cursor = Cursor::open(Some(dir.join(CURSOR_FILE)))?;
@@ -214,7 +214,7 @@ fn configure(
 
 /// Removes the service and its files. The event source stays, because Event Viewer needs it to show earlier entries.
 pub fn uninstall(global: &GlobalArgs) -> Result<(), CliError> {
-    let service = stop(&manager()?)?;
+    let service = stop(&connect()?)?;
     service
         .iter()
         .try_for_each(Service::delete)

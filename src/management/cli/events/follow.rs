@@ -33,7 +33,7 @@ pub async fn follow(
         }
         .to_request()
     };
-    let (mut warned, mut delay) = (Vec::new(), FIRST_SWITCH_DELAY);
+    let (mut warned, mut attempts) = (Vec::new(), 1);
     loop {
         let (mut complete_at, mut switches) = (Instant::now(), false);
         let on_event = |name: &str, data: &Value| {
@@ -49,9 +49,10 @@ pub async fn follow(
                 ));
             }
             if status.missing.is_empty() {
-                (complete_at, delay) = (Instant::now(), FIRST_SWITCH_DELAY);
+                (complete_at, attempts) = (Instant::now(), 1);
             }
             // Either this node is cut off, or another one is down and no server has its events.
+            let delay = argosy_util::backoff::delay(FIRST_SWITCH_DELAY, MAX_SWITCH_DELAY, attempts);
             switches = client.has_fallback() && complete_at.elapsed() >= delay;
             Ok(write(None)? && !switches)
         };
@@ -60,6 +61,6 @@ pub async fn follow(
         if !switches {
             return Ok(());
         }
-        delay = (delay * 2).min(MAX_SWITCH_DELAY);
+        attempts += 1;
     }
 }

@@ -41,6 +41,8 @@ pub const MAX_LINGERING_CONNECTIONS: usize = 16;
 pub const TRANSFER_CHUNK_BYTES: usize = 256 * 1024;
 /// Maximum number of bytes for one sendfile(2). The account's rights are checked before each.
 pub const SENDFILE_BYTES: usize = 4 * 1024 * 1024;
+/// Number of bytes at the end of a file for which it is not used. It exceeds the default buffers of both sockets together.
+pub const MIN_COPIED_TAIL_BYTES: u64 = 16 * 1024 * 1024;
 /// Size of the ordinary write that waits for room in the socket between two such calls.
 pub const SENDFILE_WAIT_BYTES: usize = 4096;
 /// Initial size of a TLS data connection's read buffer.

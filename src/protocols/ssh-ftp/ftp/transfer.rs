@@ -25,7 +25,7 @@ use super::data::stream::{DataStream, TransferProgress};
 use super::data::{self, DataEndpoint, DataTls, Direction, PendingConnection};
 use super::limits::{
     DATA_CLOSE_TIMEOUT, EARLY_WRITE_BYTES, EARLY_WRITE_DELAY, MAX_UNIQUE_NAME_ATTEMPTS, MAX_WRITE_BEHIND_BYTES,
-    READ_AHEAD_CHUNKS, SENDFILE_BYTES, SENDFILE_WAIT_BYTES, TRANSFER_CHUNK_BYTES,
+    MIN_COPIED_TAIL_BYTES, READ_AHEAD_CHUNKS, SENDFILE_BYTES, SENDFILE_WAIT_BYTES, TRANSFER_CHUNK_BYTES,
 };
 use super::listing::{ListFormat, ListingReader};
 use super::state::{Transfer, TransferKind};
@@ -471,12 +471,17 @@ async fn send_without_copying(
     size: u64,
 ) -> Result<u64, TransferError> {
     let mut offset = task.transfer.offset;
-    let has_more = |offset: u64| size.saturating_sub(offset) > TRANSFER_CHUNK_BYTES as u64;
-    let is_eligible = has_more(offset) && !task.transfer.ascii && stream.tls().is_none();
+    let is_eligible = size - offset > MIN_COPIED_TAIL_BYTES && !task.transfer.ascii && stream.tls().is_none();
     let socket = (*stream.transport_mut()).as_ref().direct().filter(|_| is_eligible);
     // The storage's thread may outlive a cancelled transfer, so it needs a descriptor of its own.
     let Some(socket) = socket.and_then(|socket| socket.as_fd().try_clone_to_owned().ok().map(Arc::new)) else {
         return Ok(offset);
+    };
+    // The socket refers to the file's pages, so a change to the file would alter what has not left yet. The end is therefore
+    // copied, and pushes those pages out before the download counts as complete.
+    let has_more = |offset: u64| {
+        let buffer = rustix::net::sockopt::socket_send_buffer_size(&*socket).unwrap_or_default() as u64;
+        size.saturating_sub(offset) > MIN_COPIED_TAIL_BYTES.max(2 * buffer) + SENDFILE_BYTES as u64
     };
     while has_more(offset)
         && let Some(sent) = file.send_to(&socket, offset, SENDFILE_BYTES).await

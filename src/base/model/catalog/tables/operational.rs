@@ -5,6 +5,7 @@
 //! only on disk.
 
 use std::fmt;
+use std::sync::Arc;
 
 use argosy_state_machine::{Change, CodecError, NodeId};
 use serde::{Deserialize, Serialize};
@@ -91,6 +92,27 @@ impl Row for Pause {
     const PREFIX: &str = "jobs-paused";
 }
 
+/// The SHA-256 of the latest files that nodes have applied by themselves, in hexadecimal. The newest is last.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AppliedFiles(pub Arc<Vec<String>>);
+
+impl AppliedFiles {
+    const MAX_LENGTH: usize = 100;
+
+    fn add(&mut self, hash: &str) -> Change {
+        let hashes = Arc::make_mut(&mut self.0);
+        hashes.retain(|known| known != hash);
+        hashes.push(hash.to_owned());
+        hashes.drain(..hashes.len().saturating_sub(Self::MAX_LENGTH));
+        Self::change(&(), Some(self))
+    }
+}
+
+impl Row for AppliedFiles {
+    type Key = ();
+    const PREFIX: &str = "applied-files";
+}
+
 /// The part of the operational state that is in memory. Cloning is cheap.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct OperationalState {
@@ -114,6 +136,8 @@ pub struct OperationalState {
     pub migrations: Table<Migration>,
     /// The recent AS2 messages.
     pub as2_messages: As2Messages,
+    /// The files that nodes have applied by themselves.
+    pub applied_files: AppliedFiles,
 }
 
 /// A change to the operational state. Each `token` must be the lease's current one, or the transaction is rejected.
@@ -168,6 +192,8 @@ pub enum OperationalOp {
     DestroyKey(Name),
     /// Changes the state of an AS2 message.
     As2(Box<As2Op>),
+    /// Records that a node has applied the file with this SHA-256.
+    FileApplied(String),
 }
 
 impl OperationalOp {
@@ -261,6 +287,7 @@ impl OperationalState {
                 changes.extend(self.migrations.apply(storage, change, revision, at))
             }
             OperationalOp::DestroyKey(_) => {}
+            OperationalOp::FileApplied(hash) => changes.push(self.applied_files.add(hash)),
             OperationalOp::As2(change) => self.as2_messages.apply(change, revision, at, changes)?,
             OperationalOp::Claim(change) => self.claims.apply(change, at, changes),
             OperationalOp::Share(change) => self.shares.apply(change, at, changes)?,
@@ -271,6 +298,10 @@ impl OperationalState {
 
     /// Loads a stored row. Returns `false` if the row is not part of the operational state.
     pub(crate) fn restore(&mut self, key: &[u8], row: &[u8]) -> Result<bool, CodecError> {
+        if let Some(((), files)) = AppliedFiles::decode(key, row)? {
+            self.applied_files = files;
+            return Ok(true);
+        }
         if let Some(((), pause)) = Pause::decode(key, row)? {
             self.pause = Some(pause);
             return Ok(true);

@@ -147,6 +147,7 @@ mod tests {
         check::<handler_cursors::DeadLetter>((name(), "j/1".to_owned()), b"delivery/a/j/1");
         check::<operational::LeaseRecord>(JobId::new("backup", &name()), b"lease/backup/a");
         check::<operational::Pause>((), b"jobs-paused");
+        check::<operational::AppliedFiles>((), b"applied-files");
         check::<shares::Share>(name(), b"share/a");
         check::<totp_usage::TotpUsage>(name(), b"totp-usage/a");
         check::<LastUse>(name(), b"last-used/a");

@@ -1,4 +1,4 @@
-"""What the tests of releases share."""
+"""The objects and the client load with which releases are tested."""
 
 import json
 import os
