@@ -7,11 +7,10 @@ License: MIT OR Apache-2.0
 Requires(pre): shadow-utils
 Recommends: ca-certificates
 
-# The binary is packaged as it is, and the payload must be readable on RHEL 8.
+# The binary is packaged as it is.
 %global __os_install_post %{nil}
 %global debug_package %{nil}
 %global _build_id_links none
-%global _binary_payload w6.xzdio
 
 %description
 Argosy serves files over SFTP, SCP, FTP, FTPS, HTTP, HTTPS and WebDAV. Its

@@ -11,7 +11,7 @@ image:
 # 1, 3, 5 or 7. Before you lower it, read the manual.
 replicas: 3
 
-# The name of a Secret whose key `secret` has at least 32 random characters. Whoever reads it can join the cluster and
+# The name of a Secret whose key `secret` has at least 32 random characters. Anyone who reads it can join the cluster and
 # obtain its keys. If empty, the chart generates one; that needs `helm install`, and does not work with `helm template`.
 existingBootstrapSecret: ""
 
