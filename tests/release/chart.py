@@ -88,8 +88,8 @@ def recover(cluster):
     kubectl("wait --for=jsonpath={.status.phase}=Succeeded pod/argosy-recover --timeout=100s")
     kubectl("delete pod argosy-recover")
     kubectl("scale statefulset argosy --replicas 3")
+    eventually("the jobs to resume", lambda: on(0)("job resume"), 300)
     wait_for_pods(cluster=cluster)
-    on(0)("job resume")
 
 
 def test():

@@ -80,7 +80,7 @@ def upgrade(nodes, level):
     stage("roll one node back")
     assert install(first, CURRENT)["feature_level"] == level
     on(first)(f"node transfer-leader {first.name}")
-    on(first)("group set new --max-file-size 1GiB")
+    on(first)("group set new --max-upload-size 1GiB")
     assert "findings: 0" in on(first)("audit verify")
 
     stage("finish the upgrade")
