@@ -209,7 +209,7 @@ fn login_grace_closes_trickling_connection() {
 fn closes_idle_session_after_timeout() {
     let shared = shared_cluster();
     let port = SFTP_PORT + 121;
-    put_service(&shared, "idle", port, json!({"idle": "2s", "keepalive": "0s"}));
+    put_service(&shared, "idle", port, json!({"idle_timeout": "2s", "keepalive": "0s"}));
     let account = Account::create(&shared);
     let mut login = Login::new(&shared, &account, 2);
     login.server.set_port(port);
@@ -226,7 +226,7 @@ fn closes_idle_session_after_timeout() {
 fn closes_session_that_ignores_keepalives_after_idle_timeout() {
     let shared = shared_cluster();
     let port = SFTP_PORT + 122;
-    put_service(&shared, "alive", port, json!({"keepalive": "1s", "idle": "7s"}));
+    put_service(&shared, "alive", port, json!({"keepalive": "1s", "idle_timeout": "7s"}));
     let account = Account::create(&shared);
     let mut login = Login::new(&shared, &account, 0);
     login.server.set_port(port);

@@ -120,7 +120,7 @@ fn current_hour() -> u64 {
 fn allowed_hours(start: u64, length: u64) -> Value {
     // The end of the day is written as 24:00.
     let (from, to) = (start % 24, (start + length - 1) % 24 + 1);
-    json!({"hours": [{"from": format!("{from:02}:00"), "to": format!("{to:02}:00"), "zone": "UTC"}]})
+    json!({"hours": [{"from": format!("{from:02}:00"), "to": format!("{to:02}:00"), "time_zone": "UTC"}]})
 }
 
 #[test]

@@ -60,7 +60,7 @@ fn partner_accepts_an_invitation_to_a_branded_portal() {
     let mut fixture = BrowserFixture::new(&cluster, "https", 0);
     fixture
         .service
-        .update(&json!({"http": {"portal_logo": LOGO, "portal_color": "#f5a300"}}));
+        .update(&json!({"http": {"brand_logo": LOGO, "brand_color": "#f5a300"}}));
     let balancer_port: u16 = fixture.url("").rsplit(':').next().unwrap().parse().unwrap();
     fixture.service.update(&json!({"public_port": balancer_port}));
     let mut home = fixture.account.spec["home"].clone();

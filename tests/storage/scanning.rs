@@ -310,10 +310,11 @@ fn slow_script_outlasts_idle_timeouts() {
     );
     assert_contains(&site.put("scp", b"bad").assert_failed().stderr, "could not be scanned");
 
-    site.sftp.update(&json!({"idle": "3s"}));
+    site.sftp.update(&json!({"idle_timeout": "3s"}));
     site.ftp
-        .update(&json!({"idle": "3s", "ftp": {"passive_ports": "23000-23999", "data_idle": "3s"}}));
-    site.http.update(&json!({"idle": "3s", "http": {"body_idle": "3s"}}));
+        .update(&json!({"idle_timeout": "3s", "ftp": {"passive_ports": "23000-23999", "data_idle_timeout": "3s"}}));
+    site.http
+        .update(&json!({"idle_timeout": "3s", "http": {"body_idle_timeout": "3s"}}));
     let site = &site;
     std::thread::scope(|scope| {
         for client in CLIENTS {

@@ -258,8 +258,8 @@ fn https_sets_hsts_and_rejects_cross_origin_writes() {
             401
         );
     }
-    // Every node shows the new portal name immediately.
-    service.update(&json!({"http": {"portal_name": "Smith & Sons"}}));
+    // Every node shows the new brand name immediately.
+    service.update(&json!({"http": {"brand_name": "Smith & Sons"}}));
     for node in 0..shared.nodes.len() {
         let url = format!("https://{}/sign-in", host(node));
         let (status, response) = curl_response(&[url.as_str()]);

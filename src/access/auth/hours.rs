@@ -28,7 +28,7 @@ pub(super) fn check(hours: &[Hours], now: UnixMillis) -> Result<(), HoursError> 
     }
     let mut error = HoursError::Outside;
     for hours in hours {
-        match local_day_and_minute(&hours.zone, now) {
+        match local_day_and_minute(&hours.time_zone, now) {
             Ok((day, minute)) if contains(hours, day, minute) => return Ok(()),
             Ok(_) => {}
             Err(reason) => error = reason,
@@ -67,7 +67,7 @@ mod tests {
             days,
             from_minute: from_hour * 60,
             to_minute: to_hour * 60,
-            zone: zone.to_owned(),
+            time_zone: zone.to_owned(),
         };
         const MONDAY: u8 = 1;
         const SUNDAY: u8 = 1 << 6;

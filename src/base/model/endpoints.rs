@@ -81,7 +81,7 @@ pub fn for_account(view: &View, account: &Name, groups: &[Name], fallback_host: 
                     true => ("Web client", "WebDAV"),
                     false => ("Web client (not encrypted)", "WebDAV (not encrypted)"),
                 };
-                if spec.http.file_manager {
+                if spec.http.web_client {
                     add(web, "/");
                 }
                 if spec.http.webdav {
@@ -97,7 +97,7 @@ pub fn for_account(view: &View, account: &Name, groups: &[Name], fallback_host: 
 pub fn web_service<'a>(view: &'a View, account: &'a Name, groups: &'a [Name]) -> Option<&'a Service> {
     let services = services(view, account, groups).map(|object| &object.spec);
     services
-        .filter(|service| matches!(service.kind, ServiceKind::Http | ServiceKind::Https) && service.http.file_manager)
+        .filter(|service| matches!(service.kind, ServiceKind::Http | ServiceKind::Https) && service.http.web_client)
         .min_by_key(|service| !service.kind.is_tls())
 }
 

@@ -225,3 +225,37 @@ fn recorded_message_cannot_be_used_to_probe_decryption() {
     unpacker.unpack(with(&[real, &probe])).unwrap();
     assert_eq!(failure(&unpacker, with(&[&probe, real])), Failure::Decryption);
 }
+
+/// The first byte selects a valid message that the rest damages. With any other first byte, the input is a message.
+#[test]
+fn fuzz_as2() {
+    let valid = [
+        pack(b"content", As2Compression::None, false),
+        pack(b"content", As2Compression::None, true),
+        pack(b"content", As2Compression::BeforeSigning, false),
+        pack(b"content", As2Compression::AfterSigning, false),
+    ];
+    let (strict, mut lenient) = (unpacker(&[0], 1 << 20), unpacker(&[0], 1 << 20));
+    (lenient.requires_signature, lenient.trust.allows_weak) = (false, true);
+    argosy_fuzz::run("as2", |input| {
+        let original = input.first().and_then(|index| valid.get(usize::from(*index)));
+        let raw = original.map_or(input.to_vec(), |valid| {
+            argosy_fuzz::edit(&bytes(&valid.raw), &input[1..])
+        });
+        let Ok(entity) = Entity::parse(raw.into()) else { return };
+        let unpacker = if original.is_some() { &strict } else { &lenient };
+        let message = match unpacker.unpack(entity.clone()) {
+            Ok(message) => message,
+            Err(error) => return assert!(matches!(error, Error::Refused(..)), "{error}"),
+        };
+        if message.is_receipt() {
+            let _ = receipt::Receipt::parse(&entity, &message, &unpacker.spool).map(|receipt| receipt.is_positive());
+        } else if original.is_some() {
+            assert_eq!(bytes(&message.entity.body), b"content");
+        }
+        let _ = message.entity.decoded(&unpacker.spool);
+        let name = message.entity.headers.parameter("content-disposition", "filename");
+        let name = safe_name(&name.unwrap_or_default());
+        assert!(!name.starts_with('.') && !name.contains(['/', '\\']) && !name.contains(char::is_control));
+    });
+}

@@ -7,3 +7,6 @@ pub mod ftp;
 pub mod scp;
 pub mod sftp;
 pub mod ssh;
+
+#[cfg(test)]
+mod tests;

@@ -237,8 +237,8 @@ async fn serve_requests(
         http_service,
     );
     let mut serving = std::pin::pin!(serving);
-    let idle = spec.idle.non_zero();
-    let stall = spec.http.body_idle.0;
+    let idle = spec.idle_timeout.non_zero();
+    let stall = spec.http.body_idle_timeout.0;
     let mut watchdog = Watchdog::new(Instant::now());
     let login_deadline = || state.extend_login(*connection.login_deadline.lock());
     let mut shutting_down = false;
@@ -295,7 +295,7 @@ fn builder(spec: &Service) -> auto::Builder<TokioExecutor> {
     let header_timeout = spec.http.header_timeout.0;
     // Ping replies count as traffic, so with a shorter interval no peer would ever appear idle or stalled. The timeout
     // is equally long because a slow peer replies only after reading everything sent before the ping.
-    let keep_alive = spec.idle.max(spec.http.body_idle).0 * 2;
+    let keep_alive = spec.idle_timeout.max(spec.http.body_idle_timeout).0 * 2;
     // Do not enable `pipeline_flush`: it makes hyper buffer an entire response body, however slowly the peer reads.
     builder
         .http1()
@@ -431,12 +431,12 @@ async fn route(connection: &Arc<Connection>, http: &HttpSettings, head: &Parts, 
     {
         return as2::handle(connection, endpoint, head, body).boxed().await;
     } else if path.strip_prefix(files::PREFIX).is_some_and(is_segment_boundary) {
-        // The file manager uses the file API even when the API is disabled for other clients.
-        if http.file_api || (http.file_manager && web_session::uses_cookie(connection, &head.headers)) {
+        // The web client uses the file API even when the API is disabled for other clients.
+        if http.file_api || (http.web_client && web_session::uses_cookie(connection, &head.headers)) {
             return files::handle(connection, head, body).await;
         }
     } else if path.strip_prefix(account_api::PREFIX).is_some_and(is_segment_boundary) {
-        if http.file_api || http.webdav || http.file_manager {
+        if http.file_api || http.webdav || http.web_client {
             return account_api::api::handle(connection, head, body).boxed().await;
         }
     } else if http.webdav && path.strip_prefix(dav::PREFIX).is_some_and(is_segment_boundary) {
@@ -445,9 +445,9 @@ async fn route(connection: &Arc<Connection>, http: &HttpSettings, head: &Parts, 
         return dav::options();
     } else if http.webdav && head.method.as_str() == "PROPFIND" && path == "/" {
         return dav::handle_server_root(connection, head, body).boxed().await;
-    } else if let Some(rest) = path.strip_prefix(pages::shared::PREFIX).filter(|_| http.file_manager) {
+    } else if let Some(rest) = path.strip_prefix(pages::shared::PREFIX).filter(|_| http.web_client) {
         return pages::shared::handle(connection, head, body, rest).boxed().await;
-    } else if http.file_manager {
+    } else if http.web_client {
         return pages::handle(connection, head, body).boxed().await;
     }
     response::problem(StatusCode::NOT_FOUND, "not-found", "no resource exists at this path")

@@ -77,7 +77,7 @@ impl WebSession {
             .external
             .as_ref()
             .map_or(now, |identity| identity.checked_at.min(now));
-        let seconds = connection.http_settings().web_session.signed_millis() / 1000;
+        let seconds = connection.http_settings().web_session_lifetime.signed_millis() / 1000;
         let mut session = Self {
             id: u128::from_le_bytes(id),
             account: principal.account.clone(),
@@ -318,7 +318,7 @@ fn open_cookie<'a>(connection: &Connection, headers: &'a HeaderMap) -> Result<(W
     let sealed = cookie(connection, headers).ok_or(RequestAuthError::NoCredentials)?;
     let (service, node) = (&connection.service, &connection.service.node);
     let web = WebSession::open(sealed, &node.secret, &service.name).ok_or(RequestAuthError::SessionExpired)?;
-    let seconds = u32::try_from(connection.http_settings().web_session.0.as_secs()).unwrap_or(u32::MAX);
+    let seconds = u32::try_from(connection.http_settings().web_session_lifetime.0.as_secs()).unwrap_or(u32::MAX);
     if web.is_expired(seconds, node.clock.now()) || node.sign_outs.is_signed_out(web.id) {
         if let Some(guard) = service.sessions.get(&cookie_cache_key(connection, sealed)) {
             guard.session().close(CloseReason::SignedOut);

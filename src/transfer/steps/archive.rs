@@ -244,6 +244,19 @@ mod tests {
         changed
     }
 
+    /// Nothing leads out of the destination or exceeds the limits, and a damaged archive is not taken for a storage failure.
+    #[test]
+    fn fuzz_zip() {
+        argosy_fuzz::run("zip", |input| {
+            let files = unzip(input).unwrap_or_default();
+            assert!(files.iter().map(|(_, content)| content.len() as u64).sum::<u64>() <= LIMITS.max_size);
+            for (name, _) in files {
+                let is_safe = |component| !["", ".", ".."].contains(&component);
+                assert!(name.split('/').all(is_safe) && !name.contains(['\\', '\0']), "{name:?}");
+            }
+        });
+    }
+
     #[test]
     fn names_are_normalized_or_rejected() {
         for (name, expected) in [("./a/b.txt", "a/b.txt"), ("a\\b", "a/b"), ("10:30 ü", "10:30 ü")] {

@@ -82,7 +82,7 @@ fn hours_excluding_now() -> Vec<Hours> {
         days: 0x7f,
         from_minute: 60,
         to_minute: 120,
-        zone: "UTC".to_owned(),
+        time_zone: "UTC".to_owned(),
     }]
 }
 

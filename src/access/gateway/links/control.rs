@@ -328,6 +328,46 @@ fn is_possible_client(address: IpAddr, is_local: bool) -> bool {
 mod tests {
     use super::*;
 
+    /// Returns the messages at the start of `stream`, each of which must survive being sent again.
+    fn receive_all<T: serde::Serialize + serde::de::DeserializeOwned>(mut stream: &[u8]) -> Vec<T> {
+        use futures_util::FutureExt;
+        let receive = |stream: &mut &[u8]| {
+            wire::receive::<T>(stream, MAX_GATEWAY_MESSAGE_BYTES)
+                .now_or_never()
+                .unwrap()
+        };
+        let messages = Vec::from_iter(std::iter::from_fn(|| receive(&mut stream).ok()));
+        for message in &messages {
+            let mut sent = Vec::new();
+            wire::send(&mut sent, message).now_or_never().unwrap().unwrap();
+            receive(&mut &sent[..]).unwrap();
+        }
+        messages
+    }
+
+    /// The input is read as the messages of either side of a tunnel.
+    #[test]
+    fn fuzz_gateway() {
+        argosy_fuzz::run("gateway", |input| {
+            let stream = argosy_fuzz::frames(input);
+            receive_all::<Request>(&stream);
+            receive_all::<Hello>(&stream);
+            receive_all::<wire::Connected>(&stream);
+            receive_all::<FromNode>(&stream);
+            for message in receive_all(&stream) {
+                if let FromGateway::Report(claims) = message {
+                    let GatewayClaims { version, failures, .. } = shortened(claims);
+                    assert!(
+                        !failures
+                            .values()
+                            .chain([&version])
+                            .any(|text| text.contains(char::is_control))
+                    );
+                }
+            }
+        });
+    }
+
     #[test]
     fn remote_gateway_cannot_claim_loopback() {
         for (address, remote, local) in [

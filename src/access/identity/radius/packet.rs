@@ -165,6 +165,21 @@ mod tests {
         packet
     }
 
+    /// The input is a datagram from anyone, and also the attributes of a response from the server.
+    #[test]
+    fn fuzz_radius() {
+        let request = Request::new(b"secret", b"password", &[]).unwrap();
+        argosy_fuzz::run("radius", |input| {
+            assert_eq!(request.verify(b"secret", input), None);
+            let attributes = &input[..input.len().min(200)];
+            for signs in [false, true] {
+                if let Some(response) = request.verify(b"secret", &respond(&request, b"secret", attributes, signs)) {
+                    assert_eq!(response.has_message_authenticator, signs);
+                }
+            }
+        });
+    }
+
     #[test]
     fn matches_the_examples_of_the_rfcs() {
         // RFC 2865, section 7.1, and RFC 2202, test cases 2 and 6.

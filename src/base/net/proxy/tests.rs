@@ -226,3 +226,16 @@ proptest! {
         prop_assert!(is_rejected || index == sum_type);
     }
 }
+
+/// The result does not depend on how the header is split into segments, or on what follows it.
+#[test]
+fn fuzz_proxy() {
+    argosy_fuzz::run("proxy", |input| match parse(input) {
+        Ok(ParseStatus::Complete { header, length }) => {
+            assert_eq!(parse(&input[..length]), Ok(ParseStatus::Complete { header, length }));
+            assert!((0..length).all(|end| parse(&input[..end]) == Ok(ParseStatus::Incomplete)));
+        }
+        Ok(ParseStatus::Incomplete) => assert!(input.len() < MAX_PROXY_V2_BYTES),
+        Err(_) => assert!(parse(&[input, b"\r\n"].concat()).is_err()),
+    });
+}

@@ -525,3 +525,28 @@ proptest! {
         let _ = (parse::extended_port(line), parse::passive_port(line));
     }
 }
+
+/// The input is read both as the lines of a listing and as replies.
+#[test]
+fn fuzz_ftp_listings() {
+    let runtime = argosy_fuzz::runtime();
+    argosy_fuzz::run("ftp_listings", |input| {
+        let now = argosy_model::clock::UnixMillis(1_798_000_000_000);
+        for line in input.split(|byte| *byte == b'\n') {
+            for entry in parse::facts(line).into_iter().chain(parse::list_line(line, now)) {
+                assert!(entry.name.len() <= line.len());
+            }
+        }
+        let stream = tokio::io::join(std::io::Cursor::new(input.to_vec()), tokio::io::sink());
+        let mut control = control::Control::new(Box::new(stream), Duration::from_secs(60));
+        while let Ok(reply) = runtime.block_on(control.reply()) {
+            assert!(!reply.message().contains(char::is_control), "{:?}", reply.message());
+            let _ = (parse::extended_port(&reply.text), parse::passive_port(&reply.text));
+            let _ = (
+                parse::quoted_path(&reply.text),
+                parse::time_value(&reply.text),
+                reply.error(),
+            );
+        }
+    });
+}

@@ -275,7 +275,7 @@ impl Peer {
         );
         let server = peer.clone();
         tokio::spawn(async move {
-            for number in 0..1000 {
+            for number in 0..u32::MAX {
                 let tcp: TcpStream = listener.accept().await.unwrap().0;
                 tcp.set_nodelay(true).unwrap();
                 let (has_certificate, stream): (bool, Box<dyn Stream>) = match &tls {
@@ -610,4 +610,18 @@ async fn redirects_carry_no_credentials_to_another_origin() {
     assert_eq!(other.script(&[]).len(), 1);
     peer.script(&[to("f").as_str(); argosy_net::limits::MAX_REDIRECTS + 1]);
     assert_fails!(get(plain, b"f", 0), Protocol(_));
+}
+
+/// The input is the body of a response to `PROPFIND`. No name leads out of the folder.
+#[test]
+fn fuzz_webdav_listings() {
+    let runtime = argosy_fuzz::runtime();
+    let peer = runtime.block_on(Peer::start(None));
+    let client = runtime.block_on(peer.client(Dialect::WebDav, &Identity::new(), TIMEOUT));
+    argosy_fuzz::run("webdav_listings", |input| {
+        peer.script(&[&reply("207", &String::from_utf8_lossy(input))]);
+        for RemoteEntry { name, .. } in runtime.block_on(list(&client, b"d")).unwrap_or_default() {
+            assert!(!matches!(&name[..], b"" | b"." | b"..") && !name.contains(&b'/') && !name.contains(&0));
+        }
+    });
 }

@@ -410,3 +410,26 @@ async fn last_passes_of_a_migration_miss_no_file_and_break_no_append() {
     user.rename("/in", "/moved", false).await.unwrap();
     assert_eq!(user.download("/moved/deep/a").await.unwrap(), b"plain text");
 }
+
+/// The first byte selects a stored file, and the rest damages it. A download fails or returns the original.
+#[test]
+fn fuzz_encrypted_file() {
+    let runtime = argosy_fuzz::runtime();
+    let (fixture, user) = runtime.block_on(async { set_up() });
+    let full_block = plain_size(BLOCK_BYTES as u64) as usize;
+    let files = [0, 100, full_block, 3 * BLOCK_BYTES]
+        .map(|size| content(0, size))
+        .map(|content| (Codec(Some(TestKeys::key())).encode(&content), content));
+    argosy_fuzz::run("encrypted_file", |input| {
+        let Some((index, edits)) = input.split_first() else {
+            return;
+        };
+        let (stored, content) = &files[usize::from(*index) % files.len()];
+        let edited = argosy_fuzz::edit(stored, edits);
+        fixture.write_file("a", &edited);
+        match runtime.block_on(user.download("/a")) {
+            Ok(downloaded) => assert!(downloaded == *content && edited == *stored),
+            Err(error) => assert!(edited != *stored, "{error}"),
+        }
+    });
+}

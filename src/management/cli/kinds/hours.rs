@@ -48,7 +48,7 @@ fn parse_hours(text: &str) -> Result<Value, ValueError> {
             hours.insert("from".to_owned(), from.into());
             ("to", json!(to))
         } else if token.contains('/') || token == "UTC" {
-            ("zone", json!(token))
+            ("time_zone", json!(token))
         } else {
             ("days", json!(parse_days(token)?))
         };
@@ -95,10 +95,10 @@ mod tests {
         let check = |text: &str, expected: Value| assert_eq!(parse_hours(text).unwrap(), expected, "{text}");
         check(
             "mon-wed 08:00-18:00 Europe/Berlin",
-            json!({ "days": ["mon", "tue", "wed"], "from": "08:00", "to": "18:00", "zone": "Europe/Berlin" }),
+            json!({ "days": ["mon", "tue", "wed"], "from": "08:00", "to": "18:00", "time_zone": "Europe/Berlin" }),
         );
         check("sat-mon", json!({ "days": ["sat", "sun", "mon"] }));
-        check("fri,sun UTC", json!({ "days": ["fri", "sun"], "zone": "UTC" }));
+        check("fri,sun UTC", json!({ "days": ["fri", "sun"], "time_zone": "UTC" }));
         check("22:00-06:00", json!({ "from": "22:00", "to": "06:00" }));
         check("none", Value::Null);
         for text in ["", "08:00", "weekend", "mon tue", "mon-"] {

@@ -65,7 +65,7 @@ const SERVICE_HEADINGS: &[(&str, &str)] = &[
         "max-sessions max-connections max-connections-per-address max-unauthenticated \
          max-unauthenticated-per-address max-login-attempts",
     ),
-    ("Timeouts", "login-grace idle keepalive drain"),
+    ("Timeouts", "login-grace idle-timeout keepalive drain"),
     ("SSH", "host-key user-authority ssh-policy"),
 ];
 

@@ -71,14 +71,14 @@ fn published_flags_keep_their_names() {
     let account = "home-storage home-folder password password-stdin key-file allowed-network max-sessions expires-at \
                    expires required-auth password-must-change group grant-set principal locked-credential";
     let service = "kind port host-key address reset-address banner max-sessions max-unauthenticated \
-                   max-unauthenticated-per-address login-grace max-login-attempts idle keepalive max-connections \
+                   max-unauthenticated-per-address login-grace max-login-attempts idle-timeout keepalive max-connections \
                    max-connections-per-address drain allowed-network proxy-network account group user-authority \
                    ssh-policy key-exchange cipher mac host-key-algorithm signature-algorithm legacy-dsa rekey-size \
                    rekey-interval certificate tls-min-version tls-min tls-max-version tls-max cipher-suite tls-group \
                    client-certificates tls-authority trust passive-ports passive-address passive-network active epsv \
-                   data-peer require-tls-control require-tls-data allow-missing-close-notify data-idle minimum-rate \
-                   file-manager file-api webdav redirect-port hsts header-timeout body-idle max-body-size web-session \
-                   portal-name";
+                   data-peer require-tls-control require-tls-data allow-missing-close-notify data-idle-timeout min-rate \
+                   web-client file-api webdav redirect-port hsts header-timeout body-idle-timeout max-body-size web-session-lifetime \
+                   brand-name";
     let settings = "login-delay max-login-delay failure-window max-staged-age max-staleness max-inactivity \
                     password-min-length password-min-entropy password-max-age password-history-count \
                     max-failures-per-address max-failures-per-account ban-duration throttle-allow";

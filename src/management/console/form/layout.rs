@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 /// The main fields of objects that several kinds contain, in order.
 const SHARED_FIELDS: &str = "home.storage home.folder home.grants home.quota_size mounts.path mounts.storage mounts.folder mounts.grants quarantine.storage \
     quarantine.folder \
-    grants.path grants.allow hours.days hours.from hours.to hours.zone";
+    grants.path grants.allow hours.days hours.from hours.to hours.time_zone";
 
 /// Fields that only exports and imports use, or that have their own page. A form leaves them unchanged.
 const HIDDEN_FIELDS: [&str; 4] = ["password_hash", "password_state", "secret_hash", "tokens"];
@@ -63,7 +63,7 @@ fn main_fields(kind: Kind, spec: &Value) -> &'static str {
             "kind port tls tls.certificates ftp ftp.passive_address ftp.passive_ports enabled"
         }
         (Kind::Service, "https") => {
-            "kind port tls tls.certificates enabled http.portal_name http.portal_color http.portal_logo http.file_manager http.webdav http.as2"
+            "kind port tls tls.certificates enabled http.brand_name http.brand_color http.brand_logo http.web_client http.webdav http.as2"
         }
         (Kind::Service, _) => "kind port enabled",
         (Kind::IdentityProvider, _) => {
@@ -133,7 +133,7 @@ pub fn tabs(kind: Kind) -> &'static [(&'static str, &'static str)] {
             ),
             (
                 "Limits",
-                "max_sessions max_connections max_connections_per_address max_login_attempts idle restrictions",
+                "max_sessions max_connections max_connections_per_address max_login_attempts idle_timeout restrictions",
             ),
         ],
         Kind::Settings => &[

@@ -110,7 +110,7 @@ pub(super) async fn serve(service: Arc<SshService>, prepared: Arc<PreparedConfig
         control: control.clone(),
         flow,
         vfs: service.node.vfs.clone(),
-        idle_timeout: settings.idle.0,
+        idle_timeout: settings.idle_timeout.0,
         login_deadline,
         permit: Some(permit),
         state: state.clone(),

@@ -255,7 +255,7 @@ fn min_window(version: &[u8]) -> u32 {
 fn base_config(settings: &Service) -> Config {
     // At most 1 GiB, which keeps the number of packets per key safe for every supported cipher.
     let rekey_size = settings.ssh.rekey_size.0.min(limits::MAX_REKEY_BYTES) as usize;
-    let (idle, keepalive) = (settings.idle.non_zero(), settings.keepalive.non_zero());
+    let (idle, keepalive) = (settings.idle_timeout.non_zero(), settings.keepalive.non_zero());
     let keepalive_precedes_idle = keepalive.is_some_and(|keepalive| idle.is_some_and(|idle| keepalive < idle));
     let mut config = Config::default();
     config.server_id = SshId::Standard(SERVER_ID.into());

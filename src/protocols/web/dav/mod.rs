@@ -17,7 +17,7 @@ mod preconditions;
 mod properties;
 mod propfind;
 mod proppatch;
-mod xml;
+pub(crate) mod xml;
 
 use std::sync::Arc;
 

@@ -89,7 +89,7 @@ async fn create(
     mut request: CreateShare,
 ) -> Result<Response, ErrorResponse> {
     let _busy = connection.mark_busy();
-    if !connection.http_settings().file_manager {
+    if !connection.http_settings().web_client {
         return Err(invalid(
             "Links need the web client, which is turned off for this service",
         ));

@@ -19,7 +19,7 @@ const LOGO_POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; img-sr
 
 /// Returns the URL of the logo, which changes with its content.
 pub(super) fn logo_url(http: &HttpSettings) -> Option<String> {
-    let logo = http.portal_logo.as_ref()?;
+    let logo = http.brand_logo.as_ref()?;
     Some(format!("/branding/logo-{:08x}", crc32fast::hash(logo.as_bytes())))
 }
 

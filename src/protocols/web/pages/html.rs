@@ -23,8 +23,8 @@ pub fn display_name(name: impl AsRef<[u8]>) -> String {
 
 /// The data that `base.html` needs. Every page has it in a field named `layout`.
 pub(super) struct Layout<'a> {
-    /// The service's `portal_name`, if it has one.
-    pub(super) portal: Option<String>,
+    /// The service's `brand_name`, if it has one.
+    pub(super) brand_name: Option<String>,
     /// The URL of the service's logo, if it has one.
     pub(super) logo: Option<String>,
     /// The URL of the style sheet for the service's color, if it has one.
@@ -37,7 +37,7 @@ impl<'a> Layout<'a> {
     pub(super) fn new(connection: &Connection, account: Option<&'a Name>) -> Self {
         let http = connection.http_settings();
         Self {
-            portal: (!http.portal_name.is_empty()).then(|| display_name(&http.portal_name)),
+            brand_name: (!http.brand_name.is_empty()).then(|| display_name(&http.brand_name)),
             logo: branding::logo_url(&http),
             theme: branding::theme_url(&http),
             account,

@@ -229,7 +229,7 @@ async fn closes_connections_that_stop_sending_or_reading() {
     let fixture = Fixture::with_service(|service| {
         service.login_grace = TimeSpan::secs(1);
         service.http.header_timeout = TimeSpan::secs(1);
-        service.http.body_idle = TimeSpan::secs(2);
+        service.http.body_idle_timeout = TimeSpan::secs(2);
     });
     for sent in ["", "GET / HTTP/1.1\r\n", "PRI * HTTP/2.0\r\n\r\n"] {
         let mut stream = fixture.connect().await;
@@ -260,7 +260,7 @@ async fn closes_connections_that_stop_sending_or_reading() {
 #[tokio::test(flavor = "multi_thread")]
 async fn rate_limit_delay_does_not_count_as_idle() {
     let fixture = Fixture::with_service(|service| {
-        service.http.body_idle = TimeSpan::secs(2);
+        service.http.body_idle_timeout = TimeSpan::secs(2);
         service.restrictions.session_upload_rate = Some(ByteSize(60_000));
         service.restrictions.session_download_rate = Some(ByteSize(60_000));
     });

@@ -366,7 +366,7 @@ async fn connection_limit_rejects_until_one_closes() {
 async fn closes_stalled_reader_that_still_acknowledges_pings() {
     let fixture = Fixture::with_service(|service| {
         service.http.header_timeout = TimeSpan::secs(1);
-        service.http.body_idle = TimeSpan::secs(3);
+        service.http.body_idle_timeout = TimeSpan::secs(3);
     });
     std::fs::write(fixture.file("big"), vec![0; 64 << 20]).unwrap();
     let mut client = connect_http2(&fixture).await;
@@ -378,7 +378,7 @@ async fn closes_stalled_reader_that_still_acknowledges_pings() {
 #[tokio::test(flavor = "multi_thread")]
 async fn closes_idle_connections() {
     let fixture = Fixture::with_service(|service| {
-        service.idle = TimeSpan::secs(2);
+        service.idle_timeout = TimeSpan::secs(2);
         service.http.header_timeout = TimeSpan::secs(60);
     });
     let authorization = basic_auth("alice", "secret");

@@ -8,6 +8,7 @@ mod copies;
 mod external;
 mod files;
 mod fixture;
+mod fuzz;
 mod limits;
 mod links;
 mod mixed_credentials;

@@ -175,7 +175,7 @@ async fn account_changes_invalidate_cookie() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rejects_expired_and_invalid_cookies() {
-    let fixture = Fixture::with_service(|service| service.http.web_session = TimeSpan::secs(0));
+    let fixture = Fixture::with_service(|service| service.http.web_session_lifetime = TimeSpan::secs(0));
     let expired = sign_in(&fixture).await;
     assert_eq!(get(&fixture, "/files/", &expired).await.status, 401, "expired");
     let fixture = Fixture::new();
@@ -339,7 +339,7 @@ async fn escapes_file_names_and_encodes_links() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn shows_escaped_portal_name_once_configured() {
+async fn shows_escaped_brand_name_once_configured() {
     let fixture = Fixture::new();
     let cookie = sign_in(&fixture).await;
     let pages = [
@@ -351,10 +351,10 @@ async fn shows_escaped_portal_name_once_configured() {
     for (target, cookie) in pages {
         let page = get(&fixture, target, cookie).await.text();
         assert!(page.contains(" - Argosy</title>"), "{target}: {page}");
-        assert!(!page.contains("class=\"portal-name\""), "{target}: {page}");
+        assert!(!page.contains("class=\"brand-name\""), "{target}: {page}");
     }
     fixture.change_service(|service| {
-        service.http.portal_name = "</title><script>Smith & \u{202e}Sons\"".to_owned();
+        service.http.brand_name = "</title><script>Smith & \u{202e}Sons\"".to_owned();
     });
     let name = "&#60;/title&#62;&#60;script&#62;Smith &#38; ⟨U+202E⟩Sons&#34;";
     for (target, cookie) in pages {
@@ -419,7 +419,7 @@ async fn invalid_page_requests_get_proper_status() {
         assert_eq!(response.status, status, "{method} {target}");
         assert!(method != "HEAD" || response.body.is_empty());
     }
-    let disabled = Fixture::with_service(|service| service.http.file_manager = false);
+    let disabled = Fixture::with_service(|service| service.http.web_client = false);
     for target in ["/", "/files/", "/sign-in", "/assets/x/app.js"] {
         assert_eq!(get(&disabled, target, "").await.status, 404, "{target}");
     }
@@ -585,7 +585,7 @@ async fn rows_have_icons_and_read_only_badges() {
 #[tokio::test(flavor = "multi_thread")]
 async fn logo_is_served_in_a_sandbox_and_never_inlined() {
     let logo = "<svg xmlns='http://www.w3.org/2000/svg'><script>canary()</script></svg>";
-    let fixture = Fixture::with_service(|service| service.http.portal_logo = Some(logo.to_owned()));
+    let fixture = Fixture::with_service(|service| service.http.brand_logo = Some(logo.to_owned()));
     let page = get(&fixture, "/sign-in", "").await.text();
     assert!(!page.contains("canary"), "{page}");
     let url = page
@@ -605,6 +605,6 @@ async fn logo_is_served_in_a_sandbox_and_never_inlined() {
         policy.starts_with("default-src 'none'") && policy.ends_with("; sandbox"),
         "{policy}"
     );
-    fixture.change_service(|service| service.http.portal_logo = None);
+    fixture.change_service(|service| service.http.brand_logo = None);
     assert_eq!(get(&fixture, url, "").await.status, 404);
 }

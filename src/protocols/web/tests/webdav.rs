@@ -46,7 +46,7 @@ async fn only_options_is_allowed_without_credentials() {
     }
     let disabled = Fixture::with_service(|service| {
         service.http.webdav = false;
-        service.http.file_manager = false;
+        service.http.web_client = false;
     });
     assert_eq!(disabled.request("PROPFIND", "/dav/", &[], b"").await.status, 404);
     assert_eq!(disabled.request("OPTIONS", "/", &[], b"").await.status, 404);

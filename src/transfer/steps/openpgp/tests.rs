@@ -380,3 +380,28 @@ fn packets_that_would_fill_memory_are_rejected() {
         ));
     }
 }
+
+/// The first byte selects a valid message that the rest damages. With any other first byte, the input is a message.
+#[test]
+fn fuzz_openpgp() {
+    let (keys, now) = ([generate("fuzz")], Timestamp::now);
+    let valid = [(&keys[..], false), (&keys, true), (&[], false), (&[], true)].map(|(recipients, armor)| {
+        (
+            recipients,
+            write(b"content", recipients, Some(&keys[0]), armor).unwrap(),
+        )
+    });
+    argosy_fuzz::run("openpgp", |input| {
+        match input.first().and_then(|index| valid.get(usize::from(*index))) {
+            Some((recipients, message)) => {
+                if let Ok(content) = read_at(&argosy_fuzz::edit(message, &input[1..]), recipients, &keys, now()) {
+                    assert_eq!(content, b"content");
+                }
+            }
+            None => {
+                assert!(read_at(input, &[], &keys, now()).is_err());
+                assert!(read_at(input, &keys, &[], now()).is_err());
+            }
+        }
+    });
+}

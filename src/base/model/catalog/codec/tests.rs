@@ -111,7 +111,7 @@ pub fn one_of_each() -> Vec<Object<Spec>> {
         }],
         active: false,
         data_peer: DataPeer::Resumed,
-        minimum_rate: ByteSize(1_000),
+        min_rate: ByteSize(1_000),
         ..FtpSettings::default()
     };
     service.http = HttpSettings {
@@ -299,7 +299,7 @@ fn restrictions() -> Restrictions {
             days: 0x1f,
             from_minute: 480,
             to_minute: 1080,
-            zone: "Europe/Berlin".to_owned(),
+            time_zone: "Europe/Berlin".to_owned(),
         }],
         session_upload_rate: Some(ByteSize(1)),
         session_download_rate: Some(ByteSize(2)),
@@ -405,8 +405,8 @@ fn default_values_are_not_stored() {
         encode_spec(&service.clone().into()).get(),
         r#"{"kind":"https","port":443}"#
     );
-    service.http.portal_name = "Smith".to_owned();
-    let expected = r#"{"http":{"portal_name":"Smith"},"kind":"https","port":443}"#;
+    service.http.brand_name = "Smith".to_owned();
+    let expected = r#"{"http":{"brand_name":"Smith"},"kind":"https","port":443}"#;
     assert_eq!(encode_spec(&service.into()).get(), expected);
 }
 

@@ -148,7 +148,7 @@ pub struct Hours {
     /// IANA time zone, such as `Europe/Berlin`.
     #[default("UTC")]
     #[schemars(extend("format" = "time-zone"))]
-    pub zone: String,
+    pub time_zone: String,
 }
 
 const EVERY_DAY: u8 = 0x7f;

@@ -85,7 +85,7 @@ pub struct Service {
     /// Close a session after this time without traffic; 0 disables the timeout.
     #[default(TimeSpan::mins(15))]
     #[schemars(extend("x-min" = "1s", "x-max" = "7d", "x-allow-zero" = true))]
-    pub idle: TimeSpan,
+    pub idle_timeout: TimeSpan,
     /// Time between SSH keepalives, which stop firewalls from dropping an idle connection; 0 disables them.
     #[default(TimeSpan::mins(1))]
     #[schemars(extend("x-min" = "1s", "x-max" = "7d", "x-allow-zero" = true))]
@@ -161,17 +161,17 @@ Examples:
 
     fn validate(&mut self) -> Result<(), FieldError> {
         self.restrictions.validate()?;
-        self.http.portal_name = self.http.portal_name.trim().to_owned();
+        self.http.brand_name = self.http.brand_name.trim().to_owned();
         if let Some(error) = self.nodes.keys().find_map(|node| Name::parse(node).err()) {
             return Err(FieldError::new("nodes", format!("has an invalid node name: {error}")));
         }
         let (field, reason) = if self.http.redirect_port.is_some() && self.kind != ServiceKind::Http {
             ("http.redirect_port", "only applies to services of the kind `http`")
-        } else if self.http.portal_logo.is_some() && self.http.logo().is_none() {
+        } else if self.http.brand_logo.is_some() && self.http.logo().is_none() {
             let reason = "must be an SVG document, or a PNG or JPEG image as a `data:image/png;base64,...` URL";
-            ("http.portal_logo", reason)
-        } else if self.http.portal_color.is_some() && self.http.color().is_none() {
-            ("http.portal_color", "must be a color such as #0b6e4f")
+            ("http.brand_logo", reason)
+        } else if self.http.brand_color.is_some() && self.http.color().is_none() {
+            ("http.brand_color", "must be a color such as #0b6e4f")
         } else if self.tls.client_certificates != ClientCertificates::Off && self.tls.authorities.is_empty() {
             let reason = "is empty, but client certificates are enabled; add the CA that signs them";
             ("tls.authorities", reason)
@@ -495,10 +495,10 @@ pub struct FtpSettings {
     /// Abort an upload or download after this time without progress.
     #[default(TimeSpan::mins(2))]
     #[schemars(extend("x-min" = "1s", "x-max" = "7d"))]
-    pub data_idle: TimeSpan,
+    pub data_idle_timeout: TimeSpan,
     /// Abort an upload or download whose average rate per second is below this; 0 accepts any rate.
     #[schemars(extend("x-max" = "1GiB"))]
-    pub minimum_rate: ByteSize,
+    pub min_rate: ByteSize,
 }
 
 fn serialize_ports<S: serde::Serializer>((first, last): &(u16, u16), serializer: S) -> Result<S::Ok, S::Error> {
@@ -605,7 +605,7 @@ impl DataPeer {
 pub struct HttpSettings {
     /// Serve the web client at `/`.
     #[default(true)]
-    pub file_manager: bool,
+    pub web_client: bool,
     /// Serve the file API under `/api/files/v1`.
     #[default(true)]
     pub file_api: bool,
@@ -628,28 +628,28 @@ pub struct HttpSettings {
     /// Abort a request or response body after this time without progress.
     #[default(TimeSpan::mins(2))]
     #[schemars(extend("x-min" = "1s", "x-max" = "7d"))]
-    pub body_idle: TimeSpan,
+    pub body_idle_timeout: TimeSpan,
     /// Maximum size of an uploaded body; with 0 only the account's limit applies.
     pub max_body_size: ByteSize,
     /// Lifetime of a web session.
     #[default(TimeSpan::hours(12))]
     #[schemars(extend("x-min" = "1m", "x-max" = "30d"))]
-    pub web_session: TimeSpan,
+    pub web_session_lifetime: TimeSpan,
     /// The name that the web client shows instead of Argosy.
     #[schemars(length(max = 100))]
-    pub portal_name: String,
+    pub brand_name: String,
     /// The logo of the web client: an SVG document, or a PNG or JPEG image as a `data:image/png;base64,...` URL.
     #[schemars(length(max = 65_536), extend("x-verbatim" = true, "x-file" = true))]
-    pub portal_logo: Option<String>,
+    pub brand_logo: Option<String>,
     /// The accent color of the web client, such as #0b6e4f. It is darkened or lightened as far as text needs to be readable.
     #[schemars(length(max = 7), extend("pattern" = "^#[0-9a-fA-F]{6}$"))]
-    pub portal_color: Option<String>,
+    pub brand_color: Option<String>,
 }
 
 impl HttpSettings {
-    /// Returns the media type and content of `portal_logo`, if it is valid. An SVG document can contain scripts.
+    /// Returns the media type and content of `brand_logo`, if it is valid. An SVG document can contain scripts.
     pub fn logo(&self) -> Option<(&'static str, Vec<u8>)> {
-        let logo = self.portal_logo.as_deref()?.trim_start_matches('\u{feff}').trim();
+        let logo = self.brand_logo.as_deref()?.trim_start_matches('\u{feff}').trim();
         if logo.starts_with('<') && logo.contains("<svg") {
             return Some(("image/svg+xml", logo.into()));
         }
@@ -659,8 +659,8 @@ impl HttpSettings {
         Some((known.find(|known| *known == media_type)?, data))
     }
 
-    /// Returns the red, green and blue components of `portal_color`, if it is valid.
+    /// Returns the red, green and blue components of `brand_color`, if it is valid.
     pub fn color(&self) -> Option<[u8; 3]> {
-        hex::FromHex::from_hex(self.portal_color.as_deref()?.strip_prefix('#')?).ok()
+        hex::FromHex::from_hex(self.brand_color.as_deref()?.strip_prefix('#')?).ok()
     }
 }

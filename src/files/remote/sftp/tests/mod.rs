@@ -58,3 +58,24 @@ async fn list(client: &dyn Client, path: &[u8]) -> Result<Vec<crate::client::Rem
         }
     }
 }
+
+/// The input is the type of a reply, and its fields after the ID.
+#[test]
+fn fuzz_sftp_replies() {
+    use wire::{Fields, Request, kind};
+    argosy_fuzz::run("sftp_replies", |input| {
+        let Some((found, fields)) = input.split_first() else {
+            return;
+        };
+        for request in [kind::READDIR, kind::STAT, kind::OPEN, kind::REMOVE].map(|kind| Request::new(kind, b"a")) {
+            match request.expected.check(*found, Fields(Bytes::copy_from_slice(fields))) {
+                Ok(Ok(Some(mut fields))) if *found == kind::NAME => {
+                    assert!(fields.entries().unwrap_or_default().len() <= input.len() / 12);
+                }
+                Ok(Ok(Some(mut fields))) => drop(fields.attributes(b"")),
+                Ok(Ok(None)) => assert_eq!(*found, kind::STATUS),
+                Ok(Err(error)) | Err(error) => assert!(!error.to_string().contains(char::is_control), "{error:?}"),
+            }
+        }
+    });
+}

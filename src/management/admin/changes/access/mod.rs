@@ -511,7 +511,7 @@ impl Difference<'_> {
                 "from {} to {} {} on {}",
                 hours["from"],
                 hours["to"],
-                hours["zone"],
+                hours["time_zone"],
                 list_text(&hours["days"])
             )
             .replace('"', "")

@@ -30,7 +30,7 @@ fn service_sections_round_trip() {
         (
             "ftps",
             "ftp",
-            json!({"passive_address": "ftp.example.org", "data_peer": "resumed", "minimum_rate": "1KB"}),
+            json!({"passive_address": "ftp.example.org", "data_peer": "resumed", "min_rate": "1KB"}),
         ),
         (
             "ftps",
@@ -41,11 +41,15 @@ fn service_sections_round_trip() {
         (
             "http",
             "http",
-            json!({"file_manager": false, "webdav": false, "max_body_size": "1TiB"}),
+            json!({"web_client": false, "webdav": false, "max_body_size": "1TiB"}),
         ),
-        ("http", "http", json!({"redirect_port": 443, "web_session": "10m"})),
-        ("http", "http", json!({"portal_name": "Smith & Söhne <files>"})),
-        ("http", "http", json!({"portal_name": "é".repeat(100)})),
+        (
+            "http",
+            "http",
+            json!({"redirect_port": 443, "web_session_lifetime": "10m"}),
+        ),
+        ("http", "http", json!({"brand_name": "Smith & Söhne <files>"})),
+        ("http", "http", json!({"brand_name": "é".repeat(100)})),
     ] {
         let built = service(kind, section, &value).unwrap();
         let output = &output_json(&built.clone().into())[section];
@@ -72,10 +76,10 @@ fn empty_algorithm_list_uses_policy_defaults() {
 }
 
 #[test]
-fn trims_portal_name() {
+fn trims_brand_name() {
     for (input, name) in [("  ", ""), (" Smith & Sons ", "Smith & Sons")] {
-        let built = service("https", "http", &json!({ "portal_name": input })).unwrap();
-        assert_eq!(built.http.portal_name, name);
+        let built = service("https", "http", &json!({ "brand_name": input })).unwrap();
+        assert_eq!(built.http.brand_name, name);
     }
 }
 
@@ -134,7 +138,7 @@ fn invalid_section_reports_field_and_reason() {
         "network",
     );
     ftp(json!({"data_peer": "any"}), ".data_peer", "same-address");
-    ftp(json!({"data_idle": 0}), ".data_idle", "from 1s");
+    ftp(json!({"data_idle_timeout": 0}), ".data_idle_timeout", "from 1s");
     ftp(json!({"ports": 1}), ".ports", "passive_ports");
 
     check(
@@ -147,13 +151,13 @@ fn invalid_section_reports_field_and_reason() {
     let http = |value, field, reason| check("http", "http", value, field, reason);
     http(json!([]), "", "object");
     http(json!({"redirect_port": 0}), ".redirect_port", "65535");
-    http(json!({"web_session": "5s"}), ".web_session", "from 1m");
+    http(json!({"web_session_lifetime": "5s"}), ".web_session", "from 1m");
     http(
-        json!({"portal_name": "é".repeat(101)}),
-        ".portal_name",
+        json!({"brand_name": "é".repeat(101)}),
+        ".brand_name",
         "101 characters, over the limit of 100",
     );
-    http(json!({"portal_name": "Smith\n"}), ".portal_name", "control character");
-    http(json!({"portal_name": ["Smith"]}), ".portal_name", "must be a string");
+    http(json!({"brand_name": "Smith\n"}), ".brand_name", "control character");
+    http(json!({"brand_name": ["Smith"]}), ".brand_name", "must be a string");
     http(json!({"dav": true}), ".dav", "webdav");
 }

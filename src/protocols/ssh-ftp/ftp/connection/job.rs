@@ -155,11 +155,11 @@ impl Job {
         if moved > 0 || !monitor.progress.is_waiting() {
             monitor.last_progress = now;
         }
-        let idle = settings.data_idle.0;
+        let idle = settings.data_idle_timeout.0;
         if !idle.is_zero() && monitor.last_progress + idle <= now {
             return Some(format!("no data transferred for {} seconds", idle.as_secs()));
         }
-        if settings.minimum_rate.0 == 0 {
+        if settings.min_rate.0 == 0 {
             return None;
         }
         if monitor.progress.is_waiting() || moved > 0 {
@@ -170,8 +170,8 @@ impl Job {
         }
         let rate = monitor.rate_window.0 / u64::from(monitor.rate_window.1);
         monitor.rate_window = (0, 0);
-        (rate < settings.minimum_rate.0).then(|| {
-            let min_rate = settings.minimum_rate.0;
+        (rate < settings.min_rate.0).then(|| {
+            let min_rate = settings.min_rate.0;
             format!("transfer rate of {rate} bytes/s is below the minimum of {min_rate} bytes/s")
         })
     }
@@ -207,12 +207,12 @@ mod tests {
     #[test]
     fn aborts_idle_or_slow_transfer_unless_server_is_slow() {
         let settings = FtpSettings {
-            data_idle: TimeSpan::secs(10),
-            minimum_rate: ByteSize(1_000),
+            data_idle_timeout: TimeSpan::secs(10),
+            min_rate: ByteSize(1_000),
             ..FtpSettings::default()
         };
         let any_rate = FtpSettings {
-            minimum_rate: ByteSize(0),
+            min_rate: ByteSize(0),
             ..settings.clone()
         };
         assert_eq!(aborted_at(&settings, &[Some(0); 60]), Some(9));

@@ -260,7 +260,7 @@ impl Connection {
 
     /// Returns when the loop must wake up to check timeouts if no event occurs.
     fn next_deadline(&self) -> Instant {
-        let idle = self.settings.spec.idle.0;
+        let idle = self.settings.spec.idle_timeout.0;
         let far_future = Instant::now() + Duration::from_secs(3600);
         let mut deadline = match (&self.registered, &self.job) {
             (None, _) => self.admission.extend_login(self.login_deadline),
@@ -384,7 +384,7 @@ impl Connection {
             }
             return Ok(());
         }
-        let idle = self.settings.spec.idle.0;
+        let idle = self.settings.spec.idle_timeout.0;
         if !idle.is_zero() && self.last_activity + idle <= now {
             return Err(self.disconnect(ReasonCode::Timeout, "idle timeout").await);
         }

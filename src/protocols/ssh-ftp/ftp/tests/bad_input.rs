@@ -162,7 +162,7 @@ async fn login_and_idle_timeouts_send_421() {
     let short_grace = Fixture::new(ServiceKind::Ftp, |service| service.login_grace = TimeSpan::secs(1));
     let (code, text) = short_grace.client().await.reply().await;
     assert!(code == 421 && text.contains("Login timeout"), "{text}");
-    let fixture = Fixture::new(ServiceKind::Ftp, |service| service.idle = TimeSpan::secs(2));
+    let fixture = Fixture::new(ServiceKind::Ftp, |service| service.idle_timeout = TimeSpan::secs(2));
     let mut client = fixture.client().await;
     assert_eq!(client.code("USER alice").await, 331);
     assert_eq!(client.code("PASS secret").await, 230);
@@ -430,7 +430,7 @@ async fn enforces_reply_timeout_minimum_rate_and_port_idle_timeout() {
             .await;
     };
     let slow_upload = async {
-        let fixture = Fixture::new(ServiceKind::Ftp, |service| service.ftp.minimum_rate = ByteSize(1_000));
+        let fixture = Fixture::new(ServiceKind::Ftp, |service| service.ftp.min_rate = ByteSize(1_000));
         let mut client = fixture.alice().await;
         let mut data = client.start_transfer("STOR f").await;
         for _ in 0..RATE_WINDOW_SECONDS + 5 {

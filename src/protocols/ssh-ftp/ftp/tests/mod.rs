@@ -6,6 +6,7 @@ mod client;
 mod data_setup;
 mod early_handshake;
 mod fixture;
+mod fuzz;
 mod real_clients;
 mod tls;
 mod transfers;

@@ -381,7 +381,9 @@ async fn drain_finishes_transfer_and_closes_idle_sessions() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn session_survives_stalled_transfer() {
-    let fixture = Fixture::new(ServiceKind::Ftp, |service| service.ftp.data_idle = TimeSpan::secs(2));
+    let fixture = Fixture::new(ServiceKind::Ftp, |service| {
+        service.ftp.data_idle_timeout = TimeSpan::secs(2)
+    });
     fixture.write_file("f", &content(30_000_000));
     let mut client = fixture.alice().await;
     let stream = client.start_transfer("RETR f").await;

@@ -267,7 +267,7 @@ async fn rejects_unknown_command_and_shell_with_message() {
 fn inactivity_timeout_requires_timely_keepalives() {
     for (idle, keepalive, expected) in [(60, 15, Some(65)), (60, 0, None), (60, 300, None), (0, 15, None)] {
         let mut service = Service::sftp(22, Vec::new());
-        (service.idle, service.keepalive) = (TimeSpan::secs(idle), TimeSpan::secs(keepalive));
+        (service.idle_timeout, service.keepalive) = (TimeSpan::secs(idle), TimeSpan::secs(keepalive));
         let expected = expected.map(Duration::from_secs);
         assert_eq!(base_config(&service).inactivity_timeout, expected, "{idle} {keepalive}");
     }
