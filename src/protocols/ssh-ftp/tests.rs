@@ -13,6 +13,7 @@ use argosy_model::path::VirtualPath;
 use argosy_model::units::ByteSize;
 use argosy_session::{RegisteredSession, Registry, testing};
 use argosy_vfs::{Vfs, VfsHooks};
+use aws_lc_rs::constant_time::verify_slices_are_equal;
 use bytes::{Buf, Bytes};
 use parking_lot::Mutex;
 use tempfile::TempDir;
@@ -22,9 +23,8 @@ use crate::sftp::flow::FlowControl;
 use crate::sftp::inbox::Inbox;
 use crate::{scp, sftp};
 
-/// The content of the file `secret`, which is outside the home folder. It is random, so that no input contains it.
-static SECRET: std::sync::LazyLock<String> =
-    std::sync::LazyLock::new(|| hex::encode(argosy_util::crypto::random::<16>().unwrap()));
+/// The content of the file `secret`, which is outside the home folder.
+const SECRET: &str = "4f1c9e7a0b5d3862";
 
 /// A session that may do anything in its home folder.
 struct Fixture {
@@ -37,7 +37,7 @@ impl Fixture {
     fn new() -> Self {
         let (folder, name) = (tempfile::tempdir().unwrap(), |text| Name::parse(text).unwrap());
         fs::create_dir(folder.path().join("home")).unwrap();
-        fs::write(folder.path().join("secret"), &*SECRET).unwrap();
+        fs::write(folder.path().join("secret"), SECRET).unwrap();
         let mut account = Account {
             enabled: true,
             home: Some(Mount {
@@ -84,8 +84,10 @@ impl Fixture {
             }
         });
         let output = std::mem::take(&mut *output.0.lock());
-        assert!(!output.windows(SECRET.len()).any(|window| window == SECRET.as_bytes()));
-        assert_eq!(fs::read_to_string(self.folder.path().join("secret")).unwrap(), *SECRET);
+        // libFuzzer would learn the secret from an ordinary comparison, and send it for the server to repeat.
+        let mut windows = output.windows(SECRET.len());
+        assert!(windows.all(|window| verify_slices_are_equal(window, SECRET.as_bytes()).is_err()));
+        assert_eq!(fs::read_to_string(self.folder.path().join("secret")).unwrap(), SECRET);
         for entry in fs::read_dir(&self.folder).unwrap() {
             let name = entry.unwrap().file_name().into_string().unwrap();
             assert!(

@@ -169,6 +169,9 @@ pub fn escape(text: &str, out: &mut String) {
             '<' => out.push_str("&lt;"),
             '>' => out.push_str("&gt;"),
             '"' => out.push_str("&quot;"),
+            // In an attribute, a parser would read these as spaces (XML 1.0, section 3.3.3).
+            '\t' => out.push_str("&#9;"),
+            '\n' => out.push_str("&#10;"),
             '\r' => out.push_str("&#13;"),
             ch if is_xml_char(ch) => out.push(ch),
             _ => out.push('\u{fffd}'),
