@@ -14,6 +14,8 @@ pub const ROUND_TRIP_SAMPLES: usize = 3;
 pub const MAX_COMMAND_BYTES: usize = 4 * 1024 * 1024;
 /// Maximum number of request IDs that the state retains for deduplication.
 pub const MAX_REQUEST_IDS: u64 = 1_000_000;
+/// How many of them may belong to transient commands. At 3,500 commands a second, these cover 14 seconds of retries.
+pub const MAX_TRANSIENT_REQUEST_IDS: usize = 50_000;
 /// Maximum time that a proposal is retried internally before its outcome is reported as unknown.
 pub const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum number of applied entries that are stored, published and acknowledged as one batch.

@@ -127,6 +127,12 @@ pub trait StateMachine: Send + 'static {
         false
     }
 
+    /// Returns `true` for a frequent command that only its proposer repeats, and only within seconds. Its request ID is
+    /// forgotten sooner. The result for a given command must never change, even across releases.
+    fn is_transient(_command: &Self::Command) -> bool {
+        false
+    }
+
     /// Builds the state machine from its rows, which are in key order.
     ///
     /// Called on startup and when a snapshot is installed. A new state machine has no rows.

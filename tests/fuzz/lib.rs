@@ -25,8 +25,20 @@ pub fn run(name: &str, mut target: impl FnMut(&[u8])) {
 /// Calls `target` with inputs from libFuzzer, and exits the process.
 #[cfg(fuzzing)]
 pub fn run(_name: &str, target: impl FnMut(&[u8])) {
+    use std::sync::atomic::AtomicU64;
+    use std::sync::atomic::Ordering::Relaxed;
+
     let mut target = std::panic::AssertUnwindSafe(target);
     let hook = std::sync::Once::new();
+    // The timer of libFuzzer works only on the main thread, and tests run on another.
+    static INPUTS: AtomicU64 = AtomicU64::new(0);
+    std::thread::spawn(|| {
+        loop {
+            let before = INPUTS.load(Relaxed);
+            std::thread::sleep(std::time::Duration::from_secs(30));
+            assert_ne!(INPUTS.load(Relaxed), before, "an input has taken more than 30 seconds");
+        }
+    });
     bolero::check!().for_each(move |input: &[u8]| {
         // The servers survive a panic in a task, which is a finding all the same. This replaces the hook of bolero.
         hook.call_once(|| {
@@ -35,6 +47,7 @@ pub fn run(_name: &str, target: impl FnMut(&[u8])) {
                 std::process::abort()
             }));
         });
+        INPUTS.fetch_add(1, Relaxed);
         (*target)(input);
     });
 }

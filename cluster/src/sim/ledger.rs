@@ -58,6 +58,10 @@ impl StateMachine for Ledger {
         key.first() == Some(&b'h')
     }
 
+    fn is_transient(command: &u64) -> bool {
+        command % 2 == 1
+    }
+
     fn restore(rows: &mut dyn Iterator<Item = StoredRow<'_>>) -> Result<Self, RestoreError> {
         let operations = rows
             .filter(|(key, _)| !Self::is_disk_only(key))

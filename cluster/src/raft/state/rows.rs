@@ -61,6 +61,7 @@ pub(in crate::raft) struct RequestRowV1 {
     pub request: [u8; 16],
     pub body_hash: [u8; 32],
     pub outcome: Blob,
+    pub is_transient: bool,
 }
 
 framed! {
@@ -210,12 +211,10 @@ pub(in crate::raft) fn request_revisions(rows: &Rows) -> impl Iterator<Item = u6
     range(rows, REQUEST).filter_map(|(key, _)| Some(u64::from_be_bytes(key.get(1..)?.try_into().ok()?)))
 }
 
-/// Returns a map from the ID of each applied request to its revision.
-pub(in crate::raft) fn requests(rows: &Rows) -> Result<BTreeMap<[u8; 16], u64>, CodecError> {
-    request_revisions(rows)
-        .filter_map(|revision| {
-            let row = get::<RequestRowV1>(rows, &request_key(revision)).transpose()?;
-            Some(row.map(|row| (row.request, revision)))
-        })
-        .collect()
+/// Returns each applied request with its revision.
+pub(in crate::raft) fn requests(rows: &Rows) -> impl Iterator<Item = Result<(u64, RequestRowV1), CodecError>> {
+    request_revisions(rows).filter_map(|revision| {
+        let row = get::<RequestRowV1>(rows, &request_key(revision)).transpose()?;
+        Some(row.map(|row| (revision, row)))
+    })
 }

@@ -619,7 +619,8 @@ fn fuzz_webdav_listings() {
     let peer = runtime.block_on(Peer::start(None));
     let client = runtime.block_on(peer.client(Dialect::WebDav, &Identity::new(), TIMEOUT));
     argosy_fuzz::run("webdav_listings", |input| {
-        peer.script(&[&reply("207", &String::from_utf8_lossy(input))]);
+        // The space keeps the peer from taking the end of the input for an instruction.
+        peer.script(&[&reply("207", &format!("{} ", String::from_utf8_lossy(input)))]);
         for RemoteEntry { name, .. } in runtime.block_on(list(&client, b"d")).unwrap_or_default() {
             assert!(!matches!(&name[..], b"" | b"." | b"..") && !name.contains(&b'/') && !name.contains(&0));
         }

@@ -2,7 +2,7 @@
 //!
 //! This module uses no disk, clock, task or channel. The `machine` module publishes, stores and responds.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use super::rows::{self, RequestRowV1, SettingsRowV1};
 use crate::envelope::wire::{Framed, StateHeaderV1};
 use crate::envelope::{AppCommand, ApplyResult, Blob, Envelope};
 use crate::injected_bugs::{self, Bug};
-use crate::limits::{MAX_REQUEST_IDS, MIN_ROWS_TO_PACK};
+use crate::limits::{MAX_REQUEST_IDS, MAX_TRANSIENT_REQUEST_IDS, MIN_ROWS_TO_PACK};
 use crate::raft::convert;
 use crate::raft::types::{LogEntry, LogId, StoredMembership};
 use crate::{ApplyContext, CodecError, StateMachine, StoredRow, TokenRedemption, interlaced};
@@ -41,7 +41,10 @@ pub struct Replica<M> {
     membership: StoredMembership,
     /// Maps each request ID to the revision of its row.
     requests: BTreeMap<[u8; 16], u64>,
+    /// The revisions of the transient commands among them.
+    transient: BTreeSet<u64>,
     max_request_ids: u64,
+    max_transient_request_ids: usize,
 }
 
 impl<M: StateMachine> Replica<M> {
@@ -66,7 +69,12 @@ impl<M: StateMachine> Replica<M> {
             });
             M::restore(&mut machine_rows)?
         };
-        let requests = rows::requests(&rows)?;
+        let (mut requests, mut transient) = (BTreeMap::new(), BTreeSet::new());
+        for request in rows::requests(&rows) {
+            let (revision, row) = request?;
+            requests.insert(row.request, revision);
+            transient.extend(row.is_transient.then_some(revision));
+        }
         Ok(Self {
             machine,
             rows,
@@ -74,7 +82,9 @@ impl<M: StateMachine> Replica<M> {
             last,
             membership,
             requests,
+            transient,
             max_request_ids: MAX_REQUEST_IDS,
+            max_transient_request_ids: MAX_TRANSIENT_REQUEST_IDS,
         })
     }
 
@@ -139,26 +149,36 @@ impl<M: StateMachine> Replica<M> {
             request: app.request.0,
             body_hash: app.body_hash,
             outcome: outcome.clone(),
+            is_transient: M::is_transient(&command),
         };
         self.put(rows::request_key(revision), Some((&*row.encode()).into()), changes);
         self.requests.insert(app.request.0, revision);
+        self.transient.extend(row.is_transient.then_some(revision));
         self.evict_old_requests(changes)?;
         Ok(ApplyResult::App { revision, outcome })
     }
 
-    /// Evicts the oldest request IDs, in log order, until their number is within the limit.
+    /// Evicts the oldest request IDs, in log order, until their numbers are within the limits.
     fn evict_old_requests(&mut self, changes: &mut Vec<RowChange>) -> Result<(), CodecError> {
-        while self.requests.len() as u64 > self.max_request_ids {
-            let Some(oldest) = rows::request_revisions(&self.rows).next() else {
-                break;
-            };
+        while let Some(oldest) = self.request_to_evict() {
             let key = rows::request_key(oldest);
             if let Some(row) = rows::get::<RequestRowV1>(&self.rows, &key)? {
                 self.requests.remove(&row.request);
             }
+            self.transient.remove(&oldest);
             self.put(key, None, changes);
         }
         Ok(())
+    }
+
+    fn request_to_evict(&self) -> Option<u64> {
+        if self.transient.len() > self.max_transient_request_ids {
+            self.transient.first().copied()
+        } else if self.requests.len() as u64 > self.max_request_ids {
+            rows::request_revisions(&self.rows).next()
+        } else {
+            None
+        }
     }
 
     fn settings(&self) -> Result<SettingsRowV1, CodecError> {

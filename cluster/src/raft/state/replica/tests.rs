@@ -115,6 +115,22 @@ fn evicts_oldest_request_ids_in_log_order() {
 }
 
 #[test]
+fn transient_commands_displace_only_each_other() {
+    let mut fixture = Fixture::new();
+    let lasting = fixture.write(100, 0);
+    let mut results = Vec::new();
+    for request in 1..=5 {
+        fixture.replica = Replica::restore(&fixture.replica.head(), fixture.replica.rows()).unwrap();
+        fixture.replica.max_transient_request_ids = 2;
+        results.push(fixture.write(request, 1));
+    }
+    assert_eq!(ClusterRows::new(fixture.replica.rows()).request_id_count(), 3);
+    assert_eq!(fixture.write(100, 0), lasting);
+    assert_eq!(fixture.write(4, 1), results[3]);
+    assert_ne!(fixture.write(3, 1), results[2]);
+}
+
+#[test]
 fn restored_state_retains_request_ids() {
     let mut fixture = Fixture::new();
     let first = fixture.write(1, 10);

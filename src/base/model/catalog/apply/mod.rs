@@ -90,6 +90,13 @@ impl StateMachine for Catalog {
         key.starts_with(history::ROW_PREFIX) || key.starts_with(operational::STATE_PREFIX.as_bytes())
     }
 
+    fn is_transient(command: &EncodedCommand) -> bool {
+        let transaction = &command.transaction;
+        let changes_objects = !transaction.puts.is_empty() || !transaction.deletes.is_empty();
+        let changes_tables = !transaction.operational.is_empty() || !transaction.ephemeral_ops.is_empty();
+        changes_tables && !changes_objects && transaction.decision.is_none()
+    }
+
     fn restore(rows: &mut dyn Iterator<Item = StoredRow<'_>>) -> Result<Self, RestoreError> {
         let mut catalog = Self::default();
         for (key, row) in interlaced(rows) {
