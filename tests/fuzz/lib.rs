@@ -40,7 +40,7 @@ pub fn run(_name: &str, target: impl FnMut(&[u8])) {
         }
     });
     bolero::check!().for_each(move |input: &[u8]| {
-        // The servers survive a panic in a task, which is a finding all the same. This replaces the hook of bolero.
+        // A panic in a task does not stop a server, but must fail the target. This replaces the hook of bolero.
         hook.call_once(|| {
             std::panic::set_hook(Box::new(|panic| {
                 eprintln!("{panic}");

@@ -151,7 +151,11 @@ fn invalid_section_reports_field_and_reason() {
     let http = |value, field, reason| check("http", "http", value, field, reason);
     http(json!([]), "", "object");
     http(json!({"redirect_port": 0}), ".redirect_port", "65535");
-    http(json!({"web_session_lifetime": "5s"}), ".web_session", "from 1m");
+    http(
+        json!({"web_session_lifetime": "5s"}),
+        ".web_session_lifetime",
+        "from 1m",
+    );
     http(
         json!({"brand_name": "é".repeat(101)}),
         ".brand_name",
