@@ -105,11 +105,17 @@ fn rejected_client_is_told_why() {
         let mut service = create_service(&shared, kind);
         service.update(&json!({"max_connections_per_address": 1}));
         let login = service.login(&account, 0);
-        let _first = connect_from(login.source_ip, login.server);
-        let mut command = client(kind, &login);
-        command.args((kind != "sftp").then_some("--verbose"));
-        let output = process::run(command, b"").assert_failed().combined();
-        assert!(output.contains(message), "{kind}: {output}");
+        // A busy node can count the client before the first connection, and then rejects that instead.
+        eventually("the client is rejected", limits::LINE, || {
+            let _first = connect_from(login.source_ip, login.server);
+            let mut command = client(kind, &login);
+            command.args((kind != "sftp").then_some("--verbose"));
+            let output = process::run(command, b"").combined();
+            output
+                .contains(message)
+                .then_some(())
+                .ok_or(format!("{kind}: {output}"))
+        });
     }
 }
 
