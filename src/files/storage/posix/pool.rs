@@ -271,10 +271,10 @@ fn lost_job_error() -> StorageError {
     StorageError::Io("a storage job ended without a result; see the log".to_owned())
 }
 
-/// Runs jobs on one thread until it has been idle for [`POOL_IDLE_TIMEOUT`].
+/// Runs jobs on one thread until it has been idle for [`POOL_IDLE_TIMEOUT`], or is that old and not needed.
 fn run_worker(shared: &Arc<Shared>) {
     let mut state = shared.lock();
-    let mut searching = true;
+    let (mut searching, started) = (true, Instant::now());
     loop {
         if let Some(job) = state.jobs.pop_front() {
             if std::mem::take(&mut searching) {
@@ -295,6 +295,11 @@ fn run_worker(shared: &Arc<Shared>) {
         }
         if std::mem::take(&mut searching) {
             state.searching = false;
+        }
+        // Threads are woken in turn, so even a light load would keep all threads of an earlier burst from timing out.
+        if state.idle > 0 && started.elapsed() >= POOL_IDLE_TIMEOUT {
+            state.threads -= 1;
+            return;
         }
         state.idle += 1;
         let waited = shared.wake.wait_for(&mut state, POOL_IDLE_TIMEOUT);
@@ -329,6 +334,24 @@ mod tests {
             assert_eq!(job.await.unwrap(), Ok(number));
         }
         assert!(pool.shared.lock().threads <= MAX_POOL_THREADS);
+    }
+
+    #[tokio::test]
+    async fn threads_of_a_burst_end_under_a_light_load() {
+        let (pool, barrier) = (Pool::new(), Arc::new(std::sync::Barrier::new(MAX_POOL_THREADS)));
+        let meet = |barrier: Arc<std::sync::Barrier>| pool.start(move || Ok(barrier.wait().is_leader()));
+        for job in std::iter::repeat_n(barrier, MAX_POOL_THREADS)
+            .map(meet)
+            .collect::<Vec<_>>()
+        {
+            job.await.unwrap();
+        }
+        let deadline = Instant::now() + POOL_IDLE_TIMEOUT * 6;
+        while pool.shared.lock().threads > 2 {
+            assert!(Instant::now() < deadline, "the pool did not shrink");
+            pool.run(|| Ok(())).await.unwrap();
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        }
     }
 
     #[tokio::test]
