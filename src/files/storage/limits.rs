@@ -25,12 +25,6 @@ pub const HANG_THRESHOLD: Duration = Duration::from_secs(120);
 pub const POOL_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum size of a read that is attempted from the page cache on the caller's thread.
 pub const MAX_INLINE_READ_BYTES: usize = 256 * 1024;
-/// Maximum size of a tmpfs file that is closed on the caller's thread, since freeing more pages takes too long. Applies
-/// to an upload, the file it replaces, and a file open for reading. Sizes recorded at open are trusted for
-/// [`OPEN_SIZE_TTL`].
-pub const MAX_INLINE_CLOSE_BYTES: u64 = 1024 * 1024;
-/// How long the size recorded at open is trusted. A file that stays open longer may have grown.
-pub const OPEN_SIZE_TTL: Duration = Duration::from_secs(1);
 /// Sizes of pooled buffers in bytes. Each is a power of two plus some space for headers, so at most half of a buffer is
 /// unused. Larger buffers are allocated on demand.
 pub const BUFFER_SIZES: [usize; 4] = [34 * 1024, 66 * 1024, 130 * 1024, 258 * 1024];

@@ -1,6 +1,6 @@
 //! Fast paths that run on the caller's thread when the kernel can serve a request from memory.
 //!
-//! A cached lookup or a small upload to tmpfs needs no thread switch. Anything that may block or is not straightforward
+//! A cached lookup or creating a file on tmpfs needs no thread switch. Anything that may block or is not straightforward
 //! goes to the pool. No authorization happens here, and a path resolves exactly as it would on the pool.
 
 use rustix::fs::OFlags;
@@ -10,7 +10,6 @@ use super::PosixSettings;
 use super::file::PosixFile;
 use super::resolve::{OpContext, ResolvedPath};
 use super::sys::Root;
-use crate::limits::{MAX_INLINE_CLOSE_BYTES, OPEN_SIZE_TTL};
 use crate::{FileType, MountedPath};
 
 /// Flags for opening a file for reading. `NONBLOCK` prevents a FIFO from blocking the thread.
@@ -59,35 +58,11 @@ pub(super) fn try_resolve(context: &OpContext, mounted: &MountedPath, for_readin
     Some(resolved)
 }
 
-/// Returns whether the file can be dropped without blocking. It must not be open for writing, and closing it must free
-/// nothing or only a little memory.
-pub(super) fn can_drop_inline(file: &PosixFile) -> bool {
-    let attributes = file.info.attributes.as_ref();
-    let is_small = file.is_in_memory()
-        && is_recently_opened(file)
-        && attributes.is_some_and(|attributes| attributes.size <= MAX_INLINE_CLOSE_BYTES);
+/// Returns whether the file can be closed without blocking. It must not be open for writing, and must still have a name,
+/// because closing would otherwise free its content.
+pub(super) fn can_close_inline(file: &PosixFile) -> bool {
     !file.is_writable()
         && file.staged.is_none()
         && file.is_local()
-        && (is_small || file.attributes().is_ok_and(|attributes| attributes.links > 0))
-}
-
-/// Returns whether the file can be committed without blocking.
-///
-/// That is the case if it can be dropped inline, or if it is a small upload to tmpfs that does not wait for another
-/// upload. The fsync calls of a strict storage are no-ops on tmpfs.
-pub(super) fn can_commit_inline(file: &PosixFile) -> bool {
-    let Some(staged) = &file.staged else {
-        return can_drop_inline(file);
-    };
-    // An injected fault may block as long as a real disk.
-    let sync_may_block = file.is_strict() && file.context.posix.faults.is_enabled();
-    let may_block = sync_may_block || staged.is_undecided() || staged.resumable().is_some() || staged.is_conditional();
-    file.is_in_memory() && !may_block && is_recently_opened(file) && file.frees_at_most(MAX_INLINE_CLOSE_BYTES)
-}
-
-/// Returns whether the sizes recorded at open still bound how much memory closing will free. Other writers may grow or
-/// replace the file, but only by so much in a short time.
-fn is_recently_opened(file: &PosixFile) -> bool {
-    file.opened_at.elapsed() < OPEN_SIZE_TTL
+        && file.attributes().is_ok_and(|attributes| attributes.links > 0)
 }

@@ -8,7 +8,6 @@ use std::ops::Range;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::time::Instant;
 
 use argosy_model::catalog::{Durability, Operation};
 use parking_lot::{Mutex, MutexGuard};
@@ -33,7 +32,6 @@ use crate::{
 pub(super) struct PosixFile {
     pub(super) context: OpContext,
     pub(super) info: OpenResult,
-    pub(super) opened_at: Instant,
     /// The staged file, or else the file itself. I/O goes through `read_fd` and `write_fd`, which account for rewrites.
     pub(super) fd: Arc<OwnedFd>,
     pub(super) append: bool,
@@ -175,11 +173,6 @@ impl PosixFile {
     /// Returns whether the file is on a local file system.
     pub(super) fn is_local(&self) -> bool {
         matches!(self.fs_kind, Some(FsKind::InMemory | FsKind::LocalDisk))
-    }
-
-    /// Returns whether neither this upload nor the file it replaces is larger than `bytes`.
-    pub(super) fn frees_at_most(&self, bytes: u64) -> bool {
-        self.info.existing_size.unwrap_or(0) <= bytes && self.io_state.written.load(Ordering::Relaxed) <= bytes
     }
 
     /// Reads from the page cache on the caller's thread. Returns the number of bytes read, and `true` if the buffer was

@@ -234,7 +234,7 @@ impl File for PosixHandle {
 
     async fn commit(&self) -> Result<Committed, StorageError> {
         let file = self.take()?;
-        if fast_path::can_commit_inline(&file) {
+        if fast_path::can_close_inline(&file) {
             return file.commit();
         }
         let pool = file.pool();
@@ -292,7 +292,7 @@ impl File for PosixHandle {
 impl Drop for PosixHandle {
     fn drop(&mut self) {
         if let Ok(file) = self.take()
-            && !fast_path::can_drop_inline(&file)
+            && !fast_path::can_close_inline(&file)
         {
             file.pool().submit(move || drop(file));
         }

@@ -5,7 +5,6 @@
 
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
-use std::time::Instant;
 
 use argosy_model::catalog::Operation;
 use rustix::fs::OFlags;
@@ -297,7 +296,6 @@ impl<'a> Opener<'a> {
                 id: Some(count.identity),
                 extra_descriptors: if staged.is_some() { UPLOAD_DESCRIPTORS } else { 0 },
             },
-            opened_at: Instant::now(),
             fd,
             append: self.options.append,
             staged,

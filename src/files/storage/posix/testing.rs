@@ -25,14 +25,9 @@ pub fn pool(posix: &Posix, storage: &Object<Storage>) -> Pool {
     posix.pool(storage)
 }
 
-/// Returns whether the file would be committed on the caller's thread.
-pub fn can_commit_inline(file: &dyn File) -> bool {
-    fast_path::can_commit_inline(&posix_file(file))
-}
-
 /// Returns whether the file would be closed on the caller's thread.
-pub fn can_drop_inline(file: &dyn File) -> bool {
-    fast_path::can_drop_inline(&posix_file(file))
+pub fn can_close_inline(file: &dyn File) -> bool {
+    fast_path::can_close_inline(&posix_file(file))
 }
 
 /// Returns the offset up to which writeback has been started.

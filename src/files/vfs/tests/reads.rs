@@ -1,18 +1,17 @@
 //! Tests for reading: end of file, holes, offsets beyond 4 GiB and byte counters.
 
 use std::sync::atomic::Ordering;
-use std::time::Instant;
 
 use argosy_events::{Event, Journal};
 use argosy_model::catalog::Operation::{self, List, Read};
-use argosy_model::catalog::{Account, Durability, Restrictions};
+use argosy_model::catalog::{Account, Restrictions};
 use argosy_model::units::ByteSize;
 use argosy_session::CloseReason;
 use argosy_storage::posix::testing;
 use bytes::Bytes;
 
 use super::fixture::{Fixture, User, account, grant, reading, writing};
-use crate::limits::{MAX_READ_BYTES, OPEN_SIZE_TTL};
+use crate::limits::MAX_READ_BYTES;
 use crate::{AttributeChange, OpenOptions, VfsError};
 
 #[tokio::test]
@@ -213,80 +212,17 @@ async fn inline_read_needs_full_length_permission_and_no_rate_limit() {
     assert_eq!(file.read_at(0, 7).await.unwrap(), &b"content"[..]);
 }
 
-/// Asserts that `attempt`, which opens a file, returns true. To tolerate a busy machine, a false result is retried if
-/// the attempt took at least `OPEN_SIZE_TTL`.
-async fn assert_while_recently_opened(attempt: impl AsyncFn() -> bool) {
-    for _ in 0..20 {
-        let started = Instant::now();
-        if attempt().await {
-            return;
-        }
-        assert!(
-            started.elapsed() >= OPEN_SIZE_TTL,
-            "the check failed although the file was opened recently"
-        );
-    }
-    panic!("every attempt took longer than {OPEN_SIZE_TTL:?}");
-}
-
 #[tokio::test]
-async fn small_unlinked_file_on_tmpfs_closes_inline() {
+async fn only_a_read_of_a_file_with_a_name_closes_inline() {
     let fixture = Fixture::in_memory();
-    let closes_inline = async || {
-        fixture.write_file("a", b"content");
-        let journal = Journal::default();
-        let alice = User::new(&fixture, &fixture.node_with_journal(journal.clone()), "alice");
-        let file = alice.open("/a", &reading()).await.unwrap();
-        file.read_at(0, 7).await.unwrap();
-        std::fs::remove_file(fixture.on_disk("a")).unwrap();
-        drop(file);
-        let operations = journal.counters().counts().operations;
-        operations.get(&("file-downloaded", "success")) == Some(&1)
-    };
-    assert_while_recently_opened(closes_inline).await;
-}
-
-#[tokio::test]
-async fn small_upload_on_tmpfs_commits_inline_at_any_durability() {
-    let fixture = Fixture::in_memory();
-    let alice = User::alice(&fixture);
-    for (name, durability) in [("a", Durability::Strict), ("b", Durability::Relaxed)] {
-        fixture.update_storage(|storage| storage.posix_mut().durability = durability);
-        let commits_inline = async || {
-            let upload = alice.start_upload(&format!("/{name}"), b"small").await;
-            let inline = testing::can_commit_inline(&*upload.inner().file);
-            upload.commit().await.unwrap();
-            assert_eq!(fixture.read_file(name).unwrap(), b"small");
-            inline
-        };
-        assert_while_recently_opened(commits_inline).await;
-    }
-}
-
-#[tokio::test]
-async fn file_that_may_have_grown_is_not_freed_inline() {
-    let fixture = Fixture::in_memory();
-    fixture.update_storage(|storage| storage.posix_mut().durability = Durability::Relaxed);
     fixture.write_file("a", b"content");
     let alice = User::alice(&fixture);
     let read = alice.open("/a", &reading()).await.unwrap();
     let upload = alice.start_upload("/b", b"small").await;
-    tokio::time::sleep(OPEN_SIZE_TTL).await;
-    assert!(
-        !testing::can_commit_inline(&*upload.inner().file),
-        "the commit may replace a large file"
-    );
-    assert!(
-        testing::can_drop_inline(&*read.inner().file),
-        "dropping a file that is still linked frees nothing"
-    );
+    assert!(!testing::can_close_inline(&*upload.inner().file));
+    assert!(testing::can_close_inline(&*read.inner().file));
     std::fs::remove_file(fixture.on_disk("a")).unwrap();
-    assert!(
-        !testing::can_drop_inline(&*read.inner().file),
-        "the unlinked file may have grown large"
-    );
-    upload.commit().await.unwrap();
-    assert_eq!(fixture.read_file("b").unwrap(), b"small");
+    assert!(!testing::can_close_inline(&*read.inner().file));
 }
 
 #[tokio::test]

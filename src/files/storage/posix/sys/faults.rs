@@ -57,11 +57,6 @@ impl Faults {
         SKIP_FSYNC.store(true, std::sync::atomic::Ordering::Relaxed);
     }
 
-    /// Returns whether a hook is installed. A hook may also block.
-    pub(crate) fn is_enabled(&self) -> bool {
-        self.0.is_some()
-    }
-
     /// Returns the errno to inject at `point`, if any.
     pub(crate) fn errno(&self, point: FaultPoint) -> Option<Errno> {
         self.0.as_ref().and_then(|hook| hook(point))
