@@ -251,7 +251,7 @@ tests:
         exp_alerts:
           - exp_labels: {job: argosy, instance: n1, severity: warning}
             exp_annotations:
-              summary: The clock of n1 is wrong by more than a minute.
+              summary: The clock of n1 differs from those of the other nodes.
               runbook: docs/operations/runbooks.md#argosyclockskew
 
   - name: ArgosyFileDescriptorsLow

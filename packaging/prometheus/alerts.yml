@@ -136,11 +136,11 @@ groups:
           runbook: docs/operations/runbooks.md#argosyjournalfailing
 
       - alert: ArgosyClockSkew
-        expr: abs(argosy_clock_offset_seconds) > 60
+        expr: abs(argosy_clock_offset_seconds) > 1.5
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: The clock of {{ $labels.instance }} is wrong by more than a minute.
+          summary: The clock of {{ $labels.instance }} differs from those of the other nodes.
           runbook: docs/operations/runbooks.md#argosyclockskew
 
       # Open files may take 75% of the limit.

@@ -1,6 +1,9 @@
 //! Combines the state of the components into the node's report, its readiness and its metrics.
 
+use std::collections::BTreeSet;
+
 use argosy_events::metrics::Samples;
+use argosy_model::catalog::{Kind, ObjectKey, View};
 use argosy_model::health::{Finding, Readiness};
 use argosy_node::enforcement::EnforcementReport;
 
@@ -30,6 +33,9 @@ impl Components {
             ))
         }));
         let sessions = self.registry.count();
+        let view = self.node.view();
+        let refuses_jobs = self.node.status().health.not_ready.is_some()
+            || ready::journal_refusal(&view, &self.node.journal).is_some();
         let (gateways_revision, gateways) = (self.gateways.revision(), self.gateways.reports());
         let enforced = self.enforced.borrow();
         EnforcementReport {
@@ -44,12 +50,29 @@ impl Components {
             storages_revision: Some(storages_revision),
             outdated_uploads: self.vfs.outdated_uploads(),
             drained: self.drain.is_drained(),
+            refuses_jobs,
+            unusable: self.unusable_objects(&view),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             sessions,
             clock_offset_seconds: self.clocks.offset_millis() / 1000,
             runs_scripts: self.scanners.runs_scripts(),
             resources: *self.resources.borrow(),
         }
+    }
+
+    /// Returns the objects with which a job is known to fail on this node.
+    fn unusable_objects(&self, view: &View) -> BTreeSet<ObjectKey> {
+        let mut objects = BTreeSet::new();
+        for name in self.probes.failed() {
+            objects.insert(ObjectKey::new(Kind::Storage, &name));
+        }
+        for (name, _) in self.scanners.recent_failures() {
+            objects.insert(ObjectKey::new(Kind::Scanner, &name));
+        }
+        if !self.scanners.runs_scripts() {
+            objects.extend(view.scripts.keys().map(|name| ObjectKey::new(Kind::Script, name)));
+        }
+        objects
     }
 
     /// Returns the readiness of the node, regardless of a drain or a shutdown.
@@ -79,6 +102,7 @@ impl Components {
             argosy_encryption::warnings(&view),
             self.backup_times.warnings(&view, now),
             object_stores::warnings(&self.node),
+            object_stores::reserve_warnings(&view, &self.probes),
         ]
         .concat()
     }

@@ -55,6 +55,11 @@ pub enum StartError {
     AdminSocket(#[source] std::io::Error),
     #[error("failed to prepare the folder transfer-spool in the data directory: {0}")]
     TransferSpool(#[source] std::io::Error),
+    #[error("failed to read {}: {source}; check that every storage is mounted, and remove the file", path.display())]
+    StorageRoots {
+        path: std::path::PathBuf,
+        source: std::io::Error,
+    },
     #[error(transparent)]
     AdminName(#[from] argosy_model::ids::NameError),
     #[error(

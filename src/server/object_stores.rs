@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use argosy_model::catalog::{Kind, Object, Secret, Storage, StorageBackend};
-use argosy_model::health::Finding;
+use argosy_model::catalog::{Kind, Object, Secret, Storage, StorageBackend, View};
+use argosy_model::health::{Coordination, Finding};
 use argosy_node::NodeHandle;
 use argosy_storage::object::{Coordinator, MemoryBudget, ObjectContext, Unseal};
 use argosy_vfs::VfsHooks;
+use argosy_vfs::storage_probe::StorageProbes;
 
 /// Returns the hooks that enable object and remote storages. Object storages share `budget`.
 pub fn hooks(
@@ -89,6 +90,29 @@ pub fn warnings(node: &NodeHandle) -> Vec<Finding> {
         {
             let message =
                 format!("storage {name} has an endpoint for {unknown}, which is not a node; correct `node_endpoints`");
+            warnings.push(Finding::about(Kind::Storage, name, message));
+        }
+    }
+    warnings
+}
+
+/// Returns a warning for each storage that seems to be on Garage, and does not know its free space.
+pub fn reserve_warnings(view: &View, probes: &StorageProbes) -> Vec<Finding> {
+    let (_, reports) = probes.reports();
+    let mut warnings = Vec::new();
+    for (name, storage) in view.storages.iter() {
+        let StorageBackend::S3(spec) = &storage.spec.backend else {
+            continue;
+        };
+        let coordination = reports
+            .get(name)
+            .and_then(|report| report.object_store.as_ref()?.coordination);
+        if coordination == Some(Coordination::Cluster) && spec.reserve.0 > 0 && spec.garage.admin_token.is_none() {
+            let message = format!(
+                "storage {name} seems to be on Garage, which can lose files when its disks fill, and its free space is \
+                 unknown; set `garage.admin_endpoints` and `garage.admin_token` (see docs/operations/garage.md), or \
+                 `reserve: 0` if it is not Garage"
+            );
             warnings.push(Finding::about(Kind::Storage, name, message));
         }
     }

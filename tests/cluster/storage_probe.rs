@@ -4,7 +4,7 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 
 use argosy_remote::testing::sftp::Sshd;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::admin::events::read_journal;
 use crate::auth::preauth::metric;
@@ -113,10 +113,11 @@ fn storage_that_is_missing_or_not_shared_is_reported() {
     write(&["set", "nas", "--required", "true", "--reserve", "1000TiB"]).assert_ok();
     await_nodes(&cluster, &[("full", 200); 3]);
     eventually("no probe file is left", limits::LINE, || {
-        match std::fs::read_dir(copies[0].join(".argosy-staging")).unwrap().count() {
-            0 => Ok(()),
-            count => Err(format!("{count} files")),
-        }
+        let entries = std::fs::read_dir(copies[0].join(".argosy-staging")).unwrap();
+        let names: Vec<_> = entries.map(|entry| entry.unwrap().file_name()).collect();
+        (names == ["generation"])
+            .then_some(())
+            .ok_or_else(|| format!("{names:?}"))
     });
 
     let archive = cluster.path("archive");
@@ -131,6 +132,66 @@ fn storage_that_is_missing_or_not_shared_is_reported() {
     ])
     .assert_ok();
     assert_eq!(std::fs::read_dir(&archive).unwrap().count(), 0);
+}
+
+#[test]
+fn nothing_is_written_where_a_mount_has_gone_and_its_transfer_moves() {
+    let _guard = concurrent_guard();
+    let (cluster, root) = start_with_private_roots();
+    let [volume, empty] = ["volume", "empty"].map(|name| cluster.path(name));
+    for folder in [&volume, &empty] {
+        std::fs::create_dir(folder).unwrap();
+    }
+    (0..3).for_each(|node| point_root(&cluster, node, &volume));
+    let put = |path: &str, spec| {
+        let path = format!("/api/v1/{path}?wait=enforced&timeout=30s");
+        cluster.api(0).put(&path, &spec).assert_enforced();
+    };
+    put("storages/nas", json!({"root": root, "reserve": 0}));
+    let mut account = Account::new(&cluster);
+    account.spec["mounts"] =
+        json!([{"path": "/nas", "storage": "nas", "folder": "/up", "grants": [{"allow": ["all"]}]}]);
+    account.put(&cluster, 0);
+    let source = json!({"storage": "files", "path": format!("/{}", account.name), "linger": "0s"});
+    let destination = json!({"storage": "nas", "path": "/out"});
+    put(
+        "transfers/push",
+        json!({"source": source, "destinations": [destination], "after": "delete"}),
+    );
+    let owner = eventually("the transfer runs", limits::START, || {
+        let output = cluster.cli(0, &["transfer", "status", "push", "-o", "json"], b"");
+        let status: Value = serde_json::from_str(&output.stdout).unwrap_or_default();
+        let owner = cluster.nodes.iter().position(|node| status["node"] == node.name);
+        owner.ok_or_else(|| output.combined())
+    });
+    let login = Login::new(&cluster, &account, owner);
+    eventually("the node has recorded the folder", limits::START, || {
+        let recorded = std::fs::read_to_string(cluster.nodes[owner].data_dir.join("storage-roots.json"));
+        let recorded: Value = serde_json::from_str(&recorded.unwrap_or_default()).unwrap_or_default();
+        recorded[&root]["generation"]
+            .as_u64()
+            .ok_or_else(|| recorded.to_string())
+    });
+
+    point_root(&cluster, owner, &empty);
+    login.sftp("put /etc/hostname /nas/file").assert_failed();
+    login.sftp("put /etc/hostname file").assert_ok();
+    eventually("another node delivers the file", limits::CLIENT, || {
+        std::fs::metadata(volume.join("out/file")).map_err(|error| error.to_string())
+    });
+    assert_eq!(std::fs::read_dir(&empty).unwrap().count(), 0);
+
+    // No node is left that could show the others to be wrong.
+    (0..3).for_each(|node| point_root(&cluster, node, &empty));
+    await_nodes(&cluster, &[("not-shared", 200); 3]);
+    login.sftp("put /etc/hostname /nas/file").assert_failed();
+    let shown = cluster.cli(0, &["storage", "show", "nas"], b"").assert_ok().stdout;
+    assert!(shown.contains(".argosy-accept"), "{shown}");
+
+    std::fs::write(empty.join(".argosy-accept"), "").unwrap();
+    await_nodes(&cluster, &[("healthy", 200); 3]);
+    login.sftp("put /etc/hostname /nas/file").assert_ok();
+    assert!(empty.join("up/file").exists());
 }
 
 #[test]

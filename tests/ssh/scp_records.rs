@@ -43,7 +43,9 @@ fn account_without_partial_uploads(cluster: &Cluster, storage: &str) -> (Account
 
 /// Returns all files on a storage, including staged uploads.
 fn files_in(root: &Path) -> Vec<PathBuf> {
-    let is_probe = |path: &PathBuf| path.to_string_lossy().starts_with(".argosy-staging/probe-");
+    let is_probe = |path: &PathBuf| {
+        path.to_string_lossy().starts_with(".argosy-staging/probe-") || path.ends_with(".argosy-staging/generation")
+    };
     let found = attributes(root).into_keys().filter(|path| !is_probe(path));
     found.filter(|path| root.join(path).is_file()).collect()
 }

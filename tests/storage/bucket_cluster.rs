@@ -108,6 +108,67 @@ fn cluster_coordinates_garage_and_fails_over_between_endpoints() {
 }
 
 #[test]
+fn garage_keeps_its_reserve_and_can_still_delete() {
+    let _guard = concurrent_guard();
+    let server = ObjectServer::shared(Flavor::Garage);
+    let files = server.bucket();
+    let cluster = bucket::start_cluster(1, &files.spec());
+    let site = Site::new(&cluster);
+    let status = || cluster.cli(0, &["status"], b"").combined();
+    let set = |arguments: &[&str], input: &str| {
+        let arguments = [
+            &["storage", "set", "bucket", "--wait", "--wait-timeout", "30"],
+            arguments,
+        ]
+        .concat();
+        cluster.cli(0, &arguments, input.as_bytes())
+    };
+    assert!(status().contains("seems to be on Garage"), "{}", status());
+    site.login(0).sftp("mkdir in\nput /etc/hostname in/file").assert_ok();
+
+    let endpoint = server.admin_endpoint();
+    let protect = [
+        "--garage-admin-endpoint",
+        &endpoint,
+        "--garage-admin-token-file",
+        "-",
+        "--reserve",
+        "1MiB",
+    ];
+    let refused = set(&protect, &server.admin_token("GetClusterHealth")).assert_failed();
+    assert!(
+        refused.combined().contains("scope GetClusterStatus"),
+        "{}",
+        refused.combined()
+    );
+    site.login(0).sftp("put /etc/hostname unknown").assert_failed();
+
+    set(&protect, &server.admin_token("GetClusterStatus")).assert_ok();
+    assert!(!status().contains("Garage"), "{}", status());
+    assert!(metric(&cluster, 0, "argosy_object_store_free_bytes{storage=\"bucket\"}") > 0.0);
+    site.login(0).sftp("put /etc/hostname known").assert_ok();
+
+    set(&["--reserve", "1000TiB"], "").assert_ok();
+    let full = "argosy_storage_probe_failed{cause=\"full\",storage=\"bucket\"}";
+    assert_eq!(metric(&cluster, 0, full), 1.0);
+    for client in CLIENTS {
+        site.put(client, 0, "/etc/hostname".as_ref(), "full").assert_failed();
+    }
+    site.login(0).sftp("mkdir full").assert_failed();
+    site.login(0)
+        .sftp("get known /dev/null\nrm in/file\nrmdir in\nrm known")
+        .assert_ok();
+    assert_eq!(
+        files
+            .keys(&site.key(""))
+            .iter()
+            .filter(|key| !key.ends_with('/'))
+            .count(),
+        0
+    );
+}
+
+#[test]
 fn small_files_take_few_requests_and_move_between_storages() {
     let _guard = concurrent_guard();
     let files = ObjectServer::shared(Flavor::Minio).bucket();

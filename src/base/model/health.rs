@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::clock::UnixMillis;
 use crate::ids::Name;
+use crate::units::ByteSize;
 
 /// A request to change or report the drain state of a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -107,6 +108,8 @@ pub struct ObjectStoreReport {
     pub failed_over: bool,
     /// Who decides between concurrent changes to one name. Unknown until the node has written to the store.
     pub coordination: Option<Coordination>,
+    /// The free space on the fullest disk of Garage, if it is known.
+    pub free_space: Option<ByteSize>,
 }
 
 /// Who decides between concurrent changes to one name in an object store.
@@ -142,8 +145,10 @@ pub enum StorageState {
     Unreachable,
     /// The storage can be read but not written.
     Unwritable,
-    /// The other nodes do not see the files that this node writes.
+    /// The node has another folder or bucket than the other nodes, or than the storage has used before.
     NotShared,
+    /// The clock of the object store differs from the cluster's by more than its claims allow.
+    ClockSkew,
 }
 
 impl StorageState {
@@ -156,12 +161,16 @@ impl StorageState {
             Self::Unreachable => "unreachable",
             Self::Unwritable => "unwritable",
             Self::NotShared => "not-shared",
+            Self::ClockSkew => "clock-skew",
         }
     }
 
     /// Returns whether the node cannot use the storage. A full storage still serves downloads and deletions.
     pub fn is_failure(self) -> bool {
-        matches!(self, Self::Unreachable | Self::Unwritable | Self::NotShared)
+        matches!(
+            self,
+            Self::Unreachable | Self::Unwritable | Self::NotShared | Self::ClockSkew
+        )
     }
 }
 

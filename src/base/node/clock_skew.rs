@@ -18,8 +18,13 @@ use crate::supervisor::{StopSignal, next_round};
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Timeout for querying another node's clock.
 const CLOCK_QUERY_TIMEOUT: Duration = Duration::from_millis(500);
-/// Largest difference in milliseconds at which two clocks are considered to agree.
-pub const MAX_CLOCK_SKEW_MILLIS: u64 = 60_000;
+/// The same while the node does not know the cluster time.
+const FIRST_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Largest difference in milliseconds at which two clocks are considered to agree. Two nodes can differ by twice this,
+/// which is what the claims on object stores allow.
+pub const MAX_CLOCK_SKEW_MILLIS: u64 = 1_500;
+/// A response that has taken longer than this many milliseconds says too little about the other clock.
+const MAX_ROUND_TRIP_MILLIS: u64 = 1_000;
 
 /// Peer route that returns a node's system time.
 const CLOCK_ROUTE: PeerRoute<(), UnixMillis> = PeerRoute::new("clock");
@@ -54,7 +59,7 @@ impl Clocks {
     /// The first call to [`compare`](Self::compare) is made during startup, as soon as the membership is known.
     pub async fn run(self, node: NodeHandle, mut stop: StopSignal) {
         let mut logged = false;
-        while next_round(&mut stop, CLOCK_CHECK_INTERVAL).await {
+        while next_round(&mut stop, self.check_interval()).await {
             self.compare(&node).await;
             let warning = self.skew_warning();
             match &warning {
@@ -63,6 +68,14 @@ impl Clocks {
                 Some(_) | None => {}
             }
             logged = warning.is_some();
+        }
+    }
+
+    fn check_interval(&self) -> Duration {
+        if self.cluster.is_synchronized() {
+            CLOCK_CHECK_INTERVAL
+        } else {
+            FIRST_CHECK_INTERVAL
         }
     }
 
@@ -116,7 +129,7 @@ impl Clocks {
     pub fn report_metrics(&self, samples: &mut Samples) {
         samples.gauge(
             "argosy_clock_offset_seconds",
-            "Offset of the system clock from cluster time, positive if ahead. Offsets up to a minute are ignored.",
+            "Offset of the system clock from cluster time, positive if ahead. Offsets up to 1.5 seconds are ignored.",
             &[],
             self.offset_millis() as f64 / 1000.0,
         );
@@ -134,7 +147,7 @@ impl Clocks {
         let offset = self.offset_millis();
         let (skew, direction) = (offset.unsigned_abs(), if offset > 0 { "ahead of" } else { "behind" });
         if skew > MAX_CLOCK_SKEW_MILLIS {
-            let seconds = skew / 1000;
+            let seconds = (skew + 500) / 1000;
             return Some(format!(
                 "clock: this machine is {seconds} s {direction} the other nodes, so the node uses their time; correct the \
                 clock, or restart the node if the clock is correct and the other nodes are down"
@@ -144,7 +157,7 @@ impl Clocks {
         let uncertainty = self.cluster.now().0.abs_diff(lower_bound.0);
         // A lower bound of zero means that no other node has responded yet, so there is no evidence of skew.
         (lower_bound.0 > 0 && uncertainty > MAX_CLOCK_SKEW_MILLIS).then(|| {
-            let seconds = uncertainty / 1000;
+            let seconds = (uncertainty + 500) / 1000;
             format!(
                 "clock: this machine is {seconds} s ahead of another node and no majority agrees on the time; \
                 correct the clock that is wrong"
@@ -158,8 +171,8 @@ impl Clocks {
 /// Returns `None` if `sent_at` and `received_at` are too far apart. The machine was then paused (for example by a VM
 /// migration or snapshot) or its clock was set, so the age of the response is unknown.
 fn peer_offset(peer_time: UnixMillis, sent_at: UnixMillis, received_at: UnixMillis) -> Option<i64> {
-    let is_fresh = received_at.0.abs_diff(sent_at.0) <= MAX_CLOCK_SKEW_MILLIS;
-    is_fresh.then(|| peer_time.0.saturating_sub(received_at.0))
+    let is_fresh = received_at.0.abs_diff(sent_at.0) <= MAX_ROUND_TRIP_MILLIS;
+    is_fresh.then(|| peer_time.0.saturating_sub(sent_at.0.midpoint(received_at.0)))
 }
 
 /// Returns the clock offset that a majority of the voters (this node and `others`) agrees on, or `None` if there is no
@@ -202,6 +215,7 @@ mod tests {
         check(&[5, -7], 2, Some(0));
         check(&[5], 2, Some(0));
         check(&[DAY, 5], 2, Some(0));
+        check(&[-30_000, -30_000], 2, Some(-30_000));
         check(&[-DAY, 5 - DAY], 2, Some(5 - DAY));
         check(&[365 * DAY, 365 * DAY], 2, Some(365 * DAY));
         check(&[-DAY, -DAY, 0, -DAY], 4, Some(-DAY));
@@ -221,7 +235,7 @@ mod tests {
                 "{peer_time}, sent at {sent_at}, received at {received_at}"
             );
         };
-        check(DAY, 0, 400, Some(DAY - 400));
+        check(DAY, 0, 400, Some(DAY - 200));
         check(0, 0, HOUR, None);
         check(HOUR, 0, HOUR, None);
         check(HOUR, HOUR, 0, None);

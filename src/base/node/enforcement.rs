@@ -1,10 +1,11 @@
 //! What a member reports about itself: the revision that it has enforced, and its problems.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use argosy_model::catalog::ObjectKey;
 use argosy_model::health::{GatewayReport, NodeResources, StorageReport};
 use argosy_model::ids::Name;
 use serde::{Deserialize, Serialize};
@@ -63,13 +64,19 @@ pub struct EnforcementReport {
     /// Whether the node is drained, so that the leader moves its leases to other nodes.
     #[serde(default)]
     pub drained: bool,
+    /// Whether a fault of the node keeps it from running any job.
+    #[serde(default)]
+    pub refuses_jobs: bool,
+    /// The storages, scanners and scripts that the node cannot use, so that the leader moves the jobs that need them.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unusable: BTreeSet<ObjectKey>,
     /// The version of Argosy.
     #[serde(default)]
     pub version: String,
     /// The number of open sessions.
     #[serde(default)]
     pub sessions: usize,
-    /// The offset of the system clock from cluster time, positive if it is ahead. Offsets up to a minute are ignored.
+    /// The offset of the system clock from cluster time, positive if it is ahead. Offsets up to 1.5 seconds are ignored.
     #[serde(default)]
     pub clock_offset_seconds: i64,
     /// Whether the node's own configuration lets scripts run.

@@ -33,7 +33,7 @@ pub use buffers::{BufferPool, Chunk};
 pub use error::StorageError;
 pub use file::{Committed, File, FileId, FileState, OpenResult, Published};
 pub use prefix_hash::PrefixHash;
-pub use probe::{ProbeError, ProbeTarget};
+pub use probe::{ProbeError, ProbeTarget, Sharing};
 pub use reorder::{ReorderBuffer, ReorderLimits};
 pub use request::{Caller, ClientId, Granted, Location, MountedPath, Policy, Request, StagedLocation};
 pub use rewrite::{Rewrite, StagedContent};

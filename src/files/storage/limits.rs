@@ -94,3 +94,5 @@ pub const RELAXED_WRITEBACK_BYTES: u64 = 32 * 1024 * 1024;
 
 /// Maximum number of unfinished uploads that an account with a quota keeps on one storage.
 pub const MAX_TRIMMED_UPLOADS: usize = MAX_RESUMABLE_UPLOADS;
+/// How long an operation on a new storage waits for its first probe, which finds out whether the nodes share it.
+pub const FIRST_PROBE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -19,13 +19,36 @@ pub enum ProbeError {
     /// The storage works but has no space for uploads.
     #[error("the storage is full, or has less free space than its `reserve`")]
     Full,
+    /// Another folder has taken the place of the storage, as when its file system is not mounted.
+    #[error("{0}")]
+    Replaced(String),
+    /// The storage can be read, but nothing may be added because its free space is unknown.
+    #[error("{0}")]
+    SpaceUnknown(String),
+    /// The clock of the object store differs from the cluster's.
+    #[error("{0}")]
+    ClockSkew(String),
+}
+
+/// What a probe has found out about the storage of this node and that of the others.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Sharing {
+    /// A majority of the voters has the same storage.
+    Shared,
+    /// Too few voters have answered to show either.
+    Unconfirmed,
+    /// This node has another one, so it must not be used.
+    Separate,
+    /// The probe could write no marker.
+    Unknown,
 }
 
 /// The operations that a probe needs from a storage.
 ///
 /// They never block the caller's thread, but may never complete, so the caller must set a timeout.
 pub trait ProbeTarget: Send + Sync {
-    /// Checks that the storage responds and, unless it is read-only, has space for uploads. Writes nothing.
+    /// Checks that the storage responds and, unless it is read-only, has space for uploads. Writes nothing,
+    /// except to a folder that an administrator has accepted as the storage.
     fn check(&self) -> BoxFuture<'_, Result<(), ProbeError>>;
 
     /// Writes a new marker and returns its ID. Must not be called for a read-only storage.
@@ -36,6 +59,12 @@ pub trait ProbeTarget: Send + Sync {
 
     /// Removes a marker.
     fn remove_marker(&self, marker: u64) -> BoxFuture<'_, Result<(), ProbeError>>;
+
+    /// Ends a probe. After [`Sharing::Separate`], the backend refuses every operation until a probe has compared the
+    /// nodes again.
+    fn conclude(&self, _sharing: Sharing) -> BoxFuture<'_, ()> {
+        Box::pin(async {})
+    }
 
     /// Returns how this node uses the storage, if it is an object store.
     fn object_store(&self) -> Option<ObjectStoreReport> {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use argosy_model::catalog::{Object, Storage, StorageBackend};
+use argosy_model::catalog::{Object, Storage, StorageBackend, View};
 use argosy_model::ids::Name;
 use argosy_storage::object::{ObjectBackend, ObjectContext};
 use argosy_storage::posix::Posix;
@@ -132,6 +132,20 @@ impl Vfs {
     /// is inside one, is unhealthy and cannot be used.
     pub fn set_data_dirs(&self, node: u64, dirs: Vec<PathBuf>) {
         self.inner.posix.set_data_dirs(node, dirs);
+    }
+
+    /// Makes operations on a folder depend on the probes, which must therefore run. What they find is kept in `file`.
+    ///
+    /// # Errors
+    /// Fails if `file` exists and cannot be read.
+    pub fn verify_roots(&self, file: PathBuf) -> std::io::Result<()> {
+        self.inner.posix.verify_roots(file)
+    }
+
+    /// Forgets the folders that no storage of `view` has any more.
+    pub(super) async fn forget_unused_roots(&self, view: Arc<View>) {
+        let posix = self.inner.posix.clone();
+        let _ = tokio::task::spawn_blocking(move || posix.forget_unused_roots(&view)).await;
     }
 
     /// Returns the storages that have failed and not yet recovered, that hang, or that are misconfigured.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use argosy_model::catalog::OperationalOp;
 use argosy_model::catalog::tables::Table;
 use argosy_model::catalog::tables::claims::{Claim, ClaimOp};
+use argosy_model::clock::Clock;
 use argosy_node::NodeHandle;
 use argosy_node::peers::{CallError, PeerRoute, PeerRouter};
 use argosy_storage::object::{ClaimError, ClusterLink, Coordinator, Notice};
@@ -87,6 +88,14 @@ impl ClusterLink for Link {
     fn claims(&self) -> (u64, Table<Claim>) {
         let view = self.0.node.view();
         (view.revision, view.operational.claims.clone())
+    }
+
+    fn clock(&self) -> Clock {
+        self.0.node.clock.clone()
+    }
+
+    fn node_count(&self) -> usize {
+        self.0.node.status().members.len()
     }
 
     fn commit(&self, operation: ClaimOp) -> BoxFuture<'static, Result<(), ClaimError>> {

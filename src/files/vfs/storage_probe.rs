@@ -2,7 +2,7 @@
 //!
 //! Each storage has a task that writes a marker, asks the other members whether they see it, and removes it. After a
 //! failure, the task also asks whether the storage is healthy elsewhere, which decides this node's readiness.
-//! Read-only and remote storages get no marker.
+//! Read-only and remote storages get no marker. A backend refuses every operation while its storage is not shared.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,6 +15,7 @@ use argosy_model::health::{StorageReport, StorageState};
 use argosy_model::ids::Name;
 use argosy_node::NodeHandle;
 use argosy_node::peers::{PeerRoute, PeerRouter};
+use argosy_storage::Sharing;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::{AbortHandle, JoinSet};
@@ -85,6 +86,7 @@ impl StorageProbes {
         let queries = Arc::new(Semaphore::new(limits::MAX_CONCURRENT_STORAGE_QUERIES));
         let mut tasks = JoinSet::new();
         let mut running: BTreeMap<Name, (u64, AbortHandle)> = BTreeMap::new();
+        let mut storage_count = 0;
         loop {
             revisions.mark_unchanged();
             let view = node.view();
@@ -95,7 +97,12 @@ impl StorageProbes {
                 }
                 is_current
             });
-            for entry in self.update(&view, &vfs, |name| running.contains_key(name)) {
+            let added = self.update(&view, &vfs, |name| running.contains_key(name));
+            if !added.is_empty() || running.len() != storage_count {
+                vfs.forget_unused_roots(view.clone()).await;
+            }
+            storage_count = view.storages.len();
+            for entry in added {
                 let storage = entry.storage.clone();
                 let prober = Prober {
                     probes: self.clone(),
@@ -210,9 +217,17 @@ impl StorageProbes {
         reasons.collect()
     }
 
+    /// Returns the storages that have failed their latest probe.
+    pub fn failed(&self) -> Vec<Name> {
+        let storages = self.0.borrow();
+        let has_failed = |entry: &&Entry| entry.result.as_ref().is_some_and(|result| result.state.is_failure());
+        let failed = storages.entries.values().filter(has_failed);
+        failed.map(|entry| entry.storage.name.clone()).collect()
+    }
+
     /// Reports the result of the latest probe of each storage.
     pub fn report_metrics(&self, samples: &mut Samples) {
-        use StorageState::{Full, NotShared, Unreachable, Unwritable};
+        use StorageState::{ClockSkew, Full, NotShared, Unreachable, Unwritable};
         for (name, entry) in &self.0.borrow().entries {
             samples.gauge(
                 "argosy_storage_partner",
@@ -227,11 +242,19 @@ impl StorageProbes {
                     &[("storage", name.as_str())],
                     store.failed_over,
                 );
+                if let Some(free) = store.free_space {
+                    samples.gauge(
+                        "argosy_object_store_free_bytes",
+                        "Free space on the fullest disk of the Garage cluster that holds a storage.",
+                        &[("storage", name.as_str())],
+                        free.0 as f64,
+                    );
+                }
             }
-            for cause in [Unreachable, Unwritable, NotShared, Full] {
+            for cause in [Unreachable, Unwritable, NotShared, ClockSkew, Full] {
                 samples.gauge(
                     "argosy_storage_probe_failed",
-                    "1 if the latest probe found the storage unreachable, unwritable, not-shared or full.",
+                    "1 if the latest probe found the storage in the state unreachable, unwritable, not-shared, clock-skew or full.",
                     &[("cause", cause.as_str()), ("storage", name.as_str())],
                     entry.result.as_ref().is_some_and(|result| result.state == cause),
                 );
@@ -256,9 +279,25 @@ impl Fault {
     fn state(&self) -> StorageState {
         match self {
             Self::Access(ProbeError::Unreachable(_)) => StorageState::Unreachable,
-            Self::Access(ProbeError::Unwritable(_)) => StorageState::Unwritable,
+            Self::Access(ProbeError::Unwritable(_) | ProbeError::SpaceUnknown(_)) => StorageState::Unwritable,
             Self::Access(ProbeError::Full) => StorageState::Full,
-            Self::NotShared(_) => StorageState::NotShared,
+            Self::Access(ProbeError::ClockSkew(_)) => StorageState::ClockSkew,
+            Self::Access(ProbeError::Replaced(_)) | Self::NotShared(_) => StorageState::NotShared,
+        }
+    }
+}
+
+/// The result of one round of a probe.
+struct Finding {
+    fault: Option<Fault>,
+    sharing: Sharing,
+}
+
+impl Finding {
+    fn without_marker(error: Option<ProbeError>) -> Self {
+        Self {
+            fault: error.map(Fault::Access),
+            sharing: Sharing::Unknown,
         }
     }
 }
@@ -340,11 +379,16 @@ impl Prober {
         let (mut sightings, failed_since) = previous
             .map(|previous| (previous.sightings, previous.failed_since))
             .unwrap_or_default();
-        let mut fault = self.check(&mut sightings).await.err();
+        let mut finding = self.check(&mut sightings).await;
         // Confirm a new mismatch, in case the file system takes a moment to show a change to other nodes.
-        if failed_since.is_none() && matches!(fault, Some(Fault::NotShared(_))) {
+        if failed_since.is_none() && finding.sharing == Sharing::Separate {
             sleep(limits::STORAGE_RETRY_INTERVAL).await;
-            fault = self.check(&mut sightings).await.err();
+            finding = self.check(&mut sightings).await;
+        }
+        let Finding { fault, sharing } = finding;
+        // A storage that has not responded would only make this wait as well.
+        if !matches!(fault, Some(Fault::Access(ProbeError::Unreachable(_)))) {
+            let _ = timeout(limits::STORAGE_ACCESS_TIMEOUT, self.entry.target.conclude(sharing)).await;
         }
         let state = fault.as_ref().map_or(StorageState::Healthy, Fault::state);
         ProbeResult {
@@ -357,30 +401,43 @@ impl Prober {
         }
     }
 
-    async fn check(&self, sightings: &mut BTreeMap<NodeId, bool>) -> Result<(), Fault> {
+    async fn check(&self, sightings: &mut BTreeMap<NodeId, bool>) -> Finding {
         let target = &self.entry.target;
-        let mut result = with_timeout(target.check()).await;
         let spec = &self.entry.storage.spec;
-        if spec.read_only || spec.remote().is_some() || !matches!(result, Ok(()) | Err(ProbeError::Full)) {
-            return Ok(result?);
+        let error = with_timeout(target.check()).await.err();
+        let is_missing = matches!(error, Some(ProbeError::Unreachable(_) | ProbeError::Replaced(_)));
+        if spec.read_only || spec.remote().is_some() || is_missing {
+            return Finding::without_marker(error);
         }
-        match with_timeout(target.create_marker()).await {
-            Ok(marker) => {
-                sightings.extend(self.ask_peers(Question::HasMarker(marker)).await);
-                with_timeout(target.remove_marker(marker)).await?;
-            }
-            Err(ProbeError::Full) => result = Err(ProbeError::Full),
-            Err(error) => return Err(error.into()),
+        let marker = match with_timeout(target.create_marker()).await {
+            Ok(marker) => marker,
+            // A full disk explains why nothing can be written.
+            Err(unwritable) => return Finding::without_marker(error.or(Some(unwritable))),
+        };
+        sightings.extend(self.ask_peers(Question::HasMarker(marker)).await);
+        let removed = with_timeout(target.remove_marker(marker)).await;
+        match self.count_votes(sightings) {
+            Ok(sharing) => Finding {
+                fault: error.or(removed.err()).map(Fault::Access),
+                sharing,
+            },
+            Err(fault) => Finding {
+                fault: Some(fault),
+                sharing: Sharing::Separate,
+            },
         }
+    }
+
+    fn count_votes(&self, sightings: &mut BTreeMap<NodeId, bool>) -> Result<Sharing, Fault> {
         let members = self.node.status().members;
         sightings.retain(|node, _| members.contains_key(node));
         let voters = members.iter().filter(|(_, member)| member.voter);
+        let voter_count = voters.clone().count();
         let votes = voters.filter_map(|(node, member)| {
             let is_own = *node == self.node.id();
             Some((member.name.as_str(), is_own || *sightings.get(node)?))
         });
-        check_shared(votes)?;
-        Ok(result?)
+        check_shared(votes, voter_count)
     }
 
     async fn find_healthy_peer(&self, failed_since: Instant) -> Option<String> {
@@ -410,10 +467,13 @@ impl Prober {
 
 /// Decides whether this node has the cluster's storage, given the name of each voter and whether it sees this node's
 /// files. More voters must see them than not; in a tie, neither side is known to be right.
-fn check_shared<'a>(votes: impl Iterator<Item = (&'a str, bool)>) -> Result<(), Fault> {
+fn check_shared<'a>(votes: impl Iterator<Item = (&'a str, bool)>, voter_count: usize) -> Result<Sharing, Fault> {
     let (same, other): (Vec<_>, Vec<_>) = votes.partition(|(_, sees)| *sees);
+    if 2 * same.len() > voter_count {
+        return Ok(Sharing::Shared);
+    }
     if other.is_empty() || same.len() > other.len() {
-        return Ok(());
+        return Ok(Sharing::Unconfirmed);
     }
     let names: Vec<_> = other.into_iter().map(|(name, _)| name).collect();
     Err(Fault::NotShared(names.join(", ")))
@@ -439,18 +499,20 @@ mod tests {
 
     #[test]
     fn storage_is_shared_if_most_voters_see_it() {
-        for (votes, shared) in [
-            (&[][..], true),
-            (&[true], true),
-            (&[true, true, false], true),
-            (&[true, false], false),
-            (&[true, false, false], false),
-            (&[true, true, false, false], false),
+        use Sharing::{Separate, Shared, Unconfirmed};
+        for (votes, voter_count, expected) in [
+            (&[][..], 3, Unconfirmed),
+            (&[true], 1, Shared),
+            (&[true], 3, Unconfirmed),
+            (&[true, true, false], 3, Shared),
+            (&[true, false], 3, Separate),
+            (&[true, false, false], 3, Separate),
+            (&[true, true, false, false], 4, Separate),
             // A learner has no vote of its own.
-            (&[false], false),
+            (&[false], 1, Separate),
         ] {
-            let result = check_shared(votes.iter().map(|sees| ("n", *sees)));
-            assert_eq!(result.is_ok(), shared, "{votes:?}");
+            let result = check_shared(votes.iter().map(|sees| ("n", *sees)), voter_count);
+            assert_eq!(result.unwrap_or(Separate), expected, "{votes:?} of {voter_count}");
         }
     }
 

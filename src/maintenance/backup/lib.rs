@@ -10,7 +10,7 @@ use std::time::Duration;
 use argosy_cluster::{Backup, BackupError, BackupSummary, NodeError, Passphrase, ReadError};
 use argosy_events::metrics::Samples;
 use argosy_events::{Event, EventOutcome, ReasonCode};
-use argosy_model::catalog::{BackupSchedule, JobId, Kind, Object, Secret, Storage, View};
+use argosy_model::catalog::{BackupSchedule, JobId, Kind, Object, ObjectKey, Secret, Storage, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::health::Finding;
 use argosy_model::ids::Name;
@@ -119,6 +119,10 @@ impl Job for BackupJob {
 
     fn instances(&self, view: &View) -> Vec<Name> {
         view.backup_schedules.keys().cloned().collect()
+    }
+
+    fn objects(&self, name: &Name, _: &View) -> Vec<ObjectKey> {
+        vec![ObjectKey::new(Kind::BackupSchedule, name)]
     }
 
     fn run(&self, name: Name, lease: Lease) -> BoxFuture<'static, Result<(), JobError>> {

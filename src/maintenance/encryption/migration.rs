@@ -13,7 +13,9 @@ use argosy_model::catalog::tables::migrations::{
     Migration, MigrationMode, MigrationOp, MigrationPhase, MigrationProgress,
 };
 use argosy_model::catalog::tables::shares::{FileVersion, ShareOp, ShareTarget};
-use argosy_model::catalog::{Object, OperationalOp, Storage, StorageKey, StorageKeyState, Transaction, View, folders};
+use argosy_model::catalog::{
+    Kind, Object, ObjectKey, OperationalOp, Storage, StorageKey, StorageKeyState, Transaction, View, folders,
+};
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_node::NodeHandle;
@@ -56,6 +58,10 @@ impl Job for MigrationJob {
             .filter(|name| migrations.running(name).is_some())
             .cloned()
             .collect()
+    }
+
+    fn objects(&self, name: &Name, _: &View) -> Vec<ObjectKey> {
+        vec![ObjectKey::new(Kind::Storage, name)]
     }
 
     fn run(&self, name: Name, lease: Lease) -> BoxFuture<'static, Result<(), JobError>> {

@@ -7,7 +7,7 @@ use argosy_api::files::AccountFilter;
 use argosy_audit::AuditIndex;
 use argosy_automation::mail::{Attachment, Mail, MailError, SendError, send_once};
 use argosy_events::Event;
-use argosy_model::catalog::{CronSchedule, Kind, Object, ReportSchedule, StoragePath, View};
+use argosy_model::catalog::{CronSchedule, Kind, Object, ObjectKey, ReportSchedule, StoragePath, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_node::NodeHandle;
@@ -55,6 +55,10 @@ impl Job for ReportJob {
             .filter(|schedule| schedule.spec.enabled)
             .map(|schedule| schedule.name.clone())
             .collect()
+    }
+
+    fn objects(&self, name: &Name, _: &View) -> Vec<ObjectKey> {
+        vec![ObjectKey::new(Kind::ReportSchedule, name)]
     }
 
     fn run(&self, name: Name, lease: Lease) -> BoxFuture<'static, Result<(), JobError>> {

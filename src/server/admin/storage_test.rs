@@ -89,6 +89,12 @@ impl Test {
         let probe = files.probe_target();
         probe.check().await?;
         self.step("the storage responds");
+        if let Some(free) = probe.object_store().and_then(|store| store.free_space) {
+            self.step(format!(
+                "the fullest disk of Garage has {} free",
+                argosy_util::text::format_size(free.0)
+            ));
+        }
         if let Some(store) = probe.object_store() {
             let cause = if store.failed_over {
                 ", because its own endpoint has failed"

@@ -202,7 +202,8 @@ impl Scanners {
         }
     }
 
-    fn recent_failures(&self) -> Vec<(Name, String)> {
+    /// Returns the scanners whose latest scan on this node has recently failed, each with the error.
+    pub fn recent_failures(&self) -> Vec<(Name, String)> {
         let mut failures = self.failures.lock();
         failures.retain(|_, (at, _)| at.elapsed() < FAILURE_REPORT_TIME);
         let recent = failures.iter().map(|(name, (_, error))| (name.clone(), error.clone()));

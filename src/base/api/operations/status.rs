@@ -265,7 +265,7 @@ pub struct NodeReport {
     pub enforced: u64,
     /// The number of revisions by which that is behind.
     pub lag: u64,
-    /// The offset of its clock from cluster time, positive if it is ahead. Offsets up to a minute are ignored.
+    /// The offset of its clock from cluster time, positive if it is ahead. Offsets up to 1.5 seconds are ignored.
     pub clock_offset_seconds: i64,
     /// Why it is unhealthy.
     pub failures: Vec<String>,
@@ -332,7 +332,7 @@ pub enum ServiceState {
 /// The result of a node's latest probe of a storage.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct StorageStatus {
-    /// `healthy`, `full`, `unreachable`, `unwritable`, `not-shared`, `pending`, or `unknown` if the node did not
+    /// `healthy`, `full`, `unreachable`, `unwritable`, `not-shared`, `clock-skew`, `pending`, or `unknown` if the node did not
     /// respond.
     pub state: String,
     /// The details of a failure.

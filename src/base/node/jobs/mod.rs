@@ -8,6 +8,7 @@
 //! fencing token, and the cluster rejects the changes of the other.
 
 mod lease;
+mod obstacles;
 pub mod runner;
 pub mod scheduler;
 
@@ -16,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_events::metrics::Samples;
-use argosy_model::catalog::{JobId, View};
+use argosy_model::catalog::{JobId, ObjectKey, View};
 use argosy_model::ids::Name;
 use futures_util::future::BoxFuture;
 
@@ -43,6 +44,12 @@ pub trait Job: Send + Sync + 'static {
     /// The state of a job is deleted when its name is no longer listed. To keep the state of a disabled job, list it and
     /// wait in [`run`](Self::run).
     fn instances(&self, view: &View) -> Vec<Name>;
+
+    /// Returns the objects that the job `name` works for. It runs on a node that can use the storages, scanners and
+    /// scripts among them and among those that they refer to.
+    fn objects(&self, _name: &Name, _view: &View) -> Vec<ObjectKey> {
+        Vec::new()
+    }
 
     /// Runs the job `name` indefinitely, following changes to its configuration.
     ///

@@ -358,12 +358,13 @@ struct Probe {
 impl ProbeTarget for Probe {
     fn check(&self) -> BoxFuture<'_, Result<(), ProbeError>> {
         Box::pin(async {
+            let result = self.inner.check().await;
             self.backend
                 .keys
                 .newest(&self.backend.storage)
                 .await
                 .map_err(|error| ProbeError::Unreachable(error.to_string()))?;
-            self.inner.check().await
+            result
         })
     }
 
@@ -377,6 +378,10 @@ impl ProbeTarget for Probe {
 
     fn remove_marker(&self, marker: u64) -> BoxFuture<'_, Result<(), ProbeError>> {
         self.inner.remove_marker(marker)
+    }
+
+    fn conclude(&self, sharing: crate::Sharing) -> BoxFuture<'_, ()> {
+        self.inner.conclude(sharing)
     }
 
     fn object_store(&self) -> Option<ObjectStoreReport> {

@@ -168,6 +168,12 @@ impl Backend for ObjectBackend {
     async fn open(&self, request: &Request, options: &OpenOptions) -> Result<Arc<dyn File>, StorageError> {
         let uploads = self.uploads().await?;
         if !options.is_read_only() {
+            let client = self.client().await?;
+            client.check_reserve().await?;
+            // The close would be refused, and some clients drop its error.
+            if options.exclusive || options.append {
+                client.check_clock().map_err(ObjectError::from)?;
+            }
             return uploads.open(request, options).await;
         }
         match uploads.open_own(request, options)? {
@@ -200,6 +206,7 @@ impl Backend for ObjectBackend {
             return Err(StorageError::Exists);
         }
         parent?;
+        client.check_reserve().await?;
         client
             .create_marker(&client.key_of(mounted)?, Claiming::IfPossible)
             .await
@@ -309,6 +316,7 @@ impl Backend for ObjectBackend {
     }
 
     async fn create_resumable(&self, request: &Request, id: u128, new: &NewUpload) -> Result<(), StorageError> {
+        self.client().await?.check_reserve().await?;
         self.uploads().await?.create_resumable(request, id, new).await
     }
 

@@ -4,6 +4,7 @@
 //! change endpoints, fails a whole listing over one unusual key, and has no conditional copy or delete.
 
 use std::ops::Range;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -24,6 +25,7 @@ use object_store::gcp::GcpCredentialProvider;
 use super::cache::Cache;
 use super::limits::{MAX_KEY_BYTES, MAX_NAME_BYTES, RETRY_TIMEOUT};
 use super::request::{Claiming, Condition, RawRequest, RawResponse};
+use super::space::{FreeSpace, InFlight, SpaceError};
 use super::transport::Transport;
 use super::{ClaimError, Coordinator, MemoryBudget, wire};
 
@@ -52,6 +54,12 @@ pub enum ObjectError {
     Configuration(String),
     #[error(transparent)]
     Claim(#[from] ClaimError),
+    #[error(transparent)]
+    Space(#[from] SpaceError),
+    #[error("the object store has accepted the content, but cannot return it ({0}); check its disks")]
+    NotStored(String),
+    #[error("this node's endpoint leads to another bucket than those of the other nodes")]
+    NotShared,
 }
 
 impl From<object_store::Error> for ObjectError {
@@ -88,6 +96,10 @@ pub struct Client {
     pub coordinator: Arc<Coordinator>,
     /// Set before the first change.
     pub coordination: OnceLock<Coordination>,
+    /// Set while the probe finds that the other nodes have another bucket.
+    pub is_separate: AtomicBool,
+    /// Set if the store is Garage and has a reserve.
+    pub space: Option<FreeSpace>,
     pub cache: Cache,
     pub budget: MemoryBudget,
     pub provider: Provider,
@@ -242,6 +254,7 @@ impl Client {
     /// request can therefore fail because of its own first attempt.
     pub fn send(&self, request: RawRequest) -> BoxFuture<'_, Result<RawResponse, ObjectError>> {
         async move {
+            let _in_flight = self.admit(&request).await?;
             if !request.is_change() {
                 return self.send_direct(&request).await;
             }
@@ -253,6 +266,28 @@ impl Client {
             response
         }
         .boxed()
+    }
+
+    /// Waits until `request` may be sent. It counts against the free space at least until the result is dropped.
+    pub async fn admit(&self, request: &RawRequest) -> Result<Option<InFlight<'_>>, ObjectError> {
+        if request.is_probe {
+            return Ok(None);
+        }
+        if self.is_separate.load(Ordering::Relaxed) {
+            return Err(ObjectError::NotShared);
+        }
+        match &self.space {
+            Some(space) => Ok(space.admit(request, &self.coordinator).boxed().await?),
+            None => Ok(None),
+        }
+    }
+
+    /// Fails if the store has less free space than the storage's reserve.
+    pub async fn check_reserve(&self) -> Result<(), ObjectError> {
+        match &self.space {
+            Some(space) => Ok(space.check_reserve().boxed().await?),
+            None => Ok(()),
+        }
     }
 
     /// Reads a range that starts within an object, as far as the object goes. Also returns the version that it is from.
@@ -307,7 +342,12 @@ impl Client {
 
     /// Like [`list`](Self::list), for a caller that cannot wait for all retries.
     pub async fn list_within(&self, query: ListQuery<'_>, retry_timeout: Duration) -> Result<Page, ObjectError> {
-        let request = RawRequest::new(Method::GET, "").retry_for(retry_timeout);
+        self.list_with(query, RawRequest::new(Method::GET, "").retry_for(retry_timeout))
+            .await
+    }
+
+    /// Like [`list`](Self::list), with the settings of `request`, which is a GET of the bucket.
+    pub async fn list_with(&self, query: ListQuery<'_>, request: RawRequest) -> Result<Page, ObjectError> {
         let (mut request, dialect) = match self.provider {
             Provider::Azure { .. } => (request.query("restype", "container").query("comp", "list"), &AZURE),
             _ => (request.query("list-type", "2").query("encoding-type", "url"), &S3),

@@ -1,8 +1,9 @@
 //! Finds out whether a store enforces conditions, and enforces them through the cluster if it does not.
 //!
 //! A node then claims the key, looks it up and sends the change. The signature of the change expires before the claim
-//! does. Both times are fixed before the claim is requested, and are on the store's clock. So wherever the node or its
-//! request is delayed, and whatever the node's clock says, the store refuses the change once the claim has ended.
+//! does. Both times are fixed before the claim is requested: that of the signature on the store's clock, and that of the
+//! claim in cluster time. So wherever the node or its request is delayed, the store refuses the change once the claim has
+//! ended. No claim is granted while these clocks differ by more than its margin covers.
 
 use std::time::Duration;
 
@@ -16,17 +17,18 @@ use http::{Method, StatusCode};
 use tokio::time::sleep;
 
 use super::ClaimError;
-use super::client::{Client, DATA_FOLDER, ObjectError, ObjectVersion, Provider};
+use super::client::{Client, ObjectError, ObjectVersion, Provider, folder_prefix};
 use super::coordinator::KeyGuard;
 use super::limits::{BRIEF_RETRY_TIMEOUT, MIN_RESPONSE_TIMEOUT, RETRY_TIMEOUT};
 use super::probe::marker_key;
+use super::read_back::MIN_BLOCK_BYTES;
 use super::request::{Claiming, Condition, RawRequest, RawResponse};
 use super::retry::{Failure, Retry};
 
 /// How long the signature of a change is valid. The time doubles whenever it was too short.
 const SIGNATURE_TTL: Duration = Duration::from_secs(5);
 const MAX_SIGNATURE_TTL: Duration = Duration::from_secs(20);
-/// How long a claim outlasts the signature, for the store to finish the change and for the skew between its servers.
+/// How long a claim outlasts the signature, for the store to finish the change and for the skew between clocks.
 const CLAIM_MARGIN: Duration = Duration::from_secs(10);
 /// The dates of responses and signatures are in whole seconds.
 const DATE_ERROR: Duration = Duration::from_secs(2);
@@ -34,7 +36,7 @@ const DATE_ERROR: Duration = Duration::from_secs(2);
 const FIRST_CLAIM_DELAY: Duration = Duration::from_millis(10);
 const MAX_CLAIM_DELAY: Duration = Duration::from_millis(250);
 /// A store checks a signature before it reads the body. A body of up to this size leaves the node together with the head.
-const MAX_CONDITIONAL_BODY_BYTES: usize = 16 * 1024;
+const MAX_CONDITIONAL_BODY_BYTES: u64 = 16 * 1024;
 
 /// Runs under the claim, just before each attempt of a change. The argument says whether an object is at the key.
 pub type BeforeChange<'a> = &'a (dyn Fn(bool) -> BoxFuture<'a, Result<(), ObjectError>> + Sync);
@@ -49,6 +51,15 @@ impl Client {
     /// Returns whether the cluster enforces the conditions instead of the store.
     pub async fn is_coordinated(&self) -> Result<bool, ObjectError> {
         Ok(self.coordination(RETRY_TIMEOUT).await? == Coordination::Cluster)
+    }
+
+    /// Fails if no claim would be granted because of the store's clock.
+    pub fn check_clock(&self) -> Result<(), ClaimError> {
+        let needs_claims = self.coordination.get() == Some(&Coordination::Cluster);
+        if needs_claims && self.transport.current().clock_skew().is_some() {
+            return Err(ClaimError::ClockSkew);
+        }
+        Ok(())
     }
 
     /// Returns who enforces conditions. The first call tries that out on an object in the staging folder.
@@ -102,20 +113,30 @@ impl Client {
 
     /// Sends a change to a store that enforces no condition.
     pub async fn send_coordinated(&self, request: &RawRequest) -> Result<RawResponse, ObjectError> {
-        let is_large = request.method == Method::PUT && request.body.content_length() > MAX_CONDITIONAL_BODY_BYTES;
-        if request.condition == Condition::Any || !is_large {
+        let size = request.body.content_length() as u64;
+        if request.method != Method::PUT || size < MIN_BLOCK_BYTES {
             return self.coordinate(request, None).await;
         }
+        // Nothing refers to such an object before this request has succeeded.
+        if request.condition == Condition::Any && request.key.starts_with(&folder_prefix(&self.staging_key(""))) {
+            let response = self.coordinate(request, None).await?;
+            self.read_back(&request.key, 0..size).boxed().await?;
+            return Ok(response);
+        }
+        let staged = self.stage(request).boxed().await?;
+        if let Err(error) = self.read_back(&staged.key, 0..size).boxed().await {
+            self.unstage(&staged).await;
+            return Err(error);
+        }
+        if request.condition == Condition::Any || size <= MAX_CONDITIONAL_BODY_BYTES {
+            // Garage keeps the blocks of a deleted object for ten minutes.
+            let (response, ()) = tokio::join!(self.coordinate(request, None), self.unstage(&staged));
+            return response;
+        }
         // A node that is paused within the body could finish it after its claim has ended. A copy has no body.
-        let staged = RawRequest {
-            key: self.staging_key(&format!("{DATA_FOLDER}/{:016x}", random_id()?)),
-            condition: Condition::Any,
-            ..request.clone()
-        };
-        let etag = self.send_direct(&staged).await?.etag()?;
-        let copy = self.with_source(request.clone().body(Vec::new()), &staged.key, &etag);
+        let copy = self.with_source(request.clone().body(Vec::new()), &staged.key, &staged.etag);
         let response = self.coordinate(&copy, None).await;
-        self.clean_up(RawRequest::new(Method::DELETE, &staged.key)).await;
+        self.unstage(&staged).await;
         response
     }
 
@@ -200,21 +221,30 @@ impl Change<'_, '_> {
     async fn wait_for_key(&mut self) -> Result<UnixMillis, ClaimError> {
         let (claiming, mut failures) = (self.request.claiming, 0);
         loop {
-            let now = self.client.transport.store_time();
+            let now = self.client.transport.clock.now();
+            let expires = self.client.transport.store_time() + self.ttl;
             let result = if claiming == Claiming::Never || self.guard.is_shared() {
                 self.guard.share(now)
             } else {
-                match self.guard.claim(now, now + self.ttl + CLAIM_MARGIN).await {
-                    Err(ClaimError::NoQuorum) if claiming == Claiming::IfPossible => self.guard.share(now),
+                match self.claim(now).await {
+                    Err(ClaimError::NoQuorum | ClaimError::ClockSkew) if claiming == Claiming::IfPossible => {
+                        self.guard.share(now)
+                    }
                     result => result,
                 }
             };
-            if matches!(result, Ok(()) | Err(ClaimError::NoQuorum)) || self.retry.remaining().is_zero() {
-                return result.map(|()| now + self.ttl);
+            let is_final = matches!(result, Ok(()) | Err(ClaimError::NoQuorum | ClaimError::ClockSkew));
+            if is_final || self.retry.remaining().is_zero() {
+                return result.map(|()| expires);
             }
             failures += 1;
             sleep(backoff::jittered(FIRST_CLAIM_DELAY, MAX_CLAIM_DELAY, failures)).await;
         }
+    }
+
+    async fn claim(&mut self, now: UnixMillis) -> Result<(), ClaimError> {
+        self.client.check_clock()?;
+        self.guard.claim(now, now + self.ttl + CLAIM_MARGIN).await
     }
 
     async fn look_up(&self) -> Result<Option<RawResponse>, ObjectError> {
@@ -270,7 +300,7 @@ impl Change<'_, '_> {
         let extend = async {
             while !self.guard.is_shared() {
                 sleep(SIGNATURE_TTL).await;
-                let now = transport.store_time();
+                let now = transport.clock.now();
                 let _ = self.guard.claim(now, now + SIGNATURE_TTL + CLAIM_MARGIN).await;
             }
             std::future::pending().await

@@ -20,6 +20,7 @@ use zeroize::Zeroizing;
 
 use super::client::{Client, ObjectError, Provider};
 use super::limits::{MAX_RESPONSE_BYTES, RESPONSE_TIMEOUT, RETRY_TIMEOUT};
+use super::space::{AdminEndpoint, FreeSpace};
 use super::transport::{Endpoint, Transport};
 use super::{Coordinator, MemoryBudget, RequestObserver};
 
@@ -72,6 +73,10 @@ impl Connector {
     /// Returns the client, or why the settings are unusable. Sends no request to the object store.
     pub async fn client(&self) -> Result<&Arc<Client>, ObjectError> {
         self.client.get_or_try_init(|| Box::pin(self.connect())).await
+    }
+
+    pub fn is_read_only(&self) -> bool {
+        self.storage.spec.read_only
     }
 
     /// Returns the client if it has been created.
@@ -149,7 +154,29 @@ impl Builder<'_> {
             encryption,
             is_amazon: spec.endpoint.is_none(),
         };
-        Ok(self.client(provider, transport, bucket, &spec.prefix))
+        Ok(Client {
+            space: self.free_space(spec)?,
+            ..self.client(provider, transport, bucket, &spec.prefix)
+        })
+    }
+
+    fn free_space(&self, spec: &S3Storage) -> Result<Option<FreeSpace>, ObjectError> {
+        let Some(token) = &spec.garage.admin_token else {
+            return Ok(None);
+        };
+        if spec.reserve.0 == 0 {
+            return Ok(None);
+        }
+        let mut endpoints = Vec::new();
+        for url in &spec.garage.admin_endpoints {
+            let Endpoint { url, pool, .. } = self.endpoint(url, &spec.tls)?;
+            endpoints.push(AdminEndpoint { url, pool });
+        }
+        Ok(Some(FreeSpace::new(
+            endpoints,
+            self.text(token)?.into(),
+            spec.reserve.0,
+        )))
     }
 
     fn azure(&self, spec: &AzureStorage) -> Result<Client, ObjectError> {
@@ -201,6 +228,8 @@ impl Builder<'_> {
         Client {
             coordinator: self.context.coordinator.clone(),
             coordination: OnceLock::new(),
+            is_separate: Default::default(),
+            space: None,
             cache: Default::default(),
             budget: self.context.budget.clone(),
             provider,
@@ -215,6 +244,7 @@ impl Builder<'_> {
             preferred: self.endpoint(url, tls)?,
             fallbacks: Vec::new(),
             observer: self.context.observer.clone(),
+            clock: self.context.coordinator.clock(),
             date: Default::default(),
             gave_up_at: Default::default(),
         })

@@ -11,11 +11,14 @@ use std::time::{Duration, Instant};
 
 use argosy_model::catalog::tables::Table;
 use argosy_model::catalog::tables::claims::{Claim, ClaimOp};
-use argosy_model::clock::UnixMillis;
+use argosy_model::clock::{Clock, UnixMillis};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+
+use super::limits::MAX_NODE_CLOCK_SKEW;
+use super::space::SentBytes;
 
 /// How long a node that does not catch up with the log remembers the notice of a claim.
 const NOTICE_TTL: Duration = Duration::from_secs(60);
@@ -32,6 +35,9 @@ pub enum ClaimError {
     /// The node has had no leader for longer than an election takes.
     #[error("the cluster has no quorum, which this operation needs on this storage; try again later")]
     NoQuorum,
+    /// The clock of the store differs from cluster time.
+    #[error("the clocks of the servers differ, and this operation depends on them; try again later")]
+    ClockSkew,
 }
 
 /// What one node tells the others.
@@ -39,9 +45,10 @@ pub enum ClaimError {
 #[serde(rename_all = "kebab-case")]
 #[expect(missing_docs, reason = "the variants describe their fields")]
 pub enum Notice {
-    /// As of `revision`, `key` is claimed until the store's time `until`.
+    /// As of `revision`, `key` is claimed from `now` to `until`, both in the sender's cluster time.
     Claimed {
         key: String,
+        now: UnixMillis,
         until: UnixMillis,
         revision: u64,
     },
@@ -54,6 +61,12 @@ pub trait ClusterLink: Send + Sync {
     /// Returns the revision that this node has applied, and the claims in it.
     fn claims(&self) -> (u64, Table<Claim>);
 
+    /// Returns the cluster time.
+    fn clock(&self) -> Clock;
+
+    /// Returns the number of members, whether or not they are up.
+    fn node_count(&self) -> usize;
+
     /// Proposes `operation`, even if the future is dropped. The future ends when this node has applied it.
     fn commit(&self, operation: ClaimOp) -> BoxFuture<'static, Result<(), ClaimError>>;
 
@@ -63,15 +76,26 @@ pub trait ClusterLink: Send + Sync {
 
 /// The claims of a process that is in no cluster.
 #[derive(Default)]
-struct Standalone(Mutex<Table<Claim>>);
+struct Standalone {
+    claims: Mutex<Table<Claim>>,
+    clock: Clock,
+}
 
 impl ClusterLink for Standalone {
     fn claims(&self) -> (u64, Table<Claim>) {
-        (0, self.0.lock().clone())
+        (0, self.claims.lock().clone())
+    }
+
+    fn clock(&self) -> Clock {
+        self.clock.clone()
+    }
+
+    fn node_count(&self) -> usize {
+        1
     }
 
     fn commit(&self, operation: ClaimOp) -> BoxFuture<'static, Result<(), ClaimError>> {
-        self.0.lock().apply(&operation, UnixMillis(0), &mut Vec::new());
+        self.claims.lock().apply(&operation, UnixMillis(0), &mut Vec::new());
         ready(Ok(())).boxed()
     }
 
@@ -85,6 +109,7 @@ pub struct Coordinator {
     cluster: Box<dyn ClusterLink>,
     state: Mutex<State>,
     folder_removals: AtomicU64,
+    pub(super) sent: SentBytes,
 }
 
 #[derive(Default)]
@@ -115,12 +140,37 @@ impl Coordinator {
             cluster,
             state: Mutex::default(),
             folder_removals: AtomicU64::new(0),
+            sent: SentBytes::default(),
         }
     }
 
-    /// Handles a notice. Returns `false` if its sender must wait for a change that this node is making.
+    /// Creates the coordinator of a process that is in no cluster, and takes `clock` for the cluster time.
+    #[cfg(test)]
+    pub(super) fn with_clock(clock: Clock) -> Self {
+        Self::new(Box::new(Standalone {
+            clock,
+            ..Standalone::default()
+        }))
+    }
+
+    pub(super) fn clock(&self) -> Clock {
+        self.cluster.clock()
+    }
+
+    pub(super) fn node_count(&self) -> u64 {
+        self.cluster.node_count().max(1) as u64
+    }
+
+    /// Handles a notice. Returns `false` if its sender must wait for a change that this node is making, or if this node
+    /// would take the claim to have ended too early.
     pub fn receive(&self, notice: Notice) -> bool {
-        let Notice::Claimed { key, until, revision } = notice else {
+        let Notice::Claimed {
+            key,
+            now,
+            until,
+            revision,
+        } = notice
+        else {
             self.folder_removals.fetch_add(1, Ordering::SeqCst);
             return true;
         };
@@ -136,7 +186,7 @@ impl Coordinator {
         state
             .noticed
             .retain(|claim| claim.revision > applied && claim.received_at.elapsed() < NOTICE_TTL);
-        is_idle
+        is_idle && self.clock().now() <= now + MAX_NODE_CLOCK_SKEW
     }
 
     /// Passes a notice to all nodes, including this one.
@@ -151,7 +201,7 @@ impl Coordinator {
 }
 
 /// The right of one operation to change one key, once it has called [`share`](Self::share) or [`claim`](Self::claim).
-/// All times are those of the store.
+/// All times are cluster times.
 pub(super) struct KeyGuard {
     coordinator: Arc<Coordinator>,
     key: String,
@@ -215,7 +265,12 @@ impl KeyGuard {
         if is_granted
             && self
                 .coordinator
-                .broadcast(Notice::Claimed { key, until, revision })
+                .broadcast(Notice::Claimed {
+                    key,
+                    now,
+                    until,
+                    revision,
+                })
                 .await
         {
             return Ok(());

@@ -51,6 +51,12 @@ pub const CONCURRENT_RENAMES: usize = 16;
 /// Maximum number of objects in a folder that is renamed. Their keys are held in memory.
 pub const MAX_RENAMED_OBJECTS: usize = 100_000;
 
+/// How far the clock of a store without conditional writes may differ from cluster time. The margin of a claim covers
+/// twice this, for a request that fails over to another server, and [`MAX_NODE_CLOCK_SKEW`].
+pub const MAX_STORE_CLOCK_SKEW: Duration = Duration::from_secs(3);
+/// How far the cluster time of another node may be ahead of that of a claim's holder.
+pub const MAX_NODE_CLOCK_SKEW: Duration = Duration::from_secs(3);
+
 /// An object that is written again after this long has another time.
 pub const TIME_RESOLUTION: Duration = Duration::from_secs(1);
 

@@ -15,10 +15,12 @@ mod download;
 mod limits;
 mod listing;
 mod probe;
+mod read_back;
 mod rename;
 mod request;
 mod retry;
 mod sign;
+mod space;
 #[cfg(test)]
 mod tests;
 mod transport;

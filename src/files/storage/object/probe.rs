@@ -1,9 +1,11 @@
 //! The accesses of a health probe. Its markers are objects in the staging folder.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use argosy_model::clock::UnixMillis;
-use argosy_model::health::ObjectStoreReport;
+use argosy_model::health::{Coordination, ObjectStoreReport};
+use argosy_model::units::ByteSize;
 use futures_util::future::BoxFuture;
 use http::Method;
 
@@ -12,8 +14,9 @@ use super::conditions::random_id;
 use super::connect::Connector;
 use super::limits::{BRIEF_RETRY_TIMEOUT, PAGE_KEYS};
 use super::request::RawRequest;
+use super::space::{FreeSpace, SpaceError};
 use crate::limits::ABANDONED_MARKER_MILLIS;
-use crate::{ProbeError, ProbeTarget, StorageError};
+use crate::{ProbeError, ProbeTarget, Sharing, StorageError};
 
 /// The start of a marker's name.
 const MARKER_PREFIX: &str = "probe-";
@@ -42,6 +45,7 @@ impl ProbeTarget for Probe {
             endpoint: endpoint.origin.clone(),
             failed_over: endpoint.url != client.transport.preferred.url,
             coordination: client.coordination.get().copied(),
+            free_space: client.space.as_ref().and_then(FreeSpace::free).map(whole_mebibytes),
         })
     }
 
@@ -50,8 +54,17 @@ impl ProbeTarget for Probe {
             let client = self.client().await?;
             client.recheck_endpoints();
             let prefix = client.staging_key(MARKER_PREFIX);
-            let listed = client.list_within(markers(&prefix, 1), BRIEF_RETRY_TIMEOUT).await;
-            listed.map(drop).map_err(|error| not_listed(client, error))
+            let listed = client.list_with(markers(&prefix, 1), request(Method::GET, "")).await;
+            listed.map_err(|error| not_listed(client, error))?;
+            let space = match &client.space {
+                Some(space) if !self.connector.is_read_only() => space.probe().await,
+                _ => Ok(()),
+            };
+            check_clock(client)?;
+            space.map_err(|error| match error {
+                SpaceError::Full => ProbeError::Full,
+                SpaceError::Unknown(_) => ProbeError::SpaceUnknown(error.to_string()),
+            })
         })
     }
 
@@ -84,6 +97,39 @@ impl ProbeTarget for Probe {
             }
         })
     }
+
+    fn conclude(&self, sharing: Sharing) -> BoxFuture<'_, ()> {
+        if let Some(client) = self.connector.connected()
+            && sharing != Sharing::Unknown
+        {
+            client
+                .is_separate
+                .store(sharing == Sharing::Separate, Ordering::Relaxed);
+        }
+        Box::pin(async {})
+    }
+}
+
+/// Rounds down, so that the size is written as `1500MiB` and not as a number of bytes.
+fn whole_mebibytes(bytes: u64) -> ByteSize {
+    ByteSize(bytes >> 20 << 20)
+}
+
+fn check_clock(client: &Client) -> Result<(), ProbeError> {
+    let endpoint = client.transport.current();
+    let Some(offset) = endpoint.clock_skew() else {
+        return Ok(());
+    };
+    if client.coordination.get() != Some(&Coordination::Cluster) {
+        return Ok(());
+    }
+    let direction = if offset > 0 { "ahead of" } else { "behind" };
+    Err(ProbeError::ClockSkew(format!(
+        "the clock of {} is {} s {direction} the cluster's, so operations that need a claim are refused; synchronize \
+         the clocks of all machines",
+        endpoint.origin,
+        offset.unsigned_abs().div_ceil(1000),
+    )))
 }
 
 /// Removes the markers that interrupted probes have left.
@@ -102,7 +148,14 @@ pub fn marker_key(client: &Client, marker: u64) -> String {
 }
 
 fn marker_request(client: &Client, method: Method, marker: u64) -> RawRequest {
-    RawRequest::new(method, &marker_key(client, marker)).retry_for(BRIEF_RETRY_TIMEOUT)
+    request(method, &marker_key(client, marker))
+}
+
+fn request(method: Method, key: &str) -> RawRequest {
+    RawRequest {
+        is_probe: true,
+        ..RawRequest::new(method, key).retry_for(BRIEF_RETRY_TIMEOUT)
+    }
 }
 
 fn markers(prefix: &str, max_keys: usize) -> ListQuery<'_> {

@@ -49,6 +49,8 @@ pub struct RawRequest {
     /// Zero for a single attempt.
     pub retry_timeout: Duration,
     pub accepts_own_conflict: bool,
+    /// Whether it belongs to a probe, which also runs while other requests are refused.
+    pub is_probe: bool,
 }
 
 impl RawRequest {
@@ -66,6 +68,7 @@ impl RawRequest {
             result_header: None,
             retry_timeout: RETRY_TIMEOUT,
             accepts_own_conflict: false,
+            is_probe: false,
         }
     }
 

@@ -1,6 +1,7 @@
 //! The endpoints of a bucket, and one HTTP exchange with one of them.
 
 use std::io::{self, ErrorKind};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +14,9 @@ use object_store::client::{HttpError, HttpErrorKind, HttpRequest, HttpService};
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout};
 
-use super::limits::{FAILOVER_TIMEOUT, MAX_RESPONSE_BYTES, MIN_SEND_BYTES_PER_SECOND, RESPONSE_TIMEOUT};
+use super::limits::{
+    FAILOVER_TIMEOUT, MAX_RESPONSE_BYTES, MAX_STORE_CLOCK_SKEW, MIN_SEND_BYTES_PER_SECOND, RESPONSE_TIMEOUT,
+};
 use super::request::RawResponse;
 
 /// Receives the operation, the result and the duration of each attempt of a request.
@@ -32,6 +35,8 @@ pub struct Endpoint {
     pub responded_at: Mutex<Instant>,
     /// Held by the one task that checks whether it works.
     pub ping: tokio::sync::Mutex<()>,
+    /// How far its clock is ahead of cluster time in milliseconds, as far as the dates of its responses prove that.
+    clock_offset: Mutex<i64>,
 }
 
 impl Endpoint {
@@ -43,11 +48,27 @@ impl Endpoint {
             failed_at: Mutex::default(),
             responded_at: Mutex::new(Instant::now()),
             ping: tokio::sync::Mutex::default(),
+            clock_offset: Mutex::default(),
         }
     }
 
     pub fn has_failed(&self) -> bool {
         self.failed_at.lock().is_some()
+    }
+
+    /// Returns how far its clock is ahead of cluster time in milliseconds, if it is too far off for claims.
+    pub fn clock_skew(&self) -> Option<i64> {
+        let offset = *self.clock_offset.lock();
+        (Duration::from_millis(offset.unsigned_abs()) > MAX_STORE_CLOCK_SKEW).then_some(offset)
+    }
+
+    /// Moves the estimate of the clock's offset just far enough to explain `date`, which is in whole seconds. A slow
+    /// exchange therefore neither causes nor hides a skew.
+    fn note_date(&self, date: UnixMillis, exchange: Range<UnixMillis>) {
+        let lowest = date.0 - exchange.end.0;
+        let highest = date.0 + 1000 - exchange.start.0;
+        let mut offset = self.clock_offset.lock();
+        *offset = (*offset).min(highest).max(lowest);
     }
 }
 
@@ -56,6 +77,8 @@ pub struct Transport {
     pub preferred: Endpoint,
     pub fallbacks: Vec<Endpoint>,
     pub observer: RequestObserver,
+    /// The cluster time.
+    pub clock: Clock,
     /// The date of the latest response, and when that arrived.
     pub date: Mutex<Option<(UnixMillis, Instant)>>,
     /// When a request last used up its time, unless one has succeeded since.
@@ -101,6 +124,7 @@ impl Transport {
     ) -> Result<(StatusCode, RawResponse), HttpError> {
         let sending = Duration::from_secs((request.body().content_length() / MIN_SEND_BYTES_PER_SECOND) as u64);
         let is_head = request.method() == Method::HEAD;
+        let sent_at = self.clock.now();
         let start = async {
             // The rest of an abandoned write must not arrive when a link returns, and replace a newer file.
             let send_timeout = if self.fallbacks.is_empty() {
@@ -121,7 +145,9 @@ impl Transport {
             ..RawResponse::default()
         };
         if let Ok(date) = DateTimeParser::new().parse_timestamp(response.header("date")) {
-            *self.date.lock() = Some((UnixMillis(date.as_millisecond()), Instant::now()));
+            let date = UnixMillis(date.as_millisecond());
+            *self.date.lock() = Some((date, Instant::now()));
+            endpoint.note_date(date, sent_at..self.clock.now());
         }
         let length = response.header("content-length").parse().ok();
         let mut content = Vec::with_capacity(

@@ -12,6 +12,7 @@ use http::Method;
 use super::cache::KnownFolder;
 use super::client::{Client, ListQuery, ObjectError, ObjectVersion, Page, folder_prefix};
 use super::request::{Claiming, Condition, RawRequest};
+use super::space::SpaceError;
 use crate::{Attributes, MountedPath, StorageError};
 
 /// Keys in a listing that looks up one name. Others that start with that name can precede its folder.
@@ -55,6 +56,11 @@ impl From<ObjectError> for StorageError {
             ObjectError::NotFound => Self::NotFound,
             ObjectError::Precondition => Self::Busy("the file was changed by someone else; try again".to_owned()),
             ObjectError::Claim(error) => Self::Busy(error.to_string()),
+            ObjectError::Space(SpaceError::Full) => Self::Full,
+            // The cause is for administrators, who see it in the state of the storage.
+            ObjectError::Space(SpaceError::Unknown(_)) => {
+                Self::Busy("the free space of the storage is unknown; try again later".to_owned())
+            }
             ObjectError::InvalidName(reason) => Self::InvalidName(reason.to_owned()),
             ObjectError::Status { status, .. } if status.as_u16() == 507 => Self::Full,
             ObjectError::Status { code, .. } if matches!(&*code, "KeyTooLongError" | "XMinioInvalidObjectName") => {

@@ -12,8 +12,7 @@ use bytes::Bytes;
 use super::resolve::OpContext;
 use super::resumable::{self, UploadLocation};
 use super::staged::{clean, replace_lock};
-use super::sys::Root;
-use super::{Posix, PosixSettings, fast_path, listing, open, path_ops, probe, properties, rename_link, staged_folder};
+use super::{Posix, fast_path, listing, open, path_ops, probe, properties, rename_link, staged_folder};
 use crate::limits::{LOCK_RETRY_DELAY, POOL_QUEUE_TIMEOUT};
 use crate::{
     AttributeChange, Attributes, Backend, Capabilities, CleanupStats, File, Folder, FsStats, LockedUpload, MountedPath,
@@ -190,7 +189,7 @@ impl Backend for PosixBackend {
     async fn stat_mount_folders(&self, folders: Vec<VirtualPath>) -> Vec<Option<Attributes>> {
         let (posix, storage) = (self.posix.clone(), self.storage.clone());
         let job = move || {
-            let root = Root::open(&storage.settings().root, &posix.data_dirs)?;
+            let root = posix.open_verified_root(&storage)?;
             let stat = |folder: &VirtualPath| Some(root.lstat(&folder.as_bytes()[1..]).ok()??.metadata.attributes);
             Ok(folders.iter().map(stat).collect())
         };

@@ -32,7 +32,11 @@ pub(super) fn try_resolve(context: &OpContext, mounted: &MountedPath, for_readin
     if context.posix.has_possible_aliases(&mounted.storage, &rel) {
         return None;
     }
-    let root = Root::open_cached(&mounted.storage.settings().root, &context.posix.data_dirs)?;
+    let root_path = &mounted.storage.settings().root;
+    let root = Root::open_cached(root_path, &context.posix.data_dirs)?;
+    if !context.posix.roots.is_verified(&root, root_path) {
+        return None;
+    }
     let uploads = &context.posix.uploads;
     let own_upload = uploads.get(context.caller.client, &mounted.storage.name, &rel);
     if own_upload.is_some_and(|staged| !root.is_in_memory() || staged.is_undecided()) {

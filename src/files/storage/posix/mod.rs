@@ -35,6 +35,7 @@ mod properties;
 mod rename_link;
 mod resolve;
 mod resumable;
+mod roots;
 mod staged;
 mod staged_folder;
 mod sync;
@@ -49,7 +50,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, LazyLock};
 use std::time::Instant;
 
-use argosy_model::catalog::{Object, PosixStorage, Storage};
+use argosy_model::catalog::{Object, PosixStorage, Storage, View};
 use argosy_model::ids::Name;
 use parking_lot::RwLock;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -57,6 +58,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use self::case::CaseSensitivity;
 use self::pool::{Pool, Pools};
 use self::resolve::OpContext;
+use self::roots::Roots;
 use self::staged::registry::UploadRegistry;
 use self::sys::{DataDirs, FsKind, Root};
 pub use self::sys::{FaultPoint, Faults};
@@ -71,6 +73,7 @@ pub struct Posix {
     folder_syncs: sync::FolderSyncs,
     case_sensitivity: CaseSensitivity,
     data_dirs: DataDirs,
+    roots: Roots,
     /// The roots that the probe has found on a network file system. There, `fstatfs` is a request to every server.
     network_roots: RwLock<HashSet<String>>,
     faults: Faults,
@@ -86,6 +89,7 @@ impl Posix {
             folder_syncs: sync::FolderSyncs::default(),
             case_sensitivity: CaseSensitivity::default(),
             data_dirs: DataDirs::default(),
+            roots: Roots::default(),
             network_roots: RwLock::default(),
             faults,
         })
@@ -103,6 +107,20 @@ impl Posix {
     /// is inside one, is unhealthy and cannot be used.
     pub fn set_data_dirs(&self, node: u64, dirs: Vec<PathBuf>) {
         self.data_dirs.set(node, dirs);
+    }
+
+    /// Makes every operation verify that the folder at the root is the storage, as the probes have found it. What they
+    /// find is kept in `file`.
+    ///
+    /// # Errors
+    /// Fails if `file` exists and cannot be read.
+    pub fn verify_roots(&self, file: PathBuf) -> std::io::Result<()> {
+        self.roots.enable(file)
+    }
+
+    /// Forgets the folders that no storage of `view` has any more. Blocks while it writes a file.
+    pub fn forget_unused_roots(&self, view: &View) {
+        self.roots.forget_unused(view);
     }
 
     fn context(self: &Arc<Self>, request: &Request) -> OpContext {
@@ -124,9 +142,17 @@ impl Posix {
         self.network_roots.read().contains(&storage.settings().root)
     }
 
-    /// Opens the root of a storage, and reports whether that is possible.
+    /// Opens the root of a storage, unless another folder has taken its place.
+    fn open_verified_root(&self, storage: &Object<Storage>) -> Result<Root, StorageError> {
+        let path = &storage.settings().root;
+        let root = Root::open(path, &self.data_dirs)?;
+        self.roots.admit(&root, path)?;
+        Ok(root)
+    }
+
+    /// Like [`open_verified_root`](Self::open_verified_root), and reports whether the root is there.
     fn open_root(&self, storage: &Object<Storage>) -> Result<Root, StorageError> {
-        let opened = Root::open(&storage.settings().root, &self.data_dirs);
+        let opened = self.open_verified_root(storage);
         let observation = opened
             .as_ref()
             .map_or_else(Observation::Unreachable, |_| Observation::Reachable);

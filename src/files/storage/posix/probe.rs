@@ -6,16 +6,19 @@ use std::sync::Arc;
 
 use argosy_model::catalog::{Object, Storage};
 use argosy_model::clock::UnixMillis;
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use rustix::fs::{AtFlags, OFlags};
 use rustix::io::Errno;
 use tokio::sync::{Semaphore, oneshot};
 
-use super::sys::{self, FaultPoint, FsKind, Root, map_errno};
+use super::roots::RootError;
+use super::sys::{self, FaultPoint, FsKind, Root, RootIdentity, map_errno};
 use super::{Posix, PosixSettings};
 use crate::limits::{ABANDONED_MARKER_MILLIS, MAX_PROBE_THREADS};
 use crate::names::{STAGING_FOLDER, join, random_bits};
-use crate::{ProbeError, ProbeTarget, StorageError};
+use crate::{ProbeError, ProbeTarget, Sharing, StorageError};
 
 /// The start of a marker's name. Markers are files in the staging folder, which clients cannot reach.
 const MARKER_PREFIX: &str = "probe-";
@@ -25,6 +28,7 @@ pub(super) fn target(posix: Arc<Posix>, storage: Arc<Object<Storage>>) -> Arc<dy
         posix,
         storage,
         threads: Arc::new(Semaphore::new(MAX_PROBE_THREADS)),
+        marked: Arc::default(),
     })
 }
 
@@ -32,11 +36,13 @@ struct PosixTarget {
     posix: Arc<Posix>,
     storage: Arc<Object<Storage>>,
     threads: Arc<Semaphore>,
+    /// The folder in which the latest marker was created.
+    marked: Arc<Mutex<Option<RootIdentity>>>,
 }
 
 impl PosixTarget {
-    /// Opens the root and runs `job` on a new thread. On the storage's pool, a queue of transfers would look like a
-    /// failure.
+    /// Opens the root and runs `job` on a new thread, unless another folder has taken the root's place. On the storage's
+    /// pool, a queue of transfers would look like a failure.
     fn run<T: Send + 'static>(
         &self,
         job: impl FnOnce(&Root) -> Result<T, ProbeError> + Send + 'static,
@@ -46,7 +52,7 @@ impl PosixTarget {
             let (posix, storage) = (self.posix.clone(), self.storage.clone());
             let (sender, result) = oneshot::channel();
             let work = move || {
-                let root = Root::open(&storage.settings().root, &posix.data_dirs).map_err(unreachable);
+                let root = open_root(&posix, &storage);
                 let _ = sender.send(root.and_then(|root| job(&root)));
                 drop(permit);
             };
@@ -54,6 +60,15 @@ impl PosixTarget {
             thread.spawn(work).map_err(unreachable)?;
             result.await.map_err(unreachable)?
         })
+    }
+}
+
+fn open_root(posix: &Posix, storage: &Object<Storage>) -> Result<Root, ProbeError> {
+    let root = Root::open(&storage.settings().root, &posix.data_dirs).map_err(unreachable)?;
+    match posix.roots.check(&root, storage) {
+        Ok(()) => Ok(root),
+        Err(error @ RootError::Replaced(_)) => Err(ProbeError::Replaced(error.to_string())),
+        Err(error) => Err(unreachable(error)),
     }
 }
 
@@ -82,7 +97,9 @@ impl ProbeTarget for PosixTarget {
 
     fn create_marker(&self) -> BoxFuture<'_, Result<u64, ProbeError>> {
         let faults = self.posix.faults.clone();
+        let marked = self.marked.clone();
         self.run(move |root| {
+            *marked.lock() = root.identity().ok();
             let created = faults.check(FaultPoint::Write).and_then(|()| write_marker(root));
             created.map_err(unwritable)
         })
@@ -114,9 +131,24 @@ impl ProbeTarget for PosixTarget {
             }
         })
     }
+
+    fn conclude(&self, sharing: Sharing) -> BoxFuture<'_, ()> {
+        let posix = self.posix.clone();
+        let storage = self.storage.clone();
+        let marked = *self.marked.lock();
+        let concluded = self.run(move |root| {
+            // The other nodes were asked about the folder that got the marker.
+            if sharing == Sharing::Unknown || root.identity().ok() == marked {
+                posix.roots.conclude(root, &storage, sharing, posix.env.clock.now());
+            }
+            Ok(())
+        });
+        // The next probe reports a root that has gone in the meantime.
+        concluded.map(drop).boxed()
+    }
 }
 
-fn marker_name(marker: u64) -> String {
+pub(super) fn marker_name(marker: u64) -> String {
     format!("{MARKER_PREFIX}{marker:016x}")
 }
 

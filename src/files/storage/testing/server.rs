@@ -47,6 +47,8 @@ pub enum Flavor {
 pub struct ObjectServer {
     flavor: Flavor,
     address: SocketAddr,
+    /// The address of Garage's admin API.
+    admin_address: SocketAddr,
     child: Child,
     folder: tempfile::TempDir,
     /// Keeps the thread that spawned the child alive, because the parent-death signal fires when that thread exits.
@@ -79,18 +81,36 @@ impl ObjectServer {
         server
     }
 
+    /// Runs a command of Garage and returns its output.
+    fn garage(&self, line: &str) -> String {
+        let output = Command::new(target_dir().join(GARAGE))
+            .current_dir(self.folder.path())
+            .args(["-c", "config"])
+            .args(line.split(' '))
+            .output();
+        String::from_utf8(output.unwrap().stdout).unwrap()
+    }
+
+    /// Returns the URL of Garage's admin API.
+    pub fn admin_endpoint(&self) -> String {
+        format!("http://{}", self.admin_address)
+    }
+
+    /// Creates a token for Garage's admin API with the given scope.
+    pub fn admin_token(&self, scope: &str) -> String {
+        let token = self.garage(&format!("admin-token create --quiet --scope {scope} test"));
+        token.trim().to_owned()
+    }
+
+    /// Returns the folder in which Garage keeps its blocks.
+    pub fn data_folder(&self) -> PathBuf {
+        self.folder.path().join("data")
+    }
+
     /// Does the setup that needs a running server. Returns whether it accepts writes.
     fn prepare(&self) -> bool {
         if self.flavor == Flavor::Garage {
-            let garage = |line: &str| {
-                let mut command = Command::new(target_dir().join(GARAGE));
-                let output = command
-                    .current_dir(self.folder.path())
-                    .args(["-c", "config"])
-                    .args(line.split(' '))
-                    .output();
-                String::from_utf8(output.unwrap().stdout).unwrap()
-            };
+            let garage = |line: &str| self.garage(line);
             garage(&format!("layout assign -z site -c 10G {:.16}", garage("node id -q")));
             garage("layout apply --version 1");
             garage(&format!("key import --yes {ACCESS_KEY_ID} {SECRET_ACCESS_KEY}"));
@@ -105,6 +125,7 @@ impl ObjectServer {
         std::fs::create_dir_all(target.join("test-data")).unwrap();
         let folder = tempfile::tempdir_in(target.join("test-data")).unwrap();
         let address = free_address();
+        let admin_address = free_address();
         let log = File::create(folder.path().join("log")).unwrap();
         let mut command = Command::new("setpriv");
         command.args(["--pdeathsig", "KILL", "--"]).current_dir(folder.path());
@@ -124,7 +145,8 @@ impl ObjectServer {
                 let config = format!(
                     "metadata_dir = 'meta'\ndata_dir = 'data'\ndb_engine = 'sqlite'\nreplication_factor = 1\n\
                      compression_level = 'none'\nrpc_bind_addr = '{rpc}'\nrpc_public_addr = '{rpc}'\n\
-                     rpc_secret = '{SECRET_ACCESS_KEY}'\n[s3_api]\ns3_region = '{REGION}'\napi_bind_addr = '{address}'\n"
+                     rpc_secret = '{SECRET_ACCESS_KEY}'\n[s3_api]\ns3_region = '{REGION}'\napi_bind_addr = '{address}'\n\
+                     [admin]\napi_bind_addr = '{admin_address}'\n"
                 );
                 std::fs::write(folder.path().join("config"), config).unwrap();
                 command.arg(target.join(GARAGE)).args(["-c", "config", "server"])
@@ -176,6 +198,7 @@ impl ObjectServer {
         Self {
             flavor,
             address,
+            admin_address,
             child: spawned.recv().unwrap().unwrap(),
             folder,
             _spawner: spawner,

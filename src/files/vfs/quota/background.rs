@@ -8,7 +8,7 @@ use argosy_events::Event;
 use argosy_events::metrics::Samples;
 use argosy_model::access::{configured_quotas, has_inherited_quotas};
 use argosy_model::catalog::tables::quota_usage::{Amount, FolderUsage, QuotaLabel, QuotaOp, ScanNeed};
-use argosy_model::catalog::{Kind, OperationalOp, StoragePath, Transaction, View};
+use argosy_model::catalog::{Kind, ObjectKey, OperationalOp, StoragePath, Transaction, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::units::TimeSpan;
@@ -125,6 +125,15 @@ impl Job for QuotaJob {
             || view.tenants.values().any(|tenant| tenant.spec.max_size.is_some())
             || has_inherited_quotas(view);
         Name::parse("rescan").into_iter().filter(|_| is_needed).collect()
+    }
+
+    fn objects(&self, _: &Name, view: &View) -> Vec<ObjectKey> {
+        let folders = view.operational.quotas.folders.keys();
+        let storages: BTreeSet<&Name> = folders.map(|folder| &folder.storage).collect();
+        storages
+            .into_iter()
+            .map(|name| ObjectKey::new(Kind::Storage, name))
+            .collect()
     }
 
     fn run(&self, _: Name, lease: Lease) -> BoxFuture<'static, Result<(), JobError>> {

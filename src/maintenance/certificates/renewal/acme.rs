@@ -9,7 +9,6 @@ use argosy_model::catalog::{Acme, AcmeChallenge, CertificateSubject, JobId, Serv
 use argosy_model::x509;
 use argosy_net::acme::{Challenge, ChallengeSource};
 use argosy_net::outbound::{HttpClient, RequestLimits, ServerTrust};
-use argosy_node::clock_skew::MAX_CLOCK_SKEW_MILLIS;
 use argosy_node::enforcement::{ENFORCED, EnforcedRequest};
 use argosy_node::{NodeHandle, jobs};
 use bytes::Bytes;
@@ -35,7 +34,7 @@ const POLLING: RetryPolicy = RetryPolicy::new().backoff(1.5).timeout(limits::ACM
 pub fn challenge_source(node: NodeHandle) -> ChallengeSource {
     Arc::new(move || {
         // The clock of the node that orders may be ahead.
-        let now = node.clock.now() + Duration::from_millis(MAX_CLOCK_SKEW_MILLIS);
+        let now = node.clock.now() + Duration::from_secs(60);
         let (node, view) = (node.clone(), node.view());
         let due = view
             .certificates

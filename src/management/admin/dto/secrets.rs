@@ -84,8 +84,9 @@ pub(super) fn seal_all(
 }
 
 /// The fields that decide who receives the secrets beside them, and whether they are encrypted on the way.
-const ENDPOINT_FIELDS: [&str; 16] = [
+const ENDPOINT_FIELDS: [&str; 17] = [
     "account",
+    "admin_endpoints",
     "directory",
     "driver",
     "endpoint",

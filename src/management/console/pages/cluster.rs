@@ -224,10 +224,14 @@ impl<'a> Card<'a> {
 
 fn clock(report: &NodeReport) -> String {
     let offset = report.clock_offset_seconds;
+    let difference = match offset.unsigned_abs() {
+        seconds @ ..60 => TimeSpan::secs(seconds),
+        seconds => TimeSpan::mins(seconds / 60),
+    };
     match offset {
-        -60..=60 => "Within 1 minute".to_owned(),
-        ..-60 => format!("{} behind", TimeSpan::mins(offset.unsigned_abs() / 60)),
-        _ => format!("{} ahead", TimeSpan::mins(offset.unsigned_abs() / 60)),
+        0 => "Synchronized".to_owned(),
+        ..0 => format!("{difference} behind"),
+        1.. => format!("{difference} ahead"),
     }
 }
 

@@ -15,7 +15,7 @@ use argosy_automation::script::ScriptPolicy;
 use argosy_events::Event;
 use argosy_events::metrics::{Metrics, Samples};
 use argosy_events::tracking::Tracker;
-use argosy_model::catalog::{Transfer, View};
+use argosy_model::catalog::{Kind, ObjectKey, Transfer, View};
 use argosy_model::ids::Name;
 use argosy_node::NodeHandle;
 use argosy_node::jobs::{Job, JobError, Lease};
@@ -200,6 +200,10 @@ impl Job for TransferJob {
 
     fn instances(&self, view: &View) -> Vec<Name> {
         view.transfers.keys().cloned().collect()
+    }
+
+    fn objects(&self, name: &Name, _: &View) -> Vec<ObjectKey> {
+        vec![ObjectKey::new(Kind::Transfer, name)]
     }
 
     fn run(&self, name: Name, lease: Lease) -> BoxFuture<'static, Result<(), JobError>> {

@@ -10,7 +10,7 @@ use crate::clock::UnixMillis;
 
 /// Maximum number of claims. Further ones are not granted until some are released.
 const MAX_CLAIMS: usize = 10_000;
-/// A claim that was never released is removed after this long, whatever the clock of its store says.
+/// A claim that was never released is removed after this long.
 const MAX_CLAIM_AGE: Duration = Duration::from_secs(600);
 
 /// The exclusive right to change one object. The key of its row is a hash of the bucket and the object's key.
@@ -18,7 +18,7 @@ const MAX_CLAIM_AGE: Duration = Duration::from_secs(600);
 pub struct Claim {
     /// A random number that identifies the operation.
     pub holder: u64,
-    /// When the claim ends, by the clock of the object store.
+    /// When the claim ends, in cluster time.
     pub until: UnixMillis,
     /// When it was last granted, in cluster time.
     pub since: UnixMillis,
@@ -34,7 +34,7 @@ impl Row for Claim {
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 #[expect(missing_docs, reason = "the variants describe their fields")]
 pub enum ClaimOp {
-    /// Grants or extends a claim, unless that of another holder lasts beyond `now`. Both times are the store's.
+    /// Grants or extends a claim, unless that of another holder lasts beyond `now`.
     Acquire {
         key: String,
         holder: u64,

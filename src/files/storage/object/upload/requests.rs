@@ -1,5 +1,8 @@
 //! The requests with which uploads write to the bucket, for each provider.
 
+use std::ops::Range;
+use std::time::Duration;
+
 use argosy_model::clock::UnixMillis;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -9,6 +12,7 @@ use object_store::PutPayload;
 use serde::{Deserialize, Serialize};
 
 use crate::object::client::{Client, ObjectError, ObjectVersion, Provider, folder_prefix};
+use crate::object::read_back::MIN_BLOCK_BYTES;
 use crate::object::request::{Condition, RawRequest};
 use crate::object::wire;
 
@@ -82,7 +86,11 @@ impl Client {
     }
 
     pub(super) async fn put_part(&self, upload: &Multipart, index: usize, data: Bytes) -> Result<Part, ObjectError> {
+        let is_copyable = data.len() as u64 >= MIN_BLOCK_BYTES;
         let request = RawRequest::new(Method::PUT, &upload.key).body(PutPayload::from(data));
+        if is_copyable && self.is_coordinated().await? {
+            return self.put_verified_part(upload, index, self.creating(request)).await;
+        }
         if let Provider::Azure { .. } = self.provider {
             // The IDs of one blob must have the same length.
             let id = format!("{index:06}");
@@ -100,6 +108,29 @@ impl Client {
         Ok((index, self.send(request).await?.etag()?))
     }
 
+    /// Stores the body of `put` as a part on Garage. A part cannot be read back, so it is copied from an object, for which
+    /// Garage reads and verifies each block but writes none.
+    async fn put_verified_part(&self, upload: &Multipart, index: usize, put: RawRequest) -> Result<Part, ObjectError> {
+        self.check_reserve().await?;
+        let in_flight = self.admit(&put).await?;
+        let staged = self.stage(&put).await?;
+        drop(in_flight);
+        drop(put);
+        let copy = self.part_copy(upload, index, &staged, 0..staged.size);
+        let part = match self.send(copy.clone().retry_for(Duration::ZERO)).await {
+            // Tells lost content from a failure that a repetition gets past.
+            Err(ObjectError::Status { .. } | ObjectError::Request(_)) => {
+                match self.read_back(&staged.key, 0..staged.size).await {
+                    Ok(()) => self.send(copy).await,
+                    Err(error) => Err(error),
+                }
+            }
+            response => response,
+        };
+        self.unstage(&staged).await;
+        Ok((index, part?.element("ETag")?))
+    }
+
     /// Copies `length` bytes at `offset` of `source` into a part. Only S3 can.
     pub(super) async fn copy_part(
         &self,
@@ -108,19 +139,19 @@ impl Client {
         source: &ObjectVersion,
         (offset, length): (u64, u64),
     ) -> Result<Part, ObjectError> {
+        let request = self.part_copy(upload, index, source, offset..offset + length);
+        Ok((index, self.send(request).await?.element("ETag")?))
+    }
+
+    fn part_copy(&self, upload: &Multipart, index: usize, source: &ObjectVersion, range: Range<u64>) -> RawRequest {
         let request = RawRequest::new(Method::PUT, &upload.key)
             .query("partNumber", &(index + 1).to_string())
             .query("uploadId", &upload.id)
             .header(
                 "x-amz-copy-source-range",
-                &format!("bytes={offset}-{}", offset + length - 1),
+                &format!("bytes={}-{}", range.start, range.end - 1),
             );
-        Ok((
-            index,
-            self.send(self.with_source(request, &source.key, &source.etag))
-                .await?
-                .element("ETag")?,
-        ))
+        self.with_source(request, &source.key, &source.etag)
     }
 
     /// Returns the request that assembles an object from exactly `parts`. GCS does not accept a condition on it.

@@ -3,9 +3,11 @@
 //! On S3, a temporary object is a multipart upload to its target, and completing that consumes it. A record in the
 //! staging folder holds its ID and parts.
 //!
-//! Garage also aborts a multipart upload when its key is written or deleted. So on a store without conditional writes,
-//! a node claims the key, checks that the upload exists, and notes its *attempt* in the record before it completes it. An
-//! upload that is gone without an attempt was aborted.
+//! On Garage, content must be read back before it is published, which a multipart upload does not allow. So on a store without
+//! conditional writes, the content is an object in the staging folder that is copied to its target, and the multipart
+//! upload stays empty. Garage aborts it when its key is written or deleted, so the copy consumes it. A node claims the key,
+//! checks that the upload exists, and notes its *attempt* in the record before it copies. An upload that is gone without an
+//! attempt was aborted.
 //!
 //! On Azure and GCS, it is an object in the staging folder that is copied to its target. A copy consumes nothing, so
 //! only the node that has created the object's *guard* may make it. If that node fails, the outcome is in doubt.
@@ -53,6 +55,10 @@ struct Record {
     /// The metadata by which the published object is recognized.
     mark: String,
     attempt: Option<Attempt>,
+    /// Without conditional writes, the multipart upload that assembles large content.
+    content_upload: Option<Multipart>,
+    /// Without conditional writes, the entity tag of the content once it has been read back.
+    content_etag: Option<String>,
 }
 
 /// The latest attempt to complete an upload under a claim.
@@ -66,8 +72,9 @@ struct Attempt {
 /// The keys of one temporary object.
 struct Keys {
     record: String,
-    /// Unused on S3, as is `guard`.
+    /// Unused on S3 with conditional writes.
     content: String,
+    /// Unused on S3.
     guard: String,
 }
 
@@ -78,6 +85,11 @@ impl Client {
             content: self.staging_key(&format!("transfers/content/{name}")),
             guard: self.staging_key(&format!("transfers/guards/{name}")),
         }
+    }
+
+    /// Returns whether the content of a temporary object is an object in the staging folder.
+    async fn stages_temporaries(&self) -> Result<bool, ObjectError> {
+        Ok(!self.is_s3() || self.is_coordinated().await?)
     }
 
     async fn save_transfer_record(&self, key: &str, record: &Record) -> Result<(), ObjectError> {
@@ -111,10 +123,8 @@ impl Client {
                 .etag()
                 .map(drop);
         }
-        let request = match parts[..] {
-            [] => self.marked_put(&upload.key, Bytes::new(), mark),
-            _ => self.completion(upload, parts, mark),
-        };
+        let etag = record.content_etag.as_ref().ok_or(ObjectError::NotFound)?;
+        let request = self.with_source(self.marked_put(&upload.key, Bytes::new(), mark), &keys.content, etag);
         let note_attempt = |replaces| {
             async move {
                 self.check_multipart(record).await?;
@@ -139,10 +149,7 @@ impl Client {
         )
         .await?
         .etag()?;
-        if parts.is_empty() {
-            self.abort_multipart(upload).await?;
-        }
-        Ok(())
+        self.abort_multipart(upload).await
     }
 
     /// Finds out what has ended a multipart upload on a store without conditional writes.
@@ -179,8 +186,10 @@ impl Client {
 
     /// Removes a temporary object. The guard outlasts the content, and the record outlasts both.
     async fn remove_temporary(&self, keys: &Keys) -> Result<(), ObjectError> {
-        if !self.is_s3() {
+        if self.stages_temporaries().await? {
             self.delete(&keys.content).await?;
+        }
+        if !self.is_s3() {
             self.delete(&keys.guard).await?;
         }
         self.delete(&keys.record).await
@@ -189,8 +198,10 @@ impl Client {
 
 struct Writer {
     client: Arc<Client>,
-    record_key: String,
+    keys: Keys,
     record: Record,
+    /// The number of bytes written.
+    size: u64,
     buffer: Vec<u8>,
     memory: Option<MemoryPermit>,
     next_index: usize,
@@ -214,20 +225,64 @@ impl Writer {
         Ok(())
     }
 
-    fn send_buffer(&mut self) {
-        let (client, upload, index) = (self.client.clone(), self.record.upload.clone(), self.next_index);
+    /// Returns the multipart upload that receives the parts.
+    async fn upload_for_parts(&mut self) -> Result<Multipart, ObjectError> {
+        if let Some(upload) = &self.record.content_upload {
+            return Ok(upload.clone());
+        }
+        if !self.client.is_coordinated().await? {
+            return Ok(self.record.upload.clone());
+        }
+        let upload = self
+            .client
+            .start_multipart(self.keys.content.clone(), &self.record.mark)
+            .await?;
+        self.record.content_upload = Some(upload.clone());
+        self.client
+            .save_transfer_record(&self.keys.record, &self.record)
+            .await?;
+        Ok(upload)
+    }
+
+    /// Completes the content on a store without conditional writes, verifies it, and returns its entity tag.
+    async fn finish_content(&mut self) -> Result<String, StorageError> {
+        let client = self.client.clone();
+        let Some(upload) = self.record.content_upload.clone() else {
+            // The client reads back what it sends in one request.
+            let data = Bytes::from(std::mem::take(&mut self.buffer));
+            let request = client.marked_put(&self.keys.content, data, &self.record.mark);
+            return Ok(client.send(request).await?.etag()?);
+        };
+        if !self.buffer.is_empty() {
+            self.send_buffer().await?;
+        }
+        self.await_parts(0).await?;
+        let mut parts = std::mem::take(&mut self.record.parts);
+        parts.sort();
+        let request = client.completion(&upload, &parts, &self.record.mark);
+        let etag = client.send(request).await?.etag()?;
+        client.read_back_end(&self.keys.content, self.size).await?;
+        Ok(etag)
+    }
+
+    async fn send_buffer(&mut self) -> Result<(), ObjectError> {
+        let upload = self.upload_for_parts().await?;
+        let client = self.client.clone();
+        let index = self.next_index;
         let (data, memory) = (std::mem::take(&mut self.buffer), self.memory.take());
         self.next_index += 1;
         self.sending.spawn(async move {
             let _memory = memory;
             client.put_part(&upload, index, data.into()).await
         });
+        Ok(())
     }
 }
 
 #[async_trait]
 impl FileWriter for Writer {
     async fn write(&mut self, mut data: Bytes) -> Result<(), StorageError> {
+        self.size += data.len() as u64;
         while !data.is_empty() {
             let too_large = || StorageError::Limit("a file on an object storage must not exceed 1 TiB".to_owned());
             let size = part_size(self.next_index).ok_or_else(too_large)?;
@@ -241,23 +296,30 @@ impl FileWriter for Writer {
             let length = data.len().min(size - self.buffer.len());
             self.buffer.extend_from_slice(&data.split_to(length));
             if self.buffer.len() == size {
-                self.send_buffer();
+                self.send_buffer().await?;
             }
         }
         Ok(())
     }
 
     async fn finish(mut self: Box<Self>, _verify: bool) -> Result<(), StorageError> {
-        // S3 needs a part even for an empty file, but Azure and Garage reject an empty one.
+        if self.client.is_coordinated().await? {
+            self.record.content_etag = Some(self.finish_content().await?);
+            return Ok(self
+                .client
+                .save_transfer_record(&self.keys.record, &self.record)
+                .await?);
+        }
+        // S3 needs a part even for an empty file, but Azure rejects an empty one.
         let is_azure = matches!(self.client.provider, Provider::Azure { .. });
-        if !self.buffer.is_empty() || self.next_index == 0 && !is_azure && !self.client.is_coordinated().await? {
-            self.send_buffer();
+        if !self.buffer.is_empty() || self.next_index == 0 && !is_azure {
+            self.send_buffer().await?;
         }
         self.await_parts(0).await?;
         self.record.parts.sort();
         let (client, record) = (&self.client, &self.record);
         if client.is_s3() {
-            return Ok(client.save_transfer_record(&self.record_key, record).await?);
+            return Ok(client.save_transfer_record(&self.keys.record, record).await?);
         }
         let completed = client.send(client.completion(&record.upload, &record.parts, &record.mark));
         Ok(completed.await.map(drop)?)
@@ -310,21 +372,26 @@ impl TransferBackend for ObjectBackend {
         _resume: bool,
     ) -> Result<Box<dyn FileWriter>, StorageError> {
         let client = self.client().await?.clone();
+        client.check_reserve().await?;
+        client.check_clock().map_err(ObjectError::from)?;
         let (target, keys) = (client.key_of(&request.mounted)?, client.temporary_keys(name));
-        let key = if client.is_s3() { target } else { keys.content };
+        let key = if client.is_s3() { target } else { keys.content.clone() };
         let mark = super::hash(name);
         let record = Record {
             upload: client.start_multipart(key, &mark).await?,
             mark,
             attempt: None,
+            content_upload: None,
+            content_etag: None,
             started: self.environment.clock.now(),
             parts: Vec::new(),
         };
         client.save_transfer_record(&keys.record, &record).await?;
         Ok(Box::new(Writer {
             client,
-            record_key: keys.record,
+            keys,
             record,
+            size: 0,
             buffer: Vec::new(),
             memory: None,
             next_index: 0,
@@ -334,7 +401,7 @@ impl TransferBackend for ObjectBackend {
 
     async fn read_temporary(&self, _request: &Request, name: &str) -> Result<Option<ByteStream>, StorageError> {
         let client = self.client().await?;
-        if client.is_s3() {
+        if !client.stages_temporaries().await? {
             return Ok(None);
         }
         let object = client.head(&client.temporary_keys(name).content).await?;
@@ -406,7 +473,12 @@ impl TransferBackend for ObjectBackend {
         let keys = client.temporary_keys(name);
         match client.load_transfer_record(&keys.record).await {
             Err(ObjectError::NotFound) => {}
-            record => client.abort_multipart(&record?.upload).await?,
+            record => {
+                let record = record?;
+                for upload in std::iter::once(&record.upload).chain(&record.content_upload) {
+                    client.abort_multipart(upload).await?;
+                }
+            }
         }
         Ok(client.remove_temporary(&keys).await?)
     }

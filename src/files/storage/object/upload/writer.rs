@@ -341,10 +341,9 @@ impl Writer {
                 };
             }
             let staged = staged.filter(|staged| staged.size == size);
-            self.reader = Some(
-                self.uploads
-                    .reader(staged.ok_or_else(|| data_error(ObjectError::NotFound))?),
-            );
+            let staged = staged.ok_or_else(|| data_error(ObjectError::NotFound))?;
+            client.read_back_end(&staged.key, size).await?;
+            self.reader = Some(self.uploads.reader(staged));
         }
         Ok(true)
     }

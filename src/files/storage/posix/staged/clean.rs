@@ -14,7 +14,7 @@ use super::{
     stat_at, takeover,
 };
 use crate::limits::MAX_CLEANUP_ENTRIES;
-use crate::posix::{Posix, PosixSettings, probe, sys};
+use crate::posix::{Posix, probe, sys};
 use crate::{CleanupStats, StorageError};
 
 /// Retains or removes this node's leftovers on one storage, according to its settings.
@@ -22,7 +22,7 @@ use crate::{CleanupStats, StorageError};
 /// Files created by the current process are skipped, so this is safe to run while uploads are in progress.
 pub(crate) fn clean_leftovers(posix: &Posix, storage: &Object<Storage>) -> Result<CleanupStats, StorageError> {
     let mut stats = CleanupStats::default();
-    let root = Root::open(&storage.settings().root, &posix.data_dirs)?;
+    let root = posix.open_verified_root(storage)?;
     for_each_account(posix, &root, |folder| {
         let is_from_earlier_run = |name: &StagedName| name.nonce >> 32 != u64::from(posix.env.instance_id);
         let own = names_in(folder, |name| {
@@ -68,7 +68,7 @@ pub(crate) fn clean_expired(
 ) -> Result<CleanupStats, StorageError> {
     let mut stats = CleanupStats::default();
     let age = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
-    let root = Root::open(&storage.settings().root, &posix.data_dirs)?;
+    let root = posix.open_verified_root(storage)?;
     for_each_account(posix, &root, |folder| {
         let (expired, unexpired) = resume_record::expire(folder, &storage.name, posix.env.clock.now())?;
         stats.removed += expired;

@@ -10,8 +10,7 @@ use rustix::fs::{Gid, Mode, Uid};
 use rustix::io::Errno;
 
 use super::{
-    FolderId, MODE_MASK, Root, Stage, StagedUpload, State, Target, fstat, map_errno, partial, replace_lock, split,
-    stat_at,
+    FolderId, MODE_MASK, Stage, StagedUpload, State, Target, fstat, map_errno, partial, replace_lock, split, stat_at,
 };
 use crate::posix::PosixSettings;
 use crate::posix::resolve::OpContext;
@@ -52,10 +51,7 @@ impl StagedUpload {
 
     fn publish(&self, context: &OpContext, state: &mut State) -> Result<Attributes, StorageError> {
         authorize_publish(context, state)?;
-        let root = Root::open(
-            &state.location.mounted.storage.settings().root,
-            &context.posix.data_dirs,
-        )?;
+        let root = context.posix.open_verified_root(&state.location.mounted.storage)?;
         // Since the upload started, its name may have become the short name of another file.
         context
             .posix

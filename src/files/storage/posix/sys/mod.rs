@@ -54,6 +54,13 @@ pub(super) struct Root {
     resolve: ResolveFlags,
 }
 
+/// Distinguishes the folders that can be at the path of a root.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct RootIdentity {
+    device: (u32, u32),
+    inode: u64,
+}
+
 /// Metadata of a file or folder, with the descriptor (usually `O_PATH`) that it was read from.
 pub(super) struct StatHandle {
     pub(super) fd: Option<OwnedFd>,
@@ -122,6 +129,17 @@ impl Root {
             fd,
             fs_kind,
             resolve: BENEATH.union(ResolveFlags::NO_XDEV),
+        })
+    }
+
+    /// Returns the identity of the root, without a request to a file server.
+    pub(super) fn identity(&self) -> Result<RootIdentity, StorageError> {
+        let flags = AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC;
+        let found = rustix::fs::statx(&self.fd, c"", flags, StatxFlags::INO);
+        let found = found.map_err(|errno| map_errno("identifying the storage root", errno))?;
+        Ok(RootIdentity {
+            device: (found.stx_dev_major, found.stx_dev_minor),
+            inode: found.stx_ino,
         })
     }
 

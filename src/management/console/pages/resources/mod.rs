@@ -175,6 +175,7 @@ impl ListPage<'_> {
     /// Returns what is unusual about the way in which the nodes use an object storage.
     fn notes(&self, object: &Object) -> BTreeSet<String> {
         let mut notes = BTreeSet::new();
+        let mut free_spaces = Vec::new();
         for node in self.nodes.iter().filter(|_| self.kind == Kind::Storage) {
             if let Some(store) = node
                 .storages
@@ -190,7 +191,14 @@ impl ListPage<'_> {
                     (store.coordination == Some(Coordination::Cluster))
                         .then(|| "Coordinated by the cluster".to_owned()),
                 );
+                free_spaces.extend(store.free_space.map(|free| free.0));
             }
+        }
+        if let Some(free) = free_spaces.into_iter().min() {
+            notes.insert(format!(
+                "{} free on the fullest disk",
+                argosy_util::text::format_size(free)
+            ));
         }
         notes
     }

@@ -88,6 +88,7 @@ pub enum StorageBackend {
     Http(HttpStorage),
 }
 
+const DEFAULT_RESERVE: ByteSize = ByteSize(1 << 30);
 /// The value of `type` if it is omitted.
 const DEFAULT_TYPE: &str = "posix";
 
@@ -109,8 +110,7 @@ fn make_type_optional(schema: &mut Schema) {
 #[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct PosixStorage {
-    /// Absolute path of the folder on every node. Use a folder inside a mount, because the mount point itself also
-    /// exists when nothing is mounted. It must not contain a node's data directory or be inside one.
+    /// Absolute path of the folder on every node. It must not contain a node's data directory or be inside one.
     #[schemars(length(max = 4096), extend("format" = "path", "pattern" = "^/"))]
     pub root: String,
     /// With `strict`, an acknowledged upload survives a power failure. `relaxed` is faster and survives only a crash of
@@ -118,7 +118,7 @@ pub struct PosixStorage {
     pub durability: Durability,
     /// Reject uploads when the free space is below this. With 0, uploads can fill the disk, which also blocks
     /// configuration changes if a node's data directory is on it.
-    #[default(ByteSize(1 << 30))]
+    #[default(DEFAULT_RESERVE)]
     pub reserve: ByteSize,
     /// The file system ignores case, as SMB and vfat do, so a rule for `/secret` also applies to `/SECRET`.
     pub case_insensitive: bool,

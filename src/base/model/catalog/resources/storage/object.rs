@@ -6,8 +6,10 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
+use super::DEFAULT_RESERVE;
 use crate::catalog::{ClientTls, FieldError, Secret};
 use crate::ids::Name;
+use crate::units::ByteSize;
 
 /// Leaves most of the 1,024 bytes of a key for the path.
 const MAX_PREFIX_CHARS: usize = 256;
@@ -48,6 +50,48 @@ pub struct S3Storage {
     pub ambient_credentials: bool,
     /// The CAs that verify the server, and a client certificate.
     pub tls: ClientTls,
+    /// Reject uploads when a disk of Garage has less free space than this. Has no effect without `garage`.
+    #[default(DEFAULT_RESERVE)]
+    pub reserve: ByteSize,
+    /// The admin API of Garage, which reports its free space.
+    #[schemars(title = "Garage", extend("x-flag-prefix" = "garage"))]
+    pub garage: GarageAdmin,
+}
+
+/// The admin API of Garage, which reports its free space.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct GarageAdmin {
+    /// The URLs of Garage's admin API, such as `http://127.0.0.1:3903`. They are tried in order.
+    #[schemars(
+        length(max = 4),
+        extend(
+            "x-comma" = true,
+            "items" = {"type": "string", "format": "http-url", "maxLength": 2048},
+        )
+    )]
+    pub admin_endpoints: Vec<String>,
+    /// A token for Garage's admin API with the scope `GetClusterStatus`.
+    pub admin_token: Option<Secret>,
+}
+
+impl GarageAdmin {
+    fn validate(&mut self) -> Result<(), FieldError> {
+        for url in &mut self.admin_endpoints {
+            normalize_url("admin_endpoints", url, &ClientTls::default())?;
+        }
+        match (self.admin_endpoints.first(), &self.admin_token) {
+            (Some(_), None) => Err(FieldError::new(
+                "admin_token",
+                "is missing; create one with `garage admin-token create --scope GetClusterStatus argosy`",
+            )),
+            (None, Some(_)) => Err(FieldError::new(
+                "admin_endpoints",
+                "is missing; give the URL of Garage's admin API, or remove the token",
+            )),
+            _ => Ok(()),
+        }
+    }
 }
 
 /// A type of server-side encryption in S3.
@@ -129,6 +173,7 @@ impl S3Storage {
             Name::parse(node).map_err(|_| FieldError::new("node_endpoints", "must map the names of nodes to URLs"))?;
             normalize_url("node_endpoints", url, &self.tls)?;
         }
+        self.garage.validate().map_err(|error| error.within("garage"))?;
         if self.endpoint.is_none() && !self.node_endpoints.is_empty() {
             return Err(FieldError::new(
                 "node_endpoints",

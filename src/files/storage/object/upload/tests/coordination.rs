@@ -6,6 +6,7 @@ use futures_util::FutureExt;
 use tokio::sync::oneshot;
 
 use super::*;
+use crate::object::{Coordinator, Notice};
 
 /// Holds back the next request that `selects` chooses, and all later ones. Returns its arrival, and what releases it on drop.
 fn hold(node: &Node, selects: fn(&RelayedRequest) -> bool) -> (oneshot::Receiver<()>, mpsc::Sender<()>) {
@@ -229,4 +230,62 @@ async fn a_delete_spares_a_newer_object_even_with_the_same_content() {
             assert_ne!(first, second);
         }
     }
+}
+
+#[tokio::test]
+#[ignore = "needs Garage"]
+async fn claims_are_refused_while_the_clock_of_the_store_differs() {
+    let clock = Clock::cluster(Clock::system());
+    let coordinator = Arc::new(Coordinator::with_clock(clock.clone()));
+    let [node, _] = nodes_with(&ObjectServer::shared(Flavor::Garage).bucket(), &coordinator);
+    let probe = node.backend.probe();
+    for offset in [-30_000, 30_000] {
+        let name = &format!("file{offset}");
+        let exclusive = node.start(name, "cx", 0, b"exclusive").await;
+        clock.synchronize(offset);
+        publish(node.start("plain", "ct", 0, b"plain").await).await.unwrap();
+
+        assert!(matches!(probe.check().await, Err(ProbeError::ClockSkew(_))));
+        assert!(matches!(exclusive.commit().await, Err(StorageError::Busy(_))));
+        assert!(matches!(node.try_open(name, "cx").await, Err(StorageError::Busy(_))));
+        let removed = node.backend.remove_file(&node.at("plain"), None).await;
+        assert!(matches!(removed, Err(StorageError::Busy(_))));
+        assert_eq!(node.bucket.get(name), None);
+
+        clock.synchronize(0);
+        probe.check().await.unwrap();
+    }
+    publish(node.start("last", "cx", 0, b"exclusive").await).await.unwrap();
+}
+
+#[test]
+fn a_node_whose_clock_is_ahead_objects_to_a_claim() {
+    let now = UnixMillis(1_000_000);
+    for (ahead, expected) in [(-30_000, true), (2_000, true), (30_000, false)] {
+        let coordinator = Coordinator::with_clock(Clock::fixed(UnixMillis(now.0 + ahead)));
+        let notice = Notice::Claimed {
+            key: "key".to_owned(),
+            now,
+            until: now + Duration::from_secs(15),
+            revision: 1,
+        };
+        assert_eq!(coordinator.receive(notice), expected, "{ahead}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs Garage"]
+async fn only_the_probe_uses_a_bucket_that_is_not_shared() {
+    let [node, _] = nodes(Flavor::Garage);
+    let probe = node.backend.probe();
+    let file = node.start("file", "ct", 0, b"data").await;
+    probe.conclude(Sharing::Separate).await;
+    assert!(file.commit().await.is_err());
+    assert!(node.backend.check_available().await.is_err());
+    assert_eq!(node.bucket.get("file"), None);
+
+    probe.check().await.unwrap();
+    probe.remove_marker(probe.create_marker().await.unwrap()).await.unwrap();
+    probe.conclude(Sharing::Shared).await;
+    publish(node.start("file", "ct", 0, b"data").await).await.unwrap();
 }

@@ -1,6 +1,7 @@
 //! Tests of uploads against real servers, through two nodes that share only the bucket and a coordinator.
 
 mod coordination;
+mod damage;
 mod outages;
 
 use std::sync::Arc;
@@ -36,7 +37,10 @@ fn nodes(flavor: Flavor) -> [Node; 2] {
 }
 
 fn nodes_of(bucket: &Bucket) -> [Node; 2] {
-    let coordinator = ObjectContext::default().coordinator;
+    nodes_with(bucket, &Arc::default())
+}
+
+fn nodes_with(bucket: &Bucket, coordinator: &Arc<crate::object::Coordinator>) -> [Node; 2] {
     [1, 2].map(|node| {
         let (relay, mut spec) = bucket.relayed();
         for field in ["secret_access_key", "access_key"] {
