@@ -155,8 +155,10 @@ impl Roots {
         let is_replaced = match (state.generation, state.verified) {
             (Some(expected), _) => read_generation(root)?.is_none_or(|found| found < expected),
             // A read-only storage has no generation, but what a missing mount leaves is empty.
-            (None, Some(verified)) => verified != root.identity()? && is_empty(root)?,
-            (None, None) => false,
+            (None, Some(verified)) if state.sharing != Some(Sharing::Separate) => {
+                verified != root.identity()? && is_empty(root)?
+            }
+            (None, _) => false,
         };
         if !is_replaced {
             return Ok(());
@@ -171,6 +173,14 @@ impl Roots {
     pub(super) fn check(&self, root: &Root, storage: &Object<Storage>) -> Result<(), RootError> {
         let path = &storage.settings().root;
         let state = self.state(path);
+        // The folder is still the same, so a program that cleans up old files has removed the generation.
+        if let Some(generation) = state.generation
+            && state.verified == Some(root.identity()?)
+            && read_generation(root)?.is_none()
+        {
+            let _ = write_generation(root, generation, Existing::Keep);
+            return Ok(());
+        }
         let result = self.verify(root, path, &state);
         let (Err(RootError::Replaced(_)), Some(previous)) = (&result, state.generation) else {
             return result;
@@ -415,6 +425,17 @@ mod tests {
         assert_eq!(fs::read_dir(empty).unwrap().count(), 0);
 
         node.mount("volume");
+        node.admit().unwrap();
+    }
+
+    #[test]
+    fn generation_that_was_cleaned_up_is_written_again() {
+        let mut node = Fixture::new();
+        let volume = node.mount("volume");
+        node.probe(Sharing::Shared).unwrap();
+        fs::remove_dir_all(volume.join(".argosy-staging")).unwrap();
+        node.probe(Sharing::Shared).unwrap();
+        node.restart();
         node.admit().unwrap();
     }
 

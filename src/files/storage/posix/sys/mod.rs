@@ -59,6 +59,8 @@ pub(super) struct Root {
 pub(super) struct RootIdentity {
     device: (u32, u32),
     inode: u64,
+    /// The time of creation, or zero if it is not known. The other numbers can be used again.
+    created: (i64, u32),
 }
 
 /// Metadata of a file or folder, with the descriptor (usually `O_PATH`) that it was read from.
@@ -135,11 +137,12 @@ impl Root {
     /// Returns the identity of the root, without a request to a file server.
     pub(super) fn identity(&self) -> Result<RootIdentity, StorageError> {
         let flags = AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC;
-        let found = rustix::fs::statx(&self.fd, c"", flags, StatxFlags::INO);
+        let found = rustix::fs::statx(&self.fd, c"", flags, StatxFlags::INO | StatxFlags::BTIME);
         let found = found.map_err(|errno| map_errno("identifying the storage root", errno))?;
         Ok(RootIdentity {
             device: (found.stx_dev_major, found.stx_dev_minor),
             inode: found.stx_ino,
+            created: (found.stx_btime.tv_sec, found.stx_btime.tv_nsec),
         })
     }
 
