@@ -143,6 +143,6 @@ volumes:
   garage-1:
   garage-2:
   garage-3:
-  # These two have Garage's RPC secret and access key, and the secret with which a node joins the cluster.
+  # These two have Garage's RPC secret, access key and token, and the secret with which a node joins the cluster.
   garage-setup:
   objects:

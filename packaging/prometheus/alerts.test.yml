@@ -760,18 +760,58 @@ tests:
   - name: GarageLowSpace
     interval: 1m
     input_series:
-      - {series: 'garage_local_disk_avail{job="garage", instance="n1", volume="data"}', values: 14x90}
-      - {series: 'garage_local_disk_avail{job="garage", instance="n2", volume="data"}', values: 16x90}
-      - {series: 'garage_local_disk_total{job="garage", instance="n1", volume="data"}', values: 100x90}
-      - {series: 'garage_local_disk_total{job="garage", instance="n2", volume="data"}', values: 100x90}
+      - {series: 'garage_local_disk_avail{job="garage", instance="n1", volume="data"}', values: 14e9x90}
+      - {series: 'garage_local_disk_avail{job="garage", instance="n2", volume="data"}', values: 16e9x90}
+      - {series: 'garage_local_disk_avail{job="garage", instance="n3", volume="metadata"}', values: 3e9x90}
+      - {series: 'garage_local_disk_total{job="garage", instance="n1", volume="data"}', values: 100e9x90}
+      - {series: 'garage_local_disk_total{job="garage", instance="n2", volume="data"}', values: 100e9x90}
+      - {series: 'garage_local_disk_total{job="garage", instance="n3", volume="metadata"}', values: 5e9x90}
     alert_rule_test:
       - alertname: GarageLowSpace
         eval_time: 60m
         exp_alerts:
           - exp_labels: {job: garage, instance: n1, severity: warning}
             exp_annotations:
-              summary: Garage on n1 has less than 15% free space.
+              summary: Garage on n1 has less than 15% or 4 GiB of free space.
               runbook: docs/operations/runbooks.md#garagelowspace
+          - exp_labels: {job: garage, instance: n3, severity: warning}
+            exp_annotations:
+              summary: Garage on n3 has less than 15% or 4 GiB of free space.
+              runbook: docs/operations/runbooks.md#garagelowspace
+
+  - name: GarageDiskFull
+    interval: 1m
+    input_series:
+      - {series: 'garage_local_disk_avail{job="garage", instance="n1", volume="data"}', values: 1e9x59 4096x30}
+      - {series: 'garage_local_disk_avail{job="garage", instance="n1", volume="metadata"}', values: 1e9x90}
+      - {series: 'garage_local_disk_avail{job="garage", instance="n2", volume="data"}', values: 1e9x90}
+    alert_rule_test:
+      - alertname: GarageDiskFull
+        eval_time: 60m
+        exp_alerts:
+          - exp_labels: {job: garage, instance: n1, severity: critical}
+            exp_annotations:
+              summary: The disk of Garage on n1 is full, so its copies of new files may be incomplete.
+              runbook: docs/operations/runbooks.md#garagediskfull
+
+  - name: GarageBlocksDamaged
+    interval: 1m
+    input_series:
+      - {series: 'block_corruption_counter{job="garage", instance="n1"}', values: _x140 1x20}
+      - {series: 'block_corruption_counter{job="garage", instance="n2"}', values: 1x140 2x20}
+      - {series: 'block_corruption_counter{job="garage", instance="n3"}', values: 5x160}
+    alert_rule_test:
+      - alertname: GarageBlocksDamaged
+        eval_time: 150m
+        exp_alerts:
+          - exp_labels: {job: garage, instance: n1, severity: critical}
+            exp_annotations:
+              summary: Garage on n1 has found damaged blocks on its disk.
+              runbook: docs/operations/runbooks.md#garageblocksdamaged
+          - exp_labels: {job: garage, instance: n2, severity: critical}
+            exp_annotations:
+              summary: Garage on n2 has found damaged blocks on its disk.
+              runbook: docs/operations/runbooks.md#garageblocksdamaged
 
   - name: GarageBlocksMissing
     interval: 1m

@@ -427,13 +427,34 @@ groups:
           summary: Garage on {{ $labels.instance }} has no quorum, so it cannot read or write files.
           runbook: docs/operations/runbooks.md#garageunavailable
 
+      # 4 GiB is four times the default reserve, at which uploads are refused.
       - alert: GarageLowSpace
-        expr: min without (volume) (garage_local_disk_avail{job="garage"} / garage_local_disk_total{job="garage"}) < 0.15
-        for: 10m
+        expr: |
+          min without (volume) (
+            garage_local_disk_avail{job="garage"} < clamp_min(0.15 * garage_local_disk_total{job="garage"}, 4 * 1024^3)
+          )
+        for: 2m
         labels: {severity: warning}
         annotations:
-          summary: Garage on {{ $labels.instance }} has less than 15% free space.
+          summary: Garage on {{ $labels.instance }} has less than 15% or 4 GiB of free space.
           runbook: docs/operations/runbooks.md#garagelowspace
+
+      - alert: GarageDiskFull
+        expr: min without (volume) (garage_local_disk_avail{job="garage"}) < 64 * 1024^2
+        labels: {severity: critical}
+        annotations:
+          summary: The disk of Garage on {{ $labels.instance }} is full, so its copies of new files may be incomplete.
+          runbook: docs/operations/runbooks.md#garagediskfull
+
+      # The counter does not exist until the first damaged block is found.
+      - alert: GarageBlocksDamaged
+        expr: |
+          increase(block_corruption_counter{job="garage"}[1h]) > 0
+          or (block_corruption_counter{job="garage"} unless last_over_time(block_corruption_counter{job="garage"}[1h] offset 1h))
+        labels: {severity: critical}
+        annotations:
+          summary: Garage on {{ $labels.instance }} has found damaged blocks on its disk.
+          runbook: docs/operations/runbooks.md#garageblocksdamaged
 
       - alert: GarageBlocksMissing
         expr: block_resync_errored_blocks{job="garage"} > 0

@@ -95,7 +95,7 @@ class Uploads:
 
 
 class Datacenters(Scenario):
-    STAGES = ["prepare", "install", "monitor", "interrupt", "lose_first", "replace", "lose_second", "recover", "upgrade", "resize"]
+    STAGES = ["prepare", "install", "monitor", "unmount", "interrupt", "lose_first", "replace", "lose_second", "recover", "upgrade", "resize"]
 
     def __init__(self, arguments):
         super().__init__(arguments)
@@ -159,9 +159,11 @@ class Datacenters(Scenario):
     def check_secrets(self, machine):
         key = self.garage_api(machine, "GetKeyInfo", {"search": "argosy", "showSecretKey": True})["secretAccessKey"]
         secrets = [key, machine.run("cat", "/etc/garage.secret"), machine.run("base64", "-w0", "/etc/garage.secret")]
+        tokens = [rf"{token['id']}\.[\w-]{{43}}" for token in self.garage_api(machine, "ListAdminTokens")]
         texts = {log: log.read_text() for log in self.logs.iterdir()}
         texts["the journal"] = machine.run("journalctl", "--output=export", errors="replace")
         assert not (found := [name for name, text in texts.items() if any(secret in text for secret in secrets)]), found
+        assert not (found := [name for name, text in texts.items() if re.search("|".join(tokens), text)]), found
 
     def prepare(self):
         self.folder.mkdir(parents=True, exist_ok=True)
@@ -185,6 +187,9 @@ class Datacenters(Scenario):
         with socket.socket() as probe:
             assert probe.connect_ex((first.address, 3900)), "the S3 port is open to the network"
         assert "AccessDenied" in run("curl", "-s", "--noproxy", "*", f"http://{first.address}:3903/v2/ListKeys")
+        assert [token["scope"] for token in self.garage_api(first, "ListAdminTokens")] == [["GetClusterStatus"]]
+        admin = argosy(first, "storage", "show", "replicated")["spec"]["garage"]
+        assert admin == {"admin_endpoints": ["http://127.0.0.1:3903"], "admin_token_set": True}, admin
         round_trips = re.findall(r"minrtt:([\d.]+)", first.run("ss", "-tin", "dst", self.nodes[1].address))
         assert min(map(float, round_trips)) >= 50, round_trips
 
@@ -200,10 +205,37 @@ class Datacenters(Scenario):
         rules = (REPOSITORY / "packaging/prometheus/alerts.yml").read_text()
         panels = json.loads((REPOSITORY / "packaging/grafana/argosy.json").read_text())["panels"]
         queries = [target["expr"] for panel in panels for target in panel.get("targets", []) if "garage" in target["expr"]]
-        selectors = re.findall(r'\w+\{job="garage"\}', rules)
+        # This counter appears with the first damaged block, as in full_disks.py.
+        selectors = [name for name in re.findall(r'\w+\{job="garage"\}', rules) if "block_corruption_counter" not in name]
         assert queries and selectors
         for query in queries + selectors:
             eventually(query, lambda query=query: len(self.query(query)) >= 3)
+
+    def unmount(self):
+        """Garage stops when its disk is unmounted, and writes nothing to the folder beneath."""
+        other, machine, _ = self.nodes
+
+        def is_running():
+            return machine.run("systemctl", "show", "--property=MainPID", "--value", "garage").strip() != "0"
+
+        def start():
+            machine.run("systemctl", "start", "garage")
+            eventually("Garage to reconnect", lambda: all(self.garage_nodes_up(node) == 3 for node in self.nodes))
+
+        database = machine.root / "var/lib/garage/meta/db.sqlite"
+        eventually("space for deletions", lambda: database.stat().st_blocks * 512 > 128 << 20)
+        for folder in ("/var/lib/garage", "/var/lib/garage/data"):
+            machine.run("systemctl", "stop", "garage")
+            machine.run("sh", "-ec", f"mv {folder} /srv/disk; install -d -o garage {folder}; mount --bind /srv/disk {folder}")
+            start()
+            machine.run("umount", "--lazy", folder)
+            self.upload(other, "sftp", SMALL)
+            eventually("Garage to stop", lambda: not is_running())
+            machine.run("systemctl", "start", "garage", check=False)
+            assert not is_running()
+            # Fails if the folder is not empty.
+            machine.run("mv", "--no-target-directory", "/srv/disk", folder)
+            start()
 
     def interrupt(self):
         """A site whose link fails for a moment reconnects automatically."""
@@ -327,6 +359,8 @@ class Datacenters(Scenario):
             self.check_copies(machine, os.listdir(self.acknowledged))
         endpoints = argosy(self.spare, "storage", "show", "replicated")["spec"]["node_endpoints"]
         assert endpoints.keys() == {machine.name for machine in remaining}
+        admin = argosy(self.spare, "storage", "show", "replicated")["spec"]["garage"]["admin_endpoints"]
+        assert admin == [f"http://{address}:3903" for address in ["127.0.0.1", *(machine.address for machine in remaining)]]
         self.verify(self.spare)
 
 

@@ -50,6 +50,12 @@ fn files_survive_the_loss_of_a_datacenter() {
 }
 
 #[test]
+#[ignore = "full: fills the disks of three Garage nodes, and needs Prometheus"]
+fn runbooks_bring_a_full_garage_back() {
+    run_scenario("full_disks.py");
+}
+
+#[test]
 #[ignore = "full: installs a cluster and two gateways on machines"]
 fn ansible_puts_gateways_in_front_of_a_cluster() {
     run_scenario("gateways.py");

@@ -43,6 +43,9 @@ def digest(params):
 
 
 def install(params):
+    # The units recognize the disks by these files.
+    for folder in ("meta", "data"):
+        (garage.DATA / folder / "mounted").touch()
     shutil.copy(params["program"], f"{garage.PROGRAM}.new")
     os.sync()
     os.replace(f"{garage.PROGRAM}.new", garage.PROGRAM)
@@ -85,6 +88,8 @@ def start(module):
 def restart(module):
     changed = node.record("garage") != digest(module.params)
     if changed and not module.check_mode:
+        if not garage.own_id():
+            raise node.NodeError(f"Garage has no data; mount {garage.DATA}")
         # An interrupted restart has recorded the peers, and may have left this node down.
         peers = node.record("garage-restart") or garage.peers()
         if not status_error():

@@ -1,4 +1,4 @@
-"""Creates the bucket and the access key in Garage, and the storage in Argosy."""
+"""Creates the bucket, the access key and the admin token in Garage, and the storage in Argosy."""
 
 import json
 import socket
@@ -8,14 +8,17 @@ from ansible_collections.argosy.cluster.plugins.module_utils import garage, node
 
 DOCUMENTATION = """
 module: garage_storage
-short_description: Create the bucket, the access key and the Argosy storage
-description: The key does not pass through the control node. Other fields of the storage keep their values.
+short_description: Create the bucket, the access key, the admin token and the Argosy storage
+description: The secrets do not pass through the control node. Other fields of the storage keep their values.
 author: The Argosy authors
 options:
-  failover: {description: Let each node use the S3 ports of the other hosts too., type: bool, required: true}
+  failover: {description: Let each node use the S3 and admin ports of the other hosts too., type: bool, required: true}
 """
 
-BUCKET, KEY, S3_PORT = "files", "argosy", 3900
+BUCKET = "files"
+# The name of the access key and of the admin tokens.
+KEY = "argosy"
+S3_PORT, ADMIN_PORT = 3900, 3903
 CONNECT_TIMEOUT = 5
 
 
@@ -30,8 +33,20 @@ def access_key():
     return key
 
 
-def open_endpoints():
-    """Yields the hosts whose S3 port can be reached. A host opens it only when it is restarted."""
+def has_token():
+    return any(token["name"] == KEY and not token["expired"] for token in garage.api("ListAdminTokens"))
+
+
+def create_token():
+    """Returns a token that can read the free space. Garage shows it only once, so each change of the storage needs a new one.
+
+    Earlier tokens stay valid, because a restored or recovered cluster may have one of them.
+    """
+    return garage.api("CreateAdminToken", {"name": KEY, "scope": ["GetClusterStatus"], "neverExpires": True})["secretToken"]
+
+
+def open_hosts():
+    """Yields the name and the address of each host whose S3 port can be reached. A host opens it when it is restarted."""
     for host, member in garage.members().items():
         if member["up"]:
             address = member["address"].rpartition(":")[0]
@@ -39,7 +54,7 @@ def open_endpoints():
                 socket.create_connection((address.strip("[]"), S3_PORT), CONNECT_TIMEOUT).close()
             except OSError:
                 continue
-            yield host, f"http://{address}:{S3_PORT}"
+            yield host, address
 
 
 def converge(module):
@@ -48,13 +63,18 @@ def converge(module):
     if not spec.items() <= current.items():
         raise node.NodeError(f"the storage {garage.STORAGE} exists, but is not on this Garage; it was left unchanged")
     key = access_key()
+    hosts = dict(open_hosts()) if module.params["failover"] else {}
     spec = {**current, "access_key_id": key["accessKeyId"]}
-    if module.params["failover"] or current.get("node_endpoints"):
-        spec["node_endpoints"] = dict(open_endpoints()) if module.params["failover"] else {}
-    if spec != current:
-        item = {"kind": "storage", "name": garage.STORAGE, "spec": {**spec, "secret_access_key": key["secretAccessKey"]}}
-        node.argosy("apply", "--file", "-", stdin=json.dumps([item]))
-    return {"changed": spec != current}
+    if hosts or current.get("node_endpoints"):
+        spec["node_endpoints"] = {host: f"http://{address}:{S3_PORT}" for host, address in hosts.items()}
+    admin_endpoints = [f"http://{address}:{ADMIN_PORT}" for address in ["127.0.0.1", *sorted(hosts.values())]]
+    spec["garage"] = {**(current.get("garage") or {}), "admin_endpoints": admin_endpoints}
+    changed = spec != current or not spec["garage"].get("admin_token_set") or not has_token()
+    if changed:
+        spec["secret_access_key"] = key["secretAccessKey"]
+        spec["garage"]["admin_token"] = create_token()
+        node.argosy("apply", "--file", "-", stdin=json.dumps([{"kind": "storage", "name": garage.STORAGE, "spec": spec}]))
+    return {"changed": changed}
 
 
 if __name__ == "__main__":

@@ -12,5 +12,6 @@ argosy_staged_garage: /var/cache/argosy-ansible.garage
 argosy_garage_files:
   /etc/garage.toml: "{{ lookup('template', 'garage.toml.j2') }}"
   /etc/systemd/system/garage.service: "{{ lookup('file', 'garage.service', rstrip=false) }}"
+  /etc/systemd/system/garage-disk.service: "{{ lookup('file', 'garage-disk.service', rstrip=false) }}"
   /etc/systemd/system/garage-links.service: "{{ lookup('file', 'garage-links.service', rstrip=false) }}"
   /etc/systemd/system/garage-sync.service: "{{ lookup('file', 'garage-sync.service', rstrip=false) }}"
