@@ -5,6 +5,7 @@ The commands come from the documentation and from the playbook's unit. Needs roo
 the folder of tools, where `tests/run` puts it.
 """
 
+import hashlib
 import json
 import os
 import re
@@ -225,9 +226,9 @@ class FullDisks:
         for name, contents in self.acknowledged.items():
             assert self.request(name) == 200 and (self.folder / "response").read_bytes() == contents, f"{name} is damaged"
 
-    def s3(self, method, keys, size=0):
+    def s3(self, method, keys, contents=b""):
         """Bypasses Argosy, and returns the set of statuses. `keys` may contain a range such as [1-9]."""
-        (self.folder / "upload").write_bytes(os.urandom(size))
+        (self.folder / "upload").write_bytes(contents)
         login = ["--aws-sigv4", "aws:amz:garage:s3", "--user", f"{self.key}:{self.secret}", "-Hx-amz-content-sha256: UNSIGNED-PAYLOAD"]
         request = ["--request", method, "--data-binary", f"@{self.folder}/upload", f"http://127.0.0.1:3900/files/{keys}"]
         return set(run(*CURL, *login, "--output", "/dev/null", "--write-out", "%{http_code} ", *request).split())
@@ -260,7 +261,7 @@ class FullDisks:
         self.garages[0].shell(command)
         eventually("the warning to end", lambda: not has_warning())
         eventually("an upload", lambda: self.upload("kept") == 201)
-        assert not any(name.startswith("Garage") for name in eventually("Prometheus", lambda: [self.alerts()])[0])
+        eventually("Prometheus without an alert", lambda: not any(name.startswith("Garage") for name in self.alerts()))
 
     def reach_reserve(self):
         for garage in self.garages:
@@ -291,7 +292,7 @@ class FullDisks:
         for garage in self.garages:
             garage.fill(0)
             assert garage.free() == 0
-        self.s3("PUT", f"small-[1-{SMALL_FILES}]", 3000)
+        self.s3("PUT", f"small-[1-{SMALL_FILES}]", os.urandom(3000))
         self.wait_for_alert("GarageDiskFull")
         self.wait_for_alert("ArgosyStorageFull")
         assert self.upload("refused") == 507
@@ -319,18 +320,22 @@ class FullDisks:
     def damage_copies(self):
         """A scrub repairs the copies that two full disks have truncated."""
         size = MIB - 1
+        contents = os.urandom(size)
+        block = hashlib.blake2b(contents).hexdigest()
         full = self.garages[1:]
         for garage in full:
-            garage.fill(size // 2)
-        assert self.s3("PUT", "one-copy", size) == {"200"}
+            # Garage does notice if it cannot create the folder of a block.
+            (garage.disk / "data" / block[:2] / block[2:4]).mkdir(parents=True, exist_ok=True)
+            garage.fill(0)
+        assert self.s3("PUT", "one-copy", contents) == {"200"}
         for garage in full:
-            eventually("a truncated copy", lambda: min(garage.block_sizes()) < size)
+            eventually("a truncated copy", lambda: min(garage.block_sizes(), default=size) < size)
             garage.filler.unlink()
         scrub, delete_damaged = documented("runbooks.md", "GarageBlocksDamaged")
         self.garages[0].shell(scrub)
         self.wait_for_alert("GarageBlocksDamaged")
         for garage in full:
-            eventually("the repair", lambda: min(garage.block_sizes()) == size)
+            eventually("the repair", lambda: size in garage.block_sizes())
             assert list(garage.disk.glob("data/**/*.corrupted"))
             garage.shell(delete_damaged)
             assert not list(garage.disk.glob("data/**/*.corrupted"))

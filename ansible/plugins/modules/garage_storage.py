@@ -18,7 +18,10 @@ options:
 BUCKET = "files"
 # The name of the access key and of the admin tokens.
 KEY = "argosy"
-S3_PORT, ADMIN_PORT = 3900, 3903
+S3_PORT = 3900
+ADMIN_PORT = 3903
+# The limit of the field in Argosy.
+MAX_ADMIN_ENDPOINTS = 4
 CONNECT_TIMEOUT = 5
 
 
@@ -68,7 +71,7 @@ def converge(module):
     if hosts or current.get("node_endpoints"):
         spec["node_endpoints"] = {host: f"http://{address}:{S3_PORT}" for host, address in hosts.items()}
     admin_endpoints = [f"http://{address}:{ADMIN_PORT}" for address in ["127.0.0.1", *sorted(hosts.values())]]
-    spec["garage"] = {**(current.get("garage") or {}), "admin_endpoints": admin_endpoints}
+    spec["garage"] = {**(current.get("garage") or {}), "admin_endpoints": admin_endpoints[:MAX_ADMIN_ENDPOINTS]}
     changed = spec != current or not spec["garage"].get("admin_token_set") or not has_token()
     if changed:
         spec["secret_access_key"] = key["secretAccessKey"]
