@@ -228,8 +228,11 @@ class Datacenters(Scenario):
             machine.run("systemctl", "stop", "garage")
             machine.run("sh", "-ec", f"mv {folder} /srv/disk; install -d -o garage {folder}; mount --bind /srv/disk {folder}")
             start()
+            # The upload falls into the moment before garage-disk.service notices.
+            machine.run("systemctl", "stop", "garage-disk")
             machine.run("umount", "--lazy", folder)
             self.upload(other, "sftp", SMALL)
+            machine.run("systemctl", "start", "garage-disk")
             eventually("Garage to stop", lambda: not is_running())
             machine.run("systemctl", "start", "garage", check=False)
             assert not is_running()
