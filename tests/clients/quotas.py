@@ -120,10 +120,17 @@ if POSIX:
 
     link = lambda old, new: extended(b"hardlink@openssh.com", ssh_string(old) + ssh_string(new))
     step("hard links", [link(b"/q/resumed", b"/q/link"), link(b"/q/a", b"/q/link")], [False, False], 700)
-    step("append", [ftp_code("APPE /q/a", 301), ftp_code("APPE /q/a", 100)], ["552", "226"], 800)
-    step("size change", [resize(b"/q/a", 401), resize(b"/q/a", 300)], [False, True], 900)
-    step("edit beyond the limit", write(b"/q/a", 1, FOR_WRITE, 400), False, 900)
+
+    handle = sftp.open(b"/q/resumed", FOR_READ)
     remove(b"/q/resumed")
-    check(write(b"/q/a", 10, FOR_WRITE, 400) and resize(b"/q/a", 100), "edit")
+    step("upload in the place of a deleted file that is open", write(b"/q/resumed", 600), False, 700)
+    check_equal(sftp.close(handle), OK, "close")
+
+step("upload", write(b"/q/other", 600), True, 700)
+step("append", [ftp_code("APPE /q/a", 301), ftp_code("APPE /q/a", 100)], ["552", "226"], 800)
+step("size change", [resize(b"/q/a", 401), resize(b"/q/a", 300)], [False, True], 900)
+step("edit beyond the limit", write(b"/q/a", 1, FOR_WRITE, 400), False, 900)
+remove(b"/q/other")
+check(write(b"/q/a", 10, FOR_WRITE, 400) and resize(b"/q/a", 100), "edit")
 wait_for(lambda: used() == 100, "the final usage")
 exit_now()

@@ -13,7 +13,6 @@ from rawsftp import *
 VIRUS = ARGS["virus"].encode()
 FIRST, SECOND = VIRUS[:30], VIRUS[30:]
 NEW = FOR_WRITE | CREATE | TRUNCATE
-# An object storage refuses edits, whatever their content.
 POSIX = ARGS["posix"]
 
 sftp, other = RawSftp(), RawSftp()
@@ -92,12 +91,11 @@ check_equal(sftp.write(handle, 30, b"!"), OK, "clean append")
 check_equal(content(b"/in/half"), FIRST, "file during an append")
 check_equal(sftp.close(handle), OK, "close after a clean append")
 check_equal(content(b"/in/half"), FIRST + b"!", "file after a clean append")
-if POSIX:
-    # The scanner knows this prefix by its hash.
-    check_equal(write(b"/in/long", b"known by its hash, and more"), OK, "clean upload")
-    size = struct.pack(">IQ", 1, len(b"known by its hash"))
-    check(sftp.status(SETSTAT, ssh_string(b"/in/long") + size) != OK, "a truncation was accepted")
-    check_equal(content(b"/in/long"), b"known by its hash, and more", "file after a rejected truncation")
+# The scanner knows this prefix by its hash.
+check_equal(write(b"/in/long", b"known by its hash, and more"), OK, "clean upload")
+size = struct.pack(">IQ", 1, len(b"known by its hash"))
+check(sftp.status(SETSTAT, ssh_string(b"/in/long") + size) != OK, "a truncation was accepted")
+check_equal(content(b"/in/long"), b"known by its hash, and more", "file after a rejected truncation")
 
 # A second handle of an upload that the first one has published.
 first, second = sftp.open(b"/in/twice", NEW), sftp.open(b"/in/twice", FOR_WRITE)

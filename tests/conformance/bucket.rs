@@ -47,7 +47,7 @@ pub fn read_objects(bucket: &Bucket, prefix: &str) -> BTreeMap<Vec<u8>, DiskEntr
 
 #[test]
 fn expected_number_of_rows_differ_on_bucket() {
-    for (flavor, same, refused) in [(Flavor::Minio, 105, 9), (Flavor::Azurite, 104, 10)] {
+    for (flavor, same, refused) in [(Flavor::Minio, 106, 8), (Flavor::Azurite, 105, 9)] {
         let mut counts = BTreeMap::new();
         for row in rows() {
             *counts.entry(adapt(row, flavor).0).or_insert(0) += 1;

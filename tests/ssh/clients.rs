@@ -6,8 +6,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, UNIX_EPOCH};
 
+use argosy_storage::testing::Flavor;
 use serde_json::json;
 
+use crate::storage::matrix::start_on_bucket;
 use crate::support::account::random_bytes;
 use crate::support::tree::{assert_same_tree, diff_trees, prepare_transfer};
 use crate::support::{Account, Cluster, Login, concurrent_guard, eventually, limits, process, shared_cluster};
@@ -265,6 +267,72 @@ fn sshfs_edits_large_file_in_place() {
     let metadata = stored.metadata().unwrap();
     assert_eq!((metadata.len(), metadata.nlink()), (SIZE, 1));
     assert!(metadata.blocks() < 2048, "{} blocks were written", metadata.blocks());
+}
+
+/// sshfs drops the result of CLOSE, so every command that succeeds must have taken effect.
+fn assert_sshfs_edits_take_effect(cluster: &Cluster) {
+    let account = Account::create(cluster);
+    let folder = cluster.path(&format!("{}-mounts", account.name));
+    let login = |node| Login::new(cluster, &account, node);
+    let _mounts = [(0, "a"), (1, "b")].map(|(node, name)| SshfsMount::new(&login(node), folder.join(name)));
+    let run = |script: &str| {
+        let mut command = process::command("bash");
+        command.current_dir(&folder).args(["-ec", script]);
+        process::run(command, b"").assert_ok();
+    };
+    let await_content = |name: &str, expected: &[u8]| {
+        eventually("the change is stored", limits::LINE, || match account.read_file(name) {
+            Some(found) if found == expected => Ok(()),
+            found => Err(format!("{found:?}")),
+        });
+    };
+    run("printf 0123456789 > a/f");
+    await_content("f", b"0123456789");
+    run("printf XX | dd of=a/f conv=notrunc,fsync");
+    assert_eq!(account.read_file("f").unwrap(), b"XX23456789");
+    run("truncate -s 12 b/f");
+    await_content("f", b"XX23456789\0\0");
+    run("printf Y | dd of=a/f bs=1 seek=3 conv=notrunc");
+    await_content("f", b"XX2Y456789\0\0");
+    run("truncate -s 3 a/new");
+    await_content("new", b"\0\0\0");
+
+    run("echo 1 | dd of=a/log oflag=append conv=notrunc,fsync; echo 2 >> b/log");
+    await_content("log", b"1\n2\n");
+    let append = |mount: &str| {
+        std::fs::File::options()
+            .append(true)
+            .open(folder.join(mount).join("log"))
+    };
+    let mut files = [append("a").unwrap(), append("b").unwrap()];
+    for (index, line) in ["3\n", "4\n", "5\n"].into_iter().enumerate() {
+        std::io::Write::write_all(&mut files[index % 2], line.as_bytes()).unwrap();
+        files[index % 2].sync_all().unwrap();
+    }
+    assert_eq!(account.read_file("log").unwrap(), b"1\n2\n3\n4\n5\n");
+
+    let mut command = SshfsMount::command(&login(2), &folder.join("c"));
+    command.arg("-f");
+    let mut sshfs = process::Process::start("sshfs", command, &cluster.path("sshfs.log"));
+    let _killed = SshfsMount::wait_for(folder.join("c"));
+    let mut file = append("c").unwrap();
+    std::io::Write::write_all(&mut file, b"6\n").unwrap();
+    file.sync_all().unwrap();
+    sshfs.kill();
+    drop(file);
+    assert_eq!(account.read_file("log").unwrap(), b"1\n2\n3\n4\n5\n6\n");
+}
+
+#[test]
+#[ignore = "full: needs FUSE"]
+fn sshfs_edits_take_effect_on_every_storage() {
+    let _guard = concurrent_guard();
+    for start in [|| Cluster::start(3), || start_on_bucket(Flavor::Garage)] {
+        let mut cluster = start();
+        assert_sshfs_edits_take_effect(&cluster);
+        cluster.encrypt("files");
+        assert_sshfs_edits_take_effect(&cluster);
+    }
 }
 
 #[test]

@@ -5,7 +5,7 @@ mod bucket_clients;
 mod bucket_cluster;
 mod bucket_failures;
 mod encryption;
-mod matrix;
+pub mod matrix;
 mod quotas;
 mod remote;
 mod remote_admin;

@@ -65,6 +65,8 @@ pub struct Capabilities {
     pub properties: bool,
     /// Folders that are filled out of sight and published atomically.
     pub staged_folders: bool,
+    /// Writing to a published file. Without it, the caller makes an edit by uploading a changed copy.
+    pub edits_in_place: bool,
 }
 
 /// The result of a rename or a hard link.
@@ -117,7 +119,8 @@ pub trait Backend: TransferBackend {
     /// Opens or creates a file, after [`Caller::authorize_open`](crate::Caller::authorize_open). The options are valid.
     ///
     /// A new or truncated file is staged until its commit. Opening the owner's interrupted upload for writing without
-    /// truncation resumes it, and takes it over from its current writer.
+    /// truncation resumes it, and takes it over from its current writer. A published file that is opened for writing
+    /// without truncation must only be released again, unless the storage [edits in place](Capabilities::edits_in_place).
     async fn open(&self, request: &Request, options: &OpenOptions) -> Result<Arc<dyn File>, StorageError>;
 
     /// Changes attributes, after [`Caller::authorize_attributes`](crate::Caller::authorize_attributes). For the client's
@@ -167,6 +170,11 @@ pub trait Backend: TransferBackend {
     /// with respect to every other change.
     async fn lock_name(&self, _name: &[u8]) -> Result<NameLock, StorageError> {
         Ok(Box::new(()))
+    }
+
+    /// Fails if it is known that no commit with a precondition could succeed now, so that a caller can refuse early.
+    async fn check_conditions_available(&self) -> Result<(), StorageError> {
+        Ok(())
     }
 
     /// Returns whether the storage hangs or is misconfigured.

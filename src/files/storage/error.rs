@@ -104,6 +104,21 @@ impl StorageError {
         Self::Limit(format!("an uploaded file must not exceed {max} bytes"))
     }
 
+    /// Fails if holes of `bytes` in total are too large to be stored as zeros.
+    pub fn check_holes(bytes: u64) -> Result<(), Self> {
+        if bytes <= crate::limits::MAX_HOLE_BYTES {
+            return Ok(());
+        }
+        Err(Self::Limit(
+            "a file on this storage must not have more than 1GiB of holes; write its content in order".to_owned(),
+        ))
+    }
+
+    /// Returns the error for a change to an open file that no longer has a name.
+    pub fn deleted_while_open() -> Self {
+        Self::Forbidden("the file was deleted or replaced while it was open; send the data again".to_owned())
+    }
+
     /// Returns whether the error was caused by the storage rather than by the request.
     pub fn is_storage_failure(&self) -> bool {
         matches!(self, Self::Io(_) | Self::Full)

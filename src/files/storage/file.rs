@@ -28,6 +28,8 @@ pub struct OpenResult {
     pub resumed_size: u64,
     /// Whether the upload has data from before an interruption.
     pub is_resumed: bool,
+    /// The owner's interrupted upload that was to replace the existing file, if that was opened for writing.
+    pub hidden_upload: Option<HiddenUpload>,
     /// The identity of the file, if the storage has identities.
     pub id: Option<FileId>,
     /// Number of file descriptors that the file holds in addition to the first.
@@ -44,9 +46,32 @@ impl OpenResult {
             attributes: original,
             resumed_size: 0,
             is_resumed: false,
+            hidden_upload: None,
             id: None,
             extra_descriptors: 0,
         }
+    }
+}
+
+/// An interrupted upload that was to replace an existing file, which hides it.
+///
+/// A client that tries to resume that upload would write the end of the new file into the old one.
+#[derive(Debug, Clone, Copy)]
+pub struct HiddenUpload {
+    /// Its size in bytes.
+    pub size: u64,
+    /// Set for a rewrite that is idle but was not released. It may be one of several connections that edit the file, so
+    /// only a write at this offset, which is the end of the file, counts as resuming.
+    pub only_at: Option<u64>,
+}
+
+impl HiddenUpload {
+    /// Fails with `Interrupted` if a handle whose first write is at `offset` may be resuming the upload.
+    pub fn check_first_write(self, offset: u64) -> Result<(), StorageError> {
+        if offset == 0 || self.only_at.is_some_and(|end| end != offset) {
+            return Ok(());
+        }
+        Err(StorageError::Interrupted(self.size))
     }
 }
 
@@ -59,6 +84,8 @@ pub enum FileState {
     Untouched,
     /// Such a file has changes, but it is not yet known whether they replace it or edit it.
     Undecided,
+    /// Such a file has changes that edit it, and that the next sync or commit publishes in a copy.
+    Edited,
     /// To an upload that has not been published.
     Staged,
     /// To an upload that another handle has published.
@@ -108,6 +135,12 @@ pub trait File: Any + Send + Sync {
 
     /// Returns the current attributes.
     async fn attributes(&self) -> Result<Attributes, StorageError>;
+
+    /// Returns the bytes that the storage could free if this handle were closed, because the file has been deleted or
+    /// replaced, or is an upload that has failed.
+    async fn orphaned_bytes(&self) -> u64 {
+        0
+    }
 
     /// Reads `length` bytes at `offset`. The result is shorter only at the end of the file.
     async fn read_at(&self, offset: u64, length: usize) -> Result<Chunk, StorageError>;
@@ -194,8 +227,8 @@ pub trait File: Any + Send + Sync {
     /// Ends all changes to an upload, through any handle, and makes all of it readable through this one. The commit then
     /// publishes exactly that content.
     ///
-    /// Returns the upload's attributes, or `None` if the commit has nothing new to publish. Works for every new file and
-    /// resumable upload, and for other files if they were opened with [`inspect`](crate::OpenOptions::inspect).
+    /// Returns the upload's attributes, or `None` if the commit has nothing new to publish. Works for a resumable upload, and
+    /// for a new file that was opened with [`inspect`](crate::OpenOptions::inspect).
     async fn seal(&self) -> Result<Option<Attributes>, StorageError> {
         Ok(None)
     }
@@ -220,6 +253,38 @@ pub trait File: Any + Send + Sync {
     async fn suspend(&self) -> Result<(u64, UnixMillis), StorageError> {
         Err(StorageError::unsupported("resumable uploads"))
     }
+}
+
+/// A published file that was opened for writing on a storage that cannot change it. It carries only the result of the open.
+pub struct ExistingFile(pub OpenResult);
+
+#[async_trait]
+impl File for ExistingFile {
+    fn open_result(&self) -> &OpenResult {
+        &self.0
+    }
+
+    fn state(&self) -> FileState {
+        FileState::Untouched
+    }
+
+    async fn attributes(&self) -> Result<Attributes, StorageError> {
+        self.0.attributes.clone().ok_or(StorageError::NotFound)
+    }
+
+    async fn read_at(&self, _offset: u64, _length: usize) -> Result<Chunk, StorageError> {
+        Err(StorageError::unsupported("using a file in place"))
+    }
+
+    async fn set_attributes(&self, _change: &AttributeChange) -> Result<(), StorageError> {
+        Err(StorageError::unsupported("using a file in place"))
+    }
+
+    async fn commit(&self) -> Result<Committed, StorageError> {
+        Ok(Committed::InPlace(self.0.attributes.clone()))
+    }
+
+    async fn release(&self, _keep: bool) {}
 }
 
 pub(crate) fn not_writable() -> StorageError {

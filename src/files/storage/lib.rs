@@ -31,12 +31,12 @@ pub use backend::{
 };
 pub use buffers::{BufferPool, Chunk};
 pub use error::StorageError;
-pub use file::{Committed, File, FileId, FileState, OpenResult, Published};
+pub use file::{Committed, ExistingFile, File, FileId, FileState, HiddenUpload, OpenResult, Published};
 pub use prefix_hash::PrefixHash;
 pub use probe::{ProbeError, ProbeTarget};
 pub use reorder::{ReorderBuffer, ReorderLimits};
 pub use request::{Caller, ClientId, Granted, Location, MountedPath, Policy, Request, StagedLocation};
-pub use rewrite::{Rewrite, StagedContent};
+pub use rewrite::Rewrite;
 pub use transfer::{
     ByteStream, CLAIM_PREFIX, FileVersion, FileWriter, MAX_LISTED_TEMPORARIES, Move, TemporaryState, TransferBackend,
     stream_file,

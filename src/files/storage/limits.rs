@@ -56,6 +56,10 @@ pub const MAX_WRITTEN_RANGES: usize = 1024;
 /// How far ahead of its contiguous prefix a rewrite may write and stay staged. Allows for clients that send pipelined
 /// writes out of order.
 pub const MAX_REWRITE_GAP_BYTES: u64 = 64 * 1024 * 1024;
+/// Maximum size of the holes in a file, where they must be stored as zeros.
+pub const MAX_HOLE_BYTES: u64 = 1 << 30;
+/// Size of the steps in which holes are filled and unchanged content is copied.
+pub const FILL_BYTES: u64 = 240 * 1024;
 /// Bytes that an upload writes between checks of the free space.
 pub const SPACE_CHECK_INTERVAL_BYTES: u64 = 16 * 1024 * 1024;
 /// Maximum number of attempts at an operation on a staged file or folder that races with another node.
@@ -72,6 +76,8 @@ pub const COPY_TIME_SLICE: Duration = Duration::from_secs(1);
 pub const COPY_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Size of one step when copying a partial upload. The session and the free space are checked between steps.
 pub const COPY_STEP_BYTES: usize = 8 * 1024 * 1024;
+/// Maximum size of a copy between two open files that one pool job performs.
+pub const MAX_COPY_BYTES: u64 = 64 * 1024 * 1024;
 /// Size of the buffer used when the kernel cannot perform a copy.
 pub const COPY_BUFFER_BYTES: usize = 1024 * 1024;
 /// Maximum number of threads that probe one storage. A storage that hangs cannot block more than these.

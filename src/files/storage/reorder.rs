@@ -26,6 +26,11 @@ impl ReorderBuffer {
         self.bytes
     }
 
+    /// Returns the offset of the first write.
+    pub fn first_offset(&self) -> Option<u64> {
+        self.writes.keys().next().copied()
+    }
+
     /// Returns whether `length` bytes may wait at `distance` bytes after the contiguous data.
     pub fn has_room(&self, distance: u64, length: usize, limits: ReorderLimits) -> bool {
         distance.saturating_add(length as u64) <= limits.max_bytes && self.writes.len() < limits.max_writes

@@ -318,13 +318,6 @@ impl Caller {
         }
     }
 
-    /// Checks that a copy of a file, which `operation` has changed, may replace that file now.
-    pub(crate) fn authorize_publish_copy(&self, operation: Operation, location: &Location) -> Result<(), StorageError> {
-        self.policy.check_mounted(&location.mounted, operation)?;
-        self.check_file_filters(location)?;
-        self.authorize(operation, location)
-    }
-
     /// Authorizes creating a resumable upload, given whether a published file `exists` at its target.
     pub(crate) fn authorize_new_resumable(
         &self,

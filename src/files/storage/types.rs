@@ -136,8 +136,8 @@ pub struct OpenOptions {
     pub exclusive: bool,
     /// Mode of a new file. Defaults to 0o644.
     pub mode: Option<u32>,
-    /// Change nothing that others can see before the commit, so that the content can be
-    /// [sealed](crate::File::seal) and inspected first. Appends and edits are made in a staged copy, or refused.
+    /// Keep a new file where it can be [sealed](crate::File::seal) and read back before its commit. The caller does not
+    /// write to a published file that it opens with this option.
     pub inspect: bool,
 }
 

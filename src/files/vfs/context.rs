@@ -29,6 +29,8 @@ pub(super) struct OpContext {
     pub(super) records_arrivals: bool,
     /// Keeps a backend from changing the content of a published file, whatever the grants allow.
     pub(super) denies_overwrite: bool,
+    /// The permission of an edit, which stands in for reading and replacing the file when the edit is made in a copy.
+    pub(super) edit_permission: Option<Operation>,
     /// A file that the account has just uploaded, and whose attributes it may therefore set.
     pub(super) recent_upload: Option<VirtualPath>,
     /// The file that the events are about.
@@ -123,6 +125,7 @@ impl OpContext {
             staged_dir: None,
             records_arrivals: true,
             denies_overwrite: false,
+            edit_permission: None,
             recent_upload: None,
             tracking: None,
             protocol,
@@ -142,6 +145,15 @@ impl OpContext {
         }
     }
 
+    /// Returns a context that sees none of the client's unpublished files.
+    pub(super) fn without_client(self) -> Self {
+        Self { client: None, ..self }
+    }
+
+    pub(super) fn client_id(&self) -> Option<ClientId> {
+        self.client.map(|client| ClientId(self.session.id.0, client))
+    }
+
     /// Returns the staged folder if `path` is that folder or is inside it.
     pub(super) fn staged_dir_at(&self, path: &VirtualPath) -> Option<&Arc<StagedDir>> {
         self.staged_dir.as_ref().filter(|staged_dir| staged_dir.contains(path))
@@ -151,7 +163,7 @@ impl OpContext {
     pub(super) fn request(&self, mounted: MountedPath) -> (Arc<dyn Backend>, Request) {
         let caller = Caller {
             owner: self.session.account_id().to_string().into(),
-            client: self.client.map(|client| ClientId(self.session.id.0, client)),
+            client: self.client_id(),
             policy: Arc::new(self.clone()),
             staged_folder: self.staged_dir.as_ref().and_then(|staged_dir| staged_dir.location()),
         };
@@ -311,6 +323,10 @@ impl Policy for OpContext {
         if self.denies_overwrite && operation == Operation::Overwrite {
             return Err(VfsError::Denied(operation));
         }
+        let operation = match operation {
+            Operation::Read | Operation::Write | Operation::Overwrite => self.edit_permission.unwrap_or(operation),
+            _ => operation,
+        };
         let is_own = operation == Operation::SetAttributes && self.recent_upload.as_ref() == Some(path);
         authorize(
             &*self.access()?,

@@ -89,6 +89,10 @@ impl ClusterLink for Link {
         (view.revision, view.operational.claims.clone())
     }
 
+    fn has_quorum(&self) -> bool {
+        self.0.node.leader_contact_age() <= ELECTION_TIMEOUT
+    }
+
     fn commit(&self, operation: ClaimOp) -> BoxFuture<'static, Result<(), ClaimError>> {
         let (waiter, result) = oneshot::channel();
         self.0.waiting.lock().push((OperationalOp::Claim(operation), waiter));

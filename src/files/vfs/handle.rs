@@ -2,20 +2,24 @@
 //!
 //! It authorizes, throttles and counts each call, and leaves the I/O to the backend. `file` holds the shared state.
 
+use std::ops::Deref;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use argosy_events::FileVerb;
+use argosy_model::path::VirtualPath;
 use argosy_storage::{FileState, Policy};
 use bytes::Bytes;
+use futures_util::FutureExt;
 
 use super::content_hash::DownloadHash;
-use super::file::OpenFileInner;
+use super::file::{FileKind, OpenFileInner};
 use super::handle_authz::CachedPermission;
 use super::quota::Growth;
 use super::rate_limit::Direction;
 use super::task::{finish_on_drop, start};
-use super::{AttributeChange, Attributes, Chunk, Precondition, VfsError};
+use super::{AttributeChange, Attributes, Chunk, OpenOptions, Precondition, Vfs, VfsError};
 
 /// An open file.
 ///
@@ -24,10 +28,39 @@ use super::{AttributeChange, Attributes, Chunk, Precondition, VfsError};
 pub struct OpenFile {
     /// Shared with the writes in progress, which therefore finish before an interrupted upload is released.
     owner: Arc<Owner>,
+    /// Whether a sync has committed `owner`.
+    is_committed: AtomicBool,
+    successor: tokio::sync::Mutex<Successor>,
+}
+
+/// What takes the place of an upload that has been published while its handle is still open.
+enum Successor {
+    /// The file has not been opened again. It was published at this path, or else at that of the upload.
+    Unopened(Option<VirtualPath>),
+    Open(Arc<Owner>),
+    /// The upload could not be published.
+    Failed(VfsError),
 }
 
 /// Aborts the upload or download on drop, unless the file was closed.
-struct Owner(Arc<OpenFileInner>);
+pub(super) struct Owner(Arc<OpenFileInner>);
+
+impl Deref for Owner {
+    type Target = OpenFileInner;
+
+    fn deref(&self) -> &OpenFileInner {
+        &self.0
+    }
+}
+
+impl Owner {
+    /// Starts to commit the file.
+    fn commit(&self) -> impl Future<Output = Result<Option<Attributes>, VfsError>> + Send + use<> {
+        let file = self.0.clone();
+        file.mark_closed();
+        start(async move { file.commit().await })
+    }
+}
 
 impl Drop for Owner {
     fn drop(&mut self) {
@@ -39,11 +72,47 @@ impl OpenFile {
     pub(super) fn new(inner: OpenFileInner) -> Self {
         Self {
             owner: Arc::new(Owner(Arc::new(inner))),
+            is_committed: AtomicBool::new(false),
+            successor: Successor::Unopened(None).into(),
         }
     }
 
     pub(super) fn inner(&self) -> &Arc<OpenFileInner> {
         &self.owner.0
+    }
+
+    /// Returns whether calls must go to the successor.
+    fn is_superseded(&self) -> bool {
+        self.is_committed.load(Ordering::SeqCst)
+            || self.owner.ends_when_published && self.owner.file.state() == FileState::Published
+    }
+
+    /// Returns the file that serves calls now.
+    pub(super) async fn current(&self) -> Result<Arc<Owner>, VfsError> {
+        if !self.is_superseded() {
+            return Ok(self.owner.clone());
+        }
+        let mut successor = tokio::task::unconstrained(self.successor.lock()).await;
+        self.open_successor(&mut successor).boxed().await
+    }
+
+    async fn open_successor(&self, successor: &mut Successor) -> Result<Arc<Owner>, VfsError> {
+        let first = &self.owner;
+        let path = match successor {
+            Successor::Open(owner) => return Ok(owner.clone()),
+            Successor::Failed(error) => return Err(error.clone()),
+            Successor::Unopened(path) => path.clone().unwrap_or_else(|| first.location().mounted.path),
+        };
+        let options = OpenOptions {
+            read: first.read_permission.is_some(),
+            write: first.write_permission.is_some(),
+            append: first.append,
+            ..OpenOptions::default()
+        };
+        let file = Vfs::open_file(&first.context.for_new_operation(), &path, &options).await?;
+        file.owner.is_successor.store(true, Ordering::Relaxed);
+        *successor = Successor::Open(file.owner.clone());
+        Ok(file.owner)
     }
 
     /// Reads up to `length` bytes at `offset`. A short or empty result means end of file.
@@ -55,7 +124,7 @@ impl OpenFile {
 
     /// Like [`read_at`](Self::read_at), but leaves space in front of the data for a protocol header.
     pub async fn read_chunk(&self, offset: u64, length: usize) -> Result<Chunk, VfsError> {
-        let file = self.inner();
+        let file = self.current().await?;
         file.check_read(offset, length)?;
         let pending_hash = file.download_hash.as_deref().map(DownloadHash::start_read);
 
@@ -98,7 +167,7 @@ impl OpenFile {
 
     /// Returns the file if this read is permitted and no rate limit applies.
     fn unthrottled(&self, offset: u64, length: usize) -> Option<&OpenFileInner> {
-        let file = self.inner();
+        let file = Some(self.inner()).filter(|_| !self.is_superseded())?;
         file.check_read(offset, length).ok()?;
         let permission = file.read_permission.as_ref();
         permission.is_some_and(CachedPermission::is_unthrottled).then_some(file)
@@ -111,17 +180,17 @@ impl OpenFile {
     /// [`limits::MAX_WRITE_BYTES`](super::limits::MAX_WRITE_BYTES). A queued write completes even if the future is
     /// dropped.
     pub async fn write_at(&self, offset: u64, chunk: Bytes) -> Result<(), VfsError> {
-        let file = self.inner();
+        let file = self.current().await?;
         let checked = file.check_write(offset, chunk.len());
         checked.inspect_err(|error| file.mark_incomplete(error))?;
         let charge = file.throttle(Direction::Upload, chunk.len() as u64).await;
         charge.inspect_err(|error| file.mark_incomplete(error))?;
-        self.write_checked(offset, chunk).await
+        finish_on_drop(async move { file.write(offset, chunk).await }).await
     }
 
     /// Performs a write that has been authorized.
     pub(super) async fn write_checked(&self, offset: u64, chunk: Bytes) -> Result<(), VfsError> {
-        let owner = self.owner.clone();
+        let owner = self.current().await?;
         finish_on_drop(async move { owner.0.write(offset, chunk).await }).await
     }
 
@@ -142,15 +211,15 @@ impl OpenFile {
     }
 
     /// Resumes an upload at `size` bytes, which must not exceed its current size, and discards any later data from
-    /// before the interruption. An existing file is edited in place and is not truncated.
+    /// before the interruption. An existing file is edited, and is not truncated.
     pub async fn resume_at(&self, size: u64) -> Result<(), VfsError> {
-        self.inner().file.resume_at(size).await
+        self.current().await?.file.resume_at(size).await
     }
 
     /// Returns the current attributes of the file.
     pub async fn attributes(&self) -> Result<Attributes, VfsError> {
         self.inner().context.check_active()?;
-        self.inner().file.attributes().await
+        self.current().await?.file.attributes().await
     }
 
     /// Returns the attributes that an existing file had when it was opened, or the current attributes of a staged
@@ -181,7 +250,8 @@ impl OpenFile {
     /// Changes attributes of the open file. A successful change of an unpublished upload is part of that upload and has
     /// no event of its own.
     pub async fn set_attributes(&self, change: &AttributeChange) -> Result<(), VfsError> {
-        let (owner, change) = (self.owner.clone(), change.clone());
+        let owner = self.current().await?;
+        let change = change.clone();
         let context = self.inner().context.for_new_operation();
         if owner.0.file.state() != FileState::Staged {
             context
@@ -208,9 +278,35 @@ impl OpenFile {
     }
 
     /// Flushes the data written so far to stable storage, like fsync(2).
+    ///
+    /// On success, the changes to an existing file that was not truncated, and any appended data, are published.
+    /// Any other upload stays unpublished until its commit.
     pub async fn sync(&self) -> Result<(), VfsError> {
         self.inner().context.check_active()?;
-        self.inner().file.sync().await
+        let file = self.current().await?;
+        if !file.publishes_on_sync() {
+            if file.kind == FileKind::Edit {
+                file.check_permission(file.write_permission.as_ref())?;
+            }
+            return file.file.sync().await;
+        }
+        let mut successor = self.successor.lock().await;
+        if file.mark_closed() {
+            return self.open_successor(&mut successor).boxed().await.map(drop);
+        }
+        self.is_committed.store(true, Ordering::SeqCst);
+        // This remains if the future is dropped.
+        *successor = Successor::Failed(VfsError::Io("a sync of the file was interrupted".to_owned()));
+        let path = file.location().mounted.path;
+        if let Err(error) = file.context.inner.acknowledge(file.commit().await).await {
+            *successor = Successor::Failed(error.clone());
+            return Err(error);
+        }
+        *successor = Successor::Unopened(Some(path));
+        drop(file);
+        // An open file follows a rename. The next call reports a failure.
+        let _ = self.open_successor(&mut successor).boxed().await;
+        Ok(())
     }
 
     /// Closes the file and publishes an upload.
@@ -225,15 +321,25 @@ impl OpenFile {
     /// Like [`commit`](Self::commit), but returns the attributes of the published file, or `None` if there was no
     /// upload. A later lookup by name could already see a different file.
     pub fn publish(self) -> impl Future<Output = Result<Option<Attributes>, VfsError>> + Send + 'static {
-        let file = self.inner().clone();
-        let changed_vfs = file.write_permission.as_ref().map(|_| file.context.inner.clone());
-        file.mark_closed();
-        drop(self);
-        let commit = start(async move { file.commit().await });
+        let first = &self.owner;
+        let changed_vfs = first.write_permission.as_ref().map(|_| first.context.inner.clone());
+        let own_commit = (!self.is_committed.into_inner()).then(|| first.commit());
+        let successor_commit = match self.successor.into_inner() {
+            Successor::Unopened(_) => Ok(None),
+            Successor::Open(successor) => Ok(Some(successor.commit())),
+            Successor::Failed(error) => Err(error),
+        };
         async move {
+            let commits = async {
+                let mut published = None;
+                for commit in [own_commit, successor_commit?].into_iter().flatten() {
+                    published = commit.await?;
+                }
+                Ok(published)
+            };
             match changed_vfs {
-                Some(vfs) => vfs.acknowledge(commit.await).await,
-                None => commit.await,
+                Some(vfs) => vfs.acknowledge(commits.await).await,
+                None => commits.await,
             }
         }
     }
@@ -241,7 +347,10 @@ impl OpenFile {
     /// Returns whether the handle has started to rewrite an existing file, but has not completed it to a size that it
     /// has set. A commit would treat that as an edit, which is right only if the client has finished.
     pub fn is_partial_rewrite(&self) -> bool {
-        self.inner().file.state() == FileState::Undecided
+        match self.successor.try_lock().as_deref() {
+            Ok(Successor::Open(successor)) => successor.file.state() == FileState::Undecided,
+            _ => self.inner().file.state() == FileState::Undecided,
+        }
     }
 
     /// Returns the number of bytes read and written through this handle.

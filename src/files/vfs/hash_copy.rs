@@ -85,7 +85,7 @@ impl OpenFile {
     ///
     /// An empty range yields one hash without a block size, and no hash with one.
     pub async fn hashes(&self, request: HashRequest) -> Result<Vec<u8>, VfsError> {
-        let file = self.inner();
+        let file = &*self.current().await?;
         file.check_read(request.start, 0)?;
 
         let end = request.length.map_or(MAX_FILE_OFFSET, |length| {
@@ -121,7 +121,8 @@ impl OpenFile {
         to: &Self,
         target_offset: u64,
     ) -> Result<u64, VfsError> {
-        let (source, target) = (self.inner(), to.inner());
+        let source = &*self.current().await?;
+        let target = &*to.current().await?;
         source.check_read(source_offset, 0)?;
         target.check_write(target_offset, 0)?;
         // In append mode the offset is ignored and may be out of range, so do not compute with it.
@@ -140,7 +141,8 @@ impl OpenFile {
         length: u64,
         target_offset: u64,
     ) -> Result<u64, VfsError> {
-        let (target, mut copied) = (to.inner(), 0);
+        let target = to.current().await?;
+        let mut copied = 0;
         let _ = target.io_state.copied_from.set(source.mounted().path.clone());
         let mut within_storage = source.mounted().storage.name == target.mounted().storage.name;
         while copied < length {

@@ -8,6 +8,7 @@
 //!   symbolic link, the resolved path is authorized too.
 //! - A new or truncated file is staged and published on commit. An interrupted one is a *partial upload*, which the
 //!   account can see, remove, or resume by opening it for writing without truncation.
+//! - An existing file that cannot be changed in place is edited in a copy, which a sync or the commit publishes.
 //! - The VFS makes no system calls. Each operation is one call to the [backend](argosy_storage::Backend) of a storage,
 //!   which asks back for the permissions that depend on what it finds.
 //! - The node's own jobs use a [`SystemCaller`] instead of a session, and transfers an [`Endpoint`].
@@ -19,6 +20,7 @@ mod backends;
 mod content_hash;
 mod context;
 pub mod coordination;
+mod edit;
 mod encryption;
 mod endpoint;
 mod file;
@@ -74,7 +76,7 @@ pub use backends::{ObjectContextSource, RemoteBackendFactory};
 use bytes::Bytes;
 use context::{MountRelation, OpContext, check_new_name};
 pub use endpoint::Endpoint;
-use file::OpenFileInner;
+use file::{FileKind, OpenFileInner};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 pub use handle::OpenFile;
@@ -138,8 +140,10 @@ struct Inner {
     journal: Journal,
     backends: Backends,
     encryption: encryption::Encryption,
+    edits: edit::Edits,
     posix: Arc<Posix>,
     quotas: Arc<QuotaAccounting>,
+    tracked_files: quota::TrackedFiles,
 
     handle_limiter: Arc<HandleLimiter>,
     health: Arc<Health>,
@@ -204,6 +208,8 @@ impl Vfs {
                 posix: Posix::new(environment.clone(), faults),
                 backends: Backends::new(environment),
                 encryption: Default::default(),
+                edits: Default::default(),
+                tracked_files: Default::default(),
                 handle_limiter: HandleLimiter::from_rlimit(),
                 health,
                 rate_limiter: Arc::default(),
@@ -289,6 +295,11 @@ impl Vfs {
             Err(VfsError::NotFound) if context.mount_relation(path)? == MountRelation::LeadsToMount => {
                 Ok(listing::virtual_folder(self.inner.clock.now()))
             }
+            Ok(mut file) if file.file_type == FileType::File => {
+                let edit = context.own_edit(&request.mounted).await;
+                file.size = edit.and_then(|edit| edit.changed_size()).unwrap_or(file.size);
+                Ok(file)
+            }
             result => result,
         }
     }
@@ -332,7 +343,8 @@ impl Vfs {
     /// Opens or creates a file.
     ///
     /// A new or truncated file is staged and published by [`OpenFile::commit`]. So is an existing file that is written
-    /// from offset 0 and given the size that was written. Other writes to it are made in place, at the latest on commit.
+    /// from offset 0 and given the size that was written. Other writes to it are made in place or in a copy, at the latest
+    /// on sync or commit.
     /// A partial upload of the account is resumed, which takes it over from its current writer.
     pub async fn open(
         &self,
@@ -386,7 +398,9 @@ impl Vfs {
             ..options.clone()
         };
         let slot = context.inner.handle_limiter.acquire(&context.session)?;
-        let file = backend.open(&request, options).await?;
+        context.check_orphans(&request.mounted.clone().into()).await?;
+        context.publish_own_edits(&request.mounted).await?;
+        let mut file = backend.open(&request, options).await?;
         if file.open_result().is_resumed && !options.write {
             return Err(VfsError::Denied(Operation::Read));
         }
@@ -397,8 +411,18 @@ impl Vfs {
                 attributes,
             );
         }
-        let mut file = OpenFileInner::new(&context, file, options.append, slot);
+        let edits_in_place = backend.capabilities().edits_in_place;
+        let mut kind = FileKind::of(opened, options);
+        if let Some(base) = opened.attributes.clone()
+            && options.write
+            && (options.inspect || !edits_in_place)
+        {
+            file = context.open_edit(file, base, options).await?;
+            kind = FileKind::Edit;
+        }
+        let mut file = OpenFileInner::new(&context, file, kind, options.append, slot);
         file.is_reading_partial = options.read && file.file.open_result().is_resumed;
+        file.ends_when_published = !edits_in_place;
         file.charge_creation().await.map(OpenFile::new)
     }
 
@@ -438,14 +462,21 @@ impl Vfs {
             // `Write` is enough for the session's own upload. Which permission applies is known only after the lookup.
             let mounted = context.locate_authorized(Operation::SetAttributes, &path);
             let mounted = mounted.or_else(|error| context.locate_authorized(Operation::Write, &path).or(Err(error)))?;
+            if let Some(edit) = context.own_edit(&mounted).await
+                && follow
+                && (change.size.is_some() || edit.changed_size().is_some())
+            {
+                return edit.set_attributes(&change).await;
+            }
             // Resizing a published file needs `Overwrite`, but resizing the client's own upload does not.
-            let needs_scan = change.size.is_some() && !context.scanners(&mounted)?.is_empty();
+            let edits_in_place = context.inner.backend(&mounted.storage).capabilities().edits_in_place;
+            let needs_copy = change.size.is_some() && (!edits_in_place || !context.scanners(&mounted)?.is_empty());
             let mut in_place = context.clone();
-            in_place.denies_overwrite = needs_scan;
+            in_place.denies_overwrite = needs_copy;
             let (backend, request) = in_place.request(mounted);
             let apply = backend.set_attributes(&request, &change, follow);
             match context.charge_resize(&request.mounted, change.size, apply).await {
-                Err(VfsError::Denied(Operation::Overwrite)) if needs_scan && follow => {
+                Err(VfsError::Denied(Operation::Overwrite)) if needs_copy && follow => {
                     Self::resize_by_copy(&context, &path, &change).await
                 }
                 result => result,
@@ -531,7 +562,12 @@ impl Vfs {
                 Some(_) => Err(tree::changed_error()),
             }
         };
-        context.charge_removal(&request.mounted, removal.boxed()).await
+        let edit = context.own_edit(&request.mounted).await;
+        let size = context.charge_removal(&request.mounted, removal.boxed()).await?;
+        if let Some(edit) = edit.filter(|_| size.is_some()) {
+            edit.abandon().await;
+        }
+        Ok(size)
     }
 
     /// Like [`rename`](Self::rename). Returns `false` if that needs a copy.
@@ -640,7 +676,8 @@ impl Vfs {
         }
         let (backend, request) = context.request(from);
         let rename = backend.rename(&request, &to, overwrite);
-        context.charge_new_name((&request.mounted, &to), rename).await
+        let rename = context.charge_new_name((&request.mounted, &to), rename);
+        context.rename_with_edits(&request.mounted, &to, rename).await
     }
 
     /// Creates a symbolic link at `link`. `target` is the text sent by the client. It must lead to the link's folder
@@ -713,6 +750,7 @@ impl Vfs {
         }
         let (backend, request) = context.request(existing);
         context.check_link_without_quota([&request.mounted, &link]).await?;
+        context.publish_own_edits(&request.mounted).await?;
         backend.create_hard_link(&request, &link).await
     }
 

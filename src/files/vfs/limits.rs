@@ -13,6 +13,14 @@ pub const MAX_OPEN_FILES_PER_SESSION: usize = 4096;
 pub const OPEN_FILES_PERCENT: u64 = 75;
 /// Maximum number of open files and folders per node, regardless of the descriptor limit.
 pub const MAX_OPEN_FILES_PER_NODE: usize = 1_000_000;
+/// Additional descriptors held by an edit: two uploads with written data, the published file and its copy.
+pub const EDIT_DESCRIPTORS: usize = 6;
+/// Maximum number of separate ranges in the unpublished changes of an edit. Another write publishes them first.
+pub const MAX_EDITED_RANGES: usize = 16_384;
+/// Maximum number of attempts to publish an edit while other clients change the file.
+pub const MAX_EDIT_ATTEMPTS: u32 = 100;
+/// The amount of data that an edit reads or copies as a precaution, although it may turn out not to be needed.
+pub const SMALL_EDIT_BYTES: u64 = 16 * 1024 * 1024;
 /// Maximum size of one read.
 pub const MAX_READ_BYTES: usize = 4 * 1024 * 1024;
 /// Bytes hashed or copied by one pool job. The permission is checked again between jobs.

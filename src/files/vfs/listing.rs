@@ -133,7 +133,8 @@ impl Listing {
         let mounts = std::iter::from_fn(|| self.mounts.pop_first()).take(max);
         let mut entries: Vec<_> = mounts.map(|(name, attributes)| Entry { name, attributes }).collect();
         while let Some(stored) = self.stored.as_mut().filter(|_| entries.len() < max) {
-            let batch = stored.folder.next(max - entries.len()).await?;
+            let mut batch = stored.folder.next(max - entries.len()).await?;
+            self.context.show_own_edits(&stored.mounted, &mut batch).await;
             let is_end = batch.is_empty();
             entries.extend(batch.into_iter().filter(|entry| !stored.is_hidden(&entry.name)));
             if is_end || !entries.is_empty() {

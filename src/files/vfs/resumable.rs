@@ -12,7 +12,7 @@ use argosy_storage::{Backend, LockedUpload, MountedPath, Request};
 use argosy_util::crypto::random;
 
 use super::context::{OpContext, locate_in_mount};
-use super::file::OpenFileInner;
+use super::file::{FileKind, OpenFileInner};
 use super::task::{finish_on_drop, start};
 use super::{NewUpload, OpenFile, UploadState, Vfs, VfsError};
 
@@ -60,7 +60,7 @@ impl Vfs {
         let Some(LockedUpload { file, state }) = backend.lock_resumable(&request, id).await? else {
             return Ok(None);
         };
-        let file = OpenFile::new(OpenFileInner::new(&context, file, false, slot));
+        let file = OpenFile::new(OpenFileInner::new(&context, file, FileKind::Ordinary, false, slot));
         Ok(Some(ResumableUpload { file, state }))
     }
 

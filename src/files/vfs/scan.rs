@@ -5,14 +5,16 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use argosy_events::{EventOutcome, FileOperation, FileVerb, ReasonCode};
 use argosy_model::catalog::{self, Object, Quarantine, ScanFailurePolicy, View};
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
+use argosy_model::units::ByteSize;
 use argosy_session::Session;
-use argosy_storage::{File, Location, MountedPath};
+use argosy_storage::{File, Location, MountedPath, Policy};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
@@ -61,6 +63,54 @@ pub enum ScanVerdict {
     Failed(String),
 }
 
+/// The size above which a scanner would refuse a file that is being written.
+pub(crate) struct ScanLimit {
+    scanner: Name,
+    max: ByteSize,
+    /// Clients have many writes in flight, and one event is enough.
+    is_reported: AtomicBool,
+}
+
+impl ScanLimit {
+    /// Returns the lowest limit for what is written at `mounted`, if there is one.
+    pub(crate) fn at(context: &OpContext, mounted: &MountedPath) -> Option<Self> {
+        let view = (context.inner.view)();
+        let names = context.scanners(mounted).ok()?;
+        let scanners = names.iter().filter_map(|name| view.scanners.get(name));
+        let strict = scanners.filter(|scanner| scanner.spec.on_failure != ScanFailurePolicy::Accept);
+        strict
+            .min_by_key(|scanner| scanner.spec.max_size.0)
+            .map(|scanner| Self {
+                scanner: scanner.name.clone(),
+                max: scanner.spec.max_size,
+                is_reported: AtomicBool::new(false),
+            })
+    }
+
+    /// Refuses a file of `size` bytes now, because not every client reports the result of its close.
+    pub(crate) fn check(&self, context: &OpContext, location: &Location, size: u64) -> Result<(), VfsError> {
+        if size <= self.max.0 {
+            return Ok(());
+        }
+        let reason = format!("the file is larger than the scanner's `max_size` of {}", self.max);
+        let error = unscannable(&reason);
+        if !self.is_reported.swap(true, Ordering::Relaxed) {
+            let mut event = context.describe_resolved(FileVerb::NotScanned, location, None);
+            event.outcome = EventOutcome::Failed(ReasonCode::NotScanned, reason);
+            event.details.scanner = Some(self.scanner.clone());
+            event.details.size = Some(size);
+            event.details.accepted = Some(false);
+            context.emit(event);
+        }
+        Err(error)
+    }
+}
+
+/// Returns a permanent error. Clients retry after `NotScanned`, which cannot help with this file.
+fn unscannable(reason: &str) -> VfsError {
+    VfsError::Limit(format!("the file cannot be scanned for viruses: {reason}"))
+}
+
 impl Vfs {
     /// Renames by copying and deleting, so that what arrives is scanned and no handle or link of the source leads to it.
     pub(super) async fn rename_by_copy(
@@ -69,6 +119,10 @@ impl Vfs {
         (from, to): (&VirtualPath, &VirtualPath),
         overwrite: bool,
     ) -> Result<(), VfsError> {
+        let context = self.context(session);
+        if let Some(mounted) = context.locate(from)? {
+            context.publish_own_edits(&mounted).await?;
+        }
         // This hides the client's unfinished uploads, which must not be copied in part.
         let vfs = &self.for_requests();
         let source = vfs.attributes(session, from, false).await?;
@@ -82,7 +136,7 @@ impl Vfs {
         failures.into_iter().next().map_or(Ok(()), |failure| Err(failure.error))
     }
 
-    /// Changes the size of a published file in a staged copy, which is scanned.
+    /// Changes the size of a published file in a copy, which is scanned if a scanner applies.
     pub(super) async fn resize_by_copy(
         context: &OpContext,
         path: &VirtualPath,
@@ -193,9 +247,8 @@ impl SealedUpload<'_> {
             ScanVerdict::Clean => return Ok(()),
             ScanVerdict::Infected(threat) => return Err(self.reject(&view, scanner, threat).await),
             ScanVerdict::Unscannable(reason) => {
-                // Clients retry after `NotScanned`, which cannot help here.
-                let message = format!("the file cannot be scanned for viruses: {reason}");
-                (reason, VfsError::Limit(message))
+                let error = unscannable(&reason);
+                (reason, error)
             }
             ScanVerdict::Failed(reason) => (reason, VfsError::NotScanned(UNAVAILABLE.to_owned())),
         };

@@ -10,7 +10,7 @@ use crate::conformance::step::{EntrySpec, ErrorKind, Outcome, RowPath, Step};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Difference {
     None,
-    /// A step needs a link, a write within a file or a name that no key can have. It must be refused with a message
+    /// A step needs a link, or a name that no key can have. It must be refused with a message
     /// that says so, and change nothing.
     Refused,
     /// Setting a time or mode succeeds, but the value is not checked.
@@ -26,17 +26,11 @@ fn is_valid_key(path: RowPath, flavor: Flavor) -> bool {
     str::from_utf8(path).is_ok() && !path.iter().any(u8::is_ascii_control) && !is_changed
 }
 
-fn refusal(step: Step, outcome: &Outcome, row: &Row, flavor: Flavor) -> Option<ErrorKind> {
+fn refusal(step: Step, flavor: Flavor) -> Option<ErrorKind> {
     let (path, to) = step.paths();
-    let is_within_file = |offset| {
-        let contains = |entry: &EntrySpec| matches!(entry, EntrySpec::File(_, content) if offset < content.len());
-        row.before.iter().any(contains)
-    };
     match step {
         _ if !to.into_iter().chain([path]).all(|path| is_valid_key(path, flavor)) => Some(InvalidName),
         Step::Link(..) => Some(Unsupported),
-        _ if *outcome != Outcome::Success => None,
-        Step::PutAt(_, offset, _) if is_within_file(offset) => Some(Unsupported),
         _ => None,
     }
 }
@@ -50,8 +44,8 @@ pub fn adapt(mut row: Row, flavor: Flavor) -> (Difference, Option<Row>) {
     if !row.before.iter().all(can_exist) {
         return (Difference::Impossible, None);
     }
-    let (first, outcome) = row.steps[0].clone();
-    if let Some(kind) = refusal(first, &outcome, &row, flavor) {
+    let first = row.steps[0].0;
+    if let Some(kind) = refusal(first, flavor) {
         row.steps = vec![(first, Outcome::Rejected(kind))];
         row.after.clone_from(&row.before);
         return (Difference::Refused, Some(row));

@@ -27,7 +27,7 @@ use self::download::{Download, Source};
 use self::listing::{Entries, RemoteFolder};
 use self::server::{NAME_LOCKS, Server, attributes, check_file, child, is_temporary};
 use self::task::Task;
-use self::upload::Upload;
+use self::upload::{Opened, Upload};
 use crate::client::RemoteError;
 use crate::pool::Pool;
 
@@ -233,7 +233,10 @@ impl Backend for RemoteBackend {
         if options.is_read_only() {
             return Ok(Arc::new(self.open_download(request, options).await?));
         }
-        let upload = Arc::new(Upload::open(&self.server, request, options).await?);
+        let upload = match Upload::open(&self.server, request, options).await? {
+            Opened::Upload(upload) => upload,
+            Opened::Existing(file) => return Ok(file),
+        };
         let mut uploads = self.uploads.lock();
         uploads.retain(|(_, upload)| upload.strong_count() > 0);
         uploads.extend(request.caller.client.map(|client| (client, Arc::downgrade(&upload))));

@@ -294,11 +294,7 @@ async fn failed_upload_leaves_only_the_old_file() {
     }
     let fixture = Fixture::new(|_| {});
     fixture.start("old", true).await.unwrap().release(true).await;
-    // A gap, and a rewrite that would keep the end of the old file.
-    let file = fixture.start("old", true).await.unwrap();
-    file.write_at(4, "x".into()).await.unwrap();
-    assert!(file.commit().await.is_err());
-    assert!(fixture.start("old", false).await.unwrap().commit().await.is_err());
+    assert!(fixture.start("old", false).await.is_err());
     drop(fixture.start("old", true).await.unwrap());
     // The cleanup runs in the background.
     for _ in 0..100 {
@@ -313,7 +309,7 @@ async fn upload_is_reordered_sealed_and_published() {
         let fixture = Fixture::new(|_| {});
         fixture.disk.lock().cannot_replace = cannot_replace;
         fixture.disk.lock().failing = vec!["set-times"];
-        let file = fixture.start("old", false).await.unwrap();
+        let file = fixture.start("old", true).await.unwrap();
         file.write_at(4, "r".into()).await.unwrap();
         file.write_at(3, "e".into()).await.unwrap();
         let change = AttributeChange {
@@ -338,13 +334,17 @@ async fn upload_is_reordered_sealed_and_published() {
 }
 
 #[tokio::test]
-async fn file_that_was_sealed_without_changes_accepts_none() {
+async fn holes_are_filled_with_zeros() {
     let fixture = Fixture::new(|_| {});
-    let file = fixture.backend.open(&fixture.at("old"), &writing(false)).await.unwrap();
-    assert!(file.seal().await.unwrap().is_none());
-    assert!(file.write_at(0, "not scanned".into()).await.is_err());
-    assert!(file.commit().await.is_err());
-    assert_eq!(fixture.files(), ["old=before"]);
+    let file = fixture.start("old", true).await.unwrap();
+    file.write_at(4, "x".into()).await.unwrap();
+    let change = AttributeChange {
+        size: Some(6),
+        ..AttributeChange::default()
+    };
+    file.set_attributes(&change).await.unwrap();
+    file.commit().await.unwrap();
+    assert_eq!(fixture.files(), [r"old=new\x00x\x00"]);
 }
 
 #[tokio::test]

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use argosy_model::clock::UnixMillis;
+use argosy_storage::limits::FILL_BYTES;
 use argosy_storage::{
-    AttributeChange, Attributes, Caller, Chunk, Committed, File, FileState, FileType, Location, OpenOptions,
-    OpenResult, Precondition, PrefixHash, Published, ReorderBuffer, ReorderLimits, Request, Rewrite, StagedContent,
-    StorageError,
+    AttributeChange, Attributes, Caller, Chunk, Committed, ExistingFile, File, FileState, FileType, Location,
+    OpenOptions, OpenResult, Precondition, PrefixHash, Published, ReorderBuffer, ReorderLimits, Request, StorageError,
 };
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -27,7 +27,6 @@ const REORDER_LIMITS: ReorderLimits = ReorderLimits {
 struct Status {
     size: u64,
     modified: UnixMillis,
-    state: FileState,
     is_open: bool,
     failure: Option<StorageError>,
     precondition: Option<Precondition>,
@@ -44,11 +43,11 @@ struct Sink {
     path: Vec<u8>,
     /// The file that was at the target when the upload was opened.
     existing: Option<RemoteAttributes>,
-    rewrite: Rewrite,
+    /// The end of the furthest write, or the size that the client has set since.
+    size: u64,
     is_exclusive: bool,
     stream: Option<(Box<dyn Writer>, Connection)>,
     is_started: bool,
-    /// Whether changes have ended, even if there were none.
     is_finished: bool,
     /// Whether `path` must be removed unless the upload is published.
     is_removable: bool,
@@ -58,7 +57,7 @@ struct Sink {
     hash: Option<PrefixHash>,
     /// The complete file on the server.
     sealed: Option<RemoteAttributes>,
-    /// Reads the sealed upload, or the existing file before the first write.
+    /// Reads the sealed upload.
     source: Option<Source>,
 }
 
@@ -87,10 +86,8 @@ impl Sink {
     /// Brings the status up to date, and makes the upload fail if `result` is an error.
     fn record<T>(&mut self, result: Result<T, StorageError>) -> Result<T, StorageError> {
         let mut status = self.status.lock();
-        status.state = self.rewrite.state();
-        if !self.rewrite.shows_original() {
-            (status.size, status.modified) = (self.written, self.server.environment.clock.now());
-        }
+        status.size = self.size;
+        status.modified = self.server.environment.clock.now();
         result.map_err(|error| status.failure.get_or_insert(error).clone())
     }
 
@@ -109,7 +106,6 @@ impl Sink {
 
     /// Opens the file on the server, for the first time or after a pause.
     async fn open_stream(&mut self) -> Result<(Box<dyn Writer>, Connection), StorageError> {
-        self.source = None;
         let mut mode = WriteMode::New;
         if self.is_started {
             self.verify().await?;
@@ -134,15 +130,15 @@ impl Sink {
         if data.is_empty() {
             return Ok(());
         }
-        let offset = offset.unwrap_or(self.written);
+        let offset = offset.unwrap_or(self.size);
         let end = offset.saturating_add(data.len() as u64);
         self.caller.policy.check_upload_size(end)?;
         if offset < self.written || self.early.overlapping(&(offset..end)).is_some() || self.is_finished {
             return Err(out_of_order());
         }
+        self.size = self.size.max(end);
         if offset > self.written {
-            if !self.early.has_room(offset - self.written, data.len(), REORDER_LIMITS) || self.rewrite.shows_original()
-            {
+            if !self.early.has_room(offset - self.written, data.len(), REORDER_LIMITS) {
                 return Err(out_of_order());
             }
             self.early.insert(offset, &data);
@@ -155,7 +151,6 @@ impl Sink {
         let mut next = Some(data);
         while let Some(data) = next {
             self.written += data.len() as u64;
-            self.rewrite.record_write(self.written);
             if let Some(hash) = &mut self.hash {
                 hash.extend(&data);
             }
@@ -170,14 +165,13 @@ impl Sink {
         self.check_open()?;
         self.times = change.times.or(self.times);
         let Some(size) = change.size else { return Ok(()) };
-        if size < self.written || self.sealed.is_some() && size != self.written {
-            return Err(out_of_order());
+        let cuts_data = size < self.written || self.early.overlapping(&(size..u64::MAX)).is_some();
+        if cuts_data || self.is_finished && size != self.written {
+            return self.record(Err(out_of_order()));
         }
-        if size == 0 {
-            self.source = None;
-        }
-        self.rewrite.record_size(size, self.written);
-        Ok(())
+        StorageError::check_holes(size - self.written)?;
+        self.size = size;
+        self.record(Ok(()))
     }
 
     async fn finish_stream(&mut self) -> Result<(), RemoteError> {
@@ -210,16 +204,18 @@ impl Sink {
         }
     }
 
-    /// Ends all changes and completes the file on the server. Returns `None` if there is nothing to publish.
-    async fn finish(&mut self) -> Result<Option<RemoteAttributes>, StorageError> {
+    /// Ends all changes, fills holes with zeros and completes the file on the server.
+    async fn finish(&mut self) -> Result<RemoteAttributes, StorageError> {
         self.check_open()?;
-        self.is_finished = true;
-        match self.rewrite.content(self.written, self.early.bytes() > 0) {
-            _ if self.sealed.is_some() => return Ok(self.sealed),
-            StagedContent::Unchanged => return Ok(None),
-            StagedContent::Edit | StagedContent::Incomplete => return Err(out_of_order()),
-            StagedContent::Complete => {}
+        if let Some(sealed) = self.sealed {
+            return Ok(sealed);
         }
+        while self.written < self.size {
+            self.caller.policy.check_active()?;
+            let length = FILL_BYTES.min(self.early.first_offset().unwrap_or(self.size) - self.written);
+            self.write(Some(self.written), vec![0; length as usize].into()).await?;
+        }
+        self.is_finished = true;
         if !self.is_started {
             self.stream = Some(self.open_stream().await?);
         }
@@ -229,17 +225,15 @@ impl Sink {
         self.finish_stream().await?;
         self.is_removable = true;
         self.server.try_set_times(&self.path, self.times).await;
-        self.sealed = Some(self.verify().await?);
-        Ok(self.sealed)
+        let stored = self.verify().await?;
+        Ok(*self.sealed.insert(stored))
     }
 
     async fn seal(&mut self) -> Result<Option<Attributes>, StorageError> {
         if self.is_direct() || self.server.settings.read_once {
             return Err(no_scanning());
         }
-        let Some(sealed) = self.finish().await? else {
-            return Ok(None);
-        };
+        let sealed = self.finish().await?;
         self.source = Some(Source::new(self.server.clone(), self.path.clone(), sealed)?);
         Ok(Some(attributes(&sealed)))
     }
@@ -248,22 +242,14 @@ impl Sink {
         self.check_open()?;
         match &mut self.source {
             Some(source) => source.read(offset, length).await,
-            None if offset >= self.written && self.early.bytes() == 0 => Ok(self.server.environment.buffers.take(0)),
+            None if offset >= self.size => Ok(self.server.environment.buffers.take(0)),
             None => Err(StorageError::unsupported("reading an upload before it is closed")),
         }
     }
 
     async fn publish(&mut self) -> Result<Committed, StorageError> {
         self.source = None;
-        let Some(stored) = self.finish().await? else {
-            // The write permission covers only the attributes of the client's own content.
-            if self.times.is_some() {
-                self.caller
-                    .authorize_attributes(&self.location, &AttributeChange::default())?;
-            }
-            self.server.try_set_times(&self.target, self.times).await;
-            return Ok(Committed::InPlace(self.existing.as_ref().map(attributes)));
-        };
+        let stored = self.finish().await?;
         if !self.is_direct() {
             // A name that was free probably still is, and the rename verifies that. Without `stat`, it cannot.
             let mut result = Err(StorageError::Exists);
@@ -340,12 +326,19 @@ pub(super) struct Upload {
     task: Task<Sink>,
 }
 
+/// The result of opening a file for writing.
+pub(super) enum Opened {
+    Upload(Arc<Upload>),
+    /// The file exists, and was not truncated.
+    Existing(Arc<ExistingFile>),
+}
+
 impl Upload {
     pub(super) async fn open(
         server: &Arc<Server>,
         request: &Request,
         options: &OpenOptions,
-    ) -> Result<Self, StorageError> {
+    ) -> Result<Opened, StorageError> {
         let (caller, location) = (&request.caller, Location::from(request.mounted.clone()));
         caller.check_not_mount(&location, StorageError::IsFolder)?;
         let (target, is_direct) = (server.path(&request.mounted)?, !server.settings.rename);
@@ -357,21 +350,21 @@ impl Upload {
         }
         let granted = caller.authorize_open(&location, options, existing.is_some())?;
         let original = existing.filter(|_| !options.truncate);
-        let source = original.map(|original| Source::new(server.clone(), target.clone(), original));
-        let source = source.transpose()?;
         match original {
             _ if options.inspect && (is_direct || server.settings.read_once) => return Err(no_scanning()),
             // Without a temporary file, the first write would destroy what an edit is meant to keep.
             Some(original) if options.append || is_direct && original.size != Some(0) => return Err(out_of_order()),
+            Some(original) => {
+                let opened = OpenResult::new(location, granted, Some(attributes(&original)));
+                return Ok(Opened::Existing(Arc::new(ExistingFile(opened))));
+            }
             _ if existing.is_some() => {}
             _ if options.create => server.prepare_parent(&request.mounted).await?,
             _ => return Err(StorageError::NotFound),
         }
-        let original = original.as_ref().map(attributes);
         let status = Arc::new(Mutex::new(Status {
             size: 0,
             modified: UnixMillis(0),
-            state: FileState::Staged,
             is_open: true,
             failure: None,
             precondition: None,
@@ -388,7 +381,7 @@ impl Upload {
             },
             target,
             existing,
-            rewrite: Rewrite::new(original.as_ref().map(|original| original.size)),
+            size: 0,
             is_exclusive,
             stream: None,
             is_started: false,
@@ -399,24 +392,24 @@ impl Upload {
             times: None,
             hash: caller.policy.hashes_uploads().then(PrefixHash::default),
             sealed: None,
-            source,
+            source: None,
         };
         sink.record(Ok(()))?;
-        Ok(Self {
+        Ok(Opened::Upload(Arc::new(Self {
             opened: OpenResult {
                 existing_size: existing.map(|existing| existing.size.unwrap_or(0)),
-                ..OpenResult::new(location, granted, original)
+                ..OpenResult::new(location, granted, None)
             },
             appends: options.append,
             status,
             task: Task::start(server.clone(), sink),
-        })
+        })))
     }
 
-    /// Returns the attributes under which its client sees the upload, unless it has ended or changed nothing.
+    /// Returns the attributes under which its client sees the upload, unless it has ended.
     pub(super) fn visible(&self) -> Option<Attributes> {
         let status = self.status.lock();
-        (status.is_open && status.state == FileState::Staged).then(|| status.attributes())
+        status.is_open.then(|| status.attributes())
     }
 }
 
@@ -433,16 +426,13 @@ impl File for Upload {
     }
 
     fn state(&self) -> FileState {
-        self.status.lock().state
+        FileState::Staged
     }
 
     async fn attributes(&self) -> Result<Attributes, StorageError> {
-        let is_untouched = self
-            .task
-            .run(|sink| Box::pin(std::future::ready(Ok(sink.rewrite.shows_original()))))
-            .await?;
-        let original = self.opened.attributes.clone().filter(|_| is_untouched);
-        Ok(original.unwrap_or_else(|| self.status.lock().attributes()))
+        self.task
+            .run(|sink| Box::pin(std::future::ready(Ok(sink.status.lock().attributes()))))
+            .await
     }
 
     async fn read_at(&self, offset: u64, length: usize) -> Result<Chunk, StorageError> {
@@ -462,10 +452,9 @@ impl File for Upload {
 
     async fn set_attributes(&self, change: &AttributeChange) -> Result<(), StorageError> {
         let owned = change.clone();
-        let set = self.task.run(move |sink| {
-            let result = sink.set_attributes(&owned);
-            Box::pin(std::future::ready(sink.record(result)))
-        });
+        let set = self
+            .task
+            .run(move |sink| Box::pin(std::future::ready(sink.set_attributes(&owned))));
         set.await.and_then(|()| change.check_keeps_owner())
     }
 
@@ -473,6 +462,12 @@ impl File for Upload {
         let check = move |written| if size == written { Ok(()) } else { Err(out_of_order()) };
         self.task
             .run(move |sink| Box::pin(std::future::ready(check(sink.written))))
+            .await
+    }
+
+    async fn sync(&self) -> Result<(), StorageError> {
+        self.task
+            .run(|sink| Box::pin(std::future::ready(sink.check_open())))
             .await
     }
 

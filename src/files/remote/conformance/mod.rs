@@ -42,14 +42,14 @@ const POSIX: Setups = PLAIN | LINKED;
 const ALL: Setups = POSIX | OBJECT | REMOTE;
 
 const CONCURRENT_ROWS: usize = 4;
-/// The ends of the names of rows whose call changes no published content on an encrypted storage.
-const DEFERRED: [&str; 6] = [
-    "in a rewrite",
-    "into a rewrite",
-    "sync of a rewrite",
-    "resume_at in a published upload",
-    "resume_at in an append",
-    "commit of a published upload",
+/// Parts of the names of rows that change a published file, which an encrypted storage leaves to the VFS.
+const IN_PLACE: [&str; 6] = [
+    "a rewrite",
+    "an append",
+    "an edit",
+    "an untouched file",
+    "a published upload",
+    "with a size",
 ];
 
 fn backend(storage: &Arc<Object<Storage>>) -> Arc<dyn Backend> {
@@ -104,7 +104,7 @@ async fn check_row(sandbox: &Sandbox, row: &table::Row, is_encrypted: bool) -> R
     // Less than a chunk does not reach the server, so only the commit has to be authorized.
     let is_buffered = sandbox.setup == DIRECT && row.name.starts_with("File::write_at");
     if is_encrypted
-        && (is_buffered || row.setups & sandbox.setup == 0 || DEFERRED.iter().any(|end| row.name.ends_with(end)))
+        && (is_buffered || row.setups & sandbox.setup == 0 || IN_PLACE.iter().any(|part| row.name.contains(part)))
     {
         return Ok(());
     }

@@ -17,7 +17,7 @@ pub(super) const UNCHECKED: &[(&str, &str)] = &[
     // These have no caller.
     (
         "Backend",
-        "capabilities probe clean_leftovers clean_expired lock_name is_impaired",
+        "capabilities probe clean_leftovers clean_expired lock_name check_conditions_available is_impaired",
     ),
     ("Monitor", "observe"),
     // These concern only the caller's own mounts and staged data.
@@ -25,12 +25,12 @@ pub(super) const UNCHECKED: &[(&str, &str)] = &[
     ("StagedFolder", "location is_published discard"),
     (
         "File",
-        "expect_size set_precondition fail failure set_properties release update_resumable suspend",
+        "expect_size set_precondition fail failure seal set_properties release update_resumable suspend",
     ),
     // These return what opening has authorized. The VFS checks `Granted` again before each read.
     (
         "File",
-        "open_result current_location state attributes try_read_at send_to properties",
+        "open_result current_location state attributes orphaned_bytes try_read_at send_to properties",
     ),
     ("Folder", "unusable_names"),
     // Only the node's jobs call these, and they read or change nothing behind a link.
@@ -265,10 +265,6 @@ fn opens() -> Vec<Row> {
         "Backend::open to read the own upload", POSIX | OBJECT, [reading("new")]
             { t.write("new", "wct").await?; }
             => t.open("new", "r").await;
-        "Backend::open to write the own copy", POSIX | OBJECT,
-            [writing("file"), own_upload("file").on(OBJECT), at("file", Overwrite)]
-            { t.write("file", "wai").await?; }
-            => t.write("file", "w").await;
     }
 }
 
@@ -283,11 +279,6 @@ fn changes() -> Vec<Row> {
             [lookup("new"), own_upload("new"), need(Size), at("new", Filters), need(Mounted).on(OBJECT | REMOTE)]
             { t.write("new", "wct").await?; }
             => t.backend.set_attributes(&t.at("new"), &size(5), true).await;
-        "Backend::set_attributes of the own copy", POSIX | OBJECT,
-            [lookup("file"), own_upload("file"), need(Mounted), at("file", SetAttributes).on(POSIX),
-             at("file", Filters).on(OBJECT)]
-            { t.write("file", "wai").await?; }
-            => t.backend.set_attributes(&t.at("file"), &times(), true).await;
         "Backend::create_folder", ALL, [entry("new", MakeFolder)]
             => t.backend.create_folder(&t.at("new"), None).await;
         "Backend::remove_folder", ALL, [entry("folder", RemoveFolder)]
@@ -339,15 +330,11 @@ fn open_files() -> Vec<Row> {
         "File::set_attributes of a download", ALL, [setting_attributes(ALL)]
             { let file = t.open("file", "r").await?; }
             => file.set_attributes(&times()).await;
-        // An object store ignores times.
-        "File::set_attributes of an untouched file", ALL, [setting_attributes(POSIX | REMOTE)]
+        "File::set_attributes of an untouched file", POSIX, [setting_attributes(POSIX)]
             { let file = t.open("file", "w").await?; }
             => file.set_attributes(&times()).await.and(file.commit().await);
-        "File::set_attributes of an append", POSIX | OBJECT, [setting_attributes(POSIX), at("file", Overwrite)]
+        "File::set_attributes of an append", POSIX, [setting_attributes(POSIX), at("file", Overwrite)]
             { let file = t.write("file", "wa").await?; }
-            => file.set_attributes(&size(1)).await;
-        "File::set_attributes of a copy", POSIX | OBJECT, [setting_attributes(POSIX), at("file", Overwrite)]
-            { let file = t.write("file", "wai").await?; }
             => file.set_attributes(&size(1)).await;
         "File::set_attributes of a published upload", POSIX, [setting_attributes(POSIX), at("file", Overwrite)]
             { let file = t.published().await?; }
@@ -358,37 +345,28 @@ fn open_files() -> Vec<Row> {
         "File::resume_at in a published upload", POSIX, [at("file", Overwrite)]
             { let file = t.published().await?; }
             => file.resume_at(1).await;
-        "File::resume_at in an append", POSIX | OBJECT, [at("file", Overwrite).on(OBJECT)]
-            { let file = t.write("file", "wa").await?; }
-            => file.resume_at(1).await;
         "File::write_at to append to a new file", ALL | DIRECT,
             [need(Size), need(Mounted).on(DIRECT), at("new", Filters).on(DIRECT), own_upload("new").on(DIRECT)]
             { let file = t.open("new", "wca").await?; }
             => file.write_at(0, "x".into()).await;
-        "File::write_at to append to a copy", POSIX | OBJECT, [need(Size), need(Active)]
-            { let file = t.open("file", "wai").await?; }
-            => file.write_at(0, "x".into()).await;
         "File::write_at far ahead in a rewrite", POSIX, [editing()]
             { let file = t.write("file", "w").await?; }
             => file.write_at(1 << 30, "x".into()).await;
-        "File::read_at in a rewrite", POSIX | OBJECT, [editing()]
+        "File::read_at in a rewrite", POSIX, [editing()]
             { let file = t.write("file", "rw").await?; }
             => file.read_at(0, 1).await;
-        "File::read_bulk in a rewrite", POSIX | OBJECT, [editing()]
+        "File::read_bulk in a rewrite", POSIX, [editing()]
             { let file = t.write("file", "rw").await?; }
             => file.read_bulk(0, 1).await;
-        "File::copy_from into a rewrite", ALL, [editing()]
+        "File::copy_from into a rewrite", POSIX, [editing()]
             { let (file, source) = (t.write("file", "w").await?, t.open("other", "r").await?); }
             => file.copy_from(&*source, 0, 3, 1).await;
-        "File::resume_at in a rewrite", ALL, [editing()]
+        "File::resume_at in a rewrite", POSIX, [editing()]
             { let file = t.write("file", "w").await?; }
             => file.resume_at(3).await;
-        "File::sync of a rewrite", ALL, [editing()]
+        "File::sync of a rewrite", POSIX, [editing()]
             { let file = t.write("file", "w").await?; }
             => file.sync().await;
-        "File::seal of an edit", POSIX, [need(Active)]
-            { let file = t.write("file", "wi").await?; }
-            => file.seal().await;
     }
 }
 
@@ -400,10 +378,10 @@ fn commits() -> Vec<Row> {
         "File::commit of a truncated file", ALL, [publishing("file"), at("file", Overwrite)]
             { let file = t.write("file", "wt").await?; }
             => file.commit().await;
-        "File::commit of a rewrite with its size last", ALL, [publishing("file"), at("file", Overwrite)]
+        "File::commit of a rewrite with its size last", POSIX, [publishing("file"), at("file", Overwrite)]
             { let file = t.write("file", "w").await?; file.set_attributes(&size(3)).await?; }
             => file.commit().await;
-        "File::commit of a rewrite with its size first", ALL, [publishing("file"), at("file", Overwrite)]
+        "File::commit of a rewrite with its size first", POSIX, [publishing("file"), at("file", Overwrite)]
             {
                 let file = t.open("file", "w").await?;
                 file.set_attributes(&size(3)).await?;
@@ -412,10 +390,6 @@ fn commits() -> Vec<Row> {
             => file.commit().await;
         "File::commit of an edit", POSIX, [editing()]
             { let file = t.write("file", "w").await?; }
-            => file.commit().await;
-        "File::commit of a copy", POSIX | OBJECT,
-            [publishing("file"), at("file", Append).on(POSIX), at("file", Append).or(Overwrite).on(OBJECT)]
-            { let file = t.write("file", "wai").await?; }
             => file.commit().await;
         "File::commit of a published upload", POSIX | OBJECT,
             [[need(Size), need(Mounted), at("file", Filters), own_upload("file")].map(|need| need.on(POSIX))]

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use argosy_model::catalog::Operation;
 use argosy_model::clock::UnixMillis;
 use argosy_model::health::ObjectStoreReport;
 use argosy_model::path::VirtualPath;
@@ -27,7 +28,7 @@ const CONCURRENT_HEADERS: usize = 16;
 
 /// Returns the attributes of the content if they follow from the stored ones, even during a migration.
 fn convert(stored: &Attributes, own: Option<&Arc<Upload>>) -> Option<Attributes> {
-    let size = match own.and_then(|upload| upload.size()) {
+    let size = match own.map(|upload| upload.size()) {
         _ if stored.file_type != FileType::File => stored.size,
         Some(size) => size,
         None if stored.partial => plain_size(intact_size(stored.size)),
@@ -89,10 +90,7 @@ impl Backend for EncryptedBackend {
         change: &AttributeChange,
         follow: bool,
     ) -> Result<(), StorageError> {
-        if let Some(upload) = self
-            .own_upload(request)
-            .filter(|upload| upload.size().is_some() || change.size.is_some())
-        {
+        if let Some(upload) = self.own_upload(request) {
             return upload.set_attributes(request, change).await;
         }
         let Some(size) = change.size else {
@@ -110,26 +108,8 @@ impl Backend for EncryptedBackend {
         if current.size == size {
             return self.inner.set_attributes(request, &rest, follow).await;
         }
-        if request.mounted.storage.spec.posix().is_none() || current.file_type == FileType::Link {
-            return change.check_keeps_size(None);
-        }
-        request.caller.policy.check_upload_size(size)?;
-        let file = self
-            .open_upload(
-                request,
-                &OpenOptions {
-                    write: true,
-                    ..OpenOptions::default()
-                },
-            )
-            .await?;
-        match file.set_attributes(change).await {
-            Ok(()) => file.commit().await.map(drop),
-            Err(error) => {
-                file.release(false).await;
-                Err(error)
-            }
-        }
+        request.authorize(Operation::Overwrite)?;
+        change.check_keeps_size(None)
     }
 
     async fn remove(&self, request: &Request) -> Result<Option<u64>, StorageError> {
@@ -143,9 +123,6 @@ impl Backend for EncryptedBackend {
     async fn rename(&self, request: &Request, to: &MountedPath, overwrite: bool) -> Result<NewName, StorageError> {
         self.check_movable(request).await?;
         let own = self.own_upload(request);
-        if let Some(upload) = &own {
-            upload.check_renamable().await?;
-        }
         let locks = self.lock(&[&request.mounted, to]).await?;
         let target = Request {
             mounted: to.clone(),
@@ -159,7 +136,7 @@ impl Backend for EncryptedBackend {
         drop(locks);
         displaced.inspect(|upload| upload.mark_removed());
         if let Some(upload) = own {
-            upload.follow_rename(&renamed.location).await;
+            upload.follow_rename(&renamed.location);
         }
         renamed.attributes = renamed.attributes.map(|stored| source.attributes(stored));
         renamed.replaced_size = renamed.replaced_size.map(|size| replaced.size(size));
@@ -231,7 +208,10 @@ impl Backend for EncryptedBackend {
     }
 
     fn capabilities(&self) -> Capabilities {
-        self.inner.capabilities()
+        Capabilities {
+            edits_in_place: false,
+            ..self.inner.capabilities()
+        }
     }
 
     async fn create_folder(&self, request: &Request, mode: Option<u32>) -> Result<(), StorageError> {
@@ -248,6 +228,10 @@ impl Backend for EncryptedBackend {
 
     async fn clean_expired(&self, members: &[u64], age: Duration) -> Result<CleanupStats, StorageError> {
         self.inner.clean_expired(members, age).await
+    }
+
+    async fn check_conditions_available(&self) -> Result<(), StorageError> {
+        self.inner.check_conditions_available().await
     }
 
     fn is_impaired(&self) -> bool {

@@ -117,6 +117,10 @@ impl File for Download {
         })
     }
 
+    async fn orphaned_bytes(&self) -> u64 {
+        self.inner.orphaned_bytes().await
+    }
+
     async fn read_at(&self, offset: u64, length: usize) -> Result<Chunk, StorageError> {
         match &self.cipher {
             Some(cipher) => self.read(cipher, offset, length, false).await,

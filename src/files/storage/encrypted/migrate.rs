@@ -28,7 +28,7 @@ pub struct StoredFile {
 
 impl StoredFile {
     /// Returns the attributes of the file as it is stored.
-    pub(super) fn stored(&self) -> Attributes {
+    fn stored(&self) -> Attributes {
         let size = self.attributes.size;
         Attributes {
             size: self.key.map_or(size, |_| stored_size(size)),

@@ -68,14 +68,6 @@ fn to_plain(mut attributes: Attributes) -> Attributes {
     attributes
 }
 
-/// Converts the size in an error of the backend below.
-fn to_plain_error(error: StorageError) -> StorageError {
-    match error {
-        StorageError::Interrupted(size) => StorageError::Interrupted(plain_size(size)),
-        error => error,
-    }
-}
-
 /// Returns whether two stored files have the same content. On an encrypted storage, every change replaces the file.
 fn is_same_file(left: &Attributes, right: &Attributes) -> bool {
     let (left, right) = (FileVersion::of(left), FileVersion::of(right));

@@ -13,7 +13,7 @@ use crate::{FileType, Location, MountedPath, Policy, Request, StorageError};
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Access {
     Same,
-    /// An append replaces the file, for which `Append` is enough.
+    /// The file is opened to append to it, for which `Append` is enough.
     Append,
     /// The layer reads for its own purposes, or replaces a file with the same content.
     Unrestricted,

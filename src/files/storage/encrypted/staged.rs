@@ -15,6 +15,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use super::download::Download;
 use super::format::{block_offset, chunk_at, chunk_range, copy_overlap};
 use super::{BLOCK_BYTES, Cipher, DecryptError, EncryptedBackend, HEADER_BYTES, plain_size, stored_size};
+use crate::limits::FILL_BYTES;
 use crate::{File, Policy, PrefixHash, StorageError};
 
 /// Number of incomplete chunks that an upload may always hold in memory.
@@ -23,10 +24,6 @@ const MIN_PENDING_CHUNKS: usize = 8;
 const MAX_PENDING_CHUNKS: usize = 512;
 /// Maximum number of separate ranges that an upload has written.
 const MAX_RANGES: usize = 8192;
-/// Maximum size of the holes in a file, which are stored as encrypted zeros.
-const MAX_HOLE_BYTES: u64 = 1 << 30;
-/// Size of the steps in which gaps are filled.
-const FILL_BYTES: u64 = 240 * 1024;
 /// The write of a process that is killed ends at a multiple of this.
 const PAGE_BYTES: u64 = 4096;
 
@@ -63,7 +60,6 @@ pub(super) struct StagedFile {
     checkpoint: Option<(u64, Vec<u8>)>,
     is_tail_stored: bool,
     stored_end: u64,
-    hole_bytes: u64,
     last_write: Option<StartedWrite>,
 }
 
@@ -104,7 +100,6 @@ impl StagedFile {
             checkpoint: None,
             is_tail_stored: true,
             stored_end: 0,
-            hole_bytes: 0,
             last_write: None,
         }
     }
@@ -162,6 +157,11 @@ impl StagedFile {
     /// Returns the length of the content before the first gap.
     pub(super) fn length(&self) -> u64 {
         self.known.get(&0).map_or(0, |range| range.end)
+    }
+
+    /// Returns how many of the first `size` bytes have not been written.
+    pub(super) fn hole_bytes(&self, size: u64) -> u64 {
+        self.known.gaps(&(0..size)).map(|gap| gap.end - gap.start).sum()
     }
 
     /// Adds data. The caller awaits the result, and need not keep others from writing meanwhile.
@@ -268,15 +268,6 @@ impl StagedFile {
     /// Writes the background into the gaps within `range`.
     pub(super) async fn fill(&mut self, range: Range<u64>, background: Background<'_>) -> Result<(), StorageError> {
         let gaps = Vec::from_iter(self.known.gaps(&range).filter(|gap| !gap.is_empty()));
-        self.hole_bytes += gaps
-            .iter()
-            .map(|gap| gap.end.saturating_sub(gap.start.max(background.length)))
-            .sum::<u64>();
-        if self.hole_bytes > MAX_HOLE_BYTES {
-            return Err(StorageError::Limit(
-                "a file on an encrypted storage must not have more than 1GiB of holes".to_owned(),
-            ));
-        }
         for gap in gaps {
             for start in gap.clone().step_by(FILL_BYTES as usize) {
                 let data = background.read(start..gap.end.min(start + FILL_BYTES)).await?;

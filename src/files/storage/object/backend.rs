@@ -292,6 +292,10 @@ impl Backend for ObjectBackend {
         Ok(renamed)
     }
 
+    async fn check_conditions_available(&self) -> Result<(), StorageError> {
+        Ok(self.client().await?.check_conditions_available().await?)
+    }
+
     fn probe(&self) -> Arc<dyn ProbeTarget> {
         Arc::new(Probe::new(self.connector.clone()))
     }

@@ -51,6 +51,14 @@ impl Client {
         Ok(self.coordination(RETRY_TIMEOUT).await? == Coordination::Cluster)
     }
 
+    /// Fails if it is known that no change with a condition could succeed now.
+    pub async fn check_conditions_available(&self) -> Result<(), ObjectError> {
+        if !self.coordinator.has_quorum() && self.is_coordinated().await? {
+            return Err(ClaimError::NoQuorum.into());
+        }
+        Ok(())
+    }
+
     /// Returns who enforces conditions. The first call tries that out on an object in the staging folder.
     pub async fn coordination(&self, retry_timeout: Duration) -> Result<Coordination, ObjectError> {
         if let Some(known) = self.coordination.get() {

@@ -54,6 +54,9 @@ pub trait ClusterLink: Send + Sync {
     /// Returns the revision that this node has applied, and the claims in it.
     fn claims(&self) -> (u64, Table<Claim>);
 
+    /// Returns `false` if a commit would fail with [`ClaimError::NoQuorum`].
+    fn has_quorum(&self) -> bool;
+
     /// Proposes `operation`, even if the future is dropped. The future ends when this node has applied it.
     fn commit(&self, operation: ClaimOp) -> BoxFuture<'static, Result<(), ClaimError>>;
 
@@ -68,6 +71,10 @@ struct Standalone(Mutex<Table<Claim>>);
 impl ClusterLink for Standalone {
     fn claims(&self) -> (u64, Table<Claim>) {
         (0, self.0.lock().clone())
+    }
+
+    fn has_quorum(&self) -> bool {
+        true
     }
 
     fn commit(&self, operation: ClaimOp) -> BoxFuture<'static, Result<(), ClaimError>> {
@@ -137,6 +144,10 @@ impl Coordinator {
             .noticed
             .retain(|claim| claim.revision > applied && claim.received_at.elapsed() < NOTICE_TTL);
         is_idle
+    }
+
+    pub(super) fn has_quorum(&self) -> bool {
+        self.cluster.has_quorum()
     }
 
     /// Passes a notice to all nodes, including this one.

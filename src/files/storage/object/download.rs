@@ -91,6 +91,11 @@ impl Reader {
         &self.object
     }
 
+    /// Returns whether the object is in the bucket of `client`.
+    pub fn uses(&self, client: &Arc<Client>) -> bool {
+        Arc::ptr_eq(&self.client, client)
+    }
+
     /// Reads `length` bytes at `offset`, or fewer at the end of the object.
     pub async fn read_at(&self, offset: u64, length: usize) -> Result<Chunk, StorageError> {
         let end = self.object.size.min(offset.saturating_add(length as u64));
@@ -220,7 +225,11 @@ pub fn accept_attributes(
     size: u64,
     change: &AttributeChange,
 ) -> Result<(), StorageError> {
-    caller.authorize_attributes(location, &AttributeChange::default())?;
+    let resize = AttributeChange {
+        size: change.size.filter(|new| *new != size),
+        ..AttributeChange::default()
+    };
+    caller.authorize_attributes(location, &resize)?;
     change.check_keeps_size(Some(size))?;
     change.check_keeps_owner()
 }

@@ -66,6 +66,7 @@ fn upload(request: &Request, id: u128) -> UploadLocation {
 impl Backend for PosixBackend {
     fn capabilities(&self) -> Capabilities {
         Capabilities {
+            edits_in_place: true,
             links: true,
             properties: true,
             staged_folders: true,

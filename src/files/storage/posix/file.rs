@@ -16,7 +16,6 @@ use rustix::io::{Errno, ReadWriteFlags};
 use super::path_ops::set_attributes_in_place;
 use super::pool::Pool;
 use super::resolve::OpContext;
-use super::staged::partial::HiddenPartial;
 use super::staged::{Stage, StagedUpload, not_inspectable, resume_record};
 use super::sys::{FaultPoint, FsKind, check_reserve, fstat, map_errno};
 use super::write_queue::WriteQueue;
@@ -36,8 +35,6 @@ pub(super) struct PosixFile {
     pub(super) fd: Arc<OwnedFd>,
     pub(super) append: bool,
     pub(super) staged: Option<Arc<StagedUpload>>,
-    /// An interrupted upload that was to replace the file, and that this handle must not continue.
-    pub(super) hidden_partial: Option<HiddenPartial>,
     /// Kind of file system, if it could be determined.
     pub(super) fs_kind: Option<FsKind>,
     pub(super) io_state: IoState,
@@ -152,7 +149,7 @@ impl PosixFile {
     fn check_not_resuming(&self, offset: u64) -> Result<(), StorageError> {
         // After a truncation to zero, there is no old content to mix with.
         let has_old_content = self.upload().is_none_or(StagedUpload::is_undecided);
-        match self.hidden_partial {
+        match self.info.hidden_upload {
             Some(hidden) if has_old_content && self.io_state.written.load(Ordering::Relaxed) == 0 => hidden
                 .check_first_write(offset)
                 .map_err(|error| self.stored_error().get_or_insert(error).clone()),
@@ -315,6 +312,7 @@ impl PosixFile {
         if let Some(error) = self.stored_error().clone() {
             return Err(error);
         }
+        self.check_linked()?;
         let result = self.check_space(bytes).and_then(|()| match &self.staged {
             // The read lock prevents this node from publishing, moving or taking over the upload during the write.
             Some(staged) => {
@@ -446,7 +444,7 @@ impl PosixFile {
         match self.upload() {
             Some(staged) if self.is_writable() => {
                 // The write permission is enough only for the client's own content, and only until it is published.
-                if staged.is_copy() || staged.read().stage == Stage::Published {
+                if staged.read().stage == Stage::Published {
                     caller.authorize_attributes(&staged.read().location, change)?;
                 }
                 staged.set_attributes(change)
@@ -454,6 +452,9 @@ impl PosixFile {
             Some(_) => Err(not_writable()),
             None => {
                 caller.authorize_attributes(location, change)?;
+                if change.size.is_some() {
+                    self.check_linked()?;
+                }
                 self.io_state.resized.fetch_or(change.size.is_some(), Ordering::Relaxed);
                 set_attributes_in_place(self.write_fd(), change, self.is_writable())
             }
@@ -467,6 +468,9 @@ impl PosixFile {
         }
         // The client expects an edit to survive a crash from now on.
         self.apply_rewrite()?;
+        if self.has_changed() {
+            self.check_linked()?;
+        }
         let changes = self.staged.as_ref().map(|staged| staged.change_count());
         let posix = &self.context.posix;
         let synced = posix
@@ -535,6 +539,30 @@ impl PosixFile {
         }
     }
 
+    /// Fails if changes go to a file that has lost its name, for example because a transfer has taken it. Runs on the pool.
+    fn check_linked(&self) -> Result<(), StorageError> {
+        let file = match self.upload() {
+            Some(staged) if staged.try_stage() != Some(Stage::Published) => return Ok(()),
+            _ => self.write_fd(),
+        };
+        if unlinked_size(file).is_some() {
+            return Err(StorageError::deleted_while_open());
+        }
+        Ok(())
+    }
+
+    /// See [`File::orphaned_bytes`](crate::File::orphaned_bytes). Runs on the pool, unless the file is local.
+    pub(super) fn orphaned_bytes(&self) -> u64 {
+        let originals = self.staged.iter().flat_map(|staged| staged.originals());
+        let has_failed = self.upload().is_some_and(StagedUpload::has_failed);
+        let own = if has_failed {
+            fstat(&*self.fd).ok().map(|metadata| metadata.attributes.size)
+        } else {
+            unlinked_size(&self.fd)
+        };
+        own.unwrap_or(0) + originals.filter_map(unlinked_size).sum::<u64>()
+    }
+
     fn has_changed(&self) -> bool {
         self.io_state.written.load(Ordering::Relaxed) > 0 || self.io_state.resized.load(Ordering::Relaxed)
     }
@@ -561,11 +589,7 @@ impl PosixFile {
         if let Some(error) = self.stored_error().clone() {
             return Err(error);
         }
-        match self.upload().filter(|staged| staged.is_undecided()) {
-            Some(staged) if staged.is_inspected() => staged.seal(&self.context).map(|_| ())?,
-            Some(staged) => staged.apply_rewrite(&self.context)?,
-            None => {}
-        }
+        self.apply_rewrite()?;
         if let Some(staged) = self.upload() {
             // The limit may have been lowered since, and the data retained from an interrupted upload may exceed it.
             let allowed = self.context.caller.policy.check_upload_size(self.attributes()?.size);
@@ -575,11 +599,8 @@ impl PosixFile {
         if self.is_strict() && self.has_changed() {
             self.sync()?;
         }
-        // A transfer or `after_download` may have taken the file before the last write.
-        if self.has_changed() && rustix::fs::fstat(self.write_fd()).is_ok_and(|stat| stat.st_nlink == 0) {
-            return Err(StorageError::Forbidden(
-                "the file was deleted or replaced while it was open; send the data again".to_owned(),
-            ));
+        if self.has_changed() {
+            self.check_linked()?;
         }
         Ok(Committed::InPlace(self.attributes().ok()))
     }
@@ -609,6 +630,12 @@ impl PosixFile {
         staged.interrupt(&self.context, keep);
         true
     }
+}
+
+/// Returns the size of a file that has no name.
+fn unlinked_size(file: &OwnedFd) -> Option<u64> {
+    let attributes = fstat(file).ok()?.attributes;
+    (attributes.links == 0).then_some(attributes.size)
 }
 
 impl Drop for PosixFile {

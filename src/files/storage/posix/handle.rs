@@ -15,6 +15,7 @@ use super::staged::resume_record::{self, LockedRecord};
 use super::staged::{ResumableState, Stage, StagedUpload};
 use super::sys::xattr;
 use super::write_queue::WriteQueue;
+use crate::limits::MAX_COPY_BYTES;
 use crate::{
     AttributeChange, Attributes, Chunk, Committed, File, FileState, Location, OpenResult, Precondition, StorageError,
 };
@@ -103,6 +104,13 @@ impl File for PosixHandle {
         self.run(PosixFile::attributes).await
     }
 
+    async fn orphaned_bytes(&self) -> u64 {
+        match self.file() {
+            Ok(file) if file.is_local() => file.orphaned_bytes(),
+            _ => self.run(|file| Ok(file.orphaned_bytes())).await.unwrap_or(0),
+        }
+    }
+
     async fn read_at(&self, offset: u64, length: usize) -> Result<Chunk, StorageError> {
         let file = Self::prepare_read(self.file()?).await?;
         let mut chunk = file.context.posix.env.buffers.take(length);
@@ -162,7 +170,7 @@ impl File for PosixHandle {
         };
         let (source, file) = (Self::prepare_read(source).await?, self.file()?);
         file.pool()
-            .run_bulk(move || file.copy_from(&source, source_offset, offset, length))
+            .run_bulk(move || file.copy_from(&source, source_offset, offset, length.min(MAX_COPY_BYTES)))
             .await
     }
 
@@ -178,8 +186,8 @@ impl File for PosixHandle {
     async fn resume_at(&self, size: u64) -> Result<(), StorageError> {
         self.run(move |file| {
             file.start_edit_at(size)?;
-            let upload = file.upload().filter(|staged| !staged.is_copy());
-            upload.map_or(Ok(()), |staged| staged.truncate(&file.context, size))
+            file.upload()
+                .map_or(Ok(()), |staged| staged.truncate(&file.context, size))
         })
         .await
     }
@@ -238,14 +246,10 @@ impl File for PosixHandle {
             return file.commit();
         }
         let pool = file.pool();
-        match file
-            .staged
-            .as_ref()
-            .is_some_and(|staged| staged.is_conditional() || staged.is_inspected())
-        {
-            true => pool.start_locking(move || file.commit()).await,
-            false => pool.start(move || file.commit()).await,
+        if file.staged.as_ref().is_some_and(|staged| staged.is_conditional()) {
+            return pool.start_locking(move || file.commit()).await;
         }
+        pool.start(move || file.commit()).await
     }
 
     async fn release(&self, keep: bool) {

@@ -89,10 +89,7 @@ fn open_resolved(
             return Err(StorageError::Exists);
         }
         if !options.truncate {
-            let granted = match staged.is_copy() {
-                true => opener.authorize(&resolved)?,
-                false => opener.authorize_upload(&resolved)?,
-            };
+            let granted = opener.authorize_upload(&resolved)?;
             // An upload that has just lost its last writer is resumed like any interrupted one.
             if !options.write || staged.try_add_writer() {
                 return Ok(opener.finish_staged(staged, granted));
@@ -182,23 +179,21 @@ impl<'a> Opener<'a> {
         }
         // Handles of one client must see each other's writes in order, which rules out staging them.
         let (count, is_shared) = HandleCount::new(context, metadata.identity);
-        let inspected: Option<Operation> = granted.write().filter(|_| self.options.inspect);
         let location = resolved.location.clone();
-        let mut file = if inspected.is_some() || self.options.write && !self.options.append && !is_shared {
-            let staged = StagedUpload::create_rewrite(context, resolved, fd, &metadata.attributes, inspected)?;
+        let mut file = if self.options.write && !self.options.append && !self.options.inspect && !is_shared {
+            let staged = StagedUpload::create_rewrite(context, resolved, fd, &metadata.attributes)?;
             self.finish(location, (staged.file.clone(), count), granted, Some(staged))
         } else {
             self.finish(location, (Arc::new(fd), count), granted, None)
         };
-        file.hidden_partial = hidden_partial;
+        file.info.hidden_upload = hidden_partial;
         file.info.attributes = Some(metadata.attributes);
         Ok(file)
     }
 
     /// Opens a file with the requested access mode after it has been looked up.
     fn reopen(&self, resolved: &ResolvedPath) -> Result<(OwnedFd, Metadata), StorageError> {
-        // The original of an inspected change is copied, and never written.
-        let mut flags = match (self.options.read || self.options.inspect, self.options.write) {
+        let mut flags = match (self.options.read, self.options.write) {
             (true, true) => READ_FLAGS | OFlags::RDWR,
             (false, true) => READ_FLAGS | OFlags::WRONLY,
             _ => READ_FLAGS,
@@ -293,13 +288,13 @@ impl<'a> Opener<'a> {
                     .as_ref()
                     .map_or(0, |staged| staged.written_ranges().contiguous_len()),
                 is_resumed: staged.as_ref().is_some_and(|staged| staged.read().name.generation > 1),
+                hidden_upload: None,
                 id: Some(count.identity),
                 extra_descriptors: if staged.is_some() { UPLOAD_DESCRIPTORS } else { 0 },
             },
             fd,
             append: self.options.append,
             staged,
-            hidden_partial: None,
             fs_kind,
             io_state: IoState::default(),
             write_queue: WriteQueue::default(),

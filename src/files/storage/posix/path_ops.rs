@@ -96,9 +96,6 @@ pub(super) fn set_attributes(
         if staged.set_rewrite_attributes(context, change)? {
             return Ok(());
         }
-        if staged.is_copy() {
-            context.caller.authorize_attributes(&resolved, change)?;
-        }
         if !staged.is_edit() {
             return staged.set_attributes(change);
         }

@@ -9,7 +9,7 @@ use argosy_model::clock::UnixMillis;
 use argosy_storage::{Committed, FileState, Location, PrefixHash};
 use futures_util::FutureExt;
 
-use super::OpenFileInner;
+use super::{FileKind, OpenFileInner};
 use crate::context::OpContext;
 use crate::task::start;
 use crate::{Attributes, VfsError};
@@ -50,10 +50,7 @@ impl OpenFileInner {
 
     fn closing(&self) -> Closing {
         Closing {
-            location: self
-                .file
-                .current_location()
-                .unwrap_or_else(|| self.file.open_result().location.clone()),
+            location: self.location(),
             is_whole_file: matches!(self.file.state(), FileState::Staged | FileState::Published),
         }
     }
@@ -61,6 +58,21 @@ impl OpenFileInner {
     /// Commits the file, which has been marked as closed. Returns the attributes of the published upload, if there was
     /// one.
     pub(crate) async fn commit(&self) -> Result<Option<Attributes>, VfsError> {
+        match self.kind {
+            FileKind::CreatedLog => self.commit_created_log().await,
+            _ => self.commit_file().await,
+        }
+    }
+
+    /// Returns whether the handle is a successor that the client has not used, and therefore needs no event.
+    fn is_unused_successor(&self) -> bool {
+        self.is_successor.load(Ordering::Relaxed)
+            && self.bytes_transferred() == (0, 0)
+            && self.file.state() != FileState::Staged
+    }
+
+    pub(super) async fn commit_file(&self) -> Result<Option<Attributes>, VfsError> {
+        let needs_event = !self.is_unused_successor();
         let mut closing = self.closing();
         if self.write_permission.is_none() {
             self.record_download(&closing, None).await;
@@ -91,11 +103,11 @@ impl OpenFileInner {
             };
         }
         let is_upload = self.is_upload(&closing, result.as_ref().err());
-        if is_upload {
+        if is_upload && needs_event {
             self.record_upload(&upload, &closing, &result).await;
         }
         // Record the download too. Otherwise writing a single byte would hide that the whole file was read.
-        if !is_upload || self.bytes_transferred().0 > 0 {
+        if needs_event && (!is_upload || self.bytes_transferred().0 > 0) {
             self.record_download(&closing, result.as_ref().err().filter(|_| !is_upload))
                 .await;
         }
@@ -115,7 +127,10 @@ impl OpenFileInner {
             self.settle_in_place(self.file.state(), None);
             return Err(self.refuse(error, self.keeps_partial()).await);
         }
-        self.commit_charged().await
+        match self.kind {
+            FileKind::Edit => self.file.commit().await,
+            _ => self.commit_charged().await,
+        }
     }
 
     /// Releases a file that must not be published, and returns `error`.
@@ -130,7 +145,7 @@ impl OpenFileInner {
     }
 
     /// Performs the checks that precede a commit. The backend authorizes an upload itself, at the last moment.
-    fn check_commit(&self) -> Result<(), VfsError> {
+    pub(super) fn check_commit(&self) -> Result<(), VfsError> {
         if let Some(error) = self.file.failure() {
             return Err(error);
         }
@@ -184,6 +199,10 @@ impl OpenFileInner {
             download: (!is_upload || read > 0)
                 .then(|| self.download_event(verb, &closing, error.as_ref().filter(|_| !is_upload))),
         };
+        if self.is_unused_successor() {
+            aborted.upload = None;
+            aborted.download = None;
+        }
         if tokio::runtime::Handle::try_current().is_err() {
             return;
         }
@@ -201,7 +220,7 @@ impl OpenFileInner {
     }
 
     async fn trim_partials(&self) {
-        if self.quota.is_some() {
+        if self.quota.is_some() || self.kind == FileKind::Edit {
             self.context.trim_partials(self.mounted()).boxed().await;
         }
     }

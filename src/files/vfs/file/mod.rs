@@ -1,6 +1,7 @@
 //! The state of an open file: its permissions, limits and byte counts. `close` ends it and records its event.
 
 mod close;
+mod created_log;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -8,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 use argosy_events::tracking::Tracking;
 use argosy_model::catalog::Operation;
 use argosy_model::path::VirtualPath;
-use argosy_storage::{File, FileState, MountedPath, Policy};
+use argosy_storage::{File, FileState, Location, MountedPath, OpenOptions, OpenResult, Policy};
 use bytes::Bytes;
 use futures_util::FutureExt;
 
@@ -17,8 +18,33 @@ use super::context::OpContext;
 use super::handle_authz::CachedPermission;
 use super::handle_limits::OpenSlot;
 use super::limits::{MAX_READ_BYTES, MAX_WRITE_BYTES};
-use super::quota::{FileQuota, Growth};
+use super::quota::{FileQuota, Growth, TrackedFile};
+use super::scan::ScanLimit;
 use super::{AttributeChange, Receipt, VfsError};
+
+/// The files that need special treatment at a sync or commit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum FileKind {
+    /// A download, an upload, or a file that its backend edits.
+    Ordinary,
+    /// A new file that was opened for appending.
+    CreatedLog,
+    /// A file that is edited in a copy. The edit scans and charges each copy itself.
+    Edit,
+}
+
+impl FileKind {
+    /// Classifies a file that a backend has opened with `options`.
+    pub(super) fn of(opened: &OpenResult, options: &OpenOptions) -> Self {
+        let is_new = opened.existing_size.is_none() && opened.resumed_size == 0;
+        let can_append = opened.location.mounted.storage.spec.remote().is_none();
+        if options.append && !options.starts_new_file() && is_new && can_append {
+            Self::CreatedLog
+        } else {
+            Self::Ordinary
+        }
+    }
+}
 
 /// Shared state of an [`OpenFile`](super::OpenFile).
 pub(super) struct OpenFileInner {
@@ -27,14 +53,21 @@ pub(super) struct OpenFileInner {
     pub(super) read_permission: Option<CachedPermission>,
     pub(super) write_permission: Option<CachedPermission>,
     pub(super) append: bool,
+    pub(super) kind: FileKind,
+    /// Whether an upload accepts no more writes once another handle has published it.
+    pub(super) ends_when_published: bool,
+    /// Whether the handle continues one whose upload has been published and recorded.
+    pub(super) is_successor: AtomicBool,
     /// Whether the client asked to read the interrupted upload that it has opened.
     pub(super) is_reading_partial: bool,
     /// Set for a published file that is open only for reading, if files are hashed.
     pub(super) download_hash: Option<Box<DownloadHash>>,
     pub(super) quota: Option<Box<FileQuota>>,
+    scan_limit: Option<ScanLimit>,
     pub(super) receipt: Option<Receipt>,
     _hold: Option<Arc<()>>,
     _counted: Option<Arc<()>>,
+    _tracked: Option<Arc<TrackedFile>>,
     pub(super) io_state: IoState,
     _slot: OpenSlot,
 }
@@ -60,7 +93,13 @@ pub(super) struct IoState {
 
 impl OpenFileInner {
     /// Wraps a file that a backend has opened with a request of `context`.
-    pub(super) fn new(context: &OpContext, file: Arc<dyn File>, append: bool, mut slot: OpenSlot) -> Self {
+    pub(super) fn new(
+        context: &OpContext,
+        file: Arc<dyn File>,
+        kind: FileKind,
+        append: bool,
+        mut slot: OpenSlot,
+    ) -> Self {
         let info = file.open_result();
         slot.add_descriptors(info.extra_descriptors);
         let is_download = info.granted.write().is_none() && info.attributes.is_some();
@@ -71,7 +110,15 @@ impl OpenFileInner {
             .and_then(|file| Receipt::new(context, &info.location, file));
         let file = Self {
             context: context.clone(),
-            quota: FileQuota::new(context, info),
+            quota: match kind {
+                FileKind::Edit => None,
+                _ => FileQuota::new(context, info),
+            },
+            scan_limit: (info.granted.write()).and_then(|_| ScanLimit::at(context, &info.location.mounted)),
+            _tracked: context.track(&file),
+            kind,
+            ends_when_published: false,
+            is_successor: AtomicBool::new(false),
             _counted: info
                 .granted
                 .write()
@@ -102,6 +149,24 @@ impl OpenFileInner {
     /// Returns the path under which the file was opened.
     pub(super) fn mounted(&self) -> &MountedPath {
         &self.file.open_result().location.mounted
+    }
+
+    /// Returns the current path, which differs after a rename.
+    pub(super) fn location(&self) -> Location {
+        let current = self.file.current_location();
+        current.unwrap_or_else(|| self.file.open_result().location.clone())
+    }
+
+    /// Returns whether a sync must publish an upload, because the client takes it for an edit.
+    pub(super) fn publishes_on_sync(&self) -> bool {
+        if self.write_permission.is_none() || self.file.state() != FileState::Staged {
+            return false;
+        }
+        let opened = self.file.open_result();
+        // Of two clients that create a log, the second resumes the upload of the first.
+        let is_log = self.kind == FileKind::CreatedLog || self.append && opened.is_resumed;
+        opened.attributes.is_some()
+            || is_log && self.context.authorize(Operation::Append, &self.location().path).is_ok()
     }
 
     /// Records a rejected or failed write. The upload is missing data and will not be published, even if later writes
@@ -181,6 +246,7 @@ impl OpenFileInner {
         change
             .size
             .map_or(Ok(()), |size| self.context.check_upload_size(size))?;
+        change.size.map_or(Ok(()), |size| self.check_scannable(size))?;
         match &self.write_permission {
             Some(permission) if self.file.state() != FileState::InPlace => self.check_permission(Some(permission)),
             _ => Ok(()),
@@ -238,13 +304,21 @@ impl OpenFileInner {
             return Err(VfsError::Limit("the offset is out of range".to_owned()));
         }
         if self.append {
-            return Ok(());
+            let opened = self.file.open_result();
+            let size_at_open = opened.attributes.as_ref().map_or(opened.resumed_size, |file| file.size);
+            return self.check_scannable(size_at_open + self.bytes_transferred().1 + length as u64);
         }
         self.check_size(offset.saturating_add(length as u64))
     }
 
-    /// Fails if `size` exceeds the upload size limit, which also prevents the upload from being published.
+    fn check_scannable(&self, size: u64) -> Result<(), VfsError> {
+        let Some(limit) = &self.scan_limit else { return Ok(()) };
+        limit.check(&self.context, &self.file.open_result().location, size)
+    }
+
+    /// Fails if `size` exceeds the size limit of uploads or of a scanner, which also prevents the upload from being published.
     pub(super) fn check_size(&self, size: u64) -> Result<(), VfsError> {
+        self.check_scannable(size).inspect_err(|error| self.file.fail(error))?;
         let Some(max) = self
             .write_permission
             .as_ref()

@@ -53,7 +53,21 @@ fn transaction(changes: impl IntoIterator<Item = (StoragePath, QuotaOp)>) -> Tra
 }
 
 /// Sends this node's reports. After `stop`, returns its reservations once all sessions have ended.
-pub async fn report_usage(node: NodeHandle, vfs: Vfs, registry: Arc<Registry>, mut stop: StopSignal) {
+pub async fn report_usage(node: NodeHandle, vfs: Vfs, registry: Arc<Registry>, stop: StopSignal) {
+    // This is separate, so that a storage that hangs does not hold up the reports.
+    let count_orphans = async {
+        loop {
+            sleep(REPORT_INTERVAL).await;
+            vfs.count_orphans().await;
+        }
+    };
+    tokio::select! {
+        () = send_reports(node, &vfs, registry, stop) => {}
+        () = count_orphans => {}
+    }
+}
+
+async fn send_reports(node: NodeHandle, vfs: &Vfs, registry: Arc<Registry>, mut stop: StopSignal) {
     let accounting = vfs.quota_accounting();
     loop {
         let is_stopping = *stop.borrow();

@@ -15,8 +15,8 @@ use crate::file::OpenFileInner;
 /// The quota state of a file that is open for writing in a folder that has a quota.
 pub(crate) struct FileQuota {
     charge: Charge,
-    /// What the file at the path occupied when it was opened.
-    credit: Amount,
+    /// The size of the file at the path when it was opened, unless the folder was over its limit.
+    replaced: Option<u64>,
     /// Writes pass this lock in order, so that one that waits for a reservation is not overtaken.
     progress: Mutex<Progress>,
     /// Whether the handle has made a change other than an append.
@@ -26,6 +26,8 @@ pub(crate) struct FileQuota {
 pub(crate) struct Progress {
     /// The size of the file after the changes that have been admitted.
     size: u64,
+    /// The end of the furthest write that has been admitted.
+    written_end: u64,
     /// Later writes fail at once, instead of each waiting for a reservation.
     refusal: Option<VfsError>,
 }
@@ -51,11 +53,14 @@ impl FileQuota {
             _ => info.resumed_size,
         };
         let credit = context.credit(&targets, info.existing_size);
-        let mut charge = context.inner.quotas.charge(targets);
         Some(Box::new(Self {
-            credit: charge.claim_credit(credit),
-            charge,
-            progress: Mutex::new(Progress { size, refusal: None }),
+            replaced: info.existing_size.filter(|_| credit != Amount::ZERO),
+            charge: context.inner.quotas.charge(targets),
+            progress: Mutex::new(Progress {
+                size,
+                written_end: 0,
+                refusal: None,
+            }),
             is_edited: AtomicBool::new(false),
         }))
     }
@@ -88,11 +93,21 @@ impl OpenFileInner {
             Growth::Write { offset, length } => progress.size.max(offset.saturating_add(length)),
             Growth::Resize(size) | Growth::Expect(size) => size,
         };
-        if let Err(error) = self
-            .context
-            .hold(&quota.charge, Amount::file(size) - quota.credit)
-            .await
-        {
+        let is_first_write = progress.written_end == 0;
+        if let Growth::Write { offset, length } = growth {
+            progress.written_end = progress.written_end.max(offset.saturating_add(length));
+        }
+        let staged = match (self.file.state(), &growth) {
+            (FileState::Staged, _) => size,
+            (FileState::InPlace, _) => 0,
+            (_, Growth::Write { offset: 1.., .. }) if is_first_write => 0,
+            _ => progress.written_end.min(size),
+        };
+        let needed = match quota.replaced {
+            Some(replaced) => self.context.staging_need(&quota.charge, replaced, size, staged),
+            None => Amount::file(size),
+        };
+        if let Err(error) = self.context.hold(&quota.charge, needed).await {
             self.mark_incomplete(&error);
             progress.refusal = Some(error.clone());
             return Err(error);
@@ -134,6 +149,7 @@ impl OpenFileInner {
                 if let Some(races) = races.filter(|_| published.replaced_size.is_some()) {
                     races.finish();
                 }
+                self.context.count_orphans(published.replaced_size).await;
                 let replaced = published.replaced_size.map_or(Amount::ZERO, Amount::file);
                 let change = Amount::file(published.attributes.size) - replaced;
                 charge.settle(&self.context.quota_targets(&published.location), Some(change));

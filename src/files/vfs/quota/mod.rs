@@ -5,7 +5,9 @@
 
 mod accounting;
 pub mod background;
+mod edit;
 mod file;
+mod orphans;
 mod paths;
 
 use std::sync::Arc;
@@ -20,7 +22,9 @@ use argosy_storage::{Location, MountedPath};
 
 pub use self::accounting::QuotaAccounting;
 use self::accounting::{Charge, RaceCheck, Targets};
+pub(crate) use self::edit::EditQuota;
 pub(crate) use self::file::{FileQuota, Growth};
+pub(crate) use self::orphans::{TrackedFile, TrackedFiles};
 use crate::context::OpContext;
 use crate::{FileType, Inner, Vfs, VfsError};
 
@@ -89,7 +93,7 @@ fn folder(mounted: &MountedPath, path: VirtualPath) -> StoragePath {
     StoragePath { storage, path }
 }
 
-fn storage_path(Location { mounted, path }: &Location) -> StoragePath {
+pub(crate) fn storage_path(Location { mounted, path }: &Location) -> StoragePath {
     folder(
         mounted,
         mounted.storage_path(path).unwrap_or_else(|| mounted.folder.clone()),
@@ -250,7 +254,7 @@ impl OpContext {
     }
 
     /// Starts a check for an operation on `locations`, if a quota concerns them and their storage needs one.
-    fn check_races(&self, locations: &[&Location]) -> Option<RaceCheck> {
+    pub(crate) fn check_races(&self, locations: &[&Location]) -> Option<RaceCheck> {
         let affected = locations
             .iter()
             .filter(|location| location.mounted.storage.spec.posix().is_none());
@@ -265,6 +269,19 @@ impl OpContext {
         let is_within = |(folder, label): (_, &QuotaLabel)| self.inner.quotas.used(folder).fits(label.limit.amount());
         let size = size.filter(|_| targets.iter().all(is_within));
         size.map_or(Amount::ZERO, Amount::file)
+    }
+
+    /// Returns the bytes that `charge` must hold to change a file of `base` bytes to one of `size` bytes, while `staged`
+    /// bytes of its new content are stored beside it.
+    fn staging_need(&self, charge: &Charge, base: u64, size: u64, staged: u64) -> Amount {
+        let growth = size.saturating_sub(base);
+        let replacing = staged.saturating_sub(growth).min(base);
+        let credit = if replacing > 0 {
+            charge.claim_credit(self.credit(charge.targets(), Some(replacing)).bytes)
+        } else {
+            0
+        };
+        Amount::bytes(growth.max(staged.saturating_sub(credit.unsigned_abs())))
     }
 
     /// Makes `charge` hold `total`, and records an event if a quota refuses that.

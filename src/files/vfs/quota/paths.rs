@@ -36,7 +36,7 @@ impl OpContext {
         }
     }
 
-    pub(super) async fn published_size(&self, location: &Location) -> Result<Option<u64>, VfsError> {
+    pub(crate) async fn published_size(&self, location: &Location) -> Result<Option<u64>, VfsError> {
         Ok(self.published(location).await?.as_ref().and_then(file_size))
     }
 
@@ -70,6 +70,7 @@ impl OpContext {
         let location = self.locate_for_quota(mounted).await?;
         let (targets, races) = (self.quota_targets(&location), self.check_races(&[&location]));
         let size = remove.await?;
+        self.count_orphans(size).await;
         if let Some(races) = races {
             races.finish();
         }
@@ -192,6 +193,7 @@ impl OpContext {
         let mut change = None;
         match &result {
             Ok(new) => {
+                self.count_orphans(new.replaced_size).await;
                 // Without attributes, an unfinished upload was renamed, and its old version was removed.
                 let replaced_in = if new.attributes.is_some() { &targets } else { &sources };
                 if new.replaced_size.is_some() {

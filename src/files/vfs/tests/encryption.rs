@@ -189,9 +189,23 @@ async fn every_manipulation_is_refused() {
         user.download("/b").await,
         Err(VfsError::Undecryptable(DecryptError::NotEncrypted))
     );
-    let scp = user.open("/b", &resuming()).await.unwrap();
-    write(&scp, 0, b"new").await;
-    scp.commit().await.unwrap();
+
+    // No write discards content that cannot be read, and the refusal does not wait for the close.
+    let mut damaged = good.clone();
+    damaged[2 * BLOCK_BYTES] ^= 1;
+    for stored in [&b"short and plain"[..], &damaged] {
+        fixture.write_file("b", stored);
+        for (options, offset) in [(resuming(), 0), (resuming(), 1), (appending(), 0)] {
+            let file = user.open("/b", &options).await.unwrap();
+            let written = file.write_at(offset, Bytes::from_static(b"new")).await;
+            assert!(matches!(written, Err(VfsError::Undecryptable(_))), "{options:?}");
+            assert!(file.commit().await.is_err());
+        }
+        let resized = user.vfs.set_attributes(&user.session, &path("/b"), &resize(99)).await;
+        assert!(matches!(resized, Err(VfsError::Undecryptable(_))));
+        assert!(fixture.read_file("b").unwrap() == stored);
+    }
+    user.upload("/b", b"new").await.unwrap();
     assert_eq!(user.download("/b").await.unwrap(), b"new");
 }
 
@@ -242,8 +256,8 @@ async fn scattered_writes_are_complete_and_never_resume_after_padding() {
     }
     assert!(user.download("/a").await.unwrap() == data);
     let file = user.start_upload("/sparse", b"x").await;
-    write(&file, 1 << 40, b"x").await;
-    assert!(matches!(file.commit().await, Err(VfsError::Limit(_))));
+    let far = file.write_at(1 << 40, Bytes::from_static(b"x")).await;
+    assert!(matches!(far, Err(VfsError::Limit(_))));
 }
 
 #[tokio::test]
@@ -269,9 +283,9 @@ async fn append_needs_and_grants_nothing_more_and_loses_no_other() {
             .is_err()
     );
     file.commit().await.unwrap();
-    assert!(matches!(other.commit().await, Err(VfsError::Busy(_))));
+    other.commit().await.unwrap();
     fixture.allow_links();
-    assert_eq!(user.download("/a").await.unwrap(), b"secret more");
+    assert_eq!(user.download("/a").await.unwrap(), b"secret more other");
 }
 
 #[tokio::test]
@@ -333,9 +347,9 @@ async fn renames_lose_neither_the_original_nor_a_change() {
     let file = user.open("/a", &appending()).await.unwrap();
     user.rename("/a", "/b", false).await.unwrap();
     write(&file, 0, b" new").await;
-    assert!(user.rename("/b", "/c", false).await.is_err());
+    user.rename("/b", "/c", false).await.unwrap();
     file.commit().await.unwrap();
-    assert_eq!(user.download("/b").await.unwrap(), b"old new");
+    assert_eq!(user.download("/c").await.unwrap(), b"old new");
 }
 
 #[tokio::test]
@@ -352,27 +366,19 @@ async fn truncating_within_a_hole_shortens_the_stored_file() {
 }
 
 #[tokio::test]
-async fn remaining_handle_gets_around_neither_a_scan_nor_a_permission() {
+async fn remaining_handle_needs_the_permission_for_a_published_file() {
     let (fixture, user) = set_up();
-    for name in ["/scanned", "/protected"] {
-        let first = user.start_upload(name, b"good").await;
-        let (editor, appender) = (
-            user.open(name, &resuming()).await.unwrap(),
-            user.open(name, &appending()).await.unwrap(),
-        );
-        if name == "/scanned" {
-            appender.inner().file.seal().await.unwrap();
-        }
-        first.commit().await.unwrap();
-        if name == "/protected" {
-            fixture.set_grants(vec![grant(
-                "/",
-                &[Operation::List, Operation::Write, Operation::Append],
-            )]);
-            write(&appender, 0, b"+").await;
-        }
-        assert!(editor.write_at(0, Bytes::from_static(b"evil")).await.is_err(), "{name}");
-    }
+    let first = user.start_upload("/a", b"good").await;
+    let editor = user.open("/a", &resuming()).await.unwrap();
+    let appender = user.open("/a", &appending()).await.unwrap();
+    first.commit().await.unwrap();
+    fixture.set_grants(vec![grant(
+        "/",
+        &[Operation::List, Operation::Write, Operation::Append],
+    )]);
+    write(&appender, 0, b"+").await;
+    let edit = editor.write_at(0, Bytes::from_static(b"evil")).await;
+    assert_eq!(edit, Err(VfsError::Denied(Operation::Overwrite)));
 }
 
 #[tokio::test]

@@ -170,9 +170,13 @@ impl Fixture {
     }
 
     pub(super) fn node_with_hooks(&self, hooks: VfsHooks) -> Vfs {
+        self.numbered_node(1, hooks)
+    }
+
+    pub(super) fn numbered_node(&self, id: u64, hooks: VfsHooks) -> Vfs {
         let view = self.view.clone();
         let source = Arc::new(move || view.lock().clone());
-        Vfs::new(source, self.clock.clone(), Journal::default(), 1, hooks)
+        Vfs::new(source, self.clock.clone(), Journal::default(), id, hooks)
     }
 
     /// Returns a node on which `point` fails with `errno`.

@@ -7,6 +7,7 @@ mod audit;
 mod case;
 mod conditions;
 mod disk;
+mod edits;
 mod encryption;
 mod external;
 mod file_events;

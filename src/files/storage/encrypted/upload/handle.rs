@@ -9,16 +9,14 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::Upload;
-use crate::encrypted::{stored_size, to_plain};
+use crate::encrypted::stored_size;
 use crate::file::not_writable;
 use crate::{
-    AttributeChange, Attributes, Caller, Chunk, Committed, File, FileState, Location, OpenResult, Precondition,
-    Request, StorageError,
+    AttributeChange, Attributes, Chunk, Committed, File, FileState, Location, OpenResult, Precondition, StorageError,
 };
 
 pub(super) struct Handle {
     upload: Arc<Upload>,
-    caller: Caller,
     info: OpenResult,
     appends: bool,
     /// Whether the handle counts among the writers of the upload.
@@ -27,12 +25,11 @@ pub(super) struct Handle {
 }
 
 impl Handle {
-    pub(super) fn open(upload: Arc<Upload>, request: &Request, info: OpenResult, appends: bool) -> Arc<dyn File> {
+    pub(super) fn open(upload: Arc<Upload>, info: OpenResult, appends: bool) -> Arc<dyn File> {
         let is_writer = info.granted.write().is_some();
         upload.writers.fetch_add(usize::from(is_writer), Ordering::SeqCst);
         Arc::new(Self {
             upload,
-            caller: request.caller.clone(),
             info,
             appends,
             is_writer: AtomicBool::new(is_writer),
@@ -53,10 +50,6 @@ impl Handle {
             .then_some(())
             .ok_or_else(not_writable)
     }
-
-    async fn file(&self) -> Result<Arc<dyn File>, StorageError> {
-        self.upload.content().await.file().ok_or(StorageError::NotFound)
-    }
 }
 
 impl Drop for Handle {
@@ -72,7 +65,7 @@ impl File for Handle {
     }
 
     fn current_location(&self) -> Option<Location> {
-        Some(self.upload.status.lock().location())
+        Some(self.upload.location())
     }
 
     fn state(&self) -> FileState {
@@ -81,6 +74,10 @@ impl File for Handle {
 
     async fn attributes(&self) -> Result<Attributes, StorageError> {
         self.upload.content().await.attributes().await
+    }
+
+    async fn orphaned_bytes(&self) -> u64 {
+        self.upload.file.orphaned_bytes().await
     }
 
     async fn read_at(&self, offset: u64, length: usize) -> Result<Chunk, StorageError> {
@@ -102,7 +99,7 @@ impl File for Handle {
 
     async fn set_attributes(&self, change: &AttributeChange) -> Result<(), StorageError> {
         self.check_writer()?;
-        self.upload.content().await.set_attributes(&self.caller, change).await
+        self.upload.content().await.set_attributes(change).await
     }
 
     async fn resume_at(&self, size: u64) -> Result<(), StorageError> {
@@ -111,16 +108,11 @@ impl File for Handle {
     }
 
     async fn expect_size(&self, size: u64) -> Result<(), StorageError> {
-        self.file().await?.expect_size(stored_size(size)).await
+        self.upload.file.expect_size(stored_size(size)).await
     }
 
     async fn sync(&self) -> Result<(), StorageError> {
-        let mut content = self.upload.content().await;
-        content.store_tail().await?;
-        match &content.staged {
-            Some(staged) => staged.file.sync().await,
-            None => Ok(()),
-        }
+        self.upload.content().await.sync().await
     }
 
     fn set_precondition(&self, precondition: Precondition) -> Result<(), StorageError> {
@@ -130,7 +122,7 @@ impl File for Handle {
 
     fn fail(&self, error: &StorageError) {
         if self.check_writer().is_ok() {
-            self.upload.status.lock().fail(error);
+            self.upload.fail(error);
         }
     }
 
@@ -138,36 +130,31 @@ impl File for Handle {
         self.info
             .granted
             .write()
-            .and_then(|_| self.upload.status.lock().failure())
+            .and_then(|_| self.upload.status.lock().failure(&*self.upload.file))
     }
 
     async fn properties(&self) -> Result<Bytes, StorageError> {
-        self.file().await?.properties().await
+        self.upload.file.properties().await
     }
 
     async fn set_properties(&self, value: Bytes) -> Result<(), StorageError> {
-        self.file().await?.set_properties(value).await
+        self.upload.file.set_properties(value).await
     }
 
     async fn seal(&self) -> Result<Option<Attributes>, StorageError> {
         if self.check_writer().is_err() {
             return Ok(None);
         }
-        let mut content = self.upload.content().await;
-        content.is_sealed = true;
-        match content.finish().await? {
-            Some(file) => Ok(file.seal().await?.map(to_plain)),
-            None => Ok(None),
-        }
+        self.upload.content().await.seal().await
     }
 
     async fn commit(&self) -> Result<Committed, StorageError> {
         let mut content = self.upload.content().await;
-        let Some(is_last) = self.leave() else {
+        if self.leave().is_none() {
             return Ok(Committed::InPlace(None));
-        };
+        }
         let precondition = self.precondition.lock().take();
-        let result = content.commit(precondition, is_last).await;
+        let result = content.commit(precondition).await;
         if result.is_err() {
             content
                 .release(self.info.location.mounted.storage.spec.keep_partial_uploads)
@@ -184,9 +171,11 @@ impl File for Handle {
 
     async fn update_resumable(&self, length: Option<u64>, unchecked_from: Option<u64>) -> Result<(), StorageError> {
         let mut content = self.upload.content().await;
-        let staged = content.staged.as_mut().ok_or(StorageError::NotFound)?;
-        let checkpoint = staged.set_checkpoint(unchecked_from.is_some()).await?;
-        staged.file.update_resumable(length.map(stored_size), checkpoint).await
+        let checkpoint = content.staged()?.set_checkpoint(unchecked_from.is_some()).await?;
+        self.upload
+            .file
+            .update_resumable(length.map(stored_size), checkpoint)
+            .await
     }
 
     async fn suspend(&self) -> Result<(u64, UnixMillis), StorageError> {

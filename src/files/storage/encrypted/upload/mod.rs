@@ -11,21 +11,18 @@ use std::time::Duration;
 use argosy_util::task::spawn;
 use parking_lot::Mutex;
 
-use self::content::{Content, Original};
+use self::content::Content;
 use self::handle::Handle;
 use super::policy::{Access, StoredPolicy};
 use super::staged::{StagedFile, intact_size};
-use super::{EncryptedBackend, plain_size, to_plain_error};
-use crate::limits::UPLOAD_DESCRIPTORS;
+use super::{EncryptedBackend, plain_size};
 use crate::{
-    AttributeChange, ClientId, File, FileState, Location, MountedPath, OpenOptions, OpenResult, Request, StorageError,
+    AttributeChange, ClientId, ExistingFile, File, FileState, Location, MountedPath, OpenOptions, OpenResult, Request,
+    StorageError,
 };
 
 /// Interval at which an upload stores its tail. Others see an idle upload only much later, so its size is final by then.
 const TAIL_INTERVAL: Duration = Duration::from_secs(1);
-
-/// How long a rename waits for a changed file to be closed. sshfs closes it shortly after the program has.
-const RENAME_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The files that each client of a node has open for writing on encrypted storages.
 #[derive(Default)]
@@ -34,6 +31,8 @@ pub struct OpenUploads(Mutex<HashMap<ClientId, Vec<Weak<Upload>>>>);
 /// A file that is open for writing. All handles that its client has on it share this.
 pub(super) struct Upload {
     content: tokio::sync::Mutex<Content>,
+    /// The upload on the storage below.
+    file: Arc<dyn File>,
     status: Arc<Mutex<Status>>,
     info: OpenResult,
     writers: AtomicUsize,
@@ -44,29 +43,23 @@ pub(super) struct Upload {
 struct Status {
     size: u64,
     state: FileState,
-    /// Whether it has content that its client has not written.
-    has_original: bool,
     failure: Option<StorageError>,
     location: Location,
-    staged: Option<Arc<dyn File>>,
     is_removed: bool,
 }
 
 impl Status {
-    fn location(&self) -> Location {
-        self.staged
-            .as_ref()
-            .and_then(|file| file.current_location())
-            .unwrap_or_else(|| self.location.clone())
+    fn location(&self, file: &dyn File) -> Location {
+        file.current_location().unwrap_or_else(|| self.location.clone())
     }
 
-    fn failure(&self) -> Option<StorageError> {
-        self.failure.clone().or_else(|| self.staged.as_ref()?.failure())
+    fn failure(&self, file: &dyn File) -> Option<StorageError> {
+        self.failure.clone().or_else(|| file.failure())
     }
 
-    fn fail(&mut self, error: &StorageError) {
+    fn fail(&mut self, file: &dyn File, error: &StorageError) {
         self.failure.get_or_insert_with(|| error.clone());
-        self.staged.iter().for_each(|file| file.fail(error));
+        file.fail(error);
     }
 }
 
@@ -87,45 +80,37 @@ impl Upload {
         tokio::task::unconstrained(self.content.lock()).await
     }
 
-    /// Returns the size that its client sees, once it has changed something.
-    pub(super) fn size(&self) -> Option<u64> {
-        let status = self.status.lock();
-        status.staged.as_ref().map(|_| status.size)
+    /// Returns the size that its client sees.
+    pub(super) fn size(&self) -> u64 {
+        self.status.lock().size
+    }
+
+    fn location(&self) -> Location {
+        self.status.lock().location(&*self.file)
+    }
+
+    fn fail(&self, error: &StorageError) {
+        self.status.lock().fail(&*self.file, error);
     }
 
     /// Records that the name no longer leads to the upload.
     pub(super) fn mark_removed(&self) {
-        let mut status = self.status.lock();
-        status.is_removed = true;
-        if status.staged.is_some() {
-            status.fail(&StorageError::NotFound);
-        }
+        self.status.lock().is_removed = true;
+        self.fail(&StorageError::NotFound);
     }
 
-    /// Fails if the file has changes in a copy, which a rename would leave behind.
-    pub(super) async fn check_renamable(&self) -> Result<(), StorageError> {
-        let closing = async {
-            while self.content().await.has_copy() {
-                tokio::time::sleep(RENAME_TIMEOUT / 100).await;
-            }
-        };
-        tokio::time::timeout(RENAME_TIMEOUT, closing)
-            .await
-            .map_err(|_| StorageError::unsupported("renaming a changed file before it is closed"))
-    }
-
-    pub(super) async fn follow_rename(&self, to: &Location) {
-        self.content().await.move_to(to.clone());
+    pub(super) fn follow_rename(&self, to: &Location) {
+        self.status.lock().location = to.clone();
     }
 
     /// Changes attributes by path.
     pub(super) async fn set_attributes(&self, request: &Request, change: &AttributeChange) -> Result<(), StorageError> {
-        let location = self.status.lock().location();
+        let location = self.location();
         request.caller.authorize_publish(&reach(request, location)?)?;
         change
             .size
             .map_or(Ok(()), |size| request.caller.policy.check_upload_size(size))?;
-        self.content().await.set_attributes(&request.caller, change).await
+        self.content().await.set_attributes(change).await
     }
 }
 
@@ -144,7 +129,7 @@ impl Drop for Upload {
 }
 
 impl EncryptedBackend {
-    /// Returns the files that the caller's client has open for writing, oldest first, by their paths on the storage.
+    /// Returns the unpublished uploads of the caller's client, by their paths on the storage.
     pub(super) fn own_uploads(&self, request: &Request) -> HashMap<Vec<u8>, Arc<Upload>> {
         let all = request
             .caller
@@ -158,8 +143,9 @@ impl EncryptedBackend {
             .filter(|upload| upload.writers.load(Ordering::SeqCst) > 0)
         {
             let status = upload.status.lock();
-            let Location { mounted, path } = status.location();
-            if !status.is_removed && mounted.storage.name == request.mounted.storage.name {
+            let Location { mounted, path } = status.location(&*upload.file);
+            let is_visible = !status.is_removed && status.state == FileState::Staged;
+            if is_visible && mounted.storage.name == request.mounted.storage.name {
                 uploads.extend([mounted.rel(), MountedPath { path, ..mounted }.rel()].map(|rel| (rel, upload.clone())));
             }
         }
@@ -179,32 +165,25 @@ impl EncryptedBackend {
         let Some(upload) = (!options.starts_new_file()).then(|| self.own_upload(request)).flatten() else {
             return Ok(None);
         };
-        let status = upload.status.lock();
-        if status.staged.is_none() && !options.write || status.failure().is_some() {
+        if upload.status.lock().failure(&*upload.file).is_some() {
             return Ok(None);
         }
-        let location = reach(request, status.location())?;
+        let location = reach(request, upload.location())?;
         if location.path != request.mounted.path {
             request.caller.authorize_lookup(options.operation(), &location.path)?;
         }
         if options.write {
             request.caller.check_not_mount(&location, StorageError::IsFolder)?;
         }
-        let granted = if status.has_original {
-            request.caller.authorize_open(&location, options, true)?
-        } else {
-            request.caller.authorize_reopen(&location, options, false)?
-        };
+        let granted = request.caller.authorize_reopen(&location, options, false)?;
         let info = OpenResult {
             location,
             granted,
-            attributes: None,
-            resumed_size: status.size,
+            resumed_size: upload.size(),
             extra_descriptors: 0,
             ..upload.info.clone()
         };
-        drop(status);
-        Ok(Some(Handle::open(upload, request, info, options.append)))
+        Ok(Some(Handle::open(upload, info, options.append)))
     }
 
     pub(super) async fn open_upload(
@@ -216,8 +195,8 @@ impl EncryptedBackend {
         let plain = self.find_plain(request).await?;
         let appends = options.append && !options.starts_new_file();
         let (stored, policy) = StoredPolicy::apply(request, if appends { Access::Append } else { Access::Same });
-        // A file system would copy an inspected original, which this handle never changes.
-        let inspect = options.inspect && request.mounted.storage.spec.posix().is_none();
+        // This keeps a file system from preparing to change a published file.
+        let inspect = options.inspect || self.inner.capabilities().edits_in_place;
         let file = self
             .inner
             .open(
@@ -232,31 +211,28 @@ impl EncryptedBackend {
         *policy.access.lock() = Access::Same;
         let mut info = file.open_result().clone();
         info.existing_size = info.existing_size.map(|size| plain.size(size));
-        let mut content = Content::new(self, request, &info, options.inspect);
+        if let Some(stored) = info.attributes.take() {
+            file.release(false).await;
+            info.granted = request.caller.authorize_open(&info.location, options, true)?;
+            info.attributes = Some(plain.attributes(stored));
+            if let Some(hidden) = &mut info.hidden_upload {
+                hidden.size = plain_size(hidden.size);
+            }
+            return Ok(Arc::new(ExistingFile(info)));
+        }
         let is_hashed = request.caller.policy.hashes_uploads();
         let start = async {
-            if let Some(stored) = info.attributes.take() {
-                info.granted = request.caller.authorize_open(&info.location, options, true)?;
-                info.extra_descriptors += UPLOAD_DESCRIPTORS + 2;
-                let size = info.attributes.insert(plain.attributes(stored.clone())).size;
-                if appends && size > 0 {
-                    file.resume_at(stored.size).await.map_err(to_plain_error)?;
-                }
-                content.start_with_original(Original::new(stored, size, Some(file.clone())));
-            } else if info.id.is_some()
-                && self.own_uploads(request).values().any(|upload| {
-                    upload
-                        .status
-                        .lock()
-                        .staged
-                        .as_ref()
-                        .is_some_and(|file| file.open_result().id == info.id)
-                })
+            if info.id.is_some()
+                && self
+                    .own_uploads(request)
+                    .values()
+                    .any(|upload| upload.info.id == info.id)
             {
                 return Err(StorageError::Busy(
                     "the file is still open through another handle".to_owned(),
                 ));
-            } else if info.resumed_size > 0 {
+            }
+            if info.resumed_size > 0 {
                 let stored = intact_size(info.resumed_size);
                 let staged = StagedFile::resume(self, file.clone(), stored, is_hashed).await?;
                 // A stat has reported the larger size, and the client may append without naming an offset.
@@ -266,17 +242,17 @@ impl EncryptedBackend {
                     ));
                 }
                 info.resumed_size = staged.length();
-                content.start_with(staged);
-            } else {
-                content.start_with(StagedFile::new(file.clone(), cipher, is_hashed));
+                return Ok(staged);
             }
-            Ok(())
+            Ok(StagedFile::new(file.clone(), cipher, is_hashed))
         };
-        if let Err(error) = start.await {
-            file.release(!matches!(error, StorageError::Unsupported(_))).await;
-            return Err(error);
+        match start.await {
+            Ok(staged) => Ok(self.register(request, staged, info, options.append)),
+            Err(error) => {
+                file.release(!matches!(error, StorageError::Unsupported(_))).await;
+                Err(error)
+            }
         }
-        Ok(self.register(request, content, info, options.append))
     }
 
     /// Wraps a resumable upload that has been locked at `stored` bytes.
@@ -297,13 +273,14 @@ impl EncryptedBackend {
             _ => StagedFile::resume(self, file, stored, is_hashed).await?,
         };
         (info.existing_size, info.resumed_size) = (info.existing_size.map(plain_size), staged.length());
-        let mut content = Content::new(self, &request, &info, true);
-        content.start_with(staged);
-        Ok(self.register(&request, content, info, false))
+        Ok(self.register(&request, staged, info, false))
     }
 
-    fn register(&self, request: &Request, content: Content, info: OpenResult, appends: bool) -> Arc<dyn File> {
+    fn register(&self, request: &Request, staged: StagedFile, info: OpenResult, appends: bool) -> Arc<dyn File> {
+        let file = staged.file.clone();
+        let content = Content::new(self, request, &info, staged);
         let upload = Arc::new(Upload {
+            file,
             status: content.status.clone(),
             content: tokio::sync::Mutex::new(content),
             info: info.clone(),
@@ -322,6 +299,6 @@ impl EncryptedBackend {
                 let _ = upload.content().await.store_tail().await;
             }
         });
-        Handle::open(upload, request, info, appends)
+        Handle::open(upload, info, appends)
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! The task also runs while no call is pending, so a stalled client cannot keep memory from other uploads.
 
+use std::any::Any;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -20,6 +21,7 @@ use super::writer::{Status, Writer};
 use crate::file::not_writable;
 use crate::limits::MAX_QUEUED_WRITES;
 use crate::object::client::Client;
+use crate::object::download::Download;
 use crate::{
     AttributeChange, Attributes, Caller, Chunk, Committed, File, FileState, OpenResult, Precondition, StorageError,
 };
@@ -172,12 +174,7 @@ impl File for UploadFile {
 
     async fn attributes(&self) -> Result<Attributes, StorageError> {
         self.upload.run(|_| Box::pin(async { Ok(()) })).await?;
-        let original = self
-            .info
-            .attributes
-            .clone()
-            .filter(|_| self.state() == FileState::Untouched);
-        Ok(original.unwrap_or_else(|| self.upload.attributes()))
+        Ok(self.upload.attributes())
     }
 
     async fn read_at(&self, offset: u64, length: usize) -> Result<Chunk, StorageError> {
@@ -193,6 +190,26 @@ impl File for UploadFile {
             .run(move |writer| Box::pin(writer.write(offset, appends, data)))
             .await;
         result.inspect_err(|error| self.fail(error))
+    }
+
+    async fn copy_from(
+        &self,
+        source: &dyn File,
+        source_offset: u64,
+        offset: u64,
+        length: u64,
+    ) -> Result<Option<u64>, StorageError> {
+        let source = (source as &dyn Any).downcast_ref::<Download>();
+        let Some(source) = source.filter(|source| source.reader.uses(&self.upload.client)) else {
+            return Ok(None);
+        };
+        if source_offset != 0 || offset != 0 || self.appends {
+            return Ok(None);
+        }
+        let object = source.reader.object().clone();
+        self.upload
+            .run(move |writer| Box::pin(writer.copy_start(object, length)))
+            .await
     }
 
     async fn set_attributes(&self, change: &AttributeChange) -> Result<(), StorageError> {

@@ -46,8 +46,8 @@ use super::tree::{Node, parent};
 use crate::backend::{Unfinished, excess_uploads};
 use crate::limits::{MAX_ATTEMPTS, MAX_STAGED_FILES};
 use crate::{
-    AttributeChange, Attributes, Caller, Entry, Environment, File, FileState, Granted, Location, OpenOptions,
-    OpenResult, Request, Rewrite, StorageError,
+    AttributeChange, Attributes, Caller, Entry, Environment, ExistingFile, File, FileState, Granted, HiddenUpload,
+    Location, OpenOptions, OpenResult, Request, StorageError,
 };
 
 /// The folder in the staging folder that holds the records.
@@ -111,6 +111,9 @@ impl Uploads {
                 return Err(StorageError::Exists);
             }
             let granted = caller.authorize_open(&location, options, existing.is_some())?;
+            if is_exclusive {
+                self.client.check_conditions_available().await?;
+            }
             let (file, mode) = match (&existing, records.last()) {
                 (Some(original), _) if !options.truncate => {
                     let now = self.environment.clock.now();
@@ -119,15 +122,14 @@ impl Uploads {
                         .map(|file| &file.record)
                         .filter(|record| record.is_interrupted(now));
                     let hidden = hidden.rfind(|record| record.replaces.as_ref() == Some(&original.etag));
-                    let hidden = hidden.map(|record| record.stored.length());
-                    if let Some(length) = hidden.filter(|_| options.append && original.size > 0) {
-                        return Err(StorageError::Interrupted(length));
-                    }
-                    let original = original.clone();
-                    (
-                        self.new_record(request, &key, existing.as_ref())?,
-                        Mode::Untouched { original, hidden },
-                    )
+                    let hidden_upload = hidden.map(|record| HiddenUpload {
+                        size: record.stored.length(),
+                        only_at: None,
+                    });
+                    return Ok(Arc::new(ExistingFile(OpenResult {
+                        hidden_upload,
+                        ..OpenResult::new(location, granted, Some(original.attributes()))
+                    })));
                 }
                 (None, Some(file)) => match self.take_over(file.clone()).await {
                     Err(StorageError::TakenOver) => continue,
@@ -370,13 +372,11 @@ impl Uploads {
         existing: Option<ObjectVersion>,
     ) -> (Arc<Upload>, OpenResult) {
         let (clock, caller) = (self.environment.clock.clone(), request.caller.clone());
-        let original = existing.clone().filter(|_| matches!(mode, Mode::Untouched { .. }));
-        let attributes = original.as_ref().map(ObjectVersion::attributes);
         let info = OpenResult {
             existing_size: existing.map(|object| object.size),
             resumed_size: file.record.stored.length(),
             is_resumed: matches!(mode, Mode::Resumed),
-            ..OpenResult::new(request.mounted.clone().into(), granted, attributes)
+            ..OpenResult::new(request.mounted.clone().into(), granted, None)
         };
         let status = Status {
             size: 0,
@@ -400,9 +400,9 @@ impl Uploads {
             caller,
             mode,
             is_exclusive: options.create && options.exclusive,
-            rewrite: Rewrite::new(original.as_ref().map(|original| original.size)),
+            end: 0,
             is_sealed: false,
-            reader: original.map(|original| self.reader(original)),
+            reader: None,
             outcome: None,
         };
         (Upload::start(writer), info)

@@ -31,7 +31,7 @@ const MAX_SENDING_BYTES: u64 = 32 * MIB as u64;
 const REORDER_STEP_BYTES: usize = MIB;
 /// Part indexes that each save of the record reserves. After a crash they remain unused.
 const RESERVED_PARTS: usize = 32;
-/// Size of the parts in which S3 copies a file that is appended to.
+/// Size of the parts in which S3 copies a file that is edited.
 const COPIED_PART_BYTES: u64 = 256 * MIB as u64;
 /// How long an upload keeps its buffer while it or another one waits for memory.
 const MEMORY_TIME_SLICE: Duration = Duration::from_secs(2);
@@ -113,6 +113,12 @@ impl PartStream {
         self.early_bytes() > 0
     }
 
+    /// Returns the offset of the first data after a gap.
+    pub(super) fn gap_end(&self) -> Option<u64> {
+        let unloaded = self.unloaded.iter().flatten().map(|(offset, _)| *offset);
+        unloaded.chain(self.buffer.early.first_offset()).min()
+    }
+
     /// Returns whether the file is too large for a single request.
     pub(super) fn has_parts(&self) -> bool {
         self.buffer.start() > 0
@@ -147,12 +153,14 @@ impl PartStream {
         Ok(())
     }
 
-    /// Starts an empty upload with as much of `source` as the service can copy. Returns that length.
-    pub(super) async fn copy_from(&mut self, source: &ObjectVersion) -> Result<u64, StorageError> {
+    /// Starts an empty upload with as much of the first `length` bytes of `source` as the service can copy. Returns the
+    /// number of bytes copied.
+    pub(super) async fn copy_from(&mut self, source: &ObjectVersion, length: u64) -> Result<u64, StorageError> {
+        let end = length.min(source.size);
         while let Provider::S3 { .. } = self.client.provider
-            && source.size - self.length() >= self.part_size()? as u64
+            && end - self.length() >= self.part_size()? as u64
         {
-            let range = (self.length(), COPIED_PART_BYTES.min(source.size - self.length()));
+            let range = (self.length(), COPIED_PART_BYTES.min(end - self.length()));
             let (upload, index) = self.next_part(range.1).await?;
             let (client, source) = (self.client.clone(), source.clone());
             let copy = async move { client.copy_part(&upload, index, &source, range).await };

@@ -1,29 +1,22 @@
-//! Decides what the writes to an open file mean, and publishes the result.
+//! Writes an upload, and publishes it.
 
 use std::sync::Arc;
 
-use argosy_model::catalog::Operation;
 use argosy_model::clock::UnixMillis;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
 use super::Uploads;
-use super::buffer::{MIB, OrderError};
+use super::buffer::OrderError;
 use super::requests::Current;
 use super::stream::{PartStream, data_error};
 use crate::encrypted::HEADER_BYTES;
-use crate::limits::MAX_ATTEMPTS;
-use crate::object::client::{ObjectError, ObjectVersion, Provider};
+use crate::limits::{FILL_BYTES, MAX_ATTEMPTS};
+use crate::object::client::{ObjectError, ObjectVersion};
 use crate::object::download::Reader;
 use crate::object::limits::BRIEF_RETRY_TIMEOUT;
 use crate::object::request::{Condition, RawRequest};
-use crate::{
-    Caller, Chunk, Committed, FileState, Location, Observation, Precondition, Published, Rewrite, StagedContent,
-    StorageError,
-};
-
-/// Maximum size of a file that is appended to if the service cannot copy it into parts. It passes through the node.
-const MAX_REWRITTEN_BYTES: u64 = 1024 * MIB as u64;
+use crate::{Caller, Chunk, Committed, FileState, Location, Observation, Precondition, Published, StorageError};
 
 /// Where the data of an upload starts.
 pub(super) enum Mode {
@@ -31,14 +24,6 @@ pub(super) enum Mode {
     New,
     /// It continues an interrupted upload, and nothing has been written yet.
     Resumed,
-    /// The file was opened without truncation, and nothing has been written yet.
-    Untouched {
-        original: ObjectVersion,
-        /// The length of an interrupted upload that was to replace the file.
-        hidden: Option<u64>,
-    },
-    /// It started at the end of such a file, and begins with a copy of it.
-    Append(ObjectVersion),
 }
 
 /// What can be read about an upload without waiting for its writer.
@@ -61,9 +46,10 @@ pub(super) struct Writer {
     pub(super) mode: Mode,
     /// Whether the client has asked not to replace a file.
     pub(super) is_exclusive: bool,
-    pub(super) rewrite: Rewrite,
+    /// The end of the furthest write, or the size that the client has set since.
+    pub(super) end: u64,
     pub(super) is_sealed: bool,
-    /// Reads the original file, or the assembled upload.
+    /// Reads the assembled upload.
     pub(super) reader: Option<Reader>,
     /// Set once the upload has been published (`true`) or released.
     pub(super) outcome: Option<bool>,
@@ -71,10 +57,7 @@ pub(super) struct Writer {
 
 impl Writer {
     pub(super) fn size(&self) -> u64 {
-        match &self.mode {
-            Mode::Untouched { original, .. } => original.size,
-            _ => self.stream.length(),
-        }
+        self.stream.length().max(self.end)
     }
 
     /// Brings the status up to date.
@@ -82,7 +65,7 @@ impl Writer {
         let mut status = self.status.lock();
         status.state = match self.outcome {
             Some(true) => FileState::Published,
-            _ => self.rewrite.state(),
+            _ => FileState::Staged,
         };
         if self.outcome.is_none() && status.size != self.size() {
             (status.size, status.modified) = (self.size(), self.stream.now());
@@ -151,115 +134,77 @@ impl Writer {
             if offset.is_none() {
                 self.caller.policy.check_upload_size(self.size() + data.len() as u64)?;
             }
-            self.choose_mode(offset).await?;
-            self.authorize_change(offset.unwrap_or(self.size()))?;
+            if let Mode::Resumed = self.mode {
+                self.start_resumed(offset.unwrap_or(self.size())).await?;
+            }
             if offset == Some(0) && self.location.mounted.storage.spec.encryption.enabled {
                 self.stream.file.record.header = data[..data.len().min(HEADER_BYTES)].to_vec();
             }
-            let written = self.stream.write(offset.unwrap_or(self.size()), &data).await;
-            self.rewrite.record_write(self.size());
-            written
-        };
-        let result = result.await;
-        self.require(result)
-    }
-
-    /// Fails if a first write at `offset` is impossible in a file that was not truncated.
-    fn check_start(&self, offset: u64) -> Result<(), StorageError> {
-        match &self.mode {
-            _ if offset == 0 => Ok(()),
-            Mode::Untouched {
-                hidden: Some(length), ..
-            } => Err(StorageError::Interrupted(*length)),
-            Mode::Untouched { original, .. } if offset < original.size => Err(no_edits()),
-            _ => Ok(self.stream.check_offset(offset)?),
-        }
-    }
-
-    /// Authorizes changing the data from `offset` on. `Append` alone must not change the copy of the original file.
-    fn authorize_change(&self, offset: u64) -> Result<(), StorageError> {
-        match &self.mode {
-            Mode::Append(original) if offset < original.size => {
-                self.caller.authorize(Operation::Overwrite, &self.location)
-            }
-            _ => Ok(()),
-        }
-    }
-
-    async fn choose_mode(&mut self, offset: Option<u64>) -> Result<(), StorageError> {
-        self.check_start(offset.unwrap_or(self.size()))?;
-        match &self.mode {
-            Mode::Resumed => {
-                self.mode = Mode::New;
-                // As `scp` does, the client sends the whole file again.
-                if offset == Some(0) {
-                    self.stream.truncate(0).await?;
-                }
-            }
-            Mode::Untouched { .. } if offset == Some(0) => (self.mode, self.reader) = (Mode::New, None),
-            Mode::Untouched { original, .. } => self.start_append(original.clone()).await?,
-            _ => {}
-        }
-        Ok(())
-    }
-
-    async fn start_append(&mut self, original: ObjectVersion) -> Result<(), StorageError> {
-        if original.size > MAX_REWRITTEN_BYTES && !matches!(self.uploads.client.provider, Provider::S3 { .. }) {
-            return Err(StorageError::unsupported("appending to a file of more than 1 GiB"));
-        }
-        (self.mode, self.reader) = (Mode::Append(original.clone()), None);
-        self.rewrite.record_copy();
-        // The file stays as it is if the append is interrupted, so the client can simply repeat it.
-        self.stream.file.record.is_kept = false;
-        self.stream.copy_from(&original).await?;
-        let reader = self.uploads.reader(original.clone());
-        while self.size() < original.size {
-            self.caller.policy.check_active()?;
-            let chunk = reader.read_at(self.size(), MIB / 4).await?;
-            self.stream.write(self.size(), chunk.as_ref()).await?;
-            self.stream.tick().await?;
-        }
-        Ok(())
-    }
-
-    pub(super) async fn set_size(&mut self, size: u64) -> Result<(), StorageError> {
-        self.check_open()?;
-        let result = async {
-            match self.mode {
-                Mode::Untouched { .. } if size == 0 => {
-                    self.check_changeable()?;
-                    (self.mode, self.reader) = (Mode::New, None);
-                }
-                Mode::Untouched { .. } => {}
-                _ if size >= self.size() && !self.stream.has_gap() => {}
-                _ => {
-                    self.check_changeable()?;
-                    self.authorize_change(size)?;
-                    self.stream.truncate(size).await?;
-                }
-            }
-            self.rewrite.record_size(size, self.stream.length());
+            let offset = offset.unwrap_or(self.size());
+            self.stream.write(offset, &data).await?;
+            self.end = self.end.max(offset + data.len() as u64);
             Ok(())
         };
         let result = result.await;
         self.require(result)
     }
 
+    /// Prepares the first write to an interrupted upload.
+    async fn start_resumed(&mut self, offset: u64) -> Result<(), StorageError> {
+        // As `scp` does, the client sends the whole file again.
+        if offset == 0 {
+            self.truncate(0).await?;
+        }
+        self.stream.check_offset(offset)?;
+        if offset > self.size() {
+            return Err(OrderError::Gap(self.size()).into());
+        }
+        self.mode = Mode::New;
+        Ok(())
+    }
+
+    /// Starts an empty upload with up to `length` bytes of `source`. See [`File::copy_from`](crate::File::copy_from).
+    pub(super) async fn copy_start(&mut self, source: ObjectVersion, length: u64) -> Result<Option<u64>, StorageError> {
+        self.check_changeable()?;
+        if self.size() > 0 {
+            return Ok(None);
+        }
+        let result = self.stream.copy_from(&source, length).await;
+        self.require(result).map(|copied| (copied > 0).then_some(copied))
+    }
+
+    async fn truncate(&mut self, size: u64) -> Result<(), StorageError> {
+        self.stream.truncate(size).await?;
+        self.end = size;
+        Ok(())
+    }
+
+    pub(super) async fn set_size(&mut self, size: u64) -> Result<(), StorageError> {
+        self.check_open()?;
+        if size == self.size() {
+            return Ok(());
+        }
+        self.check_changeable()?;
+        if size > self.size() {
+            StorageError::check_holes(size - self.stream.length())?;
+            self.end = size;
+            return Ok(());
+        }
+        let result = self.truncate(size).await;
+        self.require(result)
+    }
+
     pub(super) async fn resume_at(&mut self, size: u64) -> Result<(), StorageError> {
         self.check_open()?;
-        match self.mode {
-            Mode::Untouched { .. } => self.check_start(size),
-            _ if size == self.size() && !self.stream.has_gap() => Ok(()),
-            _ => {
-                self.check_changeable()?;
-                self.authorize_change(size)?;
-                let result = self.stream.truncate(size).await;
-                // A wrong offset leaves the upload as it is.
-                match &result {
-                    Err(error) if error.is_storage_failure() => self.require(result),
-                    _ => result,
-                }
-            }
+        if size == self.size() && !self.stream.has_gap() {
+            return Ok(());
+        }
+        self.check_changeable()?;
+        let result = self.truncate(size).await;
+        // A wrong offset leaves the upload as it is.
+        match &result {
+            Err(error) if error.is_storage_failure() => self.require(result),
+            _ => result,
         }
     }
 
@@ -268,12 +213,15 @@ impl Writer {
         if let Some(reader) = &self.reader {
             return reader.read_at(offset, length).await;
         }
+        let stored = || StorageError::unsupported("reading a large or sparse upload before it is closed");
+        if offset.saturating_add(length as u64).min(self.size()) > self.stream.length() {
+            return Err(stored());
+        }
         let (start, tail) = if offset == 0 && length == self.stream.record().header.len() {
             (0, &*self.stream.record().header)
         } else {
             self.stream.tail().await?
         };
-        let stored = || StorageError::unsupported("reading a large upload before it is closed");
         let skipped = offset.checked_sub(start).ok_or_else(stored)?;
         let data = &tail[skipped.min(tail.len() as u64) as usize..];
         let data = &data[..length.min(data.len())];
@@ -284,7 +232,7 @@ impl Writer {
 
     pub(super) async fn sync(&mut self) -> Result<(), StorageError> {
         let failure = self.status.lock().failure.clone();
-        if self.outcome.is_some() || matches!(self.mode, Mode::Untouched { .. }) || !self.stream.record().is_kept {
+        if self.outcome.is_some() || !self.stream.record().is_kept {
             return failure.map_or(Ok(()), Err);
         }
         self.check_open()?;
@@ -310,17 +258,29 @@ impl Writer {
         Ok(())
     }
 
-    /// Ends all changes, and assembles a large upload if it is staged. Returns whether there is anything to publish.
-    async fn finish(&mut self) -> Result<bool, StorageError> {
+    /// Writes zeros where the client has written nothing.
+    async fn fill_holes(&mut self) -> Result<(), StorageError> {
+        while self.stream.length() < self.end {
+            self.caller.policy.check_active()?;
+            let start = self.stream.length();
+            let length = FILL_BYTES.min(self.stream.gap_end().unwrap_or(self.end) - start);
+            if length == 0 {
+                return Err(OrderError::Gap(start).into());
+            }
+            self.stream.write(start, &vec![0; length as usize]).await?;
+            self.stream.tick().await?;
+        }
+        Ok(())
+    }
+
+    /// Ends all changes, and assembles a large upload if it is staged.
+    async fn finish(&mut self) -> Result<(), StorageError> {
         self.check_open()?;
         let was_sealed = std::mem::replace(&mut self.is_sealed, true);
+        self.fill_holes().await?;
         let size = self.size();
-        match self.rewrite.content(self.stream.length(), self.stream.has_gap()) {
-            StagedContent::Unchanged => return Ok(false),
-            StagedContent::Edit => return Err(no_edits()),
-            StagedContent::Incomplete => return Err(OrderError::Gap(size).into()),
-            StagedContent::Complete if was_sealed || !self.stream.has_parts() => return Ok(true),
-            StagedContent::Complete => {}
+        if was_sealed || !self.stream.has_parts() {
+            return Ok(());
         }
         self.stream.close().await?;
         let (client, record) = (&self.uploads.client, self.stream.record());
@@ -346,51 +306,42 @@ impl Writer {
                     .reader(staged.ok_or_else(|| data_error(ObjectError::NotFound))?),
             );
         }
-        Ok(true)
+        Ok(())
     }
 
-    /// Like [`finish`](Self::finish), for a caller that reads the upload afterwards.
+    /// Like [`finish`](Self::finish), for a caller that reads the upload afterwards. Returns whether it is unpublished.
     pub(super) async fn seal(&mut self) -> Result<bool, StorageError> {
         if self.outcome == Some(true) && self.status.lock().failure.is_none() {
             return Ok(false);
         }
         let result = match self.finish().await {
-            Ok(true) if self.stream.has_parts() && self.reader.is_none() => Err(unsupported(
+            Ok(()) if self.stream.has_parts() && self.reader.is_none() => Err(unsupported(
                 "the upload was started before its folder had a scanner; upload the whole file again",
             )),
-            result => result,
+            result => result.map(|()| true),
         };
         self.require(result)
     }
 
-    /// Publishes the upload. If it fails or has nothing to publish, the caller must [`release`](Self::release) it.
+    /// Publishes the upload. If it fails, the caller must [`release`](Self::release) it.
     pub(super) async fn commit(&mut self, precondition: Option<Precondition>) -> Result<Committed, StorageError> {
         let status = self.status.lock().clone();
         if self.outcome == Some(true) {
             return status.failure.map_or(Ok(Committed::InPlace(None)), Err);
         }
         let result = async {
-            if !self.finish().await? {
-                return Ok(None);
-            }
+            self.finish().await?;
             if self.stream.has_parts() {
-                return self.publish(None, precondition).await.map(Some);
+                return self.publish(None, precondition).await;
             }
             self.stream.tail().await?;
             self.stream.check_not_taken_over().await?;
             let data = self.stream.take_tail();
             let published = self.publish(Some(&data), precondition).await;
-            published.map(Some).inspect_err(|_| self.stream.return_tail(data))
+            published.inspect_err(|_| self.stream.return_tail(data))
         };
         let result = result.await;
-        let Ok(Some(published)) = result else {
-            let result = self.require(result);
-            let original = match &self.mode {
-                Mode::Untouched { original, .. } => Some(original.attributes()),
-                _ => None,
-            };
-            return result.map(|_| Committed::InPlace(original));
-        };
+        let published = self.require(result)?;
         self.outcome = Some(true);
         let record = &mut self.stream.file.record;
         if record.is_closed && record.staged().is_none() {
@@ -421,13 +372,6 @@ impl Writer {
     fn authorize_publish(&self) -> Result<bool, StorageError> {
         let (caller, location) = (&self.caller, &self.location);
         caller.policy.check_upload_size(self.size())?;
-        if let Mode::Append(_) = self.mode
-            && caller.authorize(Operation::Append, location).is_ok()
-        {
-            return caller
-                .authorize_publish_copy(Operation::Append, location)
-                .map(|()| true);
-        }
         Ok(caller.authorize_publish(location)? && !self.is_exclusive)
     }
 
@@ -462,15 +406,10 @@ impl Writer {
             let is_accepted = precondition
                 .as_ref()
                 .is_none_or(|accepts| accepts(existing.map(ObjectVersion::attributes).as_ref()));
-            let is_append = matches!(self.mode, Mode::Append(_));
-            match &self.mode {
-                Mode::Append(original) if existing.is_none_or(|existing| existing.etag != original.etag) => {
-                    return Err(ObjectError::Precondition.into());
-                }
-                _ if !is_accepted || (existing.is_some() && !may_replace) => return Err(StorageError::Exists),
-                _ => {}
+            if !is_accepted || (existing.is_some() && !may_replace) {
+                return Err(StorageError::Exists);
             }
-            let is_unconditional = may_replace && precondition.is_none() && !is_append;
+            let is_unconditional = may_replace && precondition.is_none();
             let condition = match &current {
                 // That would need a commit where the cluster enforces conditions.
                 None if attempts == 0 && is_probably_free && !client.is_coordinated().await? => Condition::Absent,
@@ -537,7 +476,6 @@ impl Writer {
         let (record, failure) = (self.stream.record(), self.status.lock().failure.clone());
         let is_resumable = record.resumable.is_some();
         let is_retained = match (&self.mode, &failure) {
-            (Mode::Untouched { .. } | Mode::Append(_), _) => false,
             _ if !keep && !is_resumable => false,
             (_, None) => true,
             // The first write was at an impossible offset, and has changed nothing.
@@ -560,8 +498,4 @@ impl Writer {
 
 fn unsupported(message: &str) -> StorageError {
     StorageError::Unsupported(message.to_owned())
-}
-
-fn no_edits() -> StorageError {
-    StorageError::unsupported("changing part of a file; upload the whole file instead")
 }

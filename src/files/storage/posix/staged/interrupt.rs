@@ -37,7 +37,7 @@ impl StagedUpload {
         if !ours {
             return unregister(&state);
         }
-        let keep = keep && contiguous_len > 0 && state.base.is_none() || self.resumable.is_some();
+        let keep = keep && contiguous_len > 0 || self.resumable.is_some();
         let remove = || {
             rustix::fs::unlinkat(&self.folder, state.name.to_bytes(), AtFlags::empty())
                 .map_err(|errno| map_errno("removing the upload", errno))

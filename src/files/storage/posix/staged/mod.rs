@@ -32,7 +32,7 @@ pub(super) use rewrite::not_inspectable;
 use rustix::fs::{AtFlags, OFlags};
 use rustix::io::Errno;
 
-use self::rewrite::{CopyBase, OpenRewrite};
+use self::rewrite::OpenRewrite;
 use super::resolve::{OpContext, ResolvedPath};
 use super::sys::{self, MODE_MASK, Root, client_mode, fstat, map_errno, stat_at};
 use super::{Posix, PosixSettings};
@@ -101,8 +101,6 @@ pub(super) struct State {
     pub(super) replaced: Option<(u64, u64)>,
     /// Whether the content and the target are final, because they are being inspected.
     sealed: bool,
-    /// Set if the upload is a changed copy of the file at its target.
-    base: Option<CopyBase>,
     /// Size of the published file that the next commit supersedes.
     published_size: Option<u64>,
 }
@@ -273,7 +271,6 @@ impl StagedUpload {
                 rel: resolved.rel,
                 mode_set: false,
                 sealed: false,
-                base: None,
                 published_size: None,
                 reserved,
                 replaced: resolved.stat.map(|stat| stat.metadata.identity),
@@ -422,7 +419,15 @@ impl StagedUpload {
 
     /// Returns whether publishing depends on the file that it replaces, and must therefore lock it.
     pub(super) fn is_conditional(&self) -> bool {
-        self.precondition.get().is_some() || self.was_copied()
+        self.precondition.get().is_some()
+    }
+
+    /// Returns whether the upload is known to have failed without being published. Does not block.
+    pub(super) fn has_failed(&self) -> bool {
+        match self.try_stage() {
+            Some(Stage::Active) => self.error.lock().is_some(),
+            stage => matches!(stage, Some(Stage::Failed(_))),
+        }
     }
 
     /// Marks the upload as failed, so that it will not be published.
@@ -468,7 +473,6 @@ impl StagedUpload {
         context.posix.uploads.remove(self, &state);
         state.name = name;
         state.location = to.location;
-        state.base = None;
         state.rel = to.rel;
         state.replaced = to.stat.map(|stat| stat.metadata.identity);
         context.posix.uploads.insert(self, &state);

@@ -19,7 +19,7 @@ use crate::backend::{Unfinished, excess_uploads};
 use crate::limits::{MAX_ATTEMPTS, MAX_STAGED_FILES, UPLOAD_IDLE_MILLIS};
 use crate::posix::resolve::{OpContext, ResolvedPath};
 use crate::posix::sys::{self, Metadata, stat_uncached};
-use crate::{AttributeChange, MountedPath, StorageError, WrittenRanges};
+use crate::{AttributeChange, HiddenUpload, MountedPath, StorageError, WrittenRanges};
 
 /// A staged file's name and metadata.
 pub(crate) struct StagedFile {
@@ -149,33 +149,12 @@ pub(crate) fn visible_at(context: &OpContext, resolved: &ResolvedPath) -> Result
     Ok(files.into_iter().max_by_key(|staged| staged.metadata.ctime))
 }
 
-/// A partial upload that was to replace an existing file, which hides it.
-///
-/// A client that tries to resume that upload would write the end of the new file into the old one.
-#[derive(Clone, Copy)]
-pub(crate) struct HiddenPartial {
-    size: u64,
-    /// Set for a rewrite that is idle but was not released. It may be one of several connections that edit the file, so
-    /// only a write at this offset, which is the end of the file, counts as resuming.
-    only_at: Option<u64>,
-}
-
-impl HiddenPartial {
-    /// Fails if a handle whose first write is at `offset` may be resuming the upload.
-    pub(crate) fn check_first_write(self, offset: u64) -> Result<(), StorageError> {
-        if offset == 0 || self.only_at.is_some_and(|end| end != offset) {
-            return Ok(());
-        }
-        Err(StorageError::Interrupted(self.size))
-    }
-}
-
 /// Returns the partial upload of the account that `existing` hides, if any.
 pub(crate) fn hidden_by(
     context: &OpContext,
     resolved: &ResolvedPath,
     existing: &Metadata,
-) -> Result<Option<HiddenPartial>, StorageError> {
+) -> Result<Option<HiddenUpload>, StorageError> {
     let Some(folder) = staging_folder(&resolved.root, &context.caller.owner)? else {
         return Ok(None);
     };
@@ -186,7 +165,7 @@ pub(crate) fn hidden_by(
     let last = hidden
         .iter()
         .max_by_key(|staged| (!staged.name.rewrite, staged.last_write()));
-    Ok(last.map(|staged| HiddenPartial {
+    Ok(last.map(|staged| HiddenUpload {
         size: staged.metadata.attributes.size,
         only_at: staged.name.rewrite.then_some(existing.attributes.size),
     }))

@@ -28,7 +28,7 @@ impl StagedUpload {
         state.stage.check()?;
         let result = match state.stage {
             Stage::Published => {
-                authorize_publish(context, &state)?;
+                context.caller.authorize_publish(&state.location)?;
                 self.sync_file(context, &state).and_then(|()| self.attributes())
             }
             _ => self.publish(context, &mut state),
@@ -51,7 +51,7 @@ impl StagedUpload {
     }
 
     fn publish(&self, context: &OpContext, state: &mut State) -> Result<Attributes, StorageError> {
-        authorize_publish(context, state)?;
+        context.caller.authorize_publish(&state.location)?;
         let root = Root::open(
             &state.location.mounted.storage.settings().root,
             &context.posix.data_dirs,
@@ -91,7 +91,7 @@ impl StagedUpload {
             false => None,
         };
         // The fsync and the lock may have taken a long time. Permissions may have changed, and the target may be gone.
-        let may_replace = authorize_publish(context, state)?;
+        let may_replace = context.caller.authorize_publish(&state.location)?;
         let current = match own_reservation {
             true => stat_uncached(&folder, name).ok(),
             false => stat_at(&folder, name).ok(),
@@ -106,9 +106,6 @@ impl StagedUpload {
             return self.attributes();
         }
         self.check_precondition(state, &folder, name)?;
-        if let Some(base) = &state.base {
-            base.check_unchanged(stat_uncached(&folder, name).ok().as_ref())?;
-        }
         context.posix.faults.check(FaultPoint::Replace)?;
         let staged_name = state.name.to_bytes();
         let written = self.attributes()?;
@@ -226,13 +223,4 @@ fn is_own_reservation(state: &State, current: Option<&Metadata>) -> bool {
         (Some(current), Some(identity)) => current.identity == identity && current.attributes.size == 0,
         _ => false,
     }
-}
-
-/// Checks that the upload may still be published, and returns whether it may replace a file.
-fn authorize_publish(context: &OpContext, state: &State) -> Result<bool, StorageError> {
-    let (caller, location) = (&context.caller, &state.location);
-    let Some(base) = &state.base else {
-        return caller.authorize_publish(location);
-    };
-    caller.authorize_publish_copy(base.operation, location).map(|()| true)
 }

@@ -67,14 +67,6 @@ impl UploadRegistry {
         }
     }
 
-    /// Records that an upload's staged file was renamed.
-    pub(crate) fn rename_file(&self, storage: &Name, from: &StagedName, to: &StagedName) {
-        let mut indexes = self.lock();
-        if let Some(entry) = indexes.by_file.remove(&(storage.clone(), from.to_bytes())) {
-            indexes.by_file.insert((storage.clone(), to.to_bytes()), entry);
-        }
-    }
-
     /// Counts a handle, and returns whether its client has the file open through another one.
     pub(crate) fn add_handle(&self, file: HeldFile) -> bool {
         let mut indexes = self.lock();

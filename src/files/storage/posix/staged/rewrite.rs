@@ -8,73 +8,69 @@
 //!
 //! Writing past the original's end does not make a replacement. Other connections may be writing later ranges into the
 //! original, and a rename would discard their data.
-//!
-//! If the result must be inspected before anyone sees it, the original is never changed. Instead of an edit, the rewrite
-//! becomes a *copy*: the rest of the original is copied into the staged file, which then replaces the original unless
-//! that has changed in the meantime.
 
 use std::num::NonZeroU64;
 use std::os::fd::OwnedFd;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use argosy_model::catalog::Operation;
 use parking_lot::Mutex;
-use rustix::fs::{Advice, AtFlags};
+use rustix::fs::{Advice, AtFlags, OFlags};
 
 use super::takeover::Copier;
-use super::{Stage, StagedName, StagedUpload, State, Target, fstat, map_errno};
+use super::{Stage, StagedUpload, State, fstat, map_errno};
 use crate::limits::MAX_REWRITE_GAP_BYTES;
 use crate::posix::PosixSettings;
 use crate::posix::resolve::{OpContext, ResolvedPath};
-use crate::posix::sys::{self, FaultPoint, Metadata, check_reserve};
-use crate::{AttributeChange, Attributes, FileState, Observation, Rewrite, StorageError, WrittenRanges};
+use crate::posix::sys::{self, FaultPoint, Root, check_reserve};
+use crate::{AttributeChange, Attributes, FileState, FileType, Observation, Rewrite, StorageError};
 
 /// Additional state of an upload that started as a rewrite.
 pub(super) struct OpenRewrite {
     /// The existing file, open for writing.
-    original: OwnedFd,
-    size_at_open: u64,
-    /// Set if the original must not be changed in place, to the permission that the change needs.
-    inspected: Option<Operation>,
+    opened: OwnedFd,
+    /// The file that has replaced it while changes were deferred.
+    successor: OnceLock<OwnedFd>,
+    /// The size of the file when the client set another one.
+    size_before_resize: AtomicU64,
     progress: Mutex<Rewrite>,
     /// Set once the rewrite is known not to be a replacement.
-    kind: OnceLock<RewriteKind>,
+    is_edit: AtomicBool,
     /// The mode and the times that have not been applied to the original.
     deferred: Mutex<AttributeChange>,
 }
 
 impl OpenRewrite {
+    /// Returns the file that an edit changes.
+    fn original(&self) -> &OwnedFd {
+        self.successor.get().unwrap_or(&self.opened)
+    }
+
+    /// Switches to the file at the target if the original has been replaced. Its writes have been acknowledged, because
+    /// they could have been a replacement too.
+    fn follow_replacement(&self, context: &OpContext, state: &State) -> Result<(), StorageError> {
+        if read_attributes(self.original())?.links > 0 {
+            return Ok(());
+        }
+        let root = Root::open(
+            &state.location.mounted.storage.settings().root,
+            &context.posix.data_dirs,
+        )?;
+        let flags = OFlags::RDWR | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::NOCTTY;
+        let is_file = |found: Attributes| found.file_type == FileType::File && !found.is_reservation();
+        let file = root.open_at(&state.rel, flags, 0).ok();
+        let file = file.filter(|file| read_attributes(file).is_ok_and(is_file));
+        file.and_then(|file| self.successor.set(file).ok())
+            .ok_or_else(StorageError::deleted_while_open)
+    }
+
     /// Returns all attribute changes that have not been applied to the original.
     fn deferred_change(&self) -> AttributeChange {
         let size = self.progress.lock().declared_size();
         AttributeChange {
             size,
             ..self.deferred.lock().clone()
-        }
-    }
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum RewriteKind {
-    Edit,
-    Copy,
-}
-
-/// The version of the original from which a copy was made.
-pub(super) struct CopyBase {
-    version_tag: u64,
-    /// The permission that the change needs, although it is published by replacing the file.
-    pub(super) operation: Operation,
-}
-
-impl CopyBase {
-    /// Fails unless `current` is that version. Publishing the copy would otherwise undo another client's change.
-    pub(super) fn check_unchanged(&self, current: Option<&Metadata>) -> Result<(), StorageError> {
-        match current {
-            Some(current) if current.attributes.version_tag == self.version_tag => Ok(()),
-            _ => Err(StorageError::Busy(
-                "another client changed the file while it was open, so this change was not made; try again".to_owned(),
-            )),
         }
     }
 }
@@ -86,27 +82,26 @@ impl StagedUpload {
         resolved: ResolvedPath,
         original: OwnedFd,
         attributes: &Attributes,
-        inspected: Option<Operation>,
     ) -> Result<Arc<Self>, StorageError> {
         let rewrite = OpenRewrite {
-            original,
-            size_at_open: attributes.size,
-            inspected,
-            progress: Mutex::new(Rewrite::new(Some(attributes.size))),
-            kind: OnceLock::new(),
+            opened: original,
+            successor: OnceLock::new(),
+            size_before_resize: AtomicU64::new(attributes.size),
+            progress: Mutex::default(),
+            is_edit: AtomicBool::new(false),
             deferred: Mutex::default(),
         };
         Self::create_with(context, resolved, attributes.mode, false, Some(rewrite))
     }
 
     fn undecided(&self) -> Option<&OpenRewrite> {
-        self.rewrite
-            .as_ref()
-            .filter(|rewrite| rewrite.kind.get().is_none() && rewrite.progress.lock().state() != FileState::Staged)
+        self.rewrite.as_ref().filter(|rewrite| {
+            !rewrite.is_edit.load(Ordering::SeqCst) && rewrite.progress.lock().state() != FileState::Staged
+        })
     }
 
     fn edit(&self) -> Option<&OpenRewrite> {
-        let is_edit = |rewrite: &&OpenRewrite| rewrite.kind.get() == Some(&RewriteKind::Edit);
+        let is_edit = |rewrite: &&OpenRewrite| rewrite.is_edit.load(Ordering::SeqCst);
         self.rewrite.as_ref().filter(is_edit)
     }
 
@@ -120,17 +115,10 @@ impl StagedUpload {
         self.edit().is_some()
     }
 
-    /// Returns whether this is a rewrite that has become a copy, even if it has been renamed since.
-    pub(super) fn was_copied(&self) -> bool {
-        self.rewrite
-            .as_ref()
-            .is_some_and(|rewrite| rewrite.kind.get() == Some(&RewriteKind::Copy))
-    }
-
-    /// Returns whether this is a copy of the file at its target. Changing it needs the same permissions as changing that
-    /// file.
-    pub(crate) fn is_copy(&self) -> bool {
-        self.was_copied() && self.read().base.is_some()
+    /// Returns the existing files that are open because this started as a rewrite.
+    pub(crate) fn originals(&self) -> impl Iterator<Item = &OwnedFd> {
+        let rewrite = self.rewrite.iter();
+        rewrite.flat_map(|rewrite| std::iter::once(&rewrite.opened).chain(rewrite.successor.get()))
     }
 
     /// Returns whether this is an undecided rewrite with changes that the original does not have.
@@ -146,12 +134,12 @@ impl StagedUpload {
     /// Returns the file to read from. A rewrite's deferred changes must be [applied](Self::apply_rewrite) first.
     pub(crate) fn read_fd(&self) -> &OwnedFd {
         self.undecided()
-            .map_or_else(|| self.write_fd(), |rewrite| &rewrite.original)
+            .map_or_else(|| self.write_fd(), |rewrite| rewrite.original())
     }
 
     /// Returns the file to write to.
     pub(crate) fn write_fd(&self) -> &OwnedFd {
-        self.edit().map_or(&*self.file, |rewrite| &rewrite.original)
+        self.edit().map_or(&*self.file, |rewrite| rewrite.original())
     }
 
     /// Makes an undecided rewrite an edit, unless a write at `offset` can be part of a replacement.
@@ -184,7 +172,7 @@ impl StagedUpload {
         let Some(rewrite) = self.undecided() else {
             return Ok(None);
         };
-        let mut attributes = read_attributes(&rewrite.original)?;
+        let mut attributes = read_attributes(rewrite.original())?;
         if self.has_deferred_changes() {
             let deferred = rewrite.deferred_change();
             attributes.size = deferred.size.unwrap_or(attributes.size).max(staged.size);
@@ -220,16 +208,21 @@ impl StagedUpload {
         }
         context.caller.authorize_attributes(&state.location, change)?;
         if change.size.is_none() && !self.has_deferred_changes() {
-            return sys::set_attributes(&rewrite.original, change).map(|()| true);
+            return sys::set_attributes(rewrite.original(), change).map(|()| true);
         }
         // Only one size can be deferred, and it takes effect before the staged data.
         if change.size.is_some() && (is_resized || self.written_ranges().has_gaps()) {
             return self.apply_locked(context, &mut state).map(|()| false);
         }
+        if change.size.is_some() {
+            rewrite.follow_replacement(context, &state)?;
+            let current = read_attributes(rewrite.original())?;
+            rewrite.size_before_resize.store(current.size, Ordering::SeqCst);
+        }
         let (owner, mode, times) = (change.owner, change.mode, change.times);
         let nothing = AttributeChange::default;
         // The owner is only compared, never changed.
-        sys::set_attributes(&rewrite.original, &AttributeChange { owner, ..nothing() })?;
+        sys::set_attributes(rewrite.original(), &AttributeChange { owner, ..nothing() })?;
         sys::set_attributes(
             &*self.file,
             &AttributeChange {
@@ -247,7 +240,7 @@ impl StagedUpload {
         Ok(true)
     }
 
-    /// Makes an undecided rewrite an edit or a copy, and does nothing to any other upload. Runs on the pool.
+    /// Makes an undecided rewrite an edit, and does nothing to any other upload. Runs on the pool.
     pub(crate) fn apply_rewrite(&self, context: &OpContext) -> Result<(), StorageError> {
         if !self.is_undecided() {
             return Ok(());
@@ -257,18 +250,10 @@ impl StagedUpload {
 
     /// Decides a rewrite that is being sealed or committed. Fails if its changes are not confined to the staged file.
     pub(super) fn seal_rewrite(&self, context: &OpContext, state: &mut State) -> Result<(), StorageError> {
-        let is_confined = self
-            .undecided()
-            .is_none_or(|rewrite| rewrite.inspected.is_some() || !self.has_deferred_changes());
-        if !is_confined || self.is_edit() && !self.is_inspected() {
+        if self.has_deferred_changes() || self.is_edit() {
             return Err(not_inspectable());
         }
         self.apply_locked(context, state)
-    }
-
-    /// Returns whether this is a rewrite that never changes its original in place.
-    pub(crate) fn is_inspected(&self) -> bool {
-        self.rewrite.as_ref().is_some_and(|rewrite| rewrite.inspected.is_some())
     }
 
     fn apply_locked(&self, context: &OpContext, state: &mut State) -> Result<(), StorageError> {
@@ -278,15 +263,10 @@ impl StagedUpload {
         state.stage.check()?;
         // After a failed write, `scp` sets the size to what was acknowledged. That must not reach the original.
         let failure = self.error.lock().clone();
-        // Once sealed without changes, there is nothing to copy, and nothing can be written to the original.
-        let copies = rewrite
-            .inspected
-            .filter(|_| !state.sealed || self.has_deferred_changes());
-        let result = match (failure, copies) {
-            (Some(error), _) => Err(error),
-            (None, Some(operation)) => self.copy_from_original(context, state, rewrite, operation),
-            (None, None) if self.has_deferred_changes() => self.copy_to_original(context, state, rewrite),
-            (None, None) => Ok(()),
+        let result = match failure {
+            Some(error) => Err(error),
+            None if self.has_deferred_changes() => self.copy_to_original(context, state, rewrite),
+            None => Ok(()),
         };
         if let Err(error) = result {
             if error.is_storage_failure() {
@@ -296,11 +276,7 @@ impl StagedUpload {
             state.stage = Stage::Failed(error.clone());
             return Err(error);
         }
-        if copies.is_some() {
-            let _ = rewrite.kind.set(RewriteKind::Copy);
-            return Ok(());
-        }
-        let _ = rewrite.kind.set(RewriteKind::Edit);
+        rewrite.is_edit.store(true, Ordering::SeqCst);
         state.stage = Stage::Applied;
         // A file that cannot be removed now is cleaned up after the next start. If the name is gone, another session
         // has taken the file over. Otherwise free its space, because the handle may stay open for a long time.
@@ -311,67 +287,14 @@ impl StagedUpload {
         Ok(())
     }
 
-    /// Fills the staged file with those parts of the original that the client has not written.
-    fn copy_from_original(
-        &self,
-        context: &OpContext,
-        state: &mut State,
-        rewrite: &OpenRewrite,
-        operation: Operation,
-    ) -> Result<(), StorageError> {
-        // A copy is never resumed, not even after a crash.
-        let name = StagedName {
-            rewrite: false,
-            ..state.name.with_target(Target::TRANSIENT, b"")
-        };
-        self.rename_staged(&state.name, &name)?;
-        context.posix.uploads.rename_file(&self.storage, &state.name, &name);
-        state.name = name;
-        let (original, staged) = (read_attributes(&rewrite.original)?, read_attributes(&self.file)?);
-        state.base = Some(CopyBase {
-            version_tag: original.version_tag,
-            operation,
-        });
-        let deferred = rewrite.deferred_change();
-        let storage = &state.location.mounted.storage;
-        let size = deferred.size.unwrap_or(original.size).max(staged.size);
-        let copied_size = original.size.min(deferred.size.unwrap_or(u64::MAX));
-        check_reserve(&self.file, storage.settings().reserve.0.saturating_add(copied_size))?;
-        context.posix.faults.check(FaultPoint::Write)?;
-        let (pool, mut copier) = (context.posix.pool(storage), Copier::default());
-        let written = self.written_ranges().to_vec();
-        let mut offset = 0;
-        for written in written.into_iter().chain(std::iter::once(copied_size..copied_size)) {
-            let gap_end = written.start.min(copied_size);
-            while offset < gap_end {
-                context.caller.policy.check_active()?;
-                match copier.step(context, (&rewrite.original, &*self.file), &(offset..gap_end))? {
-                    // The original was truncated, which the commit detects.
-                    0 => break,
-                    copied => offset += copied,
-                }
-                pool.record_progress();
-            }
-            offset = offset.max(written.end);
-        }
-        self.resize(size)?;
-        *self.written_ranges() = WrittenRanges::with_prefix(size);
-        let times = deferred.times.map(|_| (staged.accessed, staged.modified));
-        sys::set_attributes(
-            &*self.file,
-            &AttributeChange {
-                times,
-                ..AttributeChange::default()
-            },
-        )
-    }
-
     /// Applies the deferred changes. Everything is checked beforehand, because stopping halfway would leave the
     /// original with only some of them.
     fn copy_to_original(&self, context: &OpContext, state: &State, rewrite: &OpenRewrite) -> Result<(), StorageError> {
         context.caller.reauthorize(Operation::Overwrite, &state.location)?;
         self.check_not_taken_over(state)?;
-        let (original, storage) = (&rewrite.original, &state.location.mounted.storage);
+        rewrite.follow_replacement(context, state)?;
+        let original = rewrite.original();
+        let storage = &state.location.mounted.storage;
         let staged = read_attributes(&self.file)?;
         let current_size = read_attributes(original)?.size;
         let growth = staged.size.saturating_sub(current_size);
@@ -381,7 +304,7 @@ impl StagedUpload {
         let deferred = rewrite.deferred_change();
         // A size that was to extend the file must not cut off what other connections have written since.
         if let Some(size) = deferred.size
-            && (size < rewrite.size_at_open || size > current_size)
+            && (size < rewrite.size_before_resize.load(Ordering::SeqCst) || size > current_size)
         {
             rustix::fs::ftruncate(original, size).map_err(|errno| map_errno("changing the size", errno))?;
             context.sync_resized_file(storage, original)?;

@@ -292,7 +292,7 @@ impl QuotaAccounting {
             accounting: self.clone(),
             targets,
             held: Mutex::default(),
-            credit: 0,
+            credit: Mutex::default(),
         }
     }
 
@@ -430,7 +430,7 @@ pub(crate) struct Charge {
     /// Changed only while the state is locked.
     held: Mutex<Amount>,
     /// This operation's part of [`State::credits`].
-    credit: i64,
+    credit: Mutex<i64>,
 }
 
 impl Charge {
@@ -439,25 +439,43 @@ impl Charge {
         &self.targets
     }
 
-    /// Returns `credit` without its bytes if the open files already expect to free more than the folder can hold.
-    /// Otherwise any number of uploads could be staged to replace the same file.
-    pub fn claim_credit(&mut self, credit: Amount) -> Amount {
-        if credit.bytes == 0 {
-            return credit;
-        }
+    /// Raises the bytes that the operation expects to free towards `wanted`, and returns them. The open files together
+    /// cannot expect to free more than the folder can hold, or any number of uploads could be staged to replace one file.
+    pub fn claim_credit(&self, wanted: i64) -> i64 {
         let credits = &mut self.accounting.state.lock().credits;
-        let is_spent = |(folder, label): (_, &QuotaLabel)| {
-            credits.get(folder).is_some_and(|sum| *sum > label.limit.amount().bytes)
-        };
-        if self.targets.iter().any(is_spent) {
-            return Amount { bytes: 0, ..credit };
+        let mut own = self.credit.lock();
+        let unclaimed = self.targets.iter().map(|(folder, label)| {
+            let claimed = credits.get(folder).copied().unwrap_or(0);
+            label.limit.amount().bytes.saturating_sub(claimed)
+        });
+        let more = unclaimed.fold(wanted - *own, i64::min);
+        if more > 0 {
+            *own += more;
+            for folder in self.targets.keys() {
+                let sum = credits.entry(folder.clone()).or_default();
+                *sum = sum.saturating_add(more);
+            }
         }
-        self.credit = credit.bytes;
-        for folder in self.targets.keys() {
-            let sum = credits.entry(folder.clone()).or_default();
-            *sum = sum.saturating_add(credit.bytes);
+        *own
+    }
+
+    /// Returns what the operation holds.
+    pub fn held(&self) -> Amount {
+        *self.held.lock()
+    }
+
+    /// Holds at least `total` in every folder, whether or not it fits, because it occupies the storage already.
+    pub fn occupy(&self, total: Amount) {
+        let accounting = &self.accounting;
+        let mut state = accounting.state.lock();
+        let mut held = self.held.lock();
+        let need = (total - *held).max(Amount::ZERO);
+        if need != Amount::ZERO {
+            accounting.record_locked(&mut state, &self.targets, Some(Amount::ZERO));
+            self.adjust(&mut state, need);
+            *held = *held + need;
+            accounting.report_due.notify_one();
         }
-        credit
     }
 
     /// Holds at least `total` in every folder, waiting for a reservation if necessary. Cancel safe.
@@ -540,9 +558,10 @@ impl Charge {
 impl Drop for Charge {
     fn drop(&mut self) {
         self.settle(&Targets::new(), None);
-        for folder in self.targets.keys().filter(|_| self.credit > 0) {
+        let credit = *self.credit.get_mut();
+        for folder in self.targets.keys().filter(|_| credit > 0) {
             let credits = &mut self.accounting.state.lock().credits;
-            let rest = credits.remove(folder).unwrap_or(0) - self.credit;
+            let rest = credits.remove(folder).unwrap_or(0) - credit;
             credits.extend((rest > 0).then(|| (folder.clone(), rest)));
         }
     }

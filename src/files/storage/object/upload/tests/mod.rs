@@ -268,70 +268,30 @@ async fn check_publishing(flavor: Flavor) {
 
 async fn check_existing_files(flavor: Flavor) {
     let [node, _] = nodes(flavor);
-    // The flags, a write, the size that is set afterwards, and the resulting content if the upload succeeds.
-    for (flags, offset, data, declared, expected) in [
-        ("c", 0, "new", Some(3), Some("new")),
-        ("c", 0, "longer than before", None, Some("longer than before")),
-        ("c", 0, "", Some(0), Some("")),
-        ("c", 0, "", None, Some("0123456789")),
-        ("", 10, "ab", None, Some("0123456789ab")),
-        ("a", 0, "ab", None, Some("0123456789ab")),
-        ("c", 0, "new", None, None),
-        ("c", 0, "new", Some(10), None),
-        ("c", 0, "", Some(3), None),
-        ("", 3, "abc", None, None),
-        ("", 11, "gap", None, None),
-        ("ct", 17 * MIB, "far", None, None),
-    ] {
-        node.bucket.put("file", b"0123456789");
+    node.bucket.put("file", b"0123456789");
+    for flags in ["", "c", "a"] {
         let file = node.try_open("file", flags).await.unwrap();
-        let written = write(&*file, offset, data.as_bytes()).await;
-        assert_eq!(is_unsupported(written), matches!(data, "abc" | "far"), "{data}");
-        if let Some(declared) = declared {
-            file.set_attributes(&size(declared)).await.unwrap();
-        }
-        assert_eq!(
-            is_unsupported(file.commit().await),
-            expected.is_none(),
-            "{data} {declared:?}"
-        );
-        node.assert_content("file", expected.unwrap_or("0123456789").as_bytes());
+        assert!(is_unsupported(write(&*file, 0, b"new").await));
+        file.release(true).await;
     }
-    let large = content(PART + 100);
-    node.bucket.put("large", &large[..PART + 10]);
-    publish(node.start("large", "a", 0, &large[PART + 10..]).await)
-        .await
-        .unwrap();
-    node.assert_content("large", &large);
-    let file = node.start("file", "a", 0, b"ab").await;
-    node.bucket.put("file", b"changed");
-    assert!(matches!(file.commit().await, Err(StorageError::Busy(_))));
-    node.assert_clean();
+    node.assert_content("file", b"0123456789");
 
-    // An append cannot change the old content without `overwrite`, through its own handle or another one.
-    node.rules.deny(&[Operation::Overwrite]);
-    let denied = Err(StorageError::Denied(Operation::Overwrite));
-    let file = node.start("file", "a", 0, b"ab").await;
-    assert_eq!(file.resume_at(1).await, denied);
-    assert_eq!(file.set_attributes(&size(0)).await, denied);
-    assert!(file.commit().await.is_err());
-    let file = node.start("file", "a", 0, b"ab").await;
-    let second = node.try_open("file", "").await.unwrap();
-    assert_eq!(write(&*second, 0, b"x").await, denied);
-    assert!(file.commit().await.is_err() && second.commit().await.is_err());
-    publish(node.start("file", "a", 0, b"!").await).await.unwrap();
-    node.assert_content("file", b"changed!");
-    node.rules.deny(&[]);
-
-    // An interrupted replacement cannot be resumed into the old file.
-    node.start("file", "ct", 0, b"new").await.release(true).await;
-    assert_eq!(
-        node.try_open("file", "a").await.err(),
-        Some(StorageError::Interrupted(3))
-    );
-    let file = node.try_open("file", "").await.unwrap();
-    assert_eq!(write(&*file, 7, b"x").await, Err(StorageError::Interrupted(3)));
+    // Holes are filled with zeros, or refused at once.
+    let file = node.start("sparse", "ct", PART + 3, b"x").await;
+    let too_large = file.set_attributes(&size(2 << 30)).await;
+    assert!(matches!(too_large, Err(StorageError::Limit(_))));
+    file.set_attributes(&size(PART + 6)).await.unwrap();
+    publish(file).await.unwrap();
+    node.assert_content("sparse", &[&vec![0; PART + 3][..], b"x\0\0"].concat());
+    let file = node.try_open("sparse", "ct").await.unwrap();
+    assert!(is_unsupported(write(&*file, 17 * MIB, b"far").await));
     file.release(true).await;
+
+    // An interrupted replacement is reported, so that it is not resumed into the old file.
+    node.start("file", "ct", 0, b"new").await.release(true).await;
+    let file = node.try_open("file", "a").await.unwrap();
+    let hidden = file.open_result().hidden_upload.unwrap();
+    assert_eq!(hidden.check_first_write(7), Err(StorageError::Interrupted(3)));
     publish(node.start("file", "ct", 0, b"new content").await)
         .await
         .unwrap();
@@ -487,7 +447,7 @@ async fn s3_publishes_complete_files_under_their_conditions() {
 
 #[tokio::test]
 #[ignore = "needs MinIO"]
-async fn s3_replaces_and_appends_but_never_edits() {
+async fn s3_fills_holes_and_changes_no_published_file() {
     check_existing_files(Flavor::Minio).await;
 }
 
