@@ -294,7 +294,8 @@ async fn failed_upload_leaves_only_the_old_file() {
     }
     let fixture = Fixture::new(|_| {});
     fixture.start("old", true).await.unwrap().release(true).await;
-    assert!(fixture.start("old", false).await.is_err());
+    let existing = fixture.start("old", false).await.unwrap();
+    assert!(existing.write_at(0, "x".into()).await.is_err());
     drop(fixture.start("old", true).await.unwrap());
     // The cleanup runs in the background.
     for _ in 0..100 {

@@ -25,7 +25,7 @@ pub(super) const UNCHECKED: &[(&str, &str)] = &[
     ("StagedFolder", "location is_published discard"),
     (
         "File",
-        "expect_size set_precondition fail failure seal set_properties release update_resumable suspend",
+        "expect_size set_precondition fail failure set_properties release update_resumable suspend",
     ),
     // These return what opening has authorized. The VFS checks `Granted` again before each read.
     (
@@ -367,6 +367,9 @@ fn open_files() -> Vec<Row> {
         "File::sync of a rewrite", POSIX, [editing()]
             { let file = t.write("file", "w").await?; }
             => file.sync().await;
+        "File::seal of an upload with a hole", ALL, [need(Active).on(OBJECT | REMOTE), need(Size).on(REMOTE)]
+            { let file = t.write("new", "wcti").await?; file.set_attributes(&size(5)).await?; }
+            => file.seal().await;
     }
 }
 

@@ -54,7 +54,10 @@ async fn append_to_a_file_that_was_taken_away_is_not_acknowledged() {
         )
         .await
         .unwrap();
-    std::fs::remove_file(fixture.on_disk("log")).unwrap();
     file.write_at(5, Bytes::from_static(b"second")).await.unwrap();
-    assert!(file.commit().await.unwrap_err().to_string().contains("deleted"));
+    std::fs::remove_file(fixture.on_disk("log")).unwrap();
+    let deleted = Err(crate::VfsError::deleted_while_open());
+    assert_eq!(file.write_at(11, Bytes::from_static(b"third")).await, deleted);
+    assert_eq!(file.sync().await, deleted);
+    assert_eq!(file.commit().await, deleted);
 }

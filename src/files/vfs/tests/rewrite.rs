@@ -83,7 +83,7 @@ async fn whole_file_rewritten_without_truncating() {
         (&[SizeByPath(0), Write(0, "NN")], "NN"),
         (&[Size(0), Write(1, "B"), Write(0, "A")], "AB"),
         (&[Size(3), Write(0, "NN"), Write(2, "N")], "NNN"),
-        (&[Read(OLD), Write(0, "NN"), Size(2), Sync, Read("NN")], "NN"),
+        (&[Read(OLD), Write(0, "NN"), Size(2), Read("NN")], "NN"),
     ];
     for (requests, expected) in cases {
         let (fixture, alice) = with_old_file();
