@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use argosy_model::catalog::{Operation, StorageBackend};
+use argosy_model::catalog::{Object, Operation, Storage, StorageBackend};
 use argosy_storage::{Backend, File, FileState, HiddenUpload, Location, MountedPath, Policy, Published, Request};
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -175,8 +175,25 @@ impl Draft {
         }
     }
 
+    /// Returns the storage of `location` if encryption has been turned on since that was mapped.
+    pub fn newly_encrypted(&self, location: &Location) -> Option<Arc<Object<Storage>>> {
+        let earlier = &location.mounted.storage;
+        let current = (self.context.inner.view)().storages.get(&earlier.name)?.clone();
+        let is_same_place = current.spec.location() == earlier.spec.location();
+        (is_same_place && current.spec.encryption.enabled && !earlier.spec.encryption.enabled).then_some(current)
+    }
+
+    /// Keeps the edit from taking a file that a migration has encrypted for plain content.
+    fn follow_encryption(&mut self) {
+        if let Some(storage) = self.newly_encrypted(&self.location()) {
+            self.status.lock().location.mounted.storage = storage;
+            self.close_base();
+        }
+    }
+
     /// Makes the current version of the file the base. Returns `false` if there is none.
     pub async fn refresh(&mut self) -> Result<bool, VfsError> {
+        self.follow_encryption();
         let Some(current) = self.stat(&self.location()).await? else {
             return Ok(false);
         };
@@ -195,6 +212,7 @@ impl Draft {
         if !self.can_read_back() {
             return Err(no_remote_edits());
         }
+        self.follow_encryption();
         let (backend, request) = self.own_request(&self.location());
         let mut attempts = 1;
         let file = loop {

@@ -142,7 +142,13 @@ impl Draft {
             ..super::replacing()
         };
         let copy = self.create_transient(location, &options).await?;
-        if let Err(error) = self.write_result(&*copy).await {
+        let mut written = self.write_result(&*copy).await;
+        if self.newly_encrypted(location).is_some() {
+            written = Err(VfsError::Busy(
+                "the storage has just been encrypted; try again".to_owned(),
+            ));
+        }
+        if let Err(error) = written {
             copy.release(false).await;
             return Ok(Attempt::Failed(error));
         }

@@ -53,6 +53,11 @@ impl OpenRewrite {
         if read_attributes(self.original())?.links > 0 {
             return Ok(());
         }
+        // A migration may have replaced it with an encrypted file.
+        let current = context.caller.policy.locate(&state.location.path)?;
+        if current.is_none_or(|current| current.storage.spec.encryption.enabled) {
+            return Err(StorageError::deleted_while_open());
+        }
         let root = Root::open(
             &state.location.mounted.storage.settings().root,
             &context.posix.data_dirs,

@@ -5,6 +5,7 @@ mod quotas;
 
 use std::sync::Arc;
 
+use argosy_model::catalog::tables::migrations::{Migration, MigrationMode, MigrationProgress};
 use argosy_model::catalog::testing::object;
 use argosy_model::catalog::{self, Secret, Storage, StorageKeyState};
 use argosy_storage::object::ObjectContext;
@@ -306,4 +307,30 @@ async fn interrupted_replacement_leaves_the_file_and_is_not_resumed_into_it() {
         user.settle().await;
     }
     assert_eq!(user.download("/a").await.unwrap(), b"old");
+}
+
+#[tokio::test]
+async fn edit_that_started_before_encryption_does_not_damage_the_encrypted_file() {
+    for layer in [Layer::Plain, Layer::Scanned] {
+        let site = Site::new(None, layer);
+        let [user, other] = &site.users;
+        user.upload("/a", b"old").await.unwrap();
+        let file = user.open("/a", &editing()).await.unwrap();
+        write(&file, 0, b"X").await.unwrap();
+        let migration = Migration {
+            revision: 1,
+            mode: MigrationMode::Encrypt,
+            started_at: site.fixture.clock.now(),
+            progress: MigrationProgress::default(),
+        };
+        site.fixture.update_storage(|storage| storage.encryption.enabled = true);
+        site.fixture.update_view(|view| {
+            TestKeys::install(view, &name("disk"), StorageKeyState::InUse);
+            view.operational.migrations.put(name("disk"), migration);
+        });
+        other.upload("/a", b"old").await.unwrap();
+        assert_eq!(file.sync().await.is_err(), site.is_in_place);
+        let expected = if site.is_in_place { b"old" } else { b"Xld" };
+        assert_eq!(other.download("/a").await.unwrap(), expected);
+    }
 }
