@@ -98,6 +98,10 @@ impl ClusterLink for Link {
         self.0.node.status().members.len()
     }
 
+    fn has_quorum(&self) -> bool {
+        self.0.node.leader_contact_age() <= ELECTION_TIMEOUT
+    }
+
     fn commit(&self, operation: ClaimOp) -> BoxFuture<'static, Result<(), ClaimError>> {
         let (waiter, result) = oneshot::channel();
         self.0.waiting.lock().push((OperationalOp::Claim(operation), waiter));

@@ -168,12 +168,7 @@ impl Backend for ObjectBackend {
     async fn open(&self, request: &Request, options: &OpenOptions) -> Result<Arc<dyn File>, StorageError> {
         let uploads = self.uploads().await?;
         if !options.is_read_only() {
-            let client = self.client().await?;
-            client.check_reserve().await?;
-            // The close would be refused, and some clients drop its error.
-            if options.exclusive || options.append {
-                client.check_clock().map_err(ObjectError::from)?;
-            }
+            self.client().await?.check_reserve().await?;
             return uploads.open(request, options).await;
         }
         match uploads.open_own(request, options)? {
@@ -297,6 +292,10 @@ impl Backend for ObjectBackend {
             }
         }
         Ok(renamed)
+    }
+
+    async fn check_conditions_available(&self) -> Result<(), StorageError> {
+        Ok(self.client().await?.check_conditions_available().await?)
     }
 
     fn probe(&self) -> Arc<dyn ProbeTarget> {

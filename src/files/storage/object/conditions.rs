@@ -54,10 +54,19 @@ impl Client {
     }
 
     /// Fails if no claim would be granted because of the store's clock.
-    pub fn check_clock(&self) -> Result<(), ClaimError> {
+    fn check_clock(&self) -> Result<(), ClaimError> {
         let needs_claims = self.coordination.get() == Some(&Coordination::Cluster);
         if needs_claims && self.transport.current().clock_skew().is_some() {
             return Err(ClaimError::ClockSkew);
+        }
+        Ok(())
+    }
+
+    /// Fails if it is known that no change with a condition could succeed now.
+    pub async fn check_conditions_available(&self) -> Result<(), ObjectError> {
+        self.check_clock()?;
+        if !self.coordinator.has_quorum() && self.is_coordinated().await? {
+            return Err(ClaimError::NoQuorum.into());
         }
         Ok(())
     }

@@ -67,6 +67,9 @@ pub trait ClusterLink: Send + Sync {
     /// Returns the number of members, whether or not they are up.
     fn node_count(&self) -> usize;
 
+    /// Returns `false` if a commit would fail with [`ClaimError::NoQuorum`].
+    fn has_quorum(&self) -> bool;
+
     /// Proposes `operation`, even if the future is dropped. The future ends when this node has applied it.
     fn commit(&self, operation: ClaimOp) -> BoxFuture<'static, Result<(), ClaimError>>;
 
@@ -92,6 +95,10 @@ impl ClusterLink for Standalone {
 
     fn node_count(&self) -> usize {
         1
+    }
+
+    fn has_quorum(&self) -> bool {
+        true
     }
 
     fn commit(&self, operation: ClaimOp) -> BoxFuture<'static, Result<(), ClaimError>> {
@@ -187,6 +194,10 @@ impl Coordinator {
             .noticed
             .retain(|claim| claim.revision > applied && claim.received_at.elapsed() < NOTICE_TTL);
         is_idle && self.clock().now() <= now + MAX_NODE_CLOCK_SKEW
+    }
+
+    pub(super) fn has_quorum(&self) -> bool {
+        self.cluster.has_quorum()
     }
 
     /// Passes a notice to all nodes, including this one.

@@ -373,7 +373,7 @@ impl TransferBackend for ObjectBackend {
     ) -> Result<Box<dyn FileWriter>, StorageError> {
         let client = self.client().await?.clone();
         client.check_reserve().await?;
-        client.check_clock().map_err(ObjectError::from)?;
+        client.check_conditions_available().await?;
         let (target, keys) = (client.key_of(&request.mounted)?, client.temporary_keys(name));
         let key = if client.is_s3() { target } else { keys.content.clone() };
         let mark = super::hash(name);
