@@ -72,6 +72,8 @@ pub struct Components {
     pub as2: Arc<As2>,
     pub vfs: Vfs,
     pub keyring: Arc<Keyring>,
+    /// Where transfers keep the only copies of files.
+    pub undelivered_dir: PathBuf,
     pub probes: StorageProbes,
     pub object_store_memory: MemoryBudget,
     pub coordinator: Arc<Coordinator>,
@@ -174,6 +176,7 @@ impl Components {
             as2,
             vfs,
             keyring,
+            undelivered_dir: config.data_dir.join(argosy_transfer::job::UNDELIVERED_DIR),
             probes: StorageProbes::default(),
             object_store_memory,
             coordinator,

@@ -87,7 +87,10 @@ pub fn start_housekeeping(cx: &Components, stop: StopSignal) -> Vec<JoinHandle<(
     workers.spawn_graceful("crl-refresh", |cx, stop| CrlRefresher::new(cx.node).run(stop));
     workers.spawn("cluster-events", cluster_events::record);
     workers.spawn("data-dirs", |cx| data_dirs::run(cx.node, cx.vfs));
-    workers.spawn("storage-keys", |cx| cx.keyring.run());
+    workers.spawn("storage-keys", |cx| async move {
+        let markers = argosy_encryption::write_key_markers(cx.node, cx.vfs, cx.probes);
+        tokio::join!(cx.keyring.run(), markers);
+    });
     workers.spawn("storage-probe", |cx| cx.probes.run(cx.node, cx.vfs));
     workers.spawn("object-store-memory", |cx| {
         object_stores::follow_memory_limit(cx.node, cx.object_store_memory)

@@ -84,6 +84,7 @@ const OTHER_ROUTES: &[(&str, &str, &str)] = &[
     ("GET", "/api/v1/storage-keys/{name}", "viewer"),
     ("DELETE", "/api/v1/storage-keys/{name}", "owner"),
     ("POST", "/api/v1/storage-keys/{name}/destroy", "owner"),
+    ("POST", "/api/v1/storage-keys/{name}/restore", "owner"),
     ("GET", "/api/v1/storages/{name}/entries", "operator"),
     ("GET", "/api/v1/accounts/{name}/last-login", "viewer"),
     ("GET", "/api/v1/external-users", "auditor"),

@@ -56,6 +56,14 @@ fn status(cluster: &Cluster, node: usize, storage: &str) -> Value {
         .json()
 }
 
+fn newest_key(cluster: &Cluster, storage: &str) -> String {
+    status(cluster, 0, storage)["key"].as_str().unwrap().to_owned()
+}
+
+fn destroy(cluster: &Cluster, key: &str) -> CommandOutput {
+    cli(cluster, &format!("storage-key destroy {key} --yes"))
+}
+
 fn count_events(cluster: &Cluster, name: &str) -> usize {
     (0..cluster.nodes.len())
         .flat_map(|node| read_journal(cluster, node))
@@ -345,6 +353,11 @@ fn scanners_scripts_and_transfers_put_no_content_on_a_disk() {
     )
     .assert_ok();
     assert!(fs::read_to_string(cluster.path("out/order")).unwrap() == content);
+
+    let key = newest_key(&cluster, "files");
+    cli(&cluster, "storage rotate-key files").assert_ok();
+    cli(&cluster, "storage rekey files --wait").assert_ok();
+    assert_refused(destroy(&cluster, &key), "the quarantine in");
 }
 
 /// Restores a backup as a new cluster and starts that. Also returns the warnings.
@@ -381,12 +394,21 @@ fn earlier_backups_are_retained_and_serve_no_ciphertext() {
     let first = backups().remove(0);
     let site = Site::of(&cluster, Account::create(&cluster));
     site.write(Client::Sftp, 0, "file", MARKER).assert_ok();
+    let lookalike = format!("ARGOENC\x01{}", "x".repeat(200));
+    site.write(Client::Sftp, 0, "lookalike", &lookalike).assert_ok();
+    let (restored, warnings) = restore(&first);
+    assert!(
+        !warnings.contains("lookalike") && !warnings.contains("drained"),
+        "{warnings}"
+    );
+    drop(restored);
     cli(&cluster, "storage set files --encryption-enabled true --wait").assert_ok();
     cli(&cluster, "storage encryption files --wait").assert_ok();
     await_true("the backup of the key", || {
         count_events(&cluster, "scheduled-backup") > 1 && status(&cluster, 0, "files")["backed_up"] == true
     });
     assert!(first.exists() && backups().len() > 1);
+    assert_eq!(site.read(0, "lookalike").stdout, lookalike);
 
     let (restored, warnings) = restore(&first);
     assert!(warnings.contains("The node starts drained"), "{warnings}");
@@ -426,7 +448,7 @@ fn keys_outlast_accidents_and_recover_files() {
     assert!(warns());
     cluster.back_up("first");
     assert!(!warns());
-    let old_key = status(&cluster, 0, "vault")["key"].as_str().unwrap().to_owned();
+    let old_key = newest_key(&cluster, "vault");
     assert_refused(
         cli(&cluster, &format!("storage-key destroy {old_key} --yes --force")),
         "new files",
@@ -462,7 +484,14 @@ fn keys_outlast_accidents_and_recover_files() {
     assert_refused(apply(&manifest.replace("true", "false")), "cannot be turned off");
     assert_refused(
         cli(&cluster, "storage create inner --root @vault/home"),
-        "both or neither",
+        "files in common",
+    );
+    assert_refused(
+        cli(
+            &cluster,
+            "storage create inner --root @vault/home --encryption-enabled true",
+        ),
+        "files in common",
     );
     assert_refused(
         cli(
@@ -511,6 +540,249 @@ fn keys_outlast_accidents_and_recover_files() {
     for name in ["old", "new", "plain"] {
         assert!(site.read(0, name).assert_ok().stdout == content);
     }
+}
+
+/// Runs a migration that must leave `key` in use for `reason`.
+#[track_caller]
+fn assert_rekey_keeps(cluster: &Cluster, key: &str, reason: &str) {
+    cli(cluster, "storage rekey files").assert_ok();
+    eventually("the end of the search", 4 * limits::START, || {
+        let status = status(cluster, 0, "files");
+        let has_ended = status["migration"]["progress"]["phase"] == "finished" || status["error"].is_string();
+        (has_ended && status.to_string().contains(reason))
+            .then_some(())
+            .ok_or(status.to_string())
+    });
+    assert_refused(destroy(cluster, key), "may still need");
+}
+
+fn copy_tree(from: &Path, to: &Path) {
+    let mut copy = process::command("cp");
+    copy.arg("-a").arg(from).arg(to);
+    process::run(copy, b"").assert_ok();
+}
+
+#[test]
+fn key_is_unused_only_after_a_search_of_every_place() {
+    let _guard = concurrent_guard();
+    let mut cluster = Cluster::start(1);
+    cluster.encrypt("files");
+    let site = Site::of(&cluster, Account::create(&cluster));
+    site.write(Client::Sftp, 0, "file", MARKER).assert_ok();
+    let key = newest_key(&cluster, "files");
+    let old_file = stored(&site.account, "file");
+    let [root, real, snapshot] = ["files", "real", "snapshot"].map(|name| cluster.path(name));
+    copy_tree(&site.account.home, &snapshot);
+
+    // The file system is unmounted, and one upload lies in the folder under it.
+    fs::rename(&root, &real).unwrap();
+    fs::create_dir(&root).unwrap();
+    fs::write(root.join("stray"), &old_file).unwrap();
+    cli(&cluster, "storage rotate-key files").assert_ok();
+    assert_rekey_keeps(&cluster, &key, "mount");
+    assert!(!root.join(".argosy-keys").exists());
+    fs::rename(&root, cluster.path("underneath")).unwrap();
+    fs::rename(&real, &root).unwrap();
+
+    let undelivered = cluster.nodes[0].data_dir.join("transfer-undelivered/pull");
+    fs::create_dir_all(&undelivered).unwrap();
+    fs::write(undelivered.join("order"), &old_file).unwrap();
+    assert_rekey_keeps(&cluster, &key, "transfer-undelivered");
+    assert!(cli(&cluster, "status").stdout.contains("was incomplete"));
+    fs::remove_dir_all(&undelivered).unwrap();
+    cli(&cluster, "storage rekey files --wait").assert_ok();
+    assert_eq!(status(&cluster, 0, "files")["older_keys"], 0);
+
+    // A file comes back from a snapshot.
+    fs::copy(snapshot.join("file"), site.account.home.join("old")).unwrap();
+    cli(&cluster, "storage check files --wait").assert_ok();
+    assert_refused(destroy(&cluster, &key), "may still need");
+    cli(&cluster, &format!("storage-key destroy {key} --yes --force")).assert_ok();
+    assert_refused(
+        site.get(Client::LegacyScp, 0, "old", Path::new("/dev/null")),
+        "destroyed",
+    );
+    cluster.nodes[0].stop();
+    cluster.nodes[0].start();
+    cluster.wait_ready(0);
+    cli(&cluster, &format!("storage-key restore {key}")).assert_ok();
+    assert_eq!(site.read(0, "old").stdout, MARKER);
+
+    // The storage moves to a copy, and the original stays behind.
+    copy_tree(&root, &cluster.path("moved"));
+    cli(&cluster, "storage set files --root @moved --wait").assert_ok();
+    cli(&cluster, "storage rekey files --wait").assert_ok();
+    assert_refused(destroy(&cluster, &key), root.to_str().unwrap());
+    assert_eq!(site.read(0, "old").stdout, MARKER);
+}
+
+#[test]
+#[ignore = "full: three nodes and mounts"]
+fn key_is_in_use_while_a_node_or_a_folder_is_out_of_sight() {
+    let _guard = concurrent_guard();
+    let mut cluster = Cluster::start(3);
+    cluster.encrypt("files");
+    let account = Account::create(&cluster);
+    account.write_file("hidden/file", MARKER.as_bytes());
+    let key = newest_key(&cluster, "files");
+    cli(&cluster, "storage rotate-key files").assert_ok();
+    let hidden = account.home.join("hidden");
+    let run = |program: &str, args: &[&str]| {
+        let mut command = process::command(program);
+        command.args(args).arg(&hidden);
+        process::run(command, b"").assert_ok();
+    };
+    run("mount", &["-t", "tmpfs", "tmpfs"]);
+    let output = cli(&cluster, "storage rekey files --wait");
+    run("umount", &[]);
+    assert_refused(output, "another file system");
+    assert_refused(destroy(&cluster, &key), "may still need");
+
+    cluster.nodes[2].stop();
+    assert_rekey_keeps(&cluster, &key, "did not answer");
+    cluster.nodes[2].start();
+    cluster.wait_ready(2);
+    cli(&cluster, "storage rekey files --wait").assert_ok();
+    destroy(&cluster, &key).assert_ok();
+}
+
+#[test]
+fn stolen_file_is_of_no_use_on_another_storage() {
+    let _guard = concurrent_guard();
+    let cluster = Cluster::start(1);
+    let server = Sshd::start();
+    fs::create_dir(cluster.path("vault")).unwrap();
+    cli(
+        &cluster,
+        "storage create vault --root @vault --encryption-enabled true --wait",
+    )
+    .assert_ok();
+    let mut account = Account::new(&cluster);
+    account.spec["home"]["storage"] = json!("vault");
+    account.spec["home"]["folder"] = json!("/home");
+    account.put(&cluster, 0);
+    let site = Site::of(&cluster, account);
+    site.write(Client::Sftp, 0, "file", MARKER).assert_ok();
+    let key = newest_key(&cluster, "vault");
+    fs::copy(cluster.path("vault/home/file"), server.home().join("stolen")).unwrap();
+    cli(&cluster, &format!("account delete {} --yes", site.account.name)).assert_ok();
+
+    let folders = json!([{"storage": "files", "path": "/thief"}]);
+    put(
+        &cluster,
+        "tenants/thief",
+        json!({"folders": folders, "allow_private_network": true}),
+    );
+    let loot = cluster.path("files/thief");
+    for (name, folder) in [("own", "first"), ("vault", "second")] {
+        if name == "vault" {
+            cli(&cluster, "storage delete vault --yes").assert_ok();
+            cli(&cluster, "transfer delete own --yes").assert_ok();
+            cli(&cluster, "storage delete own --yes").assert_ok();
+        }
+        put(
+            &cluster,
+            &format!("storages/{name}"),
+            json!({
+                "tenant": "thief", "type": "sftp", "host": "127.0.0.1", "port": server.address.port(), "username": Sshd::USER,
+                "password": Sshd::PASSWORD, "host_keys": [server.fingerprint("ed25519")], "allow_private_network": true,
+                "encryption": {"enabled": true},
+            }),
+        );
+        let failures = count_events(&cluster, "transfer-failed");
+        put(
+            &cluster,
+            &format!("transfers/{name}"),
+            json!({
+                "tenant": "thief", "source": {"storage": name, "include": ["stolen"], "stable_for": "0s"}, "after": "keep",
+                "trigger": {"interval": "1s"}, "retry": {"max_attempts": 1},
+                "destinations": [{"storage": "files", "path": format!("/thief/{folder}")}],
+            }),
+        );
+        await_true("the transfer ends", || {
+            count_events(&cluster, "transfer-failed") > failures || loot.join(folder).join("stolen").exists()
+        });
+        assert_no_marker(&cluster);
+    }
+
+    // Only an owner gives the key to a storage in another place.
+    copy_tree(&cluster.path("vault"), &cluster.path("moved"));
+    cli(
+        &cluster,
+        "storage create moved --root @moved --encryption-enabled true --wait",
+    )
+    .assert_ok();
+    assert_refused(
+        cli(&cluster, "storage check moved --wait"),
+        "belongs to another storage",
+    );
+    cli(&cluster, &format!("storage-key restore {key} --storage moved")).assert_ok();
+    cli(&cluster, "storage check moved --wait").assert_ok();
+}
+
+/// Encrypts and rekeys the storage while a transfer that keeps its files is not looking.
+fn assert_migrations_make_no_new_version(cluster: &Cluster) {
+    let site = Site::of(cluster, Account::create(cluster));
+    site.write(Client::Sftp, 0, "file", MARKER).assert_ok();
+    let folder = format!("/{}", site.account.name);
+    put(
+        cluster,
+        "transfers/copy",
+        json!({
+            "source": {"storage": "files", "path": folder, "stable_for": "0s"}, "after": "keep",
+            "destinations": [{"storage": "files", "path": "/copies", "overwrite": "rename"}],
+        }),
+    );
+    cli(cluster, "transfer run copy --wait").assert_ok();
+    await_true("the delivery", || count_events(cluster, "transfer-delivered") == 1);
+    cli(cluster, "transfer pause copy").assert_ok();
+    let url = site.url(Client::CurlDav, 0, "file");
+    let validators = || {
+        let head = site.curl(&["-I", &url]).assert_ok().stdout;
+        let lines = head
+            .lines()
+            .filter(|line| line.starts_with("etag:") || line.starts_with("last-modified:"));
+        Vec::from_iter(lines.map(str::to_owned))
+    };
+    let listing = || site.login(0).sftp("ls -l").assert_ok().stdout;
+    let before = (validators(), listing());
+    assert_eq!(before.0.len(), 2);
+    cli(cluster, "storage set files --encryption-enabled true --wait").assert_ok();
+    cli(cluster, "storage encryption files --wait").assert_ok();
+    assert_eq!((validators(), listing()), before);
+    cli(cluster, "storage rotate-key files").assert_ok();
+    cli(cluster, "storage rekey files --wait").assert_ok();
+    assert_eq!(status(cluster, 0, "files")["older_keys"], 0);
+    cluster.nodes[0].stop();
+    cluster.nodes[0].start();
+    cluster.wait_ready(0);
+    assert_eq!((validators(), listing()), before);
+
+    site.write(Client::Sftp, 0, "second", MARKER).assert_ok();
+    cli(cluster, "transfer resume copy").assert_ok();
+    cli(cluster, "transfer run copy --wait").assert_ok();
+    await_true("the next delivery", || count_events(cluster, "transfer-delivered") >= 2);
+    assert_eq!(count_events(cluster, "transfer-delivered"), 2);
+    let etag = before.0.iter().find(|line| line.starts_with("etag:")).unwrap();
+    let condition = etag.replace("etag:", "If-Match:");
+    let new = local("new");
+    site.curl(&["-H", &condition, "-T", new.path().to_str().unwrap(), &url])
+        .assert_ok();
+    assert_eq!(site.read(0, "file").stdout, "new");
+}
+
+#[test]
+#[ignore = "full: two migrations and a restart"]
+fn migrations_of_a_folder_make_no_new_version() {
+    let _guard = concurrent_guard();
+    assert_migrations_make_no_new_version(&Cluster::start(1));
+}
+
+#[test]
+#[ignore = "full: two migrations and a restart"]
+fn migrations_of_a_bucket_make_no_new_version() {
+    let _guard = concurrent_guard();
+    assert_migrations_make_no_new_version(&start_on_bucket(Flavor::Minio));
 }
 
 fn assert_migrates_in_use(cluster: &Cluster) {
@@ -662,13 +934,17 @@ fn bucket_gets_no_additional_requests() {
             site.write(Client::CurlHttp, 0, &name, &content).assert_ok();
             assert!(site.read(0, &name).stdout == content);
             // Lookups are cached for a time, so their number varies.
-            relay
+            let count = relay
                 .take_requests()
                 .iter()
                 .filter(|request| {
                     request.method != "HEAD" && request.target.split('?').next().unwrap().ends_with(&name)
                 })
-                .count()
+                .count();
+            // A file of the same age as one that was rewritten has its header read.
+            site.curl(&["-X", "DELETE", &site.url(Client::CurlHttp, 0, &name)])
+                .assert_ok();
+            count
         })
     };
     let plain = count(&cluster);

@@ -826,9 +826,9 @@ events! {
     /// A file on an encrypted storage was refused: it is damaged, was modified, is not encrypted, or its key is unknown.
 #[event(400, "file-undecryptable", Critical, StorageError)]
 FileUndecryptable { storage: Name, #[serde(flatten, serialize_with = "json::path")] path: VirtualPath, reason: String, },
-/// A migration or a check of an encrypted storage has ended.
+/// A migration or a check of an encrypted storage has ended. `unsearched` lists what it could not search.
 #[event(401, "storage-migrated", Info, Success)]
-StorageMigrated { storage: Name, rewritten_files: u64, unreadable_files: u64, },
+StorageMigrated { storage: Name, rewritten_files: u64, unreadable_files: u64, unsearched: Vec<String>, },
 /// A job of the node deleted a file.
     #[event(63, "job-file-deleted", Info, Success)]
     JobFileDeleted {

@@ -568,6 +568,7 @@ fn node_events() -> Vec<(u32, &'static str, Event)> {
                 storage: name(),
                 rewritten_files: 1,
                 unreadable_files: 0,
+                unsearched: Vec::new(),
             },
         ),
         (70, "node-admitted", admitted),

@@ -50,9 +50,12 @@ impl NodeHandle {
 
     /// Records that a backup contains the storage keys of `view`. If that fails, the warning about them merely remains.
     pub async fn record_backup(&self, view: &View) {
-        for transaction in view.mark_keys_backed_up() {
-            if let Err(CommitError::Propose(_)) = self.propose(transaction).commit(Duration::from_secs(3)).await {
-                return;
+        // A second round follows a concurrent change of a key, which is likely while the key is new.
+        for _ in 0..2 {
+            for transaction in self.view().mark_keys_backed_up(view) {
+                if let Err(CommitError::Propose(_)) = self.propose(transaction).commit(Duration::from_secs(3)).await {
+                    return;
+                }
             }
         }
     }

@@ -22,6 +22,7 @@ pub mod spool;
 #[allow(clippy::unwrap_used, reason = "test support")]
 pub mod testing;
 mod transfer;
+mod trusted;
 mod types;
 mod written_ranges;
 
@@ -41,6 +42,7 @@ pub use transfer::{
     ByteStream, CLAIM_PREFIX, FileVersion, FileWriter, MAX_LISTED_TEMPORARIES, Move, TemporaryState, TransferBackend,
     stream_file,
 };
+pub use trusted::TrustedPolicy;
 pub use types::{
     AttributeChange, Attributes, CleanupStats, Entry, FileType, FsStats, NewUpload, OpenOptions, Precondition,
     UploadState,

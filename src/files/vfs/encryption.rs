@@ -8,8 +8,10 @@ use argosy_model::catalog::tables::migrations::{MigrationMode, MigrationPhase};
 use argosy_model::catalog::{Object, Storage, View};
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
-use argosy_storage::encrypted::{EncryptedBackend, Key, KeyId, KeySource, OpenUploads, StoredFile};
-use argosy_storage::{Backend, Folder};
+use argosy_storage::encrypted::{
+    EncryptedBackend, Key, KeyId, KeySource, OpenUploads, Origins, StoredFile, marker_path,
+};
+use argosy_storage::{Backend, Folder, OpenOptions, Precondition};
 use async_trait::async_trait;
 use parking_lot::Mutex;
 
@@ -22,6 +24,7 @@ type KeyPeriod = (Name, Option<Name>);
 #[derive(Default)]
 pub(super) struct Encryption {
     uploads: Arc<OpenUploads>,
+    origins: Arc<Origins>,
     /// Each open upload holds a clone of the value for the period in which it started.
     writers: Mutex<HashMap<KeyPeriod, Arc<()>>>,
 }
@@ -34,8 +37,35 @@ impl KeySource for NoKeys {
         Err(VfsError::unsupported("encryption"))
     }
 
-    async fn find(&self, _: KeyId) -> Result<Option<Key>, VfsError> {
+    async fn find(&self, _: &Name, _: KeyId) -> Result<Option<Key>, VfsError> {
         Ok(None)
+    }
+
+    async fn add_place(&self, _: KeyId, _: &str) -> Result<(), VfsError> {
+        Err(VfsError::unsupported("encryption"))
+    }
+}
+
+/// The keys of a storage, for files that are stored in another `place`.
+struct KeysForPlace {
+    keys: Arc<dyn KeySource>,
+    place: String,
+}
+
+#[async_trait]
+impl KeySource for KeysForPlace {
+    async fn newest(&self, storage: &Name) -> Result<Key, VfsError> {
+        let key = self.keys.newest(storage).await?;
+        self.keys.add_place(key.id, &self.place).await?;
+        Ok(key)
+    }
+
+    async fn find(&self, storage: &Name, id: KeyId) -> Result<Option<Key>, VfsError> {
+        self.keys.find(storage, id).await
+    }
+
+    async fn add_place(&self, id: KeyId, place: &str) -> Result<(), VfsError> {
+        self.keys.add_place(id, place).await
     }
 }
 
@@ -65,8 +95,22 @@ impl Inner {
             keys: self.hooks.keys.clone().unwrap_or_else(|| Arc::new(NoKeys)),
             view: self.view.clone(),
             uploads: self.encryption.uploads.clone(),
+            origins: self.encryption.origins.clone(),
             environment: self.backends.environment.clone(),
         }
+    }
+
+    /// Makes `precondition` see a file that a migration has rewritten as its caller has seen it.
+    pub(super) fn with_origins(&self, storage: &Arc<Object<Storage>>, precondition: Precondition) -> Precondition {
+        if !storage.spec.encryption.enabled || storage.spec.remote().is_some() {
+            return precondition;
+        }
+        let origins = self.encryption.origins.clone();
+        let storage = storage.clone();
+        Box::new(move |stored| {
+            let seen = stored.and_then(|stored| origins.apply(&storage.spec, stored));
+            precondition(seen.as_ref().or(stored))
+        })
     }
 
     /// Counts an upload for [`Vfs::outdated_uploads`] until the result is dropped.
@@ -101,8 +145,17 @@ impl SystemCaller {
     /// Returns the layer of encryption. A job may have started before that was turned on.
     pub fn encryption(&self) -> Option<EncryptedBackend> {
         let storage = self.key_storage.as_ref()?;
-        (self.storage.spec.encryption.enabled || (self.inner.view)().is_encrypted(storage))
-            .then(|| self.inner.encrypt(self.backend.clone(), storage))
+        if !self.storage.spec.encryption.enabled && !(self.inner.view)().is_encrypted(storage) {
+            return None;
+        }
+        let mut layer = self.inner.encrypt(self.backend.clone(), storage);
+        if *storage != self.storage.name {
+            layer.keys = Arc::new(KeysForPlace {
+                keys: layer.keys,
+                place: format!("the quarantine in {}", self.storage.spec.location()),
+            });
+        }
+        Some(layer)
     }
 
     pub(super) fn current_backend(&self) -> Arc<dyn Backend> {
@@ -112,7 +165,7 @@ impl SystemCaller {
         }
     }
 
-    /// Returns a caller for copies of the files of `storage`. They are encrypted if either storage is.
+    /// Returns a caller for quarantined copies of the files of `storage`. They are encrypted if either storage is.
     pub(super) fn encrypted_like(mut self, storage: &Name) -> Self {
         if self.encryption().is_none() && (self.inner.view)().is_encrypted(storage) {
             self.key_storage = Some(storage.clone());
@@ -123,6 +176,43 @@ impl SystemCaller {
     /// Opens a folder whose entries have their stored sizes, so that no header is read.
     pub async fn list_stored(&self, path: &VirtualPath) -> Result<Box<dyn Folder>, VfsError> {
         self.backend.list(&self.request(path)?.1).await
+    }
+
+    /// Like [`Self::list`], for a caller that needs neither the versions nor the times of files.
+    pub(super) async fn list_sizes(&self, path: &VirtualPath) -> Result<Box<dyn Folder>, VfsError> {
+        match self.encryption() {
+            Some(layer) => layer.list_sizes(&self.request(path)?.1).await,
+            None => self.list(path).await,
+        }
+    }
+
+    /// Returns the ID of the file system that has `path`.
+    pub async fn file_system(&self, path: &VirtualPath) -> Result<u64, VfsError> {
+        Ok(self.backend.space(&self.request(path)?.1).await?.fsid)
+    }
+
+    /// Returns whether the storage has the marker of a key.
+    pub async fn has_key_marker(&self, id: KeyId) -> Result<bool, VfsError> {
+        let layer = self.encryption().ok_or(VfsError::NotFound)?;
+        layer.has_key_marker(&self.storage, id).await
+    }
+
+    /// Durably creates the marker of a key, unless it exists.
+    pub async fn create_key_marker(&self, id: KeyId) -> Result<(), VfsError> {
+        let path = marker_path(id)?;
+        self.create_folder_all(&path.parent().unwrap_or_default()).await?;
+        let (_, request) = self.request_change(&path)?;
+        let options = OpenOptions {
+            write: true,
+            create: true,
+            truncate: true,
+            ..OpenOptions::default()
+        };
+        let created = async { self.backend.open(&request, &options).await?.commit().await };
+        match created.await {
+            Ok(_) | Err(VfsError::Exists) => Ok(()),
+            Err(error) => Err(error),
+        }
     }
 
     /// See [`EncryptedBackend::examine`].

@@ -40,6 +40,8 @@ pub(super) struct StagedDir {
     /// The events of the operations in the folder, or `None` once it has been published. They are held back until then,
     /// unless the folder is filled in place.
     events: Mutex<Option<Vec<FileOperation>>>,
+    /// Keeps a migration waiting, which cannot see the files in the folder.
+    _counted: Arc<()>,
     /// Dropped to signal that no operation is using the folder.
     _unused: oneshot::Sender<()>,
 }
@@ -83,6 +85,7 @@ async fn create(context: &OpContext, path: &VirtualPath) -> Result<(Arc<StagedDi
     let (sender, unused) = oneshot::channel();
     let staged_dir = StagedDir {
         inner: context.inner.clone(),
+        _counted: context.inner.count_upload(&request.mounted.storage),
         mounted: request.mounted,
         folder,
         events: Mutex::new(Some(Vec::new())),

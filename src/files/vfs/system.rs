@@ -6,11 +6,11 @@ use std::sync::Arc;
 
 use argosy_events::Event;
 use argosy_model::catalog::tables::quota_usage::Amount;
-use argosy_model::catalog::{Durability, Object, Operation, Storage, StorageBackend};
+use argosy_model::catalog::{Durability, Object, Storage, StorageBackend};
 use argosy_model::path::VirtualPath;
 use argosy_model::units::ByteSize;
 use argosy_storage::names::is_staging;
-use argosy_storage::{Backend, Caller, File, FileType, Folder, Location, MountedPath, Policy, Request};
+use argosy_storage::{Backend, Caller, File, Folder, MountedPath, Request, TrustedPolicy};
 use bytes::Bytes;
 use futures_util::{Stream, TryStreamExt};
 
@@ -33,61 +33,6 @@ pub struct SystemCaller {
     /// The storage with whose keys files are encrypted, if that storage is encrypted.
     pub(super) key_storage: Option<argosy_model::ids::Name>,
     pub(super) storage: Arc<Object<Storage>>,
-}
-
-/// The policy of the server itself. It allows everything within one mount, except replacing a file.
-struct TrustedPolicy {
-    mounted: MountedPath,
-    follows_links: bool,
-}
-
-impl Policy for TrustedPolicy {
-    fn check_active(&self) -> Result<(), VfsError> {
-        Ok(())
-    }
-
-    fn authorize(&self, operation: Operation, _path: &VirtualPath) -> Result<(), VfsError> {
-        match operation {
-            Operation::Overwrite => Err(VfsError::Exists),
-            _ => Ok(()),
-        }
-    }
-
-    fn authorize_stat(&self, _path: &VirtualPath) -> Result<(), VfsError> {
-        Ok(())
-    }
-
-    fn authorize_move(&self, _file_type: FileType, _from: &Location, _to: &Location) -> Result<(), VfsError> {
-        Ok(())
-    }
-
-    fn check_file_filters(&self, _path: &VirtualPath) -> Result<(), VfsError> {
-        Ok(())
-    }
-
-    fn check_mounted(&self, _mounted: &MountedPath, _operation: Operation) -> Result<(), VfsError> {
-        Ok(())
-    }
-
-    fn check_upload_size(&self, _size: u64) -> Result<(), VfsError> {
-        Ok(())
-    }
-
-    fn leads_to_mount(&self, path: &VirtualPath) -> Result<bool, VfsError> {
-        Ok(path.is_root())
-    }
-
-    /// A backend locates only paths that a symbolic link has led to.
-    fn locate(&self, path: &VirtualPath) -> Result<Option<MountedPath>, VfsError> {
-        Ok((self.follows_links || *path == self.mounted.path).then(|| MountedPath {
-            path: path.clone(),
-            ..self.mounted.clone()
-        }))
-    }
-
-    fn hashes_uploads(&self) -> bool {
-        false
-    }
 }
 
 impl OpContext {

@@ -25,6 +25,8 @@ pub enum KeyError {
     Sealed,
     #[error("the key is malformed")]
     Malformed,
+    #[error("the storage lacks the marker of a key")]
+    NoMarker,
     #[error(transparent)]
     Random(#[from] argosy_util::crypto::RandomError),
     #[error("Vault server {server}: {source}")]
@@ -37,6 +39,15 @@ pub enum KeyError {
     },
     #[error(transparent)]
     Commit(#[from] argosy_node::CommitError),
+    #[error(transparent)]
+    Storage(#[from] argosy_storage::StorageError),
+}
+
+/// Returns the ID by which files name a key.
+pub(crate) fn key_id(key: &Object<StorageKey>) -> Result<KeyId, KeyError> {
+    u64::from_str_radix(key.name.as_str(), 16)
+        .map(KeyId)
+        .or(Err(KeyError::Malformed))
 }
 
 /// The storage keys of a running cluster or of a backup.
@@ -168,7 +179,7 @@ impl KeyStore<'_> {
             secret = self.decrypt(server, &secret).await?;
         }
         Ok(Key {
-            id: KeyId(u64::from_str_radix(key.name.as_str(), 16).or(Err(KeyError::Malformed))?),
+            id: key_id(key)?,
             secret: Zeroizing::new(secret.as_slice().try_into().or(Err(KeyError::Malformed))?),
         })
     }

@@ -1,6 +1,6 @@
 //! `argosy decrypt`, and the search for files whose key a restored backup lacks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -17,9 +17,10 @@ use argosy_cli::sys::AtomicFile;
 use argosy_cli::{input, sys};
 use argosy_cluster::BackupContent;
 use argosy_encryption::{KeyError, KeyStore};
+use argosy_model::catalog::tables::migrations::MigrationMode;
 use argosy_model::catalog::{Catalog, Object, View};
 use argosy_storage::encrypted::{BLOCK_BYTES, Cipher, DecryptError, HEADER_BYTES, Header, Key};
-use argosy_storage::names::is_staging;
+use argosy_storage::names::{KEYS_FOLDER, is_staging};
 use argosy_storage::object::Unseal;
 use clap::Args;
 use serde_json::json;
@@ -46,7 +47,8 @@ pub struct DecryptArgs {
     vault_token_file: Option<PathBuf>,
 }
 
-/// Iterates over the regular files at or below `root`, and the folders that cannot be listed. Skips unfinished uploads.
+/// Iterates over the regular files at or below `root`, and the folders that cannot be listed. Skips unfinished uploads
+/// and key markers.
 fn walk(root: &Path) -> impl Iterator<Item = (PathBuf, io::Result<File>)> + use<> {
     let mut pending = vec![root.to_owned()];
     std::iter::from_fn(move || {
@@ -60,6 +62,7 @@ fn walk(root: &Path) -> impl Iterator<Item = (PathBuf, io::Result<File>)> + use<
                     let entry = entry?;
                     if (entry.file_type()?.is_file() || entry.file_type()?.is_dir())
                         && !is_staging(entry.file_name().as_bytes())
+                        && entry.file_name() != KEYS_FOLDER
                     {
                         pending.push(entry.path());
                     }
@@ -182,25 +185,28 @@ pub fn run(args: &DecryptArgs, format: Format) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Warns of each file on this machine's storages whose key is not in `view`. Returns whether one of them is on a storage
-/// that `view` takes for a plain one.
-pub fn warn_of_missing_keys(view: &View) -> bool {
-    let started = Instant::now();
-    let roots = view
-        .storages
-        .values()
-        .filter_map(|storage| Some((storage, Path::new(&storage.spec.posix()?.root))));
-    let mut unaware = std::collections::BTreeSet::new();
-    for (storage, (path, file)) in roots
-        .flat_map(|(storage, root)| std::iter::repeat(storage).zip(walk(root)))
-        .take_while(|_| started.elapsed() < SEARCH_TIMEOUT)
-    {
-        if let Ok(Ok(header)) = file
-            .and_then(|file| read_up_to(&file, HEADER_BYTES))
-            .map(|start| Header::parse(&start))
-            && view.storage_keys.get(header.key_id().to_string().as_str()).is_none()
+/// Returns the names of the key markers in the storage at `root`.
+fn key_markers(root: &Path) -> BTreeSet<String> {
+    let entries = fs::read_dir(root.join(KEYS_FOLDER)).into_iter().flatten().flatten();
+    entries
+        .filter_map(|entry| entry.file_name().into_string().ok())
+        .collect()
+}
+
+/// Warns of each file below `root` whose key `is_missing`. Returns whether there is one, or `None` at the `deadline`.
+fn warn_of_files(root: &Path, deadline: Instant, is_missing: impl Fn(&str) -> bool) -> Option<bool> {
+    let mut is_found = false;
+    for (path, file) in walk(root) {
+        if Instant::now() >= deadline {
+            return None;
+        }
+        let Ok(start) = file.and_then(|file| read_up_to(&file, HEADER_BYTES)) else {
+            continue;
+        };
+        if let Ok(header) = Header::parse(&start)
+            && is_missing(&header.key_id().to_string())
         {
-            unaware.extend((!storage.spec.encryption.enabled).then_some(&storage.name));
+            is_found = true;
             output::warn(format!(
                 "{} cannot be read: it needs storage key {}, which only a newer backup can have",
                 path.display(),
@@ -208,9 +214,38 @@ pub fn warn_of_missing_keys(view: &View) -> bool {
             ));
         }
     }
+    Some(is_found)
+}
+
+/// Warns of each file on this machine's storages whose key is not in `view`. Returns whether one of them is on a storage
+/// that `view` takes for a plain one.
+///
+/// Where clients may have stored plain files, one that looks encrypted counts only with the marker of its key.
+pub fn warn_of_missing_keys(view: &View) -> bool {
+    let deadline = Instant::now() + SEARCH_TIMEOUT;
+    let mut unaware = Vec::new();
+    for storage in view.storages.values() {
+        let Some(posix) = storage.spec.posix() else { continue };
+        let root = Path::new(&posix.root);
+        let is_unknown = |key: &str| view.storage_keys.get(key).is_none();
+        let migration = view.operational.migrations.running(&storage.name);
+        let is_encrypted = storage.spec.encryption.enabled;
+        if is_encrypted && migration.is_none_or(|migration| migration.mode != MigrationMode::Encrypt) {
+            warn_of_files(root, deadline, is_unknown);
+            continue;
+        }
+        let mut markers = key_markers(root);
+        markers.retain(|key| is_unknown(key));
+        if !markers.is_empty()
+            && warn_of_files(root, deadline, |key| markers.contains(key)) != Some(false)
+            && !is_encrypted
+        {
+            unaware.push(&storage.name);
+        }
+    }
     for name in &unaware {
         output::warn(format!(
-            "storage {name} is not encrypted in this backup, so clients and transfers would get those files as ciphertext, and new files would not be encrypted. The node starts drained: restore a newer backup, or run `argosy storage set {name} --encryption-enabled true` before `argosy node undrain` and `argosy job resume`"
+            "storage {name} was encrypted after this backup, so clients and transfers would get those files as ciphertext, and new files would not be encrypted. The node starts drained: restore a newer backup. If there is none, run `argosy storage set {name} --encryption-enabled true`, which cannot be undone, before `argosy node undrain` and `argosy job resume`"
         ));
     }
     for name in view.storages.keys().filter(|name| view.is_encrypted(name)) {

@@ -197,7 +197,7 @@ async fn start_epoch(
         at: Clock::system().now(),
         transaction: Transaction {
             puts: view
-                .mark_keys_backed_up()
+                .mark_keys_backed_up(&view)
                 .into_iter()
                 .filter(|_| operation == "restore")
                 .flat_map(|change| change.puts)

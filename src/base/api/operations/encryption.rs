@@ -14,8 +14,10 @@ operations! {
     RotateStorageKey: POST "/api/v1/storages/{name}/rotate-key", Owner { Path name: Name } -> EncryptionStatus;
     /// Start to check the files of an encrypted storage, to move them to the newest key, or to encrypt them.
     MigrateStorage: POST "/api/v1/storages/{name}/migrate", Owner { Path name: Name, Body options: MigrationOptions } -> EncryptionStatus;
-    /// Destroy a storage key. Files that use it can then be read only with an earlier backup.
+    /// Destroy a storage key. Files that use it cannot be read. After 7 days, it is erased.
     DestroyStorageKey: POST "/api/v1/storage-keys/{name}/destroy", Owner { Path name: Name, OptionalBody options: DestroyOptions } -> Revision;
+    /// Bring back a destroyed storage key, or give the key of a deleted storage to another one.
+    RestoreStorageKey: POST "/api/v1/storage-keys/{name}/restore", Owner { Path name: Name, OptionalBody options: RestoreKeyOptions } -> Revision;
 }
 
 /// The state of an encrypted storage.
@@ -47,4 +49,12 @@ pub struct MigrationOptions {
 pub struct DestroyOptions {
     /// Destroy it even though files may still need it.
     pub force: bool,
+}
+
+/// Options for restoring a storage key.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct RestoreKeyOptions {
+    /// Give it to this encrypted storage. Whoever can write to that can then read every file with the key.
+    pub storage: Option<Name>,
 }

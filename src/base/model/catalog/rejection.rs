@@ -183,8 +183,10 @@ pub enum Violation {
         "storage `{storage}` may hold files that are encrypted with storage key `{key}`; set `encryption.enabled`, or destroy that key first"
     )]
     EncryptedLocation { storage: Name, key: Name },
-    #[error("storages `{storage}` and `{other}` have files in common; encrypt both or neither")]
-    MixedEncryption { storage: Name, other: Name },
+    #[error(
+        "storages `{storage}` and `{other}` have files in common, which an encrypted storage must not; mount folders of one storage instead"
+    )]
+    EncryptedOverlap { storage: Name, other: Name },
     #[error(
         "the files of remote storage `{storage}` cannot be rewritten safely; create a new encrypted storage, and move them there with a transfer"
     )]

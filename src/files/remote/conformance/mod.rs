@@ -72,6 +72,7 @@ fn backend(storage: &Arc<Object<Storage>>) -> Arc<dyn Backend> {
         keys: Arc::new(TestKeys),
         view: Arc::new(move || view.clone()),
         uploads: Arc::default(),
+        origins: Arc::default(),
         environment,
     })
 }

@@ -22,7 +22,7 @@ use crate::{
     StagedFolder, StorageError, UploadState,
 };
 
-/// Number of headers that a listing reads at the same time while plain files are accepted.
+/// Number of headers that a listing reads at the same time.
 const CONCURRENT_HEADERS: usize = 16;
 
 /// Returns the attributes of the content if they follow from the stored ones, even during a migration.
@@ -47,11 +47,36 @@ fn to_plain_state(state: UploadState) -> UploadState {
 impl EncryptedBackend {
     /// Returns the attributes of the content of a published file.
     async fn describe(&self, request: &Request, stored: Attributes) -> Result<Attributes, StorageError> {
-        Ok(match self.classify(request).await? {
-            Some((found, _)) if found.version_tag != stored.version_tag => found,
-            Some((_, true)) => stored,
-            _ => to_plain(stored),
-        })
+        match self.classify(request).await? {
+            Some((found, _)) => Ok(found),
+            None => self.apply_origin(request, stored).await.map(to_plain),
+        }
+    }
+
+    /// Reads the origin of a file that is about to be edited, so that the edit recognizes it after another migration.
+    async fn remember_origin(&self, request: &Request, options: &OpenOptions) {
+        let has_origins = self.may_be_rewritten(
+            &request.mounted.storage.spec,
+            &Attributes::file(0, UnixMillis(i64::MIN)),
+        );
+        if has_origins && !options.starts_new_file() {
+            // The open reports any error.
+            let _ = self.stat(request, true).await;
+        }
+    }
+
+    /// Opens a folder for a caller that needs only names and sizes, so that rewritten files cost no request.
+    pub async fn list_sizes(&self, request: &Request) -> Result<Box<dyn Folder>, StorageError> {
+        self.open_listing(request, Detail::Sizes).await
+    }
+
+    async fn open_listing(&self, request: &Request, detail: Detail) -> Result<Box<dyn Folder>, StorageError> {
+        Ok(Box::new(Listing {
+            inner: self.inner.list(request).await?,
+            backend: self.clone(),
+            request: request.clone(),
+            detail,
+        }))
     }
 }
 
@@ -66,17 +91,16 @@ impl Backend for EncryptedBackend {
     }
 
     async fn list(&self, request: &Request) -> Result<Box<dyn Folder>, StorageError> {
-        Ok(Box::new(Listing {
-            inner: self.inner.list(request).await?,
-            backend: self.clone(),
-            request: request.clone(),
-        }))
+        self.open_listing(request, Detail::Versions).await
     }
 
     async fn open(&self, request: &Request, options: &OpenOptions) -> Result<Arc<dyn File>, StorageError> {
         match self.open_own(request, options)? {
             Some(file) => Ok(file),
-            None if options.write => self.open_upload(request, options).await,
+            None if options.write => {
+                self.remember_origin(request, options).await;
+                self.open_upload(request, options).await
+            }
             None => Ok(Arc::new(
                 Download::open(self, self.inner.open(request, options).await?).await?,
             )),
@@ -308,7 +332,15 @@ impl Backend for EncryptedBackend {
     }
 }
 
+/// What must be right in the entries of a listing.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Detail {
+    Sizes,
+    Versions,
+}
+
 struct Listing {
+    detail: Detail,
     inner: Box<dyn Folder>,
     backend: EncryptedBackend,
     request: Request,
@@ -319,9 +351,18 @@ impl Listing {
         let mut request = self.request.clone();
         request.mounted.path = request.mounted.path.join(&entry.name).unwrap_or_default();
         // One unreadable file must not hide the others.
-        if let Ok(attributes) = self.backend.describe(&request, entry.attributes.clone()).await {
-            entry.attributes = attributes;
+        match self.backend.describe(&request, entry.attributes.clone()).await {
+            Ok(attributes) => entry.attributes = attributes,
+            Err(_) if self.backend.accepts_plain() => {}
+            Err(_) => entry.attributes.size = plain_size(entry.attributes.size),
         }
+    }
+
+    fn needs_origin(&self, stored: &Attributes) -> bool {
+        self.detail == Detail::Versions
+            && self
+                .backend
+                .may_be_rewritten(&self.request.mounted.storage.spec, stored)
     }
 }
 
@@ -334,7 +375,7 @@ impl Folder for Listing {
         for entry in &mut entries {
             match convert(&entry.attributes, own.get(&join(&folder, &entry.name))) {
                 Some(attributes) => entry.attributes = attributes,
-                None if accepts_plain => ambiguous.push(entry),
+                None if accepts_plain || self.needs_origin(&entry.attributes) => ambiguous.push(entry),
                 None => entry.attributes.size = plain_size(entry.attributes.size),
             }
         }
@@ -360,7 +401,7 @@ impl ProbeTarget for Probe {
         Box::pin(async {
             self.backend
                 .keys
-                .newest(&self.backend.storage)
+                .check(&self.backend.storage)
                 .await
                 .map_err(|error| ProbeError::Unreachable(error.to_string()))?;
             self.inner.check().await

@@ -29,14 +29,18 @@ impl Download {
         let Some(stored) = info.attributes.as_ref().filter(|file| !file.is_reservation()) else {
             return Err(StorageError::Busy("the file is being uploaded".to_owned()));
         };
-        let (cipher, size) = match backend.cipher(inner.read_at(0, HEADER_BYTES).await?.as_ref()).await? {
-            Err(DecryptError::NotEncrypted) if backend.accepts_plain() => (None, stored.size),
-            Ok(cipher) if stored_size(plain_size(stored.size)) == stored.size => {
-                (Some(cipher), plain_size(stored.size))
-            }
+        let start = inner.read_at(0, HEADER_BYTES).await?;
+        let storage = &info.location.mounted.storage;
+        if backend.accepts_plain() && backend.is_plain(storage, start.as_ref()).await? {
+            let size = stored.size;
+            return Ok(Self::new(backend, inner, None, size));
+        }
+        let size = plain_size(stored.size);
+        let cipher = match backend.cipher(start.as_ref()).await? {
+            Ok(cipher) if stored_size(size) == stored.size => cipher,
             result => return Err(backend.refuse(&info.location, result.err().unwrap_or(DecryptError::Damaged))),
         };
-        let download = Self::new(backend, inner, cipher, size);
+        let download = Self::new(backend, inner, Some(cipher), size);
         // No client has to read an empty file.
         if size == 0 {
             download.read_at(0, 0).await?;
@@ -51,8 +55,15 @@ impl Download {
         size: u64,
     ) -> Self {
         let mut info = inner.open_result().clone();
-        (info.existing_size, info.attributes) =
-            (Some(size), info.attributes.map(|stored| Attributes { size, ..stored }));
+        let storage = &info.location.mounted.storage.spec;
+        info.existing_size = Some(size);
+        info.attributes = info.attributes.map(|stored| match &cipher {
+            Some(cipher) => Attributes {
+                size,
+                ..backend.apply_header(storage, stored, &cipher.header)
+            },
+            None => Attributes { size, ..stored },
+        });
         Self {
             backend: backend.clone(),
             inner,
@@ -110,10 +121,10 @@ impl File for Download {
 
     async fn attributes(&self) -> Result<Attributes, StorageError> {
         let stored = self.inner.attributes().await?;
-        Ok(if self.cipher.is_some() {
-            to_plain(stored)
-        } else {
-            stored
+        let storage = &self.info.location.mounted.storage.spec;
+        Ok(match &self.cipher {
+            Some(cipher) => to_plain(self.backend.apply_header(storage, stored, &cipher.header)),
+            None => stored,
         })
     }
 

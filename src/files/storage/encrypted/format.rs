@@ -12,10 +12,11 @@ use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 use aws_lc_rs::key_wrap::{AES_256, AesKek, KeyWrap};
 use zeroize::Zeroizing;
 
-use crate::{Attributes, StorageError};
+use super::origin::Origin;
+use crate::StorageError;
 
 /// Size of the header.
-pub const HEADER_BYTES: usize = 72;
+pub const HEADER_BYTES: usize = 88;
 /// Size of every block but the last.
 pub const BLOCK_BYTES: usize = 16 * 1024;
 /// Maximum size of the content. A key must not be used with more than 2^32 random nonces (NIST SP 800-38D, 8.3).
@@ -23,6 +24,8 @@ pub(super) const MAX_SIZE: u64 = 1 << 44;
 
 const MAGIC: &[u8; 7] = b"ARGOENC";
 const VERSION: u8 = 1;
+/// Where the wrapped file key starts in the header.
+const FILE_KEY_OFFSET: usize = 48;
 const NONCE_BYTES: usize = 12;
 const TAG_BYTES: usize = 16;
 const OVERHEAD: u64 = (NONCE_BYTES + TAG_BYTES) as u64;
@@ -37,8 +40,10 @@ pub enum DecryptError {
     NotEncrypted,
     #[error("the file has the encryption format {0}, which this release does not know")]
     UnknownVersion(u8),
-    #[error("the file needs storage key {0}, which is missing")]
+    #[error("the file needs storage key {0}, which is missing or belongs to another storage")]
     UnknownKey(KeyId),
+    #[error("the file needs storage key {0}, which is destroyed but can still be restored")]
+    DestroyedKey(KeyId),
     #[error("the file is damaged or incomplete, or was modified outside Argosy")]
     Damaged,
 }
@@ -46,6 +51,14 @@ pub enum DecryptError {
 /// Identifies a storage key. In hexadecimal, it is the name of the key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct KeyId(pub u64);
+
+impl KeyId {
+    /// Returns the key that the start of a file names, whether or not the rest is a valid header.
+    pub fn named_by(start: &[u8]) -> Option<Self> {
+        let id = start.strip_prefix(MAGIC)?.get(1..)?.first_chunk()?;
+        Some(Self(u64::from_be_bytes(*id)))
+    }
+}
 
 impl fmt::Display for KeyId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -112,14 +125,16 @@ impl Header {
         KeyId(self.number(8))
     }
 
-    /// If a migration wrote the file, returns `attributes` with the version and the time of the file that it replaced.
-    pub(super) fn predecessor(&self, attributes: &Attributes) -> Option<Attributes> {
-        let (version_tag, modified) = (self.number(16), UnixMillis(self.number(24).cast_signed()));
-        (version_tag != 0).then(|| Attributes {
-            version_tag,
-            modified,
-            ..attributes.clone()
-        })
+    /// Returns the version that the file continues, if a migration wrote it.
+    pub(super) fn origin(&self) -> Option<Origin> {
+        let time = |offset| UnixMillis(self.number(offset).cast_signed());
+        let origin = Origin {
+            version_tag: self.number(16),
+            modified: time(24),
+            changed: time(32),
+            published_by: time(40),
+        };
+        (origin.version_tag != 0).then_some(origin)
     }
 }
 
@@ -134,22 +149,18 @@ fn failed<E>(_: E) -> StorageError {
 }
 
 impl Cipher {
-    /// Generates the key and the header of a new file. `predecessor` is the file that a migration replaces with it.
-    pub fn generate(key: &Key, predecessor: Option<&Attributes>) -> Result<Self, StorageError> {
-        let (secret, mut header) = (Zeroizing::new(random::<32>().map_err(failed)?), [0; HEADER_BYTES]);
-        let (tag, modified) = predecessor.map_or((0, 0), |file| (file.version_tag, file.modified.0));
-        header[..32].copy_from_slice(
-            &[
-                &MAGIC[..],
-                &[VERSION],
-                &key.id.0.to_be_bytes(),
-                &tag.to_be_bytes(),
-                &modified.to_be_bytes(),
-            ]
-            .concat(),
-        );
+    /// Generates the key and the header of a new file. `origin` is the version that a migration continues with it.
+    pub fn generate(key: &Key, origin: Option<Origin>) -> Result<Self, StorageError> {
+        let secret = Zeroizing::new(random::<32>().map_err(failed)?);
+        let mut header = [0; HEADER_BYTES];
+        header[..16].copy_from_slice(&[&MAGIC[..], &[VERSION], &key.id.0.to_be_bytes()].concat());
+        if let Some(origin) = origin {
+            let times = [origin.modified, origin.changed, origin.published_by].map(|time| time.0.to_be_bytes());
+            header[16..24].copy_from_slice(&origin.version_tag.to_be_bytes());
+            header[24..FILE_KEY_OFFSET].copy_from_slice(times.as_flattened());
+        }
         AesKek::new(&AES_256, &*key.secret)
-            .and_then(|key| key.wrap(&*secret, &mut header[32..]).map(drop))
+            .and_then(|key| key.wrap(&*secret, &mut header[FILE_KEY_OFFSET..]).map(drop))
             .map_err(failed)?;
         Ok(Self {
             header: Header(header),
@@ -160,8 +171,12 @@ impl Cipher {
     /// Unwraps the key of an existing file.
     pub fn new(header: Header, key: &Key) -> Result<Self, DecryptError> {
         let mut secret = Zeroizing::new([0; 32]);
-        let key = AesKek::new(&AES_256, &*key.secret)
-            .and_then(|key| UnboundKey::new(&AES_256_GCM, KeyWrap::unwrap(key, &header.0[32..], &mut *secret)?));
+        let key = AesKek::new(&AES_256, &*key.secret).and_then(|key| {
+            UnboundKey::new(
+                &AES_256_GCM,
+                KeyWrap::unwrap(key, &header.0[FILE_KEY_OFFSET..], &mut *secret)?,
+            )
+        });
         Ok(Self {
             header,
             key: LessSafeKey::new(key.or(Err(DecryptError::Damaged))?),

@@ -7,6 +7,7 @@ mod backend;
 mod download;
 mod format;
 mod migrate;
+mod origin;
 mod policy;
 mod staged;
 mod transfer;
@@ -15,9 +16,8 @@ mod upload;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use argosy_model::catalog::folders::storages_overlap;
 use argosy_model::catalog::tables::migrations::{Migration, MigrationMode};
-use argosy_model::catalog::{StorageKeyState, ViewSource};
+use argosy_model::catalog::{Object, Storage, StorageKeyState, ViewSource};
 use argosy_model::ids::Name;
 use argosy_model::path::fold_case;
 use async_trait::async_trait;
@@ -26,21 +26,32 @@ pub use self::format::{
     BLOCK_BYTES, Cipher, DecryptError, Encryptor, HEADER_BYTES, Header, Key, KeyId, plain_size, stored_size,
 };
 pub use self::migrate::StoredFile;
-use self::policy::{Access, StoredPolicy};
+pub use self::origin::{Origin, Origins};
+pub use self::policy::marker_path;
+use self::policy::{Access, StoredPolicy, marker_request};
 pub use self::upload::OpenUploads;
 use crate::{
     Attributes, Backend, Environment, File, FileType, FileVersion, Location, MountedPath, NameLock, Observation,
     OpenOptions, Request, StorageError,
 };
 
-/// Provides the storage keys. Both methods fail with `Busy` while a key cannot be obtained.
+/// Provides the storage keys. Each method fails with `Busy` while a key cannot be obtained.
 #[async_trait]
 pub trait KeySource: Send + Sync {
-    /// Returns the key for a new file on `storage`.
+    /// Fails unless the node has a key for new files on `storage`.
+    async fn check(&self, storage: &Name) -> Result<(), StorageError> {
+        self.newest(storage).await.map(drop)
+    }
+
+    /// Returns the key for a new file on `storage`, once that has a key marker. A marker that came after the first file
+    /// could be on another file system.
     async fn newest(&self, storage: &Name) -> Result<Key, StorageError>;
 
-    /// Returns a key of any storage, or `None` if the cluster does not have it.
-    async fn find(&self, id: KeyId) -> Result<Option<Key>, StorageError>;
+    /// Returns a key, or `None` if `storage` does not have it or it is destroyed.
+    async fn find(&self, storage: &Name, id: KeyId) -> Result<Option<Key>, StorageError>;
+
+    /// Records durably that a file with the key is about to be stored in `place`, which is outside the key's storage.
+    async fn add_place(&self, id: KeyId, place: &str) -> Result<(), StorageError>;
 }
 
 /// An encrypted storage. Clones are cheap.
@@ -56,6 +67,8 @@ pub struct EncryptedBackend {
     pub view: ViewSource,
     /// The uploads of the node, which outlast a change to the settings of their storage.
     pub uploads: Arc<OpenUploads>,
+    /// The earlier versions of rewritten files that the node knows.
+    pub origins: Arc<Origins>,
     /// What the node provides.
     pub environment: Environment,
 }
@@ -110,14 +123,13 @@ impl PlainFile {
 }
 
 impl EncryptedBackend {
-    /// Returns whether a migration of these files is running and passes `test`. Another storage may have the same files.
+    /// Returns whether a migration of the storage is running and passes `test`.
     fn has_migration(&self, test: impl Fn(&Migration) -> bool) -> bool {
-        let view = (self.view)();
-        let migrations = &view.operational.migrations;
-        migrations.keys().any(|name| {
-            migrations.running(name).is_some_and(&test)
-                && (*name == self.storage || storages_overlap(&view, name, &self.storage))
-        })
+        (self.view)()
+            .operational
+            .migrations
+            .running(&self.storage)
+            .is_some_and(test)
     }
 
     fn accepts_plain(&self) -> bool {
@@ -140,12 +152,43 @@ impl EncryptedBackend {
             Ok(header) => header,
             Err(error) => return Ok(Err(error)),
         };
-        let key = self
-            .keys
-            .find(header.key_id())
-            .await?
-            .ok_or(DecryptError::UnknownKey(header.key_id()));
-        Ok(key.and_then(|key| Cipher::new(header, &key)).map(Arc::new))
+        let id = header.key_id();
+        let key = self.keys.find(&self.storage, id).await?;
+        Ok(match (self.key_state(id), key) {
+            (Some(StorageKeyState::Destroyed), _) => Err(DecryptError::DestroyedKey(id)),
+            (Some(_), Some(key)) => Cipher::new(header, &key).map(Arc::new),
+            _ => Err(DecryptError::UnknownKey(id)),
+        })
+    }
+
+    /// Returns the state of a key, or `None` if it is not one of this storage.
+    fn key_state(&self, id: KeyId) -> Option<StorageKeyState> {
+        let view = (self.view)();
+        let key = view.storage_keys.get(id.to_string().as_str())?;
+        view.owns_key(&self.storage, &key.spec).then_some(key.spec.state)
+    }
+
+    /// While plain files are accepted, returns whether the file that begins with `start` is one.
+    ///
+    /// A client may have uploaded anything, including a file of another encrypted storage. So a header counts only if it
+    /// names a key of this storage, or one whose marker shows that it was used here before a restore.
+    async fn is_plain(&self, storage: &Arc<Object<Storage>>, start: &[u8]) -> Result<bool, StorageError> {
+        let Some(id) = KeyId::named_by(start) else {
+            return Ok(true);
+        };
+        if self.keys.find(&self.storage, id).await?.is_some() || self.key_state(id).is_some() {
+            return Ok(false);
+        }
+        self.has_key_marker(storage, id).await.map(|is_marked| !is_marked)
+    }
+
+    /// Returns whether `storage` has the marker of a key.
+    pub async fn has_key_marker(&self, storage: &Arc<Object<Storage>>, id: KeyId) -> Result<bool, StorageError> {
+        match self.inner.stat(&marker_request(storage, id)?, false).await {
+            Ok(_) => Ok(true),
+            Err(StorageError::NotFound | StorageError::NotFolder) => Ok(false),
+            Err(error) => Err(error),
+        }
     }
 
     /// Returns the cipher of a new file.
@@ -155,11 +198,8 @@ impl EncryptedBackend {
 
     /// Fails if a file must no longer be published with `cipher`, because its storage key may be destroyed.
     fn check_key(&self, cipher: &Cipher) -> Result<(), StorageError> {
-        match (self.view)()
-            .storage_keys
-            .get(cipher.header.key_id().to_string().as_str())
-        {
-            Some(key) if key.spec.state == StorageKeyState::InUse => Ok(()),
+        match self.key_state(cipher.header.key_id()) {
+            Some(StorageKeyState::InUse) => Ok(()),
             _ => Err(StorageError::Unsupported(
                 "the key of the storage has changed since this upload started; upload the whole file again".to_owned(),
             )),
@@ -176,23 +216,35 @@ impl EncryptedBackend {
             .await
     }
 
+    /// Like [`Self::open_stored`], but fails only if another attempt may succeed.
+    async fn try_open_stored(&self, request: &Request) -> Result<Option<Arc<dyn File>>, StorageError> {
+        match self.open_stored(request).await {
+            Ok(file) => Ok(Some(file)),
+            Err(error @ (StorageError::Io(_) | StorageError::Busy(_))) => Err(error),
+            Err(_) => Ok(None),
+        }
+    }
+
     /// While plain files are accepted, returns the attributes of the content of a published file, and whether it is plain.
     async fn classify(&self, request: &Request) -> Result<Option<(Attributes, bool)>, StorageError> {
         if !self.accepts_plain() {
             return Ok(None);
         }
-        let file = match self.open_stored(request).await {
-            Ok(file) => file,
-            Err(error @ (StorageError::Io(_) | StorageError::Busy(_))) => return Err(error),
-            Err(_) => return Ok(None),
+        let Some(file) = self.try_open_stored(request).await? else {
+            return Ok(None);
         };
-        let is_plain =
-            Header::parse(file.read_at(0, HEADER_BYTES).await?.as_ref()).err() == Some(DecryptError::NotEncrypted);
-        Ok(file
-            .open_result()
-            .attributes
-            .clone()
-            .map(|stored| (if is_plain { stored } else { to_plain(stored) }, is_plain)))
+        let Some(mut stored) = file.open_result().attributes.clone() else {
+            return Ok(None);
+        };
+        let storage = &request.mounted.storage;
+        let start = file.read_at(0, HEADER_BYTES).await?;
+        if self.is_plain(storage, start.as_ref()).await? {
+            return Ok(Some((stored, true)));
+        }
+        if let Ok(header) = Header::parse(start.as_ref()) {
+            stored = self.apply_header(&storage.spec, stored, &header);
+        }
+        Ok(Some((to_plain(stored), false)))
     }
 
     async fn find_plain(&self, request: &Request) -> Result<PlainFile, StorageError> {

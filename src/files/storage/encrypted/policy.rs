@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use argosy_model::catalog::Operation;
+use argosy_model::catalog::{Object, Operation, Storage};
 use argosy_model::path::VirtualPath;
 use parking_lot::Mutex;
 
-use super::format::plain_size;
-use crate::{FileType, Location, MountedPath, Policy, Request, StorageError};
+use super::format::{KeyId, plain_size};
+use crate::names::KEYS_FOLDER;
+use crate::{Caller, FileType, Location, MountedPath, Policy, Request, StorageError, TrustedPolicy};
 
 /// How the layer's access to a stored file differs from its caller's.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -92,4 +93,30 @@ impl Policy for StoredPolicy {
     fn hashes_uploads(&self) -> bool {
         false
     }
+}
+
+/// Returns the path of the marker of a key.
+pub fn marker_path(id: KeyId) -> Result<VirtualPath, StorageError> {
+    VirtualPath::parse(format!("/{KEYS_FOLDER}/{id}").as_bytes())
+        .map_err(|error| StorageError::InvalidName(error.to_string()))
+}
+
+/// Returns the request with which the layer looks up the marker of a key.
+pub(super) fn marker_request(storage: &Arc<Object<Storage>>, id: KeyId) -> Result<Request, StorageError> {
+    let mounted = MountedPath {
+        path: marker_path(id)?,
+        storage: storage.clone(),
+        mount_point: VirtualPath::root(),
+        folder: VirtualPath::root(),
+    };
+    let caller = Caller {
+        owner: "/system".into(),
+        client: None,
+        policy: Arc::new(TrustedPolicy {
+            mounted: mounted.clone(),
+            follows_links: false,
+        }),
+        staged_folder: None,
+    };
+    Ok(Request { mounted, caller })
 }

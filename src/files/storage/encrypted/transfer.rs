@@ -10,7 +10,7 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use super::{BLOCK_BYTES, Cipher, EncryptedBackend, Encryptor, plain_size, stored_size};
 use crate::transfer::stream_file;
 use crate::{
-    Backend, ByteStream, FileVersion, FileWriter, MountedPath, Move, OpenOptions, Request, StorageError,
+    Attributes, Backend, ByteStream, FileVersion, FileWriter, MountedPath, Move, OpenOptions, Request, StorageError,
     TemporaryState, TransferBackend,
 };
 
@@ -101,21 +101,26 @@ impl EncryptedBackend {
         Ok(Some((blocks, cipher)))
     }
 
+    /// Converts a version of the content at the path to that of the stored file.
     async fn stored_version(
         &self,
         request: &Request,
         version: Option<FileVersion>,
     ) -> Result<Option<FileVersion>, StorageError> {
-        let plain = self.find_plain(request).await?;
-        Ok(version.map(|version| {
-            if plain.0.is_some() {
-                version
-            } else {
-                FileVersion {
-                    size: stored_size(version.size),
-                    ..version
+        let Some(version) = version else { return Ok(None) };
+        // The time of an origin is never later than that of its stored file.
+        if self.may_be_rewritten(&request.mounted.storage.spec, &Attributes::file(0, version.modified)) {
+            match self.examine(request).await {
+                Ok(file) if FileVersion::of(&file.attributes) == version => {
+                    return Ok(Some(FileVersion::of(&file.stored())));
                 }
+                Err(error @ (StorageError::Io(_) | StorageError::Busy(_))) => return Err(error),
+                _ => {}
             }
+        }
+        Ok(Some(FileVersion {
+            size: stored_size(version.size),
+            ..version
         }))
     }
 }
@@ -129,23 +134,28 @@ impl TransferBackend for EncryptedBackend {
     async fn move_file(&self, request: &Request, to: &MountedPath, how: Move) -> Result<(), StorageError> {
         self.check_movable(request).await?;
         let _locks = self.lock(&[&request.mounted]).await?;
-        self.inner
-            .move_file(
-                request,
-                to,
-                Move {
-                    version: self.stored_version(request, how.version).await?,
-                    ..how
-                },
-            )
-            .await
+        let version = self.stored_version(request, how.version).await?;
+        let moved = self.inner.move_file(request, to, Move { version, ..how }).await;
+        if moved != Err(StorageError::NotFound) {
+            return moved;
+        }
+        // On an object store, no lock keeps a migration from rewriting the file in between.
+        match self.stored_version(request, how.version).await? {
+            current if current == version => moved,
+            version => self.inner.move_file(request, to, Move { version, ..how }).await,
+        }
     }
 
     async fn remove_file(&self, request: &Request, expected: Option<FileVersion>) -> Result<bool, StorageError> {
         let _locks = self.lock(&[&request.mounted]).await?;
-        self.inner
-            .remove_file(request, self.stored_version(request, expected).await?)
-            .await
+        let version = self.stored_version(request, expected).await?;
+        if self.inner.remove_file(request, version).await? {
+            return Ok(true);
+        }
+        match self.stored_version(request, expected).await? {
+            current if current == version => Ok(false),
+            current => self.inner.remove_file(request, current).await,
+        }
     }
 
     async fn begin_temporary(

@@ -27,7 +27,12 @@ impl TestKeys {
     pub fn install(view: &mut View, storage: &Name, state: StorageKeyState) {
         let spec = StorageKey {
             storage: storage.clone(),
+            storage_revision: 0,
+            storage_tenant: None,
             location: String::new(),
+            used_in: Vec::new(),
+            marked_in: Vec::new(),
+            restorable_until: None,
             generation: 1,
             created_at: UnixMillis(0),
             state,
@@ -56,8 +61,12 @@ impl KeySource for TestKeys {
         Ok(Self::key())
     }
 
-    async fn find(&self, id: KeyId) -> Result<Option<Key>, StorageError> {
+    async fn find(&self, _: &Name, id: KeyId) -> Result<Option<Key>, StorageError> {
         Ok(Some(Self::key()).filter(|key| key.id == id))
+    }
+
+    async fn add_place(&self, _: KeyId, _: &str) -> Result<(), StorageError> {
+        Ok(())
     }
 }
 

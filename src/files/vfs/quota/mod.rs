@@ -16,6 +16,7 @@ use argosy_model::catalog::{Quota, StoragePath, View, inherit};
 use argosy_model::path::VirtualPath;
 use argosy_model::units::ByteSize;
 use argosy_session::Session;
+use argosy_storage::names::KEYS_FOLDER;
 use argosy_storage::{Location, MountedPath};
 
 pub use self::accounting::QuotaAccounting;
@@ -197,7 +198,7 @@ impl Inner {
             let next = async {
                 let mut listing = match listing {
                     Some(listing) => listing,
-                    None => job.list(&path).await?,
+                    None => job.list_sizes(&path).await?,
                 };
                 Ok::<_, VfsError>((listing.next(SCAN_BATCH).await?, listing))
             };
@@ -210,7 +211,10 @@ impl Inner {
                 Err(error) => return Err(error),
             };
             stack.push((path.clone(), Some(listing)));
-            for entry in entries.iter().filter(|entry| !entry.attributes.partial) {
+            for entry in entries
+                .iter()
+                .filter(|entry| !entry.attributes.partial && entry.name != KEYS_FOLDER)
+            {
                 entry_count += i64::from(entry.attributes.file_type != FileType::File);
                 match entry.attributes.file_type {
                     FileType::File => total = total + Amount::file(entry.attributes.size),

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use argosy_model::catalog::tables::migrations::{Migration, MigrationMode, MigrationPhase, MigrationProgress};
 use argosy_model::catalog::{Operation, StorageKeyState};
-use argosy_storage::encrypted::{BLOCK_BYTES, DecryptError, HEADER_BYTES, plain_size, stored_size};
+use argosy_storage::encrypted::{BLOCK_BYTES, DecryptError, HEADER_BYTES, Key, KeyId, plain_size, stored_size};
 use argosy_storage::testing::{Codec, TestKeys};
 use bytes::Bytes;
 
 use super::fixture::{Fixture, User, grant, name, path, reading, resuming, writing};
-use crate::{AttributeChange, OpenFile, OpenOptions, VfsError, VfsHooks};
+use crate::{AttributeChange, Attributes, FileVersion, OpenFile, OpenOptions, VfsError, VfsHooks};
 
 fn set_up() -> (Fixture, User) {
     let fixture = Fixture::in_memory();
@@ -162,7 +162,7 @@ async fn every_manipulation_is_refused() {
         [own[0], own[1], own[3]].concat(),
         [&earlier[..HEADER_BYTES], &good[HEADER_BYTES..]].concat(),
     ];
-    for position in (0..130)
+    for position in (0..HEADER_BYTES + 60)
         .chain(BLOCK_BYTES - 30..BLOCK_BYTES + 30)
         .chain(good.len() - 30..good.len())
     {
@@ -383,13 +383,7 @@ async fn last_passes_of_a_migration_miss_no_file_and_break_no_append() {
         phase: MigrationPhase::Verifying,
         ..MigrationProgress::default()
     };
-    let migration = Migration {
-        revision: 1,
-        mode: MigrationMode::Encrypt,
-        started_at: fixture.clock.now(),
-        progress,
-    };
-    fixture.update_view(|view| drop(view.operational.migrations.put(name("disk"), migration)));
+    set_migration(&fixture, MigrationMode::Encrypt, progress);
     for from in ["/in", "/in/deep/a"] {
         assert!(matches!(
             user.rename(from, "/moved", false).await,
@@ -409,6 +403,127 @@ async fn last_passes_of_a_migration_miss_no_file_and_break_no_append() {
     file.commit().await.unwrap();
     user.rename("/in", "/moved", false).await.unwrap();
     assert_eq!(user.download("/moved/deep/a").await.unwrap(), b"plain text");
+}
+
+fn set_migration(fixture: &Fixture, mode: MigrationMode, progress: MigrationProgress) {
+    let migration = Migration {
+        revision: 1,
+        mode,
+        started_at: fixture.clock.now(),
+        progress,
+    };
+    fixture.update_view(|view| drop(view.operational.migrations.put(name("disk"), migration)));
+}
+
+/// Rewrites a file of `alice` on a node of its own, and returns its attributes as it is stored.
+async fn rewrite(fixture: &Fixture, file: &str) -> Attributes {
+    let vfs = log_in(fixture).vfs;
+    let job = vfs.for_job("migration", (vfs.inner.view)().storages.get("disk").unwrap());
+    let examined = job.examine(&path(&format!("/alice/{file}"))).await.unwrap();
+    job.encryption().unwrap().rewrite(&examined).await.unwrap()
+}
+
+#[tokio::test]
+async fn storage_reads_only_with_its_own_keys() {
+    let (fixture, user) = set_up();
+    user.upload("/a", b"secret").await.unwrap();
+    let id = TestKeys::key().id;
+    for (storage, state, error) in [
+        ("other", StorageKeyState::InUse, DecryptError::UnknownKey(id)),
+        ("other", StorageKeyState::Destroyed, DecryptError::UnknownKey(id)),
+        ("disk", StorageKeyState::Destroyed, DecryptError::DestroyedKey(id)),
+    ] {
+        fixture.update_view(|view| TestKeys::install(view, &name(storage), state));
+        assert_eq!(user.download("/a").await, Err(VfsError::Undecryptable(error)));
+    }
+}
+
+#[tokio::test]
+async fn plain_file_that_looks_encrypted_is_migrated_unchanged() {
+    let (fixture, user) = set_up();
+    set_migration(&fixture, MigrationMode::Encrypt, MigrationProgress::default());
+    let other = Key {
+        id: KeyId(2),
+        ..TestKeys::key()
+    };
+    let foreign = Codec(Some(other)).encode(b"secret");
+    for data in [&b"ARGOENC"[..], b"ARGOENC\x01", &b"ARGOENC\x07".repeat(50), &foreign] {
+        fixture.write_file("a", data);
+        for _ in 0..2 {
+            assert_eq!(user.download("/a").await.unwrap(), data);
+            assert_eq!(user.names("/").await, [("a".to_owned(), data.len() as u64)]);
+            rewrite(&fixture, "a").await;
+        }
+    }
+    // The storage itself has used the key, before an older backup was restored.
+    fixture.write_file("a", &foreign);
+    let job = user
+        .vfs
+        .for_job("test", (user.vfs.inner.view)().storages.get("disk").unwrap());
+    job.create_key_marker(KeyId(2)).await.unwrap();
+    assert_eq!(
+        user.download("/a").await,
+        Err(VfsError::Undecryptable(DecryptError::UnknownKey(KeyId(2))))
+    );
+    assert!(user.create_folder("/.argosy-keys").await.is_err());
+}
+
+#[tokio::test]
+async fn rewritten_file_keeps_its_version() {
+    let (fixture, user) = set_up();
+    set_migration(&fixture, MigrationMode::Encrypt, MigrationProgress::default());
+    fixture.write_file("a", b"old");
+    let version = |file: Attributes| (file.version_tag, file.size, file.modified, file.changed);
+    let before = version(user.lstat("/a").await.unwrap());
+    rewrite(&fixture, "a").await;
+    let finished = MigrationProgress {
+        phase: MigrationPhase::Finished,
+        rewritten_until: Some(rewrite(&fixture, "a").await.modified),
+        ..MigrationProgress::default()
+    };
+    set_migration(&fixture, MigrationMode::Rekey, finished);
+    assert_eq!(version(log_in(&fixture).lstat("/a").await.unwrap()), before);
+    let download = log_in(&fixture).open("/a", &reading()).await.unwrap();
+    assert_eq!(version(download.attributes_at_open().await.unwrap()), before);
+    assert_eq!(version(download.attributes().await.unwrap()), before);
+    let vfs = log_in(&fixture).vfs;
+    let endpoint = vfs.endpoint("test", (vfs.inner.view)().storages.get("disk").unwrap());
+    let listed = endpoint
+        .caller()
+        .list(&path("/alice"))
+        .await
+        .unwrap()
+        .next(1)
+        .await
+        .unwrap()
+        .remove(0);
+    assert_eq!(version(listed.attributes.clone()), before);
+
+    // A transfer removes the version that it has listed, and a conditional upload replaces the one that it has seen.
+    let stored = fixture.read_file("a").unwrap();
+    endpoint
+        .remove(&path("/alice/a"), FileVersion::of(&listed.attributes), true)
+        .await
+        .unwrap();
+    assert_eq!(fixture.read_file("a"), None);
+    fixture.write_file("a", &stored);
+    set_migration(&fixture, MigrationMode::Rekey, MigrationProgress::default());
+    rewrite(&fixture, "a").await;
+    let seen = user.lstat("/a").await.unwrap().version_tag;
+    let upload = user.start_upload("/a", b"new").await;
+    upload
+        .set_precondition(Box::new(move |file| file.is_some_and(|file| file.version_tag == seen)))
+        .unwrap();
+    upload.commit().await.unwrap();
+    assert_ne!(user.lstat("/a").await.unwrap().version_tag, seen);
+
+    // An append outlasts a second migration too.
+    rewrite(&fixture, "a").await;
+    let append = log_in(&fixture).open("/a", &appending()).await.unwrap();
+    write(&append, 0, b"er").await;
+    rewrite(&fixture, "a").await;
+    append.commit().await.unwrap();
+    assert_eq!(user.download("/a").await.unwrap(), b"newer");
 }
 
 /// The first byte selects a stored file, and the rest damages it. A download fails or returns the original.

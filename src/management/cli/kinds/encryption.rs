@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use argosy_api::encryption::{
     DestroyOptions, DestroyStorageKey, EncryptionStatus, GetEncryption, MigrateStorage, MigrationOptions,
-    RotateStorageKey,
+    RestoreKeyOptions, RestoreStorageKey, RotateStorageKey,
 };
 use argosy_model::catalog::tables::migrations::{Migration, MigrationMode, MigrationPhase};
+use argosy_model::ids::Name;
 use clap::{Args, Subcommand};
 
 use crate::error::CliError;
@@ -41,7 +42,7 @@ pub enum EncryptionCommand {
 pub struct MigrationArgs {
     #[command(flatten)]
     target: NameArg,
-    /// Show the progress until the migration has finished, and fail if some files cannot be read
+    /// Show the progress until the migration has finished, and fail if some files cannot be read or searched
     #[arg(long)]
     wait: bool,
 }
@@ -93,6 +94,11 @@ fn describe(status: &EncryptionStatus) -> String {
             .flat_map(|migration| &migration.progress.unreadable)
             .map(|file| format!("  {}", one_line(file))),
     );
+    let unsearched = status
+        .migration
+        .iter()
+        .flat_map(|migration| &migration.progress.unsearched);
+    lines.extend(unsearched.map(|reason| format!("Incomplete:         {}", one_line(reason))));
     lines.join("\n")
 }
 
@@ -149,6 +155,17 @@ impl Run for EncryptionCommand {
             return Err(CliError::failed("some files cannot be read")
                 .with_hint("each has an event `file-undecryptable`; see docs/how-to/encryption.md"));
         }
+        if wait
+            && status
+                .migration
+                .as_ref()
+                .is_some_and(|migration| !migration.progress.unsearched.is_empty())
+        {
+            return Err(
+                CliError::failed("the search was incomplete, so older keys remain in use")
+                    .with_hint("remove the cause and start it again; see docs/concepts/encryption.md"),
+            );
+        }
         Ok(())
     }
 }
@@ -158,8 +175,8 @@ impl Run for EncryptionCommand {
 pub enum StorageKeyCommand {
     /// Destroy a storage key
     ///
-    /// Whatever is encrypted with it, including snapshots of the storage and quarantined files, can then be read only with
-    /// an earlier backup and `argosy decrypt`.
+    /// Whatever is encrypted with it, including snapshots of the storage, can no longer be read. For 7 days, `argosy
+    /// storage-key restore` brings it back. After that, only an earlier backup has it.
     Destroy {
         #[command(flatten)]
         target: NameArg,
@@ -170,33 +187,51 @@ pub enum StorageKeyCommand {
         #[arg(short, long)]
         yes: bool,
     },
+    /// Bring back a destroyed storage key, or give the key of a deleted storage to another one
+    Restore {
+        #[command(flatten)]
+        target: NameArg,
+        /// Give it to this encrypted storage; whoever can write to that can then read every file with the key
+        #[arg(long, value_name = "NAME")]
+        storage: Option<Name>,
+    },
 }
 
 impl Run for StorageKeyCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
-        let Self::Destroy {
-            target: NameArg { name },
-            force,
-            yes,
-        } = self;
-        if !yes && !confirm::is_interactive() {
-            return Err(CliError::usage("destroying a key needs confirmation")
-                .with_hint("check that no copy of the storage needs it, then pass --yes"));
-        } else if !yes {
-            confirm::prompt(&format!(
-                "Files and snapshots that use storage key {name} become unreadable. Destroy it?"
-            ))?;
+        match self {
+            Self::Destroy {
+                target: NameArg { name },
+                force,
+                yes,
+            } => {
+                if !yes {
+                    confirm_destruction(&name)?;
+                }
+                let message = format!(
+                    "storage-key `{name}` destroyed; for 7 days, `argosy storage-key restore {name}` brings it back"
+                );
+                let options = DestroyOptions { force };
+                context.print(&message, &context.call(DestroyStorageKey { name, options }).await?.json)
+            }
+            Self::Restore {
+                target: NameArg { name },
+                storage,
+            } => {
+                let message = format!("storage-key `{name}` restored");
+                let options = RestoreKeyOptions { storage };
+                context.print(&message, &context.call(RestoreStorageKey { name, options }).await?.json)
+            }
         }
-        let message = format!("storage-key `{name}` destroyed");
-        context.print(
-            &message,
-            &context
-                .call(DestroyStorageKey {
-                    name,
-                    options: DestroyOptions { force },
-                })
-                .await?
-                .json,
-        )
     }
+}
+
+fn confirm_destruction(name: &Name) -> Result<(), CliError> {
+    if !confirm::is_interactive() {
+        return Err(CliError::usage("destroying a key needs confirmation")
+            .with_hint("check that no copy of the storage needs it, then pass --yes"));
+    }
+    confirm::prompt(&format!(
+        "Files and snapshots that use storage key {name} become unreadable. Destroy it?"
+    ))
 }

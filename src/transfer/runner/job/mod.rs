@@ -29,6 +29,9 @@ use crate::engine::{StateStore, TransferNode, TransferRun};
 use crate::schedule::StateError;
 use crate::steps::{Pipeline, PipelineParts};
 
+/// The folder in a node's data directory that has the only copies of files.
+pub const UNDELIVERED_DIR: &str = "transfer-undelivered";
+
 /// The transfers that run on this node.
 #[derive(Clone, Default)]
 pub struct Transfers(Arc<Mutex<BTreeMap<Name, Weak<Registration>>>>);
@@ -184,7 +187,7 @@ impl TransferJob {
             clock: node.clock.clone(),
             pipeline,
             spool_dir,
-            undelivered_dir: deps.data_dir.join("transfer-undelivered"),
+            undelivered_dir: deps.data_dir.join(UNDELIVERED_DIR),
             record,
             tracker: deps.tracker,
             as2: Some(deps.as2),

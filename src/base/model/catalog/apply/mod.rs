@@ -470,6 +470,7 @@ fn change_operational(
         }
     }
     for key in touched.keys().filter(|key| key.kind == Kind::Storage) {
+        changes.extend(migrations::follow_encryption(next, &key.name, revision));
         changes.extend(migrations::follow_storage(
             before, next, &key.name, revision, command.at,
         ));

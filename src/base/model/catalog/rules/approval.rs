@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use crate::catalog::{
-    Account, Actor, ApprovalSettings, Command, Kind, ObjectKey, Spec, StoragePath, Tenant, TotpOwner, View, folders,
-    inherit,
+    Account, Actor, ApprovalSettings, Command, Kind, ObjectKey, Spec, StorageKeyState, StoragePath, Tenant, TotpOwner,
+    View, folders, inherit,
 };
 use crate::ids::Name;
 use crate::path::VirtualPath;
@@ -68,6 +68,8 @@ fn is_selected(view: &View, settings: &ApprovalSettings, key: &ObjectKey, spec: 
         {
             Kind::Administrator
         }
+        // Destroying and restoring a key decide which files a storage can read.
+        Spec::StorageKey(storage_key) if storage_key.state != StorageKeyState::InUse => Kind::Storage,
         _ => key.kind,
     };
     // These make an administrator, or yield the cluster's keys, with which anyone can be impersonated.

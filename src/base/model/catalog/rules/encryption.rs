@@ -14,11 +14,7 @@ pub(in crate::catalog) fn check(
     for (object, put) in touched {
         let name = &object.name;
         match (object.kind, put) {
-            (Kind::StorageKey, None)
-                if !transaction
-                    .operational
-                    .contains(&OperationalOp::DestroyKey(name.clone())) =>
-            {
+            (Kind::StorageKey, None) if !may_erase(before, transaction, name) => {
                 return Err(Violation::KeyNotDestroyed { key: name.clone() });
             }
             (Kind::Storage, Some(_)) => storage_violation(before, next, name).map_or(Ok(()), Err)?,
@@ -33,6 +29,11 @@ pub(in crate::catalog) fn check(
         }),
         None => Ok(()),
     }
+}
+
+fn may_erase(before: &View, transaction: &Transaction, key: &Name) -> bool {
+    transaction.operational.contains(&OperationalOp::EraseKey(key.clone()))
+        && before.storage_keys.get(key).is_some_and(|key| key.spec.is_destroyed())
 }
 
 fn storage_violation(before: &View, next: &View, name: &Name) -> Option<Violation> {
@@ -53,11 +54,11 @@ fn storage_violation(before: &View, next: &View, name: &Name) -> Option<Violatio
     let mut others = next
         .storages
         .values()
-        .filter(|other| other.spec.encryption.enabled != is_encrypted)
+        .filter(|other| other.name != *name && (is_encrypted || other.spec.encryption.enabled))
         // One tenant must not learn of the partners of another, or keep it from adding them.
         .filter(|other| spec.tenant.is_none() || other.spec.tenant.is_none() || spec.tenant == other.spec.tenant);
     if let Some(other) = others.find(|other| folders::storages_overlap(next, name, &other.name)) {
-        return Some(Violation::MixedEncryption {
+        return Some(Violation::EncryptedOverlap {
             storage,
             other: other.name.clone(),
         });
@@ -66,7 +67,7 @@ fn storage_violation(before: &View, next: &View, name: &Name) -> Option<Violatio
     let key = next
         .storage_keys
         .values()
-        .find(|key| !is_encrypted && key.spec.location == location)?;
+        .find(|key| !is_encrypted && !key.spec.is_destroyed() && key.spec.used_in.contains(&location))?;
     Some(Violation::EncryptedLocation {
         storage,
         key: key.name.clone(),

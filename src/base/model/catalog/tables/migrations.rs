@@ -51,6 +51,10 @@ pub struct MigrationProgress {
     pub unreadable_files: u64,
     /// The first of them, each with the reason.
     pub unreadable: Vec<String>,
+    /// What could not be searched, each with the reason. An older key that may be in use there does not become unused.
+    pub unsearched: Vec<String>,
+    /// The latest stored modification time of a file that this or an earlier migration has rewritten.
+    pub rewritten_until: Option<UnixMillis>,
 }
 
 /// The running or last migration of a storage.
@@ -88,6 +92,15 @@ impl Row for Migration {
     const PREFIX: &str = "migration/";
 }
 
+/// The revision since which a storage is encrypted. It distinguishes the storage from earlier ones of the same name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EncryptedSince(pub u64);
+
+impl Row for EncryptedSince {
+    type Key = Name;
+    const PREFIX: &str = "encrypted-since/";
+}
+
 /// A change to the migration of a storage.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
@@ -117,7 +130,10 @@ impl Table<Migration> {
                 revision,
                 mode: self.running(storage).map_or(*mode, |running| running.mode.max(*mode)),
                 started_at: at,
-                progress: MigrationProgress::default(),
+                progress: MigrationProgress {
+                    rewritten_until: self.get(storage).and_then(|last| last.progress.rewritten_until),
+                    ..MigrationProgress::default()
+                },
             },
             MigrationOp::Report(started, progress) => Migration {
                 progress: progress.clone(),
@@ -128,6 +144,19 @@ impl Table<Migration> {
             },
         };
         Some(self.put(storage.clone(), migration))
+    }
+}
+
+/// Records since when a storage is encrypted, and forgets that when it is deleted.
+pub(crate) fn follow_encryption(next: &mut View, name: &Name, revision: u64) -> Option<Change> {
+    let is_encrypted = next.is_encrypted(name);
+    let table = &mut next.operational.encrypted_since;
+    if is_encrypted == table.contains_key(name) {
+        None
+    } else if is_encrypted {
+        Some(table.put(name.clone(), EncryptedSince(revision)))
+    } else {
+        Some(table.delete(name))
     }
 }
 

@@ -14,7 +14,7 @@ use super::as2_messages::{As2Messages, As2Op};
 use super::checkpoints::{CommittedJournals, JournalOp};
 use super::claims::{Claim, ClaimOp};
 use super::handler_cursors::{DeliveryOp, HandlerCursors};
-use super::migrations::{Migration, MigrationOp};
+use super::migrations::{EncryptedSince, Migration, MigrationOp};
 use super::quota_usage::{QuotaOp, QuotaUsage};
 use super::shares::{ShareOp, Shares};
 use super::totp_usage::{TotpOp, TotpUsage};
@@ -134,6 +134,8 @@ pub struct OperationalState {
     pub claims: Table<Claim>,
     /// The running or last migration of each encrypted storage.
     pub migrations: Table<Migration>,
+    /// The revision since which each storage is encrypted.
+    pub encrypted_since: Table<EncryptedSince>,
     /// The recent AS2 messages.
     pub as2_messages: As2Messages,
     /// The files that nodes have applied by themselves.
@@ -188,8 +190,8 @@ pub enum OperationalOp {
     Claim(ClaimOp),
     /// Starts a migration of an encrypted storage, or records its progress.
     Migration { storage: Name, change: MigrationOp },
-    /// Changes nothing, but allows the transaction to delete this storage key.
-    DestroyKey(Name),
+    /// Changes nothing, but allows the transaction to delete this destroyed storage key.
+    EraseKey(Name),
     /// Changes the state of an AS2 message.
     As2(Box<As2Op>),
     /// Records that a node has applied the file with this SHA-256.
@@ -213,7 +215,7 @@ impl OperationalOp {
         match self {
             Self::Delivery { change, .. } => !matches!(change, DeliveryOp::Advance(_)),
             Self::Migration { change, .. } => matches!(change, MigrationOp::Start(_)),
-            other => matches!(other, Self::Pause { .. } | Self::Resume | Self::DestroyKey(_)),
+            other => matches!(other, Self::Pause { .. } | Self::Resume),
         }
     }
 }
@@ -286,7 +288,7 @@ impl OperationalState {
             OperationalOp::Migration { storage, change } => {
                 changes.extend(self.migrations.apply(storage, change, revision, at))
             }
-            OperationalOp::DestroyKey(_) => {}
+            OperationalOp::EraseKey(_) => {}
             OperationalOp::FileApplied(hash) => changes.push(self.applied_files.add(hash)),
             OperationalOp::As2(change) => self.as2_messages.apply(change, revision, at, changes)?,
             OperationalOp::Claim(change) => self.claims.apply(change, at, changes),
@@ -313,6 +315,7 @@ impl OperationalState {
             || self.totp.restore(key, row)?
             || self.quotas.folders.restore(key, row)?
             || self.migrations.restore(key, row)?
+            || self.encrypted_since.restore(key, row)?
             || self.claims.restore(key, row)?
             || self.as2_messages.restore(key, row)?
             || self.shares.restore(key, row)?)

@@ -269,8 +269,6 @@ pub enum ShareOp {
     Use(Name),
     /// Adds past uses to links without a maximum. Links that no longer exist are skipped.
     Count(Vec<(Name, u32)>),
-    /// Points a link to the version of its file that a migration has written. A link that no longer exists is skipped.
-    Follow(Name, FileVersion),
     /// Removes the link with this ID.
     Revoke(Name),
 }
@@ -331,14 +329,6 @@ impl Shares {
                         share.uses = share.uses.saturating_add(*count);
                         changes.push(self.insert(share));
                     }
-                }
-            }
-            ShareOp::Follow(id, version) => {
-                if let Some(share) = self.by_id.get(id).cloned() {
-                    changes.push(self.insert(Share {
-                        target: ShareTarget::Download(*version),
-                        ..Share::clone(&share)
-                    }));
                 }
             }
             ShareOp::Revoke(id) if self.by_id.contains_key(id) => changes.push(self.remove(id)),

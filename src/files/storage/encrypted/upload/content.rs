@@ -154,15 +154,7 @@ impl Content {
         if let Some(original) = &mut self.original
             && !(self.backend.view)().operational.migrations.is_empty()
             && let Ok(file) = self.backend.examine(&self.request).await
-            && file.predecessor.as_ref().is_some_and(|old| {
-                is_same_file(
-                    old,
-                    &Attributes {
-                        size: original.size,
-                        ..original.stored.clone()
-                    },
-                )
-            })
+            && self.backend.is_rewrite_of(&file, &original.stored, original.size)
         {
             original.stored = file.stored();
         }

@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 
 use argosy_api::diagnostics::{FolderListing, FolderQuery, GetStorageUsage, ListFolder, StorageUsage};
 use argosy_api::encryption::{
-    DestroyStorageKey, EncryptionStatus, GetEncryption, MigrateStorage, MigrationOptions, RotateStorageKey,
+    DestroyStorageKey, EncryptionStatus, GetEncryption, MigrateStorage, MigrationOptions, RestoreKeyOptions,
+    RestoreStorageKey, RotateStorageKey,
 };
 use argosy_api::status::{GetStatus, NodeStatus};
 use argosy_model::catalog::tables::migrations::MigrationMode;
@@ -32,6 +33,7 @@ pub fn routes() -> Router {
         .route("/console/servers/{name}", get(show))
         .route("/console/storages/{name}/encryption", post(change_encryption))
         .route("/console/storage-keys/{name}/destroy", post(destroy_key))
+        .route("/console/storage-keys/{name}/restore", post(restore_key))
         .route("/console/folders", get(pick))
 }
 
@@ -179,7 +181,23 @@ async fn destroy_key(ctx: Context, Path(name): Path<String>) -> Result {
         options: Default::default(),
     })
     .await?;
-    Ok(ctx.redirect("/console/resources/storage-keys", "The key is destroyed"))
+    Ok(ctx.redirect(
+        "/console/resources/storage-keys",
+        "The key is destroyed. For 7 days, its page can restore it.",
+    ))
+}
+
+async fn restore_key(ctx: Context, Path(name): Path<String>) -> Result {
+    let storage = Some(ctx.form.get("storage")).filter(|storage| !storage.is_empty());
+    let options = RestoreKeyOptions {
+        storage: storage.map(str::parse).transpose()?,
+    };
+    ctx.call(RestoreStorageKey {
+        name: name.parse()?,
+        options,
+    })
+    .await?;
+    Ok(ctx.redirect("/console/resources/storage-keys", "The key is restored"))
 }
 
 /// Shows a folder, or else the storages and accounts to start from.

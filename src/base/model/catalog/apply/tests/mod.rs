@@ -12,6 +12,7 @@ mod operational;
 mod rejections;
 mod self_service;
 mod shares;
+mod storage_keys;
 
 fn name(text: &str) -> Name {
     Name::parse(text).unwrap()
