@@ -11,7 +11,7 @@ use argosy_model::path::VirtualPath;
 use argosy_storage::encrypted::{
     EncryptedBackend, Key, KeyId, KeySource, OpenUploads, Origins, StoredFile, marker_path,
 };
-use argosy_storage::{Backend, Folder, OpenOptions, Precondition};
+use argosy_storage::{Backend, Folder, OpenOptions};
 use async_trait::async_trait;
 use parking_lot::Mutex;
 
@@ -98,19 +98,6 @@ impl Inner {
             origins: self.encryption.origins.clone(),
             environment: self.backends.environment.clone(),
         }
-    }
-
-    /// Makes `precondition` see a file that a migration has rewritten as its caller has seen it.
-    pub(super) fn with_origins(&self, storage: &Arc<Object<Storage>>, precondition: Precondition) -> Precondition {
-        if !storage.spec.encryption.enabled || storage.spec.remote().is_some() {
-            return precondition;
-        }
-        let origins = self.encryption.origins.clone();
-        let storage = storage.clone();
-        Box::new(move |stored| {
-            let seen = stored.and_then(|stored| origins.apply(&storage.spec, stored));
-            precondition(seen.as_ref().or(stored))
-        })
     }
 
     /// Counts an upload for [`Vfs::outdated_uploads`] until the result is dropped.

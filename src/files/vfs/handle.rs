@@ -138,9 +138,7 @@ impl OpenFile {
     /// Publishes the upload only if `precondition` accepts the file that is at the target at that time. Otherwise the
     /// commit fails with [`VfsError::Exists`]. Only the first call has an effect.
     pub fn set_precondition(&self, precondition: Precondition) -> Result<(), VfsError> {
-        let file = &self.inner().file;
-        let storage = &file.open_result().location.mounted.storage;
-        file.set_precondition(self.inner().context.inner.with_origins(storage, precondition))
+        self.inner().file.set_precondition(precondition)
     }
 
     /// Resumes an upload at `size` bytes, which must not exceed its current size, and discards any later data from

@@ -53,18 +53,6 @@ impl EncryptedBackend {
         }
     }
 
-    /// Reads the origin of a file that is about to be edited, so that the edit recognizes it after another migration.
-    async fn remember_origin(&self, request: &Request, options: &OpenOptions) {
-        let has_origins = self.may_be_rewritten(
-            &request.mounted.storage.spec,
-            &Attributes::file(0, UnixMillis(i64::MIN)),
-        );
-        if has_origins && !options.starts_new_file() {
-            // The open reports any error.
-            let _ = self.stat(request, true).await;
-        }
-    }
-
     /// Opens a folder for a caller that needs only names and sizes, so that rewritten files cost no request.
     pub async fn list_sizes(&self, request: &Request) -> Result<Box<dyn Folder>, StorageError> {
         self.open_listing(request, Detail::Sizes).await
@@ -98,7 +86,10 @@ impl Backend for EncryptedBackend {
         match self.open_own(request, options)? {
             Some(file) => Ok(file),
             None if options.write => {
-                self.remember_origin(request, options).await;
+                // An edit must recognize its file after another migration.
+                if !options.starts_new_file() {
+                    self.learn_origin(request).await;
+                }
                 self.open_upload(request, options).await
             }
             None => Ok(Arc::new(

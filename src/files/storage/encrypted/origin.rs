@@ -9,8 +9,9 @@ use argosy_model::catalog::Storage;
 use argosy_model::clock::UnixMillis;
 use parking_lot::Mutex;
 
+use super::policy::{Access, StoredPolicy};
 use super::{EncryptedBackend, HEADER_BYTES, Header};
-use crate::{Attributes, FileType, Request, StorageError};
+use crate::{Attributes, FileType, Precondition, Request, StorageError};
 
 /// Number of files in each of the two generations of [`Origins`]. A full generation takes about 15 MB.
 const MAX_CACHED_FILES: usize = 200_000;
@@ -79,7 +80,7 @@ impl Origins {
     }
 
     /// Returns the attributes that `stored` would have without migrations, if its header has been read recently.
-    pub fn apply(&self, storage: &Storage, stored: &Attributes) -> Option<Attributes> {
+    pub(super) fn apply(&self, storage: &Storage, stored: &Attributes) -> Option<Attributes> {
         let version = (stored.version_tag, stored.modified);
         let cache = self.0.lock();
         let origin = cache.recent.get(&version).or_else(|| cache.older.get(&version))?;
@@ -113,6 +114,34 @@ impl EncryptedBackend {
         }
     }
 
+    /// Reads the origin of the published file at the path into the cache, if it may have one.
+    pub(super) async fn learn_origin(&self, request: &Request) {
+        let oldest = Attributes::file(0, UnixMillis(i64::MIN));
+        if !self.may_be_rewritten(&request.mounted.storage.spec, &oldest) {
+            return;
+        }
+        let (request, _) = StoredPolicy::apply(request, Access::Unrestricted);
+        // After a failure, the file looks changed, which is the safe side.
+        if let Ok(stored) = self.inner.stat(&request, true).await {
+            let _ = self.apply_origin(&request, stored).await;
+        }
+    }
+
+    /// Makes the precondition of an upload see its target as callers do, although a migration has rewritten it.
+    pub(super) async fn with_origin(&self, request: &Request, accepts: Option<Precondition>) -> Option<Precondition> {
+        let accepts = accepts?;
+        let storage = request.mounted.storage.clone();
+        if storage.spec.remote().is_some() {
+            return Some(accepts);
+        }
+        self.learn_origin(request).await;
+        let origins = self.origins.clone();
+        Some(Box::new(move |stored| {
+            let seen = stored.and_then(|stored| origins.apply(&storage.spec, stored));
+            accepts(seen.as_ref().or(stored))
+        }))
+    }
+
     /// Like [`Self::apply_header`], for the encrypted file at the path. If that has been replaced since it had the
     /// attributes `stored`, the result describes the new one.
     pub(super) async fn apply_origin(&self, request: &Request, stored: Attributes) -> Result<Attributes, StorageError> {
@@ -127,7 +156,11 @@ impl EncryptedBackend {
             return Ok(stored);
         };
         let current = file.open_result().attributes.clone().unwrap_or(stored);
-        match Header::parse(file.read_at(0, HEADER_BYTES).await?.as_ref()) {
+        let start = file.read_at(0, HEADER_BYTES).await?;
+        if self.accepts_plain() && self.is_plain(&request.mounted.storage, start.as_ref()).await? {
+            return Ok(current);
+        }
+        match Header::parse(start.as_ref()) {
             Ok(header) => Ok(self.apply_header(storage, current, &header)),
             Err(_) => Ok(current),
         }

@@ -511,6 +511,7 @@ async fn rewritten_file_keeps_its_version() {
     rewrite(&fixture, "a").await;
     let seen = user.lstat("/a").await.unwrap().version_tag;
     let upload = user.start_upload("/a", b"new").await;
+    rewrite(&fixture, "a").await;
     upload
         .set_precondition(Box::new(move |file| file.is_some_and(|file| file.version_tag == seen)))
         .unwrap();

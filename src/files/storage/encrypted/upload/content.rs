@@ -547,6 +547,7 @@ impl Content {
         if let Some(policy) = self.copy_policy.as_ref().filter(|_| !is_copy) {
             *policy.access.lock() = Access::Same;
         }
+        let precondition = self.backend.with_origin(&self.request, precondition).await;
         if is_copy || precondition.is_some() {
             file.set_precondition(Box::new(move |current| {
                 base.as_ref()

@@ -10,7 +10,7 @@ fn encrypted(mut spec: Value) -> Spec {
 }
 
 fn remote(tenant: Option<&str>, host: &str) -> Spec {
-    encrypted(json!({"type": "sftp", "tenant": tenant, "host": host, "username": "user"}))
+    encrypted(json!({"type": "sftp", "tenant": tenant, "host": host, "username": "user", "required": false}))
 }
 
 impl Fixture {
