@@ -288,6 +288,7 @@ impl Content {
         };
         let _locks = self.backend.lock(&[&resolved]).await?;
         let plain = self.backend.find_plain(&self.request).await?;
+        let precondition = self.backend.with_origin(&self.request, precondition).await;
         if let Some(accepts) = precondition {
             self.file.set_precondition(Box::new(move |current| {
                 accepts(current.cloned().map(|stored| plain.attributes(stored)).as_ref())
