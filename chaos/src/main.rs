@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use argosy_chaos::RunVerdict;
 use argosy_chaos::invariants::Violation;
+use argosy_chaos::live::storage::{self, StorageFault};
 use argosy_chaos::live::{self, Nemesis, power};
 use argosy_chaos::sim::{Plan, Scenario, SearchConfig, search, transfers};
 use argosy_cluster::harness_error;
@@ -48,6 +49,28 @@ enum Level {
     /// Kill, pause and isolate the real node that runs a transfer
     #[command(after_help = EXIT_CODES)]
     LiveTransfers(LiveTransfersArgs),
+    /// Fill, break and unmount the disks of a storage, or set a clock fast, and read back every file (requires root)
+    #[command(after_help = EXIT_CODES)]
+    LiveStorage(LiveStorageArgs),
+}
+
+#[derive(clap::Args)]
+struct LiveStorageArgs {
+    /// Fault to inject; repeat the option to run several in sequence [default: all]
+    #[arg(long, value_enum)]
+    fault: Vec<StorageFault>,
+    /// Store the files on three nodes of this Garage binary instead of in a folder
+    #[arg(long, value_name = "PROGRAM")]
+    garage: Option<PathBuf>,
+    /// Do not let the nodes ask Garage for its free space; `disks-fill` is then expected to lose files
+    #[arg(long, requires = "garage")]
+    unprotected: bool,
+    /// Path of the binary under test
+    #[arg(long, default_value = "target/debug/argosy")]
+    program: PathBuf,
+    /// Output directory for data and logs
+    #[arg(long, default_value = "target/chaos")]
+    folder: PathBuf,
 }
 
 #[derive(clap::Args)]
@@ -202,6 +225,7 @@ fn main() -> ExitCode {
             eprintln!("the transfer scenario could not be run: {error}");
             OverallResult::NotRun
         }),
+        Level::LiveStorage(options) => run_live_storage(&options),
     };
     ExitCode::from(overall.exit_code())
 }
@@ -276,6 +300,46 @@ fn run_live_transfers(options: &LiveTransfersArgs) -> Result<OverallResult, Harn
     }
     remove_run_data(&folder);
     Ok(OverallResult::Passed)
+}
+
+fn run_live_storage(options: &LiveStorageArgs) -> OverallResult {
+    let faults = if options.fault.is_empty() {
+        clap::ValueEnum::value_variants()
+    } else {
+        options.fault.as_slice()
+    };
+    let mut overall = OverallResult::Passed;
+    for fault in faults {
+        let outcome = run_live_storage_once(options, *fault);
+        if let Err(error) = &outcome {
+            eprintln!("{fault} could not be run: {error}");
+        }
+        overall = overall.max(OverallResult::from_run(&outcome));
+    }
+    overall
+}
+
+fn run_live_storage_once(options: &LiveStorageArgs, fault: StorageFault) -> Result<RunVerdict, HarnessError> {
+    let kind = if options.garage.is_some() { "garage" } else { "folder" };
+    println!("{fault}, {kind}");
+    let folder = options.folder.join(format!("{fault}-{kind}"));
+    live::unmount_leftovers(&folder);
+    let folder = recreate_dir(&folder)?;
+    let report = storage::run(&storage::RunOptions {
+        fault,
+        garage: options.garage.as_deref().map(absolute).transpose()?,
+        is_protected: !options.unprotected,
+        program: absolute(&options.program)?,
+        folder: folder.clone(),
+    })?;
+    println!("  {report}");
+    print_findings(&report.violations, &[]);
+    if !report.violations.is_empty() {
+        println!("  files and logs: {}", folder.display());
+        return Ok(RunVerdict::Violated);
+    }
+    remove_run_data(&folder);
+    Ok(RunVerdict::Passed)
 }
 
 /// Returns the cluster size for `nemesis`.

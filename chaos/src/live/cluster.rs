@@ -185,6 +185,20 @@ impl Cluster {
     /// # Errors
     /// Returns the error of the first step that fails.
     pub fn start(options: &ClusterOptions<'_>) -> Result<Self, HarnessError> {
+        let cluster = Self::start_nodes(options)?;
+        let storage = match &cluster.bucket {
+            Some(bucket) => bucket.spec.clone(),
+            None => json!({"root": options.folder.join("files"), "reserve": 0}),
+        };
+        cluster.configure(&storage)?;
+        Ok(cluster)
+    }
+
+    /// Starts all nodes and waits until they are ready.
+    ///
+    /// # Errors
+    /// Returns the error of the first step that fails.
+    pub fn start_nodes(options: &ClusterOptions<'_>) -> Result<Self, HarnessError> {
         let folder = options.folder;
         let net = Network::new(options.loopback, options.round_trip)?;
         let mut cluster = Self {
@@ -210,30 +224,33 @@ impl Cluster {
         for index in 0..options.nodes + options.learners {
             cluster.add_node(index, options)?;
         }
-        let storage = match &cluster.bucket {
-            Some(bucket) => bucket.spec.clone(),
-            None => json!({"root": root, "reserve": 0}),
-        };
-        cluster.put("/api/v1/storages/files", &storage)?;
-        generate_key(&cluster.key_file())?;
-        cluster.create_account(ACCOUNT)?;
-        cluster.replace_certificate(0)?;
-        cluster.put(
+        Ok(cluster)
+    }
+
+    /// Creates the storage `files` with the spec `storage`, and the account, services and event handler.
+    ///
+    /// # Errors
+    /// Returns the error of the first step that fails.
+    pub fn configure(&self, storage: &Value) -> Result<(), HarnessError> {
+        self.put("/api/v1/storages/files", storage)?;
+        generate_key(&self.key_file())?;
+        self.create_account(ACCOUNT)?;
+        self.replace_certificate(0)?;
+        self.put(
             "/api/v1/services/ftp",
             &json!({"kind": "ftp", "port": FTP_PORT, "ftp": {"passive_ports": "50000-50005"}}),
         )?;
         let tls = json!({"certificates": [CERTIFICATE]});
         let ftp = json!({"passive_ports": "50010-50015"});
         let ftps = json!({"kind": "ftps", "port": FTPS_PORT, "tls": tls, "ftp": ftp});
-        cluster.put("/api/v1/services/ftps", &ftps)?;
+        self.put("/api/v1/services/ftps", &ftps)?;
         let ftp = json!({"passive_ports": "50020-50025"});
         let implicit = json!({"kind": "ftps-implicit", "port": FTPS_IMPLICIT_PORT, "tls": tls, "ftp": ftp});
-        cluster.put("/api/v1/services/ftps-implicit", &implicit)?;
-        cluster.put("/api/v1/services/http", &json!({"kind": "http", "port": HTTP_PORT}))?;
+        self.put("/api/v1/services/ftps-implicit", &implicit)?;
+        self.put("/api/v1/services/http", &json!({"kind": "http", "port": HTTP_PORT}))?;
         let https = json!({"kind": "https", "port": HTTPS_PORT, "tls": tls});
-        cluster.put("/api/v1/services/https?wait=enforced", &https)?;
-        cluster.events.create_handler(&cluster)?;
-        Ok(cluster)
+        self.put("/api/v1/services/https?wait=enforced", &https)?;
+        self.events.create_handler(self)
     }
 
     fn add_node(&mut self, index: usize, options: &ClusterOptions<'_>) -> Result<(), HarnessError> {

@@ -58,6 +58,8 @@ pub const MAX_LOCKED_ATTEMPTS: u32 = 10;
 pub const LOCKED_RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Maximum size of an uploaded file, in bytes.
 pub const MAX_FILE_BYTES: u64 = 3 * 1024 * 1024;
+/// Maximum size of a small file, in bytes. Garage stores those below 3 KiB with its metadata.
+pub const MAX_SMALL_FILE_BYTES: u64 = 16 * 1024;
 /// Maximum size of the files that are meant to be stored in several parts, in bytes.
 pub const MAX_MULTIPART_FILE_BYTES: u64 = 30 * 1024 * 1024;
 /// Number of most recently uploaded files that are polled on the storage.

@@ -16,6 +16,7 @@ mod recovery;
 mod report;
 mod resource_usage;
 mod run;
+pub mod storage;
 pub mod transfers;
 mod workload;
 

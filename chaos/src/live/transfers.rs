@@ -90,15 +90,15 @@ fn content(number: usize) -> String {
 }
 
 /// Uploads a file unless its name is taken. Returns whether that was acknowledged.
-fn create_exclusively(node: SocketAddr, name: u64, content: &str) -> std::io::Result<bool> {
+pub(super) fn create_exclusively(node: SocketAddr, path: &str, content: &[u8]) -> std::io::Result<bool> {
     let mut stream = TcpStream::connect_timeout(&node, UPLOAD_TIMEOUT)?;
     stream.set_read_timeout(Some(UPLOAD_TIMEOUT))?;
     let (login, length) = (BASE64_STANDARD.encode(format!("{ACCOUNT}:{PASSWORD}")), content.len());
     let request = format!(
-        "PUT /api/files/v1/tree/inbox/{name}.txt HTTP/1.1\r\nhost: {node}\r\nauthorization: Basic {login}\r\n\
-         if-none-match: *\r\ncontent-length: {length}\r\n\r\n{content}"
+        "PUT /api/files/v1/tree/{path} HTTP/1.1\r\nhost: {node}\r\nauthorization: Basic {login}\r\n\
+         if-none-match: *\r\ncontent-length: {length}\r\n\r\n"
     );
-    stream.write_all(request.as_bytes())?;
+    stream.write_all(&[request.as_bytes(), content].concat())?;
     let mut status = [0; 12];
     stream.read_exact(&mut status)?;
     Ok(status == *b"HTTP/1.1 201")
@@ -133,8 +133,9 @@ impl Workload {
                     let number = self.receipts.lock().len();
                     self.receipts.lock().push(0);
                     scope.spawn(move || {
-                        let created =
-                            create_exclusively((cluster.net.address(node), HTTP_PORT).into(), name, &content(number));
+                        let address = (cluster.net.address(node), HTTP_PORT).into();
+                        let path = format!("inbox/{name}.txt");
+                        let created = create_exclusively(address, &path, content(number).as_bytes());
                         // A file that arrives while the source is being drained may be left there.
                         if !matches!(created, Ok(true)) || self.is_draining.load(Ordering::Relaxed) {
                             self.unacknowledged.lock().insert(number);
@@ -242,13 +243,13 @@ fn wait_for<T>(description: &str, condition: impl Fn() -> Option<T>) -> Result<T
     ))
 }
 
-/// Returns the node that holds the transfer's lease, as node `via` sees it.
-fn owner(cluster: &Cluster, via: usize) -> Option<usize> {
+/// Returns the node that holds the lease of `transfer`, as node `via` sees it.
+pub(super) fn owner(cluster: &Cluster, transfer: &str, via: usize) -> Option<usize> {
     // Each request costs the node a TLS handshake.
     std::thread::sleep(Duration::from_millis(50));
     let response = cluster.api(via).ok()?.get("/api/v1/jobs", RESPONSE_TIMEOUT).ok()?;
     let mut jobs = response["jobs"].as_array()?.iter();
-    let job = jobs.find(|job| job["name"].as_str().is_some_and(|name| name.ends_with(TRANSFER)))?;
+    let job = jobs.find(|job| job["name"].as_str().is_some_and(|name| name.ends_with(transfer)))?;
     cluster.nodes.iter().position(|node| job["node"] == node.name)
 }
 
@@ -270,7 +271,7 @@ fn inject_faults(cluster: &Cluster, workload: &Workload, count: usize, report: &
     let names = workload.bucket.as_ref().map_or(NAMES, |_| BUCKET_NAMES);
     for (round, kind) in OwnerFault::ALL.into_iter().cycle().take(count).enumerate() {
         workload.await_receipts(names)?;
-        let index = wait_for("the transfer has an owner", || owner(cluster, 0))?;
+        let index = wait_for("the transfer has an owner", || owner(cluster, TRANSFER, 0))?;
         // A takeover is slowest if an election must come first.
         let is_leader = round % 2 == 1;
         let leader = if is_leader { index } else { (index + 1) % NODES };
@@ -290,7 +291,7 @@ fn inject_faults(cluster: &Cluster, workload: &Workload, count: usize, report: &
         }
         std::thread::sleep(Duration::from_secs(1));
         report.interruptions += usize::from(workload.has_published_source());
-        let successor = || owner(cluster, (index + 1) % NODES).filter(|successor| *successor != index);
+        let successor = || owner(cluster, TRANSFER, (index + 1) % NODES).filter(|successor| *successor != index);
         let successor = wait_for("another node owns the transfer", successor)?;
         workload.await_receipts(1)?;
         let elapsed = started.elapsed();

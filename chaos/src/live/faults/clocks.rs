@@ -9,6 +9,9 @@ use argosy_cluster::sim::HarnessError;
 
 use crate::live::limits::{CLOCK_OFFSET_TIMEOUT, PROBE_INTERVAL};
 
+/// Maximum difference between an offset that was set and the one that is observed, in seconds.
+pub const OFFSET_TOLERANCE: i64 = 10;
+
 /// Fake clocks of all nodes in a run.
 pub struct FakeClocks {
     library: PathBuf,
@@ -73,7 +76,7 @@ pub fn wait_for_offset(data: &Path, seconds: i64) -> Result<(), HarnessError> {
     let deadline = Instant::now() + CLOCK_OFFSET_TIMEOUT;
     loop {
         let observed = journal_offset(data);
-        if observed.is_some_and(|observed| (observed - seconds).abs() < 60) {
+        if observed.is_some_and(|observed| (observed - seconds).abs() < OFFSET_TOLERANCE) {
             return Ok(());
         }
         if Instant::now() > deadline {

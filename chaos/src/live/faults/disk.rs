@@ -1,5 +1,5 @@
-//! Dedicated file systems that can be filled, emptied and frozen. Each is a sparse ext4 image; mounting it requires
-//! root.
+//! Dedicated file systems that can be filled, emptied, frozen and unmounted. Each is a sparse ext4 image; mounting
+//! it requires root.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -47,12 +47,14 @@ impl Disk {
     /// Returns any I/O error other than `ENOSPC` from the allocation.
     pub fn fill(&self) -> Result<(), HarnessError> {
         let io_error = |error: std::io::Error| harness_error!("cannot fill {}: {error}", self.mount.display());
-        let filler = File::create(self.mount.join(FILLER)).map_err(io_error)?;
+        // Keep an earlier allocation, so that no space becomes free in between.
+        let filler = File::options().create(true).append(true).open(self.mount.join(FILLER));
+        let filler = filler.map_err(io_error)?;
         let mut size = rustix::fs::statvfs(&self.mount)
             .map_err(|error| io_error(error.into()))?
             .f_bsize
             << 20;
-        let mut end = 0;
+        let mut end = filler.metadata().map_err(io_error)?.len();
         while size >= 4096 {
             match rustix::fs::fallocate(&filler, FallocateFlags::empty(), end, size) {
                 Ok(()) => end += size,
@@ -63,6 +65,64 @@ impl Disk {
             }
         }
         Ok(())
+    }
+
+    /// Allocates all free blocks except for `bytes`.
+    ///
+    /// # Errors
+    /// Fails if less than `bytes` are free.
+    pub fn fill_except(&self, bytes: u64) -> Result<(), HarnessError> {
+        let io_error = |error: std::io::Error| harness_error!("cannot fill {}: {error}", self.mount.display());
+        let filler = File::create(self.mount.join(FILLER)).map_err(io_error)?;
+        let size = self.free_bytes()?.saturating_sub(bytes);
+        rustix::fs::fallocate(&filler, FallocateFlags::empty(), 0, size).map_err(|error| io_error(error.into()))
+    }
+
+    /// Returns the free space, in bytes.
+    ///
+    /// # Errors
+    /// Fails if the mount point is missing.
+    pub fn free_bytes(&self) -> Result<u64, HarnessError> {
+        let usage = rustix::fs::statvfs(&self.mount);
+        let usage = usage.map_err(|error| harness_error!("{}: {error}", self.mount.display()))?;
+        Ok(usage.f_bavail * usage.f_frsize)
+    }
+
+    /// Unmounts the file system in the mount namespace of process `pid`, which then sees the empty mount point.
+    ///
+    /// # Errors
+    /// Fails if it is not mounted there.
+    pub fn unmount_for(&self, pid: u32) -> Result<(), HarnessError> {
+        let mount = self.mount.display().to_string();
+        run_command(&[
+            "nsenter",
+            "--mount",
+            "--target",
+            &pid.to_string(),
+            "umount",
+            "-l",
+            &mount,
+        ])
+        .map(drop)
+    }
+
+    /// Reverts [`Self::unmount_for`], which hides whatever the process has written to the mount point.
+    ///
+    /// # Errors
+    /// Fails if `mount` fails.
+    pub fn mount_for(&self, pid: u32) -> Result<(), HarnessError> {
+        let mount = self.mount.display().to_string();
+        let device = run_command(&["findmnt", "--noheadings", "--output", "SOURCE", &mount])?;
+        run_command(&[
+            "nsenter",
+            "--mount",
+            "--target",
+            &pid.to_string(),
+            "mount",
+            device.trim(),
+            &mount,
+        ])
+        .map(drop)
     }
 
     /// Returns `true` if process `pid` sees the filler file. Its mount namespace may have another file system at that

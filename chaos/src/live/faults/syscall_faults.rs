@@ -18,9 +18,9 @@ const READS: &str = "read,pread64,readv,preadv";
 /// System calls that write the log. Excludes `write`, which the thread uses only for wakeups and logging.
 const LOG_WRITES: &str = "writev,pwrite64,pwritev,pwritev2";
 /// System calls that write user files. Also excludes `write`.
-const FILE_WRITES: &str = "pwrite64,pwritev,pwritev2";
+pub const FILE_WRITES: &str = "pwrite64,pwritev,pwritev2";
 /// System calls that flush to stable storage.
-const SYNCS: &str = "fsync,fdatasync";
+pub const SYNCS: &str = "fsync,fdatasync";
 /// Name of a node's storage threads.
 const STORAGE_THREAD: &str = "storage";
 /// Name of the thread that writes the log, as truncated by the kernel.
@@ -101,6 +101,14 @@ fn restart_with_failing_reads(cluster: &Cluster, index: usize) -> Result<(), Har
 /// Fails if strace cannot attach or no call fails on any node.
 pub fn eio_files(cluster: &Cluster, rng: &mut SimRng, fault: &mut ActiveFault) -> Result<(), HarnessError> {
     let calls = if rng.below(2) == 0 { FILE_WRITES } else { SYNCS };
+    fail_storage_calls(cluster, calls, fault)
+}
+
+/// Fails `calls` in the storage threads of every node.
+///
+/// # Errors
+/// See [`eio_files`].
+pub fn fail_storage_calls(cluster: &Cluster, calls: &str, fault: &mut ActiveFault) -> Result<(), HarnessError> {
     let mut trace_files = Vec::new();
     for (index, node) in cluster.nodes.iter().enumerate() {
         let tracer = attach(&find_threads(node, STORAGE_THREAD)?, &[], calls, &trace_path(node))?;

@@ -14,11 +14,15 @@ use parking_lot::{Mutex, MutexGuard};
 use super::clients::{Clients, Protocol};
 use super::load::LoadContext;
 use crate::live::cluster::{ACCOUNT, Cluster};
-use crate::live::limits::{MAX_FILE_BYTES, MAX_MULTIPART_FILE_BYTES, MAX_POLLED_FILES, MAX_RECORDED_ERRORS};
+use crate::live::limits::{
+    MAX_FILE_BYTES, MAX_MULTIPART_FILE_BYTES, MAX_POLLED_FILES, MAX_RECORDED_ERRORS, MAX_SMALL_FILE_BYTES,
+};
 use crate::timeline::format_seconds;
 
 /// Number of the client whose files are large enough for multipart uploads. It runs only on a bucket.
 pub const MULTIPART_CLIENT: u64 = 99_999;
+/// The client whose files are small.
+pub const SMALL_FILE_CLIENT: u64 = 99;
 
 /// A login attempt and its outcome.
 #[derive(Debug, Clone)]
@@ -170,6 +174,7 @@ pub fn content(number: u64) -> Vec<u8> {
     let mut rng = SimRng::new(number);
     let max_bytes = match number >> 32 {
         MULTIPART_CLIENT => MAX_MULTIPART_FILE_BYTES,
+        SMALL_FILE_CLIENT => MAX_SMALL_FILE_BYTES,
         _ => MAX_FILE_BYTES,
     };
     let length = usize::try_from(32 + rng.below(max_bytes)).unwrap_or(32);
