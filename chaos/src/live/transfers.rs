@@ -90,9 +90,14 @@ fn content(number: usize) -> String {
 }
 
 /// Uploads a file unless its name is taken. Returns whether that was acknowledged.
-pub(super) fn create_exclusively(node: SocketAddr, path: &str, content: &[u8]) -> std::io::Result<bool> {
-    let mut stream = TcpStream::connect_timeout(&node, UPLOAD_TIMEOUT)?;
-    stream.set_read_timeout(Some(UPLOAD_TIMEOUT))?;
+pub(super) fn create_exclusively(
+    node: SocketAddr,
+    path: &str,
+    content: &[u8],
+    timeout: Duration,
+) -> std::io::Result<bool> {
+    let mut stream = TcpStream::connect_timeout(&node, timeout)?;
+    stream.set_read_timeout(Some(timeout))?;
     let (login, length) = (BASE64_STANDARD.encode(format!("{ACCOUNT}:{PASSWORD}")), content.len());
     let request = format!(
         "PUT /api/files/v1/tree/{path} HTTP/1.1\r\nhost: {node}\r\nauthorization: Basic {login}\r\n\
@@ -135,7 +140,7 @@ impl Workload {
                     scope.spawn(move || {
                         let address = (cluster.net.address(node), HTTP_PORT).into();
                         let path = format!("inbox/{name}.txt");
-                        let created = create_exclusively(address, &path, content(number).as_bytes());
+                        let created = create_exclusively(address, &path, content(number).as_bytes(), UPLOAD_TIMEOUT);
                         // A file that arrives while the source is being drained may be left there.
                         if !matches!(created, Ok(true)) || self.is_draining.load(Ordering::Relaxed) {
                             self.unacknowledged.lock().insert(number);

@@ -17,15 +17,13 @@ use serde_json::json;
 use super::{NODES, wait_until};
 use crate::invariants::Violation;
 use crate::live::cluster::{ACCOUNT, Cluster};
-use crate::live::limits::HTTP_PORT;
+use crate::live::limits::{CLIENT_TIMEOUT, HTTP_PORT};
 use crate::live::transfers::create_exclusively;
 use crate::live::workload::clients::{Clients, Protocol};
 use crate::live::workload::files::{SMALL_FILE_CLIENT, content};
 
-/// Minimum time between two uploads through one node, and between two files to import. The load is then 2 MiB/s.
+/// Minimum time between two uploads through one node, two files to import, or two races. The load is then 2 MiB/s.
 const FILE_INTERVAL: Duration = Duration::from_secs(1);
-/// Minimum time between two races.
-const RACE_INTERVAL: Duration = Duration::from_millis(400);
 
 /// The transfer from the partner to the storage. Also the name of its source folder.
 pub const IMPORT: &str = "import";
@@ -152,7 +150,7 @@ impl<'a> Workload<'a> {
             scope.spawn(move || self.repeat(FILE_INTERVAL, stop, &|round| self.upload(node, round)));
         }
         scope.spawn(|| self.repeat(FILE_INTERVAL, stop, &|round| self.offer_import(round)));
-        scope.spawn(|| self.repeat(RACE_INTERVAL, stop, &|round| self.race(round)));
+        scope.spawn(|| self.repeat(FILE_INTERVAL, stop, &|round| self.race(round)));
     }
 
     fn repeat(&self, interval: Duration, stop: &AtomicBool, step: &dyn Fn(usize) -> Result<(), HarnessError>) {
@@ -242,7 +240,8 @@ impl<'a> Workload<'a> {
         let numbers = nodes.map(|_| self.next_small_content());
         let create = |side: usize| {
             let address = (self.cluster.net.address(nodes[side]), HTTP_PORT).into();
-            matches!(create_exclusively(address, &path, &content(numbers[side])), Ok(true))
+            let created = create_exclusively(address, &path, &content(numbers[side]), CLIENT_TIMEOUT);
+            matches!(created, Ok(true))
         };
         let created = std::thread::scope(|scope| {
             let other = scope.spawn(|| create(1));
