@@ -13,12 +13,14 @@ use crate::live::faults::syscall_faults::{FILE_WRITES, SYNCS, fail_storage_calls
 use crate::live::transfers::owner;
 
 /// The load during one stage of a fault, in bytes. It takes about eight seconds.
-const STAGE_BYTES: u64 = 16 * MIB;
+const STAGE_BYTES: u64 = 10 * MIB;
 /// The space that is left on Garage's disks for uploads to fill, in bytes. It lasts for half a minute, because Garage
 /// measures its free space only every ten seconds.
-const GARAGE_ROOM_BYTES: u64 = 64 * MIB;
+const GARAGE_ROOM_BYTES: u64 = 40 * MIB;
 /// The offset of the fast clock, in seconds.
 const CLOCK_OFFSET: i64 = 30;
+/// Number of races while the clock is fast. Its node takes part in two thirds of them.
+const CLOCK_RACES: u64 = 30;
 
 /// A fault of the storage or of a machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -223,6 +225,10 @@ fn set_clock_fast(storage: &Storage, workload: &Workload<'_>) -> Result<(), Harn
         let is_fast = || garage.sites[index].clock_offset().is_some_and(is_near);
         wait_until("Garage's clock is fast", is_fast).map_err(|violation| violation.message)?;
     }
-    continue_for(workload, 3 * STAGE_BYTES)?;
+    let races = workload.counts().races;
+    for count in 1..=CLOCK_RACES {
+        let raced = wait_until("the races continue", || workload.counts().races >= races + count);
+        raced.map_err(|violation| violation.message)?;
+    }
     clocks.set_offset(&node.name, 0)
 }

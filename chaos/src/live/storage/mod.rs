@@ -30,7 +30,7 @@ const MIB: u64 = 1024 * 1024;
 /// Size of each disk of the storage, in bytes. It exceeds the total that a run uploads.
 const DISK_BYTES: u64 = 2048 * MIB;
 /// The storage's `reserve`, in bytes. It is small, so that uploads fill the disks soon if it does not work.
-const RESERVE_BYTES: u64 = 32 * MIB;
+const RESERVE_BYTES: u64 = 16 * MIB;
 /// Time allowed for the service to return. A blocked transfer waits up to a minute before it tries again.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(90);
 

@@ -2,7 +2,7 @@
 //!
 //! The other end of both transfers is the storage `partner`, a folder without faults that the harness uses directly.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Write;
 use std::path::PathBuf;
@@ -19,10 +19,10 @@ use crate::invariants::Violation;
 use crate::live::cluster::{ACCOUNT, Cluster};
 use crate::live::limits::{CLIENT_TIMEOUT, HTTP_PORT};
 use crate::live::transfers::create_exclusively;
-use crate::live::workload::clients::{Clients, Protocol};
+use crate::live::workload::clients::Clients;
 use crate::live::workload::files::{SMALL_FILE_CLIENT, content};
 
-/// Minimum time between two uploads through one node, two files to import, or two races. The load is then 2 MiB/s.
+/// Minimum time between two uploads through one node, two files to import, or two races. The load is 1.2 MiB/s.
 const FILE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The transfer from the partner to the storage. Also the name of its source folder.
@@ -69,8 +69,8 @@ pub struct Files {
     pub imports: BTreeMap<String, History>,
     /// The files for [`EXPORT`], by name.
     pub exports: BTreeMap<String, History>,
-    /// Paths of acknowledged files that may be overwritten or deleted. Each is used once, so that no loss is covered up.
-    replaceable: VecDeque<String>,
+    /// The files that may be replaced, with the node that wrote each. Most files never are, so that losses remain visible.
+    replaceable: BTreeMap<String, usize>,
 }
 
 /// The clients of a run and their results.
@@ -163,9 +163,9 @@ impl<'a> Workload<'a> {
         }
     }
 
-    /// Returns the number of a new content, which is small in two rounds out of three.
+    /// Returns the number of a new content, which is small in four rounds out of five.
     fn next_content(&self, round: usize) -> u64 {
-        if round.is_multiple_of(3) {
+        if round.is_multiple_of(5) {
             self.next_number.fetch_add(1, Ordering::Relaxed)
         } else {
             self.next_small_content()
@@ -187,15 +187,21 @@ impl<'a> Workload<'a> {
         let step = round % 4;
         let path = match step {
             1 => format!("{EXPORT}/{new_name}"),
-            3 => self.files.lock().replaceable.pop_front().unwrap_or(new_name),
+            3 => self.take_replaceable(node).unwrap_or(new_name),
             _ => new_name,
         };
-        let result = self.clients.put(Protocol::Sftp, node, ACCOUNT, &local, &path);
+        // Garage drops a copy onto a name that was written with a faster clock, and a rename is a copy.
+        let batch = if round % 8 == 7 {
+            format!("put {} {path}.part\nrename {path}.part {path}\n", local.display())
+        } else {
+            format!("put {} {path}\n", local.display())
+        };
+        let result = self.clients.sftp(node, ACCOUNT, &batch);
         let origin = self.origin(node);
         self.write_history(&format!("put {path}, {} bytes, {origin}: {result:?}", bytes.len()));
         let mut files = self.files.lock();
         if step == 2 && result.is_ok() {
-            files.replaceable.push_back(path.clone());
+            files.replaceable.insert(path.clone(), node);
         }
         let history = match path.split_once('/') {
             Some((_, name)) => files.exports.entry(name.to_owned()).or_default(),
@@ -212,6 +218,15 @@ impl<'a> Workload<'a> {
             counts.failed += 1;
         }
         Ok(())
+    }
+
+    /// Returns the path of a file that another node than `node` has written. No path is returned twice.
+    fn take_replaceable(&self, node: usize) -> Option<String> {
+        let mut files = self.files.lock();
+        let (path, _) = files.replaceable.iter().find(|(_, writer)| **writer != node)?;
+        let path = path.clone();
+        files.replaceable.remove(&path);
+        Some(path)
     }
 
     /// Puts a complete file into the source of the import.
