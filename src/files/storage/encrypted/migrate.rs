@@ -39,7 +39,7 @@ pub struct StoredFile {
 
 impl StoredFile {
     /// Returns the attributes of the file as it is stored.
-    fn stored(&self) -> Attributes {
+    pub fn stored(&self) -> Attributes {
         self.stored.clone()
     }
 }
@@ -123,18 +123,6 @@ impl EncryptedBackend {
             download,
             request: request.clone(),
         })
-    }
-
-    /// Returns whether migrations have made `file` from the file `stored`, which had `size` bytes of content.
-    pub(super) fn is_rewrite_of(&self, file: &StoredFile, stored: &Attributes, size: u64) -> bool {
-        let earlier = self.origins.apply(&file.request.mounted.storage.spec, stored);
-        let earlier = Attributes {
-            size,
-            ..earlier.unwrap_or_else(|| stored.clone())
-        };
-        file.predecessor
-            .as_ref()
-            .is_some_and(|predecessor| is_same_file(predecessor, &earlier))
     }
 
     /// Rewrites a file, which keeps its version, and returns its new attributes as it is stored. Fails with `Exists` if it
