@@ -247,8 +247,12 @@ class FullDisks:
             return condition()
 
         eventually(description, is_freed)
+        # Garage's metrics stand still after its clock was set back.
         for garage in self.garages:
+            garage.stop()
             garage.set_clock(0)
+            garage.start()
+        self.connect_garages()
 
     def protect(self):
         """A Garage that was set up by hand has a warning until the documented command has run."""
@@ -290,6 +294,7 @@ class FullDisks:
     def fill_completely(self):
         """Deleting works although another program has taken the last byte, and Garage's database has grown since."""
         for garage in self.garages:
+            eventually("space for deletions", lambda: (garage.disk / "meta/db.sqlite-wal").stat().st_blocks * 512 > 128 * MIB)
             garage.fill(0)
             assert garage.free() == 0
         self.s3("PUT", f"small-[1-{SMALL_FILES}]", os.urandom(3000))
