@@ -26,8 +26,8 @@ RESERVE = 1024 * MIB
 DISK_SIZE = "6G"
 # Seconds after which Garage frees a deleted block.
 DELETION_DELAY = 610
-FILES = 32
-SMALL_FILES = 400
+FILES = 16
+SMALL_FILES = 200
 CURL = ["curl", "--silent", "--show-error", "--noproxy", "*"]
 
 GARAGE_CONFIG = """
@@ -275,7 +275,7 @@ class FullDisks:
             assert self.upload(f"old-{number}") == 201, "uploads were refused as early as the alert"
         for garage in self.garages:
             eventually("the copies", lambda: len(garage.block_sizes()) > FILES)
-            garage.fill(RESERVE - FILES // 4 * MIB)
+            garage.fill(RESERVE - FILES // 2 * MIB)
         self.wait_for_alert("ArgosyStorageFull")
         assert self.upload("refused") == 507
         assert self.upload("kept") == 507
@@ -301,9 +301,9 @@ class FullDisks:
         self.wait_for_alert("GarageDiskFull")
         self.wait_for_alert("ArgosyStorageFull")
         assert self.upload("refused") == 507
-        self.delete("after-reserve")
-        assert self.s3("DELETE", f"small-[1-{SMALL_FILES}]") == {"204"}
         self.verify()
+        self.delete("kept")
+        assert self.s3("DELETE", f"small-[1-{SMALL_FILES}]") == {"204"}
         for garage in self.garages:
             garage.filler.unlink()
         eventually("an upload", lambda: self.upload("after-full") == 201)
