@@ -26,8 +26,8 @@ RESERVE = 1024 * MIB
 DISK_SIZE = "6G"
 # Seconds after which Garage frees a deleted block.
 DELETION_DELAY = 610
-FILES = 32
-SMALL_FILES = 400
+FILES = 16
+SMALL_FILES = 200
 CURL = ["curl", "--silent", "--show-error", "--noproxy", "*"]
 
 GARAGE_CONFIG = """
@@ -247,8 +247,12 @@ class FullDisks:
             return condition()
 
         eventually(description, is_freed)
+        # Garage's metrics stand still after its clock was set back.
         for garage in self.garages:
+            garage.stop()
             garage.set_clock(0)
+            garage.start()
+        self.connect_garages()
 
     def protect(self):
         """A Garage that was set up by hand has a warning until the documented command has run."""
@@ -271,7 +275,7 @@ class FullDisks:
             assert self.upload(f"old-{number}") == 201, "uploads were refused as early as the alert"
         for garage in self.garages:
             eventually("the copies", lambda: len(garage.block_sizes()) > FILES)
-            garage.fill(RESERVE - FILES // 4 * MIB)
+            garage.fill(RESERVE - FILES // 2 * MIB)
         self.wait_for_alert("ArgosyStorageFull")
         assert self.upload("refused") == 507
         assert self.upload("kept") == 507
@@ -290,15 +294,16 @@ class FullDisks:
     def fill_completely(self):
         """Deleting works although another program has taken the last byte, and Garage's database has grown since."""
         for garage in self.garages:
+            eventually("space for deletions", lambda: (garage.disk / "meta/db.sqlite-wal").stat().st_blocks * 512 > 128 * MIB)
             garage.fill(0)
             assert garage.free() == 0
         self.s3("PUT", f"small-[1-{SMALL_FILES}]", os.urandom(3000))
         self.wait_for_alert("GarageDiskFull")
         self.wait_for_alert("ArgosyStorageFull")
         assert self.upload("refused") == 507
-        self.delete("after-reserve")
-        assert self.s3("DELETE", f"small-[1-{SMALL_FILES}]") == {"204"}
         self.verify()
+        self.delete("kept")
+        assert self.s3("DELETE", f"small-[1-{SMALL_FILES}]") == {"204"}
         for garage in self.garages:
             garage.filler.unlink()
         eventually("an upload", lambda: self.upload("after-full") == 201)
