@@ -239,7 +239,7 @@ file_verbs! {
     /// A complete file appeared under a name that is not temporary. See [File events](../concepts/file-events.md).
     #[event(34, "file-arrived")]
     Arrived,
-    /// An existing file was appended to or changed in place.
+    /// An existing file was appended to or changed in part.
     #[event(35, "file-edited")]
     Edited,
     /// A tracked file got the path `target`, because a folder above it was renamed.
