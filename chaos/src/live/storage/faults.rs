@@ -149,12 +149,10 @@ fn break_folder(workload: &Workload<'_>) -> Result<(), HarnessError> {
 
 fn break_garage(garage: &Garage, workload: &Workload<'_>) -> Result<(), HarnessError> {
     let first = find_owner(workload, IMPORT)?;
-    let mut pause = None;
     for count in 1..=NODES {
         let mut bytes = STAGE_BYTES;
-        // No site would have a copy of an upload that Garage acknowledges now. A transfer must still keep its source.
+        // Each upload now takes some seconds to fail.
         if count == NODES {
-            pause = Some(workload.uploads.write());
             bytes /= 4;
         }
         workload.log(&format!("writes of blocks fail at {count} of {NODES} sites"));
@@ -166,7 +164,6 @@ fn break_garage(garage: &Garage, workload: &Workload<'_>) -> Result<(), HarnessE
     for site in &garage.sites {
         site.repair_disk()?;
     }
-    drop(pause);
     Ok(())
 }
 

@@ -11,7 +11,7 @@ use std::thread::Scope;
 use std::time::{Duration, Instant};
 
 use argosy_cluster::sim::HarnessError;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::Mutex;
 use serde_json::json;
 
 use super::{NODES, wait_until};
@@ -83,8 +83,6 @@ pub struct Workload<'a> {
     pub partner: PathBuf,
     /// The files so far.
     pub files: Mutex<Files>,
-    /// Each upload holds this for reading, so a writer pauses the uploads. The transfers continue.
-    pub uploads: RwLock<()>,
     counts: Mutex<Counts>,
     violations: Mutex<Vec<Violation>>,
     /// The first failure of the harness itself in a thread of the workload.
@@ -134,7 +132,6 @@ impl<'a> Workload<'a> {
             clients,
             partner,
             files: Mutex::default(),
-            uploads: RwLock::default(),
             counts: Mutex::default(),
             violations: Mutex::default(),
             error: Mutex::default(),
@@ -178,7 +175,6 @@ impl<'a> Workload<'a> {
 
     /// Uploads, in turn, a new file, one for the export, a new file that may be replaced, and a replacement.
     fn upload(&self, node: usize, round: usize) -> Result<(), HarnessError> {
-        let _running = self.uploads.read();
         let number = self.next_content(round + node);
         let bytes = content(number);
         let local = self.cluster.folder.join(format!("upload-{node}"));
@@ -249,7 +245,6 @@ impl<'a> Workload<'a> {
 
     /// Creates one new name exclusively through two nodes at the same time.
     fn race(&self, round: usize) -> Result<(), HarnessError> {
-        let _running = self.uploads.read();
         let path = format!("race-{round}");
         let nodes = [round % NODES, (round + 1) % NODES];
         let numbers = nodes.map(|_| self.next_small_content());

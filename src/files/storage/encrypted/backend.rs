@@ -86,13 +86,7 @@ impl Backend for EncryptedBackend {
     async fn open(&self, request: &Request, options: &OpenOptions) -> Result<Arc<dyn File>, StorageError> {
         match self.open_own(request, options)? {
             Some(file) => Ok(file),
-            None if options.write => {
-                // An edit must recognize its file after another migration.
-                if !options.starts_new_file() {
-                    self.learn_origin(request).await;
-                }
-                self.open_upload(request, options).await
-            }
+            None if options.write => self.open_upload(request, options).await,
             None => Ok(Arc::new(
                 Download::open(self, self.inner.open(request, options).await?).await?,
             )),

@@ -115,7 +115,7 @@ impl EncryptedBackend {
     }
 
     /// Reads the origin of the published file at the path into the cache, if it may have one.
-    pub(super) async fn learn_origin(&self, request: &Request) {
+    async fn learn_origin(&self, request: &Request) {
         let oldest = Attributes::file(0, UnixMillis(i64::MIN));
         if !self.may_be_rewritten(&request.mounted.storage.spec, &oldest) {
             return;

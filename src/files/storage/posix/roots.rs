@@ -493,8 +493,10 @@ mod tests {
         node.probe(Sharing::Shared).unwrap();
         node.mount("empty");
         for (revision, is_kept) in [(node.storage.revision - 1, true), (node.storage.revision + 1, false)] {
-            let mut view = View::default();
-            view.revision = revision;
+            let view = View {
+                revision,
+                ..View::default()
+            };
             node.roots.forget_unused(&view);
             node.restart();
             assert_eq!(node.probe(Sharing::Shared).is_err(), is_kept);
