@@ -96,7 +96,7 @@ pub fn warnings(node: &NodeHandle) -> Vec<Finding> {
     warnings
 }
 
-/// Returns a warning for each storage that seems to be on Garage, and does not know its free space.
+/// Returns a warning for each storage that seems to be on Garage, and does not keep its disks from filling.
 pub fn reserve_warnings(view: &View, probes: &StorageProbes) -> Vec<Finding> {
     let (_, reports) = probes.reports();
     let mut warnings = Vec::new();
@@ -107,14 +107,19 @@ pub fn reserve_warnings(view: &View, probes: &StorageProbes) -> Vec<Finding> {
         let coordination = reports
             .get(name)
             .and_then(|report| report.object_store.as_ref()?.coordination);
-        if coordination == Some(Coordination::Cluster) && spec.reserve.0 > 0 && spec.garage.admin_token.is_none() {
-            let message = format!(
+        let has_token = spec.garage.admin_token.is_some();
+        let message = if has_token && spec.reserve.0 == 0 {
+            format!("storage {name} is on Garage and has no reserve, so its disks can fill; set `--reserve`")
+        } else if !has_token && spec.reserve.0 > 0 && coordination == Some(Coordination::Cluster) {
+            format!(
                 "storage {name} seems to be on Garage, which can lose files when its disks fill, and its free space is \
-                 unknown; set `garage.admin_endpoints` and `garage.admin_token` (see docs/operations/garage.md), or \
-                 `reserve: 0` if it is not Garage"
-            );
-            warnings.push(Finding::about(Kind::Storage, name, message));
-        }
+                 unknown; set `--garage-admin-endpoint` and `--garage-admin-token-file` (see docs/operations/garage.md), \
+                 or `--reserve 0` if it is not Garage"
+            )
+        } else {
+            continue;
+        };
+        warnings.push(Finding::about(Kind::Storage, name, message));
     }
     warnings
 }

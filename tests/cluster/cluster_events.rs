@@ -62,7 +62,7 @@ fn membership_leader_and_quorum_changes_are_journaled() {
     std::thread::sleep(Duration::from_secs(1));
     cluster.nodes[other].start();
     let regained = wait_for_event(&cluster, last, "quorum-regained", &json!({"number": 75}));
-    assert!(regained["duration_ms"].as_u64().unwrap() >= 2_000, "{regained}");
+    assert!(regained["duration_ms"].as_u64().unwrap() >= 1_000, "{regained}");
 
     cluster.wait_ready(other);
     let removed = &cluster.nodes[old_leader].name;

@@ -19,6 +19,9 @@ pub enum ProbeError {
     /// The storage works but has no space for uploads.
     #[error("the storage is full, or has less free space than its `reserve`")]
     Full,
+    /// Like [`Full`](Self::Full), with the figures.
+    #[error("the storage is full: {0}")]
+    BelowReserve(String),
     /// Another folder has taken the place of the storage, as when its file system is not mounted.
     #[error("{0}")]
     Replaced(String),

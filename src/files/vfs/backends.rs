@@ -145,7 +145,7 @@ impl Vfs {
     /// Forgets the folders that no storage of `view` has any more.
     pub(super) async fn forget_unused_roots(&self, view: Arc<View>) {
         let posix = self.inner.posix.clone();
-        let _ = tokio::task::spawn_blocking(move || posix.forget_unused_roots(&view)).await;
+        let _ = argosy_util::task::blocking(move || posix.forget_unused_roots(&view)).await;
     }
 
     /// Returns the storages that have failed and not yet recovered, that hang, or that are misconfigured.

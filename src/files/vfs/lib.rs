@@ -400,7 +400,7 @@ impl Vfs {
         let slot = context.inner.handle_limiter.acquire(&context.session)?;
         context.check_orphans(&request.mounted.clone().into()).await?;
         context.publish_own_edits(&request.mounted).await?;
-        let mut file = backend.open(&request, options).await?;
+        let (mut file, mut kind) = FileKind::open(&*backend, &request, options).await?;
         if file.open_result().is_resumed && !options.write {
             return Err(VfsError::Denied(Operation::Read));
         }
@@ -412,7 +412,6 @@ impl Vfs {
             );
         }
         let edits_in_place = backend.capabilities().edits_in_place;
-        let mut kind = FileKind::of(opened, options);
         if let Some(base) = opened.attributes.clone()
             && options.write
             && (options.inspect || !edits_in_place)

@@ -280,7 +280,7 @@ impl Fault {
         match self {
             Self::Access(ProbeError::Unreachable(_)) => StorageState::Unreachable,
             Self::Access(ProbeError::Unwritable(_) | ProbeError::SpaceUnknown(_)) => StorageState::Unwritable,
-            Self::Access(ProbeError::Full) => StorageState::Full,
+            Self::Access(ProbeError::Full | ProbeError::BelowReserve(_)) => StorageState::Full,
             Self::Access(ProbeError::ClockSkew(_)) => StorageState::ClockSkew,
             Self::Access(ProbeError::Replaced(_)) | Self::NotShared(_) => StorageState::NotShared,
         }

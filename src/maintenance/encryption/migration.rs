@@ -93,7 +93,8 @@ impl Job for MigrationJob {
 /// The storage is not the one on which its keys were used.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "the storage lacks the file /{KEYS_FOLDER}/{0}; mount its file system, or if it has all of its files, create that empty file again"
+    "the root of the storage lacks the file {KEYS_FOLDER}/{0}; mount its file system, or if it has all of its files, \
+     create that folder and empty file as the node's user"
 )]
 struct MissingMarker(Name);
 

@@ -168,7 +168,7 @@ impl Backend for ObjectBackend {
     async fn open(&self, request: &Request, options: &OpenOptions) -> Result<Arc<dyn File>, StorageError> {
         let uploads = self.uploads().await?;
         if !options.is_read_only() {
-            self.client().await?.check_reserve().await?;
+            self.client().await?.check_reserve(0).await?;
             return uploads.open(request, options).await;
         }
         match uploads.open_own(request, options)? {
@@ -201,7 +201,7 @@ impl Backend for ObjectBackend {
             return Err(StorageError::Exists);
         }
         parent?;
-        client.check_reserve().await?;
+        client.check_reserve(0).await?;
         client
             .create_marker(&client.key_of(mounted)?, Claiming::IfPossible)
             .await
@@ -315,7 +315,7 @@ impl Backend for ObjectBackend {
     }
 
     async fn create_resumable(&self, request: &Request, id: u128, new: &NewUpload) -> Result<(), StorageError> {
-        self.client().await?.check_reserve().await?;
+        self.client().await?.check_reserve(0).await?;
         self.uploads().await?.create_resumable(request, id, new).await
     }
 

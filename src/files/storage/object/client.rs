@@ -282,10 +282,10 @@ impl Client {
         }
     }
 
-    /// Fails if the store has less free space than the storage's reserve.
-    pub async fn check_reserve(&self) -> Result<(), ObjectError> {
+    /// Waits until something may be added to the store. Fails if `size` more bytes would not leave its reserve free.
+    pub async fn check_reserve(&self, size: u64) -> Result<(), ObjectError> {
         match &self.space {
-            Some(space) => Ok(space.check_reserve().boxed().await?),
+            Some(space) => Ok(space.check_reserve(size, &self.coordinator).boxed().await?),
             None => Ok(()),
         }
     }

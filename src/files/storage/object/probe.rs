@@ -62,7 +62,7 @@ impl ProbeTarget for Probe {
             };
             check_clock(client)?;
             space.map_err(|error| match error {
-                SpaceError::Full => ProbeError::Full,
+                SpaceError::Full { .. } => ProbeError::BelowReserve(error.to_string()),
                 SpaceError::Unknown(_) => ProbeError::SpaceUnknown(error.to_string()),
             })
         })

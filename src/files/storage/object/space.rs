@@ -2,13 +2,15 @@
 //!
 //! Garage acknowledges a write that its disk had no room for, so a node must stop before that. Garage's admin API
 //! reports the free space of every server, but only as it was up to [`REPORT_DELAY`] earlier. For the time since then,
-//! each node may send an equal share of the space above half the reserve. So the nodes together leave that half free
-//! without any message between them, and it remains for deletions, which are never refused.
+//! each node may use an equal share of the free space, so that no message between the nodes is needed. Files and parts
+//! are begun only within a share of the space above the reserve. What was begun can use half of the reserve, because some
+//! clients drop the error of a close. The other half remains for deletions, which are never refused.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use argosy_net::outbound::PooledClient;
+use argosy_util::text::format_size;
 use bytes::Bytes;
 use http::header::AUTHORIZATION;
 use http::{Method, StatusCode};
@@ -41,8 +43,14 @@ const METADATA_BYTES: u64 = 16 * 1024;
 /// Why there is no room for a write.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SpaceError {
-    #[error("a disk of Garage has less free space than the storage's `reserve`")]
-    Full,
+    /// The sizes are in bytes.
+    #[error(
+        "the fullest disk of Garage has {} free, and the `reserve` is {}; delete files, whose space Garage frees 10 \
+         minutes later, or enlarge the disks",
+        format_size(*free),
+        format_size(*reserve)
+    )]
+    Full { free: u64, reserve: u64 },
     #[error("the free space of Garage is unknown, so uploads are refused: {0}")]
     Unknown(ReportError),
 }
@@ -52,7 +60,7 @@ pub enum SpaceError {
 pub enum ReportError {
     #[error("its admin API cannot be reached ({0}); check `garage.admin_endpoints`")]
     Request(String),
-    #[error("its admin API refuses the token; `garage.admin_token` needs the scope GetClusterStatus")]
+    #[error("its admin API refuses the token; `garage.admin_token` is wrong or lacks the scope GetClusterStatus")]
     Denied,
     #[error("its admin API responded with {0}; check `garage.admin_endpoints`, which needs Garage 2")]
     Status(StatusCode),
@@ -135,22 +143,26 @@ impl FreeSpace {
         self.report_within(MAX_REPORT_AGE).map(|report| report.free)
     }
 
-    /// Like [`check_reserve`](Self::check_reserve), and keeps the report new enough that no write has to ask for one.
+    /// Fails if the reserve is not free, and keeps the report new enough that no write has to ask for one.
     pub async fn probe(&self) -> Result<(), SpaceError> {
-        self.require_reserve(self.refresh(PROBE_REFRESH_AFTER).await?)
-    }
-
-    /// Fails if the reserve is not free. Call this before a file, a part or a folder is added. What is sent at the close of a
-    /// file can use a part of the reserve, because some clients drop the error of a close.
-    pub async fn check_reserve(&self) -> Result<(), SpaceError> {
-        self.require_reserve(self.report().await?)
-    }
-
-    fn require_reserve(&self, report: Report) -> Result<(), SpaceError> {
+        let report = self.refresh(PROBE_REFRESH_AFTER).await?;
         if report.free < self.reserve {
-            return Err(SpaceError::Full);
+            return Err(self.full(report));
         }
         Ok(())
+    }
+
+    /// Waits until this node may begin a file, a part or a folder. Fails if `size` more bytes would not leave the reserve free.
+    pub async fn check_reserve(&self, size: u64, coordinator: &Coordinator) -> Result<(), SpaceError> {
+        let floor = self.reserve.saturating_add(size);
+        self.take_share(0, floor, coordinator).await.map(drop)
+    }
+
+    fn full(&self, report: Report) -> SpaceError {
+        SpaceError::Full {
+            free: report.free,
+            reserve: self.reserve,
+        }
     }
 
     /// Waits until this node may send `request`, which counts as in flight until the result is dropped.
@@ -165,16 +177,26 @@ impl FreeSpace {
             return Ok(None);
         }
         let bytes = request.body.content_length() as u64 + METADATA_BYTES;
+        self.take_share(bytes, self.reserve / 2, coordinator).await.map(Some)
+    }
+
+    /// Waits until `bytes` fit into this node's share of the free space above `floor`.
+    async fn take_share<'a>(
+        &self,
+        bytes: u64,
+        floor: u64,
+        coordinator: &'a Coordinator,
+    ) -> Result<InFlight<'a>, SpaceError> {
         let deadline = Instant::now() + SHARE_TIMEOUT;
         loop {
             let report = self.report().await?;
-            let share = report.free.saturating_sub(self.reserve / 2) / coordinator.node_count();
+            let share = report.free.saturating_sub(floor) / coordinator.node_count();
+            if report.free < floor || share < bytes || Instant::now() >= deadline {
+                return Err(self.full(report));
+            }
             let unreported_time = report.requested_at.elapsed() + REPORT_DELAY;
             if let Some(in_flight) = coordinator.sent.try_add(bytes, unreported_time, share) {
-                return Ok(Some(in_flight));
-            }
-            if bytes > share || Instant::now() >= deadline {
-                return Err(SpaceError::Full);
+                return Ok(in_flight);
             }
             sleep(SHARE_POLL_INTERVAL).await;
         }
@@ -340,9 +362,14 @@ mod tests {
         let coordinator = Coordinator::default();
         report(&space, 9 * MIB);
         drop(space.admit(&put(4 * MIB), &coordinator).await.unwrap());
+        assert!(
+            timeout(REPORT_DELAY / 2, space.check_reserve(0, &coordinator))
+                .await
+                .is_err()
+        );
         let request = put(2 * MIB);
         let mut waiting = std::pin::pin!(space.admit(&request, &coordinator));
-        assert!(timeout(2 * REPORT_DELAY, &mut waiting).await.is_err());
+        assert!(timeout(REPORT_DELAY, &mut waiting).await.is_err());
         report(&space, 9 * MIB);
         assert!(waiting.await.is_ok());
     }
@@ -357,12 +384,17 @@ mod tests {
         let small = put(MIB);
 
         report(&space, 7 * MIB);
-        assert_eq!(space.check_reserve().await, Err(SpaceError::Full));
+        assert!(matches!(
+            space.check_reserve(0, &coordinator).await,
+            Err(SpaceError::Full { .. })
+        ));
         assert_eq!(admit(&small).await, Ok(()));
         report(&space, 4 * MIB);
-        assert_eq!(admit(&small).await, Err(SpaceError::Full));
+        assert!(matches!(admit(&small).await, Err(SpaceError::Full { .. })));
 
         report(&space, 100 * MIB);
+        assert_eq!(space.check_reserve(50 * MIB, &coordinator).await, Ok(()));
+        assert!(space.check_reserve(95 * MIB, &coordinator).await.is_err());
         sleep(MAX_REPORT_AGE / 2).await;
         assert_eq!(admit(&small).await, Ok(()));
         sleep(MAX_REPORT_AGE).await;

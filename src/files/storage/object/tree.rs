@@ -56,7 +56,7 @@ impl From<ObjectError> for StorageError {
             ObjectError::NotFound => Self::NotFound,
             ObjectError::Precondition => Self::Busy("the file was changed by someone else; try again".to_owned()),
             ObjectError::Claim(error) => Self::Busy(error.to_string()),
-            ObjectError::Space(SpaceError::Full) => Self::Full,
+            ObjectError::Space(SpaceError::Full { .. }) => Self::Full,
             // The cause is for administrators, who see it in the state of the storage.
             ObjectError::Space(SpaceError::Unknown(_)) => {
                 Self::Busy("the free space of the storage is unknown; try again later".to_owned())

@@ -118,6 +118,14 @@ impl Posix {
         self.roots.enable(file)
     }
 
+    /// Fails if the folder at the root of `storage` is known not to be the storage. Does not block.
+    pub fn check_not_refused(&self, storage: &Object<Storage>) -> Result<(), StorageError> {
+        match storage.spec.posix() {
+            Some(posix) => Ok(self.roots.check_not_refused(&posix.root)?),
+            None => Ok(()),
+        }
+    }
+
     /// Forgets the folders that no storage of `view` has any more. Blocks while it writes a file.
     pub fn forget_unused_roots(&self, view: &View) {
         self.roots.forget_unused(view);

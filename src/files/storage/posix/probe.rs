@@ -67,7 +67,7 @@ fn open_root(posix: &Posix, storage: &Object<Storage>) -> Result<Root, ProbeErro
     let root = Root::open(&storage.settings().root, &posix.data_dirs).map_err(unreachable)?;
     match posix.roots.check(&root, storage) {
         Ok(()) => Ok(root),
-        Err(error @ RootError::Replaced(_)) => Err(ProbeError::Replaced(error.to_string())),
+        Err(error @ (RootError::Replaced(_) | RootError::NotOwned(_))) => Err(ProbeError::Replaced(error.to_string())),
         Err(error) => Err(unreachable(error)),
     }
 }

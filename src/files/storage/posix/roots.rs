@@ -7,7 +7,7 @@
 //!
 //! An operation compares only the device and inode number of the root with those that were last verified.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::{self, Read, Write};
 use std::os::fd::OwnedFd;
@@ -38,10 +38,12 @@ const ACCEPT_FILE: &str = ".argosy-accept";
 #[derive(Debug, thiserror::Error)]
 pub(super) enum RootError {
     #[error(
-        "`{0}` is not the folder that this storage has used; mount its file system or, if this folder is meant to \
-         replace it, run `touch {0}/{ACCEPT_FILE}`"
+        "`{0}` is not the folder that this storage has used; mount its file system; only if this folder is \
+         meant to replace the storage, make the node's user its owner and run `touch {0}/{ACCEPT_FILE}`"
     )]
     Replaced(String),
+    #[error("the node's user may not write to `{0}`, so the folder cannot be accepted; make that user its owner")]
+    NotOwned(String),
     #[error("the other nodes have another folder at `{0}`; mount the same file system on every node")]
     NotShared(String),
     #[error("the first probe of the storage has not finished")]
@@ -114,6 +116,17 @@ impl Roots {
             .is_some_and(|state| state.verified == Some(identity) && state.sharing != Some(Sharing::Separate))
     }
 
+    /// Fails if a probe or an operation has refused the folder at `path`, and none has admitted one since. Does not block.
+    pub(super) fn check_not_refused(&self, path: &str) -> Result<(), RootError> {
+        match self.by_path.lock().get(path) {
+            Some(state) if state.sharing == Some(Sharing::Separate) => Err(RootError::NotShared(path.to_owned())),
+            Some(state) if state.generation.is_some() && state.verified.is_none() => {
+                Err(RootError::Replaced(path.to_owned()))
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Fails unless an operation may use `root`. For a new storage, waits for its first probe.
     pub(super) fn admit(&self, root: &Root, path: &str) -> Result<(), RootError> {
         if self.is_verified(root, path) {
@@ -154,7 +167,7 @@ impl Roots {
     fn verify(&self, root: &Root, path: &str, state: &RootState) -> Result<(), RootError> {
         let is_replaced = match (state.generation, state.verified) {
             (Some(expected), _) => read_generation(root)?.is_none_or(|found| found < expected),
-            // A read-only storage has no generation, but what a missing mount leaves is empty.
+            // A storage that has always been read-only has no generation, but what a missing mount leaves is empty.
             (None, Some(verified)) if state.sharing != Some(Sharing::Separate) => {
                 verified != root.identity()? && is_empty(root)?
             }
@@ -178,7 +191,9 @@ impl Roots {
             && state.verified == Some(root.identity()?)
             && read_generation(root)?.is_none()
         {
-            let _ = write_generation(root, generation, Existing::Keep);
+            if !storage.spec.read_only {
+                let _ = write_generation(root, generation, Existing::Keep);
+            }
             return Ok(());
         }
         let result = self.verify(root, path, &state);
@@ -189,9 +204,17 @@ impl Roots {
         let Ok(accept_file) = sys::stat_uncached(&folder, ACCEPT_FILE.as_bytes()) else {
             return result;
         };
+        if storage.spec.read_only {
+            self.by_path.lock().remove(path);
+            self.save();
+            return Ok(());
+        }
         // Nodes that find the file at the same time write the same number.
         let generation = generation_at(accept_file.ctime).max(previous.saturating_add(1));
-        write_generation(root, generation, Existing::Replace)?;
+        match write_generation(root, generation, Existing::Replace) {
+            Err(StorageError::StorageDenied) => return Err(RootError::NotOwned(path.clone())),
+            written => written?,
+        }
         let _ = rustix::fs::unlinkat(&folder, ACCEPT_FILE, AtFlags::empty());
         tracing::info!(storage = %storage.name, root = path, "accepted another folder as the storage");
         Ok(())
@@ -210,7 +233,7 @@ impl Roots {
         state.generation = state.generation.max(generation);
         state.revision = state.revision.max(storage.revision);
         // A probe that could not compare the nodes does not overrule one that could.
-        if sharing != Sharing::Unknown || state.sharing.is_none() {
+        if sharing != Sharing::Unknown || state.sharing.is_none() || storage.spec.read_only {
             state.sharing = Some(sharing);
         }
         drop(by_path);
@@ -221,25 +244,16 @@ impl Roots {
         }
     }
 
-    /// Forgets the roots that no storage of `view` has, and the generations of those that are no longer written.
+    /// Forgets the roots that no storage of `view` has.
     pub(super) fn forget_unused(&self, view: &View) {
-        let mut is_written = BTreeMap::new();
-        for storage in view.storages.values() {
-            if let Some(posix) = storage.spec.posix() {
-                *is_written.entry(posix.root.as_str()).or_insert(false) |= !storage.spec.read_only;
-            }
-        }
-        let mut has_changed = false;
-        self.by_path.lock().retain(|path, state| {
-            let is_written = is_written.get(path.as_str());
-            // A node that has just started can have an older view.
-            if view.revision <= state.revision || is_written == Some(&true) {
-                return true;
-            }
-            has_changed |= state.generation.take().is_some();
-            state.sharing.take_if(|sharing| *sharing == Sharing::Separate);
-            is_written.is_some()
-        });
+        let folders = view.storages.values().filter_map(|storage| storage.spec.posix());
+        let used: BTreeSet<&str> = folders.map(|posix| posix.root.as_str()).collect();
+        let mut by_path = self.by_path.lock();
+        let count = by_path.len();
+        // A node that has just started can have an older view.
+        by_path.retain(|path, state| view.revision <= state.revision || used.contains(path.as_str()));
+        let has_changed = by_path.len() < count;
+        drop(by_path);
         if has_changed {
             self.save();
         }
@@ -419,6 +433,7 @@ mod tests {
         let empty = node.mount("empty");
         assert!(!node.roots.is_verified(&node.root(), node.path()));
         assert!(matches!(node.admit(), Err(RootError::Replaced(_))));
+        assert!(node.roots.check_not_refused(node.path()).is_err());
         node.restart();
         assert!(matches!(node.admit(), Err(RootError::Replaced(_))));
         assert!(matches!(node.probe(Sharing::Shared), Err(RootError::Replaced(_))));

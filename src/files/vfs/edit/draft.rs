@@ -8,15 +8,12 @@ use argosy_storage::{Backend, File, FileState, HiddenUpload, Location, MountedPa
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::Status;
 use super::changes::{Changes, Piece, Positioning, Source};
+use super::{Status, TRANSIENT_OWNER};
 use crate::context::OpContext;
 use crate::limits::{FILL_BYTES, MAX_ATTEMPTS, SMALL_EDIT_BYTES};
 use crate::quota::{EditQuota, TrackedFile};
 use crate::{AttributeChange, Attributes, FileType, OpenOptions, VfsError};
-
-/// The owner of logs and copies. What a crash leaves of them must not count as an interrupted upload of the account.
-const OWNER: &str = "/edits";
 
 /// An upload that is written in order.
 pub(super) struct Scratch {
@@ -150,7 +147,7 @@ impl Draft {
         let mut context = self.context.clone();
         context.edit_permission = Some(self.permission);
         let (backend, mut request) = Self::account_request(&context, location);
-        request.caller.owner = OWNER.into();
+        request.caller.owner = TRANSIENT_OWNER.into();
         (backend, request)
     }
 
@@ -355,6 +352,8 @@ impl Draft {
                     ..super::replacing()
                 };
                 let file = backend.open(&request, &options).await?;
+                // Unless the writes turn out to replace the file, a copy will need this space.
+                file.expect_size(self.size()).await?;
                 Scratch { file, length: 0 }
             }
         };
@@ -379,6 +378,17 @@ impl Draft {
         Ok(self.log.insert(log))
     }
 
+    /// Fails if the storage has no space for a copy of `size` bytes.
+    async fn check_space(&self, size: u64) -> Result<(), VfsError> {
+        if self.is_remote() {
+            return Ok(());
+        }
+        let copy = self.create_transient(&self.location(), &super::replacing()).await?;
+        let result = copy.expect_size(size).await;
+        copy.release(false).await;
+        result
+    }
+
     /// Returns whether setting `size` through a handle with `positioning` would leave only the client's own content.
     fn is_own_size(&self, positioning: Positioning, size: u64) -> bool {
         positioning == Positioning::Absolute && (self.changes.is_replacement() || size <= self.changes.contiguous_len())
@@ -394,6 +404,7 @@ impl Draft {
             if self.changes.is_empty() && size == self.base.size {
                 return Ok(());
             }
+            self.check_space(size).await?;
         }
         if !self.can_read_back() && size != self.changes.contiguous_len() {
             return Err(no_remote_edits());

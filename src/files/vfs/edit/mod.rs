@@ -30,6 +30,9 @@ use crate::quota::storage_path;
 use crate::task::finish_on_drop;
 use crate::{AttributeChange, Attributes, BufferPool, Entry, FileType, OpenOptions, VfsError};
 
+/// The owner of uploads that are never resumed. What a crash leaves of them is no interrupted upload of the account.
+pub(crate) const TRANSIENT_OWNER: &str = "/edits";
+
 /// The edits that are open on a node.
 #[derive(Default)]
 pub(crate) struct Edits {

@@ -229,9 +229,11 @@ impl OpenFileInner {
     fn keeps_partial(&self) -> bool {
         let (view, mounted) = ((self.context.inner.view)(), self.mounted());
         let storage = view.storages.get(&mounted.storage.name).unwrap_or(&mounted.storage);
+        // A created log is resumable only where files are edited in place.
         // An upload into a staged folder is discarded with that folder.
         // The holder of a share link cannot resume, and could otherwise fill the storage without using up the link.
         storage.spec.keep_partial_uploads
+            && !(self.kind == FileKind::CreatedLog && self.ends_when_published)
             && !self.context.session.is_visitor()
             && self.context.staged_dir_at(&mounted.path).is_none()
     }

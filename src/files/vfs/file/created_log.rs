@@ -1,15 +1,39 @@
-//! Commits a file that was created by opening it for appending.
+//! Starts and commits a file that was created by opening it for appending.
 //!
 //! Another client may create the file first. Replacing that file would discard its content, so the data is appended to it.
 
-use argosy_storage::FileState;
+use std::sync::Arc;
+
+use argosy_storage::{Backend, File, FileState, Request};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 
 use super::OpenFileInner;
+use crate::edit::TRANSIENT_OWNER;
 use crate::limits::{FILL_BYTES, MAX_READ_BYTES};
 use crate::{Attributes, OpenFile, OpenOptions, Vfs, VfsError};
+
+/// Starts an upload that no other session can resume, for a backend that buffers writes and would lose them in a takeover.
+/// Returns `None` if the name is not free, as when the client has the file open already.
+pub(super) async fn start(
+    backend: &dyn Backend,
+    request: &Request,
+    options: &OpenOptions,
+) -> Result<Option<Arc<dyn File>>, VfsError> {
+    match backend.stat(request, true).await {
+        Err(VfsError::NotFound) => {}
+        found => return found.map(|_| None),
+    }
+    let mut request = request.clone();
+    request.caller.owner = TRANSIENT_OWNER.into();
+    Arc::make_mut(&mut request.mounted.storage).spec.keep_partial_uploads = false;
+    let options = OpenOptions {
+        truncate: true,
+        ..options.clone()
+    };
+    backend.open(&request, &options).await.map(Some)
+}
 
 impl OpenFileInner {
     /// Like [`commit_file`](Self::commit_file), but never replaces a file.

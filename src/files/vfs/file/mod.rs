@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 use argosy_events::tracking::Tracking;
 use argosy_model::catalog::Operation;
 use argosy_model::path::VirtualPath;
-use argosy_storage::{File, FileState, Location, MountedPath, OpenOptions, OpenResult, Policy};
+use argosy_storage::{Backend, File, FileState, Location, MountedPath, OpenOptions, OpenResult, Policy, Request};
 use bytes::Bytes;
 use futures_util::FutureExt;
 
@@ -34,8 +34,25 @@ pub(super) enum FileKind {
 }
 
 impl FileKind {
-    /// Classifies a file that a backend has opened with `options`.
-    pub(super) fn of(opened: &OpenResult, options: &OpenOptions) -> Self {
+    /// Opens a file on `backend`, and classifies it.
+    pub(super) async fn open(
+        backend: &dyn Backend,
+        request: &Request,
+        options: &OpenOptions,
+    ) -> Result<(Arc<dyn File>, Self), VfsError> {
+        let mut file = backend.open(request, options).await?;
+        if Self::of(file.open_result(), options) == Self::CreatedLog && !backend.capabilities().edits_in_place {
+            file.release(false).await;
+            if let Some(log) = created_log::start(backend, request, options).boxed().await? {
+                return Ok((log, Self::CreatedLog));
+            }
+            file = backend.open(request, options).await?;
+        }
+        let kind = Self::of(file.open_result(), options);
+        Ok((file, kind))
+    }
+
+    fn of(opened: &OpenResult, options: &OpenOptions) -> Self {
         let is_new = opened.existing_size.is_none() && opened.resumed_size == 0;
         let can_append = opened.location.mounted.storage.spec.remote().is_none();
         if options.append && !options.starts_new_file() && is_new && can_append {
@@ -162,11 +179,8 @@ impl OpenFileInner {
         if self.write_permission.is_none() || self.file.state() != FileState::Staged {
             return false;
         }
-        let opened = self.file.open_result();
-        // Of two clients that create a log, the second resumes the upload of the first.
-        let is_log = self.kind == FileKind::CreatedLog || self.append && opened.is_resumed;
-        opened.attributes.is_some()
-            || is_log && self.context.authorize(Operation::Append, &self.location().path).is_ok()
+        self.file.open_result().attributes.is_some()
+            || self.append && self.context.authorize(Operation::Append, &self.location().path).is_ok()
     }
 
     /// Records a rejected or failed write. The upload is missing data and will not be published, even if later writes
@@ -291,6 +305,8 @@ impl OpenFileInner {
     pub(super) fn check_write(&self, offset: u64, length: usize) -> Result<(), VfsError> {
         let result = self.check_permission(self.write_permission.as_ref());
         result.inspect_err(|error| self.mark_incomplete(error))?;
+        // The commit would be refused, and some clients drop the error of a close.
+        self.context.inner.posix.check_not_refused(&self.mounted().storage)?;
         if length > MAX_WRITE_BYTES {
             return Err(VfsError::Limit(format!(
                 "a write must not exceed {MAX_WRITE_BYTES} bytes"

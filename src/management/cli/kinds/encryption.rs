@@ -187,7 +187,7 @@ pub enum StorageKeyCommand {
         #[arg(short, long)]
         yes: bool,
     },
-    /// Bring back a destroyed storage key, or give the key of a deleted storage to another one
+    /// Bring back a destroyed storage key, or give a key to another storage
     Restore {
         #[command(flatten)]
         target: NameArg,

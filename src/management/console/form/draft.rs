@@ -373,7 +373,7 @@ mod tests {
             (Kind::Transfer, &empty, "spec.source.include.0.$type=regex&spec.source.include.0.regex=x", "/source/include", json!([{ "regex": "x" }])),
             (Kind::Transfer, &empty, "spec.archive.path=/old", "/archive", json!({ "path": "/old" })),
             (Kind::Transfer, &empty, "spec.archive.$on=false&spec.archive.path=/old", "/archive", Value::Null),
-            (Kind::Storage, &sftp, "spec.type=s3&spec.host=h", "", json!({ "type": "s3", "read_only": true, "tls": {}, "node_endpoints": {}, "encryption": {} })),
+            (Kind::Storage, &sftp, "spec.type=s3&spec.host=h", "", json!({ "type": "s3", "read_only": true, "tls": {}, "node_endpoints": {}, "garage": {}, "encryption": {} })),
             (Kind::Storage, &sftp, "spec.port=", "/port", Value::Null),
             (Kind::Storage, &sftp, "spec.required=false&spec.required=true", "/required", json!(true)),
             (Kind::Storage, &sftp, "spec.host_keys= a\r\n\r\nb", "/host_keys", json!(["a", "b"])),

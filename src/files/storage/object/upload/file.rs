@@ -223,6 +223,10 @@ impl File for UploadFile {
         self.upload.run(move |writer| Box::pin(writer.resume_at(size))).await
     }
 
+    async fn expect_size(&self, size: u64) -> Result<(), StorageError> {
+        Ok(self.upload.client.check_reserve(size).await?)
+    }
+
     async fn sync(&self) -> Result<(), StorageError> {
         self.upload.run(|writer| Box::pin(writer.sync())).await
     }

@@ -111,7 +111,7 @@ impl Client {
     /// Stores the body of `put` as a part on Garage. A part cannot be read back, so it is copied from an object, for which
     /// Garage reads and verifies each block but writes none.
     async fn put_verified_part(&self, upload: &Multipart, index: usize, put: RawRequest) -> Result<Part, ObjectError> {
-        self.check_reserve().await?;
+        self.check_reserve(0).await?;
         let in_flight = self.admit(&put).await?;
         let staged = self.stage(&put).await?;
         drop(in_flight);

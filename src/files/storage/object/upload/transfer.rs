@@ -372,7 +372,7 @@ impl TransferBackend for ObjectBackend {
         _resume: bool,
     ) -> Result<Box<dyn FileWriter>, StorageError> {
         let client = self.client().await?.clone();
-        client.check_reserve().await?;
+        client.check_reserve(0).await?;
         client.check_conditions_available().await?;
         let (target, keys) = (client.key_of(&request.mounted)?, client.temporary_keys(name));
         let key = if client.is_s3() { target } else { keys.content.clone() };

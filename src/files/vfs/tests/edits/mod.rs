@@ -232,10 +232,30 @@ async fn check_large_file(
     assert!(other.download("/large").await.unwrap() == content);
 }
 
+/// Two sessions of one account create a log, and neither syncs it.
+async fn check_created_log(site: &Site) {
+    let [user, other_session] = &site.users;
+    let creating = OpenOptions {
+        create: true,
+        ..appending()
+    };
+    let first = user.open("/created", &creating).await.unwrap();
+    write(&first, 0, b"a1").await.unwrap();
+    let second = other_session.open("/created", &creating).await.unwrap();
+    write(&second, 0, b"b1").await.unwrap();
+    second.commit().await.unwrap();
+    write(&first, 2, b"a2").await.unwrap();
+    first.commit().await.unwrap();
+    assert_eq!(user.download("/created").await.unwrap(), b"b1a1a2");
+}
+
 async fn check_all(bucket: Option<Flavor>, layer: Layer, steps: usize) {
     let site = Site::new(bucket, layer);
     model::check(&site, steps).await;
     check_concurrent_appends(&site).await;
+    if bucket.is_some() || layer == Layer::Encrypted {
+        check_created_log(&site).await;
+    }
     check_sizes_and_holes(&site).await;
     check_renames_and_removals(&site).await;
     if bucket.is_some() {

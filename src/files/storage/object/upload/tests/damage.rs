@@ -67,7 +67,7 @@ async fn content_that_the_store_has_lost_replaces_no_file() {
         assert!(matches!(result, Err(StorageError::Io(_))), "{result:?}");
         node.assert_content("file", b"good");
 
-        // The damaged blocks do not stand in for the same content.
+        // The damaged blocks are not used again for the same content.
         node.relay.heal();
         upload(&node, &uploaded).await.unwrap();
         node.assert_content("file", &uploaded);
