@@ -365,7 +365,9 @@ impl<K: Hash + Eq + Clone> HourlyCounts<K> {
     /// Counts an action, or returns `false` if it would exceed the limit.
     pub(super) fn try_count(&self, key: &K, now: UnixMillis) -> bool {
         let mut windows = self.windows.lock();
-        let is_current = |since: UnixMillis| (0..SELF_SERVICE_WINDOW_MILLIS).contains(&now.0.saturating_sub(since.0));
+        // Concurrent callers read the clock before they get the lock, so `now` can be before the start of the window.
+        let is_current =
+            |since: UnixMillis| now.0.saturating_sub(since.0).saturating_abs() < SELF_SERVICE_WINDOW_MILLIS;
         let window = windows.get(key).copied().filter(|(since, _)| is_current(*since));
         let (since, count) = window.unwrap_or((now, 0));
         windows.insert(key.clone(), (since, self.limit.min(count + 1)));
