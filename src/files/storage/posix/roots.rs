@@ -76,6 +76,9 @@ pub(super) struct Roots {
 struct RootState {
     /// The highest generation that this node has seen in the storage.
     generation: Option<u64>,
+    /// The inode number of a root without a generation. Device numbers can change when the machine restarts.
+    #[serde(default)]
+    inode: Option<u64>,
     /// The revision of the storage that was last probed.
     revision: u64,
     /// The folder that was last found to be the storage.
@@ -88,7 +91,7 @@ struct RootState {
 
 impl RootState {
     fn can_decide(&self) -> bool {
-        self.generation.is_some() || self.sharing.is_some()
+        self.generation.is_some() || self.inode.is_some() || self.sharing.is_some()
     }
 }
 
@@ -171,6 +174,7 @@ impl Roots {
             (None, Some(verified)) if state.sharing != Some(Sharing::Separate) => {
                 verified != root.identity()? && is_empty(root)?
             }
+            (None, None) if state.inode.is_some() => state.inode != Some(root.identity()?.inode) && is_empty(root)?,
             (None, _) => false,
         };
         if !is_replaced {
@@ -227,9 +231,15 @@ impl Roots {
             Sharing::Shared if !storage.spec.read_only => find_or_start_generation(root, now),
             _ => None,
         };
+        let identity = root.identity().ok();
         let mut by_path = self.by_path.lock();
         let state = by_path.entry(path.clone()).or_default();
-        let is_higher = generation > state.generation;
+        let mut is_changed = generation > state.generation;
+        if let Some(identity) = identity
+            && storage.spec.read_only
+        {
+            is_changed |= state.inode.replace(identity.inode) != Some(identity.inode);
+        }
         state.generation = state.generation.max(generation);
         state.revision = state.revision.max(storage.revision);
         // A probe that could not compare the nodes does not overrule one that could.
@@ -237,9 +247,9 @@ impl Roots {
             state.sharing = Some(sharing);
         }
         drop(by_path);
-        self.set_verified(path, root.identity().ok());
+        self.set_verified(path, identity);
         self.probed.notify_all();
-        if is_higher {
+        if is_changed {
             self.save();
         }
     }
@@ -495,6 +505,8 @@ mod tests {
         fs::write(file, "").unwrap();
 
         node.mount("empty");
+        assert!(matches!(node.admit(), Err(RootError::Replaced(_))));
+        node.restart();
         assert!(matches!(node.admit(), Err(RootError::Replaced(_))));
         assert!(matches!(node.probe(Sharing::Unknown), Err(RootError::Replaced(_))));
         node.mount("volume");

@@ -58,7 +58,7 @@ pub(super) struct Root {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct RootIdentity {
     device: (u32, u32),
-    inode: u64,
+    pub(super) inode: u64,
     /// The time of creation, or zero if it is not known. The other numbers can be used again.
     created: (i64, u32),
 }
