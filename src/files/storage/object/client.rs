@@ -25,7 +25,7 @@ use object_store::gcp::GcpCredentialProvider;
 use super::cache::Cache;
 use super::limits::{MAX_KEY_BYTES, MAX_NAME_BYTES, RETRY_TIMEOUT};
 use super::request::{Claiming, Condition, RawRequest, RawResponse};
-use super::space::{FreeSpace, InFlight, SpaceError};
+use super::space::{Buffered, FreeSpace, InFlight, SpaceError};
 use super::transport::Transport;
 use super::{ClaimError, Coordinator, MemoryBudget, wire};
 
@@ -279,6 +279,14 @@ impl Client {
         match &self.space {
             Some(space) => Ok(space.admit(request, &self.coordinator).boxed().await?),
             None => Ok(None),
+        }
+    }
+
+    /// Waits until the store has room for `bytes` that an upload buffers, and raises `buffered` to that.
+    pub async fn admit_buffered(&self, bytes: u64, buffered: &mut Buffered) -> Result<(), ObjectError> {
+        match &self.space {
+            Some(space) => Ok(space.admit_buffered(bytes, buffered).boxed().await?),
+            None => Ok(()),
         }
     }
 

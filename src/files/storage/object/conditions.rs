@@ -159,18 +159,22 @@ impl Client {
         let _ = tokio::time::timeout(limit, self.send_direct(&request.retry_for(BRIEF_RETRY_TIMEOUT))).await;
     }
 
+    /// Returns the name of the claim on `key`. It omits the endpoint, because two storages can reach one bucket in
+    /// different ways.
+    pub fn claim_name(&self, key: &str) -> String {
+        hex::encode(&sha256(format!("{}/{key}", self.bucket).as_bytes())[..16])
+    }
+
     fn begin<'a, 'b>(
         &'a self,
         request: &'a RawRequest,
         before: Option<BeforeChange<'b>>,
     ) -> Result<Change<'a, 'b>, ObjectError> {
-        // Without the endpoint, because two storages can reach one bucket in different ways.
-        let name = sha256(format!("{}/{}", self.bucket, request.key).as_bytes());
         Ok(Change {
             client: self,
             request,
             before,
-            guard: KeyGuard::new(self.coordinator.clone(), hex::encode(&name[..16]), random_id()?),
+            guard: KeyGuard::new(self.coordinator.clone(), self.claim_name(&request.key), random_id()?),
             retry: Retry::new(request.retry_timeout, self),
             ttl: SIGNATURE_TTL,
             was_sent: false,

@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::limits::MAX_NODE_CLOCK_SKEW;
+use super::reservation::ReservationCounts;
 use super::space::SentBytes;
 
 /// How long a node that does not catch up with the log remembers the notice of a claim.
@@ -117,6 +118,7 @@ pub struct Coordinator {
     state: Mutex<State>,
     folder_removals: AtomicU64,
     pub(super) sent: SentBytes,
+    pub(super) reservations: ReservationCounts,
 }
 
 #[derive(Default)]
@@ -148,6 +150,7 @@ impl Coordinator {
             state: Mutex::default(),
             folder_removals: AtomicU64::new(0),
             sent: SentBytes::default(),
+            reservations: ReservationCounts::default(),
         }
     }
 
@@ -253,7 +256,24 @@ impl KeyGuard {
 
     /// Acquires or extends the claim. Succeeds if nobody else changes the key before `until`.
     pub async fn claim(&mut self, now: UnixMillis, until: UnixMillis) -> Result<(), ClaimError> {
-        let (cluster, key, holder) = (&self.coordinator.cluster, self.key.clone(), self.holder);
+        let revision = self.acquire(now, until).await?;
+        let notice = Notice::Claimed {
+            key: self.key.clone(),
+            now,
+            until,
+            revision,
+        };
+        if !self.coordinator.broadcast(notice).await {
+            return Err(ClaimError::Busy);
+        }
+        Ok(())
+    }
+
+    /// Like [`claim`](Self::claim), but excludes only other claims. Returns a revision that has the claim.
+    pub async fn acquire(&mut self, now: UnixMillis, until: UnixMillis) -> Result<u64, ClaimError> {
+        let cluster = &self.coordinator.cluster;
+        let key = self.key.clone();
+        let holder = self.holder;
         if self.is_taken(&cluster.claims().1, now) {
             return Err(ClaimError::Busy);
         }
@@ -273,20 +293,7 @@ impl KeyGuard {
         #[cfg(feature = "injected-bugs")]
         let is_granted =
             is_granted || argosy_model::injected_bugs::is_active(argosy_model::injected_bugs::Bug::IgnoreClaim);
-        if is_granted
-            && self
-                .coordinator
-                .broadcast(Notice::Claimed {
-                    key,
-                    now,
-                    until,
-                    revision,
-                })
-                .await
-        {
-            return Ok(());
-        }
-        Err(ClaimError::Busy)
+        is_granted.then_some(revision).ok_or(ClaimError::Busy)
     }
 
     pub fn is_shared(&self) -> bool {

@@ -47,7 +47,7 @@ impl Client {
             // On Garage, one request moves no data, and another write to the target would abort a copy in parts.
             Provider::S3 { .. } if self.is_coordinated().await? => match self.send(self.creating(request)).await {
                 Err(ObjectError::Status { status, .. }) if status.is_client_error() && source.size > MAX_COPY_BYTES => {
-                    self.copy_in_parts(source, target, condition).await
+                    self.copy_in_parts(source, &put).await
                 }
                 response => response?.etag(),
             },
@@ -55,7 +55,7 @@ impl Client {
             Provider::S3 { is_amazon, .. }
                 if source.size > COPY_PART_BYTES || !(*condition == Condition::Any || is_amazon) =>
             {
-                self.copy_in_parts(source, target, condition).await
+                self.copy_in_parts(source, &put).await
             }
             Provider::S3 { .. } | Provider::Gcs { .. } => self.send(self.creating(request)).await?.etag(),
             Provider::Azure { .. } => self.copy_blob(request, target).await,
@@ -91,12 +91,8 @@ impl Client {
         response.etag()
     }
 
-    async fn copy_in_parts(
-        &self,
-        source: &ObjectVersion,
-        target: &str,
-        condition: &Condition,
-    ) -> Result<String, ObjectError> {
+    async fn copy_in_parts(&self, source: &ObjectVersion, put: &RawRequest) -> Result<String, ObjectError> {
+        let target = &put.key;
         let (current, response) = self
             .head_with_headers(&source.key)
             .await?
@@ -112,7 +108,7 @@ impl Client {
             })
         };
         if source.size == 0 {
-            let request = with_metadata(RawRequest::new(Method::PUT, target)).only_if(condition);
+            let request = with_metadata(RawRequest::new(Method::PUT, target)).conditional_like(put);
             return self.send(request).await?.etag();
         }
         let create = with_metadata(RawRequest::new(Method::POST, target).query("uploads", ""));
@@ -144,7 +140,7 @@ impl Client {
             let parts = stream::iter(0..source.size.div_ceil(part_size)).map(copy_part);
             let parts: Vec<String> = parts.buffered(CONCURRENT_PART_COPIES).try_collect().await?;
             let body = format!("<CompleteMultipartUpload>{}</CompleteMultipartUpload>", parts.concat());
-            let complete = upload(Method::POST).body(body).only_if(condition);
+            let complete = upload(Method::POST).body(body).conditional_like(put);
             self.send(complete).await?.etag()
         };
         let result = copied.await;

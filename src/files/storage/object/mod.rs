@@ -18,6 +18,7 @@ mod probe;
 mod read_back;
 mod rename;
 mod request;
+mod reservation;
 mod retry;
 mod sign;
 mod space;

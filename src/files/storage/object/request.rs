@@ -1,5 +1,7 @@
 //! A request to an object store before it is signed, and its response.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use argosy_model::clock::UnixMillis;
@@ -31,6 +33,20 @@ pub enum Claiming {
     Always,
 }
 
+/// Tells whether an attempt of a conditional request has failed in a way that leaves its effect unknown.
+#[derive(Debug, Clone, Default)]
+pub struct Doubt(Arc<AtomicBool>);
+
+impl Doubt {
+    pub fn set(&self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+
+    pub fn is_set(&self) -> bool {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
 #[derive(Debug, Clone)]
 pub struct RawRequest {
     pub method: Method,
@@ -49,6 +65,7 @@ pub struct RawRequest {
     /// Zero for a single attempt.
     pub retry_timeout: Duration,
     pub accepts_own_conflict: bool,
+    pub doubt: Option<Doubt>,
     /// Whether it belongs to a probe, which also runs while other requests are refused.
     pub is_probe: bool,
 }
@@ -68,6 +85,7 @@ impl RawRequest {
             result_header: None,
             retry_timeout: RETRY_TIMEOUT,
             accepts_own_conflict: false,
+            doubt: None,
             is_probe: false,
         }
     }
@@ -93,6 +111,12 @@ impl RawRequest {
             (self.condition, self.claiming) = (condition.clone(), Claiming::Always);
         }
         self
+    }
+
+    /// Takes the condition of `other`, and reports to its [`Doubt`].
+    pub fn conditional_like(mut self, other: &Self) -> Self {
+        self.doubt = other.doubt.clone();
+        self.only_if(&other.condition)
     }
 
     /// Overrides what [`only_if`](Self::only_if) has chosen.

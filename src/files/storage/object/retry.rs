@@ -17,7 +17,7 @@ use super::limits::{
     BRIEF_RETRY_TIMEOUT, COPY_TIMEOUT, FAILOVER_TIMEOUT, FIRST_RETRY_DELAY, MAX_RETRY_DELAY, MIN_RESPONSE_TIMEOUT,
     PING_AFTER, RESPONSE_TIMEOUT, RETRY_TIMEOUT,
 };
-use super::request::{RawRequest, RawResponse};
+use super::request::{Condition, RawRequest, RawResponse};
 use super::transport::{Endpoint, timed_out};
 use super::wire::error_code;
 
@@ -35,6 +35,10 @@ impl Failure {
             is_temporary: true,
             ..error.into()
         }
+    }
+
+    fn may_have_taken_effect(&self) -> bool {
+        self.is_pending || matches!(self.error, ObjectError::Status { status, .. } if status.is_server_error())
     }
 
     /// Returns whether another endpoint could succeed. A server that has just been replaced knows no key or bucket yet.
@@ -191,6 +195,12 @@ impl Client {
                 })
             }
         };
+        if let Some(doubt) = &request.doubt
+            && request.condition != Condition::Any
+            && result.as_ref().is_err_and(Failure::may_have_taken_effect)
+        {
+            doubt.set();
+        }
         transport.gave_up_at.lock().take_if(|_| result.is_ok());
         *endpoint.failed_at.lock() = result.as_ref().is_err_and(Failure::is_of_endpoint).then(Instant::now);
         result

@@ -3,10 +3,12 @@
 //! Garage acknowledges a write that its disk had no room for, so a node must stop before that. Garage's admin API
 //! reports the free space of every server, but only as it was up to [`REPORT_DELAY`] earlier. For the time since then,
 //! each node may use an equal share of the free space, so that no message between the nodes is needed. Files and parts
-//! are begun only within a share of the space above the reserve. What was begun can use half of the reserve, because some
-//! clients drop the error of a close. The other half remains for deletions, which are never refused.
+//! are begun only within a share of the space above the reserve. Some clients drop the error of a close, so data counts
+//! from the write that buffers it, and is accepted while three quarters of the reserve stay free. Sending it can use half of
+//! the reserve. The other half remains for deletions, which are never refused.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_net::outbound::PooledClient;
@@ -155,7 +157,17 @@ impl FreeSpace {
     /// Waits until this node may begin a file, a part or a folder. Fails if `size` more bytes would not leave the reserve free.
     pub async fn check_reserve(&self, size: u64, coordinator: &Coordinator) -> Result<(), SpaceError> {
         let floor = self.reserve.saturating_add(size);
-        self.take_share(0, floor, coordinator).await.map(drop)
+        self.take_share(0, floor, coordinator, Usage::Buffer).await.map(drop)
+    }
+
+    /// Waits until this node may hold `bytes` of an upload that it will send later, and raises `buffered` to that.
+    pub async fn admit_buffered(&self, bytes: u64, buffered: &mut Buffered) -> Result<(), SpaceError> {
+        let more = (bytes + METADATA_BYTES).saturating_sub(buffered.bytes);
+        let floor = self.reserve - self.reserve / 4;
+        let coordinator = &buffered.coordinator;
+        let mut share = self.take_share(more, floor, coordinator, Usage::Buffer).await?;
+        buffered.bytes += share.move_to_buffer();
+        Ok(())
     }
 
     fn full(&self, report: Report) -> SpaceError {
@@ -177,7 +189,9 @@ impl FreeSpace {
             return Ok(None);
         }
         let bytes = request.body.content_length() as u64 + METADATA_BYTES;
-        self.take_share(bytes, self.reserve / 2, coordinator).await.map(Some)
+        self.take_share(bytes, self.reserve / 2, coordinator, Usage::Request)
+            .await
+            .map(Some)
     }
 
     /// Waits until `bytes` fit into this node's share of the free space above `floor`.
@@ -186,16 +200,20 @@ impl FreeSpace {
         bytes: u64,
         floor: u64,
         coordinator: &'a Coordinator,
+        usage: Usage,
     ) -> Result<InFlight<'a>, SpaceError> {
         let deadline = Instant::now() + SHARE_TIMEOUT;
         loop {
             let report = self.report().await?;
             let share = report.free.saturating_sub(floor) / coordinator.node_count();
-            if report.free < floor || share < bytes || Instant::now() >= deadline {
+            // Buffered data will be stored, so waiting cannot make room beside it.
+            let promised = coordinator.sent.0.lock().promised(usage);
+            let is_exhausted = report.free < floor.saturating_add(promised).saturating_add(bytes);
+            if is_exhausted || share < bytes || Instant::now() >= deadline {
                 return Err(self.full(report));
             }
             let unreported_time = report.requested_at.elapsed() + REPORT_DELAY;
-            if let Some(in_flight) = coordinator.sent.try_add(bytes, unreported_time, share) {
+            if let Some(in_flight) = coordinator.sent.try_add(bytes, unreported_time, share, usage) {
                 return Ok(in_flight);
             }
             sleep(SHARE_POLL_INTERVAL).await;
@@ -273,24 +291,72 @@ impl FreeSpace {
     }
 }
 
+/// What a share of the space is for.
+#[derive(Clone, Copy)]
+enum Usage {
+    /// Data from a client, which must fit beside all other buffered data.
+    Buffer,
+    /// A request, whose data may have been counted as buffered.
+    Request,
+}
+
+/// The bytes that an upload has accepted and not yet sent. They count against the free space until this is dropped.
+pub struct Buffered {
+    coordinator: Arc<Coordinator>,
+    bytes: u64,
+}
+
+impl Buffered {
+    pub fn new(coordinator: Arc<Coordinator>) -> Self {
+        Self { coordinator, bytes: 0 }
+    }
+
+    /// Moves all but `kept` bytes to the result.
+    pub fn split_off(&mut self, kept: u64) -> Self {
+        let bytes = self.bytes.saturating_sub(kept);
+        self.bytes -= bytes;
+        Self {
+            coordinator: self.coordinator.clone(),
+            bytes,
+        }
+    }
+}
+
+impl Drop for Buffered {
+    fn drop(&mut self) {
+        self.coordinator.sent.0.lock().buffered -= self.bytes;
+    }
+}
+
 /// What a node has recently sent to Garage. One count serves all its storages, because they may share disks.
 #[derive(Default)]
 pub struct SentBytes(Mutex<Sent>);
 
 #[derive(Default)]
 struct Sent {
+    buffered: u64,
     in_flight: u64,
     /// The bytes of finished requests, oldest first. Each entry holds those that finished in the second before its time.
     finished: VecDeque<(Instant, u64)>,
 }
 
+impl Sent {
+    /// Returns the buffered bytes that have precedence over `usage`.
+    fn promised(&self, usage: Usage) -> u64 {
+        match usage {
+            Usage::Buffer => self.buffered,
+            Usage::Request => 0,
+        }
+    }
+}
+
 impl SentBytes {
     /// Counts `bytes` as in flight, unless they would bring the bytes of the last `period` above `limit`.
-    fn try_add(&self, bytes: u64, period: Duration, limit: u64) -> Option<InFlight<'_>> {
+    fn try_add(&self, bytes: u64, period: Duration, limit: u64, usage: Usage) -> Option<InFlight<'_>> {
         let mut sent = self.0.lock();
         let recent = sent.finished.iter().filter(|(time, _)| time.elapsed() < period);
         let recent_bytes: u64 = recent.map(|(_, bytes)| bytes).sum();
-        if recent_bytes + sent.in_flight + bytes > limit {
+        if recent_bytes + sent.in_flight + sent.promised(usage) + bytes > limit {
             return None;
         }
         sent.in_flight += bytes;
@@ -302,6 +368,16 @@ impl SentBytes {
 pub struct InFlight<'a> {
     sent: &'a SentBytes,
     bytes: u64,
+}
+
+impl InFlight<'_> {
+    /// Counts the bytes as buffered instead, and returns their number.
+    fn move_to_buffer(&mut self) -> u64 {
+        let mut sent = self.sent.0.lock();
+        sent.in_flight -= self.bytes;
+        sent.buffered += self.bytes;
+        std::mem::take(&mut self.bytes)
+    }
 }
 
 impl Drop for InFlight<'_> {
@@ -372,6 +448,25 @@ mod tests {
         assert!(timeout(REPORT_DELAY, &mut waiting).await.is_err());
         report(&space, 9 * MIB);
         assert!(waiting.await.is_ok());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn every_write_that_was_accepted_can_be_sent() {
+        let space = FreeSpace::new(Vec::new(), Zeroizing::default(), 8 * MIB);
+        let coordinator = Arc::<Coordinator>::default();
+        report(&space, 10 * MIB);
+        let mut open_files = Vec::new();
+        for _ in 0..20 {
+            let mut buffered = Buffered::new(coordinator.clone());
+            if space.admit_buffered(MIB, &mut buffered).await.is_ok() {
+                open_files.push(buffered);
+            }
+        }
+        assert_eq!(open_files.len(), 3);
+        for _buffered in open_files {
+            space.admit(&put(MIB), &coordinator).await.unwrap();
+        }
+        assert_eq!(coordinator.sent.0.lock().buffered, 0);
     }
 
     #[tokio::test(start_paused = true)]

@@ -42,6 +42,7 @@ use super::client::{Client, ListQuery, ObjectError, ObjectVersion, folder_prefix
 use super::download::Reader;
 use super::limits::PAGE_KEYS;
 use super::request::{Claiming, Condition};
+use super::reservation::Reservation;
 use super::tree::{Node, parent};
 use crate::backend::{Unfinished, excess_uploads};
 use crate::limits::{MAX_ATTEMPTS, MAX_STAGED_FILES};
@@ -94,6 +95,11 @@ impl Uploads {
         }
         let key = self.client.key_of(&request.mounted)?;
         let is_exclusive = options.create && options.exclusive;
+        let mut reservation = None;
+        // The lookup follows, and so finds the file of an upload whose reservation has just ended.
+        if is_exclusive && caller.authorize_open(&location, options, false).is_ok() {
+            reservation = self.client.reserve_name(&key, &caller.owner).await?;
+        }
         for _ in 0..MAX_ATTEMPTS {
             // The records are read first. An upload that is published in between is then seen as a file.
             let records = match options.starts_new_file() {
@@ -138,7 +144,7 @@ impl Uploads {
                 (None, None) if !options.create => return Err(StorageError::NotFound),
                 _ => (self.new_record(request, &key, existing.as_ref())?, Mode::New),
             };
-            let (upload, info) = self.start(request, options, (file, mode), granted, existing);
+            let (upload, info) = self.start(request, options, (file, mode), granted, existing, reservation);
             let mut open = self.open.lock();
             open.retain(|_, uploads| {
                 uploads.retain(|upload| upload.strong_count() > 0);
@@ -370,6 +376,7 @@ impl Uploads {
         (file, mode): (RecordFile, Mode),
         granted: Granted,
         existing: Option<ObjectVersion>,
+        reservation: Option<Reservation>,
     ) -> (Arc<Upload>, OpenResult) {
         let (clock, caller) = (self.environment.clock.clone(), request.caller.clone());
         let info = OpenResult {
@@ -400,6 +407,7 @@ impl Uploads {
             caller,
             mode,
             is_exclusive: options.create && options.exclusive,
+            reservation,
             end: 0,
             is_sealed: false,
             reader: None,

@@ -82,7 +82,7 @@ impl Uploads {
             file => file?,
         };
         let state = state(&file.record, resumable);
-        let (upload, info) = self.start(&request, &options, (file, Mode::New), granted, existing);
+        let (upload, info) = self.start(&request, &options, (file, Mode::New), granted, existing, None);
         let file = UploadFile::open(upload, info, false);
         Ok(Some(LockedUpload { file, state }))
     }

@@ -23,6 +23,7 @@ use super::requests::{Multipart, Part};
 use crate::object::budget::MemoryPermit;
 use crate::object::client::{Client, DATA_FOLDER, ObjectError, ObjectVersion, Provider};
 use crate::object::request::{Claiming, RawRequest};
+use crate::object::space::Buffered;
 use crate::{PrefixHash, StorageError};
 
 /// How much of one upload may be on its way to the bucket. Two parts always may.
@@ -56,6 +57,8 @@ pub(super) struct PartStream {
     /// Set while the buffer's content is in the tail object: the offsets and lengths of the early writes at its end.
     unloaded: Option<Vec<(u64, usize)>>,
     memory: Option<MemoryPermit>,
+    /// The space for the data that is not in a part.
+    space: Buffered,
     next_index: usize,
     /// The parts on their way, in order and with their sizes.
     sending: VecDeque<(u64, JoinHandle<Result<Part, ObjectError>>)>,
@@ -77,6 +80,7 @@ impl PartStream {
     pub(super) fn new(client: Arc<Client>, clock: Clock, file: RecordFile, is_staged: bool, is_hashed: bool) -> Self {
         let (stored, now) = (&file.record.stored, Instant::now());
         Self {
+            space: Buffered::new(client.coordinator.clone()),
             client,
             clock,
             is_staged,
@@ -138,6 +142,9 @@ impl PartStream {
             let early = if offset > self.length() { data.len() } else { 0 };
             self.load(early).await?;
             let length = self.buffer.accepts(offset, data.len(), size)?;
+            // Writing the same range again takes no more space.
+            let needed = (self.buffer.tail().len() + self.early_bytes() + length) as u64;
+            self.client.admit_buffered(needed, &mut self.space).await?;
             self.buffer.write(offset, &data[..length], size);
             (offset, data) = (offset + length as u64, &data[length..]);
             while self.buffer.tail().len() == self.part_size()? {
@@ -233,6 +240,7 @@ impl PartStream {
     /// Frees the memory and stops sending. Data that is not stored is lost.
     pub(super) fn abandon(&mut self) {
         self.sending.drain(..).for_each(|(_, part)| part.abort());
+        drop(self.space.split_off(0));
         let stored = &self.file.record.stored;
         self.buffer = PartBuffer::new(stored.part_bytes, Vec::new());
         (self.unloaded, self.memory) = (stored.tail.as_ref().map(|_| Vec::new()), None);
@@ -392,9 +400,11 @@ impl PartStream {
         let (client, data, mut memory) = (self.client.clone(), self.buffer.take_part(), self.memory.take());
         let early = self.buffer.early.bytes() as u64;
         self.memory = memory.as_mut().filter(|_| early > 0).map(|memory| memory.split(early));
+        let space = self.space.split_off(early);
         // The task frees the memory, so that this does not depend on the client.
         let send = async move {
             let _memory = memory;
+            let _space = space;
             client.put_part(&upload, index, data).await
         };
         self.sending.push_back((size, spawn(send)));

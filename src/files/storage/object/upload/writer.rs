@@ -15,7 +15,8 @@ use crate::limits::{FILL_BYTES, MAX_ATTEMPTS};
 use crate::object::client::{ObjectError, ObjectVersion};
 use crate::object::download::Reader;
 use crate::object::limits::BRIEF_RETRY_TIMEOUT;
-use crate::object::request::{Condition, RawRequest};
+use crate::object::request::{Condition, Doubt, RawRequest};
+use crate::object::reservation::Reservation;
 use crate::{Caller, Chunk, Committed, FileState, Location, Observation, Precondition, Published, StorageError};
 
 /// Where the data of an upload starts.
@@ -46,6 +47,7 @@ pub(super) struct Writer {
     pub(super) mode: Mode,
     /// Whether the client has asked not to replace a file.
     pub(super) is_exclusive: bool,
+    pub(super) reservation: Option<Reservation>,
     /// The end of the furthest write, or the size that the client has set since.
     pub(super) end: u64,
     pub(super) is_sealed: bool,
@@ -315,7 +317,7 @@ impl Writer {
         }
         let result = match self.finish().await {
             Ok(()) if self.stream.has_parts() && self.reader.is_none() => Err(unsupported(
-                "the upload was started before its folder had a scanner; upload the whole file again",
+                "the folder has got a scanner, or another client has created the file, since the upload was started; upload the whole file again",
             )),
             result => result.map(|()| true),
         };
@@ -342,6 +344,7 @@ impl Writer {
         let result = result.await;
         let published = self.require(result)?;
         self.outcome = Some(true);
+        self.reservation = None;
         let record = &mut self.stream.file.record;
         if record.is_closed && record.staged().is_none() {
             record.multipart = None;
@@ -417,22 +420,18 @@ impl Writer {
                 Some(current) => current.version.clone(),
             };
             (replaced_size, attempts) = (existing.map(|existing| existing.size), attempts + 1);
+            let doubt = Doubt::default();
+            let mut put = RawRequest::new(http::Method::PUT, target).only_if(&condition);
+            put.doubt = Some(doubt.clone());
             let result = match (&self.reader, &record.multipart) {
-                (Some(staged), _) => {
-                    client
-                        .copy_if(
-                            staged.object(),
-                            RawRequest::new(http::Method::PUT, target).only_if(&condition),
-                        )
-                        .await
-                }
+                (Some(staged), _) => client.copy_if(staged.object(), put).await,
                 (None, multipart) => {
                     let request = match multipart {
                         Some(upload) if data.is_none() => client.completion(upload, &record.stored.parts, mark),
                         _ => client.marked_put(target, data.cloned().unwrap_or_default(), mark),
                     };
                     client
-                        .send(request.only_if(&condition))
+                        .send(request.conditional_like(&put))
                         .await
                         .and_then(|response| response.etag())
                 }
@@ -443,6 +442,12 @@ impl Writer {
             };
             // Whatever the error, an earlier attempt of the request may have succeeded.
             current = self.current_after(target, &error).await?;
+            // Another client may have built on this upload already. A caller that saw a conflict would repeat its change.
+            if !is_own(&current) && precondition.is_some() && doubt.is_set() {
+                return Err(StorageError::Io(format!(
+                    "it is unknown whether the file was changed, because a response of the object store was lost: {error}"
+                )));
+            }
             if !is_own(&current) && (error != ObjectError::Precondition || attempts == MAX_ATTEMPTS) {
                 return Err(data_error(error));
             }
@@ -471,7 +476,9 @@ impl Writer {
         if self.outcome.is_some() {
             return Ok(());
         }
-        (self.outcome, self.reader) = (Some(false), None);
+        self.outcome = Some(false);
+        self.reader = None;
+        self.reservation = None;
         let (record, failure) = (self.stream.record(), self.status.lock().failure.clone());
         let is_resumable = record.resumable.is_some();
         let is_retained = match (&self.mode, &failure) {

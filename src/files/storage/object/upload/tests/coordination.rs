@@ -39,10 +39,9 @@ async fn one_of_several_exclusive_changes_succeeds() {
         let name = &format!("target-{round}");
         node.bucket.put("source", b"renamed");
         prepare(other, name, name, b"delivered").await;
-        let (first, second) = (
-            node.start(name, "cx", 0, b"small").await,
-            other.start(name, "cx", 0, &large).await,
-        );
+        let first = node.start(name, "cx", 0, b"small").await;
+        let second = other.start(name, "ct", 0, &large).await;
+        second.set_precondition(Box::new(|current| current.is_none())).unwrap();
         for node in &nodes {
             node.relay
                 .inject(|request| (request.method != "HEAD").then_some(Fault::Delay(Duration::from_millis(20))));
@@ -288,4 +287,42 @@ async fn only_the_probe_uses_a_bucket_that_is_not_shared() {
     probe.remove_marker(probe.create_marker().await.unwrap()).await.unwrap();
     probe.conclude(Sharing::Shared).await;
     publish(node.start("file", "ct", 0, b"data").await).await.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs MinIO and Garage"]
+async fn exclusive_create_is_refused_while_another_is_open() {
+    let check = async |flavor| {
+        let [node, other] = nodes(flavor);
+        let first = node.start("lock", "cx", 0, b"first").await;
+        assert_eq!(other.try_open("lock", "cx").await.err(), Some(StorageError::Exists));
+        first.release(false).await;
+        publish(other.start("lock", "cx", 0, b"second").await).await.unwrap();
+        assert_eq!(node.try_open("lock", "cx").await.err(), Some(StorageError::Exists));
+    };
+    join_all([Flavor::Minio, Flavor::Garage].map(check)).await;
+}
+
+#[tokio::test]
+#[ignore = "needs MinIO and Garage"]
+async fn conflict_after_a_lost_response_is_an_unknown_outcome() {
+    for flavor in [Flavor::Minio, Flavor::Garage] {
+        let [node, _] = nodes(flavor);
+        node.bucket.put("log", b"a");
+        let file = node.start("log", "ct", 0, b"ab").await;
+        let is_unchanged = |current: Option<&Attributes>| current.is_some_and(|current| current.size == 1);
+        file.set_precondition(Box::new(is_unchanged)).unwrap();
+        let bucket = node.bucket.clone();
+        let mut is_published = false;
+        node.relay.inject(move |request| {
+            if is_published {
+                bucket.put("log", b"abc");
+                return None;
+            }
+            is_published = request.method == "PUT" && request.target.contains("/log");
+            is_published.then_some(Fault::CutAfter)
+        });
+        assert!(matches!(file.commit().await, Err(StorageError::Io(_))), "{flavor:?}");
+        node.assert_content("log", b"abc");
+    }
 }
