@@ -119,6 +119,11 @@ impl StorageError {
         Self::Forbidden("the file was deleted or replaced while it was open; send the data again".to_owned())
     }
 
+    /// Returns the error for a staged size that would cut off what another client has written since it was set.
+    pub fn changed_since_resize() -> Self {
+        Self::Forbidden("another client has written to the file since its size was set; send it again".to_owned())
+    }
+
     /// Returns whether the error was caused by the storage rather than by the request.
     pub fn is_storage_failure(&self) -> bool {
         matches!(self, Self::Io(_) | Self::Full)

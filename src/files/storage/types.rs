@@ -173,6 +173,12 @@ impl OpenOptions {
         if self.write { Operation::Write } else { Operation::Read }
     }
 
+    /// Returns whether the client may be replacing an existing file that it does not truncate, as `scp` does. Mounts and
+    /// editors do not ask to create a file that exists.
+    pub fn may_replace(&self) -> bool {
+        self.create && !self.append
+    }
+
     /// Returns whether the options always start a new file rather than continue existing data.
     pub fn starts_new_file(&self) -> bool {
         self.write && (self.truncate || self.create && self.exclusive)

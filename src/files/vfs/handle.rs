@@ -279,7 +279,7 @@ impl OpenFile {
 
     /// Flushes the data written so far to stable storage, like fsync(2).
     ///
-    /// On success, the changes to an existing file that was not truncated, and any appended data, are published.
+    /// On success, the changes to a file that was opened without truncating it, and any appended data, are published.
     /// Any other upload stays unpublished until its commit.
     pub async fn sync(&self) -> Result<(), VfsError> {
         self.inner().context.check_active()?;

@@ -382,11 +382,11 @@ fn commits() -> Vec<Row> {
             { let file = t.write("file", "wt").await?; }
             => file.commit().await;
         "File::commit of a rewrite with its size last", POSIX, [publishing("file"), at("file", Overwrite)]
-            { let file = t.write("file", "w").await?; file.set_attributes(&size(3)).await?; }
+            { let file = t.write("file", "wc").await?; file.set_attributes(&size(3)).await?; }
             => file.commit().await;
         "File::commit of a rewrite with its size first", POSIX, [publishing("file"), at("file", Overwrite)]
             {
-                let file = t.open("file", "w").await?;
+                let file = t.open("file", "wc").await?;
                 file.set_attributes(&size(3)).await?;
                 file.write_at(0, "new".into()).await?;
             }

@@ -181,7 +181,7 @@ impl<'a> Opener<'a> {
         let (count, is_shared) = HandleCount::new(context, metadata.identity);
         let location = resolved.location.clone();
         let mut file = if self.options.write && !self.options.append && !self.options.inspect && !is_shared {
-            let staged = StagedUpload::create_rewrite(context, resolved, fd, &metadata.attributes)?;
+            let staged = StagedUpload::create_rewrite(context, resolved, fd, &metadata.attributes, self.options)?;
             self.finish(location, (staged.file.clone(), count), granted, Some(staged))
         } else {
             self.finish(location, (Arc::new(fd), count), granted, None)

@@ -27,6 +27,21 @@ struct Reader {
     _tracked: Option<Arc<TrackedFile>>,
 }
 
+/// A size that the client has set before it has written that much.
+#[derive(Clone)]
+pub(super) struct EarlySize {
+    size: u64,
+    /// The published file at that time.
+    base: Attributes,
+}
+
+impl EarlySize {
+    /// Returns whether it would cut off data of `current` that may have been written since.
+    pub fn conflicts_with(&self, current: &Attributes) -> bool {
+        current.size > self.size && !is_same_version(current, &self.base)
+    }
+}
+
 /// The state of an edit.
 pub(super) struct Draft {
     pub context: OpContext,
@@ -39,6 +54,9 @@ pub(super) struct Draft {
     /// Set until the first write.
     hidden_upload: Option<HiddenUpload>,
     is_verified: bool,
+    /// Whether a new size is staged with the data, because the client may be replacing the file.
+    stages_size: bool,
+    early_size: Option<EarlySize>,
     pub changes: Changes,
     pub prefix: Option<Scratch>,
     pub log: Option<Scratch>,
@@ -64,7 +82,13 @@ pub(super) fn no_remote_edits() -> VfsError {
 
 impl Draft {
     /// Starts without changes to `base`, which `file` has opened for writing.
-    pub fn new(context: &OpContext, status: Arc<Mutex<Status>>, file: &dyn File, base: Attributes) -> Self {
+    pub fn new(
+        context: &OpContext,
+        status: Arc<Mutex<Status>>,
+        file: &dyn File,
+        base: Attributes,
+        options: &OpenOptions,
+    ) -> Self {
         let opened = file.open_result();
         Self {
             context: context.clone(),
@@ -74,6 +98,8 @@ impl Draft {
             reader: None,
             hidden_upload: opened.hidden_upload,
             is_verified: false,
+            stages_size: options.may_replace() || opened.location.mounted.storage.spec.remote().is_some(),
+            early_size: None,
             changes: Changes::default(),
             prefix: None,
             log: None,
@@ -106,6 +132,13 @@ impl Draft {
 
     pub fn size(&self) -> u64 {
         self.changes.size(self.base.size)
+    }
+
+    /// Returns the staged size, if the changes discard what the published file has beyond it.
+    pub fn cutting_size(&self) -> Option<EarlySize> {
+        let early = self.early_size.clone()?;
+        let is_cutting = self.changes.is_replacement() || self.changes.is_cut_below(u64::MAX);
+        is_cutting.then_some(early)
     }
 
     /// Brings the status up to date.
@@ -143,7 +176,7 @@ impl Draft {
     }
 
     /// Returns a request for the node's own work on the file, which needs only the permission for the edit.
-    fn own_request(&self, location: &Location) -> (Arc<dyn Backend>, Request) {
+    pub fn own_request(&self, location: &Location) -> (Arc<dyn Backend>, Request) {
         let mut context = self.context.clone();
         context.edit_permission = Some(self.permission);
         let (backend, mut request) = Self::account_request(&context, location);
@@ -394,6 +427,22 @@ impl Draft {
         positioning == Positioning::Absolute && (self.changes.is_replacement() || size <= self.changes.contiguous_len())
     }
 
+    /// Remembers the version of the published file to which a staged `size` refers.
+    async fn record_early_size(&mut self, size: u64) -> Result<(), VfsError> {
+        let is_complete = size > 0 && self.changes.is_replacement();
+        if is_complete || self.is_remote() || self.changes.is_empty() {
+            return Ok(());
+        }
+        if let Some(early) = &mut self.early_size {
+            early.size = early.size.min(size);
+            return Ok(());
+        }
+        self.refresh().await?;
+        let base = self.base.clone();
+        self.early_size = Some(EarlySize { size, base });
+        Ok(())
+    }
+
     async fn set_size(&mut self, size: u64) -> Result<(), VfsError> {
         self.switch_to(Positioning::Absolute).await?;
         if size == 0 {
@@ -427,7 +476,12 @@ impl Draft {
                 } else {
                     request.caller.authorize_attributes(&location, change)?;
                 }
-                self.set_size(size).await
+                self.set_size(size).await?;
+                if self.stages_size && positioning == Positioning::Absolute {
+                    self.record_early_size(size).await
+                } else {
+                    self.sync().await
+                }
             };
             match resize.await {
                 // Without its size, a replacement would be applied as an edit and keep the end of the old file.
@@ -541,6 +595,7 @@ impl Draft {
             scratch.file.release(false).await;
         }
         self.changes = Changes::default();
+        self.early_size = None;
         self.quota = EditQuota::new(&self.context, &self.location());
     }
 

@@ -166,10 +166,10 @@ impl Edit {
     fn follow_rename(&self, from: &StoragePath, to: &StoragePath) -> Option<()> {
         let mut status = self.status.lock();
         let current = storage_path(&status.location);
-        let below = current
-            .path
-            .relative_to(&from.path)
-            .filter(|_| is_within(&current, from))?;
+        if !is_within(&current, from) {
+            return None;
+        }
+        let below = current.path.relative_to(&from.path)?;
         let moved = VirtualPath::resolve(&to.path, below).ok()?;
         let mounted = status.location.mounted.clone();
         let path = VirtualPath::resolve(&mounted.mount_point, moved.relative_to(&mounted.folder)?).ok()?;
@@ -260,7 +260,9 @@ impl OpContext {
         let displaced = self.own_edit(to).await;
         let renamed = rename.await?;
         let is_moved = |moved: &Attributes| moved.file_type != FileType::Link;
-        if let Some(displaced) = displaced.filter(|_| renamed.replaced_size.is_some()) {
+        if let Some(displaced) = displaced
+            && renamed.replaced_size.is_some()
+        {
             displaced.abandon().await;
         }
         if renamed.attributes.as_ref().is_some_and(is_moved) {
@@ -304,7 +306,7 @@ impl OpContext {
             handles: 1,
         }));
         let edit = Arc::new(Edit {
-            draft: Arc::new(Draft::new(self, status.clone(), &*file, base).into()),
+            draft: Arc::new(Draft::new(self, status.clone(), &*file, base, options).into()),
             status,
             buffers: self.inner.backends.environment.buffers.clone(),
         });

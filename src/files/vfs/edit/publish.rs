@@ -66,7 +66,9 @@ impl Draft {
 
     async fn publish_with_retries(&mut self) -> Result<Box<Published>, VfsError> {
         // A replacement stays at its name if another client renames the old file.
-        if let Some(prefix) = self.prefix.as_ref().filter(|_| self.changes.is_replacement()) {
+        if let Some(prefix) = &self.prefix
+            && self.changes.is_replacement()
+        {
             let started_at = &prefix.file.open_result().location;
             let mut status = self.status.lock();
             if status.location.path != started_at.path {
@@ -81,6 +83,9 @@ impl Draft {
                     return Err(VfsError::deleted_while_open());
                 }
                 self.changes.record_size(self.base.size, self.size());
+            }
+            if exists && self.cutting_size().is_some_and(|size| size.conflicts_with(&self.base)) {
+                return Err(VfsError::changed_since_resize());
             }
             let location = self.location();
             let replaced = exists.then_some(self.base.size);
@@ -169,6 +174,9 @@ impl Draft {
         if !self.changes.is_replacement() {
             copyable = Some(self.open_base().await?);
         }
+        if self.cutting_size().is_some_and(|size| size.conflicts_with(&self.base)) {
+            return Err(VfsError::changed_since_resize());
+        }
         let size = self.size();
         let mut position = 0;
         while position < size {
@@ -199,6 +207,14 @@ impl Draft {
             }
             if !self.changes.is_replacement() {
                 file.set_precondition(precondition)?;
+            } else if let Some(size) = self.cutting_size() {
+                let (backend, _) = self.own_request(&self.location());
+                // Without a quorum, nobody can edit the file.
+                if backend.check_conditions_available().await.is_ok() {
+                    file.set_precondition(Box::new(move |current| {
+                        current.is_none_or(|current| !size.conflicts_with(current))
+                    }))?;
+                }
             }
             let mut upload = self.context.clone();
             upload.tracking = upload.new_tracking();

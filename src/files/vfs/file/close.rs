@@ -59,7 +59,7 @@ impl OpenFileInner {
     /// one.
     pub(crate) async fn commit(&self) -> Result<Option<Attributes>, VfsError> {
         match self.kind {
-            FileKind::CreatedLog => self.commit_created_log().await,
+            FileKind::Created | FileKind::CreatedLog => self.commit_created().await,
             _ => self.commit_file().await,
         }
     }

@@ -1,7 +1,7 @@
 //! The state of an open file: its permissions, limits and byte counts. `close` ends it and records its event.
 
 mod close;
-mod created_log;
+mod created;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -12,7 +12,9 @@ use argosy_model::path::VirtualPath;
 use argosy_storage::{Backend, File, FileState, Location, MountedPath, OpenOptions, OpenResult, Policy, Request};
 use bytes::Bytes;
 use futures_util::FutureExt;
+use parking_lot::Mutex;
 
+use self::created::CreatedContent;
 use super::content_hash::DownloadHash;
 use super::context::OpContext;
 use super::handle_authz::CachedPermission;
@@ -27,7 +29,9 @@ use super::{AttributeChange, Receipt, VfsError};
 pub(super) enum FileKind {
     /// A download, an upload, or a file that its backend edits.
     Ordinary,
-    /// A new file that was opened for appending.
+    /// A new file that was opened without truncating it, and not exclusively.
+    Created,
+    /// Such a file that was opened for appending.
     CreatedLog,
     /// A file that is edited in a copy. The edit scans and charges each copy itself.
     Edit,
@@ -43,7 +47,7 @@ impl FileKind {
         let mut file = backend.open(request, options).await?;
         if Self::of(file.open_result(), options) == Self::CreatedLog && !backend.capabilities().edits_in_place {
             file.release(false).await;
-            if let Some(log) = created_log::start(backend, request, options).boxed().await? {
+            if let Some(log) = created::start_log(backend, request, options).boxed().await? {
                 return Ok((log, Self::CreatedLog));
             }
             file = backend.open(request, options).await?;
@@ -54,9 +58,13 @@ impl FileKind {
 
     fn of(opened: &OpenResult, options: &OpenOptions) -> Self {
         let is_new = opened.existing_size.is_none() && opened.resumed_size == 0;
-        let can_append = opened.location.mounted.storage.spec.remote().is_none();
-        if options.append && !options.starts_new_file() && is_new && can_append {
+        let is_remote = opened.location.mounted.storage.spec.remote().is_some();
+        if !options.write || options.starts_new_file() || !is_new || is_remote {
+            Self::Ordinary
+        } else if options.append {
             Self::CreatedLog
+        } else if options.create {
+            Self::Created
         } else {
             Self::Ordinary
         }
@@ -98,6 +106,8 @@ pub(super) struct IoState {
     written: AtomicU64,
     /// Offset of the end of the furthest write.
     written_end: AtomicU64,
+    /// Kept only for [`FileKind::Created`].
+    created: Mutex<CreatedContent>,
     /// The file from which the server first copied data into this one.
     pub(super) copied_from: OnceLock<VirtualPath>,
     /// The identity of the file of which this is a complete copy.
@@ -179,8 +189,8 @@ impl OpenFileInner {
         if self.write_permission.is_none() || self.file.state() != FileState::Staged {
             return false;
         }
-        self.file.open_result().attributes.is_some()
-            || self.append && self.context.authorize(Operation::Append, &self.location().path).is_ok()
+        let is_created = self.append || self.kind == FileKind::Created;
+        self.file.open_result().attributes.is_some() || is_created && self.may_edit_created()
     }
 
     /// Records a rejected or failed write. The upload is missing data and will not be published, even if later writes
@@ -229,6 +239,12 @@ impl OpenFileInner {
     }
 
     fn count_written(&self, offset: u64, bytes: u64) {
+        if self.kind == FileKind::Created {
+            self.io_state
+                .created
+                .lock()
+                .record_write(offset..offset.saturating_add(bytes));
+        }
         self.io_state.written.fetch_add(bytes, Ordering::Relaxed);
         self.io_state
             .written_end
@@ -253,7 +269,11 @@ impl OpenFileInner {
         if let Some(size) = change.size {
             self.admit(Growth::Resize(size)).await?;
         }
-        apply.await
+        apply.await?;
+        if let Some(size) = change.size {
+            self.io_state.created.lock().record_size(size);
+        }
+        Ok(())
     }
 
     fn check_attributes(&self, change: &AttributeChange) -> Result<(), VfsError> {

@@ -102,6 +102,9 @@ impl StagedUpload {
             return self.attributes();
         }
         self.check_precondition(state, &folder, name)?;
+        if let Some(rewrite) = &self.rewrite {
+            rewrite.check_early_size()?;
+        }
         context.posix.faults.check(FaultPoint::Replace)?;
         let staged_name = state.name.to_bytes();
         let written = self.attributes()?;

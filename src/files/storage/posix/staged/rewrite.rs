@@ -4,6 +4,7 @@
 //!
 //! - It becomes an *edit* if the client first writes elsewhere, or if it closes, syncs or otherwise uses the file. The
 //!   staged changes are then applied to the original, and later ones are made in place.
+//! - A size takes effect at once, as an edit, unless the client [may be replacing](OpenOptions::may_replace) the file.
 //! - If it is interrupted while undecided, the original is unchanged.
 //!
 //! Writing past the original's end does not make a replacement. Other connections may be writing later ranges into the
@@ -11,7 +12,7 @@
 
 use std::num::NonZeroU64;
 use std::os::fd::OwnedFd;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use argosy_model::catalog::Operation;
@@ -24,7 +25,7 @@ use crate::limits::MAX_REWRITE_GAP_BYTES;
 use crate::posix::PosixSettings;
 use crate::posix::resolve::{OpContext, ResolvedPath};
 use crate::posix::sys::{self, FaultPoint, Root, check_reserve};
-use crate::{AttributeChange, Attributes, FileState, FileType, Observation, Rewrite, StorageError};
+use crate::{AttributeChange, Attributes, FileState, FileType, Observation, OpenOptions, Rewrite, StorageError};
 
 /// Additional state of an upload that started as a rewrite.
 pub(super) struct OpenRewrite {
@@ -32,8 +33,8 @@ pub(super) struct OpenRewrite {
     opened: OwnedFd,
     /// The file that has replaced it while changes were deferred.
     successor: OnceLock<OwnedFd>,
-    /// The size of the file when the client set another one.
-    size_before_resize: AtomicU64,
+    may_replace: bool,
+    early_size: Mutex<Option<EarlySize>>,
     progress: Mutex<Rewrite>,
     /// Set once the rewrite is known not to be a replacement.
     is_edit: AtomicBool,
@@ -41,7 +42,38 @@ pub(super) struct OpenRewrite {
     deferred: Mutex<AttributeChange>,
 }
 
+/// A size that the client has set before it has written that much.
+struct EarlySize {
+    size: u64,
+    /// The original at that time.
+    original: Attributes,
+}
+
 impl OpenRewrite {
+    /// Fails if the staged size would cut off data that may have been written since the client set it.
+    pub(super) fn check_early_size(&self) -> Result<(), StorageError> {
+        let early = self.early_size.lock();
+        let Some(early) = &*early else { return Ok(()) };
+        let current = read_attributes(self.original())?;
+        let is_changed = current.size != early.original.size || current.modified != early.original.modified;
+        if is_changed && current.size > early.size {
+            return Err(StorageError::changed_since_resize());
+        }
+        Ok(())
+    }
+
+    fn is_shrinking(&self) -> bool {
+        let early = self.early_size.lock();
+        early.as_ref().is_some_and(|early| early.size < early.original.size)
+    }
+
+    fn record_early_size(&self, size: u64) -> Result<(), StorageError> {
+        self.check_early_size()?;
+        let original = read_attributes(self.original())?;
+        *self.early_size.lock() = Some(EarlySize { size, original });
+        Ok(())
+    }
+
     /// Returns the file that an edit changes.
     fn original(&self) -> &OwnedFd {
         self.successor.get().unwrap_or(&self.opened)
@@ -87,11 +119,13 @@ impl StagedUpload {
         resolved: ResolvedPath,
         original: OwnedFd,
         attributes: &Attributes,
+        options: &OpenOptions,
     ) -> Result<Arc<Self>, StorageError> {
         let rewrite = OpenRewrite {
             opened: original,
             successor: OnceLock::new(),
-            size_before_resize: AtomicU64::new(attributes.size),
+            may_replace: options.may_replace(),
+            early_size: Mutex::default(),
             progress: Mutex::default(),
             is_edit: AtomicBool::new(false),
             deferred: Mutex::default(),
@@ -200,12 +234,23 @@ impl StagedUpload {
             return Ok(false);
         };
         self.check_changeable(&state)?;
+        if change.size.is_some()
+            && !rewrite.may_replace
+            && context.caller.authorize_attributes(&state.location, change).is_ok()
+        {
+            return self.apply_locked(context, &mut state).map(|()| false);
+        }
         // The new progress is stored only once the change has succeeded. The state lock keeps writes out until then.
         let mut progress = *rewrite.progress.lock();
         let is_resized = progress.declared_size().is_some();
         if let Some(size) = change.size {
             progress.record_size(size, self.contiguous_len());
             if progress.state() == FileState::Staged {
+                if size == 0 {
+                    // A file that was deleted has nothing to lose.
+                    let _ = rewrite.follow_replacement(context, &state);
+                    rewrite.record_early_size(size)?;
+                }
                 self.resize(size)?;
                 *rewrite.progress.lock() = progress;
                 return Ok(false);
@@ -219,10 +264,9 @@ impl StagedUpload {
         if change.size.is_some() && (is_resized || self.written_ranges().has_gaps()) {
             return self.apply_locked(context, &mut state).map(|()| false);
         }
-        if change.size.is_some() {
+        if let Some(size) = change.size {
             rewrite.follow_replacement(context, &state)?;
-            let current = read_attributes(rewrite.original())?;
-            rewrite.size_before_resize.store(current.size, Ordering::SeqCst);
+            rewrite.record_early_size(size)?;
         }
         let (owner, mode, times) = (change.owner, change.mode, change.times);
         let nothing = AttributeChange::default;
@@ -309,8 +353,9 @@ impl StagedUpload {
         let deferred = rewrite.deferred_change();
         // A size that was to extend the file must not cut off what other connections have written since.
         if let Some(size) = deferred.size
-            && (size < rewrite.size_before_resize.load(Ordering::SeqCst) || size > current_size)
+            && (rewrite.is_shrinking() || size > current_size)
         {
+            rewrite.check_early_size()?;
             rustix::fs::ftruncate(original, size).map_err(|errno| map_errno("changing the size", errno))?;
             context.sync_resized_file(storage, original)?;
         }

@@ -96,9 +96,11 @@ impl Site {
     }
 }
 
+/// Returns the options with which a mount opens an existing file.
 fn editing() -> OpenOptions {
     OpenOptions {
         read: true,
+        create: false,
         ..resuming()
     }
 }
@@ -249,6 +251,63 @@ async fn check_created_log(site: &Site) {
     assert_eq!(user.download("/created").await.unwrap(), b"b1a1a2");
 }
 
+/// One client sets a size and keeps the file open, while the other appends.
+async fn check_append_after_resize(site: &Site) {
+    let [user, other] = &site.users;
+    for (options, length, is_accepted, expected) in [
+        (editing(), 0, true, "+"),
+        (editing(), 2, true, "01+"),
+        (editing(), 5, true, "0123\0+"),
+        (appending(), 0, true, "+"),
+        // This could be the start of a replacement, which stays invisible.
+        (resuming(), 0, false, "0123+"),
+        (resuming(), 2, false, "0123+"),
+    ] {
+        user.upload("/cut", b"0123").await.unwrap();
+        let log = other.open("/cut", &appending()).await.unwrap();
+        let file = user.open("/cut", &options).await.unwrap();
+        file.set_attributes(&size(length)).await.unwrap();
+        write(&log, 0, b"+").await.unwrap();
+        log.sync().await.unwrap();
+        let refusal = (!is_accepted).then(VfsError::changed_since_resize);
+        assert_eq!(file.commit().await.err(), refusal, "{expected}");
+        log.commit().await.unwrap();
+        assert_eq!(other.download("/cut").await.unwrap(), expected.as_bytes());
+    }
+}
+
+/// Two accounts create one name without truncating it, and write different ranges.
+async fn check_created_ranges(site: &Site) {
+    site.fixture.set_account("neighbor", account("/alice"));
+    let user = &site.users[0];
+    let neighbor = User::new(&site.fixture, &site.users[1].vfs, "neighbor");
+    for (name, offsets, syncs, expected) in [
+        ("/ranges-1", [0, 3], true, b"aa\0bb"),
+        ("/ranges-2", [3, 0], true, b"bb\0aa"),
+        ("/ranges-3", [0, 3], false, b"aa\0bb"),
+    ] {
+        let first = user.open(name, &resuming()).await.unwrap();
+        let second = neighbor.open(name, &resuming()).await.unwrap();
+        write(&first, offsets[0], b"aa").await.unwrap();
+        write(&second, offsets[1], b"bb").await.unwrap();
+        for file in [first, second] {
+            if syncs {
+                file.sync().await.unwrap();
+            } else {
+                file.commit().await.unwrap();
+            }
+        }
+        assert_eq!(user.download(name).await.unwrap(), expected);
+    }
+
+    let scp = user.open("/whole", &resuming()).await.unwrap();
+    neighbor.upload("/whole", b"longer").await.unwrap();
+    write(&scp, 0, b"new").await.unwrap();
+    scp.set_attributes(&size(3)).await.unwrap();
+    scp.commit().await.unwrap();
+    assert_eq!(user.download("/whole").await.unwrap(), b"new");
+}
+
 async fn check_all(bucket: Option<Flavor>, layer: Layer, steps: usize) {
     let site = Site::new(bucket, layer);
     model::check(&site, steps).await;
@@ -256,6 +315,8 @@ async fn check_all(bucket: Option<Flavor>, layer: Layer, steps: usize) {
     if bucket.is_some() || layer == Layer::Encrypted {
         check_created_log(&site).await;
     }
+    check_append_after_resize(&site).await;
+    check_created_ranges(&site).await;
     check_sizes_and_holes(&site).await;
     check_renames_and_removals(&site).await;
     if bucket.is_some() {

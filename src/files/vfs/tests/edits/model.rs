@@ -1,7 +1,8 @@
 //! Compares random writes, truncations, syncs and closes by two clients with one file in memory.
 //!
 //! Both clients have unsynced changes at the same time. As on a network file system, a client syncs before the other
-//! changes the same bytes, because only then is their order defined.
+//! changes the same bytes, because only then is their order defined. A size takes effect at once, so it needs no sync,
+//! unless the file was opened as `scp` does.
 
 use std::ops::Range;
 
@@ -15,6 +16,7 @@ const MAX_OFFSET: usize = 40_000;
 struct Client {
     file: Option<OpenFile>,
     appends: bool,
+    may_replace: bool,
     /// The bytes that it has changed, or on which its changes depend, since its last sync.
     unsynced: Vec<Range<usize>>,
 }
@@ -79,7 +81,9 @@ pub(super) async fn check(site: &Site, steps: usize) {
         }
         if client.file.is_none() {
             client.appends = random.below(4) == 0;
-            let options = if client.appends { appending() } else { editing() };
+            let mut options = if client.appends { appending() } else { editing() };
+            options.create = random.below(3) == 0;
+            client.may_replace = options.may_replace();
             client.file = Some(site.users[index].open("/model", &options).await.unwrap());
         }
         let is_resize = action < 5;
@@ -114,7 +118,11 @@ pub(super) async fn check(site: &Site, steps: usize) {
             model.resize(model.len().max(offset + data.len()), 0);
             model[offset..offset + data.len()].copy_from_slice(&data);
         }
-        client.unsynced.push(affected);
+        if is_resize && !client.may_replace {
+            client.unsynced.clear();
+        } else {
+            client.unsynced.push(affected);
+        }
     }
     for client in &mut clients {
         client.settle(&mut random).await;
