@@ -1,6 +1,6 @@
 """An AS2 partner made of pyas2lib, which can also use Bouncy Castle or OpenSSL for the cryptography.
 
-The argument is {"folder": F}. F has `argosy.pem`, and gets the partner's own `partner.pem`. Each line of input calls a method of
+The argument is {"folder": F, "source": ADDRESS}. F has `argosy.pem`, and gets the partner's own `partner.pem`. Each line of input calls a method of
 `Partner`, such as {"call": "post", ...}, and each line of output has its "result".
 """
 
@@ -20,9 +20,11 @@ import uuid
 
 # The release of oscrypto on PyPI does not recognize OpenSSL 3.0.10 and later.
 sys.path.insert(0, str(pathlib.Path(sys.prefix).parent / "test-tools/oscrypto/usr/lib/python3/dist-packages"))
+import as2_attacks  # noqa: E402
 import pyas2lib  # noqa: E402
 
 TIMEOUT = 120
+SOURCE = "127.0.0.1"
 SIGNED_RECEIPT = "signed-receipt-protocol=required, pkcs7-signature; signed-receipt-micalg=required, sha-256"
 
 
@@ -33,7 +35,7 @@ def entity(headers, body):
 def request(url, headers, body, gate=None):
     """Posts `body`, and calls `gate` in its middle. Returns the status and the response as a MIME entity."""
     url = urllib.parse.urlsplit(url)
-    with contextlib.closing(http.client.HTTPConnection(url.netloc, timeout=TIMEOUT)) as connection:
+    with contextlib.closing(http.client.HTTPConnection(url.netloc, timeout=TIMEOUT, source_address=(SOURCE, 0))) as connection:
         connection.putrequest("POST", url.path)
         for name, value in {**headers, "Content-Length": len(body)}.items():
             connection.putheader(name, re.sub(r"\s+", " ", str(value)))
@@ -160,9 +162,13 @@ class Partner:
             "id": message.message_id, "status": status, "name": message.payload.get_filename(),
             "sha256": hashlib.sha256(message.content).hexdigest(),
             "sign": message.signed, "encrypt": message.encrypted, "compress": message.compressed,
+            "spelled": all(name in data for name in (b"\nAS2-From:", b"\nMessage-ID:", b"\nMIME-Version:")),
         })
         if self.behavior == "refuse":
             receipt.build(message, "processed/Error", "unknown-order")
+        if self.behavior == "no-digest":
+            message.mic = None
+            receipt.build(message, status)
         if self.behavior == "wrong-digest":
             message.mic = base64.b64encode(bytes(32))
             receipt.build(message, status)
@@ -198,6 +204,13 @@ class Partner:
         if b"multipart/" in response:
             self.take_receipt(response)
         return status
+
+    def run_case(self, name, url):
+        return getattr(as2_attacks.Cases(FOLDER, self.us.as2_name, SOURCE, url), name)()
+
+    def move_to(self, source):
+        global SOURCE
+        SOURCE = source
 
     def receipt(self, id):
         return self.receipts.pop(id, None)
@@ -241,6 +254,7 @@ class Partner:
 
 if __name__ == "__main__":
     FOLDER = pathlib.Path(json.loads(sys.argv[1])["folder"])
+    SOURCE = json.loads(sys.argv[1])["source"]
     PARTNER = Partner()
     for line in sys.stdin:
         arguments = json.loads(line)

@@ -5,6 +5,7 @@
 
 mod account_writer;
 pub mod administrators;
+mod as2;
 mod bounded_map;
 mod certificates;
 mod client_certificates;
@@ -584,7 +585,12 @@ impl Authenticator {
 
 /// Returns whether the throttle counts the failures of an administrator or a share link under `username`.
 fn is_reserved_name(username: &str) -> bool {
-    username.starts_with(administrators::LOCKOUT_PREFIX) || username.starts_with(shares::LOCKOUT_PREFIX)
+    let prefixes = [
+        administrators::LOCKOUT_PREFIX,
+        shares::LOCKOUT_PREFIX,
+        as2::LOCKOUT_PREFIX,
+    ];
+    prefixes.iter().any(|prefix| username.starts_with(prefix))
 }
 
 fn stored_hash(view: &View, username: &str) -> Option<String> {

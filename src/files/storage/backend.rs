@@ -258,8 +258,8 @@ pub trait Backend: TransferBackend {
 
     /// Returns the progress of an upload, or `None` if another request has it locked.
     ///
-    /// This and the following calls fail with `NotFound` if the upload has expired, and with `OutOfTokenScope` if
-    /// authorizing `Write` at its path does.
+    /// This and the following calls fail with `NotFound` if the upload has expired, with `OutOfTokenScope` if
+    /// authorizing `Write` at its path does, and with `Exists` if it has been published and has [left a mark](NewUpload::leaves_mark).
     async fn resumable_state(&self, _request: &Request, _id: u128) -> Result<Option<UploadState>, StorageError> {
         Err(StorageError::NotFound)
     }
@@ -272,6 +272,11 @@ pub trait Backend: TransferBackend {
 
     /// Removes an upload and returns its path, or `None` if another request has it locked.
     async fn abort_resumable(&self, _request: &Request, _id: u128) -> Result<Option<VirtualPath>, StorageError> {
+        Err(StorageError::NotFound)
+    }
+
+    /// Removes the mark of an upload that has been published.
+    async fn remove_mark(&self, _request: &Request, _id: u128) -> Result<(), StorageError> {
         Err(StorageError::NotFound)
     }
 }

@@ -224,6 +224,9 @@ pub struct NewUpload {
     pub length: Option<u64>,
     /// Whether to replace a file that exists at the target when the upload is published.
     pub overwrite: bool,
+    /// Whether publishing leaves a durable mark, which lasts until it is [removed](crate::Backend::remove_mark) or expires.
+    /// Nothing else does, so it tells a published upload from a lost one. The content must not change after a failed commit.
+    pub leaves_mark: bool,
     /// Opaque client metadata, returned unchanged.
     pub metadata: String,
     /// How long the upload is retained after its last change. Capped at [`MAX_RESUMABLE_TTL`](crate::limits::MAX_RESUMABLE_TTL).
@@ -252,4 +255,24 @@ pub struct CleanupStats {
     pub retained: u64,
     /// Number of staged files removed.
     pub removed: u64,
+}
+
+/// Whether a resumable upload [leaves a mark](NewUpload::leaves_mark), and has done so.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Mark {
+    #[default]
+    Unwanted,
+    Wanted,
+    Set,
+}
+
+impl Mark {
+    pub fn of(new: &NewUpload) -> Self {
+        if new.leaves_mark { Self::Wanted } else { Self::Unwanted }
+    }
+
+    pub fn is_unwanted(&self) -> bool {
+        *self == Self::Unwanted
+    }
 }

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use argosy_events::FileVerb;
 use argosy_model::catalog::Operation;
+use argosy_model::path::VirtualPath;
 use argosy_session::Session;
 use argosy_storage::{Backend, LockedUpload, MountedPath, Request};
 use argosy_util::crypto::random;
@@ -42,7 +43,8 @@ impl Vfs {
     /// Returns the progress of one of the account's uploads, or `None` if another request has it locked.
     ///
     /// # Errors
-    /// Returns [`VfsError::NotFound`] if the ID is unknown, has expired, or belongs to another account.
+    /// Returns [`VfsError::NotFound`] if the ID is unknown, has expired, or belongs to another account, and
+    /// [`VfsError::Exists`] if the upload has been published and has [left a mark](NewUpload::leaves_mark).
     pub async fn resumable_state(&self, session: &Arc<Session>, id: u128) -> Result<Option<UploadState>, VfsError> {
         let (backend, request) = find(&self.context(session), id).await?;
         backend.resumable_state(&request, id).await
@@ -78,6 +80,25 @@ impl Vfs {
                 .is_some())
         })
         .await
+    }
+
+    /// Removes the mark that one of the account's uploads has left when it was published.
+    ///
+    /// # Errors
+    /// Returns [`VfsError::NotFound`] if there is none.
+    pub async fn remove_mark(&self, session: &Arc<Session>, id: u128) -> Result<(), VfsError> {
+        let (backend, request) = find(&self.context(session), id).await?;
+        backend.remove_mark(&request, id).await
+    }
+
+    /// Checks that new files of these `sizes` beside `path` would fit into the quotas together. Reserves nothing.
+    ///
+    /// # Errors
+    /// Returns [`VfsError::QuotaExceeded`] if they would not.
+    pub async fn check_quota(&self, session: &Arc<Session>, path: &VirtualPath, sizes: &[u64]) -> Result<(), VfsError> {
+        let context = self.context(session);
+        let (_, request) = context.request_open(Operation::Write, path)?;
+        context.check_quota(&request, sizes).await
     }
 }
 
@@ -148,6 +169,17 @@ impl ResumableUpload {
         Ok(state)
     }
 
+    /// Has the complete upload scanned without publishing it, and unlocks it.
+    ///
+    /// # Errors
+    /// Fails like [`release`](Self::release), and if a scanner refuses the file.
+    pub async fn scan(self) -> Result<(), VfsError> {
+        let inner = self.file.inner();
+        let verdict = inner.context.scan(&*inner.file).await;
+        let released = self.release().await;
+        verdict.and(released).map(drop)
+    }
+
     /// Publishes the upload and removes its record. Dropping the future does not cancel the operation.
     ///
     /// # Errors
@@ -162,7 +194,7 @@ async fn create(context: &OpContext, new: &NewUpload) -> Result<u128, VfsError> 
     request
         .caller
         .check_not_mount(&request.mounted.clone().into(), VfsError::IsFolder)?;
-    context.check_quota(&request, new).await?;
+    context.check_quota(&request, &[new.length.unwrap_or(0)]).await?;
     let id = random::<16>().map_err(|_| VfsError::Io("failed to generate a random upload ID".to_owned()))?;
     let id = u128::from_be_bytes(id);
     backend.create_resumable(&request, id, new).await.map(|()| id)

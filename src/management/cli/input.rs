@@ -174,6 +174,20 @@ pub fn read_pem(path: &Path, label: &str) -> Result<String, CliError> {
     Ok(text.unwrap_or_else(|| argosy_crypto::certificates::pem::encode(label, &bytes)))
 }
 
+/// Reads a file of certificates in PEM, DER or PKCS #7 format, and returns them as PEM. Text with anything else is
+/// returned as it is, for the receiver to use or refuse.
+pub fn read_certificates(path: &Path) -> Result<String, CliError> {
+    use argosy_crypto::certificates::pem;
+    let bytes = Zeroizing::new(read_bytes(path)?);
+    let text = decode_text(&bytes).unwrap_or_else(|| pem::encode("CERTIFICATE", &bytes));
+    match argosy_model::x509::bundle::from_text(&text) {
+        Some(found) if !found.is_empty() && !pem::has_private_key(&text) => {
+            Ok(found.iter().map(|der| pem::encode("CERTIFICATE", der)).collect())
+        }
+        _ => Ok(text),
+    }
+}
+
 /// Reads a file of SSH public keys, and returns the text of each key. A private key is never sent to the server.
 pub fn read_public_keys(path: &Path) -> Result<Vec<String>, CliError> {
     let keys = argosy_crypto::keys::split_public_keys(&Zeroizing::new(read_text(path)?));

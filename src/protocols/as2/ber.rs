@@ -1,17 +1,23 @@
 //! Reads BER and writes DER (X.690), as far as CMS needs that. Content of any size is streamed.
 
+use std::io::Write;
+
 use bytes::{Buf, Bytes};
 
-use crate::Error;
-use crate::blob::{Blob, CHUNK_BYTES};
+use crate::blob::{Blob, CHUNK_BYTES, Spool};
+use crate::{Error, Refusal};
 
 pub const INTEGER: u8 = 0x02;
 pub const OCTETS: u8 = 0x04;
 pub const OID: u8 = 0x06;
 pub const SEQUENCE: u8 = 0x30;
 pub const SET: u8 = 0x31;
-/// `[0]`, constructed.
+pub const NULL: &[u8] = &[0x05, 0x00];
+/// `[0]` to `[3]`, constructed.
 pub const FIRST: u8 = 0xa0;
+pub const SECOND: u8 = 0xa1;
+pub const THIRD: u8 = 0xa2;
+pub const FOURTH: u8 = 0xa3;
 const CONSTRUCTED: u8 = 0x20;
 /// Maximum nesting of elements with an indefinite length, and of the segments of a string.
 const MAX_DEPTH: usize = 16;
@@ -19,7 +25,7 @@ const MAX_DEPTH: usize = 16;
 const MAX_HEADER_BYTES: usize = 10;
 
 pub fn malformed() -> Error {
-    Error::unexpected("the CMS structure is malformed")
+    Refusal::Malformed("CMS structure").into()
 }
 
 /// Returns the tag, the length unless it is indefinite, and the size of both.
@@ -73,6 +79,15 @@ impl<'a> Element<'a> {
         })
     }
 
+    /// Returns the value of a small INTEGER.
+    pub fn to_u16(self) -> Result<u16, Error> {
+        match *self.contents {
+            [low @ ..0x80] => Ok(low.into()),
+            [high @ ..0x80, low] => Ok(u16::from_be_bytes([high, low])),
+            _ => Err(malformed()),
+        }
+    }
+
     pub fn children(self) -> Cursor<'a> {
         Cursor(self.contents)
     }
@@ -91,6 +106,22 @@ impl<'a> Cursor<'a> {
 
     pub fn take(&mut self, tag: u8) -> Result<Element<'a>, Error> {
         self.optional(tag)?.ok_or_else(malformed)
+    }
+
+    /// Like [`take`](Self::take), and fails if anything follows the element.
+    pub fn take_last(&mut self, tag: u8) -> Result<Element<'a>, Error> {
+        let element = self.take(tag)?;
+        self.expect_end()?;
+        Ok(element)
+    }
+
+    pub fn expect_end(&self) -> Result<(), Error> {
+        if self.0.is_empty() { Ok(()) } else { Err(malformed()) }
+    }
+
+    /// Fails unless these parameters of an algorithm are absent or NULL.
+    pub fn expect_no_parameters(&self) -> Result<(), Error> {
+        if self.0 == NULL { Ok(()) } else { self.expect_end() }
     }
 
     pub fn optional(&mut self, tag: u8) -> Result<Option<Element<'a>>, Error> {
@@ -129,6 +160,20 @@ pub fn copy_string(input: &Blob, sink: Sink<'_>) -> Result<Blob, Error> {
     };
     reader.copy(0, sink)?;
     Ok(input.tail(reader.position))
+}
+
+/// Returns the contents of the string at the start of `input`, and the input after it.
+pub fn split_string(input: &Blob, spool: &Spool) -> Result<(Blob, Blob), Error> {
+    if let (tag, Some(length), size) = header(&input.read(0, MAX_HEADER_BYTES)?)?
+        && tag & CONSTRUCTED == 0
+        && let rest = input.tail(size as u64)
+        && length <= rest.len()
+    {
+        return Ok((rest.slice(0..length), rest.tail(length)));
+    }
+    let mut joined = spool.writer();
+    let rest = copy_string(input, &mut |piece| Ok(joined.write_all(piece)?))?;
+    Ok((joined.finish(), rest))
 }
 
 struct StringReader<'a> {

@@ -56,7 +56,8 @@ impl Blob {
 
     /// Returns as much of `range` as exists.
     pub(crate) fn slice(&self, range: Range<u64>) -> Self {
-        let (mut segments, mut offset) = (Vec::new(), 0);
+        let mut segments = Vec::new();
+        let mut offset = 0;
         for segment in &self.0 {
             let [start, end] = [range.start, range.end].map(|at| at.saturating_sub(offset).min(segment.len()));
             offset += segment.len();
@@ -125,7 +126,7 @@ impl Spool {
     }
 }
 
-/// Builds a [`Blob`]. Beyond the limit it fails with [`io::ErrorKind::FileTooLarge`].
+/// Builds a [`Blob`]. Beyond the limit it fails with an error that holds a [`Refusal`](crate::Refusal).
 pub(crate) struct BlobWriter {
     spool: Spool,
     buffer: Vec<u8>,
@@ -136,11 +137,7 @@ pub(crate) struct BlobWriter {
 impl BlobWriter {
     fn buffer(&mut self, data: &[u8]) -> io::Result<()> {
         if self.written + (self.buffer.len() + data.len()) as u64 > self.spool.limit {
-            let limit = argosy_util::text::format_size(self.spool.limit);
-            return Err(io::Error::new(
-                io::ErrorKind::FileTooLarge,
-                format!("the message is larger than {limit}"),
-            ));
+            return Err(io::Error::other(crate::Refusal::TooLarge(self.spool.limit)));
         }
         self.buffer.extend_from_slice(data);
         Ok(())

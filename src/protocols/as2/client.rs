@@ -20,17 +20,16 @@ use hyper_util::rt::TokioIo;
 use crate::blob::{Blob, CHUNK_BYTES};
 use crate::mime::{Headers, quote};
 use crate::receipt::MAX_RECEIPT_BYTES;
-use crate::{As2, Error};
+use crate::{As2, Error, spelling};
 
 /// Time allowed for connecting.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+const MAX_URL_BYTES: usize = 2048;
 
 /// Returns the scheme, the host and the port of a URL without credentials.
 fn origin(url: &Uri) -> Option<(&str, String, u16)> {
-    let (scheme, authority) = (
-        url.scheme_str()?,
-        url.authority().filter(|authority| !authority.as_str().contains('@'))?,
-    );
+    let scheme = url.scheme_str()?;
+    let authority = url.authority().filter(|authority| !authority.as_str().contains('@'))?;
     let port = url.port_u16().unwrap_or(if scheme == "https" { 443 } else { 80 });
     matches!(scheme, "http" | "https").then(|| {
         (
@@ -47,8 +46,24 @@ fn has_origin_of(url: &Uri, other: &str) -> bool {
         .is_ok_and(|other| origin(url).is_some() && origin(url) == origin(&other))
 }
 
+/// Returns whether an administrator has given exactly this `url`, so that no request has chosen any part of it.
+pub fn is_configured(partner: &As2Partner, url: &str) -> bool {
+    let Ok(url) = url.parse::<Uri>() else { return false };
+    let has_same_target = |known: Uri| known.path() == url.path() && known.query() == url.query();
+    let mut configured = partner.url.iter().chain(&partner.receive.receipt_urls);
+    configured.any(|known| has_origin_of(&url, known) && known.parse().is_ok_and(has_same_target))
+}
+
 /// Returns whether `partner` may have receipts sent to `url`, which its request names.
 pub fn allows_receipts_at(partner: &As2Partner, url: &str) -> bool {
+    if url.len() > MAX_URL_BYTES {
+        return false;
+    }
+    // The header is not signed, so it must not choose where credentials go.
+    let has_credentials = partner.password.is_some() || partner.tls.client_key.is_some();
+    if has_credentials {
+        return is_configured(partner, url);
+    }
     let Ok(url) = url.parse::<Uri>() else { return false };
     let is_below = |allowed: &String| {
         let Ok(prefix) = allowed.parse::<Uri>() else {
@@ -73,7 +88,8 @@ pub fn envelope_headers(partner: &As2Partner, message_id: &str) -> Headers {
         }
     };
     Headers::new(&[
-        ("AS2-Version", "1.1"),
+        ("AS2-Version", "1.2"),
+        ("EDIINT-Features", "multiple-attachments"),
         ("AS2-From", &name(&partner.local_name)),
         ("AS2-To", &name(&partner.partner_name)),
         ("Message-ID", message_id),
@@ -98,7 +114,8 @@ pub struct Reply {
 
 impl As2 {
     pub(crate) async fn connect(&self, partner: &Object<As2Partner>, url: &str) -> Result<Connection, Error> {
-        let (spec, invalid) = (&partner.spec, || Error::Unavailable("the URL is invalid".to_owned()));
+        let spec = &partner.spec;
+        let invalid = || Error::Unavailable("the URL is invalid".to_owned());
         let url: Uri = url.parse().map_err(|_| invalid())?;
         let (scheme, host, port) = origin(&url).ok_or_else(invalid)?;
         let failed =
@@ -168,7 +185,8 @@ impl Connection {
             .0
             .iter()
             .fold(self.request, |request, (name, value)| request.header(name, value));
-        let (length, progress) = (body.len(), Arc::new(AtomicU64::new(0)));
+        let length = body.len();
+        let progress = Arc::new(AtomicU64::new(0));
         let sent = progress.clone();
         let chunks = stream::iter((0..length).step_by(CHUNK_BYTES)).then(move |offset| {
             sent.store(offset, Ordering::Relaxed);
@@ -178,7 +196,8 @@ impl Connection {
         let request = request
             .header(header::CONTENT_LENGTH, length)
             .body(StreamBody::new(chunks.map_ok(Frame::data).boxed()));
-        let request = request.map_err(|error| failed(&error))?;
+        let mut request = request.map_err(|error| failed(&error))?;
+        *request.extensions_mut() = spelling::extensions().await;
         let handshake = hyper::client::conn::http1::Builder::new()
             .title_case_headers(true)
             .allow_obsolete_multiline_headers_in_responses(true)

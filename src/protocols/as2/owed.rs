@@ -10,13 +10,14 @@ use argosy_model::catalog::{As2Partner, Object, View};
 use argosy_model::ids::Name;
 use argosy_node::jobs::{Job, JobError, Lease};
 use argosy_util::backoff;
+use argosy_util::task::blocking;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 
-use crate::client::allows_receipts_at;
-use crate::message::NamedDigest;
-use crate::mime::{Entity, Headers};
+use crate::client::{allows_receipts_at, envelope_headers};
+use crate::digest::NamedDigest;
+use crate::mime::{Entity, Headers, decode_text};
 use crate::receipt::Statement;
 use crate::{As2, Error};
 
@@ -26,6 +27,13 @@ const FIRST_DELAY: Duration = Duration::from_secs(1);
 const MAX_DELAY: Duration = Duration::from_secs(600);
 /// The shortest time between two looks for new receipts.
 const INTERVAL: Duration = Duration::from_millis(50);
+
+/// A receipt that is ready to be sent.
+pub(crate) struct OwnReceipt {
+    /// The HTTP headers, including those of `entity`.
+    pub headers: Headers,
+    pub entity: Entity,
+}
 
 /// Sends the asynchronous receipts of all partners.
 pub struct ReceiptJob(pub Arc<As2>);
@@ -45,8 +53,9 @@ impl Job for ReceiptJob {
     fn run(&self, _: Name, _: Lease) -> BoxFuture<'static, Result<(), JobError>> {
         let as2 = self.0.clone();
         Box::pin(async move {
-            let (mut revisions, mut active, mut tasks) =
-                (as2.node.revisions(), HashSet::new(), FuturesUnordered::new());
+            let mut revisions = as2.node.revisions();
+            let mut active = HashSet::new();
+            let mut tasks = FuturesUnordered::new();
             loop {
                 for key in as2
                     .node
@@ -57,7 +66,8 @@ impl Job for ReceiptJob {
                     .iter()
                     .filter(|key| active.insert(MessageKey::clone(key)))
                 {
-                    let (as2, key) = (as2.clone(), key.clone());
+                    let as2 = as2.clone();
+                    let key = key.clone();
                     tasks.push(async move {
                         as2.settle(&key).await;
                         key
@@ -80,7 +90,8 @@ impl As2 {
     async fn settle(&self, key: &MessageKey) -> Option<()> {
         let mut failures = 0;
         loop {
-            let (message, partner) = (self.message(key)?, self.node.view().as2_partners.get(&key.0)?.clone());
+            let message = self.message(key)?;
+            let partner = self.node.view().as2_partners.get(&key.0)?.clone();
             let As2State::Inbound(inbound) = &message.state else {
                 return None;
             };
@@ -93,6 +104,8 @@ impl As2 {
                 at: inbound.received_at,
             };
             let send = async {
+                let budget = self.budgets.partner(&partner.name);
+                let _permit = budget.owed_receipts.acquire().await;
                 self.post_receipt(&partner, &owed.url, self.build_receipt(&partner.spec, statement).await?)
                     .await
             };
@@ -103,8 +116,8 @@ impl As2 {
                 self.node.journal.record(Event::As2ReceiptSent {
                     message: As2Subject {
                         partner: key.0.clone(),
-                        message_id: owed.message_id.clone(),
-                        tracking_id: Some(inbound.tracking_id.clone()),
+                        message_id: decode_text(&owed.message_id, ""),
+                        tracking_id: inbound.files.first().map(|file| file.tracking_id.clone()),
                     },
                     outcome: result.map_or_else(
                         |error| EventOutcome::Failed(ReasonCode::DeliveryFailed, format!("{error}; {next}")),
@@ -128,24 +141,29 @@ impl As2 {
         }
     }
 
+    pub(crate) async fn build_receipt(&self, partner: &As2Partner, statement: Statement) -> Result<OwnReceipt, Error> {
+        let signer = match statement.digest {
+            Some(_) => self.signer(partner).await?,
+            None => None,
+        };
+        let mut headers = envelope_headers(partner, &statement.receipt_id());
+        let partner = partner.clone();
+        let entity = blocking(move || statement.to_receipt(&partner, signer.as_ref())).await??;
+        headers.0.extend(entity.headers.0.iter().cloned());
+        Ok(OwnReceipt { headers, entity })
+    }
+
     pub(crate) async fn post_receipt(
         &self,
         partner: &Object<As2Partner>,
         url: &str,
-        (headers, receipt): (Headers, Entity),
+        receipt: OwnReceipt,
     ) -> Result<(), Error> {
         if !allows_receipts_at(&partner.spec, url) {
             return Err(Error::Unavailable("the URL is no longer allowed".to_owned()));
         }
-        let budget = self.budget(Some(&partner.name));
-        let _permit = budget.receipts.acquire().await;
-        match self
-            .connect(partner, url)
-            .await?
-            .post(&headers, receipt.body)
-            .await?
-            .status
-        {
+        let connection = self.connect(partner, url).await?;
+        match connection.post(&receipt.headers, receipt.entity.body).await?.status {
             status if status.is_success() => Ok(()),
             status => Err(Error::Unavailable(format!("the partner responded with {status}"))),
         }

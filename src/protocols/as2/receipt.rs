@@ -1,18 +1,19 @@
 //! Writes and reads receipts: message disposition notifications (RFC 4130, section 7; RFC 8098).
 
-use argosy_model::catalog::As2Partner;
 use argosy_model::catalog::tables::as2_messages::{As2Verdict, Outbound};
+use argosy_model::catalog::{As2Partner, As2Receipt, As2Sending};
 use argosy_model::clock::UnixMillis;
-use argosy_util::crypto::sha256;
 use argosy_util::text::{excerpt, sanitize};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use crate::algorithms::Identity;
 use crate::blob::Spool;
-use crate::message::{self, NamedDigest, Unpacked};
-use crate::mime::{Entity, Headers};
-use crate::{Error, Failure};
+use crate::cms::Trust;
+use crate::digest::NamedDigest;
+use crate::keys::Identity;
+use crate::mime::{Entity, Headers, decode_text};
+use crate::verify::SignedEntity;
+use crate::{Error, Refusal, pack, short_hash};
 
 /// Maximum size of a receipt.
 pub const MAX_RECEIPT_BYTES: usize = 64 * 1024;
@@ -21,9 +22,10 @@ const MAX_REASON_CHARS: usize = 300;
 
 /// What a receipt says.
 pub struct Statement {
-    pub message_id: String,
+    /// As the message has it.
+    pub message_id: Vec<u8>,
     /// The value of `Received-Content-MIC`, or why the message was refused.
-    pub result: Result<String, (Failure, String)>,
+    pub result: Result<String, Refusal>,
     /// The digest of the signature, if there is to be one.
     pub digest: Option<NamedDigest>,
     pub at: UnixMillis,
@@ -32,40 +34,33 @@ pub struct Statement {
 impl Statement {
     /// Returns the receipt. The same statement and signer always yield the same bytes.
     pub fn to_receipt(&self, partner: &As2Partner, signer: Option<&Identity>) -> Result<Entity, Error> {
-        let (text, modifier) = match &self.result {
-            Ok(_) => (
-                "The message was received, and its file is stored.".to_owned(),
-                String::new(),
-            ),
-            Err((failure, reason)) => (failure.explain(reason), format!("/error: {}", failure.modifier())),
-        };
         let recipient = format!("rfc822; {}", partner.local_name);
-        let mut fields = Headers::new(&[
+        let sender = Headers::new(&[
             ("Reporting-UA", "Argosy"),
             ("Original-Recipient", &recipient),
             ("Final-Recipient", &recipient),
-            ("Original-Message-ID", &self.message_id),
-            (
-                "Disposition",
-                &format!("automatic-action/MDN-sent-automatically; processed{modifier}"),
-            ),
         ]);
-        fields.0.extend(
-            self.result
-                .iter()
-                .map(|mic| ("Received-Content-MIC".to_owned(), mic.clone())),
-        );
+        let processed = "automatic-action/MDN-sent-automatically; processed";
+        let outcome = match &self.result {
+            Ok(mic) => Headers::new(&[("Disposition", processed), ("Received-Content-MIC", mic)]),
+            Err(refusal) => Headers::new(&[("Disposition", &format!("{processed}/error: {}", refusal.modifier()))]),
+        };
+        let id = [b"Original-Message-ID: ", &self.message_id[..], b"\r\n"].concat();
+        let fields = [sender.to_text().into_bytes(), id, outcome.to_text().into_bytes()].concat();
+        let text = match &self.result {
+            Ok(_) => "The message was received, and its content is stored.".to_owned(),
+            Err(refusal) => refusal.explain(),
+        };
         let text = text.replace(|character: char| !(' '..='~').contains(&character), "?") + "\r\n";
-        let boundary = message::boundary((fields.to_text() + &text).as_bytes());
-        let part = |media_type, body: String| {
-            Entity::new(
-                Headers::new(&[("Content-Type", media_type), ("Content-Transfer-Encoding", "7bit")]),
-                body.into(),
-            )
+        let boundary = pack::boundary(&[&fields, text.as_bytes()].concat());
+        let part = |media_type, body: Vec<u8>| {
+            let encoding = if body.is_ascii() { "7bit" } else { "8bit" };
+            let headers = Headers::new(&[("Content-Type", media_type), ("Content-Transfer-Encoding", encoding)]);
+            Entity::new(headers, body.into())
         };
         let parts = [
-            &part("text/plain", text),
-            &part("message/disposition-notification", fields.to_text()),
+            &part("text/plain", text.into()),
+            &part("message/disposition-notification", fields),
         ];
         let report = Entity::multipart(
             "multipart/report; report-type=disposition-notification",
@@ -73,7 +68,7 @@ impl Statement {
             parts,
         );
         match signer.zip(self.digest.as_ref()) {
-            Some((signer, digest)) => Ok(message::sign(&report, signer, digest, self.at)?.0),
+            Some((signer, digest)) => Ok(pack::sign(&report, signer, digest, self.at)?.0),
             None => Ok(report),
         }
     }
@@ -82,7 +77,7 @@ impl Statement {
     pub fn receipt_id(&self) -> String {
         format!(
             "<receipt.{}@argosy>",
-            hex::encode(&sha256(format!("{}{}", self.at.0, self.message_id).as_bytes())[..16])
+            short_hash(&[&self.at.0.to_be_bytes(), &self.message_id])
         )
     }
 }
@@ -92,82 +87,196 @@ pub fn evidence(receipt: &Entity) -> Result<String, Error> {
     Ok(STANDARD.encode(receipt.raw.read(0, 2 * MAX_RECEIPT_BYTES)?))
 }
 
-/// Returns an ID without its angle brackets, which not every partner keeps.
-pub fn bare_id(id: &str) -> &str {
-    id.trim().trim_start_matches('<').trim_end_matches('>')
+/// Reverses [`evidence`].
+pub fn from_evidence(evidence: &str) -> Option<Entity> {
+    Entity::parse(STANDARD.decode(evidence).ok()?.into()).ok()
 }
 
-/// A partner's receipt.
-pub struct Receipt {
-    pub message_id: String,
-    pub is_signed: bool,
-    /// The result of [`evidence`].
-    pub evidence: String,
+/// Returns an ID without its angle brackets, which not every partner keeps.
+pub fn bare_id(id: &[u8]) -> &[u8] {
+    let id = id.trim_ascii();
+    let id = id.strip_prefix(b"<").unwrap_or(id);
+    id.strip_suffix(b">").unwrap_or(id)
+}
+
+/// Returns whether `entity` is declared to be a receipt, within a signature or without one.
+pub fn is_receipt(entity: &Entity) -> bool {
+    if entity.body.len() > MAX_RECEIPT_BYTES as u64 {
+        return false;
+    }
+    let mut media_type = entity.headers.media_type();
+    if media_type == "multipart/signed"
+        && let Ok(content) = SignedEntity::parse(entity).and_then(|signed| Entity::parse(signed.unverified_content()))
+    {
+        media_type = content.headers.media_type();
+    }
+    matches!(
+        media_type.as_str(),
+        "multipart/report" | "message/disposition-notification"
+    )
+}
+
+/// Returns the ID that follows `Original-Message-ID` anywhere in `entity`, whose structure may be invalid.
+pub fn find_original_id(entity: &Entity) -> Option<String> {
+    let text = decode_text(&entity.body.read(0, MAX_RECEIPT_BYTES).ok()?, "").to_ascii_lowercase();
+    let (_, rest) = text.split_once("original-message-id:")?;
+    let id = rest.split_whitespace().next()?;
+    Some(decode_text(bare_id(id.as_bytes()), ""))
+}
+
+/// The fields of a receipt that could be read.
+struct Report {
+    message_id: Option<String>,
     mic: Option<String>,
     /// The part of `Disposition` after the modes, in lower case.
     disposition: String,
     explanation: String,
 }
 
-impl Receipt {
-    /// Reads the report that has been unpacked from `original`.
-    pub fn parse(original: &Entity, report: &Unpacked, spool: &Spool) -> Result<Self, Error> {
-        if !report.is_receipt() || original.body.len() > MAX_RECEIPT_BYTES as u64 {
-            return Err(Error::unexpected("it is not a receipt, or is too large"));
-        }
-        let (mut fields, mut explanation) = (Headers::default(), String::new());
-        for part in report.entity.parts()? {
-            let body = part.decoded(spool)?.read(0, MAX_RECEIPT_BYTES)?;
+impl Report {
+    fn parse(report: &Entity, spool: &Spool) -> Option<Self> {
+        let parts = match report.headers.media_type().as_str() {
+            "multipart/report" => report.parts().ok()?,
+            _ => vec![report.clone()],
+        };
+        let mut fields = Headers::default();
+        let mut explanation = String::new();
+        for part in parts {
+            let body = part.decoded(spool).ok()?.read(0, MAX_RECEIPT_BYTES).ok()?;
             match part.headers.media_type().as_str() {
-                "message/disposition-notification" => fields = Headers::parse(body.trim_ascii_start())?.0,
-                "text/plain" | "" => explanation = String::from_utf8_lossy(&body).into_owned(),
+                "message/disposition-notification" => fields = Headers::parse(body.trim_ascii_start()).headers,
+                "text/plain" | "" => explanation = decode_text(&body, ""),
                 _ => {}
             }
         }
-        let field = |name| {
-            fields
-                .get(name)
-                .ok_or_else(|| Error::unexpected(format!("the receipt has no `{name}`")))
-        };
-        let disposition = field("Disposition")?;
-        Ok(Self {
-            message_id: bare_id(field("Original-Message-ID")?).to_owned(),
-            is_signed: report.signature.is_some(),
-            evidence: evidence(original)?,
-            mic: fields
-                .get("Received-Content-MIC")
-                .and_then(|value| value.split(',').next())
-                .map(|mic| mic.replace(' ', "")),
-            disposition: disposition
-                .split_once(';')
-                .map_or(disposition, |(_, rest)| rest)
-                .trim()
-                .to_lowercase(),
+        let disposition = fields.get("Disposition")?;
+        let disposition = disposition.split_once(';').map_or(disposition, |(_, rest)| rest);
+        let mic = fields
+            .get("Received-Content-MIC")
+            .and_then(|value| value.split(',').next());
+        Some(Self {
+            message_id: fields
+                .get("Original-Message-ID")
+                .map(|id| decode_text(bare_id(id.as_bytes()), "")),
+            mic: mic.map(|mic| mic.replace(' ', "")).filter(|mic| !mic.is_empty()),
+            disposition: disposition.trim().to_lowercase(),
             explanation: Vec::from_iter(explanation.split_whitespace()).join(" "),
         })
     }
 
-    /// Returns whether the partner has the file. A warning does not change that.
-    pub fn is_positive(&self) -> bool {
-        let plain = self.disposition.replace(' ', "");
-        plain == "processed" || plain.starts_with("processed/warning")
+    /// Returns whether the partner has the file, or `None` if the disposition is unknown. A warning changes nothing.
+    fn is_positive(&self) -> Option<bool> {
+        let mut words = self.disposition.split(['/', ':', ',']).map(str::trim);
+        match (words.next()?, words.next()) {
+            ("processed", None | Some("warning")) => Some(true),
+            ("failed", _) | ("processed", Some("error" | "failure")) => Some(false),
+            _ => None,
+        }
     }
 
-    /// Returns what the receipt means for `message`, or why it does not count. The caller has checked its signature.
-    pub fn verdict(&self, message: &Outbound) -> Result<As2Verdict, &'static str> {
-        match &self.mic {
-            _ if !self.is_positive() => Ok(As2Verdict::Refused(excerpt(
-                &sanitize(&format!("{} ({})", self.disposition, self.explanation)).replace("; ", ", "),
-                MAX_REASON_CHARS,
-            ))),
-            Some(mic) if !message.mics.contains(mic) => {
-                Err("the receipt states another digest than that of the message")
-            }
-            // Partners often recognize a repeated message before they compute its digest.
-            None if message.needs_mic && !(self.disposition.contains("duplicate") && message.is_repeated) => {
-                Err("the receipt states no digest")
-            }
-            _ => Ok(As2Verdict::Delivered),
+    fn reports_duplicate(&self) -> bool {
+        self.disposition.contains("duplicate")
+    }
+
+    fn reason(&self) -> String {
+        let text = sanitize(&format!("{} ({})", self.disposition, self.explanation));
+        excerpt(&text.replace("; ", ", "), MAX_REASON_CHARS)
+    }
+}
+
+/// How a receipt has arrived.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Channel {
+    /// In the response to our request.
+    Response,
+    /// In a request, which anyone can send.
+    Request,
+}
+
+/// What claims to be a partner's receipt.
+pub struct Receipt {
+    /// The ID of the message that it is for, without angle brackets.
+    pub message_id: Option<String>,
+    /// Why it does not count as signed.
+    pub signature: Result<(), Refusal>,
+    /// The result of [`evidence`].
+    pub evidence: String,
+    report: Option<Report>,
+}
+
+impl Receipt {
+    /// Reads as much of `entity` as possible. Fails only if this node does.
+    pub fn read(entity: &Entity, trust: &Trust, spool: &Spool) -> Result<Self, Error> {
+        let mut content = entity.raw.clone();
+        let mut signature = Err(Refusal::UnsignedReceipt);
+        if entity.headers.media_type() == "multipart/signed"
+            && let Ok(signed) = SignedEntity::parse(entity)
+        {
+            content = signed.unverified_content();
+            // Signed attributes are not required, because those of another signature cannot pass for a report.
+            signature = match signed.verify(trust, spool) {
+                Ok((verified, _)) => {
+                    content = verified;
+                    Ok(())
+                }
+                Err(Error::Refused(refusal @ (Refusal::Weak(_) | Refusal::WrongSigner | Refusal::SignerNotValid))) => {
+                    Err(refusal)
+                }
+                Err(Error::Refused(refusal)) => Err(Refusal::ReceiptSignature(Box::new(refusal))),
+                Err(error) => return Err(error),
+            };
         }
+        let report = Entity::parse(content)
+            .ok()
+            .and_then(|report| Report::parse(&report, spool));
+        let message_id = match &report {
+            Some(report) => report.message_id.clone(),
+            None => find_original_id(entity),
+        };
+        Ok(Self {
+            message_id,
+            signature,
+            evidence: evidence(entity)?,
+            report,
+        })
+    }
+
+    /// Returns what the receipt means for `message`, whose ID is `id`, or why it leaves that in doubt.
+    pub fn verdict(
+        &self,
+        id: &str,
+        message: &Outbound,
+        settings: &As2Sending,
+        channel: Channel,
+    ) -> Result<As2Verdict, Refusal> {
+        let report = self.report.as_ref().ok_or(Refusal::UnreadableReceipt)?;
+        let is_positive = report.is_positive().ok_or(Refusal::UnreadableReceipt)?;
+        if report.message_id.as_deref() != Some(id) {
+            return Err(Refusal::UnknownMessage);
+        }
+        let needs_signature = message.asked_for_signature && settings.receipt == As2Receipt::Signed;
+        // A partner that cannot identify us cannot sign its refusal either.
+        if needs_signature && (is_positive || channel == Channel::Request) {
+            self.signature.clone()?;
+        }
+        if !is_positive {
+            // That says nothing about the earlier request, which an attacker may also have made with a copy.
+            if message.is_repeated || report.reports_duplicate() {
+                return Err(Refusal::RepetitionRefused(report.reason()));
+            }
+            return Ok(As2Verdict::Refused {
+                reason: report.reason(),
+                is_authentic: !needs_signature || self.signature.is_ok(),
+            });
+        }
+        let is_digest_valid = match &report.mic {
+            Some(mic) => message.mics.contains(mic),
+            // Partners often recognize a repeated message before they compute its digest.
+            None => !(needs_signature && message.is_signed) || report.reports_duplicate() && message.is_repeated,
+        };
+        if settings.verify_digest && !is_digest_valid {
+            return Err(Refusal::ReceiptDigest);
+        }
+        Ok(As2Verdict::Delivered)
     }
 }

@@ -6,27 +6,29 @@ use std::time::Duration;
 
 use argosy_events::{As2Subject, Event, EventOutcome, ReasonCode};
 use argosy_model::catalog::tables::as2_messages::{As2State, As2Verdict, MessageKey, Outbound};
-use argosy_model::catalog::{As2Digest, As2Partner, As2Receipt, Object};
+use argosy_model::catalog::{As2Digest, As2Partner, As2Receipt, As2Sending, Object};
 use argosy_model::ids::Name;
-use argosy_model::x509::Certificate;
 use argosy_util::task::blocking;
-use argosy_util::text::{excerpt, sanitize};
+use argosy_util::text::{excerpt, plural, sanitize};
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use http::StatusCode;
 
-use crate::algorithms::Digest;
 use crate::client::{Reply, envelope_headers};
-use crate::message::{NamedDigest, Packed, Packer, Unpacker};
+use crate::cms::Trust;
+use crate::digest::{Digest, NamedDigest};
 use crate::mime::{Entity, Headers};
-use crate::receipt::{MAX_RECEIPT_BYTES, Receipt};
-use crate::{As2, Error};
+use crate::pack::{Packed, Packer};
+use crate::receipt::{Channel, MAX_RECEIPT_BYTES, Receipt, find_original_id, from_evidence};
+use crate::{As2, Error, Refusal};
 
 /// The longest pause before a message is sent again after its request has failed.
 const RESEND_DELAY: Duration = Duration::from_secs(10);
 /// Maximum number of digests that are remembered. Steps such as encryption can yield other content for each attempt.
 const MAX_MICS: usize = 24;
+/// Maximum size of an invalid receipt that is kept in the replicated state, in base64.
+const MAX_KEPT_RECEIPT_BYTES: usize = 16 * 1024;
 /// How long a test waits for an asynchronous receipt.
 const TEST_WAIT: Duration = Duration::from_secs(15);
 
@@ -87,6 +89,53 @@ fn message_id(key: &MessageKey, message: &Outbound) -> String {
     format!("{}.{}@argosy", key.1, message.generation)
 }
 
+/// Reverses [`message_id`].
+fn key_of(partner: &Name, message_id: &str) -> MessageKey {
+    let id = message_id.split('.').next().unwrap_or_default();
+    (partner.clone(), id.to_owned())
+}
+
+/// A message that is ready to be sent, with the size and the SHA-256 of its file.
+struct Prepared {
+    packed: Packed,
+    size: u64,
+    sha256: String,
+}
+
+/// Notes in `message` that a request with `prepared` begins.
+fn begin_request(message: &mut Outbound, prepared: &Prepared, settings: &As2Sending) {
+    if let Some(As2Verdict::Refused { is_authentic, .. }) = message.verdict {
+        // After a forged refusal, the partner has the file and must be able to recognize it.
+        *message = Outbound {
+            generation: message.generation + u32::from(is_authentic),
+            is_repeated: !is_authentic,
+            ..Outbound::default()
+        };
+    }
+    message.is_repeated |= message.sends > 0 || message.problem.is_some();
+    message.mics.retain(|mic| !prepared.packed.mics.contains(mic));
+    message.mics.splice(..0, prepared.packed.mics.iter().cloned());
+    message.mics.truncate(MAX_MICS);
+    message.is_signed = settings.sign;
+    message.asked_for_signature = settings.receipt == As2Receipt::Signed;
+    message.size = prepared.size;
+    message.sha256 = prepared.sha256.clone();
+    message.sends += 1;
+    message.waits_until = None;
+    message.problem = None;
+    message.invalid_receipt = None;
+}
+
+/// Returns the body of `reply` if that is meant as a receipt, whether or not it is valid.
+fn receipt_in(reply: Reply) -> Option<Entity> {
+    let media_type = reply.headers.media_type();
+    let is_declared = ["multipart/", "message/", "application/pkcs7-"]
+        .iter()
+        .any(|start| media_type.starts_with(start));
+    let entity = Entity::from_http(&reply.headers, reply.body.into());
+    (is_declared || find_original_id(&entity).is_some()).then_some(entity)
+}
+
 fn subject(key: &MessageKey, message: &Outbound) -> As2Subject {
     As2Subject {
         partner: key.0.clone(),
@@ -96,7 +145,8 @@ fn subject(key: &MessageKey, message: &Outbound) -> As2Subject {
 }
 
 fn request_headers(partner: &As2Partner, message_id: &str, date: String, entity: &Entity) -> Headers {
-    let (mut headers, send) = (envelope_headers(partner, message_id), &partner.send);
+    let mut headers = envelope_headers(partner, message_id);
+    let send = &partner.send;
     let options = format!(
         "signed-receipt-protocol=optional, pkcs7-signature; signed-receipt-micalg=optional, {}",
         NamedDigest::for_sending(send).name
@@ -146,7 +196,7 @@ impl As2 {
                 .commit(key, version, Some(As2State::Outbound(message.clone())))
                 .await
             {
-                Err(Error::Conflict) => self.catch_up().await?,
+                Err(Error::Conflict) => {}
                 result => return result.map(|_| message),
             }
         }
@@ -158,7 +208,8 @@ impl As2 {
         file: &Outgoing<'_>,
         content: BoxStream<'_, io::Result<Bytes>>,
     ) -> Result<Progress, SendError> {
-        let (key, view) = (file.key(), self.node.view());
+        let key = file.key();
+        let view = self.node.view();
         let partner = view
             .as2_partners
             .get(file.partner)
@@ -166,49 +217,25 @@ impl As2 {
         let target = partner.and_then(|partner| Some((partner, partner.spec.url.as_ref()?)));
         let (partner, url) =
             target.ok_or_else(|| SendError::Unavailable("the partner is disabled, or has no `url`".to_owned()))?;
-        let (settings, known) = (&partner.spec.send, self.outbound(&key).unwrap_or_default().1);
-        match &known.verdict {
-            Some(As2Verdict::Delivered) => return Ok(Progress::Delivered(known.size, known.sha256)),
-            None if known.waits_until > Some(self.node.clock.now()) => return Ok(Progress::Waiting),
-            None if known.sends > settings.max_resends => {
-                let problem = known.problem.as_deref().unwrap_or("no receipt has arrived");
-                return Err(self
-                    .give_up(
-                        &key,
-                        format!(
-                            "the message was sent {}: {problem}",
-                            argosy_util::text::plural(known.sends.into(), "time")
-                        ),
-                    )
-                    .await);
-            }
-            _ => {}
+        if let Some(progress) = self.progress_without_request(partner, &key).await? {
+            return Ok(progress);
         }
-        let (packed, size, sha256) = self.pack(&partner.spec, file, content).await?;
+        let prepared = self.pack(&partner.spec, file, content).await?;
         let connection = self.connect(partner, url).await?;
         let begin = |message: &mut Outbound| {
-            if matches!(message.verdict, Some(As2Verdict::Refused(_))) {
-                *message = Outbound {
-                    generation: message.generation + 1,
-                    ..Outbound::default()
-                };
+            // A receipt may have arrived in the meantime.
+            if !message.is_held && message.verdict != Some(As2Verdict::Delivered) {
+                begin_request(message, &prepared, &partner.spec.send);
+                message.tracking_id = file.tracking_id.clone();
             }
-            message.is_repeated |= message.sends > 0 || message.problem.is_some();
-            message.mics.retain(|mic| !packed.mics.contains(mic));
-            message.mics.splice(..0, packed.mics.iter().cloned());
-            message.mics.truncate(MAX_MICS);
-            (message.needs_mic, message.needs_signature) = (settings.sign, settings.receipt == As2Receipt::Signed);
-            (message.size, message.sha256, message.tracking_id) = (size, sha256.clone(), file.tracking_id.clone());
-            (message.sends, message.waits_until, message.problem) = (message.sends + 1, None, None);
         };
         let message = self.update(&key, &begin).await?;
-        if message.verdict.is_some() {
+        if message.is_held || message.verdict.is_some() {
             return Ok(Progress::Waiting);
         }
-        let (subject, date) = (
-            subject(&key, &message),
-            httpdate::fmt_http_date(std::time::SystemTime::now()),
-        );
+        let Prepared { packed, size, sha256 } = prepared;
+        let subject = subject(&key, &message);
+        let date = httpdate::fmt_http_date(std::time::SystemTime::now());
         let reply = connection
             .post(
                 &request_headers(&partner.spec, &subject.message_id, date, &packed.entity),
@@ -237,59 +264,73 @@ impl As2 {
         self.conclude(partner, &key, reply.ok(), failure).await
     }
 
-    /// Returns the message, and the size and the SHA-256 of its file.
+    /// Returns the state of the message, or `None` if it is to be sent.
+    async fn progress_without_request(
+        &self,
+        partner: &Object<As2Partner>,
+        key: &MessageKey,
+    ) -> Result<Option<Progress>, SendError> {
+        let known = self.outbound(key).unwrap_or_default().1;
+        let problem = known.problem.as_deref().unwrap_or("no receipt has arrived");
+        match known.verdict {
+            Some(As2Verdict::Delivered) => return Ok(Some(Progress::Delivered(known.size, known.sha256))),
+            Some(As2Verdict::Refused { .. }) => return Ok(None),
+            None if known.is_held => return Err(self.give_up(key, problem.to_owned()).await),
+            None if known.waits_until > Some(self.node.clock.now()) => return Ok(Some(Progress::Waiting)),
+            None if known.sends > partner.spec.send.max_resends => {
+                let reason = format!("the message was sent {}: {problem}", plural(known.sends.into(), "time"));
+                return Err(self.give_up(key, reason).await);
+            }
+            None => {}
+        }
+        // An operator has retried the file, possibly after changing the setting that its receipt needs.
+        let Some(entity) = known.invalid_receipt.as_deref().and_then(from_evidence) else {
+            return Ok(None);
+        };
+        let receipt = self.read_receipt(&partner.spec, entity).await?;
+        match self.accept(partner, key, &receipt, Channel::Request).await {
+            Ok(()) => Ok(Some(Progress::Waiting)),
+            Err(Error::Refused(_)) => Ok(None),
+            Err(error) => Err(error.into()),
+        }
+    }
+
     async fn pack(
         &self,
         partner: &As2Partner,
         file: &Outgoing<'_>,
         mut content: BoxStream<'_, io::Result<Bytes>>,
-    ) -> Result<(Packed, u64, String), SendError> {
-        let (settings, spool, now) = (partner.send.clone(), self.spool(u64::MAX), self.node.clock.now());
-        let start = |certificate: &Certificate| {
-            Some(
-                certificate
-                    .metadata()
-                    .filter(|it| (it.not_before..=it.not_after).contains(&now))?
-                    .not_before,
-            )
+    ) -> Result<Prepared, SendError> {
+        let mut packer = Packer {
+            settings: partner.send.clone(),
+            signer: None,
+            recipient: None,
+            spool: self.spool(u64::MAX),
+            now: self.node.clock.now(),
         };
-        let recipient = partner
-            .encrypting_certificates()
-            .into_iter()
-            .filter(|certificate| settings.encrypt && start(certificate).is_some())
-            .max_by_key(start);
-        if settings.encrypt && recipient.is_none() {
-            return Err(SendError::Unavailable(
-                "the partner's certificate has expired or is not valid yet; ask for a new one".to_owned(),
-            ));
+        if partner.send.encrypt {
+            let reason = "the partner's certificate has expired or is not valid yet; ask for a new one";
+            let recipient = partner.recipient(packer.now);
+            packer.recipient = Some(recipient.ok_or_else(|| SendError::Unavailable(reason.to_owned()))?);
         }
-        let signer = self
-            .identity(partner.signer().filter(|_| settings.sign).map(|name| name.name()))
-            .await?;
-        let mut writer = spool.writer();
+        if partner.send.sign {
+            packer.signer = self.signer(partner).await?;
+        }
+        let mut writer = packer.spool.writer();
         while let Some(data) = content.next().await {
             writer = writer
                 .push(&data.map_err(SendError::Source)?)
                 .await
                 .map_err(Error::from)?;
         }
-        let (packer, name, content) = (
-            Packer {
-                settings,
-                signer,
-                recipient,
-                spool,
-                now,
-            },
-            file.name.clone(),
-            writer.finish(),
-        );
+        let name = file.name.clone();
+        let content = writer.finish();
         let pack = move || {
-            Ok::<_, Error>((
-                packer.pack(&name, content.clone())?,
-                content.len(),
-                hex::encode(Digest::of(As2Digest::Sha256).hash(&content)?),
-            ))
+            Ok::<_, Error>(Prepared {
+                size: content.len(),
+                sha256: hex::encode(Digest::of(As2Digest::Sha256).hash(&content)?),
+                packed: packer.pack(&name, content)?,
+            })
         };
         Ok(blocking(pack).await.map_err(Error::from)??)
     }
@@ -302,34 +343,38 @@ impl As2 {
         reply: Option<Reply>,
         failure: Option<String>,
     ) -> Result<Progress, SendError> {
-        let (settings, status) = (&partner.spec.send, reply.as_ref().map(|reply| reply.status));
+        let settings = &partner.spec.send;
+        let status = reply.as_ref().map(|reply| reply.status);
         let is_asynchronous = failure.is_none() && settings.receipt_url.is_some();
         if failure.is_none() && settings.receipt == As2Receipt::None {
             self.update(key, &|message| message.verdict = Some(As2Verdict::Delivered))
                 .await?;
             return Ok(Progress::Waiting);
         }
-        let mut problem = failure.clone();
-        // A negative receipt can come with any status, and in the response even if an asynchronous one was asked for.
-        if let Some(reply) = reply.filter(|reply| reply.headers.media_type().starts_with("multipart/")) {
-            match self.accept_response(partner, key, reply).await {
-                Ok(()) => return Ok(Progress::Waiting),
-                Err(Error::Refused(_, reason)) => problem = Some(format!("its receipt is invalid: {reason}")),
-                Err(error) => return Err(error.into()),
-            }
+        // A receipt can come with any status, and in the response even if an asynchronous one was asked for.
+        if let Some(entity) = reply
+            .and_then(receipt_in)
+            .filter(|entity| !is_asynchronous || entity.body.len() > 0)
+        {
+            let receipt = self.read_receipt(&partner.spec, entity).await?;
+            return match self.accept(partner, key, &receipt, Channel::Response).await {
+                Ok(()) | Err(Error::Refused(_)) => Ok(Progress::Waiting),
+                Err(error) => Err(error.into()),
+            };
         }
         let is_busy = matches!(
             status,
             Some(StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS)
         );
-        if let Some(reason) = failure
-            .filter(|_| is_busy || status.is_some_and(|status| status.is_client_error() || status.is_redirection()))
+        let is_rejected = status.is_some_and(|status| status.is_client_error() || status.is_redirection());
+        if let Some(reason) = failure.clone()
+            && (is_busy || is_rejected)
         {
             return match self
                 .update(key, &|message| message.sends = message.sends.saturating_sub(1))
                 .await?
             {
-                message if message.verdict.is_some() => Ok(Progress::Waiting),
+                message if message.is_held || message.verdict.is_some() => Ok(Progress::Waiting),
                 _ if is_busy => Err(SendError::Unavailable(reason)),
                 message if message.sends == 0 => Err(SendError::Rejected(reason)),
                 _ => Err(self
@@ -347,8 +392,9 @@ impl As2 {
         };
         let until = self.node.clock.now() + pause;
         let wait = |message: &mut Outbound| {
-            if message.verdict.is_none() {
-                (message.waits_until, message.problem) = (Some(until), problem.clone().or(message.problem.take()));
+            if message.verdict.is_none() && !message.is_held {
+                message.waits_until = Some(until);
+                message.problem = failure.clone();
             }
         };
         self.update(key, &wait).await?;
@@ -359,7 +405,9 @@ impl As2 {
     async fn give_up(&self, key: &MessageKey, reason: String) -> SendError {
         match self
             .update(key, &|message| {
-                (message.sends, message.problem) = (0, Some(reason.clone()))
+                message.sends = 0;
+                message.is_held = false;
+                message.problem = Some(reason.clone());
             })
             .await
         {
@@ -370,14 +418,15 @@ impl As2 {
 
     /// Waits for a receipt, or until the message is to be sent again. Fails if the receipt is negative.
     pub async fn wait(&self, file: &Outgoing<'_>) -> Result<(), SendError> {
-        let (key, mut revisions) = (file.key(), self.node.revisions());
+        let key = file.key();
+        let mut revisions = self.node.revisions();
         loop {
             let message = self.outbound(&key).unwrap_or_default().1;
             let remaining = message
                 .waits_until
                 .and_then(|until| u64::try_from(until.0 - self.node.clock.now().0).ok());
             match (message.verdict, remaining) {
-                (Some(As2Verdict::Refused(reason)), _) => return Err(SendError::Refused(reason)),
+                (Some(As2Verdict::Refused { reason, .. }), _) => return Err(SendError::Refused(reason)),
                 (None, Some(millis @ 1..)) => {
                     if let Ok(Err(error)) =
                         tokio::time::timeout(Duration::from_millis(millis), revisions.changed()).await
@@ -397,76 +446,87 @@ impl As2 {
             .then(|| message.problem.unwrap_or_else(|| "no receipt has arrived".to_owned()))
     }
 
-    async fn accept_response(&self, partner: &Object<As2Partner>, key: &MessageKey, reply: Reply) -> Result<(), Error> {
-        let spool = self.spool(MAX_RECEIPT_BYTES as u64);
-        let unpacker = Unpacker {
-            identities: Vec::new(),
-            trust: self.trust(&partner.spec),
-            requires_signature: false,
-            requires_encryption: false,
-            spool,
-        };
-        let original = Entity::from_http(&reply.headers, reply.body.into());
-        let receipt =
-            blocking(move || Receipt::parse(&original, &unpacker.unpack(original.clone())?, &unpacker.spool)).await??;
-        // A partner that cannot identify us cannot sign its refusal either.
-        self.accept(key, &receipt, receipt.is_signed || !receipt.is_positive())
-            .await
+    async fn read_receipt(&self, partner: &As2Partner, entity: Entity) -> Result<Receipt, Error> {
+        let trust = Trust::of(partner, self.node.clock.now());
+        let spool = self.spool(2 * MAX_RECEIPT_BYTES as u64);
+        blocking(move || Receipt::read(&entity, &trust, &spool)).await?
+    }
+
+    /// Returns whether we have sent `partner` a message with this ID, and no receipt has decided about it.
+    pub(crate) fn awaits_receipt(&self, partner: &Name, id: &str) -> bool {
+        let key = key_of(partner, id);
+        self.outbound(&key)
+            .is_some_and(|(_, message)| message.verdict.is_none() && message_id(&key, &message) == id)
     }
 
     /// Handles a receipt that has arrived in a request of its own.
-    pub(crate) async fn accept_asynchronous(&self, partner: &Name, receipt: &Receipt) -> Result<(), Error> {
+    pub(crate) async fn accept_asynchronous(&self, partner: &Object<As2Partner>, entity: Entity) -> Result<(), Error> {
+        let receipt = self.read_receipt(&partner.spec, entity).await?;
+        let id = receipt.message_id.as_deref().ok_or(Refusal::UnreadableReceipt)?;
+        let key = key_of(&partner.name, id);
         self.catch_up().await?;
-        let key = (
-            partner.clone(),
-            receipt.message_id.split('.').next().unwrap_or_default().to_owned(),
-        );
-        self.accept(&key, receipt, receipt.is_signed).await
+        if self
+            .outbound(&key)
+            .is_none_or(|(_, message)| message_id(&key, &message) != id)
+        {
+            return Err(Refusal::UnknownMessage.into());
+        }
+        self.accept(partner, &key, &receipt, Channel::Request).await
     }
 
-    async fn accept(&self, key: &MessageKey, receipt: &Receipt, is_authentic: bool) -> Result<(), Error> {
-        let known = self
-            .outbound(key)
-            .filter(|(_, message)| message_id(key, message) == receipt.message_id);
-        let (_, message) = known.ok_or_else(|| Error::unexpected("the receipt is for an unknown message"))?;
-        if message.needs_signature && !is_authentic {
-            return Err(Error::unexpected("the receipt is not signed"));
-        }
-        let verdict = match receipt.verdict(&message) {
-            // That says nothing about the earlier request, so the file must not be sent under a new ID.
-            Ok(As2Verdict::Refused(reason)) if message.is_repeated => {
-                Err(format!("it refuses only a repetition: {reason}"))
-            }
-            verdict => verdict.map_err(str::to_owned),
-        };
-        let verdict = match verdict {
+    /// Decides about a message by its receipt. An invalid one may still mean that the partner has the file, so it keeps the
+    /// message from being sent again.
+    async fn accept(
+        &self,
+        partner: &Object<As2Partner>,
+        key: &MessageKey,
+        receipt: &Receipt,
+        channel: Channel,
+    ) -> Result<(), Error> {
+        let (_, message) = self.outbound(key).ok_or(Refusal::UnknownMessage)?;
+        let verdict = match receipt.verdict(&message_id(key, &message), &message, &partner.spec.send, channel) {
             Ok(verdict) => verdict,
-            Err(reason) => {
-                self.update(key, &|message| {
-                    message.problem = Some(format!("its receipt is invalid: {reason}"))
-                })
-                .await?;
-                return Err(Error::unexpected(reason));
+            Err(refusal) => {
+                let hold = |message: &mut Outbound| {
+                    if message.verdict.is_none() && message.sends > 0 && !message.is_held {
+                        let is_small = receipt.evidence.len() <= MAX_KEPT_RECEIPT_BYTES;
+                        message.is_held = true;
+                        message.waits_until = None;
+                        message.problem = Some(format!(
+                            "the partner may have the file, but its receipt is invalid: {refusal}"
+                        ));
+                        message.invalid_receipt = is_small.then(|| receipt.evidence.clone());
+                    }
+                };
+                self.update(key, &hold).await?;
+                return Err(refusal.into());
             }
         };
-        if message.verdict.is_some() {
+        // An attacker can have a damaged copy refused, so a confirmation overrules a refusal.
+        let is_news = |known: &Outbound| match known.verdict {
+            None => true,
+            Some(As2Verdict::Refused { .. }) => verdict == As2Verdict::Delivered,
+            Some(As2Verdict::Delivered) => false,
+        };
+        if !is_news(&message) {
             return Ok(());
         }
         let outcome = match &verdict {
             As2Verdict::Delivered => EventOutcome::Success,
-            As2Verdict::Refused(reason) => EventOutcome::Failed(ReasonCode::DeliveryFailed, reason.clone()),
+            As2Verdict::Refused { reason, .. } => EventOutcome::Failed(ReasonCode::DeliveryFailed, reason.clone()),
         };
-        let (signed, evidence) = (receipt.is_signed, receipt.evidence.clone());
-        self.record_durably(Event::As2ReceiptReceived {
+        let event = Event::As2ReceiptReceived {
             message: subject(key, &message),
-            signed,
-            receipt: evidence,
+            signed: receipt.signature.is_ok(),
+            receipt: receipt.evidence.clone(),
             outcome,
-        })
-        .await?;
+        };
+        self.record_durably(vec![event]).await?;
         let decide = |current: &mut Outbound| {
-            if current.generation == message.generation && current.verdict.is_none() {
+            if current.generation == message.generation && is_news(current) {
                 current.verdict = Some(verdict.clone());
+                current.is_held = false;
+                current.invalid_receipt = None;
             }
         };
         self.update(key, &decide).await.map(drop)

@@ -229,11 +229,12 @@ async fn serve_requests(
             })
         })
     });
+    let stream = CountingStream::new(
+        LingeringStream::new(WatchedStream::new(stream, receipts)),
+        activity.clone(),
+    );
     let serving = builder.serve_connection(
-        TokioIo::new(CountingStream::new(
-            LingeringStream::new(WatchedStream::new(stream, receipts)),
-            activity.clone(),
-        )),
+        TokioIo::new(as2::UnfoldingStream::new(stream, spec.http.as2)),
         http_service,
     );
     let mut serving = std::pin::pin!(serving);
@@ -254,6 +255,9 @@ async fn serve_requests(
                 if let Err(error) = result {
                     // Connection errors are caused by the peer. Rejected requests have already received a response.
                     tracing::debug!(%peer, %error, "HTTP connection failed");
+                    if spec.http.as2 && error.downcast_ref().is_some_and(hyper::Error::is_parse) {
+                        as2::record_rejection(&connection, &format!("the request is not valid HTTP: {error}"));
+                    }
                 }
                 return;
             }
@@ -323,6 +327,7 @@ async fn handle(connection: Arc<Connection>, request: Request<Incoming>) -> Resp
         Some(response) => response,
         None => route(&connection, &http, &head, &mut body).await,
     };
+    as2::record_if_misdirected(&connection, &head, &response);
     if let Some(receipt) = response.extensions_mut().remove() {
         connection.receipts.add(receipt);
     }

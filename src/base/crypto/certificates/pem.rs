@@ -1,7 +1,7 @@
 //! Parses and encodes certificates and CRLs in PEM format (RFC 7468).
 
 use argosy_model::x509::limits::MAX_CHAIN_LENGTH;
-use argosy_model::x509::{Certificate, RevocationList, X509ParseError};
+use argosy_model::x509::{Certificate, RevocationList, X509ParseError, bundle};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use rustls_pki_types::pem::{PemObject, SectionKind};
@@ -13,7 +13,7 @@ use super::limits::{MAX_CHAIN_PEM_BYTES, MAX_CRL_PEM_BYTES};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs, reason = "the messages describe the variants")]
 pub enum PemError {
-    #[error("contains no certificate in PEM format (`-----BEGIN CERTIFICATE-----`)")]
+    #[error("contains no certificate in PEM format (`-----BEGIN CERTIFICATE-----`), DER or PKCS #7")]
     NoCertificate,
     #[error("contains {0} certificates, over the limit of {MAX_CHAIN_LENGTH}")]
     TooManyCertificates(usize),
@@ -55,7 +55,13 @@ pub fn has_private_key(text: &str) -> bool {
 
 /// Like [`parse_certificates`], but skips private keys.
 pub fn parse_bundle(text: &str) -> Result<Vec<Certificate>, PemError> {
-    let ders = sections(text, SectionKind::Certificate, MAX_CHAIN_PEM_BYTES)?;
+    if text.len() > MAX_CHAIN_PEM_BYTES {
+        return Err(PemError::TooLarge {
+            bytes: text.len(),
+            max: MAX_CHAIN_PEM_BYTES,
+        });
+    }
+    let ders = bundle::from_text(text).ok_or(PemError::Malformed)?;
     if ders.is_empty() {
         return Err(PemError::NoCertificate);
     }

@@ -303,6 +303,11 @@ pub enum Violation {
          automatically; create one with `argosy as2-partner certificate`"
     )]
     As2Certificate { certificate: Name, partner: Name },
+    #[error(
+        "an AS2 partner with `allow_weak_algorithms` or without `require_signature` cannot share a certificate of ours with \
+         another; create a new one with `argosy as2-partner certificate`"
+    )]
+    As2SharedKey,
     #[error("the state of the AS2 message has changed in the meantime")]
     As2MessageChanged,
     #[error("you have too many pending change requests; withdraw some, or wait for their approval")]

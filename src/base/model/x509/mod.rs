@@ -2,6 +2,7 @@
 //!
 //! Mapping certificates to accounts is in `auth`, and TLS handshakes are in `net`.
 
+pub mod bundle;
 mod certificate;
 mod client;
 pub mod der;

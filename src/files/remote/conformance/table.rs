@@ -21,7 +21,7 @@ pub(super) const UNCHECKED: &[(&str, &str)] = &[
     ),
     ("Monitor", "observe"),
     // These concern only the caller's own mounts and staged data.
-    ("Backend", "stat_mount_folders trim_partials has_resumable"),
+    ("Backend", "stat_mount_folders trim_partials has_resumable remove_mark"),
     ("StagedFolder", "location is_published discard"),
     (
         "File",

@@ -237,6 +237,7 @@ impl Trial<'_> {
             path: self.sandbox.requested(name),
             length: Some(3),
             overwrite: true,
+            leaves_mark: false,
             metadata: String::new(),
             ttl: Duration::from_secs(3600),
         };

@@ -296,6 +296,10 @@ impl Backend for EncryptedBackend {
         self.inner.has_resumable(request, id).await
     }
 
+    async fn remove_mark(&self, request: &Request, id: u128) -> Result<(), StorageError> {
+        self.inner.remove_mark(request, id).await
+    }
+
     async fn abort_resumable(&self, request: &Request, id: u128) -> Result<Option<VirtualPath>, StorageError> {
         self.inner.abort_resumable(request, id).await
     }

@@ -331,6 +331,10 @@ impl Backend for ObjectBackend {
         self.uploads().await?.lock_resumable(request, id).await
     }
 
+    async fn remove_mark(&self, request: &Request, id: u128) -> Result<(), StorageError> {
+        self.uploads().await?.remove_mark(request, id).await
+    }
+
     async fn abort_resumable(&self, request: &Request, id: u128) -> Result<Option<VirtualPath>, StorageError> {
         self.uploads().await?.abort_resumable(request, id).await
     }

@@ -271,6 +271,12 @@ impl Backend for PosixBackend {
         resumable::lock(&self.posix.context(request), &upload(request, id)).await
     }
 
+    async fn remove_mark(&self, request: &Request, id: u128) -> Result<(), StorageError> {
+        upload(request, id)
+            .run(&self.posix.context(request), resumable::remove_mark)
+            .await
+    }
+
     async fn abort_resumable(&self, request: &Request, id: u128) -> Result<Option<VirtualPath>, StorageError> {
         upload(request, id)
             .run(&self.posix.context(request), resumable::abort)

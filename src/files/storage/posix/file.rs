@@ -575,6 +575,7 @@ impl PosixFile {
             published.is_complete = is_last_writer;
             if let Some(staged) = &self.staged
                 && let Some(resumable) = staged.resumable()
+                && !staged.leaves_mark()
             {
                 resume_record::remove_record(staged.folder(), resumable.id);
             }

@@ -23,6 +23,7 @@ use super::staged::{
 };
 use super::sys::{self, check_reserve, fstat, map_errno};
 use crate::limits::{MAX_ATTEMPTS, MAX_RESUMABLE_TTL, MAX_RESUMABLE_UPLOADS};
+use crate::types::Mark;
 use crate::{FileType, LockedUpload, MountedPath, NewUpload, StorageError, UploadState};
 
 /// Location of a resumable upload. The storage is identified by one of the caller's mounts on it.
@@ -123,6 +124,7 @@ pub(super) fn create(context: &OpContext, mounted: MountedPath, new: &NewUpload,
     }
     let record = ResumeRecord {
         overwrite: new.overwrite,
+        mark: Mark::of(new),
         metadata: new.metadata.clone(),
         ..ResumeRecord::new(&new.path, new.length, new.ttl.min(MAX_RESUMABLE_TTL))
     };
@@ -159,7 +161,7 @@ fn lock_record(
         LockOutcome::Missing => Err(StorageError::NotFound),
         LockOutcome::Busy => Ok(None),
         LockOutcome::Unreadable(_, error) => Err(error),
-        LockOutcome::Acquired(locked) => {
+        LockOutcome::Acquired(mut locked) => {
             let expiry = expires_at(&folder, location.id, &locked)?;
             // Check the storage's clock too. This node's clock may be ahead, and a removal affects all nodes.
             if expiry <= context.posix.env.clock.now() && expiry <= resume_record::storage_time(&folder)? {
@@ -167,9 +169,39 @@ fn lock_record(
                 return Err(StorageError::NotFound);
             }
             context.caller.authorize_resumable(&locked.record.path()?)?;
+            if locked.record.mark == Mark::Set {
+                // Without an atomic rename, the data has both names for a moment.
+                let staged = partial::find_resumable(&folder, location.id)?;
+                if staged.is_none_or(|staged| staged.metadata.attributes.links > 1) {
+                    sync_target_folder(context, &locked.record)?;
+                    return Err(StorageError::Exists);
+                }
+                locked.set_mark(&folder, location.id, Mark::Wanted)?;
+            }
             Ok(Some((folder, locked)))
         }
     }
+}
+
+/// Makes a publication durable, because the process that has made it may have ended before it did.
+fn sync_target_folder(context: &OpContext, record: &ResumeRecord) -> Result<(), StorageError> {
+    let mounted = context.caller.policy.locate(&record.path()?)?;
+    let Some(mounted) = mounted.filter(|mounted| mounted.storage.spec.posix().is_some()) else {
+        return Ok(());
+    };
+    match context
+        .resolve(mounted, false)
+        .and_then(|target| context.sync_parent(&target))
+    {
+        Err(error) if error.is_storage_failure() => Err(error),
+        _ => Ok(()),
+    }
+}
+
+/// Removes the record of a published upload. Runs on the pool.
+pub(super) fn remove_mark(context: &OpContext, location: &UploadLocation) -> Result<(), StorageError> {
+    let folder = staging_folder(&context.open_root(&location.mounted)?, &context.caller.owner)?;
+    resume_record::remove(&folder.ok_or(StorageError::NotFound)?, location.id)
 }
 
 fn expires_at(folder: &OwnedFd, id: u128, locked: &LockedRecord) -> Result<UnixMillis, StorageError> {

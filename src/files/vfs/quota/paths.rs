@@ -3,7 +3,7 @@
 use argosy_model::access::Access;
 use argosy_model::catalog::tables::quota_usage::Amount;
 use argosy_model::catalog::{Mount, Operation};
-use argosy_storage::{Location, MountedPath, NewName, NewUpload, Request};
+use argosy_storage::{Location, MountedPath, NewName, Request};
 
 use super::accounting::Targets;
 use super::{folders_below, is_limited, storage_path};
@@ -249,14 +249,17 @@ impl OpContext {
         Ok(())
     }
 
-    /// Fails if a resumable upload would not fit now. Reserves nothing, because it may continue on another node.
-    pub(crate) async fn check_quota(&self, request: &Request, new: &NewUpload) -> Result<(), VfsError> {
+    /// Fails if resumable uploads of these `sizes` would not fit now. Reserves nothing, because they may continue on another node.
+    pub(crate) async fn check_quota(&self, request: &Request, sizes: &[u64]) -> Result<(), VfsError> {
         let location = Location::from(request.mounted.clone());
         let charge = self.inner.quotas.charge(self.quota_targets(&location));
         if !is_limited(charge.targets()) {
             return Ok(());
         }
         let credit = self.credit(charge.targets(), self.published_size(&location).await?);
-        self.hold(&charge, Amount::file(new.length.unwrap_or(0)) - credit).await
+        let total = sizes
+            .iter()
+            .fold(Amount::default(), |total, size| total + Amount::file(*size));
+        self.hold(&charge, total - credit).await
     }
 }

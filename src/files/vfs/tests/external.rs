@@ -54,6 +54,7 @@ async fn users_with_the_same_name_have_their_own_homes_and_partial_uploads() {
         path: path("/shared/tus"),
         length: Some(5),
         overwrite: false,
+        leaves_mark: false,
         metadata: String::new(),
         ttl: Duration::from_secs(3600),
     };

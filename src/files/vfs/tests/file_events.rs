@@ -249,6 +249,7 @@ async fn resumed_uploads_arrive_once_with_total_size_and_hash() {
         path: path("/b"),
         length: Some(6),
         overwrite: false,
+        leaves_mark: false,
         metadata: String::new(),
         ttl: Duration::from_secs(3600),
     };

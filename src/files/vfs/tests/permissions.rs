@@ -178,6 +178,7 @@ async fn denied_open_does_not_reveal_what_exists() {
             path: path(target),
             length: Some(1),
             overwrite: false,
+            leaves_mark: false,
             metadata: String::new(),
             ttl: Duration::from_secs(60),
         };

@@ -21,6 +21,7 @@ fn new_upload(target: &str, length: usize) -> NewUpload {
         path: path(target),
         length: Some(length as u64),
         overwrite: false,
+        leaves_mark: false,
         metadata: "note".to_owned(),
         ttl: Duration::from_secs(3600),
     }

@@ -89,7 +89,7 @@ impl TrustSource {
     pub fn read(&self) -> Result<TrustAnchor, CliError> {
         match self {
             Self::File(path) => {
-                let pem = input::read_text(path).map_err(|error| error.with_hint(CA_HINT))?;
+                let pem = input::read_certificates(path).map_err(|error| error.with_hint(CA_HINT))?;
                 Ok(TrustAnchor::Pem(path.clone(), pem.into_bytes()))
             }
             Self::System => Ok(TrustAnchor::System),

@@ -107,7 +107,7 @@ impl ToPatch for SourceArgs {
             put(
                 &mut fields,
                 "acme.ca_certificates",
-                Some(input::read_pem(file, "CERTIFICATE")?),
+                Some(input::read_certificates(file)?),
             );
         }
         Ok(fields)
@@ -230,7 +230,7 @@ impl ToPatch for ImportArgs {
             put(&mut fields, "pkcs12_password", Some(password.as_str()));
         }
         if let Some(file) = &self.chain {
-            put(&mut fields, "chain", Some(input::read_pem(file, "CERTIFICATE")?));
+            put(&mut fields, "chain", Some(input::read_certificates(file)?));
         }
         if let Some(file) = &self.private {
             put(&mut fields, "private", Some(input::read_text(file)?));
@@ -273,7 +273,7 @@ impl Run for CertificateCommand {
                 target.patch(context, kind, fields, "will be renewed now").await
             }
             Self::Chain { target, chain } => {
-                let chain = input::read_pem(&chain, "CERTIFICATE")?;
+                let chain = input::read_certificates(&chain)?;
                 let fields = json!({ "chain": chain, "self_signed": null, "acme": null });
                 target.patch(context, kind, fields, "updated: chain installed").await
             }

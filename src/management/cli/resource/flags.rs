@@ -378,12 +378,15 @@ impl Flag {
     pub fn value(&self, matches: &ArgMatches) -> Result<Option<Value>, CliError> {
         let mut values: Vec<Value> = if is_read_from_file(self.field) {
             let files = matches.get_many::<PathBuf>(&self.id).into_iter().flatten();
-            let contents = files.map(
-                |file| match file.as_os_str() == NONE && self.field["x-optional"] == true {
-                    true => Ok(Value::Null),
-                    false => input::read_secret_file(file).map(Value::from),
-                },
-            );
+            let contents = files.map(|file| {
+                if file.as_os_str() == NONE && self.field["x-optional"] == true {
+                    Ok(Value::Null)
+                } else if self.field["x-certificates"] == true {
+                    input::read_certificates(file).map(Value::from)
+                } else {
+                    input::read_secret_file(file).map(Value::from)
+                }
+            });
             contents.collect::<Result<_, _>>()?
         } else {
             let values = matches.get_many::<Value>(&self.id).into_iter().flatten();

@@ -3,7 +3,7 @@
 use argosy_api::audit::{EventFilter, Order, as2_receipt};
 use argosy_api::diagnostics::{TestAs2Partner, TestReport};
 use argosy_api::kinds::certificate;
-use argosy_model::catalog::{As2Partner, As2Receipt, Certificate, Service};
+use argosy_model::catalog::{As2Partner, As2Receipt, Certificate, Service, ServiceKind};
 use argosy_model::endpoints::origin;
 use http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 
@@ -94,8 +94,9 @@ async fn create(ctx: Context) -> Result {
 struct SheetPage<'a> {
     ctx: &'a Context,
     partner: Typed<As2Partner>,
-    /// Our AS2 URLs.
+    /// Our AS2 URLs. Those with plain HTTP are offered only if there is no other.
     urls: Vec<String>,
+    has_https: bool,
     /// Our certificates.
     certificates: Vec<certificate::Output>,
     report: Option<TestReport>,
@@ -129,7 +130,7 @@ impl SheetPage<'_> {
             };
             facts.push((
                 "We accept",
-                format!("SHA-256, SHA-384, SHA-512, AES in CBC mode and compression{weak}"),
+                format!("SHA-256, SHA-384, SHA-512, AES in CBC or GCM mode, compression and several attachments{weak}"),
             ));
             facts.extend(
                 receive
@@ -172,7 +173,13 @@ async fn sheet(ctx: &Context, name: &str, report: Option<TestReport>) -> Result 
     let services = services
         .iter()
         .filter(|service| service.spec.enabled && service.spec.http.as2);
-    let urls = services.map(|service| origin(&service.spec, &host) + "/as2").collect();
+    let (secure, plain): (Vec<_>, Vec<_>) = services.partition(|service| service.spec.kind == ServiceKind::Https);
+    let has_https = !secure.is_empty();
+    let offered = if has_https { secure } else { plain };
+    let urls = offered
+        .iter()
+        .map(|service| origin(&service.spec, &host) + "/as2")
+        .collect();
     let mut certificates = Vec::new();
     for own in partner
         .spec
@@ -186,6 +193,7 @@ async fn sheet(ctx: &Context, name: &str, report: Option<TestReport>) -> Result 
         ctx,
         partner,
         urls,
+        has_https,
         certificates,
         report,
     })

@@ -245,6 +245,7 @@ async fn create(context: &RequestContext<'_>, body: &mut Incoming) -> Result<Res
         path,
         length,
         overwrite,
+        leaves_mark: false,
         metadata: raw,
         ttl: RESUMABLE_UPLOAD_TTL,
     };

@@ -328,6 +328,21 @@ impl Throttle {
         None
     }
 
+    /// Records a failure on this node that counts towards no ban. Returns the delay that the earlier ones impose on it.
+    pub(crate) fn record_delaying_failure(&self, name: &str, client_ip: IpAddr) -> Duration {
+        let view = (self.views)();
+        let settings = view.settings();
+        if self.is_allowlisted(&settings, client_ip) {
+            return Duration::ZERO;
+        }
+        let key = FailureKey::account_and_address(name, client_ip);
+        let delay = self
+            .failures
+            .max_delay(std::slice::from_ref(&key), &settings, Instant::now());
+        self.failures.record(key, &settings, Instant::now());
+        delay
+    }
+
     /// Records a failed login and reports it to the leader. Waits a limited time for the totals, so that the resulting
     /// delay or ban applies to the next attempt on any node.
     pub(crate) async fn record_failure(&self, username: &str, client_ip: IpAddr) {

@@ -49,13 +49,15 @@ impl Server {
             Some(password) => context.unseal(password).await?,
             None => Default::default(),
         };
-        let identity = match (&spec.tls.client_certificate, &spec.tls.client_key) {
-            (Some(certificate), Some(key)) => Some((certificate, context.unseal(key).await?)),
-            _ => None,
+        // sqlx reads only PEM.
+        let [authorities, certificate] = [spec.tls.authorities(), spec.tls.client_chain()]
+            .map(|certificates| argosy_crypto::certificates::pem::encode_chain(&certificates.unwrap_or_default()));
+        let identity = match &spec.tls.client_key {
+            Some(key) => Some((&certificate, context.unseal(key).await?)),
+            None => None,
         };
-        let [host, database, username, authorities] =
-            [&spec.host, &spec.database, &spec.username, &spec.tls.ca_certificates]
-                .map(|text| text.as_deref().unwrap_or_default());
+        let [host, database, username] =
+            [&spec.host, &spec.database, &spec.username].map(|text| text.as_deref().unwrap_or_default());
         let options = if spec.driver == DatabaseDriver::Mysql {
             let mut options = MySqlConnectOptions::new()
                 .host(host)

@@ -446,7 +446,9 @@ fn change_operational(
         .keys()
         .filter(|key| key.kind == Kind::As2Partner && !next.as2_partners.contains_key(&key.name))
     {
-        next.operational.as2_messages.remove_partner(&key.name, &mut changes);
+        next.operational
+            .as2_messages
+            .remove_partner(&key.name, command.at, &mut changes);
     }
     // Share links end with their account, and with the password that may have created them.
     for key in touched.keys().filter(|key| key.kind == Kind::Account) {

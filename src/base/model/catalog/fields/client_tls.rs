@@ -1,22 +1,20 @@
 //! TLS settings for connections to other servers.
 
-use rustls_pki_types::CertificateDer;
-use rustls_pki_types::pem::PemObject;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{FieldError, Secret};
-use crate::x509::Certificate;
+use crate::x509::{Certificate, bundle};
 
 /// How a server is verified, and which certificate is presented to it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ClientTls {
     /// CA certificates in PEM format that verify the server, instead of those of the operating system.
-    #[schemars(length(max = 65_536), extend("x-verbatim" = true, "x-file" = true, "x-flag" = "ca-file"))]
+    #[schemars(length(max = 65_536), extend("x-verbatim" = true, "x-file" = true, "x-certificates" = true, "x-flag" = "ca-file"))]
     pub ca_certificates: Option<String>,
     /// The client certificate for mutual TLS in PEM format, followed by its intermediate certificates.
-    #[schemars(length(max = 65_536), extend("x-verbatim" = true, "x-file" = true))]
+    #[schemars(length(max = 65_536), extend("x-verbatim" = true, "x-file" = true, "x-certificates" = true))]
     pub client_certificate: Option<String>,
     /// The unencrypted private key of the client certificate in PEM format.
     pub client_key: Option<Secret>,
@@ -50,16 +48,19 @@ impl ClientTls {
     }
 }
 
-/// Parses the certificates in the PEM `text` of `field`. There are none only without a text.
+/// Parses the certificates in the `text` of `field`. There are none only without a text.
 pub(crate) fn parse_pem(field: &str, text: Option<&str>) -> Result<Vec<Certificate>, FieldError> {
     let Some(text) = text else { return Ok(Vec::new()) };
     if text.contains("PRIVATE KEY-----") {
         let reason = "contains a private key, which every viewer could read; give the key as `client_key`";
         return Err(FieldError::new(field, reason));
     }
-    let parsed = CertificateDer::pem_slice_iter(text.as_bytes()).map(|der| Certificate::parse(&der.ok()?).ok());
+    let parsed = bundle::from_text(text)
+        .into_iter()
+        .flatten()
+        .map(|der| Certificate::parse(&der).ok());
     parsed
         .collect::<Option<Vec<_>>>()
         .filter(|certificates| !certificates.is_empty())
-        .ok_or_else(|| FieldError::new(field, "must be one or more certificates in PEM format"))
+        .ok_or_else(|| FieldError::new(field, "must be one or more certificates in PEM, DER or PKCS #7 format"))
 }

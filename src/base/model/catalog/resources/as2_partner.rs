@@ -9,13 +9,17 @@ use crate::catalog::limits::MAX_TEXT_BYTES;
 use crate::catalog::{
     Account, Certificate, ClientTls, FieldError, KindMetadata, Ref, Resource, Secret, Tenant, View, Violation,
 };
+use crate::clock::UnixMillis;
 use crate::ids::Name;
 use crate::path::VirtualPath;
 use crate::units::{ByteSize, TimeSpan};
+use crate::x509::bundle::is_issuer;
 use crate::x509::{self, KeyKind};
 
 /// What events and `--to` put before the name of a partner, in place of a storage.
 const STORAGE_PREFIX: &str = "as2:";
+/// Maximum number of certificates in one field, including those of CAs.
+const MAX_CERTIFICATES: usize = 8;
 
 /// A trading partner with which files are exchanged as signed and encrypted AS2 messages.
 #[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
@@ -41,13 +45,15 @@ pub struct As2Partner {
     pub certificates: Vec<Ref<Certificate>>,
     /// Our certificate for signing, if it is another than the first of `certificates`.
     pub signing_certificate: Option<Ref<Certificate>>,
-    /// The partner's certificate in PEM format, or two during a rollover. Both verify signatures.
-    #[schemars(length(max = 32_768), extend("x-verbatim" = true, "x-file" = true, "x-flag" = "partner-certificate-file"))]
+    /// The partner's certificate, or two during a rollover, as PEM, DER or PKCS #7. Both verify signatures; their CAs do not.
+    #[schemars(length(max = 32_768), extend("x-verbatim" = true, "x-file" = true, "x-certificates" = true, "x-flag" = "partner-certificate-file"))]
     pub partner_certificates: Option<String>,
-    /// The partner's certificates for encryption, if they are others. The newest one that is valid is used.
-    #[schemars(length(max = 32_768), extend("x-verbatim" = true, "x-file" = true, "x-flag" = "partner-encryption-certificate-file"))]
+    /// The partner's certificates for encryption, if they are others.
+    #[schemars(length(max = 32_768), extend("x-verbatim" = true, "x-file" = true, "x-certificates" = true, "x-flag" = "partner-encryption-certificate-file"))]
     pub partner_encryption_certificates: Option<String>,
-    /// Accept SHA-1 and 3DES, and allow them for sending.
+    /// When to start encrypting to the newer of the partner's two certificates. Without it, the older one is used until it expires or is removed.
+    pub switch_certificate_at: Option<UnixMillis>,
+    /// Allow SHA-1, 3DES, RSA keys of 1024 bits and signatures without a time. No other partner may then have the same certificate of ours.
     pub allow_weak_algorithms: bool,
     /// The partner's AS2 URL. Without it, nothing can be sent.
     #[schemars(length(max = 2048), extend("format" = "http-url"))]
@@ -85,7 +91,7 @@ pub struct As2Receiving {
     pub account: Option<Ref<Account>>,
     /// The folder for its files, as the account sees it.
     pub folder: VirtualPath,
-    /// Refuse messages that are not signed. Without this or `require_login`, anyone who knows both names can send files.
+    /// Refuse messages that are not signed. Without this or `require_login`, anyone who knows both names can send files. Without it, no other partner may have the same certificate of ours.
     #[default(true)]
     pub require_signature: bool,
     /// Refuse messages that are not encrypted.
@@ -97,7 +103,7 @@ pub struct As2Receiving {
     #[default(ByteSize(4 << 30))]
     #[schemars(extend("x-min" = "1KiB"))]
     pub max_size: ByteSize,
-    /// The URLs at or below which the partner may ask for asynchronous receipts, besides the host and port of `url`.
+    /// The URLs at or below which the partner may ask for asynchronous receipts, besides the host and port of `url`. With a password or a client certificate, only exactly these URLs and `url` are allowed.
     #[schemars(length(max = 8), inner(length(max = 2048), regex(pattern = "^https?://")), extend("x-flag" = "allowed-receipt-url"))]
     pub receipt_urls: Vec<String>,
 }
@@ -118,7 +124,7 @@ pub struct As2Sending {
     pub digest: As2Digest,
     /// Write the digest's name as `sha-256` instead of `sha256`.
     pub hyphenate_digest: bool,
-    /// The cipher, in CBC mode.
+    /// The cipher. GCM is safer than CBC, but many partners cannot read it.
     pub cipher: As2Cipher,
     /// The media type of the files, such as `application/edi-x12`.
     #[default("application/octet-stream".to_owned())]
@@ -126,6 +132,9 @@ pub struct As2Sending {
     pub content_type: String,
     /// The receipt to ask for.
     pub receipt: As2Receipt,
+    /// Require the digest in a receipt to be that of the message. Without this, a receipt does not prove what has arrived.
+    #[default(true)]
+    pub verify_digest: bool,
     /// Our own AS2 URL. If it is set, the partner sends the receipt there later, instead of in its response.
     #[schemars(length(max = 2048), extend("format" = "http-url"))]
     pub receipt_url: Option<String>,
@@ -133,7 +142,7 @@ pub struct As2Sending {
     #[default(TimeSpan::mins(10))]
     #[schemars(extend("x-min" = "1s", "x-max" = "1d"))]
     pub receipt_timeout: TimeSpan,
-    /// How often a message without a valid receipt is sent again, with the same ID, before its file is in doubt.
+    /// How often a message without any receipt is sent again, with the same ID, before its file is in doubt.
     #[default(2)]
     #[schemars(range(max = 20))]
     pub max_resends: u32,
@@ -173,16 +182,25 @@ pub enum As2Cipher {
     /// Triple DES, which needs `allow_weak_algorithms`.
     #[serde(rename = "3des")]
     TripleDes,
-    /// AES-128.
+    /// AES-128 in CBC mode.
     #[serde(rename = "aes-128")]
     Aes128,
-    /// AES-192.
+    /// AES-192 in CBC mode.
     #[serde(rename = "aes-192")]
     Aes192,
-    /// AES-256.
+    /// AES-256 in CBC mode.
     #[default]
     #[serde(rename = "aes-256")]
     Aes256,
+    /// AES-128 in GCM (RFC 5084).
+    #[serde(rename = "aes-128-gcm")]
+    Aes128Gcm,
+    /// AES-192 in GCM (RFC 5084).
+    #[serde(rename = "aes-192-gcm")]
+    Aes192Gcm,
+    /// AES-256 in GCM (RFC 5084).
+    #[serde(rename = "aes-256-gcm")]
+    Aes256Gcm,
 }
 
 /// The kind of receipt (message disposition notification, MDN).
@@ -206,18 +224,82 @@ impl As2Partner {
 
     /// Returns the certificates that verify the partner's signatures.
     pub fn verifying_certificates(&self) -> Vec<x509::Certificate> {
+        without_authorities(&self.known_certificates())
+    }
+
+    /// Returns all of `partner_certificates`, including those of CAs.
+    pub fn known_certificates(&self) -> Vec<x509::Certificate> {
         parse_pem("", self.partner_certificates.as_deref()).unwrap_or_default()
     }
 
-    /// Returns the certificates to which messages can be encrypted.
+    /// Returns the certificates to which messages can be encrypted, the older one first.
     pub fn encrypting_certificates(&self) -> Vec<x509::Certificate> {
         let text = self
             .partner_encryption_certificates
             .as_ref()
             .or(self.partner_certificates.as_ref());
-        let mut certificates = parse_pem("", text.map(String::as_str)).unwrap_or_default();
+        let mut certificates = without_authorities(&parse_pem("", text.map(String::as_str)).unwrap_or_default());
         certificates.retain(|certificate| matches!(key_kind(certificate), KeyKind::Rsa(_)));
+        certificates.sort_by_key(valid_from);
         certificates
+    }
+
+    /// Returns the certificate to which a message is encrypted at `now`, if one is valid.
+    pub fn recipient(&self, now: UnixMillis) -> Option<x509::Certificate> {
+        let mut valid = self.encrypting_certificates().into_iter().filter(|certificate| {
+            certificate
+                .metadata()
+                .is_some_and(|metadata| (metadata.not_before..=metadata.not_after).contains(&now))
+        });
+        if self.switch_certificate_at.is_some_and(|time| time <= now) {
+            valid.next_back()
+        } else {
+            valid.next()
+        }
+    }
+
+    /// Returns whether its settings would endanger other partners that use the same key of ours.
+    ///
+    /// Without a signature, it could have their recorded messages decrypted into its folder. With SHA-1, it could have us
+    /// sign one half of a collision.
+    fn needs_own_key(&self) -> bool {
+        self.allow_weak_algorithms || self.receive.account.is_some() && !self.receive.require_signature
+    }
+
+    fn validate_certificates(&self, field: &str, text: Option<&str>) -> Result<(), FieldError> {
+        let all = parse_pem(field, text)?;
+        let too_many = || {
+            FieldError::new(
+                field,
+                "must have one or two certificates of the partner, and at most their CAs",
+            )
+        };
+        if all.len() > MAX_CERTIFICATES {
+            return Err(too_many());
+        }
+        let own = without_authorities(&all);
+        if own.len() > 2 || own.is_empty() != all.is_empty() {
+            return Err(too_many());
+        }
+        if let [first, second] = &own[..]
+            && (may_be_root_of(first, second, &all) || may_be_root_of(second, first, &all))
+        {
+            let reason =
+                "has a certificate that may be a CA of the other one; remove it, or add all CAs of the other one";
+            return Err(FieldError::new(field, reason));
+        }
+        for certificate in &own {
+            let reason = match key_kind(certificate) {
+                KeyKind::Rsa(2048..=8192) | KeyKind::P256 | KeyKind::P384 => continue,
+                KeyKind::Rsa(1024..2048) if self.allow_weak_algorithms => continue,
+                KeyKind::Rsa(1024..2048) => {
+                    "has an RSA key of less than 2048 bits, which needs `allow_weak_algorithms`"
+                }
+                _ => "must have an RSA key of 2048 to 8192 bits, or an ECDSA key on P-256 or P-384",
+            };
+            return Err(FieldError::new(field, reason));
+        }
+        Ok(())
     }
 
     /// Returns our certificate with which messages and receipts are signed.
@@ -226,10 +308,8 @@ impl As2Partner {
     }
 
     fn validate_needs(&self) -> Result<(), FieldError> {
-        let (send, receive) = (
-            self.url.as_ref().map(|_| &self.send),
-            Some(&self.receive).filter(|receive| receive.account.is_some()),
-        );
+        let send = self.url.is_some().then_some(&self.send);
+        let receive = self.receive.account.is_some().then_some(&self.receive);
         let sends = |test: fn(&As2Sending) -> bool| send.is_some_and(test);
         let verifies = sends(|send| send.receipt == As2Receipt::Signed)
             || receive.is_some_and(|receive| receive.require_signature);
@@ -255,6 +335,14 @@ impl As2Partner {
                 "partner_certificates",
                 "needs a certificate with an RSA key, to encrypt to",
             )
+        } else if let [_, newer] = &self.encrypting_certificates()[..]
+            && self.switch_certificate_at.is_some()
+            && self.switch_certificate_at < valid_from(newer)
+        {
+            (
+                "switch_certificate_at",
+                "is before the newer certificate is valid; give the date of this rollover, or none",
+            )
         } else if is_weak && !self.allow_weak_algorithms {
             ("allow_weak_algorithms", "must be true to send with SHA-1 or 3DES")
         } else if self.send.receipt_url.is_some() && self.send.receipt == As2Receipt::None {
@@ -271,6 +359,35 @@ impl As2Partner {
         };
         Err(FieldError::new(field, reason))
     }
+}
+
+fn valid_from(certificate: &x509::Certificate) -> Option<UnixMillis> {
+    certificate.metadata().map(|metadata| metadata.not_before)
+}
+
+/// Returns the distinct certificates that have issued none of the others.
+fn without_authorities(all: &[x509::Certificate]) -> Vec<x509::Certificate> {
+    let mut own = Vec::new();
+    for certificate in all {
+        if !own.contains(certificate) && !all.iter().any(|other| is_issuer(certificate, other)) {
+            own.push(certificate.clone());
+        }
+    }
+    own
+}
+
+/// Returns whether `candidate` could be the root of `leaf`, with an intermediate CA missing from `all`. Its basic
+/// constraints alone do not tell, because OpenSSL marks every self-signed certificate as a CA.
+fn may_be_root_of(candidate: &x509::Certificate, leaf: &x509::Certificate, all: &[x509::Certificate]) -> bool {
+    let lacks_issuer = |certificate: &x509::Certificate| {
+        let is_root = certificate
+            .metadata()
+            .is_some_and(x509::CertificateMetadata::is_self_issued);
+        certificate != candidate && !is_root && !all.iter().any(|issuer| is_issuer(issuer, certificate))
+    };
+    let both = candidate.metadata().zip(leaf.metadata());
+    both.is_some_and(|(candidate, leaf)| candidate.is_ca && candidate.subject != leaf.subject)
+        && all.iter().any(lacks_issuer)
 }
 
 fn key_kind(certificate: &x509::Certificate) -> KeyKind {
@@ -296,7 +413,7 @@ impl Resource for As2Partner {
         ],
         example: "\
 Example:
-  argosy as2-partner create acme --local-name EXAMPLE --partner-name ACME --certificate as2 \\
+  argosy as2-partner create acme --local-name EXAMPLE --partner-name ACME --certificate as2-acme \\
     --partner-certificate-file acme.pem --url https://as2.acme.example/as2 --account acme",
         ..KindMetadata::new(
             "as2-partner",
@@ -322,26 +439,17 @@ Example:
             ("partner_certificates", &self.partner_certificates),
             ("partner_encryption_certificates", &self.partner_encryption_certificates),
         ] {
-            let certificates = parse_pem(field, text.as_deref())?;
-            let is_usable = |certificate| {
-                matches!(
-                    key_kind(certificate),
-                    KeyKind::Rsa(2048..=8192) | KeyKind::P256 | KeyKind::P384
-                )
-            };
-            if certificates.len() > 2 || !certificates.iter().all(is_usable) {
-                let reason = "must be one or two certificates without their CAs, each with an RSA key of at least 2048 bits or an ECDSA key";
-                return Err(FieldError::new(field, reason));
-            }
+            self.validate_certificates(field, text.as_deref())?;
         }
         self.tls.validate().map_err(|error| error.within("tls"))?;
         self.validate_needs()
     }
 }
 
-/// Checks that a message identifies one partner, and that our certificates are fit for AS2.
+/// Checks that a message identifies one partner, that our certificates are fit for AS2, and that no partner weakens another.
 pub(crate) fn check_as2_partners(view: &View) -> Result<(), Violation> {
     let mut names = std::collections::BTreeSet::new();
+    let mut first_users = std::collections::BTreeMap::new();
     for partner in view.as2_partners.values() {
         let spec = &partner.spec;
         if !names.insert((&spec.local_name, &spec.partner_name)) {
@@ -361,6 +469,11 @@ pub(crate) fn check_as2_partners(view: &View) -> Result<(), Violation> {
                     certificate: certificate.name.clone(),
                     partner: partner.name.clone(),
                 });
+            }
+            let key = leaf.and_then(x509::Certificate::metadata).map(|leaf| &leaf.spki);
+            let first = *first_users.entry(key).or_insert(partner);
+            if first.name != partner.name && (first.spec.needs_own_key() || spec.needs_own_key()) {
+                return Err(Violation::As2SharedKey);
             }
         }
     }

@@ -1,9 +1,11 @@
 //! What the cluster remembers about AS2 messages, so that any node recognizes a repeated one and accepts a receipt.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_state_machine::{Change, CodecError};
+use argosy_util::address::client_network;
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
@@ -14,10 +16,17 @@ use crate::clock::UnixMillis;
 use crate::ids::Name;
 use crate::path::VirtualPath;
 
-/// How long a message is remembered after its last change.
-const RETENTION: Duration = Duration::from_secs(7 * 24 * 3600);
-/// Maximum number of rows for one partner, of which a message has one or two. The oldest are forgotten first.
-const MAX_PER_PARTNER: usize = 100_000;
+/// An older signature is refused.
+pub const MAX_SIGNATURE_AGE: Duration = Duration::from_secs(7 * 24 * 3600);
+/// How far a partner's clock may be ahead. This covers a wrong time zone.
+pub const MAX_CLOCK_LEAD: Duration = Duration::from_secs(24 * 3600);
+/// How long a message is remembered after its last change, which is as long as its signature can be accepted.
+const RETENTION: Duration = MAX_SIGNATURE_AGE.saturating_add(MAX_CLOCK_LEAD);
+/// Maximum number of rows for one partner, of which a message has up to three. The oldest are forgotten first, and
+/// bindings before their message, because their keys sort first.
+const MAX_PER_PARTNER: usize = 150_000;
+/// Maximum number of a partner's addresses that are remembered.
+const MAX_ADDRESSES: usize = 16;
 
 /// The name of a partner, and what identifies one of its messages.
 pub type MessageKey = (Name, String);
@@ -46,35 +55,94 @@ pub enum As2State {
     Inbound(Inbound),
     /// We send it.
     Outbound(Outbound),
-    /// The row stands for a signature, which was first seen in the message with this key.
-    Signature(String),
+    /// The row stands for a signature or a wrapped key.
+    Binding(Binding),
 }
 
-/// A message whose file is stored, or about to be published.
+/// The only message in which a signature or a wrapped key is accepted.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Binding {
+    /// The second part of its key.
+    pub message: String,
+    /// For a wrapped key, the hash of what it decrypts.
+    pub ciphertext: Option<String>,
+    /// For a signature, the time that it states.
+    pub signed_at: Option<UnixMillis>,
+}
+
+/// What outlasts the messages that a partner has sent.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Sender {
+    /// The latest time of a signature that has been forgotten.
+    forgotten_until: Option<UnixMillis>,
+    /// The addresses, or IPv6 networks, from which new messages were stored. The newest is last.
+    addresses: Vec<IpAddr>,
+}
+
+impl Row for Sender {
+    type Key = Name;
+    const PREFIX: &str = "as2-sender/";
+}
+
+/// A message whose files are stored, or about to be published.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inbound {
     /// The time that its receipts state.
     pub received_at: UnixMillis,
-    /// The SHA-256 of the file in hexadecimal.
-    pub sha256: String,
-    /// The tracking ID of the file.
-    pub tracking_id: String,
-    /// The file as the account sees it.
-    pub path: VirtualPath,
-    /// The hidden upload with the complete file, until it is known to be published. Publishing consumes it.
-    pub upload: Option<HiddenUpload>,
+    /// The address of its first request.
+    pub peer: IpAddr,
+    /// The account as which its files are uploaded.
+    pub account: Name,
+    /// A hash of the names and contents of its files.
+    pub fingerprint: String,
+    /// Its files in order. Only the first is kept once they are stored.
+    pub files: Vec<InboundFile>,
+    /// Whether all files have been published, and the receipt has been recorded.
+    pub is_stored: bool,
+    /// The number of repetitions that have been recorded.
+    pub repetitions: u32,
+    /// A hash of the URL that its first request has named for the receipt.
+    pub receipt_url_hash: Option<String>,
     /// The asynchronous receipt that is still to be sent.
     pub owed: Option<Box<OwedReceipt>>,
 }
 
-/// A resumable upload.
+impl Inbound {
+    /// Sets [`is_stored`](Self::is_stored), and drops what is no longer needed.
+    pub fn mark_stored(&mut self) {
+        self.is_stored = true;
+        self.files.truncate(1);
+        for file in &mut self.files {
+            file.upload = None;
+        }
+    }
+}
+
+/// One file of a message.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HiddenUpload {
-    /// Its ID.
-    #[serde(with = "hex")]
-    pub id: [u8; 16],
-    /// The revisions of the partner and of its account. With other ones, a missing upload proves nothing.
-    pub revisions: [u64; 2],
+pub struct InboundFile {
+    /// Its tracking ID.
+    pub tracking_id: String,
+    /// Its path as the account sees it.
+    pub path: VirtualPath,
+    /// The hidden upload with its content, until that is known to be published.
+    pub upload: Option<UploadId>,
+}
+
+/// The ID of a resumable upload.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UploadId(#[serde(with = "hex")] [u8; 16]);
+
+impl From<u128> for UploadId {
+    fn from(id: u128) -> Self {
+        Self(id.to_be_bytes())
+    }
+}
+
+impl From<UploadId> for u128 {
+    fn from(id: UploadId) -> Self {
+        Self::from_be_bytes(id.0)
+    }
 }
 
 /// A positive receipt that is sent in a request of its own.
@@ -84,8 +152,9 @@ pub struct OwedReceipt {
     pub url: String,
     /// When the partner has asked for it.
     pub since: UnixMillis,
-    /// The message's ID.
-    pub message_id: String,
+    /// The message's ID, which need not be text.
+    #[serde(with = "hex")]
+    pub message_id: Vec<u8>,
     /// The value of `Received-Content-MIC`.
     pub mic: String,
     /// The name of the digest of its signature, if it is to be signed.
@@ -95,7 +164,7 @@ pub struct OwedReceipt {
 /// A message that is being sent, or has been.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outbound {
-    /// Part of the message's ID. It grows after a negative receipt, because the partner may remember the refused ID.
+    /// Part of the message's ID. It grows after an authentic negative receipt, because the partner may remember the refused ID.
     pub generation: u32,
     /// The number of requests that the partner may have processed.
     pub sends: u32,
@@ -103,10 +172,10 @@ pub struct Outbound {
     pub is_repeated: bool,
     /// The digests that a receipt may state, in base64.
     pub mics: Vec<String>,
-    /// Whether a receipt must state one of them.
-    pub needs_mic: bool,
-    /// Whether a receipt must be signed.
-    pub needs_signature: bool,
+    /// Whether the latest request was signed.
+    pub is_signed: bool,
+    /// Whether it has asked for a signed receipt.
+    pub asked_for_signature: bool,
     /// The size of the file in bytes.
     pub size: u64,
     /// The SHA-256 of the file in hexadecimal.
@@ -117,6 +186,10 @@ pub struct Outbound {
     pub waits_until: Option<UnixMillis>,
     /// Why the last request has yielded no valid receipt.
     pub problem: Option<String>,
+    /// Whether an invalid receipt has arrived, so that only an operator may have the message sent again.
+    pub is_held: bool,
+    /// That receipt as a MIME entity in base64, unless it is large. Other settings may accept it.
+    pub invalid_receipt: Option<String>,
     /// What the partner has answered.
     pub verdict: Option<As2Verdict>,
 }
@@ -127,8 +200,13 @@ pub struct Outbound {
 pub enum As2Verdict {
     /// The partner has it.
     Delivered,
-    /// The partner has refused it, for this reason.
-    Refused(String),
+    /// The partner has refused it.
+    Refused {
+        /// The partner's explanation.
+        reason: String,
+        /// Whether the receipt is as well protected as the partner's receipts should be.
+        is_authentic: bool,
+    },
 }
 
 /// Replaces or removes the state of a message, unless it has changed.
@@ -149,6 +227,7 @@ pub struct As2Messages {
     all: Table<As2Message, Arc<As2Message>>,
     by_age: OrdMap<Name, OrdSet<(UnixMillis, String)>>,
     owed: OrdSet<MessageKey>,
+    senders: Table<Sender>,
 }
 
 impl As2Messages {
@@ -162,15 +241,31 @@ impl As2Messages {
         &self.owed
     }
 
+    /// Returns whether a new message of `partner` has been stored from `address`.
+    pub fn has_sent_from(&self, partner: &Name, address: IpAddr) -> bool {
+        let network = client_network(address).addr();
+        self.senders
+            .get(partner)
+            .is_some_and(|sender| sender.addresses.contains(&network))
+    }
+
+    /// Returns whether a signature of this time may have been accepted from `partner`, and is no longer remembered.
+    pub fn may_have_forgotten(&self, partner: &Name, signed_at: UnixMillis) -> bool {
+        self.senders
+            .get(partner)
+            .is_some_and(|sender| sender.forgotten_until >= Some(signed_at))
+    }
+
     /// Applies `operation`, and forgets some old messages of the same partner.
-    pub(crate) fn apply(
+    pub fn apply(
         &mut self,
         operation: &As2Op,
         revision: u64,
         at: UnixMillis,
         changes: &mut Vec<Change>,
     ) -> Result<(), Violation> {
-        let (key, partner) = (&operation.key, &operation.key.0);
+        let key = &operation.key;
+        let partner = &key.0;
         if self.get(key).map(|message| message.version) != operation.expected {
             return Err(Violation::As2MessageChanged);
         }
@@ -182,23 +277,60 @@ impl As2Messages {
                 state,
             }),
         ));
+        let known = self.senders.get(partner).cloned().unwrap_or_default();
+        let mut sender = known.clone();
+        if let Some(As2State::Inbound(inbound)) = &operation.state
+            && inbound.is_stored
+            && !self.has_sent_from(partner, inbound.peer)
+        {
+            sender.addresses.push(client_network(inbound.peer).addr());
+            sender
+                .addresses
+                .drain(..sender.addresses.len().saturating_sub(MAX_ADDRESSES));
+        }
         let own = self.by_age.get(partner).cloned().unwrap_or_default();
         for (index, (time, id)) in own.iter().enumerate().take(PURGE_BATCH_SIZE) {
             if own.len() - index > MAX_PER_PARTNER || *time + RETENTION < at {
-                changes.push(self.set(&(partner.clone(), id.clone()), None));
+                changes.push(self.forget(&(partner.clone(), id.clone()), &mut sender));
             }
+        }
+        if sender != known {
+            changes.push(self.senders.put(partner.clone(), sender));
         }
         Ok(())
     }
 
-    /// Forgets the messages of a partner that has been deleted.
-    pub(crate) fn remove_partner(&mut self, partner: &Name, changes: &mut Vec<Change>) {
-        let own = self.by_age.remove(partner).unwrap_or_default();
-        changes.extend(own.into_iter().map(|(_, id)| self.set(&(partner.clone(), id), None)));
+    fn forget(&mut self, key: &MessageKey, sender: &mut Sender) -> Change {
+        if let Some(As2State::Binding(binding)) = self.get(key).map(|message| &message.state) {
+            sender.forgotten_until = sender.forgotten_until.max(binding.signed_at);
+        }
+        self.set(key, None)
+    }
+
+    /// Forgets the messages of a partner that has been deleted. A new partner of that name still refuses their replay.
+    pub fn remove_partner(&mut self, partner: &Name, at: UnixMillis, changes: &mut Vec<Change>) {
+        let mut sender = self.senders.get(partner).cloned().unwrap_or_default();
+        sender.addresses.clear();
+        for (_, id) in self.by_age.remove(partner).unwrap_or_default() {
+            changes.push(self.forget(&(partner.clone(), id), &mut sender));
+        }
+        let is_needed =
+            |sender: &Sender| !sender.addresses.is_empty() || sender.forgotten_until >= Some(at - RETENTION);
+        for (name, other) in self.senders.clone().iter() {
+            if !is_needed(if name == partner { &sender } else { other }) {
+                changes.push(self.senders.delete(name));
+            }
+        }
+        if is_needed(&sender) {
+            changes.push(self.senders.put(partner.clone(), sender));
+        }
     }
 
     /// Loads a stored row. Returns `false` if it belongs to another table.
     pub(crate) fn restore(&mut self, key: &[u8], row: &[u8]) -> Result<bool, CodecError> {
+        if self.senders.restore(key, row)? {
+            return Ok(true);
+        }
         Ok(As2Message::decode(key, row)?
             .map(|(key, message)| self.set(&key, Some(message)))
             .is_some())

@@ -18,6 +18,7 @@ use crate::StorageError;
 use crate::limits::UPLOAD_IDLE_MILLIS;
 use crate::object::client::{Client, ObjectError};
 use crate::object::request::{Claiming, Condition, RawRequest};
+use crate::types::Mark;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Record {
@@ -70,6 +71,9 @@ pub(super) struct Resumable {
     pub(super) overwrite: bool,
     pub(super) metadata: String,
     pub(super) ttl: Duration,
+    /// It is set after the publication. Until then, a successor recognizes the object by its metadata.
+    #[serde(default, skip_serializing_if = "Mark::is_unwanted")]
+    pub(super) mark: Mark,
 }
 
 impl Stored {
@@ -82,6 +86,12 @@ impl Record {
     /// Returns whether the writer has released the upload or shows no sign of life.
     pub(super) fn is_interrupted(&self, now: UnixMillis) -> bool {
         self.is_released || now.0.saturating_sub(self.updated.0) > UPLOAD_IDLE_MILLIS
+    }
+
+    pub(super) fn leaves_mark(&self) -> bool {
+        self.resumable
+            .as_ref()
+            .is_some_and(|resumable| !resumable.mark.is_unwanted())
     }
 
     /// Returns when the upload expires. One that has no time to live does so after `age`.
@@ -148,6 +158,20 @@ impl RecordFile {
             response => response?,
         };
         Ok(client.version_of(&response))
+    }
+
+    /// Replaces the record of a published upload with its mark, which [`remove`](Self::remove) then leaves in place.
+    pub(super) async fn leave_mark(&mut self, client: &Client) -> Result<(), StorageError> {
+        let mut marked = self.clone();
+        marked.record.is_released = true;
+        marked.record.multipart = None;
+        marked.record.stored = Stored::default();
+        if let Some(resumable) = &mut marked.record.resumable {
+            resumable.mark = Mark::Set;
+        }
+        marked.save(client, Claiming::Never).await?;
+        self.version = Condition::Absent;
+        Ok(())
     }
 
     /// Removes the record, and then the upload's data. The cleanup finds what a failure leaves.

@@ -11,6 +11,7 @@ use super::record::{Record, RecordFile, Resumable};
 use super::writer::Mode;
 use crate::limits::{MAX_RESUMABLE_TTL, MAX_RESUMABLE_UPLOADS};
 use crate::object::request::Claiming;
+use crate::types::Mark;
 use crate::{Caller, Location, LockedUpload, NewUpload, OpenOptions, Request, StorageError, UploadState};
 
 impl Uploads {
@@ -37,6 +38,7 @@ impl Uploads {
             length: new.length,
             overwrite: new.overwrite,
             metadata: new.metadata.clone(),
+            mark: Mark::of(new),
             ttl: new.ttl.min(MAX_RESUMABLE_TTL),
         });
         file.save(&self.client, Claiming::Never).await.map(drop)
@@ -98,6 +100,10 @@ impl Uploads {
         Ok(Some(resumable.path))
     }
 
+    pub async fn remove_mark(&self, request: &Request, id: u128) -> Result<(), StorageError> {
+        Ok(self.client.delete(&self.resumable_key(&request.caller, id)).await?)
+    }
+
     /// Reads the record of an upload. Returns `None` if it is locked.
     async fn load_unlocked(
         &self,
@@ -110,6 +116,9 @@ impl Uploads {
         let file = file.ok_or(StorageError::NotFound)?;
         let resumable = file.record.resumable.clone().ok_or(StorageError::NotFound)?;
         request.caller.authorize_resumable(&resumable.path)?;
+        if resumable.mark == Mark::Set {
+            return Err(StorageError::Exists);
+        }
         Ok(file.record.is_interrupted(now).then_some((file, resumable)))
     }
 

@@ -266,6 +266,9 @@ impl PartStream {
     pub(super) async fn remove(&mut self, is_published: bool) -> Result<(), StorageError> {
         self.abandon();
         self.finish_save().await?;
+        if is_published && self.record().leaves_mark() {
+            self.file.leave_mark(&self.client).await?;
+        }
         if !is_published && self.file.is_saved() {
             self.file.record.is_kept = false;
             self.save().await?;

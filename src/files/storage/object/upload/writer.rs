@@ -388,8 +388,12 @@ impl Writer {
         if is_old && !client.first_keys(target, 1).await?.is_empty() {
             return Err(StorageError::IsFolder);
         }
-        // Only the writers of a closed record are certain to have the same content.
-        let mark = if data.is_some() { &record.writer } else { &record.id };
+        // Only the writers of a closed record, or of one that leaves a mark, are certain to have the same content.
+        let mark = if data.is_some() && !record.leaves_mark() {
+            &record.writer
+        } else {
+            &record.id
+        };
         let is_own = |current: &Option<Current>| current.as_ref().is_some_and(|current| current.mark == *mark);
         // A name that was free a moment ago probably still is, and the condition of the request verifies that.
         let is_probably_free = !is_old && record.replaces.is_none() && precondition.is_none();

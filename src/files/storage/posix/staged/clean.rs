@@ -48,7 +48,7 @@ pub(crate) fn clean_leftovers(posix: &Posix, storage: &Object<Storage>) -> Resul
                     ..name.clone()
                 };
                 stats.retained += u64::from(rename_in(folder, &name, &retained).is_ok());
-            } else {
+            } else if published || !resume_record::may_be_marked(folder, name.target) {
                 stats.removed += u64::from(remove(folder, &name));
             }
         }

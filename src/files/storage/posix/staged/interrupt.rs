@@ -4,7 +4,7 @@
 
 use rustix::fs::AtFlags;
 
-use super::{Stage, StagedName, StagedUpload, State, fstat, map_errno, partial, stat_at};
+use super::{Stage, StagedName, StagedUpload, State, fstat, map_errno, partial, resume_record, stat_at};
 use crate::StorageError;
 use crate::posix::resolve::OpContext;
 use crate::posix::sys::{self, FaultPoint};
@@ -39,6 +39,7 @@ impl StagedUpload {
         }
         let keep = keep && contiguous_len > 0 || self.resumable.is_some();
         let remove = || {
+            resume_record::forget(&self.folder, state.name.target)?;
             rustix::fs::unlinkat(&self.folder, state.name.to_bytes(), AtFlags::empty())
                 .map_err(|errno| map_errno("removing the upload", errno))
         };

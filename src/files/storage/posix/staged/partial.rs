@@ -232,6 +232,9 @@ pub(crate) fn trim(context: &OpContext, mounted: &MountedPath, max_bytes: u64) -
             )
         });
     for name in excess_uploads(files.collect(), max_bytes) {
+        if super::resume_record::may_be_marked(&folder, name.target) {
+            continue;
+        }
         // An upload that has been resumed in the meantime has another name.
         let _ = rustix::fs::unlinkat(&folder, name.to_bytes(), AtFlags::empty());
     }

@@ -15,6 +15,7 @@ use super::{
 use crate::posix::PosixSettings;
 use crate::posix::resolve::OpContext;
 use crate::posix::sys::{FaultPoint, Metadata, rename_no_replace, stat_uncached, xattr};
+use crate::types::Mark;
 use crate::{Attributes, FileType, Observation, Published, StorageError};
 
 impl StagedUpload {
@@ -108,11 +109,18 @@ impl StagedUpload {
         context.posix.faults.check(FaultPoint::Replace)?;
         let staged_name = state.name.to_bytes();
         let written = self.attributes()?;
+        if self.leaves_mark() {
+            self.check_not_taken_over(state)?;
+            self.set_mark(Mark::Set)?;
+        }
         let renamed = if replaces {
             rustix::fs::renameat(&self.folder, &staged_name, &folder, name)
         } else {
             rename_no_replace((&self.folder, &staged_name), (&folder, name), &context.posix.faults)
         };
+        if renamed.is_err() && self.set_mark(Mark::Wanted).is_err() {
+            super::resume_record::forget(&self.folder, state.name.target)?;
+        }
         match renamed {
             Ok(()) => {}
             Err(Errno::NOENT) if stat_at(&self.folder, &staged_name).is_err() => return Err(StorageError::TakenOver),
@@ -132,6 +140,19 @@ impl StagedUpload {
         partial::remove_retained(&self.folder, target);
         context.sync_folder(&state.location.mounted.storage, &folder)?;
         Ok(published)
+    }
+
+    /// Returns whether the record of the upload outlasts its publication.
+    pub(crate) fn leaves_mark(&self) -> bool {
+        self.resumable()
+            .is_some_and(|resumable| !resumable.record.lock().record.mark.is_unwanted())
+    }
+
+    fn set_mark(&self, mark: Mark) -> Result<(), StorageError> {
+        match self.resumable() {
+            Some(resumable) => resumable.record.lock().set_mark(&self.folder, resumable.id, mark),
+            None => Ok(()),
+        }
     }
 
     /// Returns the attributes to report for the published file. `written` holds those from before the rename, which

@@ -2,6 +2,9 @@
 //!
 //! The record is a small file next to the staged data, so every node can find it. Locking it ensures that only one
 //! request continues the upload at a time.
+//!
+//! A mark is set in the record just before the data is renamed to its target, and the upload counts as published once the data is
+//! gone. Whatever else removes the data must therefore [`forget`] the record first, or leave marked data alone.
 
 use std::collections::HashSet;
 use std::os::fd::OwnedFd;
@@ -19,6 +22,7 @@ use super::{Target, fstat, map_errno, random_bits, stat_at};
 use crate::StorageError;
 use crate::limits::{MAX_ATTEMPTS, MAX_RECORD_BYTES, MAX_RESUMABLE_TTL, MAX_STAGED_FILES, UNFINISHED_RECORD_TTL};
 use crate::posix::sys;
+use crate::types::Mark;
 
 const RECORD_PREFIX: &str = "upload-";
 /// Name prefix of a record that is still being written and has not been renamed to its final name.
@@ -39,6 +43,7 @@ pub(crate) struct ResumeRecord {
     pub(crate) ttl_seconds: u64,
     /// Offset from which the data has not been verified against its checksum and does not count as received.
     pub(crate) unchecked_from: Option<u64>,
+    pub(crate) mark: Mark,
 }
 
 impl ResumeRecord {
@@ -49,6 +54,7 @@ impl ResumeRecord {
             overwrite: false,
             metadata: String::new(),
             ttl_seconds: ttl.as_secs(),
+            mark: Mark::Unwanted,
             unchecked_from: None,
         }
     }
@@ -78,6 +84,8 @@ struct RecordV1 {
     note: String,
     keep_seconds: u64,
     unchecked_from: Option<u64>,
+    #[serde(default, skip_serializing_if = "Mark::is_unwanted")]
+    mark: Mark,
 }
 
 /// The part that all record versions have in common.
@@ -96,6 +104,7 @@ impl ResumeRecord {
             note: self.metadata.clone(),
             keep_seconds: self.ttl_seconds,
             unchecked_from: self.unchecked_from,
+            mark: self.mark,
         };
         serde_json::to_vec(&stored).map_err(|error| StorageError::Io(error.to_string()))
     }
@@ -118,6 +127,7 @@ impl ResumeRecord {
             metadata: stored.note,
             ttl_seconds: stored.keep_seconds,
             unchecked_from: stored.unchecked_from,
+            mark: stored.mark,
         })
     }
 }
@@ -126,6 +136,18 @@ impl ResumeRecord {
 pub(crate) struct LockedRecord {
     pub(crate) file: OwnedFd,
     pub(crate) record: ResumeRecord,
+}
+
+impl LockedRecord {
+    /// Changes the mark durably, unless the upload wants none.
+    pub(crate) fn set_mark(&mut self, folder: &OwnedFd, id: u128, mark: Mark) -> Result<(), StorageError> {
+        if self.record.mark.is_unwanted() {
+            return Ok(());
+        }
+        self.record.mark = mark;
+        self.file = write(folder, id, &self.record)?;
+        Ok(())
+    }
 }
 
 /// Outcome of trying to lock a record.
@@ -257,6 +279,20 @@ pub(crate) fn remove_record(folder: &OwnedFd, id: u128) {
     let _ = rustix::fs::unlinkat(folder, file_name(id), AtFlags::empty());
 }
 
+/// Durably removes the record of the staged data for `target`, if there is one.
+pub(crate) fn forget(folder: &OwnedFd, target: Target) -> Result<(), StorageError> {
+    if !target.is_resumable() {
+        return Ok(());
+    }
+    let Some(id) = ids_in(folder)?.into_iter().find(|id| Target::resumable(*id) == target) else {
+        return Ok(());
+    };
+    match rustix::fs::unlinkat(folder, file_name(id), AtFlags::empty()) {
+        Ok(()) | Err(Errno::NOENT) => sync(folder),
+        Err(errno) => Err(map_errno("removing the upload record", errno)),
+    }
+}
+
 /// Removes an upload's staged data and then its record.
 pub(crate) fn remove(folder: &OwnedFd, id: u128) -> Result<(), StorageError> {
     let target = Target::resumable(id);
@@ -268,6 +304,20 @@ pub(crate) fn remove(folder: &OwnedFd, id: u128) -> Result<(), StorageError> {
     }
     remove_record(folder, id);
     Ok(())
+}
+
+/// Returns whether the staged data for `target` belongs to a record whose mark is set, or to one that cannot be examined.
+pub(super) fn may_be_marked(folder: &OwnedFd, target: Target) -> bool {
+    if !target.is_resumable() {
+        return false;
+    }
+    let Ok(ids) = ids_in(folder) else { return true };
+    let mut own = ids.into_iter().filter(|id| Target::resumable(*id) == target);
+    own.any(|id| match lock(folder, id) {
+        Ok(LockOutcome::Acquired(locked)) => locked.record.mark == Mark::Set,
+        Ok(LockOutcome::Missing | LockOutcome::Unreadable(..)) => false,
+        Ok(LockOutcome::Busy) | Err(_) => true,
+    })
 }
 
 /// Removes an account's expired uploads on `storage`, and unfinished records left by a crash.
@@ -385,6 +435,7 @@ mod tests {
             overwrite: true,
             metadata: "a \"b\"".to_owned(),
             ttl_seconds: 3600,
+            mark: Mark::Unwanted,
             unchecked_from: None,
         };
         assert_eq!(ResumeRecord::from_bytes(V1_RECORD.as_bytes()), Ok(record.clone()));

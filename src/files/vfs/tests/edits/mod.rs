@@ -308,6 +308,44 @@ async fn check_created_ranges(site: &Site) {
     assert_eq!(user.download("/whole").await.unwrap(), b"new");
 }
 
+/// The mark outlasts the file, and an upload that was removed has none.
+async fn check_marks(site: &Site) {
+    let [user, other] = &site.users;
+    let new = crate::NewUpload {
+        path: path("/marked"),
+        length: Some(1),
+        overwrite: false,
+        leaves_mark: true,
+        metadata: String::new(),
+        ttl: crate::limits::MAX_RESUMABLE_TTL,
+    };
+    let lock = async |user: &User, id| loop {
+        if let Some(result) = user.vfs.lock_resumable(&user.session, id).await.transpose() {
+            return result;
+        }
+    };
+    let mut ids = [0; 2];
+    for id in &mut ids {
+        *id = user.vfs.create_resumable(&user.session, &new).await.unwrap();
+        let upload = lock(user, *id).await.unwrap();
+        write(upload.file(), 0, b"x").await.unwrap();
+        upload.scan().await.unwrap();
+    }
+    let [published, refused] = ids;
+    lock(user, published).await.unwrap().publish().await.unwrap();
+    assert_eq!(
+        lock(user, refused).await.unwrap().publish().await,
+        Err(VfsError::Exists)
+    );
+    assert_eq!(other.download("/marked").await.unwrap(), b"x");
+    other.remove("/marked").await.unwrap();
+    while !other.vfs.abort_resumable(&other.session, refused).await.unwrap() {}
+    assert_eq!(lock(other, refused).await.err(), Some(VfsError::NotFound));
+    assert_eq!(lock(other, published).await.err(), Some(VfsError::Exists));
+    other.vfs.remove_mark(&other.session, published).await.unwrap();
+    assert_eq!(lock(user, published).await.err(), Some(VfsError::NotFound));
+}
+
 async fn check_all(bucket: Option<Flavor>, layer: Layer, steps: usize) {
     let site = Site::new(bucket, layer);
     model::check(&site, steps).await;
@@ -317,6 +355,7 @@ async fn check_all(bucket: Option<Flavor>, layer: Layer, steps: usize) {
     }
     check_append_after_resize(&site).await;
     check_created_ranges(&site).await;
+    check_marks(&site).await;
     check_sizes_and_holes(&site).await;
     check_renames_and_removals(&site).await;
     if bucket.is_some() {

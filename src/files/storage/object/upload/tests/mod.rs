@@ -369,6 +369,7 @@ async fn check_resuming_by_id_and_cleanup(flavor: Flavor) {
         path: node.at("file").mounted.path,
         length: None,
         overwrite: false,
+        leaves_mark: false,
         metadata: "meta".to_owned(),
         ttl: hour,
     };

@@ -1,0 +1,151 @@
+//! Why a message or a receipt is not accepted.
+
+use std::io;
+
+use argosy_model::clock::UnixMillis;
+use argosy_vfs::VfsError;
+
+/// A failure to handle a message or a receipt.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// It is not acceptable, and would not be next time.
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    /// A later attempt may work.
+    #[error("{0}")]
+    Unavailable(String),
+    /// Another request has changed the state of the message.
+    #[error("the message is being handled by another request")]
+    Conflict,
+}
+
+impl Error {
+    /// Returns the error for a step of our own that has failed.
+    pub fn failed_to(action: &str) -> Self {
+        Self::Unavailable(format!("failed to {action}"))
+    }
+}
+
+impl From<io::Error> for Error {
+    fn from(error: io::Error) -> Self {
+        match error.downcast::<Refusal>() {
+            Ok(refusal) => Self::Refused(refusal),
+            Err(error) => Self::Unavailable(format!("failed to spool the message: {error}")),
+        }
+    }
+}
+
+/// What is wrong with a message or a receipt. No text quotes decrypted content.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    /// The cause depends on decrypted content, so the sender must not learn it.
+    #[error(transparent)]
+    Concealed(Box<Refusal>),
+
+    #[error("the {0} is malformed")]
+    Malformed(&'static str),
+    #[error("the {what} is not supported; use {supported}")]
+    Unsupported {
+        what: &'static str,
+        supported: &'static str,
+    },
+    #[error("{0} is not accepted unless `allow_weak_algorithms` is set")]
+    Weak(&'static str),
+    #[error("the message is larger than {}", argosy_util::text::format_size(*.0))]
+    TooLarge(u64),
+    #[error("the message has too many layers, or has them in the wrong order")]
+    Nested,
+    #[error("a message must have from 1 to {} files", crate::mime::MAX_PARTS)]
+    FileCount,
+    #[error("the compressed content is damaged")]
+    DamagedCompression,
+
+    #[error("the message must be encrypted")]
+    NotEncrypted,
+    #[error("the message was not encrypted to our certificate")]
+    WrongRecipient,
+    #[error("the encrypted content is damaged")]
+    DamagedCiphertext,
+    #[error("the message is an altered or redirected copy of an earlier one, or reuses its key")]
+    ReusedEnvelope,
+    #[error("the message has unexpected data outside its signed content; send the signature in base64, or use AES-GCM")]
+    UncheckedData,
+    #[error(
+        "the binary signature includes a certificate that cannot be checked; add the partner's CA certificates to \
+         `partner_certificates`"
+    )]
+    UncheckedCertificate,
+
+    #[error("the message must be signed")]
+    NotSigned,
+    #[error("the signature was not made with the partner's certificate; check `partner_certificates`")]
+    WrongSigner,
+    #[error("the certificate of the signature has expired or is not valid yet; update `partner_certificates`")]
+    SignerNotValid,
+    #[error("the content is not what was signed")]
+    ContentChanged,
+    #[error("the content is binary, but was signed with other line endings")]
+    LineEndingsChanged,
+    #[error("the signature has no signed attributes; the sender must include the signing time")]
+    NoSignedAttributes,
+    #[error("the message was signed at {}, too long ago to rule out a replay; sign it again", .0.to_rfc3339())]
+    TooOld(UnixMillis),
+    #[error("the message was signed at {}, which is in the future; check the sender's clock", .0.to_rfc3339())]
+    InFuture(UnixMillis),
+
+    #[error("the message has no valid Message-ID")]
+    NoMessageId,
+    #[error("an earlier message had the same Message-ID and other content; use a new ID")]
+    ReusedId,
+    #[error("an earlier message with another Message-ID had the same file and time of signing; sign it again")]
+    Replayed,
+    #[error("receipts may not be sent to {0}; add that URL to `receive.receipt_urls`")]
+    ReceiptUrl(String),
+    #[error(transparent)]
+    Storage(VfsError),
+
+    #[error("the receipt is for an unknown message")]
+    UnknownMessage,
+    #[error("the receipt cannot be read; only `send.receipt: none` would do without it")]
+    UnreadableReceipt,
+    #[error("the receipt is not signed; `send.receipt: unsigned` would accept it")]
+    UnsignedReceipt,
+    #[error("the receipt's signature is invalid ({0}); `send.receipt: unsigned` would accept it")]
+    ReceiptSignature(Box<Refusal>),
+    #[error(
+        "the receipt states no digest, or another than that of the message; `send.verify_digest: false` would accept it"
+    )]
+    ReceiptDigest,
+    #[error("the receipt refuses only a repetition: {0}")]
+    RepetitionRefused(String),
+}
+
+impl Refusal {
+    pub fn concealed(self) -> Self {
+        Self::Concealed(Box::new(self))
+    }
+
+    /// Returns the modifier of a negative receipt (RFC 4130, section 7.5.3).
+    pub fn modifier(&self) -> &'static str {
+        match self {
+            Self::Concealed(_) => "decryption-failed",
+            Self::WrongSigner | Self::SignerNotValid => "authentication-failed",
+            Self::DamagedCompression => "decompression-failed",
+            Self::Weak(_) | Self::NotEncrypted | Self::NotSigned | Self::NoSignedAttributes => {
+                "insufficient-message-security"
+            }
+            Self::ContentChanged | Self::LineEndingsChanged => "integrity-check-failed",
+            _ => "unexpected-processing-error",
+        }
+    }
+
+    /// Returns the text for the sender.
+    pub fn explain(&self) -> String {
+        match self {
+            Self::Concealed(_) => "The message was refused: it could not be decrypted and verified; encrypt it to our \
+                                   certificate, and sign it with the one that we have of you."
+                .to_owned(),
+            reason => format!("The message was refused: {reason}."),
+        }
+    }
+}

@@ -1,0 +1,269 @@
+//! Handles a partner's request up to the point at which its files can be stored.
+//!
+//! The body is spooled, verified by [`Verifier`], and compared with the [`History`]. A refusal, a receipt and a
+//! repetition are answered here, without a session. `store` publishes the files of any other message.
+
+mod answer;
+pub(crate) mod history;
+mod request;
+mod store;
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use argosy_util::task::blocking;
+use argosy_util::text::excerpt;
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::stream::BoxStream;
+use futures_util::{FutureExt, StreamExt};
+use http::{HeaderMap, StatusCode};
+use tokio::time::Instant;
+
+pub use self::answer::Answer;
+use self::history::History;
+pub use self::request::Incoming;
+use crate::budget::Share;
+use crate::client::{allows_receipts_at, is_configured};
+use crate::mime::{Entity, Headers, unquote};
+use crate::receipt::{MAX_RECEIPT_BYTES, find_original_id, is_receipt};
+use crate::verify::{Payload, Verifier};
+use crate::{As2, Error, Refusal, short_hash};
+
+/// Maximum number of times that a request starts over after a conflict.
+const MAX_ATTEMPTS: u32 = 8;
+/// The pause before each further attempt grows by this.
+const CONFLICT_PAUSE: Duration = Duration::from_millis(250);
+/// A refusal whose cause is concealed takes this long, or twice, four times and so on.
+const CONCEALED_REFUSAL_TIME: Duration = Duration::from_millis(250);
+
+/// The body of a request, in an encrypted temporary file.
+pub struct Spooled {
+    entity: Entity,
+    share: Share,
+}
+
+/// A message that meets the partner's requirements.
+pub struct Verified {
+    request: Incoming,
+    payload: Payload,
+    _share: Share,
+}
+
+/// The result of [`As2::open`].
+pub enum Opened {
+    /// The request needs nothing more.
+    Answered(Answer),
+    /// Its files are to be stored.
+    Message(Box<Verified>),
+}
+
+/// Repeats `attempt` while another request gets in its way.
+async fn retry_conflicts<T, F: Future<Output = Result<T, Error>>>(attempt: impl Fn() -> F) -> Result<T, Error> {
+    for number in 1..MAX_ATTEMPTS {
+        match attempt().await {
+            Err(Error::Conflict) => tokio::time::sleep(CONFLICT_PAUSE * number).await,
+            result => return result,
+        }
+    }
+    attempt().await
+}
+
+impl As2 {
+    /// Finds the partner that a request names, or returns the answer.
+    pub fn identify(&self, fields: &HeaderMap, peer: SocketAddr) -> Result<Incoming, Answer> {
+        let headers = Headers::from_http(fields);
+        let message_id = request::message_id(fields);
+        // In a receipt, pyas2lib quotes a name twice.
+        let [from, to] = ["as2-from", "as2-to"].map(|name| unquote(&unquote(headers.get(name).unwrap_or_default())));
+        let text = "No partner has these AS2-From and AS2-To names. Their case matters.";
+        let view = self.node.view();
+        let mut partners = view.as2_partners.values();
+        let Some(partner) = partners.find(|partner| partner.spec.partner_name == from && partner.spec.local_name == to)
+        else {
+            let reason = format!(
+                "no partner sends as `{}` to `{}`",
+                excerpt(&from, 128),
+                excerpt(&to, 128)
+            );
+            self.record_anonymous_rejection(peer, &message_id, reason);
+            return Err(Answer::plain(StatusCode::FORBIDDEN, text));
+        };
+        let request = Incoming {
+            is_known_sender: view.operational.as2_messages.has_sent_from(&partner.name, peer.ip()),
+            partner: partner.clone(),
+            headers,
+            peer,
+            message_id,
+            forbidden: None,
+        };
+        if !partner.spec.enabled {
+            self.record_rejection(&request, "the partner is disabled");
+            return Err(Answer::plain(StatusCode::FORBIDDEN, text));
+        }
+        Ok(request)
+    }
+
+    /// Reads the body of a request, or returns the answer.
+    pub fn read_body<'a>(
+        self: &'a Arc<Self>,
+        request: &'a Incoming,
+        body: BoxStream<'a, io::Result<Bytes>>,
+    ) -> BoxFuture<'a, Result<Spooled, Answer>> {
+        async move {
+            match (self.spool_body(request, body).await, &request.forbidden) {
+                (Ok(spooled), _) => Ok(spooled),
+                (Err(Error::Refused(_)), Some(reason)) => Err(self.forbid(request, reason)),
+                (Err(error), _) => Err(self.fail(request, error).await),
+            }
+        }
+        .boxed()
+    }
+
+    async fn spool_body(
+        &self,
+        request: &Incoming,
+        mut body: BoxStream<'_, io::Result<Bytes>>,
+    ) -> Result<Spooled, Error> {
+        let partner = &request.partner;
+        let mut share = if request.is_known_sender {
+            self.budgets.share_of_partner(partner)
+        } else {
+            self.budgets
+                .share_of_stranger(request.peer.ip(), &partner.spec, &self.node.view())
+        };
+        let mut limit = MAX_RECEIPT_BYTES as u64;
+        if request.forbidden.is_none() {
+            limit = limit.max(partner.spec.receive.max_size.0);
+        }
+        let mut writer = self.spool(limit).writer();
+        while let Some(data) = body.next().await {
+            let data = data.map_err(|error| Error::Unavailable(format!("the request was interrupted: {error}")))?;
+            share.grow(data.len() as u64)?;
+            writer = writer.push(&data).await?;
+        }
+        let entity = Entity::from_http(&request.headers, writer.finish());
+        Ok(Spooled { entity, share })
+    }
+
+    /// Verifies a request, and answers it unless it has files to store.
+    pub fn open(self: &Arc<Self>, request: Incoming, body: Spooled) -> BoxFuture<'_, Opened> {
+        async move {
+            if self.is_asynchronous_receipt(&request, &body.entity) {
+                return Opened::Answered(self.answer_receipt(&request, body.entity).await);
+            }
+            if let Some(reason) = &request.forbidden {
+                return Opened::Answered(self.forbid(&request, reason));
+            }
+            let started_at = Instant::now();
+            let payload = match self.verify(&request, body.entity, &body.share).await {
+                Ok(payload) => payload,
+                Err(error) => {
+                    drop(body.share);
+                    return Opened::Answered(self.fail_in_fixed_time(&request, error, started_at).await);
+                }
+            };
+            let message = Verified {
+                request,
+                payload,
+                _share: body.share,
+            };
+            match retry_conflicts(|| self.answer_if_stored(&message)).await {
+                Ok(Some(answer)) => Opened::Answered(answer),
+                Ok(None) => Opened::Message(Box::new(message)),
+                Err(error) => Opened::Answered(self.fail_in_fixed_time(&message.request, error, started_at).await),
+            }
+        }
+        .boxed()
+    }
+
+    /// Like [`fail`](Self::fail). The time of the answer does not show how far decrypted content has been parsed.
+    async fn fail_in_fixed_time(self: &Arc<Self>, request: &Incoming, error: Error, started_at: Instant) -> Answer {
+        if let Error::Refused(Refusal::Concealed(_)) = error {
+            let mut duration = CONCEALED_REFUSAL_TIME;
+            while duration < started_at.elapsed() {
+                duration += duration;
+            }
+            tokio::time::sleep_until(started_at + duration).await;
+        }
+        self.fail(request, error).await
+    }
+
+    /// Also recognizes a receipt with invalid MIME, if it names a message that awaits one.
+    fn is_asynchronous_receipt(&self, request: &Incoming, entity: &Entity) -> bool {
+        if is_receipt(entity) {
+            return true;
+        }
+        !request.wants_receipt()
+            && entity.body.len() <= MAX_RECEIPT_BYTES as u64
+            && find_original_id(entity).is_some_and(|id| self.awaits_receipt(&request.partner.name, &id))
+    }
+
+    async fn answer_receipt(self: &Arc<Self>, request: &Incoming, entity: Entity) -> Answer {
+        match self.accept_asynchronous(&request.partner, entity).await {
+            Ok(()) => Answer::plain(StatusCode::OK, "The receipt was accepted."),
+            Err(Error::Refused(refusal)) => {
+                self.record_rejection(request, &refusal);
+                Answer::plain(StatusCode::BAD_REQUEST, &format!("The receipt was refused: {refusal}."))
+            }
+            Err(error) => self.postpone(request, error),
+        }
+    }
+
+    async fn verify(&self, request: &Incoming, entity: Entity, share: &Share) -> Result<Payload, Error> {
+        let partner = &request.partner.spec;
+        // These do not depend on the content, so they must not show whether it is valid.
+        if request.message_id.is_empty() {
+            return Err(Refusal::NoMessageId.into());
+        }
+        if let Some(url) = request.receipt_url().filter(|url| !allows_receipts_at(partner, url)) {
+            return Err(Refusal::ReceiptUrl(excerpt(url, 200)).into());
+        }
+        self.catch_up().await?;
+        let permits = share.start_verification().await;
+        let mut identities = Vec::new();
+        for name in &partner.certificates {
+            identities.push(self.identity(name).await?);
+        }
+        let verifier = Verifier::new(
+            partner,
+            identities,
+            self.node.clock.now(),
+            self.spool(partner.receive.max_size.0),
+        );
+        let requested = request.requested_digests().unwrap_or_default();
+        blocking(move || {
+            let _permits = permits;
+            verifier.verify(&entity, &requested)
+        })
+        .await?
+    }
+
+    /// Returns what this node knows of `message`, unless that rules it out.
+    fn history(&self, message: &Verified) -> Result<History, Refusal> {
+        let request = &message.request;
+        let history = History::of(&self.node.view(), &request.key(), &message.payload)?;
+        // A replay can name any URL.
+        if let Some(url) = request.receipt_url()
+            && let Some(known) = &history.known
+            && known.inbound.receipt_url_hash != Some(short_hash(&[url.as_bytes()]))
+            && !is_configured(&request.partner.spec, url)
+        {
+            return Err(Refusal::ReceiptUrl(excerpt(url, 200)));
+        }
+        Ok(history)
+    }
+
+    /// Answers a repetition of a message whose files have been stored.
+    async fn answer_if_stored(self: &Arc<Self>, message: &Verified) -> Result<Option<Answer>, Error> {
+        let history = self.history(message)?;
+        match history.known {
+            Some(known) if known.inbound.is_stored => {
+                self.confirm_again(message, known, history.new_bindings).await.map(Some)
+            }
+            _ => Ok(None),
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! An attacker on the wire, another partner and careless senders, against a real node.
+
+use super::*;
+
+#[test]
+fn exactly_what_was_signed_is_stored() {
+    let _guard = concurrent_guard();
+    let cluster = cluster_without_delays();
+    let mut exchange = Exchange::new(&cluster);
+    exchange.put(json!({"receive": {"require_encryption": false}}));
+    let mut failures = Vec::new();
+    for (name, is_accepted, files) in [
+        ("spliced_block", false, json!({})),
+        ("changed_iv", false, json!({"first": "1"})),
+        ("attributes_as_content", false, json!({})),
+        ("removed_carriage_return", false, json!({})),
+        ("old_signature", false, json!({})),
+        ("padded_digest_name", true, json!({"padded": "1"})),
+        ("bare_edifact", true, json!({"bare.as2": "UNB+UNOA:2+A+B'"})),
+        (
+            "modern_algorithms",
+            true,
+            json!({"modern": "1".to_owned() + &"\0".repeat(600_000)}),
+        ),
+        ("umlauts", true, json!({"Müller.edi": "1"})),
+        ("folded_header", true, json!({"folded": "1"})),
+        ("attachments", true, json!({"part": "one", "part-1": "two"})),
+    ] {
+        let result = exchange
+            .peer
+            .call("run_case", json!({"name": name, "url": exchange.url(0)}));
+        let folder = exchange.transfer.path("out");
+        let mut stored = json!({});
+        for name in names(&folder) {
+            stored[&name] = String::from_utf8_lossy(&fs::read(folder.join(&name)).unwrap()).into();
+            fs::remove_file(folder.join(name)).unwrap();
+        }
+        if result != is_accepted || stored != files {
+            failures.push(name);
+        }
+    }
+    assert_eq!(failures, [""; 0]);
+}
+
+#[test]
+fn weak_partner_cannot_share_our_certificate() {
+    let cluster = shared_cluster();
+    let exchange = Exchange::new(&cluster);
+    for (fields, is_allowed) in [
+        (json!({}), true),
+        (
+            json!({"receive": {"require_signature": false, "require_login": true}}),
+            false,
+        ),
+        (json!({"allow_weak_algorithms": true}), false),
+    ] {
+        let mut spec = exchange.spec.clone();
+        spec["local_name"] = "OTHER".into();
+        merge(&mut spec, fields);
+        let response = cluster.api(0).put("/api/v1/as2-partners/weak?dry_run=true", &spec);
+        assert_eq!(response.status < 300, is_allowed, "{}", response.text());
+    }
+}
+
+#[test]
+fn replay_cannot_redirect_a_receipt() {
+    let cluster = shared_cluster();
+    let mut exchange = Exchange::new(&cluster);
+    let id = exchange
+        .peer
+        .build("order.edi", b"content", json!({"mdn_mode": "ASYNC"}));
+    assert_eq!([exchange.post(&id, 0), exchange.post(&id, 1)], [200, 200]);
+    let headers = json!({"receipt-delivery-option": exchange.spec["url"].as_str().unwrap().replace("/as2", "/admin")});
+    assert_eq!(
+        exchange
+            .peer
+            .call("post", json!({"id": id, "url": exchange.url(0), "headers": headers})),
+        400
+    );
+}
+
+#[test]
+fn failures_ban_a_stranger_but_not_the_partner() {
+    let _guard = concurrent_guard();
+    let cluster = cluster_without_delays();
+    cluster
+        .cli(0, &words("settings set --max-failures-per-address 3 --wait"), b"")
+        .assert_ok();
+    let mut exchange = Exchange::new(&cluster);
+    let recorded = exchange.peer.build("first", b"content", json!({}));
+    let invalid = exchange.peer.build("invalid", b"content", json!({"sign": false}));
+    for id in [&recorded, &invalid].repeat(6) {
+        assert_eq!(exchange.post(id, 0), 200);
+    }
+    assert_eq!(exchange.disposition("second", b"content", json!({})), "processed");
+
+    for id in [&recorded, &invalid] {
+        exchange
+            .peer
+            .call("move_to", json!({"source": address::allocate_client()}));
+        let statuses = Vec::from_iter((0..8).map(|_| exchange.post(id, 0)));
+        assert!(statuses[0] == 200 && statuses[7] == 403, "{statuses:?}");
+    }
+    exchange.verify_evidence("second", "arrived", "argosy");
+    let events = search(&cluster, "--type as2-received");
+    // Two messages, and three repetitions.
+    assert_eq!(events.iter().filter(|event| event["receipt"].is_string()).count(), 5);
+}
