@@ -178,13 +178,17 @@ pub fn read_pem(path: &Path, label: &str) -> Result<String, CliError> {
 /// returned as it is, for the receiver to use or refuse.
 pub fn read_certificates(path: &Path) -> Result<String, CliError> {
     use argosy_crypto::certificates::pem;
+    use argosy_model::x509::bundle;
     let bytes = Zeroizing::new(read_bytes(path)?);
-    let text = decode_text(&bytes).unwrap_or_else(|| pem::encode("CERTIFICATE", &bytes));
-    match argosy_model::x509::bundle::from_text(&text) {
-        Some(found) if !found.is_empty() && !pem::has_private_key(&text) => {
+    let text = decode_text(&bytes);
+    let found = text
+        .as_deref()
+        .map_or_else(|| bundle::from_file(&bytes), bundle::from_text);
+    match found {
+        Some(found) if !found.is_empty() && !text.as_deref().is_some_and(pem::has_private_key) => {
             Ok(found.iter().map(|der| pem::encode("CERTIFICATE", der)).collect())
         }
-        _ => Ok(text),
+        _ => text.ok_or_else(|| CliError::failed(format!("{} is not in PEM, DER or PKCS #7 format", path.display()))),
     }
 }
 

@@ -38,6 +38,8 @@ pub struct Budget {
     /// For the receipts of refusals and replays, which anyone can cause.
     pub other_receipts: Arc<Semaphore>,
     pub other_receipt_rate: LogLimiter,
+    /// For the replays of messages that could not be stored.
+    pub replay_rate: LogLimiter,
     /// For the events of refusals and replays.
     pub events: LogLimiter,
 }
@@ -50,6 +52,7 @@ impl Budget {
             owed_receipts: Semaphore::new(MAX_RECEIPTS),
             other_receipts: Arc::new(Semaphore::new(MAX_RECEIPTS)),
             other_receipt_rate: LogLimiter::default(),
+            replay_rate: LogLimiter::default(),
             events: LogLimiter::default(),
         })
     }

@@ -147,7 +147,11 @@ impl As2 {
             stream = Box::new(
                 handshake
                     .map_err(|_| failed(&"the TLS handshake timed out"))?
-                    .map_err(|error| failed(&error))?,
+                    .map_err(|error| {
+                        failed(&format!(
+                            "{error}; if the server has a private CA, set `tls.ca_certificates` (--ca-file)"
+                        ))
+                    })?,
             );
         }
         let mut request = Request::post(url.path_and_query().map_or("/", |target| target.as_str()))

@@ -66,9 +66,13 @@ pub enum Refusal {
     WrongRecipient,
     #[error("the encrypted content is damaged")]
     DamagedCiphertext,
-    #[error("the message is an altered or redirected copy of an earlier one, or reuses its key")]
+    #[error(
+        "the message is an altered or redirected copy of an earlier one, or reuses its key; the sender must encrypt it again"
+    )]
     ReusedEnvelope,
-    #[error("the message has unexpected data outside its signed content; send the signature in base64, or use AES-GCM")]
+    #[error(
+        "the message has unexpected data outside its signed content; the headers must be ASCII or UTF-8, and a signature with extra fields must be in base64, unless AES-GCM is used"
+    )]
     UncheckedData,
     #[error(
         "the binary signature includes a certificate that cannot be checked; add the partner's CA certificates to \
@@ -97,9 +101,11 @@ pub enum Refusal {
     NoMessageId,
     #[error("an earlier message had the same Message-ID and other content; use a new ID")]
     ReusedId,
-    #[error("an earlier message with another Message-ID had the same file and time of signing; sign it again")]
+    #[error("the same signed or encrypted content has already been received under another Message-ID or AS2 name")]
     Replayed,
-    #[error("receipts may not be sent to {0}; add that URL to `receive.receipt_urls`")]
+    #[error(
+        "receipts may not be sent to {0}; the receiver of the message must allow that URL (`receive.receipt_urls`, --allowed-receipt-url)"
+    )]
     ReceiptUrl(String),
     #[error(transparent)]
     Storage(VfsError),
@@ -116,7 +122,7 @@ pub enum Refusal {
         "the receipt states no digest, or another than that of the message; `send.verify_digest: false` would accept it"
     )]
     ReceiptDigest,
-    #[error("the receipt refuses only a repetition: {0}")]
+    #[error("the receipt concerns only a repetition: {0}")]
     RepetitionRefused(String),
 }
 
@@ -135,6 +141,7 @@ impl Refusal {
                 "insufficient-message-security"
             }
             Self::ContentChanged | Self::LineEndingsChanged => "integrity-check-failed",
+            Self::Replayed => "duplicate-document",
             _ => "unexpected-processing-error",
         }
     }

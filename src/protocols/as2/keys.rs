@@ -30,7 +30,10 @@ use crate::digest::Digest;
 #[derive(Clone, Copy)]
 pub enum SignatureScheme {
     Pkcs1,
-    Pss { salt_bytes: u16 },
+    /// Without a stated length, the salt can have any.
+    Pss {
+        salt_bytes: Option<u16>,
+    },
     Ecdsa,
 }
 
@@ -50,6 +53,13 @@ pub struct OaepParameters<'a> {
 /// Returns what PKCS #1 v1.5 signs (RFC 8017, section 9.2).
 fn encode_digest(digest: Digest, hashed: &[u8]) -> Vec<u8> {
     ber::encode(SEQUENCE, &[&digest.identifier(), &ber::encode(OCTETS, &[hashed])])
+}
+
+fn pss<D: Hasher>(salt_bytes: Option<u16>) -> Pss<D> {
+    Pss {
+        salt_len: salt_bytes.map(usize::from),
+        ..Pss::new()
+    }
 }
 
 impl SignatureScheme {
@@ -81,10 +91,10 @@ impl SignatureScheme {
         let verified = match self {
             Self::Pkcs1 => key.verify(Pkcs1v15Sign::new_unprefixed(), &encode_digest(digest, hashed), value),
             Self::Pss { salt_bytes } => match digest.id {
-                As2Digest::Sha1 => key.verify(Pss::<Sha1>::new_with_salt(salt_bytes.into()), hashed, value),
-                As2Digest::Sha256 => key.verify(Pss::<Sha256>::new_with_salt(salt_bytes.into()), hashed, value),
-                As2Digest::Sha384 => key.verify(Pss::<Sha384>::new_with_salt(salt_bytes.into()), hashed, value),
-                As2Digest::Sha512 => key.verify(Pss::<Sha512>::new_with_salt(salt_bytes.into()), hashed, value),
+                As2Digest::Sha1 => key.verify(pss::<Sha1>(salt_bytes), hashed, value),
+                As2Digest::Sha256 => key.verify(pss::<Sha256>(salt_bytes), hashed, value),
+                As2Digest::Sha384 => key.verify(pss::<Sha384>(salt_bytes), hashed, value),
+                As2Digest::Sha512 => key.verify(pss::<Sha512>(salt_bytes), hashed, value),
             },
             Self::Ecdsa => return false,
         };

@@ -40,6 +40,7 @@ use self::budget::Budgets;
 use self::error::{Error, Refusal};
 use self::keys::Identity;
 pub use self::owed::ReceiptJob;
+use self::receive::attempts::Attempts;
 pub use self::receive::{Answer, Incoming, Opened, Spooled, Verified};
 pub use self::send::{Outgoing, Progress, SendError};
 
@@ -61,6 +62,7 @@ pub struct As2 {
     spool_dir: Arc<Path>,
     gateway: GatewaySource,
     budgets: Budgets,
+    attempts: Arc<Attempts>,
 }
 
 impl As2 {
@@ -71,6 +73,7 @@ impl As2 {
             spool_dir: spool_dir.into(),
             gateway,
             budgets: Budgets::default(),
+            attempts: Arc::default(),
         })
     }
 

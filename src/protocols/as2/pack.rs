@@ -75,17 +75,25 @@ pub struct Packer {
 }
 
 impl Packer {
-    pub fn pack(&self, name: &str, content: Blob) -> Result<Packed, Error> {
+    /// Packs the file `name` into the message `id`, which has no angle brackets.
+    pub fn pack(&self, id: &str, name: &str, content: Blob) -> Result<Packed, Error> {
         let disposition = if name.bytes().all(|byte| (b' '..=b'~').contains(&byte)) {
             format!("attachment; filename={}", quote(name))
         } else {
             format!("attachment; filename*=utf-8''{}", percent::encode(name))
         };
-        let headers = Headers::new(&[
+        let mut headers = Headers::new(&[
             ("Content-Type", &self.settings.content_type),
             ("Content-Transfer-Encoding", "binary"),
             ("Content-Disposition", &disposition),
         ]);
+        if self.signer.is_some() {
+            // Otherwise two equal files that are signed in one second would look like a replay.
+            headers.push(
+                "Content-ID",
+                &format!("<content.{}@argosy>", short_hash(&[id.as_bytes()])),
+            );
+        }
         let file = Entity::new(headers, content);
         let mut entity = self.compress_if(As2Compression::BeforeSigning, file.clone())?;
         let mics = match &self.signer {

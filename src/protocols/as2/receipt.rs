@@ -7,7 +7,7 @@ use argosy_util::text::{excerpt, sanitize};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
-use crate::blob::Spool;
+use crate::blob::{CHUNK_BYTES, Spool};
 use crate::cms::Trust;
 use crate::digest::NamedDigest;
 use crate::keys::Identity;
@@ -118,7 +118,10 @@ pub fn is_receipt(entity: &Entity) -> bool {
 
 /// Returns the ID that follows `Original-Message-ID` anywhere in `entity`, whose structure may be invalid.
 pub fn find_original_id(entity: &Entity) -> Option<String> {
-    let text = decode_text(&entity.body.read(0, MAX_RECEIPT_BYTES).ok()?, "").to_ascii_lowercase();
+    let body = entity.body.read(0, CHUNK_BYTES).ok()?;
+    let compact = Vec::from_iter(body.iter().copied().filter(|byte| !byte.is_ascii_whitespace()));
+    let decoded = STANDARD.decode(compact);
+    let text = decode_text(decoded.as_deref().unwrap_or(&body), "").to_ascii_lowercase();
     let (_, rest) = text.split_once("original-message-id:")?;
     let id = rest.split_whitespace().next()?;
     Some(decode_text(bare_id(id.as_bytes()), ""))
@@ -207,6 +210,14 @@ pub struct Receipt {
 impl Receipt {
     /// Reads as much of `entity` as possible. Fails only if this node does.
     pub fn read(entity: &Entity, trust: &Trust, spool: &Spool) -> Result<Self, Error> {
+        if entity.body.len() > MAX_RECEIPT_BYTES as u64 {
+            return Ok(Self {
+                message_id: find_original_id(entity),
+                signature: Err(Refusal::UnreadableReceipt),
+                evidence: String::new(),
+                report: None,
+            });
+        }
         let mut content = entity.raw.clone();
         let mut signature = Err(Refusal::UnsignedReceipt);
         if entity.headers.media_type() == "multipart/signed"
@@ -259,20 +270,21 @@ impl Receipt {
         if needs_signature && (is_positive || channel == Channel::Request) {
             self.signature.clone()?;
         }
+        // Neither says what has become of the earlier request, which an attacker may also have made with a copy.
+        let is_ambiguous = if is_positive {
+            message.was_refused && report.reports_duplicate()
+        } else {
+            message.is_repeated || report.reports_duplicate()
+        };
+        if is_ambiguous {
+            return Err(Refusal::RepetitionRefused(report.reason()));
+        }
         if !is_positive {
-            // That says nothing about the earlier request, which an attacker may also have made with a copy.
-            if message.is_repeated || report.reports_duplicate() {
-                return Err(Refusal::RepetitionRefused(report.reason()));
-            }
-            return Ok(As2Verdict::Refused {
-                reason: report.reason(),
-                is_authentic: !needs_signature || self.signature.is_ok(),
-            });
+            return Ok(As2Verdict::Refused(report.reason()));
         }
         let is_digest_valid = match &report.mic {
             Some(mic) => message.mics.contains(mic),
-            // Partners often recognize a repeated message before they compute its digest.
-            None => !(needs_signature && message.is_signed) || report.reports_duplicate() && message.is_repeated,
+            None => !(needs_signature && message.is_signed),
         };
         if settings.verify_digest && !is_digest_valid {
             return Err(Refusal::ReceiptDigest);

@@ -85,13 +85,13 @@ impl Outgoing<'_> {
 }
 
 /// Returns the ID of a message without its angle brackets. It leads back to the key.
-fn message_id(key: &MessageKey, message: &Outbound) -> String {
-    format!("{}.{}@argosy", key.1, message.generation)
+fn message_id(key: &MessageKey) -> String {
+    format!("{}@argosy", key.1)
 }
 
 /// Reverses [`message_id`].
 fn key_of(partner: &Name, message_id: &str) -> MessageKey {
-    let id = message_id.split('.').next().unwrap_or_default();
+    let id = message_id.split('@').next().unwrap_or_default();
     (partner.clone(), id.to_owned())
 }
 
@@ -104,11 +104,10 @@ struct Prepared {
 
 /// Notes in `message` that a request with `prepared` begins.
 fn begin_request(message: &mut Outbound, prepared: &Prepared, settings: &As2Sending) {
-    if let Some(As2Verdict::Refused { is_authentic, .. }) = message.verdict {
-        // After a forged refusal, the partner has the file and must be able to recognize it.
+    if let Some(As2Verdict::Refused(_)) = message.verdict {
+        // The ID stays. Anyone can have a refusal signed for it, so the partner may have the file and must recognize it.
         *message = Outbound {
-            generation: message.generation + u32::from(is_authentic),
-            is_repeated: !is_authentic,
+            was_refused: true,
             ..Outbound::default()
         };
     }
@@ -139,7 +138,7 @@ fn receipt_in(reply: Reply) -> Option<Entity> {
 fn subject(key: &MessageKey, message: &Outbound) -> As2Subject {
     As2Subject {
         partner: key.0.clone(),
-        message_id: format!("<{}>", message_id(key, message)),
+        message_id: format!("<{}>", message_id(key)),
         tracking_id: message.tracking_id.clone(),
     }
 }
@@ -274,7 +273,7 @@ impl As2 {
         let problem = known.problem.as_deref().unwrap_or("no receipt has arrived");
         match known.verdict {
             Some(As2Verdict::Delivered) => return Ok(Some(Progress::Delivered(known.size, known.sha256))),
-            Some(As2Verdict::Refused { .. }) => return Ok(None),
+            Some(As2Verdict::Refused(_)) => return Ok(None),
             None if known.is_held => return Err(self.give_up(key, problem.to_owned()).await),
             None if known.waits_until > Some(self.node.clock.now()) => return Ok(Some(Progress::Waiting)),
             None if known.sends > partner.spec.send.max_resends => {
@@ -324,12 +323,13 @@ impl As2 {
                 .map_err(Error::from)?;
         }
         let name = file.name.clone();
+        let id = message_id(&file.key());
         let content = writer.finish();
         let pack = move || {
             Ok::<_, Error>(Prepared {
                 size: content.len(),
                 sha256: hex::encode(Digest::of(As2Digest::Sha256).hash(&content)?),
-                packed: packer.pack(&name, content)?,
+                packed: packer.pack(&id, &name, content)?,
             })
         };
         Ok(blocking(pack).await.map_err(Error::from)??)
@@ -426,7 +426,7 @@ impl As2 {
                 .waits_until
                 .and_then(|until| u64::try_from(until.0 - self.node.clock.now().0).ok());
             match (message.verdict, remaining) {
-                (Some(As2Verdict::Refused { reason, .. }), _) => return Err(SendError::Refused(reason)),
+                (Some(As2Verdict::Refused(reason)), _) => return Err(SendError::Refused(reason)),
                 (None, Some(millis @ 1..)) => {
                     if let Ok(Err(error)) =
                         tokio::time::timeout(Duration::from_millis(millis), revisions.changed()).await
@@ -456,7 +456,7 @@ impl As2 {
     pub(crate) fn awaits_receipt(&self, partner: &Name, id: &str) -> bool {
         let key = key_of(partner, id);
         self.outbound(&key)
-            .is_some_and(|(_, message)| message.verdict.is_none() && message_id(&key, &message) == id)
+            .is_some_and(|(_, message)| message.verdict.is_none() && message_id(&key) == id)
     }
 
     /// Handles a receipt that has arrived in a request of its own.
@@ -465,10 +465,7 @@ impl As2 {
         let id = receipt.message_id.as_deref().ok_or(Refusal::UnreadableReceipt)?;
         let key = key_of(&partner.name, id);
         self.catch_up().await?;
-        if self
-            .outbound(&key)
-            .is_none_or(|(_, message)| message_id(&key, &message) != id)
-        {
+        if self.outbound(&key).is_none() || message_id(&key) != id {
             return Err(Refusal::UnknownMessage.into());
         }
         self.accept(partner, &key, &receipt, Channel::Request).await
@@ -484,7 +481,7 @@ impl As2 {
         channel: Channel,
     ) -> Result<(), Error> {
         let (_, message) = self.outbound(key).ok_or(Refusal::UnknownMessage)?;
-        let verdict = match receipt.verdict(&message_id(key, &message), &message, &partner.spec.send, channel) {
+        let verdict = match receipt.verdict(&message_id(key), &message, &partner.spec.send, channel) {
             Ok(verdict) => verdict,
             Err(refusal) => {
                 let hold = |message: &mut Outbound| {
@@ -505,7 +502,7 @@ impl As2 {
         // An attacker can have a damaged copy refused, so a confirmation overrules a refusal.
         let is_news = |known: &Outbound| match known.verdict {
             None => true,
-            Some(As2Verdict::Refused { .. }) => verdict == As2Verdict::Delivered,
+            Some(As2Verdict::Refused(_)) => verdict == As2Verdict::Delivered,
             Some(As2Verdict::Delivered) => false,
         };
         if !is_news(&message) {
@@ -513,7 +510,7 @@ impl As2 {
         }
         let outcome = match &verdict {
             As2Verdict::Delivered => EventOutcome::Success,
-            As2Verdict::Refused { reason, .. } => EventOutcome::Failed(ReasonCode::DeliveryFailed, reason.clone()),
+            As2Verdict::Refused(reason) => EventOutcome::Failed(ReasonCode::DeliveryFailed, reason.clone()),
         };
         let event = Event::As2ReceiptReceived {
             message: subject(key, &message),
@@ -523,7 +520,7 @@ impl As2 {
         };
         self.record_durably(vec![event]).await?;
         let decide = |current: &mut Outbound| {
-            if current.generation == message.generation && is_news(current) {
+            if is_news(current) {
                 current.verdict = Some(verdict.clone());
                 current.is_held = false;
                 current.invalid_receipt = None;

@@ -12,7 +12,9 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
 use crate::blob::{Blob, Spool};
-use crate::cms::{self, Container, EnvelopeId, MAX_STRUCTURE_BYTES, MAX_UNSIGNED_BYTES, Signature, SignedData, Trust};
+use crate::cms::{
+    self, Container, EnvelopeCheck, EnvelopeId, MAX_STRUCTURE_BYTES, MAX_UNSIGNED_BYTES, Signature, SignedData, Trust,
+};
 use crate::digest::{Digest, NamedDigest};
 use crate::keys::Identity;
 use crate::mime::{Entity, canonicalize};
@@ -64,8 +66,8 @@ pub fn safe_name(name: &str) -> Option<String> {
 }
 
 /// The layers that have been removed from a message.
-#[derive(Default)]
-struct Layers {
+struct Layers<'a> {
+    check_envelope: EnvelopeCheck<'a>,
     envelope: Option<EnvelopeId>,
     /// Whether the current layer comes straight from a decryption that an attacker can influence.
     is_malleable: bool,
@@ -96,8 +98,20 @@ impl Verifier {
     }
 
     /// Verifies `message`. `requested` are the digests that the sender prefers for its receipt.
-    pub fn verify(&self, message: &Entity, requested: &[NamedDigest]) -> Result<Payload, Error> {
-        let mut layers = Layers::default();
+    pub fn verify(
+        &self,
+        message: &Entity,
+        requested: &[NamedDigest],
+        check_envelope: EnvelopeCheck<'_>,
+    ) -> Result<Payload, Error> {
+        let mut layers = Layers {
+            check_envelope,
+            envelope: None,
+            is_malleable: false,
+            decryption_problem: None,
+            signature: None,
+            is_compressed: false,
+        };
         let result = self.unpack(message, requested, &mut layers);
         // Any difference between these failures would let a sender find out what altered ciphertext decrypts to.
         let is_unauthenticated = layers.envelope.is_some() && layers.signature.is_none();
@@ -159,10 +173,14 @@ impl Verifier {
         let inner = match entity.headers.media_type().as_str() {
             "multipart/signed" => self.remove_signature(entity, layers)?,
             "application/pkcs7-mime" => {
-                let input = entity.decoded_cms(&self.spool)?;
-                match cms::container(&input)? {
-                    Container::Encrypted => self.remove_encryption(&input, layers)?,
-                    Container::Compressed => self.remove_compression(entity, &input, layers)?,
+                let container = entity
+                    .decoded_cms(&self.spool)
+                    .and_then(|input| Ok((cms::container(&input)?, input)));
+                match container {
+                    Ok((Container::Compressed, input)) => self.remove_compression(entity, &input, layers)?,
+                    // The file itself is in a CMS format, as signed invoices are.
+                    Err(Error::Refused(_)) if layers.signature.is_some() => return Ok(None),
+                    container => self.remove_encryption(&container?.1, layers)?,
                 }
             }
             _ => return Ok(None),
@@ -174,7 +192,7 @@ impl Verifier {
         if layers.envelope.is_some() || layers.is_compressed || layers.signature.is_some() {
             return Err(Refusal::Nested.into());
         }
-        let decrypted = cms::decrypt(input, &self.identities, &self.trust, &self.spool)?;
+        let decrypted = cms::decrypt(input, &self.identities, &self.trust, layers.check_envelope, &self.spool)?;
         layers.envelope = Some(decrypted.id);
         layers.is_malleable = decrypted.is_malleable;
         layers.decryption_problem = decrypted.problem;

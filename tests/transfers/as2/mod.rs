@@ -274,6 +274,8 @@ fn every_combination_is_received() {
         );
         exchange.collect(&name, &content);
     }
+    let options = json!({"sign_alg": "rsassa_pss", "key_enc_alg": "rsaes_oaep"});
+    assert_eq!(exchange.disposition("pss", b"content", options), "processed");
     exchange.verify_evidence("true-true-signed-true-true.bin", "arrived", "argosy");
 }
 
@@ -445,6 +447,14 @@ fn file_is_delivered_only_with_a_valid_receipt() {
             .stdout
             .contains("with a signed receipt")
     );
+    // A refusal can be that of an attacker's copy, so the retry has the same ID.
+    exchange
+        .transfer
+        .cli(0, &format!("file retry /{}/in/refuse", exchange.transfer.name))
+        .assert_ok();
+    exchange.await_state("refuse", "delivered");
+    let requests = exchange.peer.requests("refuse");
+    assert_eq!(requests[0]["id"], requests[1]["id"]);
 }
 
 #[test]

@@ -16,10 +16,36 @@ const LABELS: [&str; 5] = ["CERTIFICATE", "X509 CERTIFICATE", "PKCS7", "PKCS #7 
 /// Returns the DER of each certificate in `text`, which is PEM, or one binary file in base64. Other sections are skipped,
 /// and the certificates are not validated. Returns `None` if a section is malformed.
 pub fn from_text(text: &str) -> Option<Vec<Vec<u8>>> {
-    let decode = |text: &str| STANDARD.decode(String::from_iter(text.split_ascii_whitespace())).ok();
     if let Some(bytes) = decode(text).filter(|bytes| bytes.starts_with(&[SEQUENCE])) {
-        return from_binary(&bytes);
+        return from_file(&bytes);
     }
+    from_pem(text)
+}
+
+/// Like [`from_text`], for the bytes of a file, which can be any concatenation of PEM and binary files.
+pub fn from_file(mut bytes: &[u8]) -> Option<Vec<Vec<u8>>> {
+    // The tag and a long or indefinite length are not UTF-8.
+    let is_binary = |bytes: &[u8]| matches!(bytes, [SEQUENCE, INDEFINITE_LENGTH..=0x84, ..]);
+    let mut found = Vec::new();
+    while !bytes.is_empty() {
+        let length;
+        if is_binary(bytes) {
+            length = bytes.len() - skip(bytes)?.len();
+            found.extend(from_binary(&bytes[..length])?);
+        } else {
+            length = bytes.windows(2).position(is_binary).unwrap_or(bytes.len());
+            found.extend(from_pem(str::from_utf8(&bytes[..length]).ok()?)?);
+        }
+        bytes = &bytes[length..];
+    }
+    Some(found)
+}
+
+fn decode(text: &str) -> Option<Vec<u8>> {
+    STANDARD.decode(String::from_iter(text.split_ascii_whitespace())).ok()
+}
+
+fn from_pem(text: &str) -> Option<Vec<Vec<u8>>> {
     let mut found = Vec::new();
     for section in text.split("-----BEGIN ").skip(1) {
         let (label, rest) = section.split_once("-----")?;
@@ -36,6 +62,9 @@ fn from_binary(bytes: &[u8]) -> Option<Vec<Vec<u8>>> {
     let Some(content) = enter(bytes, SEQUENCE).and_then(|fields| fields.strip_prefix(SIGNED_DATA)) else {
         return Some(vec![bytes.to_vec()]);
     };
+    if !skip(bytes)?.is_empty() {
+        return None;
+    }
     let fields = enter(enter(content, FIRST)?, SEQUENCE)?;
     let version = der::element(fields)?;
     let mut rest = enter(skip(skip(version.rest)?)?, FIRST)?;

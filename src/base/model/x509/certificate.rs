@@ -62,6 +62,10 @@ pub struct CertificateMetadata {
     pub spki: Vec<u8>,
     /// Whether the certificate may sign other certificates.
     pub is_ca: bool,
+    /// Whether its key usage allows signing certificates, but not encrypting keys.
+    pub is_for_issuing: bool,
+    /// Whether it has version 1, which cannot state that it is a CA.
+    pub is_version_1: bool,
     /// Whether a TLS server may present the certificate. True if it has no extended key usage extension.
     pub allows_server_auth: bool,
     /// Whether a TLS client may present the certificate. True if it has no extended key usage extension.
@@ -191,6 +195,12 @@ impl CertificateMetadata {
             fingerprint: sha256(der),
             spki: parsed.public_key().raw.to_vec(),
             is_ca: parsed.is_ca(),
+            is_for_issuing: parsed
+                .key_usage()
+                .ok()
+                .flatten()
+                .is_some_and(|usage| usage.value.key_cert_sign() && !usage.value.key_encipherment()),
+            is_version_1: parsed.version() == x509_parser::x509::X509Version::V1,
             allows_server_auth,
             allows_client_auth,
         })

@@ -34,7 +34,7 @@ pub struct AuthorityArgs {
     /// File with the CA's public keys in OpenSSH, RFC 4716 or PEM format; can be repeated (SSH)
     #[arg(long, value_name = "FILE", conflicts_with_all = ["certificate_file", "spec.allow_stale_crl"])]
     key_file: Vec<PathBuf>,
-    /// File with the CA's certificates, in PEM or DER; can be repeated (TLS)
+    /// File with the CA's certificates, in PEM, DER or PKCS #7; can be repeated (TLS)
     #[arg(long, value_name = "FILE")]
     certificate_file: Vec<PathBuf>,
     /// File with a certificate revocation list (CRL), in PEM or DER; can be repeated (TLS)

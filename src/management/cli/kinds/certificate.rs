@@ -74,7 +74,7 @@ pub struct SourceArgs {
     /// Agree to the CA's terms of service; those of Let's Encrypt are at letsencrypt.org/repository
     #[arg(long, help_heading = "ACME")]
     agree_to_terms: bool,
-    /// PEM file with the CA certificates that verify the directory's server [default: those of the operating system]
+    /// PEM, DER or PKCS #7 file with the CA certificates that verify the directory's server [default: those of the operating system]
     #[arg(long = "acme-ca-file", value_name = "FILE", help_heading = "ACME")]
     ca_certificates: Option<PathBuf>,
 }
@@ -202,7 +202,7 @@ pub enum CertificateCommand {
 /// Flags that name the files to import a certificate and its key from.
 #[derive(Debug, Args)]
 pub struct ImportArgs {
-    /// PEM file with the certificate and its issuers in any order, and optionally the private key
+    /// PEM, DER or PKCS #7 file with the certificate and its issuers in any order, and optionally the private key
     #[arg(long, value_name = "FILE", required_unless_present = "pkcs12")]
     chain: Option<PathBuf>,
     /// PEM file with the unencrypted private key, unless it is in the --chain file; `-` for standard input

@@ -3,7 +3,7 @@
 use argosy_api::kinds::{account, authority, certificate};
 use argosy_api::objects::ObjectStatus;
 use argosy_api::status::{GetStatus, ServiceState, ServiceStatus, StorageStatus};
-use argosy_model::catalog::Kind;
+use argosy_model::catalog::{As2Partner, Kind};
 use argosy_model::clock::{Clock, UnixMillis};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -21,6 +21,7 @@ use crate::resource::nested::items;
 pub fn customize(kind: Kind, extension: &mut Extension) {
     match kind {
         Kind::Account => (extension.rows, extension.describe) = (account_rows, describe_account),
+        Kind::As2Partner => extension.describe = describe_as2_partner,
         Kind::Authority => (extension.rows, extension.describe) = (authority_rows, describe_authority),
         Kind::Certificate => (extension.rows, extension.describe) = (certificate_rows, describe_certificate),
         Kind::Group => extension.describe = describe_mounts,
@@ -156,6 +157,35 @@ fn describe_authority(fields: &mut Value) {
 fn certificate_rows(mut row: Value) -> Vec<Value> {
     row["days_left"] = days_until_expiry(&row["spec"]);
     vec![row]
+}
+
+/// Shows the partner's own certificates by their fingerprints, and which of them messages are encrypted to.
+fn describe_as2_partner(fields: &mut Value) {
+    let text = |name| fields[name].as_str().map(str::to_owned);
+    let partner = As2Partner {
+        partner_certificates: text("partner_certificates"),
+        partner_encryption_certificates: text("partner_encryption_certificates"),
+        switch_certificate_at: text("switch_certificate_at").and_then(|time| UnixMillis::from_rfc3339(&time).ok()),
+        ..As2Partner::default()
+    };
+    let recipient = partner.recipient(Clock::system().now());
+    for (field, certificates) in [
+        ("partner_certificates", partner.verifying_certificates()),
+        ("partner_encryption_certificates", partner.encrypting_certificates()),
+    ] {
+        let rows = certificates.iter().filter_map(|certificate| {
+            let metadata = certificate.metadata()?;
+            Some(json!({
+                "subject": metadata.subject,
+                "fingerprint": hex::encode(metadata.fingerprint),
+                "expires_at": metadata.not_after.to_rfc3339(),
+                "encrypts": recipient.as_ref() == Some(certificate),
+            }))
+        });
+        if fields[field].is_string() {
+            fields[field] = rows.collect();
+        }
+    }
 }
 
 fn describe_certificate(fields: &mut Value) {

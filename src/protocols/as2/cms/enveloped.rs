@@ -116,6 +116,9 @@ pub struct EnvelopeId {
     pub content: String,
 }
 
+/// Decides whether an envelope may be decrypted.
+pub type EnvelopeCheck<'a> = &'a dyn Fn(&EnvelopeId) -> Result<(), Refusal>;
+
 /// The result of [`decrypt`].
 pub struct Decrypted {
     pub content: Blob,
@@ -141,7 +144,13 @@ struct Unsealed {
 }
 
 /// Decrypts `input` with one of `identities`. Fails only for reasons that do not depend on a key.
-pub fn decrypt(input: &Blob, identities: &[Identity], trust: &Trust, spool: &Spool) -> Result<Decrypted, Error> {
+pub fn decrypt(
+    input: &Blob,
+    identities: &[Identity],
+    trust: &Trust,
+    check: EnvelopeCheck<'_>,
+    spool: &Spool,
+) -> Result<Decrypted, Error> {
     let head = input.read(0, MAX_STRUCTURE_BYTES)?;
     let mut fields = Cursor(&head);
     let content_type = enter_container(&mut fields)?;
@@ -159,6 +168,10 @@ pub fn decrypt(input: &Blob, identities: &[Identity], trust: &Trust, spool: &Spo
         key: short_hash(&[recipient.wrapped_key]),
         content: short_hash(&[algorithm, parameters.0, hashed.as_ref()]),
     };
+    if cipher.mode == Mode::Cbc && is_spliced(&ciphertext, cipher.block_bytes())? {
+        return Err(Refusal::DamagedCiphertext.concealed().into());
+    }
+    check(&id)?;
     let sealed = Sealed {
         cipher,
         parameters,
@@ -200,9 +213,6 @@ impl Sealed<'_> {
             || !length.is_multiple_of(block_bytes as u64)
         {
             return Err(malformed());
-        }
-        if is_spliced(&self.ciphertext, block_bytes)? {
-            return Err(Refusal::DamagedCiphertext.concealed().into());
         }
         let mut cbc = Cbc {
             cipher: self.cipher,

@@ -11,7 +11,7 @@ use argosy_model::x509::{Certificate, CertificateMetadata};
 
 pub use self::cipher::Cipher;
 pub use self::compressed::{compress, decompress};
-pub use self::enveloped::{EnvelopeId, decrypt, encrypt};
+pub use self::enveloped::{EnvelopeCheck, EnvelopeId, decrypt, encrypt};
 pub use self::signed::{Signature, SignedData, Trust, sign};
 pub use self::splice::MAX_UNSIGNED_BYTES;
 use crate::ber::{Cursor, FIRST, INTEGER, NULL, OID, SECOND, SEQUENCE, encode, malformed, wrap};

@@ -288,8 +288,7 @@ fn parse_pss(mut parameters: Cursor<'_>, digest: Digest) -> Result<SignatureSche
     let Some(stated) = parameters.optional(SEQUENCE)? else {
         // pyas2lib omits them.
         parameters.expect_no_parameters()?;
-        let salt_bytes = digest.algorithm.output_len() as u16;
-        return Ok(SignatureScheme::Pss { salt_bytes });
+        return Ok(SignatureScheme::Pss { salt_bytes: None });
     };
     parameters.expect_end()?;
     let mut fields = stated.children();
@@ -304,7 +303,7 @@ fn parse_pss(mut parameters: Cursor<'_>, digest: Digest) -> Result<SignatureSche
         Some(stated) => stated.children().take_last(INTEGER)?.to_u16(),
         None => Ok(default),
     };
-    let salt_bytes = number(THIRD, DEFAULT_SALT_BYTES)?;
+    let salt_bytes = Some(number(THIRD, DEFAULT_SALT_BYTES)?);
     if number(FOURTH, 1)? != 1 {
         return Err(malformed());
     }

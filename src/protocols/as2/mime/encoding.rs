@@ -75,17 +75,23 @@ pub fn decode_quoted_printable(input: &Blob, spool: &Spool) -> Result<Blob, Erro
             memchr::memrchr(b'\n', &chunk).ok_or_else(invalid)? + 1
         };
         for line in chunk[..length].split_inclusive(|byte| *byte == b'\n') {
-            let text = line.trim_ascii_end();
+            let padding = line.iter().rev().take_while(|byte| b" \t\r\n".contains(byte)).count();
+            let text = &line[..line.len() - padding];
             let (text, line_break) = text
                 .strip_suffix(b"=")
                 .map_or((text, line.ends_with(b"\n")), |continued| (continued, false));
-            // The decoder would drop bytes outside ASCII, and spaces at the end of a continued line.
-            if !text.is_ascii() {
-                return Err(invalid().into());
+            // The decoder would drop what should have been encoded, such as the separators of X12, and final spaces.
+            let mut escaped = Vec::new();
+            for (index, byte) in text.iter().enumerate() {
+                let is_escape = |digits: &[u8]| digits.iter().all(u8::is_ascii_hexdigit);
+                match byte {
+                    b'=' if !text.get(index + 1..index + 3).is_some_and(is_escape) => return Err(invalid().into()),
+                    b'!'..=b'~' => escaped.push(*byte),
+                    _ => escaped.extend(format!("={}", hex::encode_upper([*byte])).bytes()),
+                }
             }
-            let decoded = quoted_printable::decode([text, b"."].concat(), quoted_printable::ParseMode::Robust);
-            let decoded = decoded.map_err(|_| invalid())?;
-            output.write_all(decoded.strip_suffix(b".").unwrap_or(&decoded))?;
+            let decoded = quoted_printable::decode(escaped, quoted_printable::ParseMode::Robust);
+            output.write_all(&decoded.map_err(|_| invalid())?)?;
             output.write_all(if line_break { b"\r\n" } else { b"" })?;
         }
         offset += length as u64;

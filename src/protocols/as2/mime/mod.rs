@@ -50,14 +50,14 @@ impl Entity {
         Self::new(headers, body)
     }
 
-    /// Parses an entity. Input that starts with neither MIME headers nor an empty line is all body, because some senders
+    /// Parses an entity. Input that starts with neither MIME headers nor CRLF is all body, because some senders
     /// sign a bare file.
     pub fn parse(raw: Blob) -> Result<Self, Error> {
         let ParsedHeaders { headers, length } = Headers::parse(&raw.read(0, MAX_HEADER_BYTES)?);
         let mut names = CONTENT_FIELDS.iter().chain(&["Content-ID", "MIME-Version"]);
         let is_mime = names.any(|name| headers.get(name).is_some());
         match length {
-            Some(length) if is_mime || headers.0.is_empty() => {
+            Some(length) if is_mime || length == "\r\n".len() => {
                 let body = raw.tail(length as u64);
                 Ok(Self { headers, body, raw })
             }

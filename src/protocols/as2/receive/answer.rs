@@ -17,7 +17,7 @@ use crate::client::is_configured;
 use crate::mime::decode_text;
 use crate::owed::OwnReceipt;
 use crate::receipt::evidence;
-use crate::{As2, Error, Refusal, spelling};
+use crate::{As2, Error, spelling};
 
 /// So many repetitions of a message are treated like the first request. Further ones count as failures, and change no state.
 const MAX_RECORDED_REPETITIONS: u32 = 3;
@@ -63,12 +63,20 @@ impl Answer {
     }
 }
 
+/// Who can have sent a request.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Sender {
+    /// It is a valid message that has not been seen before.
+    Partner,
+    Anyone,
+}
+
 fn logged_id(id: &[u8]) -> String {
     excerpt(&decode_text(id, ""), MAX_LOGGED_ID_CHARS)
 }
 
 impl As2 {
-    fn budget_of(&self, request: &Incoming) -> Arc<Budget> {
+    pub(super) fn budget_of(&self, request: &Incoming) -> Arc<Budget> {
         if request.is_known_sender {
             self.budgets.partner(&request.partner.name)
         } else {
@@ -129,25 +137,29 @@ impl As2 {
 
     /// Answers a request that has failed: with a negative receipt, or so that the partner tries again.
     pub(super) async fn fail(self: &Arc<Self>, request: &Incoming, error: Error) -> Answer {
+        self.fail_as(Sender::Anyone, request, error).await
+    }
+
+    /// Like [`fail`](Self::fail), for a request of `sender`.
+    pub(super) async fn fail_as(self: &Arc<Self>, sender: Sender, request: &Incoming, error: Error) -> Answer {
         let Error::Refused(refusal) = error else {
             return self.postpone(request, error);
         };
         self.record_rejection(request, &refusal);
         let mut answer = Answer::plain(StatusCode::BAD_REQUEST, &refusal.explain());
-        if self.may_send_refusal(request, &refusal) {
+        if self.may_send_refusal(request, sender) {
             let statement = request.statement(Err(refusal), self.node.clock.now());
             if let Ok(receipt) = self.build_receipt(&request.partner.spec, statement).await {
                 answer = self.send_once(request, receipt).await.unwrap_or(answer);
             }
         }
-        answer.is_failure = true;
+        answer.is_failure = sender == Sender::Anyone;
         answer
     }
 
     /// A stranger must not get a stored message disowned, nor choose a path at the partner's server.
-    fn may_send_refusal(&self, request: &Incoming, refusal: &Refusal) -> bool {
-        let is_verified = matches!(refusal, Refusal::Storage(_));
-        let is_url_allowed = |url| is_verified || is_configured(&request.partner.spec, url);
+    fn may_send_refusal(&self, request: &Incoming, sender: Sender) -> bool {
+        let is_url_allowed = |url| sender == Sender::Partner || is_configured(&request.partner.spec, url);
         request.wants_receipt()
             && self.message(&request.key()).is_none()
             && request.receipt_url().is_none_or(is_url_allowed)

@@ -5,7 +5,9 @@
 
 use argosy_model::catalog::View;
 use argosy_model::catalog::tables::as2_messages::{As2Op, As2State, Binding, Inbound, MessageKey};
+use argosy_model::ids::Name;
 
+use crate::cms::EnvelopeId;
 use crate::verify::Payload;
 use crate::{Refusal, short_hash};
 
@@ -24,6 +26,24 @@ pub struct History {
     pub is_replay: bool,
 }
 
+fn key_of_envelope(partner: &Name, envelope: &EnvelopeId) -> MessageKey {
+    (partner.clone(), format!("by-key-{}", envelope.key))
+}
+
+/// Fails if the wrapped key of `envelope` is known from another partner, or with another ciphertext.
+pub fn check_envelope(view: &View, partner: &Name, envelope: &EnvelopeId) -> Result<(), Refusal> {
+    let messages = &view.operational.as2_messages;
+    let key = key_of_envelope(partner, envelope);
+    let is_altered = match messages.get(&key).map(|row| &row.state) {
+        Some(As2State::Binding(first)) => first.ciphertext.as_ref() != Some(&envelope.content),
+        _ => false,
+    };
+    if is_altered || messages.is_used_by_another_partner(&key) {
+        return Err(Refusal::ReusedEnvelope.concealed());
+    }
+    Ok(())
+}
+
 impl History {
     /// Looks up the message `key`, which has `payload`.
     pub fn of(view: &View, key: &MessageKey, payload: &Payload) -> Result<Self, Refusal> {
@@ -33,37 +53,33 @@ impl History {
             new_bindings: Vec::new(),
             is_replay: false,
         };
-        let is_used_by_another_partner = |id: &String| {
-            let mut others = view.as2_partners.keys().filter(|partner| **partner != key.0);
-            others.any(|partner| messages.get(&(partner.clone(), id.clone())).is_some())
-        };
         // This comes first, because no other answer may depend on what altered ciphertext has decrypted to.
         if let Some(envelope) = &payload.envelope {
-            let id = format!("by-key-{}", envelope.key);
-            if is_used_by_another_partner(&id) {
-                return Err(Refusal::ReusedEnvelope.concealed());
-            }
+            check_envelope(view, &key.0, envelope)?;
             let binding = Binding {
                 message: key.1.clone(),
                 ciphertext: Some(envelope.content.clone()),
                 signed_at: None,
+                is_exclusive: true,
             };
-            history.bind(view, (key.0.clone(), id), binding)?;
+            history.bind(view, key_of_envelope(&key.0, envelope), binding)?;
         }
-        // Without a time, only the encryption tells a file that is sent again from a replay.
+        // Without a time, only the encryption tells a file that is sent again from a replay, if no copy was ever sent in clear.
+        let is_always_encrypted = view
+            .as2_partners
+            .get(&key.0)
+            .is_some_and(|partner| partner.spec.receive.require_encryption);
         if let Some(signature) = &payload.signature
-            && (signature.signed_at.is_some() || payload.envelope.is_none())
+            && (signature.signed_at.is_some() || !is_always_encrypted)
         {
             let time = signature.signed_at.map_or(0, |time| time.0).to_be_bytes();
             let signer = signature.signer.metadata().map_or(&[][..], |signer| &signer.spki);
             let id = format!("by-signature-{}", short_hash(&[signer, &time, &signature.hashed]));
-            if payload.envelope.is_none() && is_used_by_another_partner(&id) {
-                return Err(Refusal::Replayed);
-            }
             let binding = Binding {
                 message: key.1.clone(),
                 ciphertext: None,
                 signed_at: signature.signed_at,
+                is_exclusive: !is_always_encrypted,
             };
             history.bind(view, (key.0.clone(), id), binding)?;
         }
@@ -92,12 +108,12 @@ impl History {
 
     fn bind(&mut self, view: &View, key: MessageKey, binding: Binding) -> Result<(), Refusal> {
         let messages = &view.operational.as2_messages;
+        if binding.is_exclusive && messages.is_used_by_another_partner(&key) {
+            return Err(Refusal::Replayed);
+        }
         let row = messages.get(&key);
         if let Some(As2State::Binding(first)) = row.map(|row| &row.state) {
             self.is_replay = true;
-            if first.ciphertext != binding.ciphertext {
-                return Err(Refusal::ReusedEnvelope.concealed());
-            }
             // A message that the storage has refused is not remembered, and may come again under any ID.
             if messages.get(&(key.0.clone(), first.message.clone())).is_some() {
                 return if first.message == binding.message {

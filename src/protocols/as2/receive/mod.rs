@@ -4,6 +4,7 @@
 //! repetition are answered here, without a session. `store` publishes the files of any other message.
 
 mod answer;
+pub(crate) mod attempts;
 pub(crate) mod history;
 mod request;
 mod store;
@@ -23,12 +24,14 @@ use http::{HeaderMap, StatusCode};
 use tokio::time::Instant;
 
 pub use self::answer::Answer;
-use self::history::History;
+use self::history::{History, check_envelope};
 pub use self::request::Incoming;
+use crate::blob::CHUNK_BYTES;
 use crate::budget::Share;
 use crate::client::{allows_receipts_at, is_configured};
+use crate::cms::EnvelopeId;
 use crate::mime::{Entity, Headers, unquote};
-use crate::receipt::{MAX_RECEIPT_BYTES, find_original_id, is_receipt};
+use crate::receipt::{find_original_id, is_receipt};
 use crate::verify::{Payload, Verifier};
 use crate::{As2, Error, Refusal, short_hash};
 
@@ -38,6 +41,8 @@ const MAX_ATTEMPTS: u32 = 8;
 const CONFLICT_PAUSE: Duration = Duration::from_millis(250);
 /// A refusal whose cause is concealed takes this long, or twice, four times and so on.
 const CONCEALED_REFUSAL_TIME: Duration = Duration::from_millis(250);
+/// A larger request is never taken for a receipt. A smaller one is in memory.
+const MAX_RECOGNIZED_RECEIPT_BYTES: u64 = CHUNK_BYTES as u64 - 1;
 
 /// The body of a request, in an encrypted temporary file.
 pub struct Spooled {
@@ -134,7 +139,7 @@ impl As2 {
             self.budgets
                 .share_of_stranger(request.peer.ip(), &partner.spec, &self.node.view())
         };
-        let mut limit = MAX_RECEIPT_BYTES as u64;
+        let mut limit = MAX_RECOGNIZED_RECEIPT_BYTES;
         if request.forbidden.is_none() {
             limit = limit.max(partner.spec.receive.max_size.0);
         }
@@ -148,22 +153,19 @@ impl As2 {
         Ok(Spooled { entity, share })
     }
 
-    /// Verifies a request, and answers it unless it has files to store.
+    /// Verifies a request, and answers it unless it has files to store. The future must not be dropped.
     pub fn open(self: &Arc<Self>, request: Incoming, body: Spooled) -> BoxFuture<'_, Opened> {
         async move {
             if self.is_asynchronous_receipt(&request, &body.entity) {
+                let _permits = body.share.start_verification().await;
                 return Opened::Answered(self.answer_receipt(&request, body.entity).await);
             }
             if let Some(reason) = &request.forbidden {
                 return Opened::Answered(self.forbid(&request, reason));
             }
-            let started_at = Instant::now();
             let payload = match self.verify(&request, body.entity, &body.share).await {
                 Ok(payload) => payload,
-                Err(error) => {
-                    drop(body.share);
-                    return Opened::Answered(self.fail_in_fixed_time(&request, error, started_at).await);
-                }
+                Err(error) => return Opened::Answered(self.fail(&request, error).await),
             };
             let message = Verified {
                 request,
@@ -173,22 +175,10 @@ impl As2 {
             match retry_conflicts(|| self.answer_if_stored(&message)).await {
                 Ok(Some(answer)) => Opened::Answered(answer),
                 Ok(None) => Opened::Message(Box::new(message)),
-                Err(error) => Opened::Answered(self.fail_in_fixed_time(&message.request, error, started_at).await),
+                Err(error) => Opened::Answered(self.fail(&message.request, error).await),
             }
         }
         .boxed()
-    }
-
-    /// Like [`fail`](Self::fail). The time of the answer does not show how far decrypted content has been parsed.
-    async fn fail_in_fixed_time(self: &Arc<Self>, request: &Incoming, error: Error, started_at: Instant) -> Answer {
-        if let Error::Refused(Refusal::Concealed(_)) = error {
-            let mut duration = CONCEALED_REFUSAL_TIME;
-            while duration < started_at.elapsed() {
-                duration += duration;
-            }
-            tokio::time::sleep_until(started_at + duration).await;
-        }
-        self.fail(request, error).await
     }
 
     /// Also recognizes a receipt with invalid MIME, if it names a message that awaits one.
@@ -197,7 +187,7 @@ impl As2 {
             return true;
         }
         !request.wants_receipt()
-            && entity.body.len() <= MAX_RECEIPT_BYTES as u64
+            && entity.body.len() <= MAX_RECOGNIZED_RECEIPT_BYTES
             && find_original_id(entity).is_some_and(|id| self.awaits_receipt(&request.partner.name, &id))
     }
 
@@ -206,7 +196,10 @@ impl As2 {
             Ok(()) => Answer::plain(StatusCode::OK, "The receipt was accepted."),
             Err(Error::Refused(refusal)) => {
                 self.record_rejection(request, &refusal);
-                Answer::plain(StatusCode::BAD_REQUEST, &format!("The receipt was refused: {refusal}."))
+                Answer {
+                    is_failure: refusal == Refusal::UnknownMessage,
+                    ..Answer::plain(StatusCode::BAD_REQUEST, &format!("The receipt was refused: {refusal}."))
+                }
             }
             Err(error) => self.postpone(request, error),
         }
@@ -222,7 +215,8 @@ impl As2 {
             return Err(Refusal::ReceiptUrl(excerpt(url, 200)).into());
         }
         self.catch_up().await?;
-        let permits = share.start_verification().await;
+        // This is held to the end, because a request that waits for it would otherwise see the true time.
+        let _permits = share.start_verification().await;
         let mut identities = Vec::new();
         for name in &partner.certificates {
             identities.push(self.identity(name).await?);
@@ -234,11 +228,28 @@ impl As2 {
             self.spool(partner.receive.max_size.0),
         );
         let requested = request.requested_digests().unwrap_or_default();
-        blocking(move || {
-            let _permits = permits;
-            verifier.verify(&entity, &requested)
-        })
-        .await?
+        let view = self.node.view();
+        let attempts = self.attempts.clone();
+        let key = request.key();
+        let verify = move || {
+            let check = |envelope: &EnvelopeId| {
+                check_envelope(&view, &key.0, envelope)?;
+                attempts.admit(envelope)
+            };
+            let payload = verifier.verify(&entity, &requested, &check)?;
+            History::of(&view, &key, &payload)?;
+            Ok(payload)
+        };
+        let started_at = Instant::now();
+        let result = blocking(verify).await?;
+        if let Err(Error::Refused(Refusal::Concealed(_))) = result {
+            let mut duration = CONCEALED_REFUSAL_TIME;
+            while duration < started_at.elapsed() {
+                duration += duration;
+            }
+            tokio::time::sleep_until(started_at + duration).await;
+        }
+        result
     }
 
     /// Returns what this node knows of `message`, unless that rules it out.
@@ -262,6 +273,10 @@ impl As2 {
         match history.known {
             Some(known) if known.inbound.is_stored => {
                 self.confirm_again(message, known, history.new_bindings).await.map(Some)
+            }
+            // Each attempt costs a session, an upload and a scan.
+            _ if history.is_replay && self.budget_of(&message.request).replay_rate.try_acquire().is_none() => {
+                Err(Error::Unavailable("the message is repeated too often".to_owned()))
             }
             _ => Ok(None),
         }

@@ -17,6 +17,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, timeout_at};
 
+use super::answer::Sender;
 use super::history::Known;
 use super::{Answer, Verified, retry_conflicts};
 use crate::blob::CHUNK_BYTES;
@@ -61,10 +62,17 @@ impl As2 {
             };
             match retry_conflicts(|| store.attempt()).await {
                 Ok(answer) => answer,
+                Err(error) if is_replay => self.fail(&message.request, error).await,
                 Err(error) => {
-                    let mut answer = self.fail(&message.request, error).await;
-                    answer.is_failure &= is_replay;
-                    answer
+                    // With its bindings, a further request with this message is recognized as a replay.
+                    if let Ok(history) = self.history(message)
+                        && history.known.is_none()
+                        && !history.is_replay
+                        && !history.new_bindings.is_empty()
+                    {
+                        let _ = self.commit_all(history.new_bindings).await;
+                    }
+                    self.fail_as(Sender::Partner, &message.request, error).await
                 }
             }
         }

@@ -6,6 +6,7 @@ use argosy_model::catalog::testing::object;
 use argosy_model::ids::Name;
 
 use super::*;
+use crate::receive::attempts::Attempts;
 use crate::receive::history::History;
 
 #[test]
@@ -111,6 +112,25 @@ fn altered_tag_or_repeated_block_is_refused() {
             Some(Refusal::DamagedCiphertext.concealed())
         );
     }
+}
+
+#[test]
+fn withheld_message_is_decrypted_in_only_a_few_forms() {
+    let verifier = verifier(&partner("partner"));
+    let attempts = Attempts::default();
+    let message = encrypted(&signed(FILE));
+    let is_decrypted = |guess: u8| {
+        let mut altered = message.clone();
+        altered[message.len() - 200] ^= guess;
+        let result = verifier.verify(&Entity::parse(altered.into()).unwrap(), &[], &|envelope| {
+            attempts.admit(envelope)
+        });
+        !matches!(result, Err(Error::Refused(refusal)) if refusal == Refusal::ReusedEnvelope.concealed())
+    };
+    assert_eq!(
+        [1, 1, 2, 0, 3, 0].map(is_decrypted),
+        [true, true, true, true, false, true]
+    );
 }
 
 #[test]

@@ -18,6 +18,14 @@ fn certificates_are_read_from_every_format() {
     ] {
         assert_eq!(bundle::from_text(&text).unwrap(), chain[..count]);
     }
+    let joined = [
+        fixture("partner.pem"),
+        chain[1].clone(),
+        fixture("root.pem"),
+        fixture("chain.p7b").repeat(2),
+    ]
+    .concat();
+    assert_eq!(bundle::from_file(&joined).unwrap(), [&chain[..]; 3].concat());
 }
 
 #[test]
@@ -29,6 +37,7 @@ fn unusable_or_ambiguous_certificates_are_refused() {
         ("ours partner intermediate root", false, true),
         ("partner root", false, false),
         ("partner next ecdsa", false, false),
+        ("ours intermediate root", false, false),
         ("small", false, false),
         ("small", true, true),
     ] {

@@ -74,7 +74,7 @@ fn forms() -> Vec<Form> {
     for bare in [
         &b"UNB+UNOA:2+SENDER:14+RECEIVER:14+260101:1200'"[..],
         b"Order: 1\r\n\r\nItem: 2",
-        b"\0\xff\n",
+        b"\n\0\xff\n",
     ] {
         add("no headers", encrypted(&signed(bare)), &[bare]);
     }
@@ -86,6 +86,13 @@ fn forms() -> Vec<Form> {
     ]
     .concat();
     add("attachments", signed(&related), &[FILE, b"\0\r\n"]);
+    add(
+        "unencoded separators",
+        encoded("quoted-printable", "ISA\x1d0 =\r\n\x0c"),
+        &[b"ISA\x1d0 \x0c"],
+    );
+    let invoice = fixture("chain.p7b");
+    add("file in CMS", signed(&container(invoice.clone().into())), &[&invoice]);
     forms
 }
 
@@ -139,8 +146,8 @@ fn own_messages_with_sizes_around_a_chunk_survive() {
             .chain((CHUNK_BYTES - 420..CHUNK_BYTES + 20).step_by(20))
         {
             let content = b"\r\n--\n\0".repeat(size)[..size].to_vec();
-            let packed = packer.pack("Bestellung ä.edi", content.clone().into()).unwrap();
-            let payload = verifier.verify(&packed.entity, &[]).unwrap();
+            let packed = packer.pack("id", "Bestellung ä.edi", content.clone().into()).unwrap();
+            let payload = verifier.verify(&packed.entity, &[], &|_| Ok(())).unwrap();
             assert!(contents(&payload) == [content], "{size}");
             assert_eq!(payload.files[0].name.as_deref(), Some("Bestellung ä.edi"));
             assert_eq!(payload.mic, format!("{}, sha256", packed.mics[0]));

@@ -76,7 +76,7 @@ fn verifier(partner: &As2Partner) -> Verifier {
 }
 
 fn verify(verifier: &Verifier, message: &[u8]) -> Result<Payload, Refusal> {
-    match Entity::parse(message.to_vec().into()).and_then(|entity| verifier.verify(&entity, &[])) {
+    match Entity::parse(message.to_vec().into()).and_then(|entity| verifier.verify(&entity, &[], &|_| Ok(()))) {
         Err(Error::Refused(refusal)) => Err(refusal),
         result => Ok(result.unwrap()),
     }

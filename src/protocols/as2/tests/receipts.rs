@@ -27,10 +27,7 @@ fn receipt_delivers_refuses_or_leaves_in_doubt() {
         now(),
     );
     let with_sha1 = bytes(&with_sha1.unwrap().0.raw);
-    let refused = |is_authentic| {
-        let reason = "processed/error: x ()".to_owned();
-        Ok(As2Verdict::Refused { reason, is_authentic })
-    };
+    let refused = || Ok(As2Verdict::Refused("processed/error: x ()".to_owned()));
     let altered = Refusal::ReceiptSignature(Box::new(Refusal::ContentChanged));
     let cases = [
         (signed(&positive), Signed, Ok(As2Verdict::Delivered)),
@@ -41,8 +38,18 @@ fn receipt_delivers_refuses_or_leaves_in_doubt() {
         ),
         (report("processed", ""), Unsigned, Ok(As2Verdict::Delivered)),
         (with_sha1.clone(), Unsigned, Ok(As2Verdict::Delivered)),
-        (signed(&negative), Signed, refused(true)),
-        (negative.clone(), Signed, refused(false)),
+        (signed(&negative), Signed, refused()),
+        (negative.clone(), Signed, refused()),
+        (
+            signed(&report("processed/warning: duplicate-document", "")),
+            Signed,
+            Err(Refusal::ReceiptDigest),
+        ),
+        (
+            container(encode_base64(&positive).into()),
+            Signed,
+            Err(Refusal::UnreadableReceipt),
+        ),
         (with_sha1, Signed, Err(Refusal::Weak("SHA-1"))),
         (positive.clone(), Signed, Err(Refusal::UnsignedReceipt)),
         (replace(&signed(&negative), b"/error: x", b""), Signed, Err(altered)),

@@ -10,10 +10,10 @@ use crate::x509::{Certificate, bundle};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ClientTls {
-    /// CA certificates in PEM format that verify the server, instead of those of the operating system.
+    /// CA certificates (PEM, DER or PKCS #7) that verify the server, instead of those of the operating system.
     #[schemars(length(max = 65_536), extend("x-verbatim" = true, "x-file" = true, "x-certificates" = true, "x-flag" = "ca-file"))]
     pub ca_certificates: Option<String>,
-    /// The client certificate for mutual TLS in PEM format, followed by its intermediate certificates.
+    /// The client certificate for mutual TLS (PEM, DER or PKCS #7), followed by its intermediate certificates.
     #[schemars(length(max = 65_536), extend("x-verbatim" = true, "x-file" = true, "x-certificates" = true))]
     pub client_certificate: Option<String>,
     /// The unencrypted private key of the client certificate in PEM format.

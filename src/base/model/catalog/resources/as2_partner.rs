@@ -282,10 +282,9 @@ impl As2Partner {
             return Err(too_many());
         }
         if let [first, second] = &own[..]
-            && (may_be_root_of(first, second, &all) || may_be_root_of(second, first, &all))
+            && (may_be_authority(first, second, &all) || may_be_authority(second, first, &all))
         {
-            let reason =
-                "has a certificate that may be a CA of the other one; remove it, or add all CAs of the other one";
+            let reason = "has a certificate that may be that of a CA; remove it, or add all CAs of the other one";
             return Err(FieldError::new(field, reason));
         }
         for certificate in &own {
@@ -335,6 +334,12 @@ impl As2Partner {
                 "partner_certificates",
                 "needs a certificate with an RSA key, to encrypt to",
             )
+        } else if self.switch_certificate_at.is_some() && self.encrypting_certificates().len() < 2 {
+            // It would otherwise apply to the next rollover.
+            (
+                "switch_certificate_at",
+                "needs two certificates of the partner; set it to none when you remove the old one",
+            )
         } else if let [_, newer] = &self.encrypting_certificates()[..]
             && self.switch_certificate_at.is_some()
             && self.switch_certificate_at < valid_from(newer)
@@ -376,18 +381,21 @@ fn without_authorities(all: &[x509::Certificate]) -> Vec<x509::Certificate> {
     own
 }
 
-/// Returns whether `candidate` could be the root of `leaf`, with an intermediate CA missing from `all`. Its basic
-/// constraints alone do not tell, because OpenSSL marks every self-signed certificate as a CA.
-fn may_be_root_of(candidate: &x509::Certificate, leaf: &x509::Certificate, all: &[x509::Certificate]) -> bool {
+/// Returns whether `candidate` could be a CA rather than the predecessor or successor of `leaf`, although it has issued none
+/// of `all`. Its basic constraints alone do not tell, because OpenSSL marks every self-signed certificate as a CA.
+fn may_be_authority(candidate: &x509::Certificate, leaf: &x509::Certificate, all: &[x509::Certificate]) -> bool {
     let lacks_issuer = |certificate: &x509::Certificate| {
         let is_root = certificate
             .metadata()
             .is_some_and(x509::CertificateMetadata::is_self_issued);
         certificate != candidate && !is_root && !all.iter().any(|issuer| is_issuer(issuer, certificate))
     };
-    let both = candidate.metadata().zip(leaf.metadata());
-    both.is_some_and(|(candidate, leaf)| candidate.is_ca && candidate.subject != leaf.subject)
-        && all.iter().any(lacks_issuer)
+    match candidate.metadata().zip(leaf.metadata()) {
+        Some((candidate, leaf)) if candidate.subject == leaf.subject => false,
+        Some((candidate, _)) if candidate.is_for_issuing || !candidate.is_self_issued() => candidate.is_ca,
+        Some((candidate, _)) => (candidate.is_ca || candidate.is_version_1) && all.iter().any(lacks_issuer),
+        None => false,
+    }
 }
 
 fn key_kind(certificate: &x509::Certificate) -> KeyKind {

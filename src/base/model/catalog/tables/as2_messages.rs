@@ -27,6 +27,8 @@ const RETENTION: Duration = MAX_SIGNATURE_AGE.saturating_add(MAX_CLOCK_LEAD);
 const MAX_PER_PARTNER: usize = 150_000;
 /// Maximum number of a partner's addresses that are remembered.
 const MAX_ADDRESSES: usize = 16;
+/// The time of an address is written again when it is this old.
+const ADDRESS_REFRESH: Duration = Duration::from_secs(3600);
 
 /// The name of a partner, and what identifies one of its messages.
 pub type MessageKey = (Name, String);
@@ -68,6 +70,8 @@ pub struct Binding {
     pub ciphertext: Option<String>,
     /// For a signature, the time that it states.
     pub signed_at: Option<UnixMillis>,
+    /// Whether no other partner may have a row with the same ID.
+    pub is_exclusive: bool,
 }
 
 /// What outlasts the messages that a partner has sent.
@@ -75,8 +79,27 @@ pub struct Binding {
 struct Sender {
     /// The latest time of a signature that has been forgotten.
     forgotten_until: Option<UnixMillis>,
-    /// The addresses, or IPv6 networks, from which new messages were stored. The newest is last.
-    addresses: Vec<IpAddr>,
+    /// The addresses, or IPv6 networks, from which new messages were stored, and roughly when that was last.
+    addresses: Vec<(IpAddr, UnixMillis)>,
+}
+
+impl Sender {
+    /// An address that is in use is never displaced, because an attacker can relay messages from many.
+    fn record_address(&mut self, address: IpAddr, at: UnixMillis) {
+        let network = client_network(address).addr();
+        if let Some((_, seen_at)) = self.addresses.iter_mut().find(|(known, _)| *known == network) {
+            if *seen_at + ADDRESS_REFRESH < at {
+                *seen_at = at;
+            }
+            return;
+        }
+        if self.addresses.len() == MAX_ADDRESSES {
+            self.addresses.retain(|(_, seen_at)| at < *seen_at + RETENTION);
+        }
+        if self.addresses.len() < MAX_ADDRESSES {
+            self.addresses.push((network, at));
+        }
+    }
 }
 
 impl Row for Sender {
@@ -164,8 +187,8 @@ pub struct OwedReceipt {
 /// A message that is being sent, or has been.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outbound {
-    /// Part of the message's ID. It grows after an authentic negative receipt, because the partner may remember the refused ID.
-    pub generation: u32,
+    /// Whether the partner has refused an earlier request. It may then know the ID without having the file.
+    pub was_refused: bool,
     /// The number of requests that the partner may have processed.
     pub sends: u32,
     /// Whether the partner may have processed a request before the latest one.
@@ -200,13 +223,8 @@ pub struct Outbound {
 pub enum As2Verdict {
     /// The partner has it.
     Delivered,
-    /// The partner has refused it.
-    Refused {
-        /// The partner's explanation.
-        reason: String,
-        /// Whether the receipt is as well protected as the partner's receipts should be.
-        is_authentic: bool,
-    },
+    /// The partner has refused it, for this reason.
+    Refused(String),
 }
 
 /// Replaces or removes the state of a message, unless it has changed.
@@ -241,12 +259,18 @@ impl As2Messages {
         &self.owed
     }
 
+    /// Returns whether another partner than that of `key` has a row with the same ID.
+    pub fn is_used_by_another_partner(&self, key: &MessageKey) -> bool {
+        let mut others = self.by_age.keys().filter(|partner| **partner != key.0);
+        others.any(|partner| self.get(&(partner.clone(), key.1.clone())).is_some())
+    }
+
     /// Returns whether a new message of `partner` has been stored from `address`.
     pub fn has_sent_from(&self, partner: &Name, address: IpAddr) -> bool {
         let network = client_network(address).addr();
         self.senders
             .get(partner)
-            .is_some_and(|sender| sender.addresses.contains(&network))
+            .is_some_and(|sender| sender.addresses.iter().any(|(known, _)| *known == network))
     }
 
     /// Returns whether a signature of this time may have been accepted from `partner`, and is no longer remembered.
@@ -269,6 +293,12 @@ impl As2Messages {
         if self.get(key).map(|message| message.version) != operation.expected {
             return Err(Violation::As2MessageChanged);
         }
+        if let Some(As2State::Binding(binding)) = &operation.state
+            && binding.is_exclusive
+            && self.is_used_by_another_partner(key)
+        {
+            return Err(Violation::As2MessageChanged);
+        }
         changes.push(self.set(
             key,
             operation.state.clone().map(|state| As2Message {
@@ -281,12 +311,8 @@ impl As2Messages {
         let mut sender = known.clone();
         if let Some(As2State::Inbound(inbound)) = &operation.state
             && inbound.is_stored
-            && !self.has_sent_from(partner, inbound.peer)
         {
-            sender.addresses.push(client_network(inbound.peer).addr());
-            sender
-                .addresses
-                .drain(..sender.addresses.len().saturating_sub(MAX_ADDRESSES));
+            sender.record_address(inbound.peer, inbound.received_at);
         }
         let own = self.by_age.get(partner).cloned().unwrap_or_default();
         for (index, (time, id)) in own.iter().enumerate().take(PURGE_BATCH_SIZE) {
