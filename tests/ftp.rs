@@ -45,7 +45,8 @@ pub fn curl(account: &Account, args: &[&str]) -> Command {
 fn curl_transfers_resumes_and_lists() {
     let shared = shared_cluster();
     let cluster = &*shared;
-    let (account, service) = (Account::create(cluster), create_plain_service(cluster));
+    let account = Account::create(cluster);
+    let service = create_plain_service(cluster);
     let local = crate::support::temp_dir();
     let path = |name: &str| local.path().join(name).display().to_string();
     let content = random_bytes(31, 3_000_001);
@@ -100,11 +101,14 @@ fn curl_transfers_resumes_and_lists() {
 #[test]
 fn download_larger_than_the_socket_buffers_is_exact() {
     let shared = shared_cluster();
-    let (account, service) = (Account::create(&shared), create_plain_service(&shared));
-    let (local, content) = (crate::support::temp_dir(), random_bytes(32, 48_000_001));
+    let account = Account::create(&shared);
+    let service = create_plain_service(&shared);
+    let local = crate::support::temp_dir();
+    let content = random_bytes(32, 48_000_001);
     std::fs::create_dir_all(&account.home).unwrap();
     std::fs::write(account.home.join("large"), &content).unwrap();
-    let (path, remote) = (local.path().join("large"), url(&shared, &service, 0, "large"));
+    let path = local.path().join("large");
+    let remote = url(&shared, &service, 0, "large");
     let args = ["--limit-rate", "40M", "-o", path.to_str().unwrap(), &remote];
     process::run(curl(&account, &args), b"").assert_ok();
     assert!(std::fs::read(path).unwrap() == content);
@@ -203,7 +207,8 @@ fn logins_transfers_and_changes_are_journaled() {
     let file = local.path().join("five").display().to_string();
     std::fs::write(&file, b"hello").unwrap();
     for (kind, protocol) in [("ftp", "ftp"), ("ftps", "ftps"), ("ftps-implicit", "ftps")] {
-        let (account, service) = (Account::create(cluster), create_service(cluster, kind));
+        let account = Account::create(cluster);
+        let service = create_service(cluster, kind);
         let remote = format!("{}:{}/new", cluster.nodes[1].address, service.port);
         process::run(curl_for_kind(kind, &account, &["-T", &file], &remote), b"").assert_ok();
         assert_eq!(
@@ -336,7 +341,8 @@ fn lftp_mirrors_trees_in_both_directions() {
 fn ncftp_transfers_trees_resumes_and_lists() {
     let shared = shared_cluster();
     let cluster = &*shared;
-    let (account, service) = (Account::create(cluster), create_plain_service(cluster));
+    let account = Account::create(cluster);
+    let service = create_plain_service(cluster);
     let local = crate::support::temp_dir();
     let path = |name: &str| local.path().join(name).display().to_string();
     create_plain_tree(Path::new(&path("tree")));
@@ -489,7 +495,8 @@ fn rclone_copies_and_checks_tree() {
 #[track_caller]
 pub fn check_filezilla_transfers(account: &Account, scheme: &str, server: SocketAddr) {
     let local = crate::support::temp_dir();
-    let (down, up) = (random_bytes(44, 3_000_001), random_bytes(45, 3_000_001));
+    let down = random_bytes(44, 3_000_001);
+    let up = random_bytes(45, 3_000_001);
     account.write_file("there", &down);
     std::fs::write(local.path().join("here"), &up).unwrap();
     let mut command = process::command(target_dir().join("test-venv/bin/python"));
@@ -524,7 +531,8 @@ fn filezilla_resumes_tls_session_for_transfers() {
 fn disabling_account_aborts_upload_unpublished() {
     let shared = shared_cluster();
     let cluster = &*shared;
-    let (account, service) = (Account::create(cluster), create_plain_service(cluster));
+    let account = Account::create(cluster);
+    let service = create_plain_service(cluster);
     let local = crate::support::temp_dir();
     let long = local.path().join("long");
     std::fs::write(&long, random_bytes(3, 8_000_000)).unwrap();

@@ -270,7 +270,8 @@ fn run_seeds(sim: &SimArgs) -> OverallResult {
 }
 
 fn run_sim_transfers(options: &SimTransfersArgs) -> OverallResult {
-    let (mut overall, mut total) = (OverallResult::Passed, transfers::Report::default());
+    let mut overall = OverallResult::Passed;
+    let mut total = transfers::Report::default();
     for seed in options.seed.map_or(1..=options.seeds, |seed| seed..=seed) {
         match transfers::run(&transfers::Plan::new(seed)) {
             Ok(report) => total.add(report),
@@ -378,7 +379,8 @@ fn run_live(options: &LiveArgs) -> OverallResult {
     if live::other_harnesses().is_empty() {
         live::unmount_leftovers(&options.folder);
     }
-    let (mut overall, mut index) = (OverallResult::Passed, live::RunIndex::default());
+    let mut overall = OverallResult::Passed;
+    let mut index = live::RunIndex::default();
     for (position, (seed, nemesis)) in runs.iter().enumerate() {
         println!("run {} of {}", position + 1, runs.len());
         let outcome = run_live_once(options, *nemesis, *seed);
@@ -461,8 +463,10 @@ fn run_live_once(options: &LiveArgs, nemesis: Nemesis, seed: u64) -> Result<live
 
 /// Returns the command that repeats a run. The random choices are the same, but the timing of a real cluster varies.
 fn replay_command(options: &LiveArgs, nemesis: Nemesis, seed: u64) -> String {
-    let (name, program) = (nemesis.name(), options.program.display());
-    let (minutes, nodes) = (options.minutes, node_count(options, nemesis));
+    let name = nemesis.name();
+    let program = options.program.display();
+    let minutes = options.minutes;
+    let nodes = node_count(options, nemesis);
     let loopback = if options.loopback { " --loopback" } else { "" };
     let encrypted = if options.encrypted { " --encrypted" } else { "" };
     let bucket = options
@@ -483,10 +487,12 @@ fn remove_run_data(folder: &Path) {
         let keep = path
             .extension()
             .is_some_and(|extension| extension == "log" || extension == "html");
-        drop(match path.is_dir() {
-            true => std::fs::remove_dir_all(&path),
-            false if keep => Ok(()),
-            false => std::fs::remove_file(&path),
+        drop(if path.is_dir() {
+            std::fs::remove_dir_all(&path)
+        } else if keep {
+            Ok(())
+        } else {
+            std::fs::remove_file(&path)
         });
     }
 }

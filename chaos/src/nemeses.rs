@@ -114,9 +114,12 @@ mod tests {
 
     #[test]
     fn readme_contains_fault_table() {
-        let cell = |names: Vec<String>| match names.is_empty() {
-            true => "–".to_owned(),
-            false => format!("`{}`", names.join("`, `")),
+        let cell = |names: Vec<String>| {
+            if names.is_empty() {
+                "–".to_owned()
+            } else {
+                format!("`{}`", names.join("`, `"))
+            }
         };
         for (description, simulated, live) in ALL {
             let simulated = cell(simulated.iter().map(|fault| fault.name()).collect());

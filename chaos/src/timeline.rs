@@ -91,7 +91,8 @@ impl Timeline<'_> {
         let x = |time: Duration| time.as_secs_f64() / total_seconds * WIDTH;
         let mut svg = String::new();
         for (from, to, label) in &self.faults {
-            let (from, to) = (x(*from), x(*to));
+            let from = x(*from);
+            let to = x(*to);
             svg += &format!(
                 "<rect x={from:.1} y=0 width={:.1} height=230 fill='#fdd'><title>{}</title></rect>\n",
                 (to - from).max(1.0),

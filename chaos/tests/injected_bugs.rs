@@ -104,7 +104,9 @@ fn plan_with_faults(seed: u64, faults: &[Fault]) -> Plan {
 /// Searches for `bug` in simulation. Returns an error message if the expected invariant does not catch it.
 fn check_in_simulation(bug: Bug) -> Option<String> {
     let (faults, expected_invariants) = detection_plan(bug);
-    let (mut first_seed, started, mut others) = (1, Instant::now(), BTreeSet::new());
+    let mut first_seed = 1;
+    let started = Instant::now();
+    let mut others = BTreeSet::new();
     while first_seed <= MAX_SEEDS {
         let results = search(&SearchConfig {
             first_seed,

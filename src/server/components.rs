@@ -88,7 +88,8 @@ pub struct Components {
 impl Components {
     /// Constructs the components. None of their workers runs yet.
     pub fn new(config: &NodeConfig, node: NodeHandle, local: LocalState) -> Result<Self, StartError> {
-        let (metrics, data_dirs) = (&node.metrics, data_dirs::of_this_node(config));
+        let metrics = &node.metrics;
+        let data_dirs = data_dirs::of_this_node(config);
         let replication = Replication::new(&node, local.journals.clone(), config.audit_dir());
         let index = AuditIndex::new(
             &config.audit_dir(),
@@ -101,7 +102,8 @@ impl Components {
 
         let scanners = Scanners::new(script_policy(config), metrics);
         let object_store_memory = MemoryBudget::new(node.view().settings().object_store_memory.0);
-        let (arrivals, cluster) = (Arc::<ArrivalForwarder>::default(), node.cluster.clone());
+        let arrivals = Arc::<ArrivalForwarder>::default();
+        let cluster = node.cluster.clone();
         let coordinator = argosy_vfs::coordination::coordinator(&node);
         let gateways = Links::new(node.clone());
         let hooks = VfsHooks {

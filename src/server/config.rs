@@ -286,13 +286,15 @@ impl NodeConfig {
             Some(dir) => format!("output_dir = {}", toml::Value::from(dir.display().to_string())),
             None => "# output_dir = \"/var/log/argosy\"".to_owned(),
         };
-        let enable_scripts = match self.enable_scripts {
-            true => "enable_scripts = true",
-            false => "# enable_scripts = true",
+        let enable_scripts = if self.enable_scripts {
+            "enable_scripts = true"
+        } else {
+            "# enable_scripts = true"
         };
-        let script_folders = match self.script_folders.is_empty() {
-            true => "# script_folders = [\"/srv/erp/import\"]".to_owned(),
-            false => format!("script_folders = {:?}", self.script_folders),
+        let script_folders = if self.script_folders.is_empty() {
+            "# script_folders = [\"/srv/erp/import\"]".to_owned()
+        } else {
+            format!("script_folders = {:?}", self.script_folders)
         };
         let shutdown_delay = match self.shutdown_delay {
             Some(delay) => format!("shutdown_delay = \"{}\"", TimeSpan(delay)),

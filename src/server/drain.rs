@@ -155,7 +155,8 @@ impl NodeDrain {
     /// Changes the mode, after making the change durable. Blocks.
     fn change(&self, request: DrainRequest) -> io::Result<()> {
         let _guard = self.change_lock.lock();
-        let (current, now) = (*self.mode.borrow(), Instant::now());
+        let current = *self.mode.borrow();
+        let now = Instant::now();
         let mode = match request {
             DrainRequest::Drain if current == DrainMode::Serving => {
                 DrainMode::Drained(now + self.delay.duration(now, limits::MIN_DRAIN_PROBES))

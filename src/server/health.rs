@@ -36,7 +36,8 @@ impl Components {
         let view = self.node.view();
         let refuses_jobs = self.node.status().health.not_ready.is_some()
             || ready::journal_refusal(&view, &self.node.journal).is_some();
-        let (gateways_revision, gateways) = (self.gateways.revision(), self.gateways.reports());
+        let gateways_revision = self.gateways.revision();
+        let gateways = self.gateways.reports();
         let enforced = self.enforced.borrow();
         EnforcementReport {
             revision: enforced.revision.min(gateways_revision),
@@ -79,7 +80,8 @@ impl Components {
     pub fn readiness(&self) -> Readiness {
         let node = &self.node;
         let mut reasons: Vec<_> = node.status().health.not_ready.into_iter().collect();
-        let (view, age) = (node.view(), || node.leader_contact_age());
+        let view = node.view();
+        let age = || node.leader_contact_age();
         reasons.extend(ready::not_ready_reasons(
             &view,
             &self.enforced.borrow(),
@@ -94,7 +96,8 @@ impl Components {
 
     /// Returns the warnings that are the same on every node.
     pub fn warnings(&self) -> Vec<Finding> {
-        let (view, now) = (self.node.view(), self.node.clock.now());
+        let view = self.node.view();
+        let now = self.node.clock.now();
         let certificates = argosy_certificates::expiry::warnings(&view, now);
         [
             certificates,
@@ -109,7 +112,8 @@ impl Components {
 
     /// Registers the metrics that are read from the node's state at each scrape.
     pub fn register_metrics(&self) {
-        let (registry, this) = (&self.node.metrics, self.clone());
+        let registry = &self.node.metrics;
+        let this = self.clone();
         metrics::process::register(registry);
         self.drain.register_metrics(registry);
         self.transfers.register_metrics(registry);
@@ -117,7 +121,9 @@ impl Components {
     }
 
     fn report_metrics(&self, samples: &mut Samples) {
-        let (view, now, unhealthy) = (self.node.view(), self.node.clock.now(), self.vfs.unhealthy_storages());
+        let view = self.node.view();
+        let now = self.node.clock.now();
+        let unhealthy = self.vfs.unhealthy_storages();
         metrics::build(samples);
         metrics::cluster(samples, &self.node.status());
         metrics::enforcement(samples, &self.enforced.borrow());

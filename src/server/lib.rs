@@ -158,7 +158,8 @@ impl Node {
         let (stop_handlers, handlers_stopped) = watch::channel(false);
         let (alive, until_dropped) = watch::channel(false);
         peers.serve(admin::peer_routes(&cx, stopped.clone()), &cx);
-        let (listeners, sweeper) = (services::listener_context(&cx.node), Arc::default());
+        let listeners = services::listener_context(&cx.node);
+        let sweeper = Arc::default();
         workers::start_session_workers(&cx, Arc::clone(&sweeper), until_dropped.clone());
         let reconciler = services::reconciler(&cx, &config, listeners.clone(), sweeper, enforced_tx);
         let admin_identity = reconciler.tls_configs.admin_identity();

@@ -80,7 +80,8 @@ impl PortOpener {
                 Some(keys.tls),
             ),
             ServiceKind::Http | ServiceKind::Https => {
-                let (context, as2) = (self.service_context.clone(), Some(self.as2.clone()));
+                let context = self.service_context.clone();
+                let as2 = Some(self.as2.clone());
                 argosy_web::HttpService::new(service.clone(), context, keys.tls, as2, &self.sweeper)?
             }
         })
@@ -99,7 +100,9 @@ impl Opener for PortOpener {
             let server = self.build_server(&service, kind, keys.clone())?;
             let listener = Listener::open(address, service.clone(), server, self.listener_context(kind))
                 .map_err(|error| OpenPortError::Bind { address, error })?;
-            let (this, name, connections) = (self.clone(), service.clone(), listener.connections());
+            let this = self.clone();
+            let name = service.clone();
+            let connections = listener.connections();
             let add_gateway = move |gateway: &Name| {
                 let opener = this.for_gateway(gateway);
                 let server = opener.build_server(&name, kind, keys.clone()).ok()?;

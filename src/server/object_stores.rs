@@ -16,7 +16,8 @@ pub fn hooks(
     coordinator: Arc<Coordinator>,
     gateways: Arc<argosy_gateway::Links>,
 ) -> VfsHooks {
-    let (metrics, measured) = (&node.metrics, budget.clone());
+    let metrics = &node.metrics;
+    let measured = budget.clone();
     metrics.on_scrape("object_store_memory", move |samples| {
         samples.gauge(
             "argosy_object_store_memory_bytes",
@@ -37,9 +38,12 @@ pub fn hooks(
         ["operation", "storage"],
     );
     let unseal = unsealer(node);
-    let (shared, node_name) = (budget.clone(), node.name.clone());
+    let shared = budget.clone();
+    let node_name = node.name.clone();
     let context = move |storage: &Object<Storage>| {
-        let (name, requests, durations) = (storage.name.clone(), requests.clone(), durations.clone());
+        let name = storage.name.clone();
+        let requests = requests.clone();
+        let durations = durations.clone();
         ObjectContext {
             unseal: unseal.clone(),
             budget: shared.clone(),
@@ -78,7 +82,8 @@ pub async fn follow_memory_limit(node: NodeHandle, budget: MemoryBudget) {
 
 /// Returns a warning for each endpoint of a node that does not exist. It may be misspelled, or join later.
 pub fn warnings(node: &NodeHandle) -> Vec<Finding> {
-    let (members, mut warnings) = (node.status().members, Vec::new());
+    let members = node.status().members;
+    let mut warnings = Vec::new();
     for (name, storage) in node.view().storages.iter() {
         let StorageBackend::S3(spec) = &storage.spec.backend else {
             continue;

@@ -70,7 +70,8 @@ mod tests {
 
     #[test]
     fn not_ready_if_all_services_are_off() {
-        let (mut view, mut enforced) = (View::default(), EnforcementStatus::default());
+        let mut view = View::default();
+        let mut enforced = EnforcementStatus::default();
         assert!(!is_vote_only(&view, "node-1"), "the node has no configuration yet");
         enforced.revision = 1;
         let mut service = Service::sftp(22, Vec::new());

@@ -47,9 +47,11 @@ pub fn backend_factory(
     object_context: impl Fn(&Object<Storage>) -> ObjectContext + Send + Sync + 'static,
 ) -> argosy_vfs::RemoteBackendFactory {
     let partners = Arc::<Mutex<BTreeMap<Name, Partner>>>::default();
-    let (measured, scraped) = (partners.clone(), node.clone());
+    let measured = partners.clone();
+    let scraped = node.clone();
     node.metrics.on_scrape("remote_storages", move |samples| {
-        let (view, partners) = (scraped.view(), measured.lock());
+        let view = scraped.view();
+        let partners = measured.lock();
         for (name, partner) in partners.iter().filter(|(name, _)| view.storages.contains_key(*name)) {
             samples.gauge(
                 "argosy_storage_connections",
@@ -59,10 +61,12 @@ pub fn backend_factory(
             );
         }
     });
-    let (node, journal) = (node.clone(), node.journal.clone());
+    let journal = node.journal.clone();
+    let node = node.clone();
     Box::new(move |storage, environment| {
         let partner = {
-            let (view, mut partners) = (node.view(), partners.lock());
+            let view = node.view();
+            let mut partners = partners.lock();
             partners.retain(|name, _| view.storages.contains_key(name));
             partners.entry(storage.name.clone()).or_default().clone()
         };
@@ -98,7 +102,8 @@ mod tests {
 
     #[test]
     fn banner_is_recorded_when_it_changes_and_at_most_hourly() {
-        let (mut recorded, start) = (RecordedBanner::default(), Instant::now());
+        let mut recorded = RecordedBanner::default();
+        let start = Instant::now();
         for (minute, banner, expected) in [
             (0, "", false),
             (0, "welcome", true),

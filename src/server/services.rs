@@ -46,7 +46,9 @@ pub fn reconciler(
     enforced: watch::Sender<EnforcementStatus>,
 ) -> Reconciler {
     let node = &cx.node;
-    let (name, clock, journal) = (&node.name, &node.clock, &node.journal);
+    let name = &node.name;
+    let clock = &node.clock;
+    let journal = &node.journal;
     let context = ServiceContext {
         name: name.clone(),
         gateway: None,

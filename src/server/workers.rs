@@ -61,7 +61,8 @@ impl Workers<'_> {
     ) where
         F: Future<Output: WorkerOutput> + Send + 'static,
     {
-        let (cx, supervisor) = (self.components.clone(), &self.components.supervisor);
+        let cx = self.components.clone();
+        let supervisor = &self.components.supervisor;
         let task = supervisor.spawn(name, Housekeeping, self.stop.clone(), move |stop| run(cx.clone(), stop));
         self.tasks.push(task);
     }
@@ -156,7 +157,8 @@ pub fn start_handlers(cx: &Components, stop: StopSignal) -> Vec<JoinHandle<()>> 
 
 /// Lists the kinds of job.
 fn job_context(cx: Components) -> JobContext {
-    let (node, vfs) = (cx.node, cx.vfs);
+    let node = cx.node;
+    let vfs = cx.vfs;
     let kinds: Vec<Arc<dyn Job>> = vec![
         Arc::new(BackupJob {
             node: node.clone(),
@@ -223,7 +225,8 @@ where
 {
     let (checked, sessions_checked) = watch::channel(0);
     let (drained, until_drained) = watch::channel(false);
-    let (sessions, view) = (reconciler.sessions.clone(), reconciler.view.clone());
+    let sessions = reconciler.sessions.clone();
+    let view = reconciler.view.clone();
     let revisions = reconciler.revisions.clone();
     let sessions = supervisor.spawn("session-reconciler", Essential, until_drained, move |stop| {
         sessions
@@ -233,7 +236,9 @@ where
     // The reconciler owns the open ports. It outlives each run, so a restart neither closes nor rebinds them.
     let state = Arc::new((tokio::sync::Mutex::new(reconciler), OnceCell::new()));
     let services = supervisor.spawn("service-reconciler", Essential, stop, move |stop| {
-        let (state, preparing, sessions_checked) = (state.clone(), prepare(stop.clone()), sessions_checked.clone());
+        let state = state.clone();
+        let preparing = prepare(stop.clone());
+        let sessions_checked = sessions_checked.clone();
         async move {
             let (reconciler, prepared) = &*state;
             prepared.get_or_init(|| preparing).await;

@@ -406,10 +406,8 @@ fn requires_valid_token_and_sufficient_role() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
     let owner = cluster.api(0);
-    let (viewer, operator) = (
-        client_with_role(&cluster, "viewer"),
-        client_with_role(&cluster, "operator"),
-    );
+    let viewer = client_with_role(&cluster, "viewer");
+    let operator = client_with_role(&cluster, "operator");
     let writes = |kind: &str| {
         case(
             "a write",

@@ -75,7 +75,8 @@ fn patch_merges_fields_and_rejects_read_only_ones() {
 #[test]
 fn apply_is_atomic() {
     let shared = shared_cluster();
-    let (one, two) = (Account::new(&shared), Account::new(&shared));
+    let one = Account::new(&shared);
+    let two = Account::new(&shared);
     let object = |account: &Account, storage: &str| json!({"kind": "account", "name": account.name, "spec": {"home": {"storage": storage, "folder": "/x"}}});
     let api = shared.api(1);
     api.post(
@@ -137,7 +138,8 @@ fn reads_see_writes_acknowledged_by_other_nodes() {
     let shared = shared_cluster();
     let account = Account::new(&shared);
     for round in 1..=20_u32 {
-        let (writer, reader) = (round as usize % 3, (round as usize + 1) % 3);
+        let writer = round as usize % 3;
+        let reader = (round as usize + 1) % 3;
         let spec = json!({"max_sessions": round});
         let revision = shared
             .api(writer)

@@ -27,12 +27,13 @@ pub fn read_journal(cluster: &Cluster, node: usize) -> Vec<Value> {
 pub fn await_event(cluster: &Cluster, node: usize, is_match: impl Fn(&Value) -> bool) -> Vec<Value> {
     eventually("the event is in the journal", limits::LINE, || {
         let events = read_journal(cluster, node);
-        match events.iter().any(&is_match) {
-            true => Ok(events),
-            false => Err(format!(
+        if events.iter().any(&is_match) {
+            Ok(events)
+        } else {
+            Err(format!(
                 "the latest are {:?}",
                 events.iter().rev().take(20).collect::<Vec<_>>()
-            )),
+            ))
         }
     })
 }

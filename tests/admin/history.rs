@@ -12,7 +12,8 @@ fn exported_objects(api: &AdminClient) -> Value {
 fn history_survives_restart_and_supports_rollback() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(2);
-    let (one, two) = (cluster.api(0), cluster.api(1));
+    let one = cluster.api(0);
+    let two = cluster.api(1);
     let first = one
         .put("/api/v1/accounts/past", &json!({"max_sessions": 1}))
         .assert_ok()

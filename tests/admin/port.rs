@@ -101,7 +101,8 @@ fn flood_spares_health_checks_and_watch_which_ends_on_stop() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
     let server = cluster.nodes[0].socket_addr(ADMIN_PORT);
-    let (flooders, other) = ([(); 8].map(|()| address::allocate_client()), address::allocate_client());
+    let flooders = [(); 8].map(|()| address::allocate_client());
+    let other = address::allocate_client();
     // The watch is the oldest connection from an address that then floods the port.
     let mut watch = process::command("curl");
     watch

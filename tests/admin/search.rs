@@ -29,7 +29,8 @@ fn any_node_says_who_downloaded_a_file() {
     let account = Account::create(&cluster);
     let name = format!("={}.csv", account.name);
     let local = account.write_local_file(&cluster, "report", b"1,2,3");
-    let (uploader, downloader) = (Login::new(&cluster, &account, 0), Login::new(&cluster, &account, 1));
+    let uploader = Login::new(&cluster, &account, 0);
+    let downloader = Login::new(&cluster, &account, 1);
     uploader.sftp(&format!("put {} /{name}", local.display())).assert_ok();
     downloader.sftp(&format!("get /{name} {}", local.display())).assert_ok();
 
@@ -77,13 +78,15 @@ fn any_node_says_who_downloaded_a_file() {
 fn auditor_follows_another_node_until_the_token_is_revoked() {
     let cluster = shared_cluster();
     let account = Account::create(&cluster);
-    let (api, name) = (cluster.api(2), format!("auditor-{}", account.name));
+    let api = cluster.api(2);
+    let name = format!("auditor-{}", account.name);
     api.put(&format!("/api/v1/administrators/{name}"), &json!({"role": "auditor"}))
         .assert_ok();
     let token_path = format!("/api/v1/api-tokens/{name}");
     let created = api.put(&token_path, &json!({"administrator": name})).assert_ok().json();
 
-    let (node, log) = (&cluster.nodes[2], cluster.path(&format!("{name}.log")));
+    let node = &cluster.nodes[2];
+    let log = cluster.path(&format!("{name}.log"));
     let mut command = argosy();
     command
         .args(["events", "follow", "--account", &account.name, "--server"])

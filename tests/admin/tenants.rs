@@ -35,7 +35,8 @@ fn put(cluster: &Cluster, path: &str, spec: Value) {
 /// Creates the account `name` of `tenant`, whose home is `/TENANT/NAME`.
 fn create_account(cluster: &Cluster, tenant: &str, name: &str) -> Account {
     let mut account = Account::new(cluster);
-    (account.name, account.home) = (name.to_owned(), cluster.path(&format!("files/{tenant}/{name}")));
+    account.name = name.to_owned();
+    account.home = cluster.path(&format!("files/{tenant}/{name}"));
     account.spec["tenant"] = tenant.into();
     account.spec["home"]["folder"] = format!("/{tenant}/{name}").into();
     account.spec["sharing"] = json!({"allow": "all"});
@@ -97,10 +98,8 @@ pub fn populate(cluster: &Cluster) -> Victim {
     for (plural, spec) in objects {
         put(cluster, &format!("{plural}/{VICTIM}"), spec);
     }
-    let (login, file) = (
-        Login::new(cluster, &account, 0),
-        account.write_local_file(cluster, "file", b"content"),
-    );
+    let login = Login::new(cluster, &account, 0);
+    let file = account.write_local_file(cluster, "file", b"content");
     login.sftp(&format!("put {} hush.txt", file.display())).assert_ok();
     let mut session = login.spawn_python("sftp_commands.py", json!({}));
     session.expect("started");
@@ -279,7 +278,8 @@ fn state(cluster: &Cluster) -> Vec<Value> {
 
 /// Reads a stream until it has reached a new change of the caller's own, and returns it.
 fn read_stream(cluster: &Cluster, fiona: &Administrator<'_>, target: &str, sentinel: &str) -> String {
-    let (mut curl, log) = (process::command("curl"), cluster.path(sentinel));
+    let mut curl = process::command("curl");
+    let log = cluster.path(sentinel);
     curl.args(["-Ns", "--oauth2-bearer", &fiona.token, "--cacert"])
         .arg(cluster.nodes[0].data_dir.join("cluster/ca.crt"));
     curl.arg(format!("https://{}{target}", cluster.nodes[0].socket_addr(ADMIN_PORT)));
@@ -296,9 +296,13 @@ fn no_operation_reaches_or_reveals_another_tenant() {
     let _guard = concurrent_guard();
     let cluster = start();
     let fiona = Administrator::create(&cluster, "fiona", "--role operator --tenant finance");
-    let (victim, owner) = (populate(&cluster), cluster.api(0));
-    let (before, document) = (state(&cluster), owner.get("/api/v1/openapi.json").json());
-    let (mut problems, mut revealing, mut streams) = (Vec::new(), std::collections::BTreeSet::new(), Vec::new());
+    let victim = populate(&cluster);
+    let owner = cluster.api(0);
+    let before = state(&cluster);
+    let document = owner.get("/api/v1/openapi.json").json();
+    let mut problems = Vec::new();
+    let mut revealing = std::collections::BTreeSet::new();
+    let mut streams = Vec::new();
     for (path, methods) in document["paths"].as_object().unwrap() {
         // What needs no credential has nothing to do with hers.
         for (method, operation) in methods
@@ -316,8 +320,10 @@ fn no_operation_reaches_or_reveals_another_tenant() {
                 |(target, body): &(String, String)| fiona.api.request(method, target, &[], body.as_bytes()).unwrap();
             let requests = [VICTIM, ABSENT].map(|name| victim.requests(method, path, operation, name));
             for (request, control) in requests[0].iter().zip(&requests[1]) {
-                let (response, is_named) = (send(request), format!("{request:?}").contains(VICTIM));
-                let (status, text) = (response.status, response.text());
+                let response = send(request);
+                let is_named = format!("{request:?}").contains(VICTIM);
+                let status = response.status;
+                let text = response.text();
                 let mut report =
                     |what: &str| problems.push(format!("{method} {request:?} {what}: {status} {text:.400}"));
                 if text.contains(SECRET) || text.contains(VICTIM) && !is_named {
@@ -326,9 +332,8 @@ fn no_operation_reaches_or_reveals_another_tenant() {
                     report("has the wrong status");
                 } else if method != "PUT" && status != 404 {
                     // Apart from a name that is taken, another's object must look like none.
-                    let (other, detail) = (send(control), |body: Value| {
-                        body["detail"].to_string().replace(VICTIM, ABSENT)
-                    });
+                    let other = send(control);
+                    let detail = |body: Value| body["detail"].to_string().replace(VICTIM, ABSENT);
                     if (status, detail(response.json())) != (other.status, detail(other.json())) {
                         report(&format!("differs from {}", other.text()));
                     }
@@ -500,10 +505,8 @@ fn tenant_administrator_runs_own_transfers_within_the_limits() {
         .api
         .put("/api/v1/transfers/erp?wait=enforced", &transfer)
         .assert_enforced();
-    let (login, file) = (
-        Login::new(&cluster, &account, 0),
-        account.write_local_file(&cluster, "file", &[7; 3000]),
-    );
+    let login = Login::new(&cluster, &account, 0);
+    let file = account.write_local_file(&cluster, "file", &[7; 3000]);
     login.sftp(&format!("put {} order.csv", file.display())).assert_ok();
     eventually("the delivery", limits::CLIENT, || {
         let files = fiona.run("file list");

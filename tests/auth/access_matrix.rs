@@ -189,7 +189,8 @@ fn create_matrix(shared: &Cluster, run: &str, create_user: impl Fn(&str, &Value,
     let mut objects = BTreeMap::new();
     let mut accounts = BTreeMap::new();
     for row in matrix["objects"].as_array().unwrap() {
-        let (kind, name) = (row["kind"].as_str().unwrap(), row["name"].as_str().unwrap());
+        let kind = row["kind"].as_str().unwrap();
+        let name = row["name"].as_str().unwrap();
         objects.insert((kind.to_owned(), name.to_owned()), row["spec"].clone());
         match kind {
             "account" => {
@@ -231,7 +232,8 @@ fn check_rows(
     let mut clients: BTreeMap<&str, BackgroundClient> = BTreeMap::new();
     let mut mismatches = Vec::new();
     for (number, row) in rows.as_array().unwrap().iter().enumerate() {
-        let (account, path) = (row["account"].as_str().unwrap(), row["path"].as_str().unwrap());
+        let account = row["account"].as_str().unwrap();
+        let path = row["path"].as_str().unwrap();
         let client = clients.entry(account).or_insert_with(|| {
             let mut client = connect(&accounts[account], number % 3);
             client.expect("started");
@@ -290,7 +292,8 @@ fn create_directory_user(cluster: &Cluster, slapd: &Slapd, name: &str, spec: &Va
 #[ignore = "full: runs the matrix 36 times"]
 fn ldap_users_follow_access_matrix_on_every_node_and_without_quorum() {
     let _guard = concurrent_guard();
-    let (cluster, slapd) = (Cluster::start(3), Slapd::start());
+    let cluster = Cluster::start(3);
+    let slapd = Slapd::start();
     let matrix = create_matrix(&cluster, "ldap", |name, spec, objects| {
         create_directory_user(&cluster, &slapd, name, spec, objects)
     });
@@ -314,9 +317,10 @@ fn ldap_users_follow_access_matrix_on_every_node_and_without_quorum() {
             });
         }
         for (kind, service) in &services {
-            let (script, interfaces, unsupported): (_, &[&str], &[&str]) = match kind.starts_with("ftp") {
-                true => ("ftp_matrix.py", &[""], &["links"]),
-                false => ("http_matrix.py", &["api", "dav"], &UNSUPPORTED_OVER_HTTP),
+            let (script, interfaces, unsupported): (_, &[&str], &[&str]) = if kind.starts_with("ftp") {
+                ("ftp_matrix.py", &[""], &["links"])
+            } else {
+                ("http_matrix.py", &["api", "dav"], &UNSUPPORTED_OVER_HTTP)
             };
             let login = service.login(anybody, node).with_password();
             for interface in interfaces {

@@ -85,10 +85,8 @@ fn requires_password_and_key_in_either_order() {
 #[test]
 fn partial_success_does_not_carry_to_other_account() {
     let shared = shared_cluster();
-    let (alice, bob) = (
-        account_requiring(&shared, "password+key"),
-        account_requiring(&shared, "password+key"),
-    );
+    let alice = account_requiring(&shared, "password+key");
+    let bob = account_requiring(&shared, "password+key");
     // Both accounts have the same key. A partial success counts only for the account that it was made for.
     let login = Login::new(&shared, &alice, 1);
     run_auth_steps(
@@ -286,7 +284,8 @@ fn forced_password_change_over_keyboard_interactive() {
     let mut account = Account::create(&shared);
     account.update(&shared, 0, json!({"password_must_change": true}));
     let login = Login::new(&shared, &account, 1);
-    let (old, new) = (account.password.clone(), "a Sea-worthy 7 ships phrase".to_owned());
+    let old = account.password.clone();
+    let new = "a Sea-worthy 7 ships phrase".to_owned();
     login.clone().with_password().sftp("pwd").assert_failed();
     login
         .clone()
@@ -369,7 +368,8 @@ fn forced_password_change_succeeds_after_key() {
         json!({"password_must_change": true, "required_auth": "password+key"}),
     );
     let login = Login::new(&shared, &account, 2);
-    let (old, new) = (account.password.clone(), "another Sea-worthy 7 ships phrase".to_owned());
+    let old = account.password.clone();
+    let new = "another Sea-worthy 7 ships phrase".to_owned();
     // The first password attempt only makes the server request the key. After the key, it prompts for the password
     // again.
     let dialog = json!([

@@ -133,7 +133,8 @@ fn account_ban_blocks_passwords_but_not_keys() {
         &cluster,
         json!({"max_failures_per_account": GUESSES, "ban_duration": "10m"}),
     );
-    let (account, other) = (Account::create(&cluster), Account::create(&cluster));
+    let account = Account::create(&cluster);
+    let other = Account::create(&cluster);
     let owner = Login::new(&cluster, &account, 0);
     let mut idle = owner.spawn_python("idle.py", json!({}));
     idle.expect("started");

@@ -66,7 +66,8 @@ fn enforces_password_policy_and_inactivity_limit() {
     login.clone().with_password().sftp("pwd").assert_failed();
     login.sftp("pwd").assert_ok();
     let first = used.password.clone();
-    let (second, third) = ("a Sea-worthy 7 ships phrase", "another 8 Ships phrase, longer");
+    let second = "a Sea-worthy 7 ships phrase";
+    let third = "another 8 Ships phrase, longer";
     change_expired_password(&login, &first, &["abcdefghijklmnop", &first], second);
     used.update(&cluster, 0, json!({"password_must_change": true}));
     change_expired_password(&login, second, &[&first, second], third);
@@ -144,7 +145,8 @@ fn fetches_crl_periodically_from_url() {
     let shared = shared_cluster();
     let cluster = shared.cluster();
     let ca = TestCa::new("Publishers");
-    let (left, lost) = (ca.issue("left", 31), ca.issue("lost", 32));
+    let left = ca.issue("left", 31);
+    let lost = ca.issue("lost", 32);
     let published = Arc::new(Mutex::new(ca.crl(7, &[&left])));
     let address = serve_crl(published.clone());
     let put_authority = |name: &str, file: &str| {

@@ -16,12 +16,14 @@ fn shell(folder: &Path, script: &str) -> String {
 
 #[test]
 fn accepts_public_keys_from_real_tools() {
-    let (cluster, folder) = (shared_cluster(), temp_dir());
+    let cluster = shared_cluster();
+    let folder = temp_dir();
     let mut account = Account::create(&cluster);
     let path = format!("/api/v1/accounts/{}", account.name);
     let stored = || cluster.api(0).get(&path).assert_ok().json()["spec"]["keys"][0]["key"].clone();
     let rfc4716 = ["ssh-keygen -e -f key.pub", "puttygen key -O public"];
-    let (pkcs1, spki) = ("ssh-keygen -e -m PEM -f key.pub", "ssh-keygen -e -m PKCS8 -f key.pub");
+    let pkcs1 = "ssh-keygen -e -m PEM -f key.pub";
+    let spki = "ssh-keygen -e -m PKCS8 -f key.pub";
     let windows = "sed 's/$/\\r/' key.pub | iconv -t UTF-16";
     for (algorithm, exports) in [
         ("rsa -b 2048", vec![pkcs1, spki]),
@@ -62,7 +64,8 @@ fn accepts_public_keys_from_real_tools() {
 
 #[test]
 fn adds_file_with_mixed_formats_unless_an_option_restricts_access() {
-    let (cluster, folder) = (shared_cluster(), temp_dir());
+    let cluster = shared_cluster();
+    let folder = temp_dir();
     let mut account = Account::create(&cluster);
     let generate = "for key in first second; do ssh-keygen -q -t ed25519 -N '' -f $key; done";
     let export = "puttygen first -O public; echo '# laptop'; printf 'restrict,no-pty '; cat second.pub";

@@ -57,12 +57,14 @@ pub fn start_balancer(header: &'static [u8], server: SocketAddr) -> (SocketAddr,
         for client in listener.incoming().map_while(Result::ok) {
             let mut node = connect_from(ip, server);
             let _ = node.write_all(header);
-            let (mut from, mut to) = (client.try_clone().unwrap(), node.try_clone().unwrap());
+            let mut from = client.try_clone().unwrap();
+            let mut to = node.try_clone().unwrap();
             std::thread::spawn(move || {
                 let _ = std::io::copy(&mut from, &mut to);
                 let _ = to.shutdown(Shutdown::Both);
             });
-            let (mut from, mut to) = (node, client);
+            let mut from = node;
+            let mut to = client;
             std::thread::spawn(move || {
                 let _ = std::io::copy(&mut from, &mut to);
                 let _ = to.shutdown(Shutdown::Both);

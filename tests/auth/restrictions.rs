@@ -119,7 +119,8 @@ fn current_hour() -> u64 {
 
 fn allowed_hours(start: u64, length: u64) -> Value {
     // The end of the day is written as 24:00.
-    let (from, to) = (start % 24, (start + length - 1) % 24 + 1);
+    let from = start % 24;
+    let to = (start + length - 1) % 24 + 1;
     json!({"hours": [{"from": format!("{from:02}:00"), "to": format!("{to:02}:00"), "time_zone": "UTC"}]})
 }
 
@@ -194,7 +195,8 @@ fn network_ban_closes_sessions_and_rejects_logins() {
 #[test]
 fn service_admits_and_restricts_listed_accounts_and_groups() {
     let shared = shared_cluster();
-    let (listed, unlisted) = (Account::create(&shared), Account::create(&shared));
+    let listed = Account::create(&shared);
+    let unlisted = Account::create(&shared);
     let mut member = Account::create(&shared);
     for (group, spec) in [("sv-inner", json!({})), ("sv-outer", json!({"groups": ["sv-inner"]}))] {
         let path = format!("/api/v1/groups/{group}?wait=enforced&timeout=10s");
@@ -223,10 +225,8 @@ fn service_admits_and_restricts_listed_accounts_and_groups() {
         check(&mut client, "put /a.exe 1", Some("ermission"));
     }
     // Leaving the group closes the member's session. Other sessions stay open.
-    let (mut member_client, mut listed_client) = (
-        login(&member).spawn_python("sftp_commands.py", json!({})),
-        login(&listed).spawn_python("sftp_commands.py", json!({})),
-    );
+    let mut member_client = login(&member).spawn_python("sftp_commands.py", json!({}));
+    let mut listed_client = login(&listed).spawn_python("sftp_commands.py", json!({}));
     member_client.expect("started");
     listed_client.expect("started");
     member.update(&shared, 0, json!({"groups": []}));
@@ -387,7 +387,8 @@ fn password_must_change_blocks_password_login() {
 fn restrictions_of_inherited_groups_apply_to_members() {
     let shared = shared_cluster();
     let mut account = Account::create(&shared);
-    let (inner, outer) = (format!("{}-inner", account.name), format!("{}-outer", account.name));
+    let inner = format!("{}-inner", account.name);
+    let outer = format!("{}-outer", account.name);
     let cli = |line: String| shared.cli(0, &crate::support::administrator::words(&line), b"");
     cli(format!(
         "group create {outer} --files-denied *.exe --max-upload-size 100B --password-min-length 40"

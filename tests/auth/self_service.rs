@@ -286,7 +286,8 @@ fn password_change_on_web_page_applies_to_all_nodes() {
     let shared = shared_cluster();
     let service = Service::create_as(&shared, "http", &json!({}));
     let mut web = WebClient::new(&shared, &service);
-    let (here, elsewhere) = (web.sign_in(0), web.sign_in(1));
+    let here = web.sign_in(0);
+    let elsewhere = web.sign_in(1);
     let old = web.account.password.clone();
     let new = "an entirely new one";
     let wrong = web.post_form(
@@ -363,7 +364,8 @@ fn sign_out_and_session_close_apply_to_all_nodes() {
     let service = Service::create_as(&shared, "http", &json!({}));
     let web = WebClient::new(&shared, &service);
     web.account.write_sparse_file("big", 64 << 20);
-    let (mine, lost) = (web.sign_in(0), web.sign_in(1));
+    let mine = web.sign_in(0);
+    let lost = web.sign_in(1);
     let destination = shared.path("back-of-a-browser");
     let mut download = web.start_slow_download(2, &lost, &destination);
     // A browser session is one row however many nodes it uses. A Basic authentication session is another row.

@@ -262,7 +262,8 @@ fn resumed_upload_prompts_if_name_was_taken_meanwhile() {
     let mut fixture = BrowserFixture::new(&shared, "https", 0);
     fixture.sign_in();
     let local = crate::support::temp_dir();
-    let (ours, theirs) = (random_bytes(17, 20_000_000), random_bytes(18, 20_000_000));
+    let ours = random_bytes(17, 20_000_000);
+    let theirs = random_bytes(18, 20_000_000);
     let paths = write_files(local.path(), &[("large.bin", &ours)]);
     fixture
         .account

@@ -37,11 +37,9 @@ impl Balancer {
             stopped: Arc::default(),
         };
         let stopped = balancer.stopped.clone();
-        let (nodes, first, failovers) = (
-            balancer.nodes.clone(),
-            balancer.first.clone(),
-            balancer.failovers.clone(),
-        );
+        let nodes = balancer.nodes.clone();
+        let first = balancer.first.clone();
+        let failovers = balancer.failovers.clone();
         std::thread::spawn(move || {
             for client in listener.incoming().map_while(Result::ok) {
                 let generation = failovers.load(Ordering::SeqCst);

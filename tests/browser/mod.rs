@@ -64,10 +64,8 @@ fn upload_folder_then_rename_and_delete() {
         "papers/large.bin",
         "papers/none.txt",
     ] {
-        let (sent, received) = (
-            std::fs::read(dir.join(name)),
-            std::fs::read(home.join("send me").join(name)),
-        );
+        let sent = std::fs::read(dir.join(name));
+        let received = std::fs::read(home.join("send me").join(name));
         assert!(sent.unwrap() == received.unwrap(), "{name}");
     }
     assert!(home.join("send me/photos/empty").is_dir());

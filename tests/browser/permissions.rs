@@ -40,7 +40,8 @@ fn offers_only_permitted_actions() {
     };
     let read_only = json!({"path": "/", "allow": ["read", "list"]});
     let all = "download rename move copy delete clear";
-    let (upload, download_and_copy) = ("upload upload-folder create-folder", "download copy clear");
+    let upload = "upload upload-folder create-folder";
+    let download_and_copy = "download copy clear";
     check(
         json!([{"path": "/", "allow": ["all"]}]),
         upload,

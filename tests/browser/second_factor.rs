@@ -34,7 +34,8 @@ fn enroll_sign_in_and_remove() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
     let mut fixture = BrowserFixture::new(&cluster, "https", 0);
-    let (password, account_page) = (fixture.account.password.clone(), fixture.url("/account"));
+    let password = fixture.account.password.clone();
+    let account_page = fixture.url("/account");
     fixture.sign_in();
     let browser = &mut fixture.browser;
     browser.navigate(&account_page);
@@ -64,7 +65,8 @@ fn enroll_sign_in_and_remove() {
         .account
         .update(&cluster, 0, json!({"password_must_change": true}));
     fixture.submit_sign_in();
-    let (browser, new) = (&mut fixture.browser, "a new password");
+    let browser = &mut fixture.browser;
+    let new = "a new password";
     submit(browser, &[("#code", &third)]);
     submit(
         browser,

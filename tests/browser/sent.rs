@@ -8,7 +8,8 @@ use crate::support::{Account, Login, eventually, limits, shared_cluster};
 #[test]
 fn account_sees_only_its_own_files() {
     let shared = shared_cluster();
-    let (mut fixture, other) = (BrowserFixture::new(&shared, "https", 0), Account::create(&shared));
+    let mut fixture = BrowserFixture::new(&shared, "https", 0);
+    let other = Account::create(&shared);
     for (account, name) in [(&other, "foreign.csv"), (&fixture.account, "own.csv")] {
         Login::new(&shared, account, 1)
             .python("upload_names.py", json!({"names": [name]}))

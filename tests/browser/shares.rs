@@ -33,12 +33,14 @@ fn create_link(browser: &mut Browser, name: &str) -> String {
 #[test]
 #[ignore = "full: slow browser test"]
 fn share_a_file_request_uploads_and_revoke() {
-    let (shared, local) = (shared_cluster(), temp_dir());
+    let shared = shared_cluster();
+    let local = temp_dir();
     let mut fixture = BrowserFixture::new(&shared, "https", 0);
     fixture.account.update(&shared, 0, json!({"sharing": {"allow": "all"}}));
     fixture.account.write_file("<img src=x>.txt", b"report");
     fixture.sign_in();
-    let (origin, browser) = (fixture.url(""), &mut fixture.browser);
+    let origin = fixture.url("");
+    let browser = &mut fixture.browser;
     browser.click("[data-action=request-files]");
     enter(browser, "#share-password", "s\u{e9}same");
     let request = create_link(browser, "share-request-dialog");

@@ -121,7 +121,8 @@ fn delete_prompts_on_a_terminal() {
         let arguments = json!({"command": command, "steps": steps}).to_string();
         process::run(client::python_command("terminal.py", &arguments), b"").assert_ok();
     };
-    let (first, second) = (Account::create(&shared), Account::create(&shared));
+    let first = Account::create(&shared);
+    let second = Account::create(&shared);
     let question = format!("Delete account `{}`? [y/N] ", first.name);
     on_terminal(&[&first.name], json!([[question, ""], ["nothing was changed", null]]));
     on_terminal(&[&first.name], json!([[question, "y"], ["deleted", null]]));
@@ -132,7 +133,8 @@ fn delete_prompts_on_a_terminal() {
 fn password_prompt_asks_twice_without_echo() {
     let shared = shared_cluster();
     let mut account = Account::create(&shared);
-    let (old, new) = (account.password.clone(), "typed on a terminal");
+    let old = account.password.clone();
+    let new = "typed on a terminal";
     let data = shared.nodes[0].data_dir.display().to_string();
     let on_terminal = |confirmation: &str, expected: &str| {
         let argosy = env!("CARGO_BIN_EXE_argosy");

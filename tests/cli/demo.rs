@@ -160,7 +160,8 @@ fn shell_command(dir: &Path, line: &str) -> Command {
 /// Runs the demo's printed `commands` verbatim in `dir`, and returns the node that the last one restarts.
 fn run_printed_commands(commands: &[&str], dir: &Path, offset: u16) -> Process {
     let (serve, commands) = commands.split_last().unwrap();
-    let (mut session, mut transcript) = (None, String::new());
+    let mut session = None;
+    let mut transcript = String::new();
     for line in commands {
         if line.starts_with("sftp ") {
             let steps = json!([["sftp> ", "put cert.pem by-sftp"], ["closed", null]]);
@@ -216,7 +217,8 @@ fn run_printed_commands(commands: &[&str], dir: &Path, offset: u16) -> Process {
 #[ignore = "full: takes 20 s"]
 fn printed_commands_work_and_ctrl_c_cleans_up() {
     let temp = temp_dir();
-    let (log, offset) = (temp.path().join("demo.log"), free_offset());
+    let log = temp.path().join("demo.log");
+    let offset = free_offset();
     let mut demo = start(temporary_demo_command(offset), &log);
     let output = std::fs::read_to_string(&log).unwrap();
     // Stop the demo gracefully even if a step fails. Killing it would orphan its nodes.
@@ -255,7 +257,8 @@ fn demo_recovers_from_kill_during_setup() {
 
     // Simulate a kill while node 3 was joining, and before the token and password that the cluster had already stored
     // were written to disk.
-    let (node_3_dir, saved_identity) = (dir.join("node-3"), temp.path().join("half"));
+    let node_3_dir = dir.join("node-3");
+    let saved_identity = temp.path().join("half");
     std::fs::rename(node_3_dir.join("cluster"), &saved_identity).unwrap();
     std::fs::remove_dir_all(&node_3_dir).unwrap();
     std::fs::create_dir(&node_3_dir).unwrap();
@@ -280,7 +283,8 @@ fn demo_recovers_from_kill_during_setup() {
 #[test]
 fn stopping_demo_during_setup_leaves_no_nodes() {
     let temp = temp_dir();
-    let (log, offset) = (temp.path().join("demo.log"), free_offset());
+    let log = temp.path().join("demo.log");
+    let offset = free_offset();
     let mut demo = Process::start("demo", demo_command(&temp.path().join("demo"), offset), &log);
     eventually("the second node has joined", STARTUP_TIMEOUT, || {
         let output = std::fs::read_to_string(&log).unwrap_or_default();
@@ -308,7 +312,8 @@ fn closing_terminal_leaves_no_nodes() {
 #[test]
 fn demo_rejects_directory_that_others_can_write_to() {
     let temp = temp_dir();
-    let (shared, foreign) = (temp.path().join("shared"), temp.path().join("foreign"));
+    let shared = temp.path().join("shared");
+    let foreign = temp.path().join("foreign");
     for dir in [&shared, &foreign] {
         std::fs::create_dir(dir).unwrap();
     }

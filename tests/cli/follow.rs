@@ -80,7 +80,8 @@ fn ids(lines: &str) -> Vec<String> {
 fn cursor_continues_on_any_node_without_gap_or_repetition() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(3);
-    let (cursor, log) = (cluster.path("cursor"), cluster.path("followed"));
+    let cursor = cluster.path("cursor");
+    let log = cluster.path("followed");
     let start = |since: &str| {
         let mut command = argosy();
         command.args(words(&format!(

@@ -18,7 +18,8 @@ fn node_runs_as_an_ordinary_user() {
     let _guard = concurrent_guard();
     // The user may not be able to reach the target directory, so the binary and the data are in the system's.
     let folder = tempfile::tempdir().unwrap();
-    let (binary, data) = (folder.path().join("argosy"), folder.path().join("data"));
+    let binary = folder.path().join("argosy");
+    let data = folder.path().join("data");
     let mut copy = process::command("cp");
     copy.arg(env!("CARGO_BIN_EXE_argosy")).arg(&binary);
     process::run(copy, b"").assert_ok();

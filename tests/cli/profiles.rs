@@ -66,9 +66,12 @@ fn assert_exit_code(result: &CommandOutput, expected: i32) {
 
 #[test]
 fn profile_fails_over_and_keeps_token_private() {
-    let (shared, home) = (shared_cluster(), TempHome::new());
+    let shared = shared_cluster();
+    let home = TempHome::new();
     let account = Account::new(&shared);
-    let (first, second, ca) = (url(&shared, 0), url(&shared, 1), ca(&shared));
+    let first = url(&shared, 0);
+    let second = url(&shared, 1);
+    let ca = ca(&shared);
     // Nothing listens on port 1.
     let down = format!("https://{}:1", shared.nodes[2].address);
     let add = [
@@ -110,7 +113,8 @@ fn profile_fails_over_and_keeps_token_private() {
 #[test]
 fn replacing_profile_removes_old_token() {
     let home = TempHome::new();
-    let (server, pin) = ("https://127.0.0.1:1", format!("sha256:{}", "00".repeat(32)));
+    let server = "https://127.0.0.1:1";
+    let pin = format!("sha256:{}", "00".repeat(32));
     let add = ["profile", "add", "prod", "--server", server, "--ca", &pin];
     let add = [&add[..], &["--no-check", "--replace"]].concat();
     home.run(&[&add[..], &["--token-stdin"]].concat(), "argosy_x\n")
@@ -126,8 +130,10 @@ fn replacing_profile_removes_old_token() {
 
 #[test]
 fn pins_ca_by_fingerprint_or_explicit_first_use() {
-    let (shared, home) = (shared_cluster(), TempHome::new());
-    let (server, token) = (url(&shared, 0), format!("{}\n", shared.token));
+    let shared = shared_cluster();
+    let home = TempHome::new();
+    let server = url(&shared, 0);
+    let token = format!("{}\n", shared.token);
     let fingerprint_of = |file: &Path| {
         let mut command = process::command("openssl");
         command
@@ -137,7 +143,8 @@ fn pins_ca_by_fingerprint_or_explicit_first_use() {
         format!("sha256:{}", out.trim().rsplit('=').next().unwrap())
     };
     let pin = fingerprint_of(&shared.nodes[0].data_dir.join("cluster/ca.crt"));
-    let (server, pin) = (server.as_str(), pin.as_str());
+    let server = server.as_str();
+    let pin = pin.as_str();
     let add = |name: &'static str| ["profile", "add", name, "--server", server, "--token-stdin"];
     assert_exit_code(&home.run(&add("unpinned"), &token), 2);
     home.run(&[&add("by-fingerprint")[..], &["--ca", pin]].concat(), &token)
@@ -183,8 +190,10 @@ fn pins_ca_by_fingerprint_or_explicit_first_use() {
 
 #[test]
 fn ca_read_from_pipe_is_saved() {
-    let (shared, home) = (shared_cluster(), TempHome::new());
-    let (server, ca_pem) = (url(&shared, 0), std::fs::read(ca(&shared)).unwrap());
+    let shared = shared_cluster();
+    let home = TempHome::new();
+    let server = url(&shared, 0);
+    let ca_pem = std::fs::read(ca(&shared)).unwrap();
     let run = |args: &[&str], input: &[u8]| {
         let mut command = home.command(args);
         command.env("ARGOSY_T", &shared.token);
@@ -198,7 +207,8 @@ fn ca_read_from_pipe_is_saved() {
 
 #[test]
 fn exit_codes_distinguish_failure_kinds() {
-    let (shared, home) = (shared_cluster(), TempHome::new());
+    let shared = shared_cluster();
+    let home = TempHome::new();
     let account = Account::new(&shared);
     let name = account.name.as_str();
     let run = |args: &[&str]| shared.cli(0, args, b"");

@@ -109,7 +109,8 @@ impl Drop for Wine {
 #[ignore = "full: needs Wine and a build for Windows"]
 fn administers_a_cluster() {
     let _guard = concurrent_guard();
-    let (cluster, wine) = (Cluster::start(3), Wine::start());
+    let cluster = Cluster::start(3);
+    let wine = Wine::start();
     let expect = |line: &str, input: &str, expected: &str| {
         let output = wine.argosy(line, input).assert_ok();
         assert!(output.stdout.contains(expected), "{line}: {}", output.combined());
@@ -185,7 +186,8 @@ fn administers_a_cluster() {
 #[ignore = "full: needs Wine and a build for Windows"]
 fn service_writes_every_event_once() {
     let _guard = concurrent_guard();
-    let (cluster, wine) = (Cluster::start(3), Wine::start());
+    let cluster = Cluster::start(3);
+    let wine = Wine::start();
     wine.add_profile(&cluster);
     let refused = wine
         .argosy("event-log install --token-file owner.token", "")
@@ -203,7 +205,8 @@ fn service_writes_every_event_once() {
     let source = wine.run(r"reg query HKLM\SYSTEM\CurrentControlSet\Services\EventLog\Application\Argosy");
     assert!(source.stdout.contains("EventLogMessages.dll"), "{}", source.combined());
     let written = || {
-        let (log, id) = (wine.log(), regex::Regex::new(r"Event ID: ([a-z0-9-]+)\\r").unwrap());
+        let log = wine.log();
+        let id = regex::Regex::new(r"Event ID: ([a-z0-9-]+)\\r").unwrap();
         Vec::from_iter(id.captures_iter(&log).map(|found| found[1].to_owned()))
     };
     with_events(&cluster, || {

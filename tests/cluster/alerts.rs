@@ -40,7 +40,8 @@ fn rules_and_dashboard_use_existing_metrics() {
 fn every_alert_has_a_runbook_and_a_test() {
     let rules: Value = serde_yaml_ng::from_str(&read(RULES)).unwrap();
     let groups = rules["groups"].as_array().unwrap().iter();
-    let (page, tests) = ("docs/operations/runbooks.md", read(RULE_TESTS));
+    let page = "docs/operations/runbooks.md";
+    let tests = read(RULE_TESTS);
     let mut alerts = Vec::new();
     for rule in groups.flat_map(|group| group["rules"].as_array().unwrap()) {
         let name = rule["alert"].as_str().unwrap();

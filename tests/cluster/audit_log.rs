@@ -89,7 +89,8 @@ fn wait_until_verified(cluster: &Cluster) {
 
 /// Replaces `from` with `to` in the journal in `dir` and recomputes all hashes. Returns the changed record's number.
 fn forge(dir: &Path, from: &str, to: &str) -> u64 {
-    let (mut head, mut changed) = (Head::default(), None);
+    let mut head = Head::default();
+    let mut changed = None;
     for segment in list_segments(dir).unwrap() {
         let mut forged = String::new();
         for line in std::fs::read_to_string(&segment.path).unwrap().lines() {
@@ -103,7 +104,8 @@ fn forge(dir: &Path, from: &str, to: &str) -> u64 {
                 .0
                 .to_owned();
             if changed.is_none() && fields.contains(from) {
-                (fields, changed) = (fields.replace(from, to), Some(record.sequence()));
+                fields = fields.replace(from, to);
+                changed = Some(record.sequence());
             }
             let body = format!("{{{fields}}}");
             let record = Record::chained(&record.journal(), record.sequence(), head, body.as_bytes());
@@ -187,7 +189,8 @@ fn rolled_back_journal_is_reported_and_can_be_replaced() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(3);
     let account = Account::create(&cluster);
-    let (journal, dir) = (journal_of(&cluster, 2), own_dir(&cluster, 2));
+    let journal = journal_of(&cluster, 2);
+    let dir = own_dir(&cluster, 2);
     let replica = replica_dir(&cluster, 0, &journal);
 
     // A paused node catches up.

@@ -99,7 +99,8 @@ fn restore_keeps_state_keys_and_tokens() {
     );
 
     let mut target = Cluster::empty();
-    let (node, truncated) = (target.next_node(), source.path("truncated.backup"));
+    let node = target.next_node();
+    let truncated = source.path("truncated.backup");
     std::fs::write(&truncated, &bytes[..bytes.len() - 1]).unwrap();
     assert_error(
         backup("verify", &truncated, PASSPHRASE, |_| {}),
@@ -143,7 +144,8 @@ fn restore_keeps_state_keys_and_tokens() {
 fn schedule_retains_own_backups_and_does_not_follow_links() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
-    let (folder, outside) = (cluster.path("files/backups"), cluster.path("outside"));
+    let folder = cluster.path("files/backups");
+    let outside = cluster.path("outside");
     std::fs::create_dir(&outside).unwrap();
     std::os::unix::fs::symlink(&outside, &folder).unwrap();
     let create = "backup-schedule create often --storage files --folder /backups --interval 1s --retention 2 \
@@ -166,16 +168,18 @@ fn schedule_retains_own_backups_and_does_not_follow_links() {
         std::fs::write(prepared.join(name), b"not a backup").unwrap();
     }
     // Exchanged in one step, or the job could create the folder in between.
-    let (cwd, exchange) = (rustix::fs::CWD, rustix::fs::RenameFlags::EXCHANGE);
+    let cwd = rustix::fs::CWD;
+    let exchange = rustix::fs::RenameFlags::EXCHANGE;
     rustix::fs::renameat_with(cwd, &prepared, cwd, &folder, exchange).unwrap();
     let foreign = BTreeSet::from(foreign);
     let mut seen = BTreeSet::new();
     let retained = eventually("the oldest backup to be deleted", limits::START, || {
         let own = &file_names(&folder) - &foreign;
         seen.extend(own.clone());
-        match own.len() == 2 && seen.len() > 2 {
-            true => Ok(own),
-            false => Err(format!("{own:?}")),
+        if own.len() == 2 && seen.len() > 2 {
+            Ok(own)
+        } else {
+            Err(format!("{own:?}"))
         }
     });
     assert!(!retained.contains(seen.first().unwrap()));

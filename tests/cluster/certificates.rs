@@ -126,7 +126,8 @@ fn custom_admin_certificate_is_presented_only_for_its_names() {
     });
     cluster.wait_ready(0);
     let cluster_ca = node.data_dir.join("cluster/ca.crt");
-    let (chain, key) = (cluster.path("admin.crt"), cluster.path("admin.key"));
+    let chain = cluster.path("admin.crt");
+    let key = cluster.path("admin.key");
     let import = |name: &str| {
         let certified = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
         std::fs::write(&chain, certified.cert.pem()).unwrap();

@@ -46,7 +46,8 @@ fn membership_leader_and_quorum_changes_are_journaled() {
 
     let old_leader = cluster.leader(0);
     cluster.nodes[old_leader].kill();
-    let (other, last) = ((old_leader + 1) % 3, (old_leader + 2) % 3);
+    let other = (old_leader + 1) % 3;
+    let last = (old_leader + 2) % 3;
     let new_leader = eventually("another leader", limits::START, || {
         let leader = cluster.leader(last);
         (leader != old_leader)

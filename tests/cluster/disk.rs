@@ -13,7 +13,8 @@ const ATTACH_TIMEOUT: Duration = Duration::from_secs(30);
 fn raft_log_fsync_failure_stops_node_without_data_loss() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
-    let (account, acknowledged) = (Account::create(&cluster), Account::create(&cluster));
+    let account = Account::create(&cluster);
+    let acknowledged = Account::create(&cluster);
     let node = &cluster.nodes[0];
     let pid = node.process().as_ref().unwrap().pid();
 

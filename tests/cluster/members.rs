@@ -44,14 +44,16 @@ fn wait_event(cluster: &Cluster, node: usize, name: &str) {
 fn learner_with_dns_name_serves_clients_moves_and_changes_role() {
     let _guard = concurrent_guard();
     let mut cluster = Cluster::start(1);
-    let (learner, hosts) = (cluster.next_node(), cluster.path("hosts"));
+    let learner = cluster.next_node();
+    let hosts = cluster.path("hosts");
     let resolve_with_hosts = |command: &mut Command| {
         command
             .env("LD_PRELOAD", "libnss_wrapper.so")
             .env("NSS_WRAPPER_HOSTS", &hosts);
     };
     // The first address is not the node's.
-    let (first, unused) = (learner.address, crate::support::address::allocate_client());
+    let first = learner.address;
+    let unused = crate::support::address::allocate_client();
     std::fs::write(&hosts, format!("{unused} dr.example.test\n{first} dr.example.test\n")).unwrap();
     cluster.nodes[0].stop();
     cluster.nodes[0].start_with(resolve_with_hosts);
@@ -150,7 +152,8 @@ fn standby_gives_up_leadership_stays_drained_and_is_undrained_without_quorum() {
     let cluster = Cluster::start(2);
     let account = Account::create(&cluster);
     let standby = cluster.leader(0);
-    let (active, name) = (1 - standby, &cluster.nodes[standby].name);
+    let active = 1 - standby;
+    let name = &cluster.nodes[standby].name;
     cli(&cluster, active, &format!("node drain {name}")).assert_ok();
     let is_settled = |status: &Value| {
         status["leader"] == cluster.nodes[active].name.as_str()
@@ -185,7 +188,8 @@ fn standby_gives_up_leadership_stays_drained_and_is_undrained_without_quorum() {
 fn drain_behind_haproxy_fails_no_transfer() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(2);
-    let (account, balancer) = (Account::create(&cluster), cluster.next_node().address);
+    let account = Account::create(&cluster);
+    let balancer = cluster.next_node().address;
     account.write_file("f", &[7; 50_000]);
     // Without retries, a single connection to a closed port fails a transfer.
     let mut config = format!(

@@ -66,7 +66,8 @@ fn systemd_credential(file: &Path) -> impl FnOnce(&mut Command) {
 /// Starts the node and asserts that it exits with an error containing `expected` and leaves its key file unchanged.
 #[track_caller]
 fn assert_start_fails(node: &Node, configure: impl FnOnce(&mut Command), expected: &str) {
-    let (before, log_offset) = (key_file(node), node.log_text().len());
+    let before = key_file(node);
+    let log_offset = node.log_text().len();
     node.start_with(configure);
     let status = node.process().as_mut().unwrap().wait(limits::START);
     let output = node.log_text()[log_offset..].to_owned();

@@ -21,10 +21,8 @@ fn metrics_match_client_activity() {
             found => Err(format!("{found}, not {expected}")),
         });
     };
-    let (sessions, key_logins) = (
-        "argosy_sessions{protocol=\"sftp\",service=\"sftp\"}",
-        "argosy_logins_total{method=\"publickey\",protocol=\"sftp\",result=\"accepted\",service=\"sftp\"}",
-    );
+    let sessions = "argosy_sessions{protocol=\"sftp\",service=\"sftp\"}";
+    let key_logins = "argosy_logins_total{method=\"publickey\",protocol=\"sftp\",result=\"accepted\",service=\"sftp\"}";
     check(sessions, 0.0);
     check(key_logins, 0.0);
 
@@ -33,7 +31,8 @@ fn metrics_match_client_activity() {
     let upload = account.write_local_file(&cluster, "up", &random_bytes(1, UPLOAD_BYTES));
     account.write_file("down", &random_bytes(2, DOWNLOAD_BYTES));
     let login = Login::new(&cluster, &account, 0);
-    let (put, get) = (format!("put {} /up", upload.display()), "get /down /dev/null");
+    let put = format!("put {} /up", upload.display());
+    let get = "get /down /dev/null";
     login.sftp(&format!("{put}\n{get}\n{get}")).assert_ok();
     login.sftp("get /missing /dev/null").assert_failed();
     let arguments = json!({"tries": 1, "names": [account.name]});
@@ -101,10 +100,8 @@ fn metrics_match_client_activity() {
     check("argosy_raft_apply_lag_entries", 0.0);
 
     let status = cluster.api(0).get("/api/v1/status").assert_ok().json();
-    let (workers, text) = (
-        status["workers"].as_array().unwrap(),
-        cluster.api(0).get("/metrics").text(),
-    );
+    let workers = status["workers"].as_array().unwrap();
+    let text = cluster.api(0).get("/metrics").text();
     let names = |kind: &str| -> Vec<_> {
         let of_kind = workers.iter().filter(|worker| worker["kind"] == kind);
         of_kind.map(|worker| worker["name"].as_str().unwrap()).collect()
@@ -112,7 +109,8 @@ fn metrics_match_client_activity() {
     assert_eq!(names("essential"), ["service-reconciler", "session-reconciler"]);
     assert!(names("housekeeping").contains(&"reseal"), "{workers:?}");
     for worker in workers {
-        let (name, state) = (&worker["name"], &worker["state"]);
+        let name = &worker["name"];
+        let state = &worker["state"];
         assert!(
             state == "running" && worker["restarts"] == 0 && worker["last_error"].is_null(),
             "{worker}"

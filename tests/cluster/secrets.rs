@@ -130,7 +130,8 @@ fn add_certificate_canaries(cluster: &Cluster, canaries: &mut Canaries) {
     };
     let names = vec!["files.example.org".to_owned()];
     let generated = rcgen::generate_simple_self_signed(names).unwrap();
-    let (chain, private) = (generated.cert.pem(), generated.signing_key.serialize_pem());
+    let chain = generated.cert.pem();
+    let private = generated.signing_key.serialize_pem();
     import("canary-pem", &json!({"chain": chain, "private": private}));
     let password = "canary-PASSWORD-pkcs12";
     let files = ["chain.pem", "private.pem"].map(|name| cluster.path(name));

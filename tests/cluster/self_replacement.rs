@@ -181,7 +181,8 @@ fn empty_nodes_form_one_cluster_and_replace_themselves() {
 fn stop_waits_for_transfers_and_leaves_no_drain() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
-    let (node, account) = (&cluster.nodes[0], Account::create(&cluster));
+    let node = &cluster.nodes[0];
+    let account = Account::create(&cluster);
     node.stop();
     node.start_with(|command| {
         command.env("ARGOSY_DRAIN_TIMEOUT", "5m");

@@ -197,7 +197,8 @@ fn nothing_is_written_where_a_mount_has_gone_and_its_transfer_moves() {
 #[test]
 fn remote_storage_is_probed_without_writing_and_its_outage_is_not_the_clusters() {
     let _guard = concurrent_guard();
-    let (cluster, server) = (Cluster::start(1), Sshd::start());
+    let cluster = Cluster::start(1);
+    let server = Sshd::start();
     let spec = json!({
         "type": "sftp", "host": "127.0.0.1", "port": server.address.port(), "root": "in",
         "username": Sshd::USER, "password": Sshd::PASSWORD, "host_keys": [server.fingerprint("ed25519")],
@@ -286,7 +287,8 @@ impl Drop for Unmount<'_> {
 fn hung_mount_takes_only_its_node_out_of_rotation() {
     let _guard = concurrent_guard();
     let (cluster, root) = start_with_private_roots();
-    let (export, mount_point) = (cluster.path("export"), cluster.path("mount"));
+    let export = cluster.path("export");
+    let mount_point = cluster.path("mount");
     std::fs::create_dir_all(export.join("argosy")).unwrap();
     std::fs::create_dir(&mount_point).unwrap();
     let _unmount = Unmount(&mount_point);

@@ -74,7 +74,8 @@ fn assert_conforms_after(flavor: Flavor, prepare: fn(&mut Cluster)) {
     spec["prefix"] = json!("some/prefix");
     let mut cluster = bucket::start_cluster(3, &spec);
     prepare(&mut cluster);
-    let (ftp, http) = ("ftps", "https");
+    let ftp = "ftps";
+    let http = "https";
     let services = [ftp, http].map(|kind| Service::create_with_tls(&cluster, kind, &json!({})));
     let rows: Vec<_> = rows().into_iter().filter_map(|row| adapt(row, flavor).1).collect();
     let root = cluster.path("");

@@ -214,7 +214,8 @@ fn assert_conforms(
 
 /// Runs those of `rows` that the driver's protocol supports, and describes each difference.
 fn run_rows(sandbox: &Sandbox, driver: &mut Driver, rows: &[Row]) -> Vec<String> {
-    let (protocol, mut failures) = (driver.protocol, Vec::new());
+    let protocol = driver.protocol;
+    let mut failures = Vec::new();
     let supported = rows
         .iter()
         .enumerate()

@@ -235,7 +235,8 @@ pub fn read_tree(folder: &Path) -> BTreeMap<Vec<u8>, DiskEntry> {
     while let Some(relative) = pending.pop() {
         for entry in std::fs::read_dir(folder.join(&relative)).unwrap() {
             let entry = entry.unwrap();
-            let (path, kind) = (relative.join(entry.file_name()), entry.file_type().unwrap());
+            let path = relative.join(entry.file_name());
+            let kind = entry.file_type().unwrap();
             let disk_entry = if kind.is_dir() {
                 pending.push(path.clone());
                 DiskEntry::Folder

@@ -39,10 +39,8 @@ fn onboards_a_partner() {
     console.wait_for_text(&format!("sftp://{}", Login::new(&cluster, &partner, 0).server));
     console.assert_accessible();
 
-    let (login, file) = (
-        Login::new(&cluster, &partner, 1),
-        partner.write_local_file(&cluster, "order", b"order"),
-    );
+    let login = Login::new(&cluster, &partner, 1);
+    let file = partner.write_local_file(&cluster, "order", b"order");
     login
         .sftp(&format!("ls outbox\nput {} inbox/order.csv", file.display()))
         .assert_ok();
@@ -60,7 +58,8 @@ fn onboards_a_partner() {
 #[test]
 fn templates_allow_only_what_they_describe() {
     let cluster = shared_cluster();
-    let (operator, key) = (Client::sign_in(&cluster, "operator"), public_key(test_key(0)));
+    let operator = Client::sign_in(&cluster, "operator");
+    let key = public_key(test_key(0));
     for (layout, expected) in [
         ("drop-box", [true, false, false, false]),
         ("read-only", [false, true, false, false]),
@@ -192,7 +191,8 @@ fn pages_escape_text_and_follow_the_role() {
         0,
         json!({ "description": HOSTILE, "keys": keys, "grants": grants }),
     );
-    let (name, hostile) = (&account.name, "%22%27%3E%3Cimg%20src%3Dx%20onerror%3Dalert(1)%3E");
+    let name = &account.name;
+    let hostile = "%22%27%3E%3Cimg%20src%3Dx%20onerror%3Dalert(1)%3E";
     let auditor = Client::sign_in(&cluster, "auditor");
     for path in [
         format!("accounts?q={name}"),

@@ -13,7 +13,8 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 #[ignore = "full: a browser and several logins"]
 fn find_who_downloaded_a_file() {
     let cluster: &Cluster = &shared_cluster();
-    let (sender, receiver) = (Account::create(cluster), Account::create(cluster));
+    let sender = Account::create(cluster);
+    let receiver = Account::create(cluster);
     let name = format!("prices-{}.csv", sender.name);
     let transfer = format!("/api/v1/transfers/{}", sender.name);
     let spec = json!({

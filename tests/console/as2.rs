@@ -8,9 +8,11 @@ use crate::transfers::as2::Peer;
 fn wizard_leads_to_a_working_partner() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
-    let (account, mut peer) = (Account::create(&cluster), Peer::start());
+    let account = Account::create(&cluster);
+    let mut peer = Peer::start();
     let service = Service::create_as(&cluster, "http", &json!({"http": {"as2": true}}));
-    let (partner, client) = (peer.call("describe", json!({})), Client::sign_in(&cluster, "owner"));
+    let partner = peer.call("describe", json!({}));
+    let client = Client::sign_in(&cluster, "owner");
     let mut console = Console::with_session(&cluster, 0, &client);
     console.click_text("AS2 partners");
     console.click_text("New AS2 partner");
@@ -42,10 +44,8 @@ fn wizard_leads_to_a_working_partner() {
     console.assert_accessible();
     console.screenshots("as2-sheet");
 
-    let (id, url) = (
-        peer.build("order.edi", b"content", json!({})),
-        format!("http://{}/as2", cluster.nodes[0].socket_addr(service.port)),
-    );
+    let id = peer.build("order.edi", b"content", json!({}));
+    let url = format!("http://{}/as2", cluster.nodes[0].socket_addr(service.port));
     assert_eq!(peer.call("post", json!({"id": id, "url": url})), 200);
     assert_eq!(account.read_file("inbox/order.edi").unwrap(), b"content");
     let link = regex::Regex::new("/console/as2-receipts/[^\"]+").unwrap();

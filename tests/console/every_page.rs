@@ -55,7 +55,9 @@ pub(super) fn crawl(client: &Client) -> Vec<String> {
     // Addresses that differ only in numbers or in the values of filters lead to the same kind of page.
     let variable = Regex::new(r"([?&]tab=[^&]*)|=[^&]*|[0-9]+").unwrap();
     let mut queue = VecDeque::from(["/console", "/console/setup"].map(|path| (path.to_owned(), String::new())));
-    let (mut seen, mut pages, mut broken) = (BTreeSet::new(), Vec::new(), Vec::new());
+    let mut seen = BTreeSet::new();
+    let mut pages = Vec::new();
+    let mut broken = Vec::new();
     while let Some((path, source)) = queue.pop_front() {
         if !seen.insert(variable.replace_all(&path, "$1").into_owned()) {
             continue;

@@ -26,7 +26,8 @@ impl Console {
 #[test]
 fn search_knows_the_usual_words_and_ignores_case() {
     let cluster = shared_cluster();
-    let (client, account) = (Client::sign_in(&cluster, "owner"), Account::create(&cluster));
+    let client = Client::sign_in(&cluster, "owner");
+    let account = Account::create(&cluster);
     for (word, result) in [
         ("LDAP", "Identity providers"),
         ("virus", "Virus scanners"),
@@ -163,9 +164,12 @@ fn dispatch_with_an_arrival_mail() {
 #[ignore = "full: a browser, slapd and clamd"]
 fn directory_and_scanner() {
     let _guard = concurrent_guard();
-    let (cluster, slapd, clamd) = (Cluster::start(1), Slapd::start(), Server::clamd(""));
+    let cluster = Cluster::start(1);
+    let slapd = Slapd::start();
+    let clamd = Server::clamd("");
     cluster.create_storage("files", "relaxed");
-    let (user, spec) = (slapd.add_user(&cluster, "carol"), slapd.provider_spec());
+    let user = slapd.add_user(&cluster, "carol");
+    let spec = slapd.provider_spec();
     let mut console = Console::sign_in(&cluster, "owner");
     console.go_to("ldap", "Identity providers");
     console.click_text("New identity provider");

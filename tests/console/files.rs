@@ -41,7 +41,8 @@ fn each_question_takes_two_clicks() {
     cluster
         .cli(0, &["settings", "set", "--time-zone", &zone_at(12)], b"")
         .assert_ok();
-    let (acme, other) = (Account::create(&cluster), Account::create(&cluster));
+    let acme = Account::create(&cluster);
+    let other = Account::create(&cluster);
     let folder = |path: &str| json!({"storage": "files", "path": format!("/{}/{path}", other.name)});
     let source = json!({"storage": "files", "path": format!("/{}", acme.name), "linger": "0s"});
     put(

@@ -135,7 +135,8 @@ impl Console {
     /// hides the page, an exact match precedes a prefix, and the page's content precedes the sidebar.
     #[track_caller]
     fn find(&mut self, selector: &str, text: &str) {
-        let (selector, text) = (json!(selector), json!(text));
+        let selector = json!(selector);
+        let text = json!(text);
         self.wait_until(&format!(
             "(() => {{
                 if (document.readyState !== 'complete') return false;

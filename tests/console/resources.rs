@@ -37,7 +37,8 @@ impl Console {
 #[test]
 fn secrets_are_set_kept_and_removed_but_never_shown() {
     let cluster = shared_cluster();
-    let (client, path) = (Client::sign_in(&cluster, "owner"), "/console/resources/smtp-servers");
+    let client = Client::sign_in(&cluster, "owner");
+    let path = "/console/resources/smtp-servers";
     let mut fields = vec![
         ("name", "forms-mail"),
         ("draft", "{}"),
@@ -64,7 +65,8 @@ fn secrets_are_set_kept_and_removed_but_never_shown() {
         ([("spec.timeout", "30s"), ("spec.password", "")], true),
         ([("spec.username", ""), ("spec.password.$remove", "true")], false),
     ] {
-        let (draft, revision) = (stored()["spec"].to_string(), stored()["revision"].to_string());
+        let draft = stored()["spec"].to_string();
+        let revision = stored()["revision"].to_string();
         let state = [("name", "forms-mail"), ("draft", &draft), ("revision", &revision)];
         review_and_confirm(&client, path, &[&state[..], &edits].concat());
         assert_eq!(stored()["spec"]["password_set"], is_set);
@@ -81,7 +83,8 @@ fn secrets_are_set_kept_and_removed_but_never_shown() {
 #[test]
 fn new_token_is_shown_once() {
     let cluster = shared_cluster();
-    let (client, path) = (Client::sign_in(&cluster, "owner"), "/console/resources/api-tokens");
+    let client = Client::sign_in(&cluster, "owner");
+    let path = "/console/resources/api-tokens";
     let administrator = super::create_administrator(&cluster, "viewer");
     let mut fields = [
         ("name", "forms-token"),
@@ -103,7 +106,8 @@ fn new_token_is_shown_once() {
 #[test]
 fn concurrent_edit_is_shown_and_not_overwritten() {
     let cluster = shared_cluster();
-    let (client, path) = (Client::sign_in(&cluster, "operator"), "/console/resources/groups");
+    let client = Client::sign_in(&cluster, "operator");
+    let path = "/console/resources/groups";
     let put = |text: &str| {
         cluster
             .api(1)
@@ -169,7 +173,8 @@ fn oversized_forms_are_not_drawn() {
 #[test]
 fn undo_a_change() {
     let cluster = shared_cluster();
-    let (api, path) = (cluster.api(0), "/api/v1/groups/forms-undo");
+    let api = cluster.api(0);
+    let path = "/api/v1/groups/forms-undo";
     api.put(path, &json!({ "description": "Suppliers" })).assert_ok();
     api.put(path, &json!({ "description": "A mistake" })).assert_ok();
     let mut console = Console::sign_in(&cluster, "operator");

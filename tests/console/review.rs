@@ -174,10 +174,8 @@ fn review_shows_consequences() {
 fn failed_tests_and_unused_storages_leave_the_cluster_healthy() {
     let _guard = concurrent_guard();
     let cluster = start();
-    let (mut console, revision) = (
-        Console::sign_in(&cluster, "owner"),
-        object(&cluster, "history")["entries"][0].take(),
-    );
+    let mut console = Console::sign_in(&cluster, "owner");
+    let revision = object(&cluster, "history")["entries"][0].take();
     for (form, result) in [
         ("storages/files", "The test succeeded"),
         ("storages/files?root=/missing/folder", "The test failed"),

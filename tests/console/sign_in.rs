@@ -12,7 +12,8 @@ const SIGN_IN: &str = "/console/sign-in";
 
 /// Returns a client of node `index` without a session.
 fn visitor(cluster: &Cluster, index: usize) -> Client {
-    let (api, cookie) = (cluster.api(index).with_token(None), String::new());
+    let api = cluster.api(index).with_token(None);
+    let cookie = String::new();
     Client { api, cookie }
 }
 
@@ -39,7 +40,8 @@ impl Client {
 #[test]
 fn password_starts_a_session_that_signing_out_revokes() {
     let cluster = shared_cluster();
-    let (name, mut client) = (create_administrator(&cluster, "viewer"), visitor(&cluster, 0));
+    let name = create_administrator(&cluster, "viewer");
+    let mut client = visitor(&cluster, 0);
     assert_eq!(client.get("/").header("location"), Some("/console"));
     let to_form = client.get("/console/profile");
     assert_eq!(
@@ -144,7 +146,8 @@ fn link_works_once_and_session_outlasts_its_node_and_the_quorum() {
     ));
     let fields = [("link", link.unwrap())];
     let attempts = std::thread::scope(|scope| {
-        let (cluster, fields) = (&cluster, &fields);
+        let cluster = &cluster;
+        let fields = &fields;
         let attempts = [0, 1, 0].map(|index| scope.spawn(move || visitor(cluster, index).post(SIGN_IN, fields)));
         attempts.map(|attempt| attempt.join().unwrap())
     });
@@ -170,7 +173,8 @@ fn link_works_once_and_session_outlasts_its_node_and_the_quorum() {
 fn first_administrator_uses_the_link_of_init_and_enrolls() {
     let _guard = concurrent_guard();
     let mut cluster = Cluster::empty();
-    let (node, mut init) = (cluster.next_node(), argosy());
+    let node = cluster.next_node();
+    let mut init = argosy();
     node.add_flags(init.args(["init", "-o", "json"]));
     let created: Value = serde_json::from_str(&process::run(init, b"").assert_ok().stdout).unwrap();
     node.start();

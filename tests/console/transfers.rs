@@ -37,7 +37,8 @@ fn await_page(client: &Client, page: &str, text: &str) -> String {
 fn set_up_a_push_with_an_email_on_failure() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
-    let (account, partner) = (Account::create(&cluster), Sshd::start());
+    let account = Account::create(&cluster);
+    let partner = Sshd::start();
     let arguments = json!({ "folder": cluster.path(""), "signing_secret": "", "password": "" });
     let mut mail = BackgroundClient::start(python_command("notification_servers.py", &arguments.to_string()));
     let mail_port = mail.expect("ports")["ports"]["none"].to_string();
@@ -153,7 +154,8 @@ fn failed_files_and_dead_letters_are_retried_or_given_up() {
             .put(&format!("/api/v1/{object}?wait=enforced"), &spec)
             .assert_enforced();
     }
-    let (owner, viewer) = (Client::sign_in(&cluster, "owner"), Client::sign_in(&cluster, "viewer"));
+    let owner = Client::sign_in(&cluster, "owner");
+    let viewer = Client::sign_in(&cluster, "viewer");
     let act = |path: &str, fields: &[(&str, &str)]| {
         let path = format!("/console/{path}");
         assert_eq!(viewer.post(&path, fields).status, 403, "{path}");

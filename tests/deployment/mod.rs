@@ -24,7 +24,8 @@ fn playbooks_plan_only_safe_changes() {
 #[test]
 #[ignore = "full: needs ansible-lint"]
 fn collection_passes_ansible_lint() {
-    let (folder, tools) = (temp_dir(), target_dir().join("test-tools/ansible/bin"));
+    let folder = temp_dir();
+    let tools = target_dir().join("test-tools/ansible/bin");
     // ansible-lint creates a cache in the collection, so it gets a copy.
     let script = r#"cp -r "$1" collection && export PATH="$2:$PATH" HOME="$PWD" && cd collection &&
         ansible-galaxy collection install --offline . && ansible-lint --offline --nocolor"#;

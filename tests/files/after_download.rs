@@ -15,7 +15,8 @@ fn await_removal(file: &std::path::Path, client: &str) {
 #[test]
 fn only_a_complete_download_removes_the_file() {
     let cluster = shared_cluster();
-    let (mut account, content) = (Account::create(&cluster), vec![7; 300_000]);
+    let mut account = Account::create(&cluster);
+    let content = vec![7; 300_000];
     let mut home = account.spec["home"].clone();
     home["after_download"] = json!({"action": "archive", "path": "/out", "archive": "/out/done"});
     account.update(&cluster, 0, json!({"home": home})).assert_enforced();
@@ -37,10 +38,8 @@ fn only_a_complete_download_removes_the_file() {
     ];
     for (service, scheme, options) in clients {
         let curl = |name: &str, more: &str| {
-            let (address, prefix) = (
-                cluster.nodes[0].socket_addr(services[service].port),
-                if scheme == "ftp" { "" } else { "/dav" },
-            );
+            let address = cluster.nodes[0].socket_addr(services[service].port);
+            let prefix = if scheme == "ftp" { "" } else { "/dav" };
             let mut curl = command("curl");
             curl.args(["-kf", "-u", &format!("{}:{}", account.name, account.password)])
                 .args(options.split(' ').chain(more.split(' ')))
@@ -66,10 +65,8 @@ fn only_a_complete_download_removes_the_file() {
 
     home["after_download"] = json!({"action": "delete", "path": "/out"});
     account.update(&cluster, 0, json!({"home": home})).assert_enforced();
-    let (elsewhere, file) = (
-        account.write_file("elsewhere", b"1"),
-        account.write_file("out/file", &content),
-    );
+    let elsewhere = account.write_file("elsewhere", b"1");
+    let file = account.write_file("out/file", &content);
     login
         .sftp(&format!(
             "get elsewhere {0}\nreget out/stays {0}\nget out/file {0}",
@@ -86,7 +83,8 @@ fn only_a_complete_download_removes_the_file() {
     await_removal(&stays, "SCP");
 
     // rclone asks for the hash after it has closed the file.
-    let (file, mut rclone) = (account.write_file("out/file", b"checked"), command("rclone"));
+    let file = account.write_file("out/file", b"checked");
+    let mut rclone = command("rclone");
     let remote = format!(
         ":sftp,host={},port={},user={},key_file={}:out/file",
         login.server.ip(),

@@ -120,8 +120,10 @@ fn every_protocol_records_arrivals_and_downloads_with_size_and_hash() {
     account.spec["mounts"] = json!([{"path": "/other", "storage": "second", "folder": "/in", "grants": grants}]);
     account.put(&cluster, 0);
 
-    let (content, local) = (random_bytes(23, 3_000_000), temp_dir());
-    let (login, host) = (Login::new(&cluster, &account, 0), cluster.nodes[0].address);
+    let content = random_bytes(23, 3_000_000);
+    let local = temp_dir();
+    let login = Login::new(&cluster, &account, 0);
+    let host = cluster.nodes[0].address;
     let netrc = format!("machine {host} login {} password {}\n", account.name, account.password);
     let (head, tail) = content.split_at(2_000_000);
     for (name, data) in [
@@ -191,9 +193,10 @@ fn await_events(cluster: &Cluster, name: &str, expected: &[Value]) {
     let events = eventually(name, limits::LINE, || {
         let mut events = read_journal(cluster, 0);
         events.retain(|event| event["event"] == name);
-        match events.len() >= expected.len() {
-            true => Ok(events),
-            false => Err(format!("{events:#?}")),
+        if events.len() >= expected.len() {
+            Ok(events)
+        } else {
+            Err(format!("{events:#?}"))
         }
     });
     assert_eq!(events.len(), expected.len(), "{events:#?}");

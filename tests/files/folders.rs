@@ -156,7 +156,8 @@ fn mount_enforces_grants_and_allows_rename_between_storages() {
 #[test]
 fn homes_are_created_on_demand_and_isolated() {
     let shared = shared_cluster();
-    let (first, second) = (Account::create(&shared), Account::create(&shared));
+    let first = Account::create(&shared);
+    let second = Account::create(&shared);
     for (account, node) in [(&first, 0), (&second, 1)] {
         assert!(!account.home.exists());
         Login::new(&shared, account, node)

@@ -136,8 +136,11 @@ fn create_slow_account(cluster: &Cluster) -> Account {
 
 /// Starts a client in `folder`, and waits until the server has written some of its data.
 fn start_overwrite(cluster: &Cluster, login: &Login, folder: &Path, line: &str) -> Process {
-    let (account, host, port) = (&login.account, login.server.ip(), login.server.port());
-    let (name, password) = (&account.name, &account.password);
+    let account = &login.account;
+    let host = login.server.ip();
+    let port = login.server.port();
+    let name = &account.name;
+    let password = &account.password;
     std::fs::File::create(folder.join("new"))
         .unwrap()
         .set_len(NEW_BYTES)
@@ -204,7 +207,8 @@ fn is_unchanged(account: &Account) -> bool {
 
 /// Ends an overwrite halfway with `stop`, and checks the old file before and after.
 fn interrupt_overwrite(cluster: &Cluster, service: &Service<'_>, line: &str, stop: fn(&mut Process)) -> Account {
-    let (mut account, folder) = (create_slow_account(cluster), temp_dir());
+    let mut account = create_slow_account(cluster);
+    let folder = temp_dir();
     let mut client = start_overwrite(cluster, &service.login(&account, 0), folder.path(), line);
     assert!(is_unchanged(&account), "`{line}` changed the file during the upload");
     stop(&mut client);
@@ -297,7 +301,8 @@ fn killed_node_leaves_file_that_scp_was_replacing() {
 }
 
 fn kill_node_during_scp(cluster: &Cluster) {
-    let (account, folder) = (create_slow_account(cluster), temp_dir());
+    let account = create_slow_account(cluster);
+    let folder = temp_dir();
     let login = Login::new(cluster, &account, 0);
     let _client = start_overwrite(cluster, &login, folder.path(), SCP);
     cluster.nodes[0].kill();
@@ -324,7 +329,8 @@ fn finished_scp_replaces_file_as_one_upload() {
     let mut account = Account::new(&shared);
     account.spec["home"]["grants"] = json!([{"path": "/", "allow": ["list", "write", "overwrite"]}]);
     account.put(&shared, 0);
-    let (login, folder) = (Login::new(&shared, &account, 0), temp_dir());
+    let login = Login::new(&shared, &account, 0);
+    let folder = temp_dir();
     let local = folder.path().join(TARGET);
     let cases: [(usize, &[&str]); 4] = [(0, &[]), (1000, &["-p"]), (OLD.len(), &[]), (3 * OLD.len(), &["-r"])];
     for (index, (size, options)) in cases.into_iter().enumerate() {

@@ -77,7 +77,8 @@ fn renaming_does_not_defeat_a_denial() {
 fn storage_cannot_expose_a_data_directory() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(2);
-    let (other, link) = (&cluster.nodes[1].data_dir, cluster.path("link"));
+    let other = &cluster.nodes[1].data_dir;
+    let link = cluster.path("link");
     symlink(other, &link).unwrap();
     for root in [&cluster.path(""), other, &other.join("cluster"), &link] {
         let args = ["storage", "create", "keys", "--root", root.to_str().unwrap()];
@@ -93,9 +94,10 @@ fn storage_cannot_expose_a_data_directory() {
     let download = |node| Login::new(&cluster, &account, node).sftp("get cluster/node.key /dev/null");
     download(1).assert_failed();
     eventually("the first node refuses too", limits::START, || {
-        match download(0).status.success() {
-            true => Err("the key was downloaded".to_owned()),
-            false => Ok(()),
+        if download(0).status.success() {
+            Err("the key was downloaded".to_owned())
+        } else {
+            Ok(())
         }
     });
     std::fs::remove_file(cluster.path("files")).unwrap();

@@ -152,9 +152,10 @@ fn unclosed_upload_is_reported_and_published_only_on_request() {
         for event in events {
             let name = &event["path"].as_str().unwrap()[1..];
             let published = name == "close-not-awaited" || publish && logged_out.contains(&name);
-            let expected = match published {
-                true => (json!("file-uploaded"), json!("success"), Some(b"content".to_vec())),
-                false => (json!("upload-aborted"), json!("aborted"), None),
+            let expected = if published {
+                (json!("file-uploaded"), json!("success"), Some(b"content".to_vec()))
+            } else {
+                (json!("upload-aborted"), json!("aborted"), None)
             };
             let content = std::fs::read(account.home.join(name)).ok();
             assert_eq!(
@@ -171,10 +172,12 @@ fn resume_does_not_append_new_data_to_old_file() {
     let shared = shared_cluster();
     let account = Account::create(&shared);
     let ftp = Service::create_as(&shared, "ftp", &json!({"ftp": {"passive_ports": "23000-23999"}}));
-    let (old, new) = (random_bytes(5, 100_000), random_bytes(6, 300_000));
+    let old = random_bytes(5, 100_000);
+    let new = random_bytes(6, 300_000);
     let target = account.write_file("replaced", &old);
     let local = |name: &str, content: &[u8]| account.write_local_file(&shared, name, content).display().to_string();
-    let (new_path, longer_path) = (local("new", &new), local("longer", &[&new[..], b"more"].concat()));
+    let new_path = local("new", &new);
+    let longer_path = local("longer", &[&new[..], b"more"].concat());
     let paused_upload = json!({"path": "/replaced", "count": 2, "hold": true});
     let mut interrupted = Login::new(&shared, &account, 0).spawn_python("slow_put.py", paused_upload);
     interrupted.expect("paused");

@@ -65,7 +65,8 @@ impl Attacker {
 
     async fn control(&self, claims: GatewayClaims) -> Control {
         let mut tunnel = self.greet(&self.proof).await;
-        let ((sender, mut outgoing), (incoming, messages)) = (mpsc::channel(16), mpsc::unbounded_channel());
+        let (sender, mut outgoing) = mpsc::channel(16);
+        let (incoming, messages) = mpsc::unbounded_channel();
         let reports = sender.clone();
         tokio::spawn(async move {
             let (mut reader, mut writer) = tokio::io::split(&mut tunnel.0);
@@ -92,10 +93,8 @@ impl Attacker {
 
     /// Claims a client, and returns its tunnel unless the node declines.
     async fn offer(&self, control: &mut Control, to: Destination, client: &str) -> Option<Tunnel> {
-        let (client, local) = (
-            SocketAddr::new(client.parse().unwrap(), 4711),
-            ([127, 0, 0, 1], 1).into(),
-        );
+        let client = SocketAddr::new(client.parse().unwrap(), 4711);
+        let local = ([127, 0, 0, 1], 1).into();
         let offer = Offer {
             id: 1,
             to,
@@ -146,7 +145,8 @@ fn run(test: impl Future<Output = ()>) {
 fn gateway_reaches_only_published_services_and_earns_no_trust() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
-    let (gateway, account) = (Gateway::create(&cluster, "dmz-1"), Account::create(&cluster));
+    let gateway = Gateway::create(&cluster, "dmz-1");
+    let account = Account::create(&cluster);
     let inside = Service::create_as(&cluster, "ftp", &json!({}));
     let flags =
         format!("--gateway dmz-1 --publish-unencrypted true --proxy-network 127.0.0.0/8 --proxy-network {TRUSTED}");
@@ -270,10 +270,12 @@ fn node_bounds_what_a_gateway_sends() {
         }
 
         // The tunnels are never answered, so the node runs out of places for them.
-        let (Control { sender, mut messages }, client) = (control, SocketAddr::from(([203, 0, 113, 1], 1)));
+        let Control { sender, mut messages } = control;
+        let client = SocketAddr::from(([203, 0, 113, 1], 1));
         let flood = async {
             for id in 0.. {
-                let (to, local) = (service("sftp"), client);
+                let to = service("sftp");
+                let local = client;
                 sender
                     .send(FromGateway::Offer(Offer { id, to, client, local }))
                     .await

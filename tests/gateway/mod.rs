@@ -111,7 +111,8 @@ impl Gateway {
 
     fn serve(&mut self, cluster: &Cluster, folder: &str) {
         self.process = None;
-        let (mut command, input) = (argosy(), cluster.path("gateway.token"));
+        let mut command = argosy();
+        let input = cluster.path("gateway.token");
         fs::write(&input, &self.token).unwrap();
         command.args([
             "gateway",
@@ -181,9 +182,12 @@ fn clients_of_every_protocol_keep_their_addresses() {
     await_output(&cluster, "status", "gateway dmz-1 is not enrolled yet");
     gateway.serve(&cluster, "dmz-1");
     cli(&cluster, "service set sftp --gateway dmz-1 --wait").assert_ok();
-    let (account, local) = (Account::create(&cluster), temp_dir());
-    let (source, copy) = (local.path().join("source"), local.path().join("copy"));
-    let (content, login) = (random_bytes(1, 3_000_001), gateway.login(&cluster, &account));
+    let account = Account::create(&cluster);
+    let local = temp_dir();
+    let source = local.path().join("source");
+    let copy = local.path().join("copy");
+    let content = random_bytes(1, 3_000_001);
+    let login = gateway.login(&cluster, &account);
     fs::write(&source, &content).unwrap();
     login
         .sftp(&format!("put {} sftp\nget sftp {}", source.display(), copy.display()))
@@ -194,7 +198,8 @@ fn clients_of_every_protocol_keep_their_addresses() {
         cli(&cluster, "service create plain --kind ftp --port 7021 --gateway dmz-1"),
         "--publish-unencrypted",
     );
-    let (client, active) = (login.source_ip.to_string(), format!("--ftp-port {}", login.source_ip));
+    let client = login.source_ip.to_string();
+    let active = format!("--ftp-port {}", login.source_ip);
     for (kind, scheme, options) in [
         ("ftp", "ftp", &["", "--disable-epsv", &active][..]),
         ("ftps", "ftp", &["--ssl-reqd"]),
@@ -227,7 +232,8 @@ fn clients_of_every_protocol_keep_their_addresses() {
     }
 
     // Banned and excess connections reach no node, even if the address is exempt when it connects directly.
-    let (server, banned) = (gateway.port(SFTP_PORT), address::allocate_client());
+    let server = gateway.port(SFTP_PORT);
+    let banned = address::allocate_client();
     cli(&cluster, &format!("settings set --throttle-allow {banned}")).assert_ok();
     cli(&cluster, &format!("ban create scanner --network {banned} --wait")).assert_ok();
     assert!(greeted(banned, server).is_err());
@@ -351,14 +357,16 @@ fn failure_never_looks_like_the_end_of_a_file() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
     let mut gateway = Gateway::start(&cluster, "dmz-1");
-    let (service, mut account) = (publish(&cluster, "ftp"), Account::new(&cluster));
+    let service = publish(&cluster, "ftp");
+    let mut account = Account::new(&cluster);
     account.spec["home"]["after_download"] = json!({"action": "delete"});
     account.put(&cluster, 0);
     let server = gateway.port(service.port);
     let mut ftp = Ftp::log_in(server, &account);
 
     // Another address cannot take the data connection, and a client that keeps every port does not take them from others.
-    let (port, mut second) = (ftp.passive_port(), Ftp::log_in(server, &account));
+    let port = ftp.passive_port();
+    let mut second = Ftp::log_in(server, &account);
     assert!(greeted(address::allocate_client(), port).is_err());
     second.passive_port();
     let other = address::allocate_client().to_string();
@@ -384,9 +392,11 @@ fn failure_never_looks_like_the_end_of_a_file() {
     assert!(unread.exists());
 
     // A client that does not read holds up no other. ABOR ends with urgent data.
-    let (mut ftp, mut stalled) = (Ftp::log_in(server, &account), Ftp::log_in(server, &account));
+    let mut ftp = Ftp::log_in(server, &account);
+    let mut stalled = Ftp::log_in(server, &account);
     account.write_sparse_file("large", 1 << 30);
-    let (data, mut stalled_data) = (ftp.start("RETR large"), stalled.start("RETR large"));
+    let data = ftp.start("RETR large");
+    let mut stalled_data = stalled.start("RETR large");
     rustix::net::send(ftp.0.get_ref(), b"ABOR\r\n", rustix::net::SendFlags::OOB).unwrap();
     ftp.expect("426");
     ftp.expect("22");
@@ -422,12 +432,11 @@ fn slow_client_holds_little_data_and_stalled_client_gives_way() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
     let mut gateway = Gateway::start(&cluster, "dmz-1");
-    let (mut service, account) = (publish(&cluster, "http"), Account::create(&cluster));
+    let mut service = publish(&cluster, "http");
+    let account = Account::create(&cluster);
     account.write_sparse_file("large", 1 << 30);
-    let (server, credentials) = (
-        gateway.port(service.port),
-        BASE64_STANDARD.encode(format!("{}:{}", account.name, account.password)),
-    );
+    let server = gateway.port(service.port);
+    let credentials = BASE64_STANDARD.encode(format!("{}:{}", account.name, account.password));
     let download = || {
         let mut client = connect_from(Ipv4Addr::LOCALHOST, server).unwrap();
         sockopt::set_socket_recv_buffer_size(&client, 32 * 1024).unwrap();
@@ -482,11 +491,9 @@ fn slow_client_holds_little_data_and_stalled_client_gives_way() {
 #[test]
 fn transfers_leave_through_the_first_gateway_that_works() {
     let _guard = concurrent_guard();
-    let (cluster, sshd, ftpd) = (
-        Cluster::start(1),
-        Sshd::start(),
-        FtpServer::start(Program::Vsftpd, false),
-    );
+    let cluster = Cluster::start(1);
+    let sshd = Sshd::start();
+    let ftpd = FtpServer::start(Program::Vsftpd, false);
     let [mut first, second] = ["dmz-1", "dmz-2"].map(|name| Gateway::start(&cluster, name));
     let gateways = json!(["dmz-1", "dmz-2"]);
     let objects = json!({"objects": [
@@ -500,7 +507,8 @@ fn transfers_leave_through_the_first_gateway_that_works() {
             "source": {"storage": "files", "path": "/out", "stable_for": "0s"}, "after": "delete",
             "destinations": [{"storage": "sftp"}, {"storage": "ftps"}]}},
     ]});
-    let (out, content) = (cluster.path("files/out"), random_bytes(2, 2_000_000));
+    let out = cluster.path("files/out");
+    let content = random_bytes(2, 2_000_000);
     fs::create_dir(&out).unwrap();
     fs::write(out.join("order"), &content).unwrap();
     cluster
@@ -537,7 +545,8 @@ fn token_works_once_and_revocation_cuts_off_at_once() {
     let mut gateway = Gateway::start(&cluster, "dmz-1");
     cli(&cluster, "service set sftp --gateway dmz-1 --wait").assert_ok();
     await_event(&cluster, "gateway-enrolled", |event| event["gateway"] == "dmz-1");
-    let (server, client) = (gateway.port(SFTP_PORT), address::allocate_client());
+    let server = gateway.port(SFTP_PORT);
+    let client = address::allocate_client();
     let exported = cli(&cluster, "get gateway dmz-1 -o json").assert_ok().stdout;
     cluster
         .cli(0, &["apply", "-f", "-", "--wait"], exported.as_bytes())
@@ -587,7 +596,8 @@ fn token_works_once_and_revocation_cuts_off_at_once() {
 #[test]
 #[ignore = "full: needs nftables, and takes a minute"]
 fn cluster_works_behind_a_firewall_that_lets_nothing_in() {
-    let (_guard, folder) = (exclusive_guard(), temp_dir());
+    let _guard = exclusive_guard();
+    let folder = temp_dir();
     let mut command = process::command("unshare");
     command.args([
         "--net",

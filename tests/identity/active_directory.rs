@@ -43,7 +43,8 @@ struct Samba {
 impl Samba {
     fn start() -> Self {
         let folder = temp_dir();
-        let (path, log) = (folder.path(), folder.path().join("log"));
+        let path = folder.path();
+        let log = folder.path().join("log");
         let mut holder = process::command("unshare");
         holder.args(["--net", "sleep", "infinity"]);
         let holder = Process::start("namespace", holder, &log);
@@ -107,8 +108,10 @@ impl Samba {
 fn active_directory_users_have_one_identity_and_nested_groups() {
     let _guard = concurrent_guard();
     let groups = ["above-primary", "distribution", "nested", "primary"];
-    let (cluster, samba) = (start_cluster(1, &groups), Samba::start());
-    let (alice, service) = (credentials(&cluster, "alice"), credentials(&cluster, "argosy"));
+    let cluster = start_cluster(1, &groups);
+    let samba = Samba::start();
+    let alice = credentials(&cluster, "alice");
+    let service = credentials(&cluster, "argosy");
     let dn = format!("CN=Smith\\, Alice (Ops),{USERS}");
     samba.add_user(&dn, &alice, "alice.smith@mail.test");
     samba.add_user(&format!("CN=argosy,{USERS}"), &service, "argosy@ad.test");
@@ -202,8 +205,10 @@ fn active_directory_users_have_one_identity_and_nested_groups() {
 #[ignore = "full: provisions a Samba domain"]
 fn expired_password_is_changed_after_the_second_factor() {
     let _guard = concurrent_guard();
-    let (cluster, samba) = (start_cluster(1, &[]), Samba::start());
-    let (alice, service) = (credentials(&cluster, "alice"), credentials(&cluster, "argosy"));
+    let cluster = start_cluster(1, &[]);
+    let samba = Samba::start();
+    let alice = credentials(&cluster, "alice");
+    let service = credentials(&cluster, "argosy");
     let dn = format!("CN=alice,{USERS}");
     samba.add_user(&dn, &alice, "alice@ad.test");
     samba.add_user(&format!("CN=argosy,{USERS}"), &service, "argosy@ad.test");
@@ -304,7 +309,8 @@ fn expired_password_is_changed_after_the_second_factor() {
 
     // Without a service account, nothing can make the change.
     spec["bind_template"] = json!("{username}@ad.test");
-    (spec["bind_dn"], spec["bind_password"]) = (Value::Null, Value::Null);
+    spec["bind_dn"] = Value::Null;
+    spec["bind_password"] = Value::Null;
     put_provider(&cluster, "domain", &spec);
     expire();
     assert_says(sign_in(fifth), "Your password has expired");

@@ -16,7 +16,9 @@ use crate::support::{Cluster, concurrent_guard, eventually, limits, shared_clust
 
 /// Returns a home directory whose default profile has no token.
 fn home_for(cluster: &Cluster) -> TempHome {
-    let (home, server, ca) = (TempHome::new(), url(cluster, 0), ca(cluster));
+    let home = TempHome::new();
+    let server = url(cluster, 0);
+    let ca = ca(cluster);
     let add = [
         "profile",
         "add",
@@ -104,7 +106,8 @@ fn administrator_signs_in_with_password_and_code() {
 #[ignore = "full: starts slapd and a cluster"]
 fn directory_administrator_signs_in_without_a_quorum_and_is_rechecked() {
     let _guard = concurrent_guard();
-    let (cluster, slapd) = (Cluster::start(2), Slapd::start());
+    let cluster = Cluster::start(2);
+    let slapd = Slapd::start();
     let [alice, bob] = ["alice", "bob"].map(|name| slapd.add_user(&cluster, name));
     slapd.add_group("admins", &[user_dn("alice")]);
     let mut spec = slapd.provider_spec();
@@ -145,7 +148,8 @@ fn administrator_signs_on_with_a_browser() {
     let server = OidcServer::start(&[&callback], &[("alice", &["admins"]), ("mallory", &["guests"])]);
     let mappings = json!({"group_mappings": [{"external": "admins", "admin_role": "auditor"}]});
     put_provider(&cluster, "corp", &server.spec(&mappings));
-    let (home, mut browser) = (home_for(&cluster), Browser::start(""));
+    let home = home_for(&cluster);
+    let mut browser = Browser::start("");
     let start_login = |user: &str| {
         let log = cluster.path(user);
         let login = Process::start("login", home.command(&["login", "--sso", "corp", "--no-browser"]), &log);
@@ -177,7 +181,8 @@ fn administrator_signs_on_with_a_browser() {
     let host = cluster.nodes[0].socket_addr(crate::support::cluster::ADMIN_PORT);
     let other = cluster.nodes[1].socket_addr(host.port());
     let follow = |link: &str, options: &[&str]| {
-        let (mut command, jar) = (process::command("curl"), cluster.path("cookies"));
+        let mut command = process::command("curl");
+        let jar = cluster.path("cookies");
         command
             .args(["-sSk", "-o", "/dev/null", "-w", "%{redirect_url}", link])
             .args(options);

@@ -121,7 +121,8 @@ fn temporary_password_is_scoped_and_revocable() {
     assert!(!json!(events).to_string().contains(&password));
 
     let [ftp, http] = ["ftp", "http"].map(|kind| Service::create_as(&cluster, kind, &json!({})));
-    let (user, source) = (format!("{}:{password}", account.name), login.source_ip.to_string());
+    let user = format!("{}:{password}", account.name);
+    let source = login.source_ip.to_string();
     let mut curl = process::command("curl");
     curl.args([
         "-sS",
@@ -210,9 +211,12 @@ fn temporary_key_follows_required_auth_and_expires() {
     );
     // On a slow machine the key may expire before the login. Either way no session remains.
     let _session = login.spawn_python("idle.py", json!({}));
-    eventually("the key is rejected", limits::LINE, || match login.succeeds() {
-        true => Err("it is accepted".to_owned()),
-        false => Ok(()),
+    eventually("the key is rejected", limits::LINE, || {
+        if login.succeeds() {
+            Err("it is accepted".to_owned())
+        } else {
+            Ok(())
+        }
     });
     await_event(&cluster, 0, |event| {
         event.to_string().contains(&account.name) && event["reason_code"] == "credential-expired"

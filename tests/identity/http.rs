@@ -25,7 +25,8 @@ objects:
 fn http_service_decides_logins() {
     let _guard = concurrent_guard();
     let cluster = start_cluster(1, &[]);
-    let (ca, folder) = (TestCa::new("Portal CA"), cluster.path(""));
+    let ca = TestCa::new("Portal CA");
+    let folder = cluster.path("");
     ca.write_server_certificate("127.0.0.1", &folder);
     let key = public_key(test_key(0));
     let args = json!({"ca": ca.pem(), "folder": folder, "key": key.rsplit_once(' ').unwrap().0});
@@ -36,7 +37,8 @@ fn http_service_decides_logins() {
         .cli(0, &["apply", "-f", "-", "--wait"], yaml.as_bytes())
         .assert_ok();
     let update = |fields: Value| {
-        let (api, path) = (cluster.api(0), "/api/v1/identity-providers/portal");
+        let api = cluster.api(0);
+        let path = "/api/v1/identity-providers/portal";
         let mut spec = api.get(path).assert_ok().json()["spec"].clone();
         spec.as_object_mut()
             .unwrap()

@@ -35,7 +35,8 @@ fn apply(cluster: &Cluster, file: &Path) -> CommandOutput {
 fn imported_accounts_log_in_with_their_old_credentials() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
-    let (old, key) = (cluster.path("old"), public_key(test_key(0)));
+    let old = cluster.path("old");
+    let key = public_key(test_key(0));
     let data = old.join("data").display().to_string();
     std::fs::create_dir_all(old.join("etc/ssh")).unwrap();
     for (file, kind) in [
@@ -89,10 +90,8 @@ fn imported_accounts_log_in_with_their_old_credentials() {
 
     // The first import creates the storage for `data`, and the others use it.
     let storage = data.trim_start_matches('/').replace('/', "-");
-    let (moved, chroots) = (
-        format!("--storage={storage}=/srv/sftpgo"),
-        format!("--storage={storage}=/data"),
-    );
+    let moved = format!("--storage={storage}=/srv/sftpgo");
+    let chroots = format!("--storage={storage}=/data");
     for (source, arguments, host_key) in [
         ("sftpplus", vec!["configuration/server.ini"], Some("plus_key")),
         ("sftpgo", vec!["dump.json", "--host-key=go_key", &moved], Some("go_key")),
@@ -140,10 +139,8 @@ fn imported_accounts_log_in_with_their_old_credentials() {
             );
             options.extend(["StrictHostKeyChecking=yes", &known_hosts]);
         }
-        let (login, local) = (
-            service.login(&account, 0),
-            old.join(format!("{source}.copy")).display().to_string(),
-        );
+        let login = service.login(&account, 0);
+        let local = old.join(format!("{source}.copy")).display().to_string();
         let with_password = login
             .clone()
             .with_password()
@@ -165,7 +162,8 @@ fn imported_accounts_log_in_with_their_old_credentials() {
 fn large_import_is_applied_completely_or_not_at_all() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
-    let (old, key) = (cluster.path("old"), public_key(test_key(0)));
+    let old = cluster.path("old");
+    let key = public_key(test_key(0));
     let row = |number| format!("user-{number},{BCRYPT},{key},/user-{number},read;list\n");
     let rows: String = (0..1_200).map(row).collect();
     write(

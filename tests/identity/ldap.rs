@@ -75,8 +75,10 @@ pub(super) fn open_session(login: &Login) -> BackgroundClient {
 #[test]
 fn openldap_users_log_in_until_they_are_disabled() {
     let _guard = concurrent_guard();
-    let (cluster, mut slapd) = (start_cluster(1, &["forged", "nested", "posix"]), Slapd::start());
-    let (alice, bob) = (slapd.add_user(&cluster, "alice"), slapd.add_user(&cluster, "bob"));
+    let cluster = start_cluster(1, &["forged", "nested", "posix"]);
+    let mut slapd = Slapd::start();
+    let alice = slapd.add_user(&cluster, "alice");
+    let bob = slapd.add_user(&cluster, "bob");
     slapd.add_group("inner", &[user_dn("alice"), group_dn("outer")]);
     slapd.add_group("outer", &[group_dn("inner")]);
     slapd.apply(&format!(
@@ -188,7 +190,8 @@ fn openldap_users_log_in_until_they_are_disabled() {
     spec["servers"] = json!([format!("ldap://{}:{LDAP_PORT}", slapd.address)]);
     spec["start_tls"] = json!(true);
     spec["bind_template"] = json!(user_dn("{username}"));
-    (spec["bind_dn"], spec["bind_password"]) = (Value::Null, Value::Null);
+    spec["bind_dn"] = Value::Null;
+    spec["bind_password"] = Value::Null;
     put_provider(&cluster, "directory", &spec);
     by_password("Bob").attempt().unwrap();
     assert!(slapd.log().contains("STARTTLS"));
@@ -204,7 +207,9 @@ fn openldap_users_log_in_until_they_are_disabled() {
 #[ignore = "full: waits for a server that does not respond"]
 fn next_server_is_used_only_during_an_outage() {
     let _guard = concurrent_guard();
-    let (cluster, mut first, second) = (start_cluster(1, &[]), Slapd::start(), Slapd::start());
+    let cluster = start_cluster(1, &[]);
+    let mut first = Slapd::start();
+    let second = Slapd::start();
     let alice = first.add_user(&cluster, "alice");
     second.add_user(&cluster, "alice");
     second.add_user(&cluster, "bob");
@@ -250,8 +255,10 @@ fn next_server_is_used_only_during_an_outage() {
 #[ignore = "full: starts three nodes"]
 fn locks_uploads_and_sessions_of_a_directory_user_span_nodes() {
     let _guard = concurrent_guard();
-    let (cluster, slapd) = (start_cluster(3, &[]), Slapd::start());
-    let (alice, bob) = (slapd.add_user(&cluster, "alice"), slapd.add_user(&cluster, "bob"));
+    let cluster = start_cluster(3, &[]);
+    let slapd = Slapd::start();
+    let alice = slapd.add_user(&cluster, "alice");
+    let bob = slapd.add_user(&cluster, "bob");
     let mut spec = slapd.provider_spec();
     spec["recheck_interval"] = json!("1s");
     put_provider(&cluster, "directory", &spec);

@@ -9,12 +9,14 @@ use crate::support::{Account, Login, Service, concurrent_guard, eventually, limi
 #[test]
 fn outage_is_reported_and_lockout_covers_directory_users() {
     let _guard = concurrent_guard();
-    let (cluster, mut slapd) = (start_cluster(1, &["staff"]), Slapd::start());
+    let cluster = start_cluster(1, &["staff"]);
+    let mut slapd = Slapd::start();
     let settings = json!({"login_delay": "0s", "max_login_delay": "0s", "throttle": {"max_failures_per_account": 2}});
     let api = cluster.api(0);
     api.put("/api/v1/settings/cluster?wait=enforced", &settings)
         .assert_enforced();
-    let (alice, local) = (slapd.add_user(&cluster, "alice"), Account::create(&cluster));
+    let alice = slapd.add_user(&cluster, "alice");
+    let local = Account::create(&cluster);
     slapd.add_group("employees", &[user_dn("alice")]);
     let mut spec = slapd.provider_spec();
     spec["group_mappings"] = json!([{"external": "employees", "groups": ["staff"], "admin_role": "viewer"}]);
@@ -46,7 +48,8 @@ fn outage_is_reported_and_lockout_covers_directory_users() {
     // Each request has its own connection.
     let service = Service::create_with_tls(&cluster, "http", &json!({}));
     let list = || {
-        let (mut curl, user) = (process::command("curl"), format!("alice:{}", alice.password));
+        let mut curl = process::command("curl");
+        let user = format!("alice:{}", alice.password);
         let url = format!("http://{}/dav/", cluster.nodes[0].socket_addr(service.port));
         curl.args(["--fail", "-X", "PROPFIND", "-H", "Depth: 0", "--user", &user, &url]);
         process::run(curl, b"").assert_ok();
@@ -98,10 +101,12 @@ fn outage_is_reported_and_lockout_covers_directory_users() {
 #[ignore = "full: waits for max_outage"]
 fn sessions_end_after_max_outage() {
     let _guard = concurrent_guard();
-    let (cluster, mut slapd) = (start_cluster(1, &[]), Slapd::start());
+    let cluster = start_cluster(1, &[]);
+    let mut slapd = Slapd::start();
     let alice = slapd.add_user(&cluster, "alice");
     let mut spec = slapd.provider_spec();
-    (spec["recheck_interval"], spec["max_outage"]) = (json!("1s"), json!("3s"));
+    spec["recheck_interval"] = json!("1s");
+    spec["max_outage"] = json!("3s");
     put_provider(&cluster, "corp", &spec);
     let _session = open_session(&Login::new(&cluster, &alice, 0));
     slapd.stop();

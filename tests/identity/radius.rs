@@ -30,7 +30,8 @@ pub(super) struct FreeRadius {
 
 impl FreeRadius {
     pub(super) fn start(cluster: &Cluster) -> Self {
-        let (folder, address) = (temp_dir(), address::allocate_client());
+        let folder = temp_dir();
+        let address = address::allocate_client();
         let config = include_str!("radiusd.conf")
             .replace("FOLDER", folder.path().to_str().unwrap())
             .replace("ADDRESS", &address.to_string())
@@ -38,7 +39,8 @@ impl FreeRadius {
             .replace("USER_PASSWORD", &credentials(cluster, "any").password);
         std::fs::write(folder.path().join("radiusd.conf"), config).unwrap();
         std::fs::write(folder.path().join("push"), PUSH).unwrap();
-        let (mut command, log) = (process::command("/usr/sbin/freeradius"), folder.path().join("log"));
+        let mut command = process::command("/usr/sbin/freeradius");
+        let log = folder.path().join("log");
         command
             .args(["-f", "-l", "stdout", "-n", "radiusd", "-d"])
             .arg(folder.path());
@@ -142,7 +144,8 @@ fn converse(login: &Login, steps: &[(&str, &str)]) {
 fn users_log_in_with_groups_challenges_and_failover() {
     let _guard = concurrent_guard();
     let cluster = start_cluster(2, &["finance"]);
-    let (first, second) = (FreeRadius::start(&cluster), FreeRadius::start(&cluster));
+    let first = FreeRadius::start(&cluster);
+    let second = FreeRadius::start(&cluster);
     let mut spec = first.spec(json!({
         "servers": [first.address, second.address],
         "domain": "example.org",
@@ -204,14 +207,16 @@ fn users_log_in_with_groups_challenges_and_failover() {
             .combined();
         assert!(output.contains(expected), "{output}");
     };
-    (spec["servers"], spec["nas_identifier"]) = (json!([second.address]), json!("legacy"));
+    spec["servers"] = json!([second.address]);
+    spec["nas_identifier"] = json!("legacy");
     put_provider(&cluster, "a-radius", &spec);
     assert_refused(&cluster, &by_password(&bob), "has no Message-Authenticator");
     spec["require_message_authenticator"] = json!(false);
     put_provider(&cluster, "a-radius", &spec);
     by_password(&bob).attempt().unwrap();
     test("has the shared secret");
-    (spec["shared_secret"], spec["timeout"]) = (json!("another secret"), json!("1s"));
+    spec["shared_secret"] = json!("another secret");
+    spec["timeout"] = json!("1s");
     put_provider(&cluster, "a-radius", &spec);
     test("check the shared secret");
     assert!(!cluster.nodes[0].log_text().contains(SECRET));
@@ -224,12 +229,11 @@ fn second_factor_is_needed_on_every_protocol() {
     let cluster = start_cluster(1, &[]);
     let server = FreeRadius::start(&cluster);
     let mut account = Account::create(&cluster);
-    let (name, password) = (account.name.clone(), account.password.clone());
+    let name = account.name.clone();
+    let password = account.password.clone();
     let [ftp, http] = ["ftp", "http"].map(|kind| Service::create_as(&cluster, kind, &json!({})));
-    let (by_key, by_password) = (
-        || Login::new(&cluster, &account, 0),
-        || Login::new(&cluster, &account, 0).with_password(),
-    );
+    let by_key = || Login::new(&cluster, &account, 0);
+    let by_password = || Login::new(&cluster, &account, 0).with_password();
     let files = format!("http://{}/api/files/v1/tree/", cluster.nodes[0].socket_addr(http.port));
     let basic = |password: &str| curl_response(&["--user", &format!("{name}:{password}"), &files]).0;
     let sign_in = || {
@@ -307,7 +311,8 @@ fn second_factor_is_needed_on_every_protocol() {
     }
 
     // A forced change of the password comes after the second factor.
-    let (by_password, new) = (by_password(), "a new password");
+    let by_password = by_password();
+    let new = "a new password";
     account.update(&cluster, 0, json!({"password_must_change": true}));
     let change = [
         ("name", &*name),
@@ -348,10 +353,8 @@ fn challenges_that_are_never_completed_lead_to_a_ban() {
     put_provider(&cluster, "radius", &server.spec(json!({"home": home()})));
     let carol = login_as(&cluster, &credentials(&cluster, "carol"), "carol");
     let ftp = Service::create_as(&cluster, "ftp", &json!({}));
-    let (user, url) = (
-        format!("carol:{}", carol.account.password),
-        format!("ftp://{}/", cluster.nodes[0].socket_addr(ftp.port)),
-    );
+    let user = format!("carol:{}", carol.account.password);
+    let url = format!("ftp://{}/", cluster.nodes[0].socket_addr(ftp.port));
     let source = carol.source_ip.to_string();
     for _ in 0..30 {
         let mut command = process::command("curl");

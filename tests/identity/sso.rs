@@ -40,7 +40,8 @@ fn callback_completes_on_another_node_without_a_quorum() {
     let reports = cluster.path("files").join("sso/alice/q 1");
     std::fs::create_dir_all(&reports).unwrap();
     std::fs::write(reports.join("a.csv"), "1").unwrap();
-    let (page, browser) = (fixture.url("/files/q%201/?sort=size"), &mut fixture.browser);
+    let page = fixture.url("/files/q%201/?sort=size");
+    let browser = &mut fixture.browser;
 
     browser.navigate(&page);
     browser.click("button[value=corp]");
@@ -84,8 +85,10 @@ fn refuses_foreign_and_replayed_callbacks_and_does_not_bypass_the_second_factor(
     create_provider(&cluster, &server);
     let node = format!("http://{}", cluster.nodes[0].socket_addr(service.port));
     let post = |site: &str| {
-        let (origin, site) = (format!("Origin: {ORIGIN}"), format!("Sec-Fetch-Site: {site}"));
-        let (form, url) = ("provider=corp&next=//evil.example", format!("{node}/sign-in/sso"));
+        let origin = format!("Origin: {ORIGIN}");
+        let site = format!("Sec-Fetch-Site: {site}");
+        let form = "provider=corp&next=//evil.example";
+        let url = format!("{node}/sign-in/sso");
         curl_response(&["-H", &origin, "-H", &site, "-d", form, &url])
     };
     // Returns the cookie and the callback of a new sign-on.
@@ -108,7 +111,8 @@ fn refuses_foreign_and_replayed_callbacks_and_does_not_bypass_the_second_factor(
     };
 
     assert_eq!(post("cross-site").0, 403);
-    let ((cookie, callback), (other_cookie, cancelled)) = (authorize("alice"), authorize("nobody"));
+    let (cookie, callback) = authorize("alice");
+    let (other_cookie, cancelled) = authorize("nobody");
     assert_refused("other=1", &callback, "no sign-on in progress");
     assert_refused(&other_cookie, &callback, "`state`");
     assert_refused(&other_cookie, &cancelled, "access_denied");
@@ -129,7 +133,8 @@ fn refuses_foreign_and_replayed_callbacks_and_does_not_bypass_the_second_factor(
         totp::code(&between(&page, "id=\"secret\">", '<').replace(' ', ""), 0)
     );
     let ticket = format!("ticket={}", between(&page, "name=\"ticket\" value=\"", '"'));
-    let (origin, url) = (format!("Origin: {node}"), format!("{node}/sign-in/code"));
+    let origin = format!("Origin: {node}");
+    let url = format!("{node}/sign-in/code");
     let (_, page) = curl_response(&["-H", &origin, "-d", &code, "-d", &ticket, &url]);
     let session = format!("argosy={}", between(&page, "set-cookie: argosy=", ';'));
     assert_eq!(call_back(&session, &format!("{node}/files/")).0, 200);

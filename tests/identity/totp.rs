@@ -56,7 +56,8 @@ fn every_protocol_asks_for_the_code() {
     let status = |arguments: &[&str]| curl_response(&[arguments, &[files.as_str()]].concat()).0;
     let user = format!("{}:{}", account.name, account.password);
     let post = |user: &str, path: &str, body: Value| {
-        let (url, body) = (format!("{origin}/api/account/v1/{path}"), body.to_string());
+        let url = format!("{origin}/api/account/v1/{path}");
+        let body = body.to_string();
         curl_response(&["--user", user, "--json", &body, &url])
     };
     let token = |user: &str, name: &str| {
@@ -103,12 +104,14 @@ fn every_protocol_asks_for_the_code() {
         sftp_on_terminal(login, options, json!(steps), &[&login.account.password]).assert_ok();
     };
     converse(&by_key, &[("One-time code:", &fresh_code(&cluster, &account))]);
-    let (password, code) = (account.password.clone(), fresh_code(&cluster, &account));
+    let password = account.password.clone();
+    let code = fresh_code(&cluster, &account);
     converse(&by_password, &[("Password:", &password), ("One-time code:", &code)]);
 
     // A forced password change comes after the code.
     account.update(&cluster, 0, json!({"password_must_change": true}));
-    let (new, code) = ("a new password", fresh_code(&cluster, &account));
+    let new = "a new password";
+    let code = fresh_code(&cluster, &account);
     let steps = [
         ("Password:", password.as_str()),
         ("One-time code:", &code),
@@ -190,14 +193,18 @@ fn code_is_accepted_once_per_cluster_or_once_per_node_without_quorum() {
 
     let contested = fresh_code(&cluster, &racer);
     let winners = std::thread::scope(|scope| {
-        let (cluster, ftp, racer, code) = (&cluster, &ftp, &racer, &contested);
+        let cluster = &cluster;
+        let ftp = &ftp;
+        let racer = &racer;
+        let code = &contested;
         let logins = [0, 1, 2].map(|node| scope.spawn(move || ftp_accepts(cluster, ftp, node, racer, code)));
         logins.map(|login| login.join().unwrap())
     });
     assert_eq!(winners.iter().filter(|won| **won).count(), 1);
 
     let history = || cluster.api(0).get("/api/v1/history").assert_ok().json()["entries"].clone();
-    let (before, first) = (history(), code(secret, 0));
+    let before = history();
+    let first = code(secret, 0);
     assert!(accepts(0, &first) && !accepts(1, &first));
     assert!(accepts(2, recovery(0)) && !accepts(0, recovery(0)));
     assert_eq!(history(), before);

@@ -19,7 +19,8 @@ struct Fixture {
 impl Fixture {
     fn start(nodes: usize) -> Self {
         let cluster = Cluster::start(nodes);
-        let (account, address) = (Account::create(&cluster), address::allocate_client());
+        let account = Account::create(&cluster);
+        let address = address::allocate_client();
         let fixture = Self {
             cluster,
             account,
@@ -159,7 +160,8 @@ fn events_wait_for_the_target_and_rejected_ones_can_be_retried() {
 fn delivery_survives_the_loss_of_a_node_and_of_the_quorum() {
     let _guard = concurrent_guard();
     let fixture = Fixture::start(3);
-    let (cluster, victim) = (&fixture.cluster, fixture.cluster.leader(0));
+    let cluster = &fixture.cluster;
+    let victim = fixture.cluster.leader(0);
     let others = [(victim + 1) % 3, (victim + 2) % 3];
     fixture.upload(victim, "orphan.csv");
     for node in others {

@@ -188,7 +188,8 @@ fn oauth_tokens_are_cached_and_renewed() {
     set(&fixture, &format!("{endpoint}/0 {client}")).assert_ok();
     assert_eq!([send(&mut fixture), send(&mut fixture)], ["token-3", "token-4"]);
 
-    let (key, port) = (fixture.path("account.json"), &fixture.ports["starttls"]);
+    let key = fixture.path("account.json");
+    let port = &fixture.ports["starttls"];
     let line = format!(
         "smtp-server create google --host localhost --port {port} --from mft@example.org --username mft@example.org \
          {endpoint}/3600 --oauth-service-account-key-file {key} --ca-file {}",

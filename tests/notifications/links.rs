@@ -22,7 +22,8 @@ fn links_are_mailed_and_work_once_in_the_cluster() {
     fixture.cluster.join();
     fixture.account.update(&fixture.cluster, 0, json!({"keys": []}));
     let service = Service::create_as(&fixture.cluster, "http", &json!({}));
-    let (name, port) = (fixture.account.name.clone(), service.port);
+    let name = fixture.account.name.clone();
+    let port = service.port;
     let nodes = [0, 1].map(|index| fixture.cluster.nodes[index].socket_addr(port));
     let post = |node: usize, path: &str, fields: &[&str]| {
         let url = format!("http://{}{path}", nodes[node]);
@@ -67,10 +68,8 @@ fn links_are_mailed_and_work_once_in_the_cluster() {
     fixture.cluster.cli(0, &set_password, interim.as_bytes()).assert_ok();
     assert_eq!(submit(0, &token, &[]), 404);
     let token = token_in(&cli(&invite).assert_ok().stdout, port);
-    let (url, user) = (
-        format!("http://{}/api/account/v1/password", nodes[0]),
-        format!("{name}:{interim}"),
-    );
+    let url = format!("http://{}/api/account/v1/password", nodes[0]);
+    let user = format!("{name}:{interim}");
     let body = r#"{"new": "yet another passphrase"}"#;
     let change = [
         url.as_str(),
@@ -84,7 +83,8 @@ fn links_are_mailed_and_work_once_in_the_cluster() {
     assert_eq!(curl_response(&change).0, 204);
     assert_eq!(submit(0, &token, &[]), 404);
 
-    let (smtp_port, ca) = (&fixture.ports["starttls"], fixture.cluster.path("ca.pem"));
+    let smtp_port = &fixture.ports["starttls"];
+    let ca = fixture.cluster.path("ca.pem");
     let flags = format!(
         "--from mft@example.org --username mft --password-file - --ca-file {}",
         ca.display()
@@ -100,7 +100,8 @@ fn links_are_mailed_and_work_once_in_the_cluster() {
     assert_eq!(message["recipients"], json!(["partner@example.org"]));
     let invitation = token_in(message["body"].as_str().unwrap(), port);
     let mut statuses = std::thread::scope(|scope| {
-        let (submit, invitation) = (&submit, &invitation);
+        let submit = &submit;
+        let invitation = &invitation;
         let attempts = [0, 1].map(|node| {
             let key = format!("key={}", account::public_key(account::test_key(node)));
             scope.spawn(move || submit(node, invitation, &[&key]))
@@ -110,13 +111,15 @@ fn links_are_mailed_and_work_once_in_the_cluster() {
     statuses.sort_unstable();
     assert_eq!(statuses, [200, 404]);
 
-    let (api, path) = (fixture.cluster.api(0), fixture.account.api_path());
+    let api = fixture.cluster.api(0);
+    let path = fixture.account.api_path();
     assert_eq!(api.get(&path).json()["spec"]["keys"].as_array().unwrap().len(), 1);
     let enrollment = format!("/api/v1/totp-enrollments/account:{name}?wait=enforced");
     api.put(&enrollment, &json!({"secret": TOTP_SECRET})).assert_enforced();
     assert_eq!(post(0, "/forgot-password", &[&format!("name={name}")]), 200);
     let reset = token_in(fixture.servers.expect("recipients")["body"].as_str().unwrap(), port);
-    let (new, confirmation) = ("new=correct horse", "confirmation=correct horse");
+    let new = "new=correct horse";
+    let confirmation = "confirmation=correct horse";
     assert_eq!(submit(1, &reset, &[new, confirmation]), 403);
     let code = format!("code={}", code(TOTP_SECRET, 0));
     assert_eq!(submit(1, &reset, &[new, confirmation, &code]), 200);

@@ -149,7 +149,8 @@ fn client_certificates_and_openpgp_keys_are_reminded_of() {
 fn mail_to_the_sender_has_its_own_name_for_the_file() {
     let _guard = concurrent_guard();
     let mut fixture = start();
-    let (api, name) = (fixture.cluster.api(0), &fixture.account.name);
+    let api = fixture.cluster.api(0);
+    let name = &fixture.account.name;
     let handler = json!({"filter": {"events": ["transfer-delivered"], "transfers": ["second"]}, "action": {"type": "email", "smtp_server": "mail", "to_account": true}});
     api.put("/api/v1/event-handlers/receipt?wait=enforced", &handler)
         .assert_enforced();
@@ -171,7 +172,8 @@ fn mail_to_the_sender_has_its_own_name_for_the_file() {
 fn reports_state_their_gaps_and_are_delivered_on_schedule() {
     let _guard = concurrent_guard();
     let mut fixture = start();
-    let (name, idle) = (fixture.account.name.clone(), Account::create(&fixture.cluster));
+    let name = fixture.account.name.clone();
+    let idle = Account::create(&fixture.cluster);
     let report = |line: &str| -> Value {
         serde_json::from_str(&fixture.cli(&format!("report {line} -o json"), "").assert_ok().stdout).unwrap()
     };

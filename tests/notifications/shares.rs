@@ -10,9 +10,12 @@ use crate::web::file_api::curl_response;
 #[test]
 fn restricted_folder_link_of_a_directory_user() {
     let _guard = concurrent_guard();
-    let (mut fixture, slapd) = (start(), Slapd::start());
-    let (user, mut provider) = (slapd.add_user(&fixture.cluster, "carol"), slapd.provider_spec());
-    (provider["sharing"], provider["recheck_interval"]) = (json!({"allow": "all"}), json!("1s"));
+    let mut fixture = start();
+    let slapd = Slapd::start();
+    let user = slapd.add_user(&fixture.cluster, "carol");
+    let mut provider = slapd.provider_spec();
+    provider["sharing"] = json!({"allow": "all"});
+    provider["recheck_interval"] = json!("1s");
     put_provider(&fixture.cluster, "corp", &provider);
     fixture
         .cli("settings set --public-host mft.example.org", "")
@@ -42,7 +45,8 @@ fn restricted_folder_link_of_a_directory_user() {
         .lines()
         .find_map(|line| line.strip_prefix(&format!("http://mft.example.org:{port}")))
         .unwrap();
-    let (url, jar) = (format!("{origin}{path}"), fixture.path("cookies"));
+    let url = format!("{origin}{path}");
+    let jar = fixture.path("cookies");
     let post = |form: &str| curl_response(&["-b", &jar, "-c", &jar, "-d", form, &url]);
     let ticket = |email: &str| {
         post(&format!("email={email}"))
@@ -56,7 +60,8 @@ fn restricted_folder_link_of_a_directory_user() {
             .to_owned()
     };
     let mut answer = || {
-        let (ticket, mail) = (ticket("Partner@example.org"), next_mail(&mut fixture));
+        let ticket = ticket("Partner@example.org");
+        let mail = next_mail(&mut fixture);
         format!(
             "ticket={ticket}&code={}",
             mail.lines().find(|line| line.len() == 8).unwrap()
@@ -73,7 +78,8 @@ fn restricted_folder_link_of_a_directory_user() {
         post(&format!("ticket={}&code=--------", ticket("eve@example.org"))).0,
         403
     );
-    let (guessed, stranger) = (answer(), crate::support::address::allocate_client().to_string());
+    let guessed = answer();
+    let stranger = crate::support::address::allocate_client().to_string();
     for suffix in ["1", "2", "3", "4", "5", ""] {
         assert_eq!(
             curl_response(&["--interface", &stranger, "-d", &format!("{guessed}{suffix}"), &url]).0,
@@ -103,11 +109,9 @@ fn restricted_folder_link_of_a_directory_user() {
         (post("").0 == 404).then_some(()).ok_or(String::new())
     });
     // Without lookups, the link would work again.
-    (
-        provider["bind_dn"],
-        provider["bind_password"],
-        provider["bind_template"],
-    ) = (Value::Null, Value::Null, json!("{username}@example.org"));
+    provider["bind_dn"] = Value::Null;
+    provider["bind_password"] = Value::Null;
+    provider["bind_template"] = json!("{username}@example.org");
     put_provider(&fixture.cluster, "corp", &provider);
     assert_eq!(links(), Value::Array(Vec::new()));
 }

@@ -61,7 +61,8 @@ pub fn start_haproxy(cluster: &Cluster, https_port: u16, ftps_port: u16) -> Proc
 fn shipped_configuration_balances_sftp_https_and_ftps() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(3);
-    let (account, balancer) = (Account::create(&cluster), cluster.next_node().address);
+    let account = Account::create(&cluster);
+    let balancer = cluster.next_node().address;
     account.write_file("f", CONTENT.as_bytes());
     let cli = |line: &str| cluster.cli(0, &line.split(' ').collect::<Vec<_>>(), b"").assert_ok();
     // HAProxy connects from the default loopback address.
@@ -92,7 +93,8 @@ fn shipped_configuration_balances_sftp_https_and_ftps() {
     let over_https = |client| drop(run_curl(client, &[&format!("https://{balancer}:{}/dav/f", https.port)]));
     let over_sftp = |client| {
         let mut login = Login::new(&cluster, &account, 0);
-        (login.server, login.source_ip) = ((balancer, SFTP_PORT).into(), client);
+        login.server = (balancer, SFTP_PORT).into();
+        login.source_ip = client;
         login.sftp("get f /dev/null").assert_ok();
     };
     // A round is repeated if a slow health check has taken a node out of the rotation for a moment.
@@ -113,7 +115,9 @@ fn shipped_configuration_balances_sftp_https_and_ftps() {
 
     // Only the control connection goes through HAProxy.
     for node in &cluster.nodes {
-        let (service, name, ip) = (&ftps.name, &node.name, node.address);
+        let service = &ftps.name;
+        let name = &node.name;
+        let ip = node.address;
         cli(&format!("service override {service} {name} --passive-address {ip}"));
     }
     cli(&format!("service set {} --epsv false --wait", ftps.name));
@@ -126,7 +130,8 @@ fn shipped_configuration_balances_sftp_https_and_ftps() {
     cluster.nodes[2].kill();
     for (node, reason) in [("node-2", "code: 503"), ("node-3", "Layer")] {
         eventually("the node leaves the rotation", limits::START, || {
-            let (log, down) = (read_log(), format!("ready/{node} is DOWN"));
+            let log = read_log();
+            let down = format!("ready/{node} is DOWN");
             let is_down = log.lines().any(|line| line.contains(&down) && line.contains(reason));
             is_down.then_some(()).ok_or(log)
         });

@@ -21,7 +21,8 @@ fn script(name: &str) -> Command {
 #[test]
 fn reads_what_earlier_releases_wrote_and_keeps_their_interfaces() {
     let _guard = concurrent_guard();
-    let (folder, address) = (temp_dir(), address::allocate_cluster()[0].to_string());
+    let folder = temp_dir();
+    let address = address::allocate_cluster()[0].to_string();
     let mut command = script("formats.py");
     command
         .args(["check", env!("CARGO_BIN_EXE_argosy"), &address])
@@ -40,7 +41,8 @@ static ARTIFACTS: LazyLock<PathBuf> = LazyLock::new(|| {
 
 fn run_with_artifacts(name: &str) {
     let _guard = exclusive_guard();
-    let (mut command, folder) = (script(name), temp_dir());
+    let mut command = script(name);
+    let folder = temp_dir();
     command
         .arg(&*ARTIFACTS)
         .arg(target_dir().join("test-tools"))

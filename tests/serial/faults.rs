@@ -118,7 +118,8 @@ fn wait_caught_up(cluster: &Cluster, node: usize) {
             let status = cluster.api(node).request("GET", "/api/v1/status", &[], b"")?.json();
             status["applied"].as_u64().ok_or_else(|| status.to_string())
         };
-        let (peer_applied, own_applied) = (applied((node + 1) % 3)?, applied(node)?);
+        let peer_applied = applied((node + 1) % 3)?;
+        let own_applied = applied(node)?;
         if own_applied >= peer_applied {
             Ok(())
         } else {
@@ -141,13 +142,16 @@ fn killed_leader_loses_no_acknowledged_change_or_upload() {
             Login::new(&cluster, &account, number).spawn_python("uploader.py", arguments)
         })
         .collect();
-    let (stop, acked) = (AtomicBool::new(false), Mutex::new(Vec::new()));
+    let stop = AtomicBool::new(false);
+    let acked = Mutex::new(Vec::new());
     let leader = cluster.leader(0);
     let started = Instant::now();
     let killed = std::thread::scope(|scope| {
         let _stop_guard = StopOnDrop(&stop);
         for writer in 0..3 {
-            let (cluster, stop, acked) = (&cluster, &stop, &acked);
+            let cluster = &cluster;
+            let stop = &stop;
+            let acked = &acked;
             scope.spawn(move || write_changes(cluster, writer, stop, acked));
         }
         wait_for_uploads(&mut uploaders);

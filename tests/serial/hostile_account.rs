@@ -32,7 +32,8 @@ fn hostile_account_does_not_hurt_another_partner() {
             .assert_ok()
     };
     cli("storage set files --allow-unsafe-names false");
-    let (partner, mut hostile) = (Account::create(&cluster), Account::create_with_links(&cluster));
+    let partner = Account::create(&cluster);
+    let mut hostile = Account::create_with_links(&cluster);
     hostile.spec["home"]["quota_size"] = json!(MIB);
     hostile.spec["sharing"] = json!({"allow": "all"});
     hostile.put(&cluster, 0);

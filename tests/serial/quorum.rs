@@ -94,7 +94,8 @@ fn last_node_keeps_serving_and_rejects_changes_promptly() {
     let login = Login::new(&cluster, &account, last);
     assert!(login.succeeds());
     assert!(login.clone().with_password().succeeds());
-    let (file, download) = (cluster.path("up"), cluster.path("down"));
+    let file = cluster.path("up");
+    let download = cluster.path("down");
     std::fs::write(&file, random_bytes(8, 3_000_000)).unwrap();
     login
         .sftp(&format!("put {} /up\nget /up {}", file.display(), download.display()))

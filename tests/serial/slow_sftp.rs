@@ -84,7 +84,8 @@ async fn start_stalled_download(login: &Login, key: Arc<PrivateKey>) -> (Handle<
 fn stalled_sftp_clients_use_bounded_memory_and_block_no_others() {
     let cluster = shared_cluster().cluster();
     let _exclusive = exclusive_guard();
-    let (account, other) = (Account::create(cluster), Account::create(cluster));
+    let account = Account::create(cluster);
+    let other = Account::create(cluster);
     account.write_file("large", &random_bytes(92, (READS * READ_BYTES) as usize));
     let logins = [(); 5].map(|()| Login::new(cluster, &account, 1));
     let key = Arc::new(load_secret_key(&account.key, None).unwrap());

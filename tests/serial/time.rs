@@ -22,7 +22,8 @@ fn junk_connections_from_one_address_do_not_delay_logins() {
     let _exclusive = exclusive_guard();
     let account = Account::create(cluster);
     let login = Login::new(cluster, &account, 0);
-    let (junk, server) = (address::allocate_client(), login.server);
+    let junk = address::allocate_client();
+    let server = login.server;
     let baseline_seconds = login_seconds(&login);
     let before = metric(cluster, 0, "argosy_listener_accepted_total{service=\"sftp\"}");
     let mut connections = Vec::new();
@@ -76,7 +77,8 @@ fn unknown_name_and_wrong_password_are_indistinguishable() {
     let _exclusive = exclusive_guard();
     let account = Account::create(cluster);
     // Use each address and each name only once, so that no login backoff applies.
-    let (mut known, mut unknown) = (Vec::new(), Vec::new());
+    let mut known = Vec::new();
+    let mut unknown = Vec::new();
     for round in 0..5 {
         let fresh = Account::create(cluster);
         let login = Login::new(cluster, &account, 0);
@@ -89,7 +91,8 @@ fn unknown_name_and_wrong_password_are_indistinguishable() {
         times.sort_by(|a, b| a.0.total_cmp(&b.0));
         times[2].0
     };
-    let (known, unknown) = (median(&mut known), median(&mut unknown));
+    let known = median(&mut known);
+    let unknown = median(&mut unknown);
     assert!(
         (known - unknown).abs() < 0.15,
         "{known} s for a known name, {unknown} s for an unknown one"

@@ -137,7 +137,8 @@ fn single_threaded_libraries_survive_unanswered_keepalives() {
     let shared = shared_cluster();
     let service = Service::create(&shared, &json!({"keepalive": "1s"}));
     let login = service.login(&Account::create(&shared), 0).with_password();
-    let (cluster, login): (&Cluster, _) = (&shared, &login);
+    let cluster: &Cluster = &shared;
+    let login = &login;
     std::thread::scope(|scope| {
         for library in [Library::NetSsh, Library::Phpseclib] {
             scope.spawn(move || library.transfer(cluster, login, 6).assert_ok());

@@ -38,7 +38,8 @@ fn rclone_copies_checks_and_syncs_on_every_node() {
     let (account, local, logins) = prepare_transfer(&shared, "rclone");
     // rclone encodes control characters in remote names, so the tree with such names is compared only after a round
     // trip.
-    let (odd, plain) = (local.join("tree"), local.join("plain"));
+    let odd = local.join("tree");
+    let plain = local.join("plain");
     create_plain_tree(&plain);
     for (node, login) in logins.iter().enumerate() {
         let configuration = write_rclone_config(login, &local);
@@ -48,7 +49,8 @@ fn rclone_copies_checks_and_syncs_on_every_node() {
             command.args(["--config", &configuration, "--cache-dir", &cache, "--retries", "1"]);
             process::run(command_with(command, args), b"")
         };
-        let (from, remote) = (plain.display().to_string(), format!("there:at-{node}"));
+        let from = plain.display().to_string();
+        let remote = format!("there:at-{node}");
         rclone(&["copy", "--create-empty-src-dirs", &from, &remote]).assert_ok();
         let uploaded = account.home.join(format!("at-{node}"));
         assert_same_tree(&plain, &uploaded, "tree copied by rclone");
@@ -111,7 +113,8 @@ fn lftp_mirrors_and_resumes_on_every_node() {
     let (account, local, logins) = prepare_transfer(&shared, "lftp");
     let path = |name: &str| local.join(name).display().to_string();
     let content = random_bytes(78, 700_000);
-    let (whole_file, half_file) = (write_file(&local, "whole", &content), path("half"));
+    let whole_file = write_file(&local, "whole", &content);
+    let half_file = path("half");
     for (node, login) in logins.iter().enumerate() {
         let lftp = |commands: &str| {
             let ssh = format!("ssh -a -x {}", login.arguments("ssh").join(" "));
@@ -129,14 +132,16 @@ fn lftp_mirrors_and_resumes_on_every_node() {
                 .arg(write_file(&local, &format!("lftp-{node}"), script.as_bytes()));
             process::run(command, b"")
         };
-        let (tree, download) = (path("tree"), path(&format!("lftp-back-{node}")));
+        let tree = path("tree");
+        let download = path(&format!("lftp-back-{node}"));
         lftp(&format!("mirror -R {tree} at-{node}\nmirror at-{node} {download}")).assert_ok();
         let uploaded = account.home.join(format!("at-{node}"));
         assert_same_tree(&local.join("tree"), &uploaded, "tree uploaded by lftp");
         assert_same_tree(&local.join("tree"), Path::new(&download), "tree downloaded by lftp");
         // Resume in both directions, then download in parallel segments.
         std::fs::write(&half_file, &content[..300_000]).unwrap();
-        let (segmented, cat_output) = (path("pieces"), path("catted"));
+        let segmented = path("pieces");
+        let cat_output = path("catted");
         let _ = std::fs::remove_file(&segmented);
         let _ = std::fs::remove_file(&cat_output);
         lftp(&format!(
@@ -196,7 +201,8 @@ fn psftp_and_pscp_copy_trees_on_every_node() {
     create_plain_tree(&local.join("plain"));
     let path = |name: &str| local.join(name).display().to_string();
     let content = random_bytes(79, 700_000);
-    let (whole_file, half_file) = (write_file(&local, "whole", &content), path("half"));
+    let whole_file = write_file(&local, "whole", &content);
+    let half_file = path("half");
     for (node, login) in logins.iter().enumerate() {
         let putty = |program: &str| {
             let mut command = process::command(program);
@@ -213,7 +219,8 @@ fn psftp_and_pscp_copy_trees_on_every_node() {
             process::run(command, b"")
         };
         std::fs::write(&half_file, &content[..300_000]).unwrap();
-        let (tree, download) = (path("tree"), path(&format!("psftp-back-{node}")));
+        let tree = path("tree");
+        let download = path(&format!("psftp-back-{node}"));
         psftp(&format!(
             "pwd\nmkdir at-{node}\ncd at-{node}\nput -r {tree} tree\nget -r tree {download}\nput {half_file} r\n\
              reput {whole_file} r\nreget r {half_file}\nmv r \"r 2\"\nchmod 600 \"r 2\"\nls\nls /\ndir tree"

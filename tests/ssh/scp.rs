@@ -334,7 +334,8 @@ fn rclone_compares_server_side_hashes() {
             command.args(["--config", &configuration, "--retries", "1"]).args(args);
             process::run(command, b"")
         };
-        let (from, remote) = (plain.to_str().unwrap(), format!("there:at-{node}"));
+        let from = plain.to_str().unwrap();
+        let remote = format!("there:at-{node}");
         rclone(&["copy", "--create-empty-src-dirs", from, &remote]).assert_ok();
         let checked = rclone(&["check", "-v", from, &remote]).assert_ok().stderr;
         assert!(

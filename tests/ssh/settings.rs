@@ -291,7 +291,8 @@ fn host_certificate_satisfies_strict_host_key_checking() {
     let public = create_host_key(&shared, "certified", "ed25519");
     let service = Service::create(&shared, &json!({"host_keys": ["certified"]}));
     let file = |name: &str| shared.path(&format!("host-certificate-{name}"));
-    let (authority, key) = (file("ca"), file("key.pub"));
+    let authority = file("ca");
+    let key = file("key.pub");
     ssh_keygen(&["-t", "ed25519", "-N", "", "-f", authority.to_str().unwrap()]);
     std::fs::write(&key, format!("{public}\n")).unwrap();
     let login = service.login(&account, 2);
@@ -345,10 +346,8 @@ fn presented_host_key(login: &Login, algorithm: &str) -> Option<String> {
 fn host_keys_of_different_types_overlap_during_rotation() {
     let shared = shared_cluster();
     let account = Account::create(&shared);
-    let (old, new) = (
-        create_host_key(&shared, "overlap-old", "ecdsa-nistp384"),
-        create_host_key(&shared, "overlap-new", "ed25519"),
-    );
+    let old = create_host_key(&shared, "overlap-old", "ecdsa-nistp384");
+    let new = create_host_key(&shared, "overlap-new", "ed25519");
     let mut service = Service::create(&shared, &json!({"host_keys": ["overlap-old"]}));
     let login = service.login(&account, 1);
     assert_eq!(presented_host_key(&login, "ecdsa").as_ref(), Some(&old));
@@ -372,7 +371,8 @@ fn same_type_host_key_rotation_keeps_updated_clients_working() {
     let account = Account::create(&shared);
     let [old, new] = ["outgoing", "incoming"].map(|name| create_host_key(&shared, name, "ed25519"));
     let file = |name: &str| shared.path(&format!("rotation-{name}")).display().to_string();
-    let (authority, key) = (file("ca"), file("key.pub"));
+    let authority = file("ca");
+    let key = file("key.pub");
     ssh_keygen(&["-t", "ed25519", "-N", "", "-f", &authority]);
     std::fs::write(&key, &new).unwrap();
     let hosts: Vec<_> = shared.nodes.iter().map(|node| node.address.to_string()).collect();
@@ -426,10 +426,8 @@ fn rekeying_by_server_or_client_loses_no_data() {
     let shared = shared_cluster();
     let account = Account::create(&shared);
     let content = random_bytes(9, 24 << 20);
-    let (upload, download) = (
-        account.write_local_file(&shared, "up", &content),
-        shared.path("rekeyed"),
-    );
+    let upload = account.write_local_file(&shared, "up", &content);
+    let download = shared.path("rekeyed");
     let commands = format!(
         "put {} /rekeyed\nget /rekeyed {}\n",
         upload.display(),

@@ -34,13 +34,12 @@ fn bucket_is_probed_survives_key_rotation_and_receives_backups() {
 
     // The key is replaced while the first part of an upload is held back.
     let account = bucket::create_account(&cluster);
-    let (login, source, content) = (
-        Login::new(&cluster, &account, 0),
-        cluster.path("source"),
-        random_bytes(1, 6 << 20),
-    );
+    let login = Login::new(&cluster, &account, 0);
+    let source = cluster.path("source");
+    let content = random_bytes(1, 6 << 20);
     std::fs::write(&source, &content).unwrap();
-    let ((arrived, arrival), (release, released)) = (mpsc::channel(), mpsc::channel::<()>());
+    let (arrived, arrival) = mpsc::channel();
+    let (release, released) = mpsc::channel::<()>();
     relay.inject(move |request| {
         if request.target.contains("partNumber") && arrived.send(()).is_ok() {
             let _ = released.recv();

@@ -80,7 +80,8 @@ impl<'a> Site<'a> {
 
     /// Uploads `local`. The SSH clients also set its times and mode, and accept a folder.
     pub fn put(&self, client: Client, node: usize, local: &Path, path: &str) -> CommandOutput {
-        let (login, local) = (self.login(node), local.to_str().unwrap());
+        let login = self.login(node);
+        let local = local.to_str().unwrap();
         match client {
             Client::Sftp => login.sftp(&format!("put -pr {local} /{path}")),
             Client::Scp | Client::LegacyScp => scp(client, login, local, &format!("{}:/{path}", login.destination())),
@@ -90,7 +91,8 @@ impl<'a> Site<'a> {
 
     /// Downloads to `local`.
     pub fn get(&self, client: Client, node: usize, path: &str, local: &Path) -> CommandOutput {
-        let (login, local) = (self.login(node), local.to_str().unwrap());
+        let login = self.login(node);
+        let local = local.to_str().unwrap();
         match client {
             Client::Sftp => login.sftp(&format!("get -pr /{path} {local}")),
             Client::Scp | Client::LegacyScp => scp(client, login, &format!("{}:/{path}", login.destination()), local),
@@ -126,8 +128,10 @@ objects:
     shared
         .cli(0, &["apply", "-f", "-", "--wait"], yaml.as_bytes())
         .assert_ok();
-    let (site, local) = (Site::new(&shared), temp_dir());
-    let (source, copy) = (local.path().join("source"), local.path().join("copy"));
+    let site = Site::new(&shared);
+    let local = temp_dir();
+    let source = local.path().join("source");
+    let copy = local.path().join("copy");
     // Each client replaces the file with a shorter one. The first upload has several parts.
     for (node, client) in CLIENTS.into_iter().enumerate() {
         let content = random_bytes(node as u64, if node == 0 { 17_000_001 } else { 300_000 - node });
@@ -152,7 +156,8 @@ fn assert_clients_copy_trees(flavor: Flavor) {
     let _guard = concurrent_guard();
     let files = ObjectServer::shared(flavor).bucket();
     let cluster = bucket::start_cluster(3, &files.spec());
-    let (site, local) = (Site::new(&cluster), temp_dir());
+    let site = Site::new(&cluster);
+    let local = temp_dir();
     let tree = local.path().join("tree");
     std::fs::create_dir_all(tree.join("a b/empty folder")).unwrap();
     let large = random_bytes(3, 17_000_001);
@@ -179,13 +184,12 @@ fn assert_clients_copy_trees(flavor: Flavor) {
         command.env("HOME", local.path()).current_dir(local.path()).args(args);
         process::run(command, b"").assert_ok()
     };
-    let (
-        Account {
-            name: user, password, ..
-        },
-        server,
-    ) = (&site.account, site.login(0).server);
-    let (host, ssh) = (server.ip(), site.login(0).arguments("ssh").join(" "));
+    let Account {
+        name: user, password, ..
+    } = &site.account;
+    let server = site.login(0).server;
+    let host = server.ip();
+    let ssh = site.login(0).arguments("ssh").join(" ");
     for (scheme, port) in [("sftp", server.port()), ("ftp", site.ftp.port)] {
         let name = format!("lftp-{scheme}");
         let script = format!(

@@ -40,7 +40,8 @@ fn cluster_coordinates_garage_and_fails_over_between_endpoints() {
     let status = || cluster.cli(0, &["status"], b"").combined();
     assert!(status().contains("endpoint for typo"));
 
-    let (site, source) = (Site::new(&cluster), cluster.path("source"));
+    let site = Site::new(&cluster);
+    let source = cluster.path("source");
     let create = |node: usize, name: &str| {
         let url = site.url(Client::CurlHttp, node, name);
         site.curl(&[
@@ -174,7 +175,8 @@ fn small_files_take_few_requests_and_move_between_storages() {
     let files = ObjectServer::shared(Flavor::Minio).bucket();
     let (relay, spec) = files.relayed();
     let cluster = bucket::start_cluster(1, &spec);
-    let (mut site, source) = (Site::new(&cluster), cluster.path("source"));
+    let mut site = Site::new(&cluster);
+    let source = cluster.path("source");
     std::fs::write(&source, b"content").unwrap();
     site.login(0).sftp("mkdir in").assert_ok();
     // What a node has learned expires, so a slow machine needs more requests for some of the files.
@@ -205,7 +207,8 @@ fn small_files_take_few_requests_and_move_between_storages() {
         |name| json!({"path": format!("/{name}"), "storage": name, "folder": folder, "grants": [{"allow": ["all"]}]}),
     );
     site.account.update(&cluster, 0, json!({ "mounts": mounts }));
-    let (sftp, stored) = (|line| site.login(0).sftp(line), |name| files.get(&site.key(name)));
+    let sftp = |line| site.login(0).sftp(line);
+    let stored = |name| files.get(&site.key(name));
     files.put(&site.key("in/a"), b"a");
     sftp("rename in disk/in").assert_ok();
     assert_eq!(stored("in/a"), None);

@@ -48,7 +48,8 @@ fn assert_uploads_resume_after_kill(flavor: Flavor) {
     let files = ObjectServer::shared(flavor).bucket();
     let (relay, spec) = files.relayed();
     let cluster = bucket::start_cluster(3, &spec);
-    let (site, local) = (Site::new(&cluster), temp_dir());
+    let site = Site::new(&cluster);
+    let local = temp_dir();
     let content = random_bytes(11, 40_000_001);
     let path = |name: &str| local.path().join(name);
     std::fs::write(path("source"), &content).unwrap();
@@ -107,10 +108,8 @@ fn assert_uploads_resume_after_kill(flavor: Flavor) {
     assert_resumed(1, "ftp");
 
     let url = |node: usize, path: &str| format!("http://{}{path}", cluster.nodes[node].socket_addr(site.http.port));
-    let (length, uploads) = (
-        format!("Upload-Length: {}", content.len()),
-        url(2, "/api/files/v1/uploads"),
-    );
+    let length = format!("Upload-Length: {}", content.len());
+    let uploads = url(2, "/api/files/v1/uploads");
     // The metadata is `/tus` in base64.
     let metadata = "Upload-Metadata: path L3R1cw==";
     let created = site.curl(&["-iXPOST", "-H", TUS, "-H", &length, "-H", metadata, &uploads]);
@@ -161,13 +160,16 @@ fn assert_faults_corrupt_nothing(flavor: Flavor) {
     let files = ObjectServer::shared(flavor).bucket();
     let (relay, spec) = files.relayed();
     let cluster = bucket::start_cluster(1, &spec);
-    let (site, local) = (Site::new(&cluster), temp_dir());
+    let site = Site::new(&cluster);
+    let local = temp_dir();
     site.login(0).sftp("ls").assert_ok();
 
     // Uploads a file and downloads it. Returns the errors that the client reported.
     let transfer = |client: Client, name: &str, length: usize, old: Option<&[u8]>| {
-        let (key, content) = (site.key(name), random_bytes(length as u64, length));
-        let (source, copy) = (local.path().join(name), local.path().join(format!("{name}-copy")));
+        let key = site.key(name);
+        let content = random_bytes(length as u64, length);
+        let source = local.path().join(name);
+        let copy = local.path().join(format!("{name}-copy"));
         std::fs::write(&source, &content).unwrap();
         old.inspect(|old| files.put(&key, old));
         let upload = site.put(client, 0, &source, name);
@@ -196,7 +198,8 @@ fn assert_faults_corrupt_nothing(flavor: Flavor) {
         ];
         std::thread::scope(|scope| {
             let threads = cases.map(|(client, length, old)| {
-                let (name, transfer) = (format!("{label}-{client:?}"), &transfer);
+                let name = format!("{label}-{client:?}");
+                let transfer = &transfer;
                 scope.spawn(move || transfer(client, &name, length, old))
             });
             let errors = threads.into_iter().flat_map(|thread| thread.join().unwrap());
@@ -268,7 +271,8 @@ fn interrupted_folder_rename_loses_nothing() {
     let files = ObjectServer::shared(Flavor::Minio).bucket();
     let (relay, spec) = files.relayed();
     let cluster = bucket::start_cluster(1, &spec);
-    let (site, local) = (Site::new(&cluster), temp_dir());
+    let site = Site::new(&cluster);
+    let local = temp_dir();
     let is_copy: fn(&RelayedRequest) -> bool = |request| request.header("x-amz-copy-source").is_some();
     let is_delete: fn(&RelayedRequest) -> bool = |request| {
         (request.method == "DELETE" || request.target.contains("?delete")) && !request.target.contains(".argosy")
@@ -283,12 +287,14 @@ fn interrupted_folder_rename_loses_nothing() {
         (is_delete, 3, HOLD),
     ];
     for (number, (selects, count, fault)) in cases.into_iter().enumerate() {
-        let (from, to) = (format!("from-{number}"), format!("to-{number}"));
+        let from = format!("from-{number}");
+        let to = format!("to-{number}");
         for name in NAMES {
             files.put(&site.key(&format!("{from}/{name}")), name.as_bytes());
         }
         let faults = fail_after(&relay, count, selects, fault);
-        let (input, log) = (local.path().join("input"), local.path().join("log"));
+        let input = local.path().join("input");
+        let log = local.path().join("log");
         std::fs::write(&input, format!("rename /{from} /{to}\n")).unwrap();
         let mut sftp = site.login(0).openssh("sftp");
         sftp.args(["-b", "-", &site.login(0).destination()]);

@@ -96,10 +96,8 @@ impl Site<'_> {
 
     /// Sends a request to the file API, and returns the head and the body of the response.
     fn send(&self, node: usize, method: &str, path: &str, headers: &[String], body: &str) -> String {
-        let (url, body) = (
-            format!("http://{}:{}{path}", self.login(node).server.ip(), self.http.port),
-            local(body),
-        );
+        let url = format!("http://{}:{}{path}", self.login(node).server.ip(), self.http.port);
+        let body = local(body);
         let mut args = vec![
             "-i",
             "-X",
@@ -134,7 +132,8 @@ fn assert_clients_work(mut cluster: Cluster) {
     cluster.encrypt("files");
     let site = Site::of(&cluster, Account::create(&cluster));
     for (node, client) in CLIENTS.into_iter().enumerate() {
-        let (content, copy) = (text(5000 - node * 1000), local(""));
+        let content = text(5000 - node * 1000);
+        let copy = local("");
         site.write(client, node, "file", &content).assert_ok();
         site.get(client, node + 1, "file", copy.path()).assert_ok();
         assert!(fs::read_to_string(&copy).unwrap() == content, "{client:?}");
@@ -193,7 +192,8 @@ fn assert_clients_work(mut cluster: Cluster) {
     );
 
     // An upload whose node is killed continues on another.
-    let (source, mut client) = (local(&content), site.login(1).openssh("sftp"));
+    let source = local(&content);
+    let mut client = site.login(1).openssh("sftp");
     let batch = local(&format!("put {} resumed", source.path().display()));
     client
         .args(["-l", "8000", "-b"])
@@ -236,7 +236,9 @@ fn clients_work_on_a_bucket() {
 #[test]
 fn scanners_scripts_and_transfers_put_no_content_on_a_disk() {
     let _guard = concurrent_guard();
-    let (mut cluster, server, content) = (Cluster::start(1), Sshd::start(), text(3000));
+    let mut cluster = Cluster::start(1);
+    let server = Sshd::start();
+    let content = text(3000);
     cluster.nodes[0].stop();
     cluster.nodes[0].start_with(|command| {
         command.env("ARGOSY_ENABLE_SCRIPTS", "true");
@@ -301,11 +303,9 @@ fn scanners_scripts_and_transfers_put_no_content_on_a_disk() {
             b"",
         )
         .assert_ok();
-        (remote["root"], remote["read_once"], remote["encryption"]) = (
-            json!(name),
-            json!(name == "mailbox"),
-            json!({"enabled": name == "offsite"}),
-        );
+        remote["root"] = json!(name);
+        remote["read_once"] = json!(name == "mailbox");
+        remote["encryption"] = json!({"enabled": name == "offsite"});
         put(&cluster, &format!("storages/{name}"), remote.clone());
     }
     fs::write(server.home().join("mailbox/order"), &content).unwrap();
@@ -362,7 +362,8 @@ fn scanners_scripts_and_transfers_put_no_content_on_a_disk() {
 
 /// Restores a backup as a new cluster and starts that. Also returns the warnings.
 fn restore(backup: &Path) -> (Cluster, String) {
-    let (mut cluster, mut command) = (Cluster::empty(), argosy());
+    let mut cluster = Cluster::empty();
+    let mut command = argosy();
     command
         .args(["backup", "restore", "--backup-passphrase-file", "-"])
         .arg(backup);
@@ -430,7 +431,8 @@ fn earlier_backups_are_retained_and_serve_no_ciphertext() {
 #[test]
 fn keys_outlast_accidents_and_recover_files() {
     let _guard = concurrent_guard();
-    let (cluster, content) = (Cluster::start(1), text(2000));
+    let cluster = Cluster::start(1);
+    let content = text(2000);
     let before = cluster.api(0).get("/api/v1/storages").json()["revision"].clone();
     fs::create_dir(cluster.path("vault")).unwrap();
     let manifest = format!(
@@ -440,7 +442,8 @@ fn keys_outlast_accidents_and_recover_files() {
     let apply = |manifest: &str| cluster.cli(0, &["apply", "-f", "-", "--wait"], manifest.as_bytes());
     apply(&manifest).assert_ok();
     let mut account = Account::new(&cluster);
-    (account.spec["home"]["storage"], account.spec["home"]["folder"]) = (json!("vault"), json!("/home"));
+    account.spec["home"]["storage"] = json!("vault");
+    account.spec["home"]["folder"] = json!("/home");
     account.put(&cluster, 0);
     let site = Site::of(&cluster, account);
     site.write(Client::Sftp, 0, "old", &content).assert_ok();
@@ -787,7 +790,8 @@ fn migrations_of_a_bucket_make_no_new_version() {
 
 fn assert_migrates_in_use(cluster: &Cluster) {
     const FILES: usize = 300;
-    let (mut account, content) = (Account::new(cluster), text(1000));
+    let mut account = Account::new(cluster);
+    let content = text(1000);
     account.spec["sharing"] = json!({"allow": "all"});
     account.put(cluster, 0);
     for name in (0..FILES)
@@ -836,7 +840,8 @@ fn assert_migrates_in_use(cluster: &Cluster) {
         .update(cluster, 0, json!({"restrictions": {"upload_rate": "64KiB"}}));
     std::thread::scope(|scope| {
         let uploads = [0, 1].map(|node| {
-            let (site, source) = (&site, &source);
+            let site = &site;
+            let source = &source;
             scope.spawn(move || site.put(Client::Sftp, node, source.path(), &format!("slow{node}")))
         });
         await_true("the uploads start", || {
@@ -880,7 +885,8 @@ fn assert_migrates_in_use(cluster: &Cluster) {
         let mut number = 0;
         eventually("the migration finishes", 4 * limits::START, || {
             number += 1;
-            let (name, new) = (format!("many/{}", number % FILES), text(number));
+            let name = format!("many/{}", number % FILES);
+            let new = text(number);
             site.write(Client::CurlHttp, node, &name, &new).assert_ok();
             assert!(site.read(node, &name).assert_ok().stdout == new);
             let status = status(cluster, node, "files");
@@ -929,7 +935,8 @@ fn bucket_gets_no_additional_requests() {
     let count = |cluster: &Cluster| {
         let site = Site::new(cluster);
         [100, 250_000].map(|lines| {
-            let (name, content) = (format!("counted{lines}"), text(lines));
+            let name = format!("counted{lines}");
+            let content = text(lines);
             relay.take_requests();
             site.write(Client::CurlHttp, 0, &name, &content).assert_ok();
             assert!(site.read(0, &name).stdout == content);
@@ -957,7 +964,8 @@ fn bucket_gets_no_additional_requests() {
 #[ignore = "full: needs Vault"]
 fn vault_wraps_keys_and_is_needed_only_at_a_start() {
     let _guard = concurrent_guard();
-    let (mut cluster, address) = (Cluster::start(1), format!("{}:8200", address::allocate_client()));
+    let mut cluster = Cluster::start(1);
+    let address = format!("{}:8200", address::allocate_client());
     let vault = |line: &str| {
         let mut command = process::command(target_dir().join("test-tools/vault/bin/vault"));
         command

@@ -39,7 +39,8 @@ fn assert_bucket_works(flavor: Flavor) {
 fn on_file_system(script: &str, check: fn(&Cluster)) {
     let _guard = exclusive_guard();
     if mounts().is_none() {
-        let (folder, test) = (temp_dir(), std::thread::current());
+        let folder = temp_dir();
+        let test = std::thread::current();
         let mut command = process::command(repository_root().join("tests/storage").join(script));
         command.arg(folder.path()).arg(std::env::current_exe().unwrap());
         command.args(["--ignored", "--exact", test.name().unwrap()]);

@@ -31,7 +31,8 @@ fn put_storage(cluster: &Cluster, spec: &Value) {
 /// Works with each client. `home` is the account's folder on the remote server's disk.
 fn assert_clients_work(site: &Site, home: &Path) {
     let local = temp_dir();
-    let (source, copy) = (local.path().join("source"), local.path().join("copy"));
+    let source = local.path().join("source");
+    let copy = local.path().join("copy");
     // Each client replaces the file with a shorter one.
     for (index, client) in CLIENTS.into_iter().enumerate() {
         let content = random_bytes(index as u64, if index == 0 { 5_000_001 } else { 300_000 - index });
@@ -129,14 +130,16 @@ fn home_on_openssh_serves_every_protocol_and_recovers() {
 fn home_on_ftp_and_webdav_serves_every_protocol() {
     let _guard = concurrent_guard();
     let inside = Cluster::start(1);
-    let (user, host) = (Account::create(&inside), inside.nodes[0].socket_addr(0).ip());
+    let user = Account::create(&inside);
+    let host = inside.nodes[0].socket_addr(0).ip();
     let ftp = Service::create_as(&inside, "ftp", &json!({"ftp": {"passive_ports": "23000-23999"}}));
     let http = Service::create_as(&inside, "http", &json!({}));
     for mut spec in [
         json!({"type": "ftp", "host": host, "port": ftp.port, "security": "plain"}),
         json!({"type": "webdav", "url": format!("http://{host}:{}/dav", http.port)}),
     ] {
-        (spec["username"], spec["password"]) = (json!(user.name), json!(user.password));
+        spec["username"] = json!(user.name);
+        spec["password"] = json!(user.password);
         let cluster = bucket::start_cluster(1, &spec);
         let site = Site::new(&cluster);
         assert_clients_work(&site, &user.home.join(&site.account.name));

@@ -15,7 +15,8 @@ fn assert_contains(text: &str, parts: &[&str]) {
 #[test]
 fn storage_test_leads_from_a_new_storage_to_a_working_login() {
     let _guard = concurrent_guard();
-    let (cluster, server) = (Cluster::start(1), Sshd::start());
+    let cluster = Cluster::start(1);
+    let server = Sshd::start();
     let cli = |command: &str| cluster.cli(0, &command.split(' ').collect::<Vec<_>>(), b"");
     let public_key = || {
         let shown = cli("storage show tested -o json").assert_ok().stdout;
@@ -23,7 +24,8 @@ fn storage_test_leads_from_a_new_storage_to_a_working_login() {
         let shown: Value = serde_json::from_str(&shown).unwrap();
         shown["spec"]["public_key"].as_str().unwrap().to_owned()
     };
-    let (port, user) = (server.address.port(), Sshd::USER);
+    let port = server.address.port();
+    let user = Sshd::USER;
     cli(&format!(
         "storage create tested --type sftp --host 127.0.0.1 --port {port} --username {user} --root in --generate-key"
     ))

@@ -32,8 +32,10 @@ pub struct Server {
 impl Server {
     /// Starts `command` with the configuration `config`, in which `ADDRESS` and `FOLDER` are replaced.
     fn start(command: &[&str], port: u16, config: &str, prepare: impl FnOnce(&Path, Ipv4Addr)) -> Self {
-        let (folder, address) = (temp_dir(), address::allocate_client());
-        let (file, log) = (folder.path().join("config"), folder.path().join("log"));
+        let folder = temp_dir();
+        let address = address::allocate_client();
+        let file = folder.path().join("config");
+        let log = folder.path().join("log");
         let config = config.replace("ADDRESS", &address.to_string());
         std::fs::write(&file, config.replace("FOLDER", folder.path().to_str().unwrap())).unwrap();
         prepare(folder.path(), address);
@@ -94,7 +96,8 @@ impl<'a> Site<'a> {
     /// `mount` has the `storage` of `/in`, and may have its `scanner`.
     fn new(cluster: &'a Cluster, mut mount: Value) -> Self {
         let mut account = Account::new(cluster);
-        (mount["path"], mount["folder"]) = (json!("/in"), json!("/scanned"));
+        mount["path"] = json!("/in");
+        mount["folder"] = json!("/scanned");
         mount["grants"] = json!([{"allow": ["all"]}]);
         account.spec["mounts"] = json!([mount]);
         account.allow_links();
@@ -111,8 +114,10 @@ impl<'a> Site<'a> {
     /// Uploads `content` to `/in/NAME`, where `NAME` is the client: `sftp`, `scp`, `ftp`, `http` or `dav`.
     fn put(&self, client: &str, content: &[u8]) -> CommandOutput {
         let local = self.account.write_local_file(self.cluster, client, content);
-        let (login, local) = (self.sftp.login(&self.account, 0), local.to_str().unwrap());
-        let (host, port) = (login.server.ip(), self.http.port);
+        let login = self.sftp.login(&self.account, 0);
+        let local = local.to_str().unwrap();
+        let host = login.server.ip();
+        let port = self.http.port;
         let url = match client {
             "sftp" => return login.sftp(&format!("put {local} /in/sftp")),
             "scp" => {
@@ -171,7 +176,8 @@ fn assert_contains(text: &str, part: &str) {
 #[test]
 fn clamd_scans_every_way_into_a_folder() {
     let _guard = concurrent_guard();
-    let (clamd, cluster) = (Server::clamd(""), Cluster::start(1));
+    let clamd = Server::clamd("");
+    let cluster = Cluster::start(1);
     let create = "scanner create av --type clamd --max-size 1MiB --quarantine-storage files --quarantine-folder /kept";
     cli(&cluster, &format!("{create} --address {}:3310 --wait", clamd.address)).assert_ok();
     assert_contains(&cli(&cluster, "scanner test av").assert_ok().stdout, "also detected");
@@ -209,10 +215,8 @@ fn clamd_scans_every_way_into_a_folder() {
     // The home now contains the scanned folder, but no mount may contain the quarantine.
     site.account.spec["mounts"][0]["folder"] = json!(format!("/{}/scanned", site.account.name));
     site.account.put(&cluster, 0);
-    let (login, local) = (
-        site.sftp.login(&site.account, 0),
-        cluster.path(&format!("{}-sftp", site.account.name)),
-    );
+    let login = site.sftp.login(&site.account, 0);
+    let local = cluster.path(&format!("{}-sftp", site.account.name));
     login
         .sftp(&format!("put {} /elsewhere", local.display()))
         .assert_failed();
@@ -230,11 +234,9 @@ fn clamd_scans_every_way_into_a_folder() {
 #[ignore = "full: needs c-icap"]
 fn icap_scans_with_tls_and_fails_closed() {
     let _guard = concurrent_guard();
-    let (mut clamd, cluster, ca) = (
-        Server::clamd("MaxFileSize 2M\n"),
-        Cluster::start(1),
-        TestCa::new("ICAP CA"),
-    );
+    let mut clamd = Server::clamd("MaxFileSize 2M\n");
+    let cluster = Cluster::start(1);
+    let ca = TestCa::new("ICAP CA");
     let config = format!(
         "PidFile FOLDER/pid\nCommandsSocket FOLDER/control\nServerLog FOLDER/log\nAccessLog FOLDER/access\nTmpDir FOLDER\n\
          Port ADDRESS:1344\nTlsPort ADDRESS:11344 cert=FOLDER/server.crt key=FOLDER/server.key\nStartServers 1\n\
@@ -327,7 +329,8 @@ fn slow_script_outlasts_idle_timeouts() {
 #[ignore = "full: repeats the test of clamd on a bucket"]
 fn bucket_is_scanned_and_holds_quarantine() {
     let _guard = concurrent_guard();
-    let (clamd, cluster) = (Server::clamd(""), Cluster::start(1));
+    let clamd = Server::clamd("");
+    let cluster = Cluster::start(1);
     let bucket = ObjectServer::shared(Flavor::Minio).create_bucket("scanned");
     put(&cluster, "storages/bucket", &bucket.spec());
     let quarantine = json!({"storage": "bucket", "folder": "/kept"});
@@ -348,7 +351,8 @@ fn bucket_is_scanned_and_holds_quarantine() {
 #[ignore = "full: repeats the test of clamd on encrypted storages"]
 fn encrypted_storages_are_scanned() {
     let _guard = concurrent_guard();
-    let (clamd, mut cluster) = (Server::clamd(""), Cluster::start(1));
+    let clamd = Server::clamd("");
+    let mut cluster = Cluster::start(1);
     put(
         &cluster,
         "storages/bucket",

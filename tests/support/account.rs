@@ -138,7 +138,8 @@ impl Account {
     /// Writes a file directly into the home folder, bypassing the server, and returns its path on disk.
     pub fn write_file(&self, name: &str, content: &[u8]) -> PathBuf {
         std::fs::create_dir_all(&self.home).unwrap();
-        let (path, content) = (self.home.join(name), &self.codec.encode(content));
+        let path = self.home.join(name);
+        let content = &self.codec.encode(content);
         match &self.bucket {
             Some(bucket) => bucket.put(&format!("{}/{name}", self.name), content),
             None => std::fs::create_dir_all(path.parent().unwrap())

@@ -22,7 +22,8 @@ fn address(ranges: &[u8], block: usize, host: usize) -> Ipv4Addr {
 /// Allocates four consecutive addresses for the nodes of a new cluster.
 pub fn allocate_cluster() -> [Ipv4Addr; 4] {
     let number = NEXT_CLUSTER.fetch_add(1, Ordering::Relaxed);
-    let (block, first) = (number / CLUSTERS_PER_BLOCK, number % CLUSTERS_PER_BLOCK * 4);
+    let block = number / CLUSTERS_PER_BLOCK;
+    let first = number % CLUSTERS_PER_BLOCK * 4;
     [0, 1, 2, 3].map(|node| address(&CLUSTER_RANGES, block, first + node))
 }
 

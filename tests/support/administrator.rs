@@ -38,7 +38,8 @@ impl<'a> Administrator<'a> {
 
     /// Returns the command for a line whose arguments have no spaces.
     pub fn command(&self, line: &str) -> std::process::Command {
-        let (mut command, node) = (argosy(), &self.cluster.nodes[0]);
+        let mut command = argosy();
+        let node = &self.cluster.nodes[0];
         command.args(words(line)).env("ARGOSY_TOKEN", &self.token);
         command.args(["--server", &format!("https://{}", node.socket_addr(ADMIN_PORT)), "--ca"]);
         command.arg(node.data_dir.join("cluster/ca.crt"));

@@ -38,7 +38,8 @@ impl Browser {
     pub fn start(rules: &str) -> Self {
         let folder = super::temp_dir();
         let path = |name: &str| folder.path().join(name).display().to_string();
-        let (commands, responses) = (path("commands"), path("answers"));
+        let commands = path("commands");
+        let responses = path("answers");
         for fifo in [&commands, &responses] {
             let mut command = process::command("mkfifo");
             command.arg(fifo);

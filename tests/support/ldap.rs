@@ -113,7 +113,8 @@ pub fn put_provider(cluster: &Cluster, name: &str, spec: &Value) {
 impl Slapd {
     /// Starts a server on its own address.
     pub fn start() -> Self {
-        let (folder, address) = (super::temp_dir(), address::allocate_client());
+        let folder = super::temp_dir();
+        let address = address::allocate_client();
         let ca = TestCa::new("directory CA");
         ca.write_server_certificate(&address.to_string(), folder.path());
         let config = CONFIG.replace("FOLDER", folder.path().to_str().unwrap());

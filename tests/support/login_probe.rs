@@ -72,9 +72,10 @@ async fn run_probe(login: &Login) -> Result<(), Box<dyn Error>> {
         }
         // The first packet is `SSH_FXP_VERSION`.
         if let Some(response) = packets(&received).nth(1) {
-            return match response.starts_with(ROOT_NAME_PREFIX) {
-                true => Ok(()),
-                false => Err(format!("the initial directory is not /: {}", response.escape_ascii()).into()),
+            return if response.starts_with(ROOT_NAME_PREFIX) {
+                Ok(())
+            } else {
+                Err(format!("the initial directory is not /: {}", response.escape_ascii()).into())
             };
         }
     }

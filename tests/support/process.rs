@@ -74,7 +74,8 @@ impl Process {
         let log = File::options().create(true).append(true).open(log).unwrap();
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log);
         let mut child = spawn(command).unwrap_or_else(|error| panic!("cannot start {name}: {error}"));
-        let (name, stdout) = (name.to_owned(), child.stdout.take().unwrap());
+        let name = name.to_owned();
+        let stdout = child.stdout.take().unwrap();
         (Self { name, child }, stdout)
     }
 

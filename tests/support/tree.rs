@@ -74,7 +74,8 @@ fn read_tree(root: &Path) -> BTreeMap<Vec<u8>, Option<Vec<u8>>> {
 
 /// Describes how two trees differ, or returns `None` if they are equal.
 pub fn diff_trees(expected: &Path, actual: &Path) -> Option<String> {
-    let (expected, actual) = (read_tree(expected), read_tree(actual));
+    let expected = read_tree(expected);
+    let actual = read_tree(actual);
     let display = |key: &Vec<u8>| String::from_utf8_lossy(key).into_owned();
     let missing: Vec<_> = expected
         .keys()

@@ -127,7 +127,8 @@ fn check(server: &Server, host: Ipv4Addr, tls: &Value) {
 fn postgresql_stores_each_event_once() {
     let host = address::allocate_client();
     let (folder, tls) = server_folder(host);
-    let (folder, dir) = (folder.path(), folder.path().display());
+    let dir = folder.path().display();
+    let folder = folder.path();
     let versions = std::fs::read_dir("/usr/lib/postgresql").unwrap();
     let bin = versions
         .map(|version| version.unwrap().path())
@@ -166,7 +167,8 @@ fn postgresql_stores_each_event_once() {
 fn mariadb_stores_each_event_once() {
     let host = address::allocate_client();
     let (folder, tls) = server_folder(host);
-    let (folder, dir) = (folder.path(), folder.path().display());
+    let dir = folder.path().display();
+    let folder = folder.path();
     let options = format!("--no-defaults --datadir={dir}/data --skip-name-resolve --innodb-log-file-size=4M");
     let init = format!("mariadb-install-db {options} --skip-test-db --auth-root-authentication-method=normal");
     process::run(as_nobody(folder, &init), b"").assert_ok();

@@ -18,7 +18,8 @@ print(json.dumps([json.loads(record) for record, in rows]))";
 fn events_reach_files_and_sqlite_while_nobody_reads_standard_output() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
-    let (node, output) = (&cluster.nodes[0], cluster.path("output"));
+    let node = &cluster.nodes[0];
+    let output = cluster.path("output");
     node.stop();
     let mut command = argosy();
     command

@@ -50,7 +50,8 @@ sys.exit(str(escaped) if escaped else 0)
 fn script_runs_in_sandbox_only_where_enabled() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
-    let (node, output) = (&cluster.nodes[0], cluster.path("output"));
+    let node = &cluster.nodes[0];
+    let output = cluster.path("output");
     std::fs::create_dir(&output).unwrap();
     let cli = |command: &str, input: &str| cluster.cli(0, &command.split(' ').collect::<Vec<_>>(), input.as_bytes());
     let set_script = |spec: Value| {
@@ -121,7 +122,8 @@ fn script_runs_in_sandbox_only_where_enabled() {
 
     // The data directory stays out of reach even inside a folder that scripts may change.
     node.stop();
-    let (audit, other_disk) = (node.data_dir.join("audit"), node.data_dir.with_file_name("other-disk"));
+    let audit = node.data_dir.join("audit");
+    let other_disk = node.data_dir.with_file_name("other-disk");
     std::fs::rename(&audit, &other_disk).unwrap();
     std::os::unix::fs::symlink(&other_disk, &audit).unwrap();
     start(node.data_dir.parent().unwrap());

@@ -24,8 +24,10 @@ ruleset(name="remote") { action(type="omfile" dynaFile="file" template="line") }
 #[test]
 fn rsyslog_receives_every_event_over_each_transport_and_after_a_restart() {
     let cluster = shared_cluster();
-    let (folder, host) = (temp_dir(), address::allocate_client());
-    let (config, log) = (folder.path().join("rsyslog.conf"), folder.path().join("output"));
+    let folder = temp_dir();
+    let host = address::allocate_client();
+    let config = folder.path().join("rsyslog.conf");
+    let log = folder.path().join("output");
     let text = CONFIG
         .replace("HOST", &host.to_string())
         .replace("DIR", folder.path().to_str().unwrap());
@@ -50,7 +52,9 @@ fn rsyslog_receives_every_event_over_each_transport_and_after_a_restart() {
         ("local4", json!({"transport": "tls"})),
         ("local5", json!({"transport": "tls", "tls": anonymous})),
     ] {
-        (action["type"], action["host"], action["facility"]) = (json!("syslog"), json!(host), json!(facility));
+        action["type"] = json!("syslog");
+        action["host"] = json!(host);
+        action["facility"] = json!(facility);
         workload.add_handler(&format!("syslog-{facility}"), action);
     }
     let read = |facility: &str| -> Result<Vec<Value>, String> {

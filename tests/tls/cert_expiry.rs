@@ -16,9 +16,10 @@ pub fn find_event(cluster: &Cluster, node: usize, number: u64, fields: &[(&str, 
     let found = read_journal(cluster, node)
         .iter()
         .any(|event| event["number"] == number && has_fields(event));
-    match found {
-        true => Ok(()),
-        false => Err(format!("no event {number} with {fields:?} on node {node}")),
+    if found {
+        Ok(())
+    } else {
+        Err(format!("no event {number} with {fields:?} on node {node}"))
     }
 }
 
@@ -45,7 +46,8 @@ fn expiring_host_certificate_appears_in_journal_and_metrics() {
     let cluster = &*shared;
     let public = create_host_key(cluster, "soon", "ed25519");
     let file = |name: &str| cluster.path(&format!("soon-{name}")).to_str().unwrap().to_owned();
-    let (authority, key) = (file("ca"), file("key.pub"));
+    let authority = file("ca");
+    let key = file("key.pub");
     ssh_keygen(&["-t", "ed25519", "-N", "", "-f", &authority]);
     std::fs::write(&key, format!("{public}\n")).unwrap();
     let signing = format!("-s {authority} -h -I nodes -n soon.example -V -1d:+5d {key}");
@@ -80,7 +82,8 @@ fn certificate_import_reads_password_from_stdin() {
             .join(name);
         path.to_str().unwrap().to_owned()
     };
-    let (new, old) = (fixture("new.p12"), fixture("old.p12"));
+    let new = fixture("new.p12");
+    let old = fixture("old.p12");
     let import = |file: &str, password: &[u8]| {
         let args = ["certificate", "import", "packed", "--pkcs12", file, "--password-stdin"];
         cluster.cli(0, &args, password)

@@ -34,7 +34,8 @@ fn rotation_applies_to_next_handshake_and_spares_transfers() {
         .stderr(Stdio::inherit());
     let mut upload = process::spawn(curl).unwrap();
     let mut stdin = upload.stdin.take().unwrap();
-    let (block, finished) = (random_bytes(77, 128 << 10), AtomicBool::new(false));
+    let block = random_bytes(77, 128 << 10);
+    let finished = AtomicBool::new(false);
     let blocks = std::thread::scope(|scope| {
         let feeder = scope.spawn(|| {
             let mut blocks = 0_usize;

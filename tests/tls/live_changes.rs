@@ -59,7 +59,8 @@ fn revoked_certificate_cannot_connect_or_resume_on_any_node() {
 /// other.
 fn check_revocation(cluster: &Cluster, kind: &str, greeting: &str) {
     let ca = TestCa::new("Partners");
-    let (good, bad) = (ca.issue("good", 11), ca.issue("bad", 12));
+    let good = ca.issue("good", 11);
+    let bad = ca.issue("bad", 12);
     let path = "/api/v1/authorities/partners-revoking?wait=enforced&timeout=10s";
     let authority = |crls: Value| json!({"kind": "tls-client", "certificates": [ca.pem()], "crls": crls});
     cluster.api(0).put(path, &authority(json!([]))).assert_enforced();
@@ -82,10 +83,8 @@ fn check_revocation(cluster: &Cluster, kind: &str, greeting: &str) {
         nodes[0],
         "UnknownCA",
     );
-    let (good_client, bad_client) = (
-        TlsClient::with_certificate(&good).for_service(kind),
-        TlsClient::with_certificate(&bad).for_service(kind),
-    );
+    let good_client = TlsClient::with_certificate(&good).for_service(kind);
+    let bad_client = TlsClient::with_certificate(&bad).for_service(kind);
     for client in [&good_client, &bad_client] {
         assert!(!client.probe(nodes[0]).unwrap().resumed);
         for address in &nodes {
@@ -121,7 +120,8 @@ fn revocation_closes_only_that_clients_https_sessions() {
     let cluster = &*shared;
     renew(cluster, 0, "keeping");
     let ca = TestCa::new("Partners");
-    let (good, bad) = (ca.issue("good", 51), ca.issue("bad", 52));
+    let good = ca.issue("good", 51);
+    let bad = ca.issue("bad", 52);
     let path = "/api/v1/authorities/partners-keeping?wait=enforced&timeout=10s";
     let authority = |crls: Value| json!({"kind": "tls-client", "certificates": [ca.pem()], "crls": crls});
     cluster.api(0).put(path, &authority(json!([]))).assert_enforced();
@@ -184,7 +184,8 @@ fn requiring_certificates_blocks_logins_on_old_connections() {
     cluster.api(0).put(path, &spec).assert_enforced();
     let mut service = create_tls_service(cluster, "https", &json!({"certificates": ["demanding"]}));
     let server = addresses(cluster, &service)[1];
-    let (before, after) = (Account::create(cluster), Account::create(cluster));
+    let before = Account::create(cluster);
+    let after = Account::create(cluster);
     for account in [&before, &after] {
         account.write_file("long", b"long");
     }
@@ -297,7 +298,8 @@ fn check_certificate_login(cluster: &Cluster, kind: &str, scheme: &str, url_pref
 fn curl_cert_args(client_cert: &ClientCertificate, folder: &Path) -> Vec<String> {
     let name = client_cert.fingerprint();
     let file = |extension: &str| folder.join(format!("{name}.{extension}")).display().to_string();
-    let (certificate, key) = (file("der"), file("pem"));
+    let certificate = file("der");
+    let key = file("pem");
     std::fs::write(&certificate, &client_cert.certificate).unwrap();
     std::fs::write(&key, client_cert.key.serialize_pem()).unwrap();
     let args = [
@@ -319,7 +321,8 @@ fn cookie_is_bound_to_client_certificate() {
     let cluster = &*shared;
     renew(cluster, 0, "baking");
     let ca = TestCa::new("Partners");
-    let (own, foreign) = (ca.issue("own", 41), ca.issue("foreign", 42));
+    let own = ca.issue("own", 41);
+    let foreign = ca.issue("foreign", 42);
     let path = "/api/v1/authorities/partners-baking?wait=enforced&timeout=10s";
     let authority = |crls: Value| json!({"kind": "tls-client", "certificates": [ca.pem()], "crls": crls});
     cluster.api(0).put(path, &authority(json!([]))).assert_enforced();
@@ -327,10 +330,8 @@ fn cookie_is_bound_to_client_certificate() {
         json!({"certificates": ["baking"], "client_certificates": "optional", "authorities": ["partners-baking"]});
     let service = create_tls_service(cluster, "https", &tls);
     let folder = crate::support::temp_dir();
-    let (with_own, with_foreign) = (
-        curl_cert_args(&own, folder.path()),
-        curl_cert_args(&foreign, folder.path()),
-    );
+    let with_own = curl_cert_args(&own, folder.path());
+    let with_foreign = curl_cert_args(&foreign, folder.path());
     let origin = |node: usize| format!("https://{}", cluster.nodes[node].socket_addr(service.port));
     // One account authenticates with the certificate alone. The other presents it in addition to a password.
     let mut cert_account = Account::new(cluster);

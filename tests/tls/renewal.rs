@@ -259,7 +259,8 @@ fn every_node_answers_both_acme_challenges() {
 fn both_acme_challenges_pass_through_a_gateway() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
-    let (pebble, gateway) = (Pebble::start(&cluster), Gateway::start(&cluster, "dmz-1"));
+    let pebble = Pebble::start(&cluster);
+    let gateway = Gateway::start(&cluster, "dmz-1");
     for host in ["files.example.org", "files.example.net"] {
         pebble.set_address(host, gateway.address);
     }
@@ -355,7 +356,8 @@ fn self_signed_certificate_renews_with_the_same_key() {
     );
     create_ftps(&cluster);
     let pinned = || cluster.api(0).get("/api/v1/certificates/pinned").assert_ok().json();
-    let (first, before) = (wait_renewed(&cluster, 0, &Value::Null), pinned());
+    let first = wait_renewed(&cluster, 0, &Value::Null);
+    let before = pinned();
 
     run(&cluster, 0, "certificate renew main");
     let second = wait_renewed(&cluster, 0, &first);

@@ -24,7 +24,8 @@ fn dispatcher_moves_the_uploads_of_every_node() {
     let cluster = shared_cluster();
     let mut fixture = Fixture::new(&cluster);
     fixture.name = "dispatch-pdfs".to_owned();
-    let (inbox, outbox) = (cluster.path("files/inbox"), cluster.path("files/outbox"));
+    let inbox = cluster.path("files/inbox");
+    let outbox = cluster.path("files/outbox");
     let home =
         json!({"home": {"storage": "files", "folder": "/inbox", "grants": [{"allow": ["all"], "deny": ["links"]}]}});
     fixture.account.update(&cluster, 0, home);
@@ -71,7 +72,8 @@ fn dispatcher_moves_the_uploads_of_every_node() {
 fn edits_pauses_and_dry_runs_send_nothing_twice() {
     let cluster = shared_cluster();
     let mut fixture = Fixture::new(&cluster);
-    let (name, out) = (fixture.name.clone(), fixture.path("out"));
+    let name = fixture.name.clone();
+    let out = fixture.path("out");
     // The test ends long before the second scan, so only an arrival or a command can start a delivery.
     let source = json!({"include": ["*.csv"], "stable_for": "0s"});
     fixture.put(json!({"after": "keep", "source": source, "trigger": {"interval": "1h"}}));
@@ -139,7 +141,8 @@ fn each_destination_applies_its_overwrite_rule() {
         ("archive", "old", 2),
     ];
     for (folder, content, count) in cases {
-        let (folder, read) = (fixture.path(folder), |path| fs::read_to_string(path).unwrap());
+        let folder = fixture.path(folder);
+        let read = |path| fs::read_to_string(path).unwrap();
         assert_eq!(read(folder.join("a.csv")), content, "{}", folder.display());
         assert_eq!(names(&folder).len(), count, "{:?}", names(&folder));
         for other in names(&folder).iter().filter(|name| *name != "a.csv") {
@@ -151,7 +154,8 @@ fn each_destination_applies_its_overwrite_rule() {
 #[test]
 fn transfer_that_would_feed_itself_is_rejected() {
     let cluster = shared_cluster();
-    let (mut first, second) = (Fixture::new(&cluster), Fixture::new(&cluster));
+    let mut first = Fixture::new(&cluster);
+    let second = Fixture::new(&cluster);
     let name = first.name.clone();
     first.put(json!({}));
     for (from, to) in [("other", "other"), ("other", "other/below"), ("out", "in")] {
@@ -181,7 +185,8 @@ fn drain_moves_the_transfer_without_repeating_a_file() {
         "storages/second",
         &json!({"root": cluster.path("second"), "reserve": 0}),
     );
-    let (out, large) = (cluster.path("second/out"), random_bytes(2, 4 << 20));
+    let out = cluster.path("second/out");
+    let large = random_bytes(2, 4 << 20);
     fixture.put(json!({"after": "keep", "bandwidth": "64KiB", "destinations": {"storage": "second", "path": "/out"}}));
     let owner = fixture.await_owner(0, None);
     let other = (owner + 1) % 3;
@@ -240,7 +245,8 @@ fn quota_of_the_destination_holds_files_back() {
         })
     };
     await_usage(0);
-    let (out, retry) = (cluster.path(&format!("files/{name}-q")), json!({"max_delay": "200ms"}));
+    let out = cluster.path(&format!("files/{name}-q"));
+    let retry = json!({"max_delay": "200ms"});
     fixture.put(json!({"destinations": {"path": format!("/{name}-q")}, "retry": retry}));
     fixture.upload(0, &[("in/large", b"12345678901"), ("in/first", b"123456")]);
     await_names(&out, &["first"]);

@@ -19,7 +19,9 @@ use crate::support::{Cluster, Service, address, concurrent_guard, eventually, pr
 #[ignore = "full: waits for a failover"]
 fn upload_is_dispatched_scanned_encrypted_pushed_and_reported_although_a_node_fails() {
     let _guard = concurrent_guard();
-    let (cluster, external, clamd) = (Cluster::start(3), Sshd::start(), Server::clamd(""));
+    let cluster = Cluster::start(3);
+    let external = Sshd::start();
+    let clamd = Server::clamd("");
     // Not deleted at the end, when a node is down. HAProxy connects from the default loopback address.
     let https = ManuallyDrop::new(Service::create_with_tls(
         &cluster,
@@ -27,7 +29,8 @@ fn upload_is_dispatched_scanned_encrypted_pushed_and_reported_although_a_node_fa
         &json!({"proxy_networks": ["127.0.0.1/32"]}),
     ));
     let _haproxy = start_haproxy(&cluster, https.port, 2121);
-    let (balancer, client) = (cluster.next_node().address, address::allocate_client().to_string());
+    let balancer = cluster.next_node().address;
+    let client = address::allocate_client().to_string();
 
     // Only the recipient's GnuPG has the private key.
     let keyring = tempfile::tempdir().unwrap();
@@ -51,8 +54,10 @@ fn upload_is_dispatched_scanned_encrypted_pushed_and_reported_although_a_node_fa
     );
     put_object(&cluster, "storages/bank", &sftp_storage(&external));
 
-    let (mut dispatch, mut push) = (Fixture::new(&cluster), Fixture::new(&cluster));
-    let (inbox, outbox) = (format!("/{}/in", dispatch.name), format!("/{}/in", push.name));
+    let mut dispatch = Fixture::new(&cluster);
+    let mut push = Fixture::new(&cluster);
+    let inbox = format!("/{}/in", dispatch.name);
+    let outbox = format!("/{}/in", push.name);
     dispatch.put(json!({"source": {"include": ["*.pdf"]}, "destinations": {"path": outbox}}));
     push.put(json!({
         "steps": [{"type": "scan", "scanner": "av"}, {"type": "pgp-encrypt", "recipients": ["bank"]}],
@@ -85,7 +90,8 @@ fn upload_is_dispatched_scanned_encrypted_pushed_and_reported_although_a_node_fa
         ];
         process::run(curl(&dispatch.account, &arguments), b"").assert_ok();
     };
-    let (invoice, late) = (random_bytes(4, 4 << 20), random_bytes(5, 1_000));
+    let invoice = random_bytes(4, 4 << 20);
+    let late = random_bytes(5, 1_000);
     upload("notes.txt", b"not a PDF");
     upload("infected.pdf", eicar().as_bytes());
     assert_eq!(
@@ -111,7 +117,8 @@ fn upload_is_dispatched_scanned_encrypted_pushed_and_reported_although_a_node_fa
 
     await_names(&external.home(), &["invoice.pdf.pgp", "late.pdf.pgp"]);
     for (name, content) in [("invoice.pdf", &invoice), ("late.pdf", &late)] {
-        let (encrypted, plain) = (external.home().join(format!("{name}.pgp")), cluster.path(name));
+        let encrypted = external.home().join(format!("{name}.pgp"));
+        let plain = cluster.path(name);
         gpg(&[
             "--output",
             plain.to_str().unwrap(),
@@ -129,7 +136,8 @@ fn upload_is_dispatched_scanned_encrypted_pushed_and_reported_although_a_node_fa
     // One search shows the whole path, including what the killed node recorded.
     cluster.nodes[victim].start();
     cluster.wait_ready(victim);
-    let (uploaded, dispatched) = (format!("{inbox}/invoice.pdf"), format!("{outbox}/invoice.pdf"));
+    let uploaded = format!("{inbox}/invoice.pdf");
+    let dispatched = format!("{outbox}/invoice.pdf");
     let expected = [
         json!({"event": "file-uploaded", "account": dispatch.name, "storage_path": uploaded}),
         json!({"event": "transfer-delivered", "path": uploaded, "target": dispatched}),

@@ -25,7 +25,8 @@ fn failed_files_can_be_listed_retried_and_skipped() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
     let mut fixture = Fixture::new(&cluster);
-    let (inbox, out) = (format!("/{}/in", fixture.name), fixture.path("out"));
+    let inbox = format!("/{}/in", fixture.name);
+    let out = fixture.path("out");
     for name in ["retried", "skipped"] {
         fs::write(out.join(name), "old").unwrap();
     }
@@ -76,7 +77,8 @@ fn failed_files_can_be_listed_retried_and_skipped() {
 #[ignore = "full: waits for reconnections"]
 fn outage_and_changed_host_key_cost_no_attempts() {
     let _guard = concurrent_guard();
-    let (cluster, server) = (Cluster::start(1), Sshd::start());
+    let cluster = Cluster::start(1);
+    let server = Sshd::start();
     let fixture = push_to(&cluster, &server);
     // The server exits at once with this configuration.
     server.configure("NoSuchOption yes", &[]);
@@ -119,7 +121,8 @@ fn outage_and_changed_host_key_cost_no_attempts() {
 #[ignore = "full: copies slowly"]
 fn interrupted_push_resumes() {
     let _guard = concurrent_guard();
-    let (cluster, server) = (Cluster::start(1), Sshd::start());
+    let cluster = Cluster::start(1);
+    let server = Sshd::start();
     let mut fixture = push_to(&cluster, &server);
     fixture.put(json!({"bandwidth": "4MiB", "retry": {"max_attempts": 5}}));
     let mut content = random_bytes(3, 48 << 20);
@@ -182,7 +185,9 @@ pub fn assert_delivers_exactly_once(cluster: &Cluster) {
         .collect();
     for (round, batch) in files.chunks(30).enumerate() {
         let owner = fixture.await_owner(0, None);
-        let (node, other, is_pause) = (&cluster.nodes[owner], (owner + 1) % 3, round == 1);
+        let node = &cluster.nodes[owner];
+        let other = (owner + 1) % 3;
+        let is_pause = round == 1;
         fixture.upload(other, batch);
         let await_count = |folder, wanted: std::ops::Range<usize>| {
             eventually(&format!("{wanted:?} files in {folder}"), 3 * TIMEOUT, || {

@@ -74,7 +74,8 @@ impl Partner {
 
 /// Reads the files below `root`, while a transfer may be renaming them.
 fn read_files(root: &Path) -> Files {
-    let (mut files, mut folders) = (Files::new(), vec![root.to_owned()]);
+    let mut files = Files::new();
+    let mut folders = vec![root.to_owned()];
     while let Some(folder) = folders.pop() {
         for path in fs::read_dir(folder)
             .into_iter()
@@ -120,7 +121,8 @@ fn push_and_pull(partner: &Partner) {
             .map(|(name, content)| (format!("exchange/{name}"), content.clone()));
         files.collect::<Files>()
     };
-    let (mut push, mut pull) = (Fixture::new(&cluster), Fixture::new(&cluster));
+    let mut push = Fixture::new(&cluster);
+    let mut pull = Fixture::new(&cluster);
     fs::create_dir_all(push.path("in/sub/folder")).unwrap();
     for (name, content) in &files {
         fs::write(push.path("in").join(name), content).unwrap();

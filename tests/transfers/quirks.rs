@@ -76,7 +76,8 @@ fn odd_servers_work_as_source_and_as_destination() {
     ];
 
     for quirk in &quirks {
-        let (name, server) = (&quirk.name, cluster.path(&format!("servers/{}", quirk.name)));
+        let name = &quirk.name;
+        let server = cluster.path(&format!("servers/{}", quirk.name));
         fs::create_dir(server.join("in")).unwrap();
         for folder in [server.join("out"), cluster.path(&format!("files/{name}/push"))] {
             fs::create_dir_all(&folder).unwrap();
@@ -100,10 +101,8 @@ fn odd_servers_work_as_source_and_as_destination() {
         }
     }
     for Quirk { name, .. } in &quirks {
-        let (own, server) = (
-            cluster.path(&format!("files/{name}")),
-            cluster.path(&format!("servers/{name}")),
-        );
+        let own = cluster.path(&format!("files/{name}"));
+        let server = cluster.path(&format!("servers/{name}"));
         for (direction, source, destination) in [
             ("pull", server.join("out"), own.join("pull")),
             ("push", own.join("push"), server.join("in/new")),

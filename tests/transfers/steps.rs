@@ -51,8 +51,10 @@ impl Drop for Partner {
 #[test]
 fn files_are_exchanged_with_gnupg() {
     let cluster = shared_cluster();
-    let (mut outgoing, mut incoming) = (Fixture::new(&cluster), Fixture::new(&cluster));
-    let (ours, theirs) = (outgoing.name.clone(), incoming.name.clone());
+    let mut outgoing = Fixture::new(&cluster);
+    let mut incoming = Fixture::new(&cluster);
+    let ours = outgoing.name.clone();
+    let theirs = incoming.name.clone();
     let cli = |line: String, input: &[u8]| cluster.cli(0, &line.split(' ').collect::<Vec<_>>(), input);
     let partner = Partner {
         home: tempfile::tempdir().unwrap(),

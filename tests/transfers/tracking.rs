@@ -102,10 +102,8 @@ assert!(events.iter().any(|event| event["event"] == name && event["sender"] == *
 }
 
     // The size and the time do not give the change away.
-    let (archived, modified) = (
-        transfer.path(copies[0]),
-        fs::metadata(transfer.path(copies[0])).unwrap().modified().unwrap(),
-    );
+    let archived = transfer.path(copies[0]);
+    let modified = fs::metadata(transfer.path(copies[0])).unwrap().modified().unwrap();
     fs::write(&archived, "bad").unwrap();
     fs::File::open(&archived).unwrap().set_modified(modified).unwrap();
     transfer.file(1, &resend).assert_ok();
@@ -139,7 +137,8 @@ fn resend_of_a_held_file_goes_only_where_it_is_missing() {
 #[test]
 fn files_are_followed_into_an_archive_and_out_of_it() {
     let cluster = shared_cluster();
-    let (mut zip, mut unzip) = (Fixture::new(&cluster), Fixture::new(&cluster));
+    let mut zip = Fixture::new(&cluster);
+    let mut unzip = Fixture::new(&cluster);
     unzip.put(json!({"steps": [{"type": "unzip"}]}));
     zip.put(json!({"batch": {"min_files": 2, "zip": "all.zip"}, "destinations": [unzip.folder("in")]}));
     zip.upload(0, &[("in/a.csv", b"1"), ("in/b.csv", b"22")]);

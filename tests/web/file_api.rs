@@ -177,11 +177,10 @@ pub fn curl_response(arguments: &[&str]) -> (u16, String) {
 
 /// Submits the sign-in form as a page from `origin` would, and returns the `Set-Cookie` value.
 pub fn sign_in_cookie(account: &Account, origin: &str, arguments: &[&str]) -> String {
-    let (name, password) = (
-        format!("name={}", account.name),
-        format!("password={}", account.password),
-    );
-    let (origin_header, url) = (format!("Origin: {origin}"), format!("{origin}/sign-in"));
+    let name = format!("name={}", account.name);
+    let password = format!("password={}", account.password);
+    let origin_header = format!("Origin: {origin}");
+    let url = format!("{origin}/sign-in");
     let form = [
         "-H",
         &origin_header,
@@ -217,7 +216,8 @@ fn https_sets_hsts_and_rejects_cross_origin_writes() {
         let cookie = format!("Cookie: {}", set_cookie.split(';').next().unwrap());
 
         // Another node accepts the cookie, and the response carries the HSTS header.
-        let (here, other) = (host(1), host(2));
+        let here = host(1);
+        let other = host(2);
         let (status, response) = curl_response(&[version, "-H", &cookie, &format!("https://{here}/files/")]);
         assert_eq!(status, 200, "{response}");
         for line in [

@@ -189,10 +189,8 @@ fn stalled_archives_of_a_folder_link_are_limited() {
     site.account.write_sparse_file("in/large", 1 << 30);
     let link = site.create(&json!({"kind": "download", "path": "/in"}));
     let visitors = [(); 7].map(|()| {
-        let (mut socket, mut status) = (
-            std::net::TcpStream::connect(shared.nodes[0].socket_addr(site.service.port)).unwrap(),
-            [0; 12],
-        );
+        let mut socket = std::net::TcpStream::connect(shared.nodes[0].socket_addr(site.service.port)).unwrap();
+        let mut status = [0; 12];
         write!(
             socket,
             "POST {} HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n",
@@ -294,7 +292,8 @@ fn creation_follows_the_policy_and_only_the_owner_revokes() {
     let token: Value = serde_json::from_str(&token.text).unwrap();
     let bearer = ["--oauth2-bearer", token["secret"].as_str().unwrap()];
     assert_eq!(site.visit(0, SHARES, &bearer, b"").status, 403);
-    let (other, path) = (Account::create(&shared), format!("{SHARES}/{}", link.id));
+    let other = Account::create(&shared);
+    let path = format!("{SHARES}/{}", link.id);
     assert!(!site.api(&other, SHARES, &[]).text.contains(&link.id));
     assert_eq!(site.api(&other, &path, &["-X", "DELETE"]).status, 404);
     assert_eq!(site.api(&site.account, &path, &["-X", "DELETE"]).status, 204);
@@ -390,7 +389,8 @@ fn password_is_required_and_hides_the_name() {
 #[ignore = "full: starts a cluster and clamd"]
 fn throttling_quotas_and_scanning_apply() {
     let _guard = concurrent_guard();
-    let (cluster, clamd) = (Cluster::start(1), Server::clamd(""));
+    let cluster = Cluster::start(1);
+    let clamd = Server::clamd("");
     let put = |path: &str, spec: Value| {
         let path = format!("/api/v1/{path}?wait=enforced&timeout=10s");
         cluster.api(0).put(&path, &spec).assert_enforced();
@@ -400,7 +400,8 @@ fn throttling_quotas_and_scanning_apply() {
     put("settings/cluster", settings);
     let mut site = Site::new(&cluster);
     let mut home = site.account.spec["home"].clone();
-    (home["scanner"], home["quota_size"]) = (json!("av"), json!("1000"));
+    home["scanner"] = json!("av");
+    home["quota_size"] = json!("1000");
     site.account.update(&cluster, 0, json!({"home": home}));
     let link = site.create(&json!({"kind": "upload", "path": "/in"}));
     assert_eq!(site.upload(0, &link, "large", &[0; 2000]).status, 507);

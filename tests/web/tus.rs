@@ -68,14 +68,16 @@ fn header(head: &str, name: &str) -> Option<String> {
 fn upload_resumes_on_other_node_after_node_is_killed() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(3);
-    let (account, other) = (Account::create(&cluster), Account::create(&cluster));
+    let account = Account::create(&cluster);
+    let other = Account::create(&cluster);
     let service = Service::create_as(&cluster, "http", &json!({}));
     let client = |account| Client {
         cluster: &cluster,
         account,
         port: service.port,
     };
-    let (ours, theirs) = (client(&account), client(&other));
+    let ours = client(&account);
+    let theirs = client(&other);
     let content = random_bytes(73, 64 << 20);
     let local = crate::support::temp_dir();
     let file = |name: &str| local.path().join(name).display().to_string();
@@ -134,7 +136,8 @@ fn upload_resumes_on_other_node_after_node_is_killed() {
     });
     assert!(received > 0 && received < content.len() as u64, "{received} bytes");
     std::fs::write(file("rest"), &content[usize::try_from(received).unwrap()..]).unwrap();
-    let (source, offset) = (format!("@{}", file("rest")), format!("Upload-Offset: {received}"));
+    let source = format!("@{}", file("rest"));
+    let offset = format!("Upload-Offset: {received}");
     let arguments = [
         "-X",
         "PATCH",

@@ -64,7 +64,8 @@ impl ScatterProxy {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let address = listener.local_addr().unwrap();
         let stopped = Arc::new(AtomicBool::new(false));
-        let (stop, counter) = (stopped.clone(), AtomicUsize::new(0));
+        let stop = stopped.clone();
+        let counter = AtomicUsize::new(0);
         std::thread::spawn(move || {
             for client in listener.incoming() {
                 if stop.load(Ordering::SeqCst) {
@@ -110,7 +111,8 @@ fn forward_request(mut client: TcpStream, node: SocketAddr) -> Option<()> {
     sent.extend_from_slice(&head[head_end..]);
     let mut server = TcpStream::connect(node).ok()?;
     server.write_all(&sent).ok()?;
-    let (mut from, mut to) = (client.try_clone().ok()?, server.try_clone().ok()?);
+    let mut from = client.try_clone().ok()?;
+    let mut to = server.try_clone().ok()?;
     std::thread::spawn(move || std::io::copy(&mut from, &mut to));
     drop(std::io::copy(&mut server, &mut client));
     client.shutdown(Shutdown::Both).ok()
@@ -160,7 +162,8 @@ fn rclone_syncs_tree_over_webdav_on_every_node() {
             command.args(["--config", &configuration, "--retries", "1"]).args(args);
             process::run(command, b"").assert_ok()
         };
-        let (from, remote) = (tree.display().to_string(), format!("there:at-{node}"));
+        let from = tree.display().to_string();
+        let remote = format!("there:at-{node}");
         rclone(&["copy", "--create-empty-src-dirs", &from, &remote]);
         assert_same_tree(&tree, &account.home.join(format!("at-{node}")), "tree copied by rclone");
         rclone(&["check", "--download", &from, &remote]);

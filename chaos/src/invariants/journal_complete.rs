@@ -69,7 +69,8 @@ pub fn check(name: &str, lines: &[(Option<EventRecord>, bool)]) -> Option<Violat
 }
 
 fn check_successor(previous: &EventRecord, record: &EventRecord) -> Option<String> {
-    let (before, number) = (previous.sequence, record.sequence);
+    let before = previous.sequence;
+    let number = record.sequence;
     let is_explained = number > before && record.skipped == Some((before + 1, number - 1));
     if number != before + 1 && !is_explained {
         return Some(format!("has number {number} after {before}"));

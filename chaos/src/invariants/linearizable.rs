@@ -49,7 +49,8 @@ mod tests {
         record_result(&mut findings, "register 2", 4, Linearizability::Inconclusive);
         assert!(findings.violations.is_empty(), "{findings:?}");
         assert!(findings.inconclusive[0].message.contains("register 2"), "{findings:?}");
-        let (stuck_at, after) = (9, vec![7, 8]);
+        let stuck_at = 9;
+        let after = vec![7, 8];
         record_result(
             &mut findings,
             "register 3",

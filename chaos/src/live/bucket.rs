@@ -64,7 +64,8 @@ impl BucketStorage {
 
     /// Injects faults into random requests until [`Self::heal`].
     pub fn inject_faults(&self, seed: u64) {
-        let (mut rng, lost_starts) = (SimRng::new(seed), self.lost_starts.clone());
+        let mut rng = SimRng::new(seed);
+        let lost_starts = self.lost_starts.clone();
         self.relay.inject(move |request| {
             let index = rng.below(FAULTS.len() as u64 * REQUESTS_PER_FAULT);
             let fault = FAULTS.get(usize::try_from(index).ok()?)?;

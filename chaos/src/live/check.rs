@@ -52,7 +52,8 @@ impl CheckContext<'_> {
             }
             std::thread::sleep(Duration::from_millis(100));
         }
-        let (load, keys) = (self.load, self.load.keys());
+        let load = self.load;
+        let keys = self.load.keys();
         std::thread::scope(|scope| {
             for index in 0..self.cluster.nodes.len() {
                 let keys = &keys;

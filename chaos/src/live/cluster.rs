@@ -320,12 +320,12 @@ impl Cluster {
         extra_args: &[&str],
         input: &str,
     ) -> Result<String, HarnessError> {
-        let (node, address) = (&self.nodes[index], self.net.address(index));
-        let (data, peer) = (
-            node.data.display().to_string(),
-            self.net.peer_address(index).to_string(),
-        );
-        let (admin, address) = (format!("{address}:{ADMIN_PORT}"), address.to_string());
+        let node = &self.nodes[index];
+        let address = self.net.address(index);
+        let data = node.data.display().to_string();
+        let peer = self.net.peer_address(index).to_string();
+        let admin = format!("{address}:{ADMIN_PORT}");
+        let address = address.to_string();
         let args = [
             subcommand,
             "--data",
@@ -362,12 +362,13 @@ impl Cluster {
             std::io::Write::write_all(&mut stdin, input.as_bytes()).map_err(io_error)?;
         }
         let output = child.wait_with_output().map_err(io_error)?;
-        match output.status.success() {
-            true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
-            false => Err(harness_error!(
+        if output.status.success() {
+            Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+        } else {
+            Err(harness_error!(
                 "argosy {args:?}: {}",
                 String::from_utf8_lossy(&output.stderr)
-            )),
+            ))
         }
     }
 
@@ -430,9 +431,10 @@ impl Cluster {
         self.eventually(&format!("{count} voters"), || {
             let status = self.status(index).ok_or("no status")?;
             let text = status.to_string();
-            match text.matches("\"voter\":true").count() == count {
-                true => Ok(()),
-                false => Err(text.into()),
+            if text.matches("\"voter\":true").count() == count {
+                Ok(())
+            } else {
+                Err(text.into())
             }
         })
     }

@@ -110,7 +110,8 @@ impl EventTarget {
     }
 
     fn records_since_creation(&self, node: &Node) -> Vec<EventRecord> {
-        let (mut records, baseline) = (own_records(node), self.baseline.lock());
+        let mut records = own_records(node);
+        let baseline = self.baseline.lock();
         records.retain(|record| baseline.get(&record.journal).is_none_or(|last| record.sequence > *last));
         records
     }
@@ -129,7 +130,8 @@ impl EventTarget {
         let deadline = Instant::now() + DELIVERY_TIMEOUT;
         loop {
             let accepted = self.server.accepted.lock().clone();
-            let (mut lost_tails, mut violations) = (Vec::new(), Vec::new());
+            let mut lost_tails = Vec::new();
+            let mut violations = Vec::new();
             for journal in &journals {
                 match events_delivered::check(journal, &accepted) {
                     Ok(tail) => lost_tails.extend(tail),
@@ -185,7 +187,8 @@ impl Server {
 
 /// Reads one request and returns its body.
 fn read_request(reader: &mut impl BufRead) -> Option<Vec<u8>> {
-    let (mut request, mut length) = (reader.take(MAX_DELIVERY_BYTES), 0);
+    let mut request = reader.take(MAX_DELIVERY_BYTES);
+    let mut length = 0;
     loop {
         let mut line = String::new();
         request.read_line(&mut line).ok().filter(|read| *read > 0)?;

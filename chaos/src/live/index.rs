@@ -61,7 +61,9 @@ impl RunIndex {
 
     fn page(&self) -> String {
         let runs = self.0.iter().map(|row| {
-            let (name, seed, class) = (row.nemesis.name(), row.seed, row.verdict.css_class());
+            let name = row.nemesis.name();
+            let seed = row.seed;
+            let class = row.verdict.css_class();
             let label = match (&row.not_run, row.verdict) {
                 (Some(reason), RunVerdict::NotRun) => html::escape(&format!("could not be run: {reason}")),
                 _ => row.verdict.as_str().to_owned(),

@@ -75,7 +75,8 @@ fn has_served(load: &LoadContext, node: &str, since: Duration) -> bool {
         .iter()
         .rev()
         .take_while(|operation| operation.completed >= since);
-    let (mut written, mut read) = (false, false);
+    let mut written = false;
+    let mut read = false;
     for operation in recent.filter(|operation| operation.node == node && operation.invoked >= since) {
         written |= matches!(operation.outcome, Outcome::Written { .. });
         read |= matches!(operation.outcome, Outcome::Read(_));

@@ -20,7 +20,8 @@ pub fn write(options: &RunOptions, result: &RunResult) -> Result<(), HarnessErro
 
 fn page(options: &RunOptions, result: &RunResult) -> String {
     let title = format!("{}, seed {}", options.nemesis.name(), options.seed);
-    let (verdict, class) = (result.verdict().as_str(), result.verdict().css_class());
+    let verdict = result.verdict().as_str();
+    let class = result.verdict().css_class();
     let timeline = build_timeline(options, result);
     let TransferCounts {
         acknowledged,
@@ -89,7 +90,8 @@ fn render_faults(result: &RunResult) -> String {
         .faults
         .iter()
         .map(|fault| {
-            let (from, to) = (format_seconds(fault.from), format_seconds(fault.to));
+            let from = format_seconds(fault.from);
+            let to = format_seconds(fault.to);
             // After the last fault, the recovery time is measured instead of the write gap.
             let gap = if fault.write_gap.is_zero() {
                 "not measured".to_owned()

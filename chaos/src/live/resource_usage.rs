@@ -58,9 +58,10 @@ fn add_disk_usage(root: &Path, folder: &Path, usage: &mut ResourceUsage) {
         }
         let relative_path = path.strip_prefix(root).unwrap_or(&path);
         let bytes = metadata.blocks() * 512;
-        match is_log(relative_path) {
-            true => usage.log_bytes += bytes,
-            false => usage.other_bytes += bytes,
+        if is_log(relative_path) {
+            usage.log_bytes += bytes;
+        } else {
+            usage.other_bytes += bytes;
         }
         if is_unfinished(relative_path) {
             usage.unfinished.push(relative_path.display().to_string());
@@ -146,7 +147,9 @@ enum StagedFileKind {
 
 fn classify(name: &str) -> StagedFileKind {
     let mut parts = name.split('-');
-    let (target, node, state) = (parts.next(), parts.nth(1), parts.nth(1));
+    let target = parts.next();
+    let node = parts.nth(1);
+    let state = parts.nth(1);
     let node = node.and_then(|node| u64::from_str_radix(node, 16).ok());
     match (node, state) {
         (Some(node), Some("a")) => StagedFileKind::Open(node),
@@ -185,7 +188,8 @@ mod tests {
         } else {
             "00000000000000aa00000000000000bb"
         };
-        let (name, random) = ("0".repeat(16), "1".repeat(16));
+        let name = "0".repeat(16);
+        let random = "1".repeat(16);
         format!("{folder}{name}-00000001-000000000000000b-{random}-{state}-some-name")
     }
 
@@ -216,7 +220,8 @@ mod tests {
         ] {
             std::fs::write(account.join(name), "").unwrap();
         }
-        let (as_member, as_non_member) = (count_staged(&folder, &[11], 5), count_staged(&folder, &[12], 5));
+        let as_member = count_staged(&folder, &[11], 5);
+        let as_non_member = count_staged(&folder, &[12], 5);
         assert!(
             !upload_started_in(&folder, "some-name"),
             "an empty upload must not count as started"

@@ -214,9 +214,11 @@ pub fn run(options: &RunOptions) -> Result<RunResult, HarnessError> {
     let baseline = resource_usage::measure_nodes(&cluster);
     let mut result = RunResult::default();
     let (faults, mut observations) = run_under_load(options, &cluster, (&load, &files), &mut result);
-    (result.faults, result.recovery_times) = (faults.records, faults.recovery_times);
+    result.faults = faults.records;
+    result.recovery_times = faults.recovery_times;
     result.violations.extend(faults.violations);
-    (result.sessions, result.not_run) = (faults.sessions, faults.not_run);
+    result.sessions = faults.sessions;
+    result.not_run = faults.not_run;
     let context = CheckContext {
         options,
         cluster: &cluster,
@@ -247,10 +249,8 @@ pub fn run(options: &RunOptions) -> Result<RunResult, HarnessError> {
 /// Disables an account after the faults have ended and all nodes are reachable, then tries to log in again after the
 /// time limit. The host load is measured during this phase too.
 fn check_revocation(context: &CheckContext<'_>, result: &mut RunResult) {
-    let (stop, host_load) = (
-        AtomicBool::new(false),
-        Mutex::new(std::mem::take(&mut result.host_load)),
-    );
+    let stop = AtomicBool::new(false);
+    let host_load = Mutex::new(std::mem::take(&mut result.host_load));
     let outcome: Result<_, HarnessError> = std::thread::scope(|scope| {
         let _stop_guard = StopOnDrop(&stop);
         scope.spawn(|| monitor::monitor_host(context.cluster, &stop, &host_load));

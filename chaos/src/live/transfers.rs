@@ -52,7 +52,8 @@ pub struct Report {
 
 impl std::fmt::Display for Report {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (files, interruptions) = (self.files, self.interruptions);
+        let files = self.files;
+        let interruptions = self.interruptions;
         write!(
             f,
             "{files} files; {interruptions} faults left a published file at the source"
@@ -98,7 +99,8 @@ pub(super) fn create_exclusively(
 ) -> std::io::Result<bool> {
     let mut stream = TcpStream::connect_timeout(&node, timeout)?;
     stream.set_read_timeout(Some(timeout))?;
-    let (login, length) = (BASE64_STANDARD.encode(format!("{ACCOUNT}:{PASSWORD}")), content.len());
+    let login = BASE64_STANDARD.encode(format!("{ACCOUNT}:{PASSWORD}"));
+    let length = content.len();
     let request = format!(
         "PUT /api/files/v1/tree/{path} HTTP/1.1\r\nhost: {node}\r\nauthorization: Basic {login}\r\n\
          if-none-match: *\r\ncontent-length: {length}\r\n\r\n"
@@ -285,7 +287,8 @@ fn inject_faults(cluster: &Cluster, workload: &Workload, count: usize, report: &
             cluster.change(leader, "POST", &path, None).map_err(Abort::Harness)?;
         }
         workload.await_receipts(1 + rng.below(names))?;
-        let (started, mut fault) = (Instant::now(), ActiveFault::default());
+        let started = Instant::now();
+        let mut fault = ActiveFault::default();
         match kind {
             OwnerFault::Kill => fault = nemesis::kill(cluster, vec![index]),
             OwnerFault::Pause => fault = nemesis::pause(cluster, index),
@@ -346,7 +349,8 @@ pub fn run(program: &Path, folder: &Path, faults: usize, bucket: Option<Store>) 
     })?;
     let mut workload = Workload::default();
     if let Some(storage) = &cluster.bucket {
-        (workload.root, workload.bucket) = (ACCOUNT.into(), Some(storage.bucket.clone()));
+        workload.root = ACCOUNT.into();
+        workload.bucket = Some(storage.bucket.clone());
         storage.bucket.put(&format!("{ACCOUNT}/inbox/"), b"");
         storage.inject_faults(1);
     } else {
@@ -360,7 +364,8 @@ pub fn run(program: &Path, folder: &Path, faults: usize, bucket: Option<Store>) 
         "after": "delete",
     });
     cluster.put(&format!("/api/v1/transfers/{TRANSFER}"), &spec)?;
-    let (mut report, stop) = (Report::default(), AtomicBool::new(false));
+    let mut report = Report::default();
+    let stop = AtomicBool::new(false);
     let (injected, worked) = std::thread::scope(|scope| {
         let stop_guard = StopOnDrop(&stop);
         let thread = scope.spawn(|| workload.run(&stop));
@@ -374,7 +379,8 @@ pub fn run(program: &Path, folder: &Path, faults: usize, bucket: Option<Store>) 
     let worked = worked.map_err(|_| harness_error!("the workload panicked"))?;
     worked.map_err(|error| harness_error!("the workload failed: {error}"))?;
     // After an abort, files may still be waiting at the source.
-    let (is_drained, unacknowledged) = (injected.is_ok(), workload.unacknowledged.into_inner());
+    let is_drained = injected.is_ok();
+    let unacknowledged = workload.unacknowledged.into_inner();
     match injected {
         Ok(()) => {}
         Err(Abort::Violation(violation)) => report.violations.push(violation),

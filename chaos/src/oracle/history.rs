@@ -74,8 +74,10 @@ pub struct Operation {
 
 impl fmt::Display for Operation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (from, to) = (self.invoked.as_secs_f64(), self.completed.as_secs_f64());
-        let (action, outcome) = (&self.action, &self.outcome);
+        let from = self.invoked.as_secs_f64();
+        let to = self.completed.as_secs_f64();
+        let action = &self.action;
+        let outcome = &self.outcome;
         write!(
             f,
             "  {from:9.4} s to {to:9.4} s: {} {} by {} at {}, {} tries: {action:?}: {outcome:?}",

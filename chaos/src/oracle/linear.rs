@@ -94,13 +94,15 @@ impl Events {
     }
 
     fn unlink(&mut self, index: usize) {
-        let (prev, next) = (self.prev[index], self.next[index]);
+        let prev = self.prev[index];
+        let next = self.next[index];
         self.next[prev] = next;
         self.prev[next] = prev;
     }
 
     fn link(&mut self, index: usize) {
-        let (prev, next) = (self.prev[index], self.next[index]);
+        let prev = self.prev[index];
+        let next = self.next[index];
         self.next[prev] = index;
         self.prev[next] = index;
     }

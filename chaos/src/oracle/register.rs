@@ -111,7 +111,8 @@ pub fn calls_by_register(operations: &[Operation]) -> BTreeMap<String, Vec<Call<
                 },
                 Outcome::Stale { current },
             ) => {
-                let (expected, current) = (*expected, *current);
+                let expected = *expected;
+                let current = *current;
                 (RegisterStep::Stale { expected, current }, true)
             }
             (Action::Write { expected }, Outcome::Unknown(_)) => {

@@ -158,7 +158,8 @@ impl<const LEVEL: u32> StateMachine for Registers<LEVEL> {
                 changes: Vec::new(),
             };
         }
-        let (revision, position) = (context.revision, self.state.writes.len() as u64);
+        let revision = context.revision;
+        let position = self.state.writes.len() as u64;
         let content = RegisterValue {
             value: put.number,
             revision,

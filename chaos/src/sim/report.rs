@@ -44,7 +44,8 @@ impl RunTrace {
 
 /// Renders the report. `replay` returns the command that reruns a seed.
 pub fn page(result: &SearchResult, replay: impl Fn(u64) -> String) -> String {
-    let (label, class) = (result.verdict().as_str(), result.verdict().css_class());
+    let label = result.verdict().as_str();
+    let class = result.verdict().css_class();
     let total = &result.total;
     let totals = [
         ("seeds", result.seeds),

@@ -322,9 +322,10 @@ impl Run {
         self.cluster.net.set_wan_latency(self.plan.wan_latency);
         for id in 1..=members {
             self.cluster.net.set_datacenter(id, id.max(self.plan.near_nodes));
-            match self.plan.mixed_versions && id == self.plan.nodes {
-                true => self.cluster.add_node::<Registers<1>>(id),
-                false => self.cluster.add_node::<Registers<2>>(id),
+            if self.plan.mixed_versions && id == self.plan.nodes {
+                self.cluster.add_node::<Registers<1>>(id)
+            } else {
+                self.cluster.add_node::<Registers<2>>(id)
             }
             self.cluster.start(id).await?;
         }
@@ -381,7 +382,8 @@ impl Run {
             }
             return Ok(());
         };
-        let (term, started) = (self.newest_term(), now());
+        let term = self.newest_term();
+        let started = now();
         let expect_stable_leader = fault.preserves_leader() && self.cluster.leaders().len() == 1;
         if self.trace {
             println!("{:8.3} s: {} (term {term})", now().as_secs_f64(), fault.name());

@@ -134,7 +134,8 @@ pub fn search(config: &SearchConfig) -> SearchResult {
                     }
                     results.add(seed, result);
                     if config.progress && results.seeds.is_multiple_of(50) {
-                        let (seeds, failed) = (results.seeds, results.failures.len());
+                        let seeds = results.seeds;
+                        let failed = results.failures.len();
                         let elapsed = started.elapsed().as_secs_f64();
                         println!("{seeds} of {} seeds in {elapsed:.0} s, {failed} failed", config.seeds);
                     }

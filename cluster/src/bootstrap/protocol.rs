@@ -109,8 +109,10 @@ impl Applicant {
             address: self.address.clone(),
         };
         let replies = join_all(others.iter().map(|peer| ask((*peer).clone(), query.clone()))).await;
-        let (mut members, mut clusters, mut voters, mut problems) =
-            (Vec::new(), BTreeSet::new(), Vec::new(), Vec::new());
+        let mut members = Vec::new();
+        let mut clusters = BTreeSet::new();
+        let mut voters = Vec::new();
+        let mut problems = Vec::new();
         for (peer, reply) in others.into_iter().zip(replies) {
             match reply {
                 Ok(ReplyV1::Member { cluster, former }) => {

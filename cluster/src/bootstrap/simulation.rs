@@ -70,7 +70,8 @@ impl World {
     }
 
     fn reaches(&self, from: usize, to: usize) -> bool {
-        let (slot, other) = (self.machines[from].slot, self.machines[to].slot);
+        let slot = self.machines[from].slot;
+        let other = self.machines[to].slot;
         from == to || (self.named[other] == to && ![Some(slot), Some(other)].contains(&self.isolated))
     }
 
@@ -85,7 +86,8 @@ impl World {
         if !self.reaches(from, to) || (self.is_lossy && self.random.below(10) == 0) {
             return None;
         }
-        let (applicant, slot) = (self.applicant(to), self.machines[from].slot);
+        let applicant = self.applicant(to);
+        let slot = self.machines[from].slot;
         match (self.machines[to].stage, self.machines[to].cluster, request) {
             (Stage::Empty, ..) => Some(applicant.answer(&mut self.machines[to].ballot, request)),
             (Stage::Running, Some(cluster), RequestV1::Query { .. }) => Some(ReplyV1::Member {
@@ -158,10 +160,8 @@ async fn pause(world: &RefCell<World>) {
 
 async fn run_node(world: Rc<RefCell<World>>, machine: usize) {
     let world = &*world;
-    let (applicant, disk) = (
-        world.borrow().applicant(machine),
-        world.borrow().machines[machine].ballot.disk,
-    );
+    let applicant = world.borrow().applicant(machine);
+    let disk = world.borrow().machines[machine].ballot.disk;
     let ask = |peer: PeerAddress, request: RequestV1| async move {
         pause(world).await;
         let reply = world.borrow_mut().deliver(machine, &peer, &request);
@@ -301,7 +301,8 @@ fn empty_nodes_form_one_cluster_and_a_lost_node_rejoins_it() {
 #[test]
 fn empty_majority_waits_for_an_operator() {
     for seed in 0..300 {
-        let (mut simulation, survivor) = (Simulation::new(seed, 3), seed as usize % 3);
+        let mut simulation = Simulation::new(seed, 3);
+        let survivor = seed as usize % 3;
         assert_eq!(simulation.settle(), [Some(0); 3]);
         (0..3)
             .filter(|slot| *slot != survivor)

@@ -122,7 +122,9 @@ impl SealingKey {
                 header[offset + 3],
             ])
         };
-        let (memory, passes, lanes) = (cost(0), cost(4), cost(8));
+        let memory = cost(0);
+        let passes = cost(4);
+        let lanes = cost(8);
         if memory > limits::MAX_SEAL_MEMORY_KIB || passes > limits::MAX_SEAL_PASSES {
             return Err(SealError::TooCostly { memory, passes });
         }

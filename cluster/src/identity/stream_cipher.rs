@@ -125,7 +125,8 @@ impl<R: Read> Decryptor<R> {
             Some([version]) => return Err(BackupError::UnknownFormat(*version)),
             _ => return Err(BackupError::NotBackup),
         }
-        let (mut sealed, mut checksum) = ([0; SEALED_KEY_BYTES], [0; 4]);
+        let mut sealed = [0; SEALED_KEY_BYTES];
+        let mut checksum = [0; 4];
         input.read_exact(&mut sealed)?;
         input.read_exact(&mut checksum)?;
         if crc32c::crc32c(&sealed).to_be_bytes() != checksum {

@@ -96,7 +96,8 @@ impl JoinToken {
 
     fn read(reader: &mut Reader<'_>) -> Option<Self> {
         let cluster = ClusterId(reader.take()?);
-        let (ca_fingerprint, id) = (reader.take()?, reader.take()?);
+        let ca_fingerprint = reader.take()?;
+        let id = reader.take()?;
         let secret = Zeroizing::new(reader.take()?);
         let [count] = reader.take()?;
         if !(1..=limits::MAX_TOKEN_ADDRESSES).contains(&usize::from(count)) {

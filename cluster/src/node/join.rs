@@ -142,7 +142,8 @@ impl<M: StateMachine> Node<M> {
 
     /// Admits a node if this node is the leader. Runs in its own task, so it completes even if the caller disconnects.
     pub(super) async fn admit_as_leader(self: &Arc<Self>, request: &JoinRequestV1) -> Result<JoinReplyV1, StatusError> {
-        let (node, request) = (self.clone(), request.clone());
+        let node = self.clone();
+        let request = request.clone();
         let task = tokio::spawn(async move {
             let timed_out = |_| StatusError::new(503, "admission timed out; try again");
             timeout(limits::MEMBERSHIP_TIMEOUT, node.add_member(&request))

@@ -177,7 +177,9 @@ impl<M: StateMachine> Node<M> {
                 format!("a different data key already has ID {:08x}", offer.id),
             ));
         }
-        let (key_store, id, key) = (self.key_store.clone(), offer.id, Zeroizing::new(offer.key));
+        let key_store = self.key_store.clone();
+        let id = offer.id;
+        let key = Zeroizing::new(offer.key);
         run_blocking(move || key_store.add_data_key(id, &key))
             .await
             .map_err(|e| StatusError::new(500, e.to_string()))?;
@@ -237,7 +239,8 @@ impl<M: StateMachine> Node<M> {
             .filter(|holder| **holder != self.id)
             .map(|holder| self.offer_key(*holder, &offer, timeout))
             .collect();
-        let (mut id_is_free, mut reasons) = (true, Vec::new());
+        let mut id_is_free = true;
+        let mut reasons = Vec::new();
         while let Some(response) = offered.next().await {
             match response {
                 Ok(_) => stored += 1,

@@ -70,7 +70,8 @@ fn since_boot_ms() -> i64 {
 impl LeaderContact {
     /// Loads the stored record. If it is missing or unreadable, the last contact is taken to be now.
     pub(super) fn open(dir: &Path) -> Self {
-        let (path, now) = (dir.join(FILE), ClockReading::read());
+        let path = dir.join(FILE);
+        let now = ClockReading::read();
         let stored = fs::read(&path)
             .ok()
             .and_then(|bytes| LeaderContactV1::decode(&Bytes::from(bytes)).ok());

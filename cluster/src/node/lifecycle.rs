@@ -124,7 +124,8 @@ pub(super) fn init(options: &InitOptions) -> Result<(), NodeError> {
     check_node_name(&options.name)?;
     check_peer_address(&options.peer_address)?;
     check_empty(&options.dir)?;
-    let (cluster, node) = (ClusterId(random()?), NodeId(1));
+    let cluster = ClusterId(random()?);
+    let node = NodeId(1);
     let ca = CertificateAuthority::generate(cluster)?;
     let key = NodeKey::generate()?;
     let (data_key_id, data_key) = new_data_key(0)?;
@@ -169,7 +170,8 @@ impl<M: StateMachine> RunningNode<M> {
     /// Builds the node and spawns its tasks. Runs on the Raft runtime.
     async fn assemble(options: StartOptions, app: AppDispatcher) -> Result<(Arc<Node<M>>, PeerListener), NodeError> {
         Identity::load(&options.dir)?;
-        let (dir, passphrase) = (options.dir.clone(), options.passphrase.clone());
+        let dir = options.dir.clone();
+        let passphrase = options.passphrase.clone();
         let key_store = keys::run_blocking(move || KeyStore::open(&dir, passphrase.as_ref())).await?;
         if options.passphrase.is_some() && !key_store.is_sealed() {
             tracing::warn!("a passphrase was given, but node.key is not sealed; run `argosy node-key seal` to seal it");
@@ -188,7 +190,8 @@ impl<M: StateMachine> RunningNode<M> {
         let client = Arc::new(Client::new(&credentials, table.clone())?);
         let leads_with_quorum = Arc::new(AtomicBool::new(false));
         let fatal = FatalLatch::default();
-        let (dir, store_fatal) = (options.dir.clone(), fatal.clone());
+        let dir = options.dir.clone();
+        let store_fatal = fatal.clone();
         let storage = keys::run_blocking(move || store::open(&dir, on_disk::<M>, &store_fatal)).await?;
         let log_stats = storage.log.stats();
         let disk_reserve = storage.reserve;
@@ -450,11 +453,9 @@ async fn relay_revisions<M: StateMachine>(node: Arc<Node<M>>) {
 async fn disk_monitor_loop<M: StateMachine>(node: Arc<Node<M>>, reserve: Arc<DiskReserve>) {
     let mut checks = 0_u64;
     loop {
-        let (task_reserve, task_node, save_due) = (
-            reserve.clone(),
-            node.clone(),
-            checks.is_multiple_of(limits::DISK_CHECKS_PER_CONTACT_SAVE),
-        );
+        let task_reserve = reserve.clone();
+        let task_node = node.clone();
+        let save_due = checks.is_multiple_of(limits::DISK_CHECKS_PER_CONTACT_SAVE);
         let task = tokio::task::spawn_blocking(move || {
             if save_due && let Err(error) = task_node.leader_contact.save() {
                 tracing::warn!(%error, "failed to save the time of the last leader contact");

@@ -232,7 +232,8 @@ impl<M: StateMachine> Node<M> {
 
     /// Checks that a majority of `voters` is reachable.
     async fn check_quorum(&self, voters: &[NodeId]) -> Result<(), RoleChangeError> {
-        let (reachable, voters) = (self.count_reachable(voters).await, voters.len());
+        let reachable = self.count_reachable(voters).await;
+        let voters = voters.len();
         if reachable <= voters / 2 {
             return Err(RoleChangeError::WouldLoseQuorum { reachable, voters });
         }

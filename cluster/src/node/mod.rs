@@ -455,9 +455,10 @@ impl<M: StateMachine> Cluster<M> {
     /// Fails without changing anything if too few voters are reachable for a quorum before or after the change, or if a
     /// learner to promote is unreachable or has not caught up.
     pub async fn set_voter(&self, node: NodeId, voter: bool) -> Result<(), NodeError> {
-        let request = match voter {
-            true => messages::MembershipRequestV1::Promote(node),
-            false => messages::MembershipRequestV1::Demote(node),
+        let request = if voter {
+            messages::MembershipRequestV1::Promote(node)
+        } else {
+            messages::MembershipRequestV1::Demote(node)
         };
         self.node().change_membership(request).await
     }

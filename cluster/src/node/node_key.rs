@@ -87,7 +87,8 @@ impl<M: StateMachine> Node<M> {
         let confirmed = self.linearize(limits::ROTATION_STEP_TIMEOUT).await;
         confirmed.map_err(|error| unchanged(error.to_string()))?;
         let key = NodeKey::generate()?;
-        let (old, new) = (self.credentials.fingerprint(), key.fingerprint());
+        let old = self.credentials.fingerprint();
+        let new = key.fingerprint();
         let recorded = self.core.metrics().members.get(&self.id).map(fingerprints);
         let announcement = KeyChangeV1 {
             node: self.id,

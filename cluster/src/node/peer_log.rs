@@ -70,7 +70,8 @@ mod tests {
 
     #[test]
     fn reports_each_outage_once_and_ignores_brief_failures() {
-        let (log, start) = (PeerLog::default(), Instant::now());
+        let log = PeerLog::default();
+        let start = Instant::now();
         let downtime = Duration::from_secs(8);
         for (millis, node, responded, expected) in [
             (0, 2, false, None),

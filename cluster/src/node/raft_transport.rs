@@ -68,9 +68,12 @@ impl PeerTransport for RaftTransport {
     }
 
     fn stream_appends(&self, peer: &raft::Peer, appends: AppendStream, timeout: Duration) -> ReplyStream {
-        let (client, leads_with_quorum, node) = (self.client.clone(), self.leads_with_quorum.clone(), peer.id);
+        let client = self.client.clone();
+        let leads_with_quorum = self.leads_with_quorum.clone();
+        let node = peer.id;
         let leads_with_quorum = move || leads_with_quorum.load(Ordering::Relaxed);
-        let (peer_log, peer) = (self.peer_log.clone(), peer.clone());
+        let peer_log = self.peer_log.clone();
+        let peer = peer.clone();
         replication::send_appends(client, node, (appends, leads_with_quorum), timeout)
             .inspect(move |reply| peer_log.record(&peer, reply))
             .boxed()

@@ -127,7 +127,8 @@ impl<M: StateMachine> StoppedNode<M> {
     /// Queries the other members, and checks that a recovery is needed and that this node is the best reachable
     /// survivor. Returns the names of the members that responded.
     pub async fn check_recoverable(&self) -> Result<Vec<String>, RecoverError> {
-        let (own, mut members) = (self.identity.node, self.state.members());
+        let own = self.identity.node;
+        let mut members = self.state.members();
         if members.is_empty() || ClusterKeys::of(&self.identity, &self.key_store).is_none() {
             return Err(RecoverError::Unsynchronized);
         }
@@ -143,7 +144,8 @@ impl<M: StateMachine> StoppedNode<M> {
         let client = Client::new(&credentials, table)?;
         let query = |id: &NodeId| client.call(*id, Lane::Peer, serve::POSITION, Bytes::new(), limits::SURVIVOR_TIMEOUT);
         let responses = join_all(members.keys().map(query)).await;
-        let (mut reachable, mut positions) = (BTreeSet::from([own]), Vec::new());
+        let mut reachable = BTreeSet::from([own]);
+        let mut positions = Vec::new();
         for ((id, record), response) in members.into_iter().zip(responses) {
             match response.map(|body| PositionReplyV1::decode(&body)) {
                 Ok(Ok(position)) => {
@@ -173,10 +175,12 @@ impl<M: StateMachine> StoppedNode<M> {
     /// Atomically makes this node the only member, invalidates all join tokens, and activates a data key that the old
     /// members do not have. Returns the new epoch.
     pub async fn start_epoch(mut self) -> Result<u64, NodeError> {
-        let (own, rows) = (self.identity.node, self.state.cluster_rows());
-        let next_node = match own.epoch() > rows.epoch() {
-            true => NodeId(own.0 + 1),
-            false => first_node_id(rows.epoch() + 1)?,
+        let own = self.identity.node;
+        let rows = self.state.cluster_rows();
+        let next_node = if own.epoch() > rows.epoch() {
+            NodeId(own.0 + 1)
+        } else {
+            first_node_id(rows.epoch() + 1)?
         };
         let highest_key = self.key_store.ring().ids().last().copied().unwrap_or_default();
         let (key_id, key) = new_data_key(highest_key.max(rows.data_key_id()))?;

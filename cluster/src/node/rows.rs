@@ -13,7 +13,8 @@ use crate::{ReadError, StateMachine};
 impl<M: StateMachine> Node<M> {
     /// See [`Cluster::rows`](crate::Cluster::rows).
     pub(super) async fn rows(&self, query: RowQuery) -> Result<Vec<Row>, ReadError> {
-        let (rows, store) = (self.core.rows(), self.core.applied_store());
+        let rows = self.core.rows();
+        let store = self.core.applied_store();
         let task = tokio::task::spawn_blocking(move || read(&rows, &query, on_disk::<M>, &*store));
         let to_error = |error: &dyn std::fmt::Display| ReadError {
             reason: format!("failed to read rows from this node's disk: {error}"),

@@ -83,15 +83,17 @@ impl AppDispatcher {
 
     /// Calls this node's [`PeerService`].
     pub(super) async fn call(&self, from: NodeId, route: &str, request: Bytes) -> Result<Bytes, StatusError> {
-        let permits = match self.service.may_wait(route) {
-            true => &self.blocking_permits,
-            false => &self.permits,
+        let permits = if self.service.may_wait(route) {
+            &self.blocking_permits
+        } else {
+            &self.permits
         };
         let _permit = permits
             .acquire()
             .await
             .map_err(|e| StatusError::new(503, e.to_string()))?;
-        let (service, route) = (self.service.clone(), route.to_owned());
+        let service = self.service.clone();
+        let route = route.to_owned();
         let task = self
             .runtime
             .spawn(async move { service.call(from, &route, request).await });
@@ -196,7 +198,8 @@ impl<M: StateMachine> Node<M> {
             SUCCESSOR if self.app.is_drained() => Err(StatusError::new(DRAINED, "this node is drained")),
             PING | SUCCESSOR => self.handle_ping().map(|ping| ping.encode()),
             POSITION => {
-                let (last_log, quorum) = (self.core.last_log(), self.status().quorum);
+                let last_log = self.core.last_log();
+                let quorum = self.status().quorum;
                 Ok(super::messages::PositionReplyV1 { last_log, quorum }.encode())
             }
             PROPOSE => Ok(self.propose_forwarded(&body).await?.encode()),

@@ -419,7 +419,8 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
     pub async fn receive_snapshot(&self, head: Bytes, data: SnapshotData) -> Result<Bytes, CoreError> {
         self.check_format("snapshot header", &head)?;
         if RepairHeaderV1::matches_kind(&head) {
-            let (core, repair_data) = (self.clone(), data);
+            let core = self.clone();
+            let repair_data = data;
             let repair: BoxFuture<'static, _> = Box::pin(async move { core.install_repair_state(repair_data).await });
             repair.await?;
             return Ok(RepairReplyV1::Sent.encode());
@@ -437,7 +438,8 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
             _ => invalid_message(error.to_string()),
         })?;
         let snapshot = to_raft_snapshot(&state, data).map_err(|error| invalid_message(error.to_string()))?;
-        let (raft, vote) = (self.inner.raft.clone(), convert::vote_from_wire(&header.vote));
+        let raft = self.inner.raft.clone();
+        let vote = convert::vote_from_wire(&header.vote);
         let install: BoxFuture<'static, _> = Box::pin(async move { raft.install_full_snapshot(vote, snapshot).await });
         let reply = install.await;
         let reply = reply.map_err(|error| CoreError::Stopped {

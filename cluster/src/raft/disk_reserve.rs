@@ -276,7 +276,8 @@ mod tests {
             let (mut disk_reserve, _) = setup(folder.path());
             let reserve = folder.path().join("reserve");
             let full = Arc::new(AtomicBool::new(false));
-            let (quota_exhausted, reserve_path) = (full.clone(), reserve.clone());
+            let quota_exhausted = full.clone();
+            let reserve_path = reserve.clone();
             // With the quota exhausted, allocation succeeds only after the reserve is released.
             disk_reserve.allocate = Box::new(move |_, _, _| {
                 let denied = quota_exhausted.load(Ordering::Relaxed) && reserve_path.exists();

@@ -36,7 +36,8 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
         }
         if is_vote_request && injected_bugs::is_active(Bug::VotesTwice) {
             let request = VoteRequestV1::decode(body).ok()?;
-            let (vote, last) = (request.vote, None);
+            let vote = request.vote;
+            let last = None;
             let reply = VoteReplyV1 {
                 vote,
                 granted: true,

@@ -42,7 +42,8 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
     /// majority of both the old and the new voters.
     pub async fn finish_joint_consensus(&self) -> Result<(), CoreError> {
         // A voter that is being demoted stays a member, and one that is being removed does not.
-        let (metrics, rows) = (self.metrics(), self.cluster_rows());
+        let metrics = self.metrics();
+        let rows = self.cluster_rows();
         let is_demotion = metrics
             .voters
             .difference(&metrics.settled_voters)

@@ -130,9 +130,11 @@ pub trait PeerTransport: Clone + Send + Sync + 'static {
     ///
     /// [`Core::handle`]: super::Core::handle
     fn stream_appends(&self, peer: &Peer, appends: AppendStream, timeout: Duration) -> ReplyStream {
-        let (transport, peer) = (self.clone(), peer.clone());
+        let transport = self.clone();
+        let peer = peer.clone();
         let next = move |appends: Option<AppendStream>| {
-            let (transport, peer) = (transport.clone(), peer.clone());
+            let transport = transport.clone();
+            let peer = peer.clone();
             async move {
                 let mut appends = appends?;
                 let append = appends.next().await?;

@@ -68,7 +68,8 @@ where
         if let Some(entry) = request.entries.drain(..omitted).next_back() {
             // The member checks this ID as usual, so a wrong `applied` is safe. A conflict then says nothing about the
             // position that openraft asked for.
-            (request.prev_log_id, previous) = (Some(entry.log_id), None);
+            request.prev_log_id = Some(entry.log_id);
+            previous = None;
         }
         shared.ranges().push_back((previous, last));
         Some((convert::append_to_wire(&request).encode(), (input, shared)))

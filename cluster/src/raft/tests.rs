@@ -316,7 +316,9 @@ fn snapshot_in_newer_format_stops_node_with_advice() {
     store::format::write(&mut snapshot, &state).unwrap();
     // The file starts with the magic number and the format version. The first block holds the state header, preceded by
     // its length and checksum.
-    let (format, checksum, head) = (11, 16..20, 20..20 + state.head.encode().len());
+    let format = 11;
+    let checksum = 16..20;
+    let head = 20..20 + state.head.encode().len();
     for (newer, stops) in [("message", true), ("file", true), ("state", true), ("nothing", false)] {
         run(async {
             let folder = tempfile::tempdir().unwrap();

@@ -97,7 +97,8 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
     /// A follower waits for the leader lease plus its round trip to the leader, so the voters near the old leader are
     /// the first candidates. openraft's own timer covers the other cases, such as an election without a winner.
     pub(super) async fn run_timers(self) {
-        let (weak, config) = (Arc::downgrade(&self.inner), self.inner.config.clone());
+        let weak = Arc::downgrade(&self.inner);
+        let config = self.inner.config.clone();
         drop(self);
         let started = TypeConfig::<RT>::now();
         let mut next_election = started;

@@ -105,9 +105,12 @@ impl SimCluster {
         let command = AppCommand::new(request, Bytes::from(M::encode_command(command)));
         let envelope = Envelope::App(command).encode();
         let unavailable = |reason: String| ProposeError::Unavailable { reason };
-        let unknown = |reason: String| match injected_bugs::is_active(Bug::UnknownReportedAsFailed) {
-            true => ProposeError::Unavailable { reason },
-            false => ProposeError::OutcomeUnknown { request, reason },
+        let unknown = |reason: String| {
+            if injected_bugs::is_active(Bug::UnknownReportedAsFailed) {
+                ProposeError::Unavailable { reason }
+            } else {
+                ProposeError::OutcomeUnknown { request, reason }
+            }
         };
         let result = self
             .run_on_leader(via, timeout, |leader| leader.propose(envelope))

@@ -252,7 +252,8 @@ impl PeerTransport for Link {
     }
 
     fn stream_appends(&self, peer: &Peer, appends: AppendStream, _timeout: Duration) -> ReplyStream {
-        let (link, to) = (self.clone(), peer.id.0);
+        let link = self.clone();
+        let to = peer.id.0;
         let mut last = None;
         let calls = appends.map(move |append| {
             let (started, started_rx) = oneshot::channel();

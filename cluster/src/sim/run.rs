@@ -105,11 +105,9 @@ impl LedgerSim {
         sim.form_cluster().await?;
         let mut clients = Vec::new();
         for client in 0..CLIENTS {
-            let (net, observed, rng) = (
-                sim.net.clone(),
-                sim.observed.clone(),
-                SimRng::new(plan.seed ^ (client << 32)),
-            );
+            let net = sim.net.clone();
+            let observed = sim.observed.clone();
+            let rng = SimRng::new(plan.seed ^ (client << 32));
             clients.push(ScopedRuntime::spawn(run_client(client, net, observed, rng)));
         }
         let monitor = ScopedRuntime::spawn(monitor_invariants(sim.net.clone(), sim.observed.clone()));
@@ -225,7 +223,8 @@ impl LedgerSim {
 /// Checks that the on-disk history rows match the most recent operations, regardless of how the node obtained its
 /// state.
 pub fn check_history(id: u64, core: &SimCore) -> Result<(), HarnessError> {
-    let (rows, store) = (core.rows(), core.applied_store());
+    let rows = core.rows();
+    let store = core.applied_store();
     let ledger = core.view();
     let positions = (ledger.len() as u64).saturating_sub(MAX_HISTORY_ROWS)..ledger.len() as u64;
     for (position, operation) in positions.clone().zip(ledger.iter().skip(positions.start as usize)) {

@@ -84,7 +84,8 @@ impl SledStore {
 
     /// Drops the trees left over from replaced states.
     fn drop_stale_trees(&self) -> io::Result<()> {
-        let (current, default) = (self.buffer.tree().name(), (*self.database).name());
+        let current = self.buffer.tree().name();
+        let default = (*self.database).name();
         for name in self.database.tree_names() {
             if name != current && name != default {
                 self.database.drop_tree(name)?;

@@ -247,9 +247,11 @@ mod tests {
     }
 
     fn sample() -> StateSnapshot {
-        let (mut rows, mut values) = (Rows::new(), Rows::new());
+        let mut rows = Rows::new();
+        let mut values = Rows::new();
         for n in 0_u32..5_000 {
-            let (key, value) = (n.to_be_bytes(), vec![7; n as usize % 300]);
+            let key = n.to_be_bytes();
+            let value = vec![7; n as usize % 300];
             rows.insert(Arc::from(key.as_slice()), in_memory_value(on_disk, &key, &value));
             values.insert(Arc::from(key.as_slice()), value.into());
         }

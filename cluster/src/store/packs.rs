@@ -99,7 +99,8 @@ pub(super) fn write<'a>(
             let is_before_next = next.as_ref().is_none_or(|(next, _)| *pack_key(other) < **next);
             is_before_next && other.first() == key.first() && is_packed(on_disk, other)
         };
-        let (mut batch, mut bytes) = (vec![(key, value)], PACK_BYTES + size((key, value)));
+        let mut batch = vec![(key, value)];
+        let mut bytes = PACK_BYTES + size((key, value));
         while batch.len() < APPLIED_BATCH_ROWS
             && bytes < MAX_UNFLUSHED_BYTES
             && let Some(change) = changes.next_if(in_same_pack)

@@ -118,7 +118,8 @@ impl WriteBuffer {
     pub(super) fn add(&self, changes: Vec<RowChange>) {
         let mut state = self.lock();
         let failed = state.failure.is_some();
-        let (was_empty, was_small) = (state.layers.is_empty(), state.bytes < APPLIED_WRITE_BYTES);
+        let was_empty = state.layers.is_empty();
+        let was_small = state.bytes < APPLIED_WRITE_BYTES;
         let layer = state.open_layer();
         let bytes_before = layer.bytes;
         let layer_changes = Arc::make_mut(&mut layer.changes);
@@ -276,7 +277,8 @@ impl WriteBuffer {
                 continue;
             }
             let draining = state.phase == Phase::Draining;
-            let (blocked, large) = (state.is_blocked_by_freeze(), state.bytes >= APPLIED_WRITE_BYTES);
+            let blocked = state.is_blocked_by_freeze();
+            let large = state.bytes >= APPLIED_WRITE_BYTES;
             let tree = state.tree.clone();
             match state.layers.front_mut() {
                 None if draining => return None,
@@ -379,7 +381,8 @@ mod tests {
         let reserve_space = Box::new(move || space_flag.load(Ordering::SeqCst));
         let buffer = WriteBuffer::start(tree.clone(), |_| true, reserve_space, FatalLatch::default()).unwrap();
 
-        let (key, value): (Arc<[u8]>, Arc<[u8]>) = (Arc::from(&b"mh1"[..]), Arc::from(&b"one"[..]));
+        let key: Arc<[u8]> = Arc::from(&b"mh1"[..]);
+        let value: Arc<[u8]> = Arc::from(&b"one"[..]);
         buffer.add(vec![RowChange {
             key: key.clone(),
             value: Some(value.clone()),

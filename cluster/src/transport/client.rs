@@ -398,7 +398,9 @@ async fn connect_peer(
         }
     };
     let (sender, connection) = handshake(tls, keep_alive_timeout).await?;
-    let (mut peers, peer, reachability) = (shared.peers.clone(), peer.clone(), reachability.clone());
+    let mut peers = shared.peers.clone();
+    let peer = peer.clone();
+    let reachability = reachability.clone();
     let generation = reachability.record_connected();
     shared.runtime.spawn(async move {
         let peer_changed = |table: &Arc<PeerTable>| {

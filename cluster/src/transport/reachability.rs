@@ -48,7 +48,8 @@ mod tests {
         assert!(!reachability.is_down(), "reported as down before any attempt");
         reachability.record_failure();
         assert!(reachability.is_down());
-        let (older, newer) = (reachability.record_connected(), reachability.record_connected());
+        let older = reachability.record_connected();
+        let newer = reachability.record_connected();
         reachability.record_closed(older);
         assert!(!reachability.is_down());
         reachability.record_closed(newer);

@@ -217,9 +217,10 @@ impl Server {
     /// Returns the rejection message for `node`, marked with [`REMOVED_PREFIX`] if it was removed permanently.
     fn rejection_message(&self, node: NodeId, error: NotMemberError) -> String {
         if self.service.was_removed(node) {
-            return match node.epoch() < self.service.epoch() {
-                true => format!("{REMOVED_PREFIX}: {}: {error}", super::NEW_EPOCH_MARKER),
-                false => format!("{REMOVED_PREFIX}: {error}"),
+            return if node.epoch() < self.service.epoch() {
+                format!("{REMOVED_PREFIX}: {}: {error}", super::NEW_EPOCH_MARKER)
+            } else {
+                format!("{REMOVED_PREFIX}: {error}")
             };
         }
         error.to_string()
@@ -241,7 +242,8 @@ impl Server {
             .initial_stream_window_size(limits::STREAM_WINDOW_BYTES)
             .initial_connection_window_size(limits::CONNECTION_WINDOW_BYTES);
         let service = service_fn(|request: Request<Body>| {
-            let (server, caller) = (self.clone(), caller.clone());
+            let server = self.clone();
+            let caller = caller.clone();
             async move { Ok::<_, Infallible>(into_response(server.handle_request(caller, request).await)) }
         });
         if let Err(error) = http.serve_connection(TokioIo::new(tls), service).await {

@@ -45,7 +45,8 @@ impl Service for Echo {
         mut body: IncomingUpload,
     ) -> ResponseFuture<'a> {
         Box::pin(async move {
-            let (mut bytes, mut sum) = (0_u64, 0_u32);
+            let mut bytes = 0_u64;
+            let mut sum = 0_u32;
             while let Some(chunk) = body.next().await? {
                 bytes += chunk.len() as u64;
                 sum = crc32c::crc32c_append(sum, &chunk);
@@ -83,7 +84,8 @@ struct Node {
 fn credentials(authority: &CertificateAuthority, id: NodeId) -> TlsCredentials {
     let key = NodeKey::generate().unwrap();
     let certificate = sign_csr(authority, CLUSTER, id, &key.create_csr().unwrap()).unwrap();
-    let (authority, key) = (authority.certificate().clone(), key.to_pkcs8().to_vec().into());
+    let authority = authority.certificate().clone();
+    let key = key.to_pkcs8().to_vec().into();
     TlsCredentials::new(CLUSTER, certificate, authority, key).unwrap()
 }
 
@@ -135,7 +137,8 @@ impl Node {
 
 async fn pair() -> (CertificateAuthority, Node, Node) {
     let authority = CertificateAuthority::generate(CLUSTER).unwrap();
-    let (a, b) = (node(&authority, 1).await, node(&authority, 2).await);
+    let a = node(&authority, 1).await;
+    let b = node(&authority, 2).await;
     a.set_peers(&[&a, &b]);
     b.set_peers(&[&a, &b]);
     (authority, a, b)
@@ -287,10 +290,8 @@ async fn closes_connections_of_removed_member() {
 #[tokio::test]
 async fn only_join_is_allowed_without_certificate() {
     let (authority, a, _b) = pair().await;
-    let (address, pin) = (
-        &crate::PeerAddress::from(a.listener.address()),
-        fingerprint(authority.certificate()),
-    );
+    let address = &crate::PeerAddress::from(a.listener.address());
+    let pin = fingerprint(authority.certificate());
     let response = join_request(address, CLUSTER, pin, Bytes::from_static(b"me"), TIMEOUT)
         .await
         .unwrap();
@@ -478,7 +479,8 @@ async fn distinguishes_unsent_from_interrupted_requests() {
     let stopped = node(&authority, 3).await;
     a.set_peers(&[&a, &b, &stopped]);
     stopped.set_peers(&[&a]);
-    let (id, peer) = (stopped.id, stopped.peer());
+    let id = stopped.id;
+    let peer = stopped.peer();
     a.call(&stopped, "/x", "").await.unwrap();
     let hanging = a.client.call(id, Lane::Peer, "/hang", Bytes::new(), TIMEOUT);
     let closing = async {
@@ -543,7 +545,8 @@ async fn hung_peer_hits_deadline_and_dead_peer_fails_keep_alive() {
 async fn time_to_detect_dead_peer(a: &Node, b: &Node) -> Duration {
     // A relay that stops forwarding simulates a machine that lost power.
     let relay = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (relay_address, target) = (relay.local_addr().unwrap(), b.listener.address());
+    let relay_address = relay.local_addr().unwrap();
+    let target = b.listener.address();
     let (silence, silenced) = watch::channel(false);
     tokio::spawn(async move {
         let (mut client, _) = relay.accept().await.unwrap();
@@ -582,12 +585,13 @@ async fn slow_proxy(target: SocketAddr) -> SocketAddr {
     let address = listener.local_addr().unwrap();
     tokio::spawn(async move {
         while let Ok((client, _)) = listener.accept().await {
-            let ((mut client_read, mut client_write), server) =
-                (client.into_split(), TcpStream::connect(target).await.unwrap());
+            let (mut client_read, mut client_write) = client.into_split();
+            let server = TcpStream::connect(target).await.unwrap();
             let (mut server_read, mut server_write) = server.into_split();
             tokio::spawn(async move { tokio::io::copy(&mut server_read, &mut client_write).await });
             tokio::spawn(async move {
-                let (mut chunk, mut ticks) = ([0; 12_000], tokio::time::interval(Duration::from_millis(10)));
+                let mut chunk = [0; 12_000];
+                let mut ticks = tokio::time::interval(Duration::from_millis(10));
                 while let Ok(read @ 1..) = client_read.read(&mut chunk).await {
                     server_write.write_all(&chunk[..read]).await.unwrap();
                     ticks.tick().await;

@@ -25,8 +25,11 @@ async fn propose_change(node: &NodeHandle, change: CredentialChange) -> Result<u
 }
 
 async fn propose_and_record(node: &NodeHandle, change: CredentialChange) -> Result<(), AccountWriteError> {
-    let (account, peer, protocol) = (change.account.clone(), change.peer, change.protocol);
-    let (action, subject) = (change.action, change.subject.clone());
+    let account = change.account.clone();
+    let peer = change.peer;
+    let protocol = change.protocol;
+    let action = change.action;
+    let subject = change.subject.clone();
     match propose_change(node, change).await {
         Ok(revision) => node.journal.record(Event::CredentialChanged {
             groups: inherit::group_names(&node.view(), node.view().accounts.get(&account)),

@@ -95,7 +95,9 @@ impl Authenticator {
         new: &str,
         peer: SocketAddr,
     ) -> Result<PasswordHash, AuthError> {
-        let (username, password, code) = (name.to_string(), current, Code::NotNeeded);
+        let username = name.to_string();
+        let password = current;
+        let code = Code::NotNeeded;
         let credential = AdminCredential::Password { username, password };
         self.throttle_administrator(Attempt { credential, code, peer }).await?;
         let hashed = self.inner.pool.hash(peer.ip(), Zeroizing::new(new.into())).await;
@@ -126,7 +128,9 @@ impl Authenticator {
     }
 
     async fn throttle_administrator(&self, attempt: Attempt) -> Result<(AdminUser, Option<TotpId>), AuthError> {
-        let (view, throttle, client_ip) = (self.inner.node.view(), &self.throttle, attempt.peer.ip());
+        let view = self.inner.node.view();
+        let throttle = &self.throttle;
+        let client_ip = attempt.peer.ip();
         let providers = view.identity_providers.values();
         let mut chain = self.provider_chain(providers.filter(|provider| has_administrators(&provider.spec)));
         chain.sort_by_key(|provider| provider.object.spec.radius().is_some());
@@ -141,13 +145,15 @@ impl Authenticator {
         self.check_passwords_accepted(&name, client_ip)?;
         // The time of a refusal must not reveal whether the name is local.
         let refuse_at = (!chain.is_empty()).then(|| Instant::now() + MIN_PASSWORD_REFUSAL + padding(&chain));
-        let slot = match is_local {
-            true => throttle.reserve_slot(&name, client_ip).await,
-            false => throttle.reserve_external_slot(&chain, &name, client_ip).await,
+        let slot = if is_local {
+            throttle.reserve_slot(&name, client_ip).await
+        } else {
+            throttle.reserve_external_slot(&chain, &name, client_ip).await
         };
         let slot = slot.ok_or(AuthError::Busy)?;
         self.check_passwords_accepted(&name, client_ip)?;
-        let (this, delay) = (self.clone(), self.delay(&name, client_ip));
+        let this = self.clone();
+        let delay = self.delay(&name, client_ip);
         // Run in a separate task, so that the attempt is counted even if the client disconnects.
         let task = spawn(async move {
             let _slot = slot;
@@ -188,7 +194,8 @@ impl Authenticator {
         password: &str,
         client_ip: IpAddr,
     ) -> Result<AdminUser, AuthError> {
-        let (inner, throttle) = (&self.inner, &self.throttle);
+        let inner = &self.inner;
+        let throttle = &self.throttle;
         let administrator = inner.node.view().administrators.get(username).cloned();
         let stored = administrator.as_ref().and_then(|object| object.spec.password.clone());
         let stored = stored.map(|hash| hash.0);
@@ -341,11 +348,12 @@ fn external_name(username: &str) -> String {
 fn check_not_local(view: &View, username: &str) -> Result<(), AuthError> {
     let forms = [username, short_name(username, true)].map(str::to_lowercase);
     let mut local = view.administrators.keys();
-    match local.any(|name| {
+    if local.any(|name| {
         let name = name.as_str().to_lowercase();
         forms.iter().any(|form| *form == name || imitates(form, &name))
     }) {
-        true => Err(AuthError::LocalAdministratorName),
-        false => Ok(()),
+        Err(AuthError::LocalAdministratorName)
+    } else {
+        Ok(())
     }
 }

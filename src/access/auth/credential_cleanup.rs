@@ -63,10 +63,8 @@ mod tests {
     #[test]
     fn removes_only_expired_credentials() {
         let credential = |year: u32| {
-            let (time, scope) = (
-                format!("{year}-01-01T00:00:00Z"),
-                json!({ "access": "all", "folder": "/" }),
-            );
+            let time = format!("{year}-01-01T00:00:00Z");
+            let scope = json!({ "access": "all", "folder": "/" });
             json!({ "name": format!("c{year}"), "key": "k", "scope": scope, "created_at": time, "expires_at": time })
         };
         let account = |years: &[u32]| -> Account {

@@ -444,7 +444,9 @@ impl Authenticator {
         self.check_passwords_accepted(username, client_ip)?;
         let delay = self.delay(username, client_ip);
         // Run in a separate task, so that the attempt is counted even if the client disconnects during hashing.
-        let (this, username, service) = (self.clone(), username.to_owned(), service.clone());
+        let this = self.clone();
+        let username = username.to_owned();
+        let service = service.clone();
         let task = spawn(async move {
             let _slot = slot;
             this.check_password_and_record(&username, &password, &service, client_ip)
@@ -481,7 +483,8 @@ impl Authenticator {
         {
             return result;
         }
-        let (inner, throttle) = (&self.inner, &self.throttle);
+        let inner = &self.inner;
+        let throttle = &self.throttle;
         let stored = stored_hash(&inner.node.view(), username);
         let hash = stored.as_ref().unwrap_or(&inner.dummy_hash);
         let id = throttle.attempt_id(username, stored.as_deref().unwrap_or_default(), password, client_ip);

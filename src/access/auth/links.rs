@@ -164,7 +164,8 @@ impl Authenticator {
         let key = self.inner.node.derive(b"password reset link 1")?;
         let key = hmac::Key::new(hmac::HMAC_SHA256, &key[..]);
         // Revisions are used again after a restore from a backup, so the password and the address are included.
-        let (password, email) = (&account.spec.password.as_ref()?.0, account.spec.email.as_ref()?);
+        let password = &account.spec.password.as_ref()?.0;
+        let email = account.spec.email.as_ref()?;
         let signed = format!(
             "{}\0{}\0{expires_at}\0{password}\0{email}",
             account.name, account.revision
@@ -203,7 +204,8 @@ impl Authenticator {
 
     async fn send_reset_link(&self, username: &str, client: &LinkClient) -> Result<(), Reason> {
         let resets = &self.inner.password_resets;
-        let (view, now) = (self.inner.node.view(), self.inner.node.clock.now());
+        let view = self.inner.node.view();
+        let now = self.inner.node.clock.now();
         let account = view.account(username);
         let account = account.ok_or_else(|| Reason::from(&AuthError::UnknownAccount))?;
         let to = self.reset_address(&view, &account, client)?;
@@ -266,7 +268,8 @@ impl Authenticator {
 
     /// Checks a token without using it up. Returns `None` if it is unknown, used or expired.
     pub fn open_link(&self, token: &str, client: &LinkClient) -> Option<Link> {
-        let (view, now) = (self.inner.node.view(), self.inner.node.clock.now());
+        let view = self.inner.node.view();
+        let now = self.inner.node.clock.now();
         let (name, secret) = token.split_once('.')?;
         let account = view.account(std::str::from_utf8(&URL_SAFE_NO_PAD.decode(name).ok()?).ok()?)?;
         let spec = &account.spec;
@@ -362,7 +365,8 @@ impl Authenticator {
             }
             let bytes = Zeroizing::new(input.password.as_bytes().to_vec());
             let hash = self.inner.pool.hash(client_ip, bytes).await.ok_or_else(unavailable)?;
-            let (previous, now) = (account.spec.password.as_ref(), self.inner.node.clock.now());
+            let previous = account.spec.password.as_ref();
+            let now = self.inner.node.clock.now();
             change.spec.password = Some(hash.map_err(|error| policy_error(&[error.to_string()]))?);
             change.spec.password_state = account
                 .spec

@@ -35,7 +35,8 @@ pub enum HashImportError {
 pub fn import_hash(text: &str) -> Result<PasswordHash, HashImportError> {
     let stored = match Format::parse(text)? {
         Format::Pbkdf2(hash) => {
-            let (salt, output) = (STANDARD.encode(&hash.salt), STANDARD.encode(&hash.output));
+            let salt = STANDARD.encode(&hash.salt);
+            let output = STANDARD.encode(&hash.output);
             format!("$pbkdf2-b64salt-{}${}${salt}${output}", hash.digest, hash.rounds)
         }
         _ => text.to_owned(),

@@ -59,7 +59,8 @@ pub fn violations(rules: &PasswordRules, password: &str, account: &str) -> Vec<S
 /// Returns `true` if `password` contains `name`, ignoring case. A name of one or two characters matches only a password
 /// that is nothing but repetitions of it.
 pub fn contains_name(password: &str, name: &str) -> bool {
-    let (password, lower_name) = (Zeroizing::new(password.to_lowercase()), name.to_lowercase());
+    let password = Zeroizing::new(password.to_lowercase());
+    let lower_name = name.to_lowercase();
     password.contains(&lower_name)
         && (name.chars().count() >= MIN_NAME_CHARS || password.trim_start_matches(&lower_name).is_empty())
 }

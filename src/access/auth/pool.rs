@@ -218,7 +218,8 @@ mod tests {
 
     #[test]
     fn serves_addresses_round_robin() {
-        let (flood, other): (IpAddr, IpAddr) = ([10, 0, 0, 1].into(), [10, 0, 0, 2].into());
+        let flood: IpAddr = [10, 0, 0, 1].into();
+        let other: IpAddr = [10, 0, 0, 2].into();
         let mut queue = Queue::default();
         for name in ["a1", "a2", "a3"] {
             assert!(queue.push(flood, job(name)));

@@ -45,7 +45,8 @@ impl Authenticator {
         let Some(reservation) = self.reserve_rehash(username) else {
             return;
         };
-        let (imported, password) = (hash.to_owned(), Zeroizing::new(password.as_bytes().to_vec()));
+        let imported = hash.to_owned();
+        let password = Zeroizing::new(password.as_bytes().to_vec());
         spawn(async move {
             let Reservation(this, username) = &reservation;
             let salt = password::rehash_salt(&imported);

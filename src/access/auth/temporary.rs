@@ -65,7 +65,8 @@ impl Authenticator {
         if !password.starts_with(PASSWORD_PREFIX) {
             return None;
         }
-        let (view, throttle) = (self.inner.node.view(), &self.throttle);
+        let view = self.inner.node.view();
+        let throttle = &self.throttle;
         let account = view.account(username)?;
         let credential = identify(
             &account.spec,

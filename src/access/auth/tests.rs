@@ -324,7 +324,8 @@ async fn password_change_shares_limit() {
             peer: (CLIENT_IP, 1234).into(),
             protocol: "sftp",
         };
-        let (old, new) = (Zeroizing::new(old.to_owned()), Zeroizing::new("tkvx wpzb".to_owned()));
+        let old = Zeroizing::new(old.to_owned());
+        let new = Zeroizing::new("tkvx wpzb".to_owned());
         fixture.authenticator.change_password("alice", old, new, context)
     };
     let results = join_all(["a", "b", "c", "secret"].map(change)).await;

@@ -73,10 +73,8 @@ pub async fn connect(config: Arc<ClientConfig>, socket: TcpStream) -> io::Result
     enable_keepalive(&socket)?;
     limit_unsent(&socket)?;
     // An address is not sent, and the key identifies the gateway.
-    let (name, transport) = (
-        ServerName::from(Ipv4Addr::UNSPECIFIED),
-        TunnelTransport::new(Arc::new(socket)),
-    );
+    let name = ServerName::from(Ipv4Addr::UNSPECIFIED);
+    let transport = TunnelTransport::new(Arc::new(socket));
     Ok(Tunnel(
         TlsConnector::from(config).connect(name, transport).await?.into(),
     ))

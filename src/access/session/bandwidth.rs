@@ -141,7 +141,8 @@ impl BandwidthShares {
 /// Returns the max-min fair share of `limit` for a node that would use any rate. `demands` are those of the other nodes,
 /// in ascending order, and `unknown` is the number of further nodes, each of which keeps the safe share.
 fn fair_share(limit: u64, demands: &[u64], unknown: usize) -> u64 {
-    let (mut nodes, unknown) = (demands.len() as u64 + 1, unknown as u64);
+    let mut nodes = demands.len() as u64 + 1;
+    let unknown = unknown as u64;
     let mut remaining = limit - limit / (nodes + unknown) * unknown;
     for &demand in demands {
         if demand >= remaining / nodes {

@@ -360,7 +360,8 @@ impl Registry {
         {
             return Err(SessionLimitError::Account);
         }
-        let (mut service_sessions, mut own) = (0, 0);
+        let mut service_sessions = 0;
+        let mut own = 0;
         for session in live.values().filter(|session| session.service == new.service) {
             service_sessions += 1;
             own += usize::from(is_own(session));
@@ -506,7 +507,8 @@ mod tests {
                 },
             )
         };
-        let (first, _second) = (start(1, "corp").unwrap(), start(2, "portal").unwrap());
+        let first = start(1, "corp").unwrap();
+        let _second = start(2, "portal").unwrap();
         let _local = registry.register(SessionId(3), new("alice", Some(1), 9)).unwrap();
         assert_eq!(start(4, "corp").err(), Some(SessionLimitError::Account));
         let session = first.session();
@@ -550,7 +552,9 @@ mod tests {
     fn only_validated_sessions_mark_account_as_used() {
         let registry = Arc::new(Registry::default());
         let start = |id: u128, account: &str| registry.register(SessionId(id), new(account, None, 9)).unwrap();
-        let (ended, rejected, live) = (start(1, "alice"), start(2, "bob"), start(3, "carol"));
+        let ended = start(1, "alice");
+        let rejected = start(2, "bob");
+        let live = start(3, "carol");
         ended.session().mark_validated();
         live.session().mark_validated();
         drop((ended, rejected));

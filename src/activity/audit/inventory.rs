@@ -74,11 +74,13 @@ impl Inventory {
         for (id, state) in committed.0.iter() {
             let Ok(id) = id.parse() else { continue };
             let entry = journals.entry(id).or_default();
-            (entry.expired, entry.checkpoints) = (state.expired, heads(state));
+            entry.expired = state.expired;
+            entry.checkpoints = heads(state);
         }
         for (id, copy) in &self.copies {
             let entry = journals.entry(id.clone()).or_default();
-            (entry.head, entry.files) = (copy.head, copy.files.clone());
+            entry.head = copy.head;
+            entry.files = copy.files.clone();
         }
         let node = node.to_owned();
         Manifest { node, time, journals }

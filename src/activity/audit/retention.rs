@@ -46,7 +46,8 @@ impl RetentionClock {
             let limit = self
                 .time
                 .map_or(now, |time| UnixMillis(time.0.saturating_add(max_step)));
-            (self.time, self.read_at) = (Some(now.min(limit)), at);
+            self.time = Some(now.min(limit));
+            self.read_at = at;
         }
         self.time
     }
@@ -78,7 +79,8 @@ impl Retention {
             time: stored.ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()),
             read_at: Instant::now(),
         };
-        let (mut in_manifest, mut is_failing) = (None, false);
+        let mut in_manifest = None;
+        let mut is_failing = false;
         for round in 0_u64.. {
             let journal = &self.replication.node.journal;
             journal.set_account_budget(self.replication.node.view().audit_settings().account_budget());
@@ -112,12 +114,14 @@ impl Retention {
 
     /// Checks this node's journal against its last checkpoint. On the leader, also commits the heads that have changed.
     async fn checkpoint(&self) -> io::Result<()> {
-        let (committed, node) = (self.committed(), self.replication.node.name.clone());
+        let committed = self.committed();
+        let node = self.replication.node.name.clone();
         let is_leader = self.replication.node.is_leader();
         let operations = on_disk(&self.replication, move |this| {
             let mut operations = Vec::new();
             for JournalExtent { id, head, .. } in this.store.journals() {
-                let (state, is_local) = (committed.get(&id), id == this.store.local());
+                let state = committed.get(&id);
+                let is_local = id == this.store.local();
                 let is_due = is_leader && head.sequence > state.end();
                 let mut is_wrong = false;
                 if let Some(last) = heads(&state).pop().filter(|_| is_due || is_local) {
@@ -130,7 +134,9 @@ impl Retention {
                 }
                 // A leader whose data directory was rolled back must not make its own version the reference.
                 if is_due && !is_wrong && !(is_local && this.has_conflict(&id)) {
-                    let (sequence, hash, time) = (head.sequence, head.hash.0, this.node.clock.now());
+                    let sequence = head.sequence;
+                    let hash = head.hash.0;
+                    let time = this.node.clock.now();
                     operations.push((
                         id.to_string(),
                         JournalOp::Checkpoint(Checkpoint { sequence, hash, time }),
@@ -143,7 +149,8 @@ impl Retention {
     }
 
     async fn expire(&self, now: Option<UnixMillis>) -> io::Result<()> {
-        let (settings, committed) = (self.replication.node.view().audit_settings(), self.committed());
+        let settings = self.replication.node.view().audit_settings();
+        let committed = self.committed();
         let ago = |age: TimeSpan| now.map_or(UnixMillis(i64::MIN), |now| now - age.0);
         let protected_from = settings
             .min_age
@@ -167,7 +174,9 @@ impl Retention {
                 && self.replication.store.extent(&id).is_none()
                 && !self.replication.is_active(&id)
             {
-                let (through, limit, time) = (last.sequence, "max_age", last.time);
+                let through = last.sequence;
+                let limit = "max_age";
+                let time = last.time;
                 expiries.insert(id, Expiry { through, limit, time });
             }
         }
@@ -186,9 +195,10 @@ impl Retention {
             let newest = expiries.iter().map(|(_, expiry)| expiry.time).max();
             let noted = note_expiry(this, newest);
             for (id, Expiry { through, limit, time }) in expiries {
-                match this.store.extent(&id).is_some_and(|copy| copy.head.sequence <= through) {
-                    true => this.store.remove_replica(&id)?,
-                    false => this.store.expire(&id, through)?,
+                if this.store.extent(&id).is_some_and(|copy| copy.head.sequence <= through) {
+                    this.store.remove_replica(&id)?
+                } else {
+                    this.store.expire(&id, through)?
                 }
                 if limit == "max_size" {
                     this.early_expiries.add(1);
@@ -225,7 +235,8 @@ impl Retention {
 
     /// Writes the manifest, with which the data directory can be verified while the node is stopped.
     async fn write_manifest(&self) -> io::Result<()> {
-        let (committed, node) = (self.committed(), self.replication.node.name.clone());
+        let committed = self.committed();
+        let node = self.replication.node.name.clone();
         on_disk(&self.replication, move |this| {
             let manifest = this.inventory().manifest(&node, this.node.clock.now(), &committed);
             write_json(&this.audit_dir.join(MANIFEST_NAME), &manifest)
@@ -236,9 +247,10 @@ impl Retention {
 
 /// Stores the time of the newest expired event, so that searches can report it.
 fn note_expiry(this: &Replication, time: Option<UnixMillis>) -> io::Result<()> {
-    match time > expired_until(&this.audit_dir) {
-        true => write_json(&this.audit_dir.join(EXPIRY_FILE_NAME), &time),
-        false => Ok(()),
+    if time > expired_until(&this.audit_dir) {
+        write_json(&this.audit_dir.join(EXPIRY_FILE_NAME), &time)
+    } else {
+        Ok(())
     }
 }
 
@@ -368,7 +380,8 @@ mod tests {
             (400, 0, 9_000, 20, 30),
             (100, 0, 9_000, 0, 0),
         ] {
-            let (total, headroom) = (1_000, 50);
+            let total = 1_000;
+            let headroom = 50;
             let disk = DiskSpace { total, free, headroom };
             assert_eq!(excess_bytes(journals, index, max_size, &disk), expected, "{journals}");
         }
@@ -380,7 +393,8 @@ mod tests {
         let journal = Journal::open(&dir.path().join("events"), "n", Clock::system()).unwrap();
         let store = JournalStore::open(&journal, &dir.path().join("replicas")).unwrap();
         for (node, days) in [("active", [1, 5, 9]), ("former", [3, 7, 11])] {
-            let (id, mut head) = (format!("{node}-0123456789ab").parse().unwrap(), Head::default());
+            let id = format!("{node}-0123456789ab").parse().unwrap();
+            let mut head = Head::default();
             for (sequence, day) in (1..).zip(days) {
                 let body = format!(r#"{{"time":"{}"}}"#, UnixMillis(day * DAY).to_rfc3339());
                 let record = Record::chained(&id, sequence, head, body.as_bytes());
@@ -389,7 +403,8 @@ mod tests {
             }
         }
         let plan = |cutoff_day: i64, protected_day: i64, excess| {
-            let (cutoff, protected_from) = (UnixMillis(cutoff_day * DAY), UnixMillis(protected_day * DAY));
+            let cutoff = UnixMillis(cutoff_day * DAY);
+            let protected_from = UnixMillis(protected_day * DAY);
             let expiries = plan(&store, |id| id.node() != "former", cutoff, protected_from, excess).unwrap();
             let describe =
                 |(id, expiry): (&JournalId, &Expiry)| format!("{} {} {}", id.node(), expiry.through, expiry.limit);

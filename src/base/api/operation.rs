@@ -123,8 +123,10 @@ impl Declaration {
     }
 
     pub(crate) fn request(&self, values: Vec<Value>) -> Request {
-        let (mut target, mut query) = (self.path.to_owned(), Vec::new());
-        let (mut headers, mut body) = (Vec::new(), None);
+        let mut target = self.path.to_owned();
+        let mut query = Vec::new();
+        let mut headers = Vec::new();
+        let mut body = None;
         for (part, value) in self.parts.iter().zip(values) {
             match part.place {
                 Place::Path => {

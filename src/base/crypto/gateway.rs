@@ -104,7 +104,8 @@ mod tests {
     #[test]
     fn token_detects_typos_and_proves_one_key() {
         let key = PrivateKey::generate().unwrap();
-        let (token_key, node_key) = (key.public(), [7; 32]);
+        let token_key = key.public();
+        let node_key = [7; 32];
         let text = Token { key, node_key }.encode();
         for damaged in [
             &text[..text.len() - 4],

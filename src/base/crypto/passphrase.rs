@@ -28,7 +28,8 @@ fn derive(passphrase: &str, salt: &[u8; 16]) -> Option<(LessSafeKey, Nonce)> {
 
 /// Encrypts `text`. Returns `None` if there are no random numbers or no memory.
 pub fn encrypt(text: &str, passphrase: &str) -> Option<String> {
-    let (salt, mut data) = (argosy_util::crypto::random().ok()?, text.as_bytes().to_vec());
+    let salt = argosy_util::crypto::random().ok()?;
+    let mut data = text.as_bytes().to_vec();
     let (key, nonce) = derive(passphrase, &salt)?;
     key.seal_in_place_append_tag(nonce, Aad::from(HEADER), &mut data).ok()?;
     let lines: String = [&salt[..], &data]

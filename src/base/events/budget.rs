@@ -114,7 +114,8 @@ impl Budgets {
 
     /// Returns the time until `payer` is within its budget again, or `None` if it is.
     pub fn delay(&mut self, payer: &Payer, now: Instant) -> Option<Duration> {
-        let (usage, budget) = (self.accounts.get_mut(payer)?, self.daily_bytes as f64);
+        let usage = self.accounts.get_mut(payer)?;
+        let budget = self.daily_bytes as f64;
         usage.refill(self.daily_bytes, now);
         let seconds = (usage.bytes - budget) / budget * SECONDS_PER_DAY;
         (seconds > 0.0).then(|| Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX))

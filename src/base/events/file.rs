@@ -51,7 +51,8 @@ impl FileOperation {
             &mut self.details.target_storage_path,
         ];
         for path in others.into_iter().flatten().chain([&mut self.path]) {
-            let (text, mut size) = (String::from_utf8_lossy(path.as_bytes()), 0);
+            let text = String::from_utf8_lossy(path.as_bytes());
+            let mut size = 0;
             let mut characters = text.char_indices();
             let end = characters.find(|(_, character)| {
                 let is_escaped =

@@ -161,9 +161,10 @@ impl Filter {
             }
             _ => return Err(invalid("is not a parameter of a search")),
         };
-        match is_repeated {
-            true => Err(invalid("can be given only once")),
-            false => Ok(()),
+        if is_repeated {
+            Err(invalid("can be given only once"))
+        } else {
+            Ok(())
         }
     }
 

@@ -195,7 +195,8 @@ mod tests {
 
     #[test]
     fn scraped_series_form_one_metric_and_disappear_with_their_objects() {
-        let (metrics, names) = (Metrics::default(), Arc::new(Mutex::new(vec!["b", "a"])));
+        let metrics = Metrics::default();
+        let names = Arc::new(Mutex::new(vec!["b", "a"]));
         let current = names.clone();
         metrics.on_scrape("disks", move |samples| {
             for name in current.lock().iter() {

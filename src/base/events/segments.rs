@@ -168,7 +168,8 @@ impl OpenSegment {
     /// descriptor still has the records. Nothing may be appended to an altered segment.
     pub(super) fn check(&mut self) -> io::Result<Option<Alteration>> {
         self.finish_truncation()?;
-        let (open, named) = (self.file.metadata()?, ignore_missing(self.path.metadata())?);
+        let open = self.file.metadata()?;
+        let named = ignore_missing(self.path.metadata())?;
         let is_in_place = named.is_some_and(|named| is_same_file(&named, &open));
         if is_in_place && open.len() == self.bytes {
             return Ok(None);
@@ -178,14 +179,16 @@ impl OpenSegment {
             self.restore(&temporary)
                 .inspect_err(|_| drop(std::fs::remove_file(&temporary)))?;
         }
-        let (path, is_restored) = (self.path.clone(), open.len() == self.bytes);
+        let path = self.path.clone();
+        let is_restored = open.len() == self.bytes;
         Ok(Some(Alteration { path, is_restored }))
     }
 
     fn restore(&self, temporary: &Path) -> io::Result<()> {
         let dir = self.path.parent().ok_or(io::ErrorKind::NotFound)?;
         create_dir(dir)?;
-        let (mut original, mut copy) = (&*self.file, File::create(temporary)?);
+        let mut original = &*self.file;
+        let mut copy = File::create(temporary)?;
         original.rewind()?;
         io::copy(&mut original.take(self.bytes), &mut copy)?;
         copy.sync_data()?;
@@ -272,7 +275,9 @@ impl Cursor {
 
     /// Moves past the leading records that satisfy `is_before`, by binary search, and returns the last of them.
     pub(super) fn seek_past(&mut self, is_before: impl Fn(&Record) -> bool) -> io::Result<Option<Record>> {
-        let (mut low, mut high, mut last) = (0, self.file.get_ref().metadata()?.len(), None);
+        let mut low = 0;
+        let mut high = self.file.get_ref().metadata()?.len();
+        let mut last = None;
         while low + BLOCK_BYTES < high {
             let middle = low.midpoint(high);
             // The rest of the line at `middle` does not parse, because only the start of a line has an `id`.
@@ -281,7 +286,10 @@ impl Cursor {
                 .next_record()?
                 .filter(|record| record.has_valid_hash() && is_before(record))
             {
-                Some(record) => (low, last) = (self.offset, Some(record)),
+                Some(record) => {
+                    low = self.offset;
+                    last = Some(record);
+                }
                 None => high = middle,
             }
         }
@@ -291,7 +299,8 @@ impl Cursor {
                 self.seek(low)?;
                 break;
             }
-            (low, last) = (self.offset, Some(record));
+            low = self.offset;
+            last = Some(record);
         }
         Ok(last)
     }

@@ -256,13 +256,15 @@ impl JournalStore {
                 }
             };
             let segment = open_segments.entry(id.clone()).or_insert(segment);
-            let (mut lines, mut head) = (Vec::new(), head);
+            let mut lines = Vec::new();
+            let mut head = head;
             while let Some((record, tail)) = rest.split_first()
                 && (lines.is_empty() || !segment.is_complete(lines.len(), time(record)))
             {
                 lines.extend_from_slice(record.line().as_bytes());
                 lines.push(b'\n');
-                (head, rest) = (record.head(), tail);
+                head = record.head();
+                rest = tail;
             }
             let synced_bytes = segment.bytes;
             segment.append(&lines)?;
@@ -329,9 +331,10 @@ impl JournalStore {
     }
 
     fn dir(&self, id: &JournalId) -> PathBuf {
-        match *id == self.local {
-            true => self.local_dir.to_path_buf(),
-            false => self.replicas_dir.join(id.as_str()),
+        if *id == self.local {
+            self.local_dir.to_path_buf()
+        } else {
+            self.replicas_dir.join(id.as_str())
         }
     }
 }
@@ -343,10 +346,12 @@ fn check_chain(id: &JournalId, mut head: Head, records: &[Record], mut allow_gap
             return Err(AppendError::Damaged { id: record_id() });
         }
         if record.sequence() <= head.sequence || (record.prev_hash() != head.hash && !allow_gap) {
-            let (id, after) = (record_id(), head.sequence);
+            let id = record_id();
+            let after = head.sequence;
             return Err(AppendError::BrokenChain { id, after });
         }
-        (head, allow_gap) = (record.head(), false);
+        head = record.head();
+        allow_gap = false;
     }
     Ok(())
 }
@@ -379,7 +384,9 @@ impl Reader {
     }
 
     fn read_to(&mut self, head: u64, max_records: usize, max_bytes: usize) -> io::Result<Vec<Record>> {
-        let (mut records, mut bytes, mut after) = (Vec::new(), 0, self.after);
+        let mut records = Vec::new();
+        let mut bytes = 0;
+        let mut after = self.after;
         let mut may_be_stale = self.cursor.is_some();
         let mut cursor = match self.cursor.take() {
             Some(cursor) => Some(cursor),
@@ -394,9 +401,10 @@ impl Reader {
             let Some(record) = current.next_record()? else {
                 let finished = current.first;
                 // The file may have been replaced or truncated since an earlier call opened it.
-                cursor = match std::mem::take(&mut may_be_stale) {
-                    true => self.open_after(after)?,
-                    false => self.open(|segments| segments.iter().position(|segment| segment.first > finished))?,
+                cursor = if std::mem::take(&mut may_be_stale) {
+                    self.open_after(after)?
+                } else {
+                    self.open(|segments| segments.iter().position(|segment| segment.first > finished))?
                 };
                 continue;
             };
@@ -407,11 +415,13 @@ impl Reader {
                     cursor = None;
                     break;
                 }
-                (after, bytes) = (sequence, bytes + record.line().len());
+                after = sequence;
+                bytes = bytes + record.line().len();
                 records.push(record);
             }
         }
-        (self.after, self.cursor) = (after, cursor);
+        self.after = after;
+        self.cursor = cursor;
         Ok(records)
     }
 

@@ -111,9 +111,10 @@ pub fn changed_objects(event: &Value) -> String {
         let names: Vec<_> = fields
             .map(|name| plain(name).trim_start_matches("spec.").to_owned())
             .collect();
-        match names.is_empty() {
-            true => object,
-            false => format!("{object} ({})", names.join(", ")),
+        if names.is_empty() {
+            object
+        } else {
+            format!("{object} ({})", names.join(", "))
         }
     };
     items(&event["objects"]).map(describe).collect::<Vec<_>>().join("; ")

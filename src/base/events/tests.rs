@@ -61,8 +61,11 @@ fn request() -> AdminRequest {
 
 /// Returns the events about sessions, connections and files.
 fn client_events() -> Vec<(u32, &'static str, Event)> {
-    let (account, service, session) = (name(), name(), SessionId(1));
-    let (protocol, method) = ("sftp", "key");
+    let account = name();
+    let service = name();
+    let session = SessionId(1);
+    let protocol = "sftp";
+    let method = "key";
     let login = Event::LoginAccepted {
         gateway: None,
         certificate: None,
@@ -363,7 +366,8 @@ fn change_events() -> Vec<(u32, &'static str, Event)> {
 
 /// Returns the events that a node generates without a request.
 fn node_events() -> Vec<(u32, &'static str, Event)> {
-    let (service, address) = (name(), peer());
+    let service = name();
+    let address = peer();
     let opened = Event::ServiceOpened {
         service: service.clone(),
         address,
@@ -416,7 +420,8 @@ fn node_events() -> Vec<(u32, &'static str, Event)> {
         storage: name(),
         reason: text(),
     };
-    let (target, target_id) = (text(), 1);
+    let target = text();
+    let target_id = 1;
     let admitted = Event::NodeAdmitted {
         target: target.clone(),
         target_id,
@@ -704,7 +709,8 @@ fn handler_events() -> Vec<(u32, &'static str, Event)> {
         message_id: "<x@y>".to_owned(),
         tracking_id: None,
     };
-    let (text, outcome) = (|| "x".to_owned(), || EventOutcome::Success);
+    let text = || "x".to_owned();
+    let outcome = || EventOutcome::Success;
     let received = Event::As2Received {
         message: message(),
         account: name(),
@@ -803,7 +809,8 @@ fn transfer_events() -> Vec<(u32, &'static str, Event)> {
         target_storage: Some(name()), target: Some(VirtualPath::root()),
         ..TransferredFile::new(name(), argosy_model::catalog::StoragePath::new(&name(), &VirtualPath::root()), 1)
     };
-    let (time, reason) = (UnixMillis(0), || "x".repeat(100_000));
+    let time = UnixMillis(0);
+let reason = || "x".repeat(100_000);
     let progress = || DeadlineProgress {
         transfer: Some(name()), account: None, deadline: name(), due: time, expected: 1, arrived: 0, arrived_at: None,
     };
@@ -843,12 +850,14 @@ fn transfer_events() -> Vec<(u32, &'static str, Event)> {
 
 #[rustfmt::skip]
 fn share_events() -> Vec<(u32, &'static str, Event)> {
-    let (peer, path): (SocketAddr, _) = ("192.0.2.7:50000".parse().unwrap(), VirtualPath::root);
+    let peer: SocketAddr = "192.0.2.7:50000".parse().unwrap();
+let path = VirtualPath::root;
     let created = Event::ShareCreated {
         share: name(), provider: None, account: name(), peer, kind: "download", path: path(), expires_at: UnixMillis(0),
         max_uses: None, has_password: true,
     };
-    let (code, reason) = (ReasonCode::Limit, "x".repeat(100_000));
+    let code = ReasonCode::Limit;
+let reason = "x".repeat(100_000);
     vec![
         (310, "share-created", created),
         (313, "share-mailed", Event::ShareMailed {
@@ -889,7 +898,8 @@ fn events_are_single_lines_with_envelope_and_bounded_text() {
 
 #[rustfmt::skip]
 fn approval_events() -> Vec<(u32, &'static str, Event)> {
-    let (change_request, expires_at) = (7, UnixMillis(0));
+    let change_request = 7;
+let expires_at = UnixMillis(0);
     vec![
         (420, "change-requested", Event::ChangeRequested { requester: requester(), change_request, reason: text(), objects: vec![text()], expires_at, tenant: None }),
         (421, "change-request-closed", Event::ChangeRequestClosed { requester: requester(), change_request, requested_by: text(), state: text(), reason: None, tenant: None }),
@@ -983,7 +993,8 @@ fn reason_code_determines_outcome_and_raises_severity() {
 
 #[test]
 fn failures_are_summarized_and_successes_delay_only_their_cause() {
-    let (mut budgets, now) = (budget::Budgets::default(), std::time::Instant::now());
+    let mut budgets = budget::Budgets::default();
+    let now = std::time::Instant::now();
     budgets.daily_bytes = 1 << 20;
     let mut event = operation(FileVerb::Downloaded);
     assert_eq!((0..2000).filter(|_| budgets.admit(&event, 1024, now)).count(), 256);
@@ -995,7 +1006,8 @@ fn failures_are_summarized_and_successes_delay_only_their_cause() {
     let Event::FileOperation(download) = &mut event else {
         unreachable!()
     };
-    (download.outcome, download.details.share) = (EventOutcome::Success, Some(name()));
+    download.outcome = EventOutcome::Success;
+    download.details.share = Some(name());
     assert!((0..2048).all(|_| budgets.admit(&event, 1024, now)));
     let day = std::time::Duration::from_secs(86_400);
     for (is_visitor, at, delay) in [(false, now, None), (true, now, Some(day)), (true, now + day, None)] {

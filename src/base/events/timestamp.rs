@@ -21,7 +21,8 @@ struct CachedSecond {
 impl TimestampFormatter {
     /// Formats `time` as RFC 3339 with millisecond precision.
     pub(super) fn format(&self, time: UnixMillis) -> String {
-        let (second, millis) = (time.0.div_euclid(1000), time.0.rem_euclid(1000));
+        let second = time.0.div_euclid(1000);
+        let millis = time.0.rem_euclid(1000);
         let mut cached = self.0.lock();
         if cached.time.is_empty() || cached.unix_seconds != second {
             let Ok(timestamp) = jiff::Timestamp::from_second(second) else {

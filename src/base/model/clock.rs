@@ -74,18 +74,20 @@ pub struct TimestampError {
 /// Serializes as RFC 3339 text in JSON and YAML, and as a number in binary formats.
 impl serde::Serialize for UnixMillis {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match serializer.is_human_readable() {
-            true => serializer.serialize_str(&self.to_rfc3339()),
-            false => serializer.serialize_i64(self.0),
+        if serializer.is_human_readable() {
+            serializer.serialize_str(&self.to_rfc3339())
+        } else {
+            serializer.serialize_i64(self.0)
         }
     }
 }
 
 impl<'de> serde::Deserialize<'de> for UnixMillis {
     fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        match deserializer.is_human_readable() {
-            true => Self::from_rfc3339(&String::deserialize(deserializer)?).map_err(serde::de::Error::custom),
-            false => i64::deserialize(deserializer).map(Self),
+        if deserializer.is_human_readable() {
+            Self::from_rfc3339(&String::deserialize(deserializer)?).map_err(serde::de::Error::custom)
+        } else {
+            i64::deserialize(deserializer).map(Self)
         }
     }
 }

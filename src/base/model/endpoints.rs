@@ -77,9 +77,10 @@ pub fn for_account(view: &View, account: &Name, groups: &[Name], fallback_host: 
             ServiceKind::Ftps => add("FTPS (explicit TLS)", ""),
             ServiceKind::FtpsImplicit => add("FTPS (implicit TLS)", ""),
             ServiceKind::Http | ServiceKind::Https => {
-                let (web, dav) = match spec.kind.is_tls() {
-                    true => ("Web client", "WebDAV"),
-                    false => ("Web client (not encrypted)", "WebDAV (not encrypted)"),
+                let (web, dav) = if spec.kind.is_tls() {
+                    ("Web client", "WebDAV")
+                } else {
+                    ("Web client (not encrypted)", "WebDAV (not encrypted)")
                 };
                 if spec.http.web_client {
                     add(web, "/");

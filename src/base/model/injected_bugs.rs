@@ -129,8 +129,9 @@ pub enum BugNameError {
 pub fn selected_name(other_bugs: &[&str]) -> Result<String, BugNameError> {
     let _ = LazyLock::force(&STARTED_AT);
     let name = std::env::var(ENV_VAR).map_err(|_| BugNameError::Missing)?;
-    match ACTIVE_BUG.is_some() || other_bugs.contains(&name.as_str()) {
-        true => Ok(name),
-        false => Err(BugNameError::Unknown(name)),
+    if ACTIVE_BUG.is_some() || other_bugs.contains(&name.as_str()) {
+        Ok(name)
+    } else {
+        Err(BugNameError::Unknown(name))
     }
 }

@@ -200,7 +200,8 @@ impl Document {
 /// operations.
 #[cfg(any(test, feature = "testing"))]
 pub fn lint_document(document: &Value) -> (Vec<String>, usize) {
-    let (mut errors, mut ids) = (Vec::new(), std::collections::BTreeSet::new());
+    let mut errors = Vec::new();
+    let mut ids = std::collections::BTreeSet::new();
     let mut pending = vec![document];
     while let Some(value) = pending.pop() {
         match value {

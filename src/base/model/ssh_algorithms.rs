@@ -264,7 +264,8 @@ fn check_rsa_overlap(settings: &SshSettings, host_keys: &[&str]) -> Result<(), S
         names.retain(|name| can_sign_with(RSA_SHA1, name));
         names
     };
-    let (hosts, users) = (rsa(AlgorithmList::HostKeys), rsa(AlgorithmList::Signatures));
+    let hosts = rsa(AlgorithmList::HostKeys);
+    let users = rsa(AlgorithmList::Signatures);
     let offers_rsa_host_key =
         host_keys.iter().any(|host_key| can_sign_with(host_key, "rsa-sha2-512")) && !hosts.is_empty();
     if offers_rsa_host_key && !users.is_empty() && !users.iter().any(|name| hosts.contains(name)) {
@@ -312,7 +313,8 @@ fn check_algorithm(list: AlgorithmList, name: &str, settings: &SshSettings) -> R
         ]
         .iter()
         .any(|part| name.contains(part));
-    let (name, known) = (sanitized, list.supported().join(", "));
+    let name = sanitized;
+    let known = list.supported().join(", ");
     Err(if weak {
         AlgorithmError::Weak { name, known }
     } else {

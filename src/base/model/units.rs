@@ -93,7 +93,8 @@ impl FromStr for TimeSpan {
 
     fn from_str(text: &str) -> Result<Self, UnitError> {
         let parse = || {
-            let (mut rest, mut total) = (text, 0_u64);
+            let mut rest = text;
+            let mut total = 0_u64;
             loop {
                 let (number, tail) = split_number(rest)?;
                 let (unit, tail) = tail.split_at(tail.find(|c: char| c.is_ascii_digit()).unwrap_or(tail.len()));

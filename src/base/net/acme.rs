@@ -85,7 +85,8 @@ async fn read_request<'c>(
     buffered: &mut Vec<u8>,
     challenges: &'c [Challenge],
 ) -> Option<(&'c Challenge, Option<rustls::server::Accepted>)> {
-    let (mut acceptor, mut parsed) = (Acceptor::default(), 0);
+    let mut acceptor = Acceptor::default();
+    let mut parsed = 0;
     loop {
         if buffered.first() == Some(&TLS_HANDSHAKE) {
             while parsed < buffered.len() {

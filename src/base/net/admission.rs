@@ -104,7 +104,8 @@ impl Admission {
         destination: Option<SocketAddr>,
     ) {
         let from = SocketAddr::new(from.ip().to_canonical(), from.port());
-        let (admission, drain) = (self.clone(), self.connections.subscribe());
+        let admission = self.clone();
+        let drain = self.connections.subscribe();
         let pending = PendingConnection {
             socket,
             from,
@@ -142,7 +143,8 @@ impl Admission {
             Err(NotAdmitted::Validation) => return,
             Err(NotAdmitted::Rejected(reason)) => return self.reject(pending, reason).boxed().await,
         };
-        let (peer, state) = (pending.peer, pending.state.clone());
+        let peer = pending.peer;
+        let state = pending.state.clone();
         span::record_peer(&peer);
         let serving = async {
             let accepted = self.establish(pending, permit, guard).boxed().await;
@@ -214,7 +216,8 @@ impl Admission {
         let (header, buffered) = read.map_err(RejectReason::Proxy)?.ok_or(NotAdmitted::Probe)?;
         pending.buffered = buffered;
         if let ProxyHeader::Client { source, destination } = header {
-            (pending.peer, pending.destination) = (source, Some(destination));
+            pending.peer = source;
+            pending.destination = Some(destination);
         }
         Ok(())
     }

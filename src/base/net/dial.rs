@@ -176,7 +176,8 @@ impl Dialer {
     }
 
     async fn relay(&self, target: Target, observer: &(dyn Fn(DialStep) + Sync)) -> Result<Socket, DialError> {
-        let (mut gateways, mut reasons) = (self.gateways.clone(), Vec::new());
+        let mut gateways = self.gateways.clone();
+        let mut reasons = Vec::new();
         gateways.sort_by_cached_key(|gateway| !gateway.is_connected());
         let limit = self.timeout / gateways.len() as u32;
         for gateway in gateways {
@@ -190,7 +191,8 @@ impl Dialer {
                 Err(error) => reasons.push(format!("{}: {error}", gateway.name())),
             }
         }
-        let (server, reasons) = (authority(&target.host, target.port), reasons.join("; "));
+        let server = authority(&target.host, target.port);
+        let reasons = reasons.join("; ");
         Err(DialError::Gateway { server, reasons })
     }
 }
@@ -395,7 +397,8 @@ fn push_counted(request: &mut Vec<u8>, text: &str) -> Result<(), DialError> {
 }
 
 fn not_proxied(host: &str, port: u16, reason: &str) -> DialError {
-    let (server, reason) = (authority(host, port), excerpt(reason, MAX_PROXY_STATUS_CHARS));
+    let server = authority(host, port);
+    let reason = excerpt(reason, MAX_PROXY_STATUS_CHARS);
     DialError::NotProxied { server, reason }
 }
 

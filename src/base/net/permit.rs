@@ -127,7 +127,8 @@ impl Permits {
         self: &Arc<Self>,
         applicant: Applicant,
     ) -> Result<(Permit, ConnectionGuard), ConnectionLimitError> {
-        let (site, state) = (applicant.site, applicant.state.clone());
+        let site = applicant.site;
+        let state = applicant.state.clone();
         let id = self.table.lock().enqueue(applicant);
         let permit = Permit {
             site,
@@ -159,7 +160,9 @@ impl Permit {
     /// afterwards. In between, up to [`MAX_SUSPENDED_PERMITS`] connections do not count as unauthenticated, so that an
     /// outage of that system does not keep other clients out.
     pub fn wait_hook(&self) -> Arc<dyn Fn(bool) + Send + Sync> {
-        let (permits, id, state) = (self.permits.clone(), self.id, self.state.clone());
+        let permits = self.permits.clone();
+        let id = self.id;
+        let state = self.state.clone();
         Arc::new(move |is_waiting| {
             state.set_waiting(is_waiting);
             let mut table = permits.table.lock();
@@ -243,15 +246,18 @@ impl Table {
             }
             self.shorten_queue();
         }
-        match self.holders.contains_key(&id) {
-            true => Ok(true),
-            false => Err(ConnectionLimitError::QueueFull),
+        if self.holders.contains_key(&id) {
+            Ok(true)
+        } else {
+            Err(ConnectionLimitError::QueueFull)
         }
     }
 
     fn check_limits(&self, applicant: &Applicant) -> Result<(), ConnectionLimitError> {
-        let (network, site) = (applicant.network, applicant.site);
-        let (unauthenticated, connections) = (applicant.unauthenticated, applicant.connections);
+        let network = applicant.network;
+        let site = applicant.site;
+        let unauthenticated = applicant.unauthenticated;
+        let connections = applicant.connections;
         let count = self.connections_by_network.get(network);
         if connections.per_address > 0 && count >= connections.per_address {
             return Err(ConnectionLimitError::PerAddress(network, count));
@@ -293,11 +299,14 @@ impl Table {
                 // connections, however long another client takes to log in.
                 let candidate =
                     holders.max_by_key(|(id, holder)| (held(holder), holder.is_overdue_or_silent(now), Reverse(**id)));
-                candidate.filter(|(_, holder)| match holder.is_overdue_or_silent(now) {
-                    true => held(holder) > held(applicant) || holder.site == applicant.site,
-                    // This may be a login in progress. In a burst of real clients, a permit is released before the
-                    // delay ends.
-                    false => held(holder) / 2 > held(applicant) && now >= applicant.since + EVICTION_DELAY,
+                candidate.filter(|(_, holder)| {
+                    if holder.is_overdue_or_silent(now) {
+                        held(holder) > held(applicant) || holder.site == applicant.site
+                    } else {
+                        // This may be a login in progress. In a burst of real clients, a permit is released before the
+                        // delay ends.
+                        held(holder) / 2 > held(applicant) && now >= applicant.since + EVICTION_DELAY
+                    }
                 })
             }
         };
@@ -434,7 +443,8 @@ mod tests {
             ))
         };
         let (first, _guard) = acquire().await.unwrap();
-        let (on_wait, mut second) = (first.wait_hook(), Box::pin(acquire()));
+        let on_wait = first.wait_hook();
+        let mut second = Box::pin(acquire());
         assert!((&mut second).now_or_never().is_none());
         on_wait(true);
         let _second = second.await.unwrap();
@@ -530,9 +540,10 @@ mod tests {
             let slow = fixture.connect("10.0.0.1");
             for round in 0..24 {
                 for number in round * 40..(round + 1) * 40 {
-                    match sends {
-                        true => fixture.connect(&flooder(number)),
-                        false => fixture.connect_silently(&flooder(number)),
+                    if sends {
+                        fixture.connect(&flooder(number))
+                    } else {
+                        fixture.connect_silently(&flooder(number))
                     };
                 }
                 let newcomer = fixture.connect("10.0.0.2");
@@ -550,8 +561,10 @@ mod tests {
     #[test]
     fn among_equal_addresses_silent_then_overdue_connections_are_evicted() {
         let mut fixture = Fixture::new(limits(2, 9), UNLIMITED);
-        let (slow, silent) = (fixture.connect("10.0.0.1"), fixture.connect_silently("10.0.0.2"));
-        let (first, second) = (fixture.connect("10.0.0.3"), fixture.connect("10.0.0.4"));
+        let slow = fixture.connect("10.0.0.1");
+        let silent = fixture.connect_silently("10.0.0.2");
+        let first = fixture.connect("10.0.0.3");
+        let second = fixture.connect("10.0.0.4");
         fixture.now += SILENT_EVICTION_AGE;
         assert_eq!((fixture.retry(first), fixture.retry(second)), (Ok(true), Ok(false)));
         assert!(fixture.holds(slow) && !fixture.holds(silent));
@@ -592,7 +605,8 @@ mod tests {
     #[test]
     fn total_limit_evicts_only_unauthenticated_connections() {
         let mut fixture = Fixture::new(limits(9, 9), limits(2, 0));
-        let (session, silent) = (fixture.connect("10.0.0.1"), fixture.connect_silently("10.0.0.2"));
+        let session = fixture.connect("10.0.0.1");
+        let silent = fixture.connect_silently("10.0.0.2");
         fixture.log_in(session);
         fixture.now += EVICTION_AGE;
         let second = fixture.connect("10.0.0.3");

@@ -183,7 +183,8 @@ impl ConnectionRecorder {
         if let RejectReason::Proxy(error) = rejection {
             self.counters.proxy_errors.with([error.label()]).add(1);
         }
-        let (service, gateway) = (self.service.clone(), self.gateway.clone());
+        let service = self.service.clone();
+        let gateway = self.gateway.clone();
         self.limiter
             .record(&self.journal, rejection.to_string(), |reason| match rejection {
                 RejectReason::Banned(_) => Event::ConnectionBanned {
@@ -262,11 +263,9 @@ mod tests {
     fn flood_is_fully_counted_but_partly_recorded() {
         let service = Name::parse("sftp").unwrap();
         let context = crate::ListenerContext::standalone(Journal::default());
-        let (recorder, counters, journal) = (
-            ConnectionRecorder::new(service, None, &context),
-            context.counters,
-            context.journal,
-        );
+        let recorder = ConnectionRecorder::new(service, None, &context);
+        let counters = context.counters;
+        let journal = context.journal;
         let start = Instant::now();
         let results: Vec<_> = (0..25).map(|_| recorder.limiter.try_acquire_at(start)).collect();
         assert_eq!(results.iter().flatten().count(), MAX_RECORDS_PER_SECOND as usize);
@@ -282,7 +281,9 @@ mod tests {
 
     #[test]
     fn sustained_flood_is_limited_to_one_record_per_second() {
-        let (limiter, start, flood_seconds) = (LogLimiter::default(), Instant::now(), 6 * 3600);
+        let limiter = LogLimiter::default();
+        let start = Instant::now();
+        let flood_seconds = 6 * 3600;
         let recorded_in_second = |second: u64| {
             let now = start + Duration::from_secs(second);
             (0..=MAX_RECORDS_PER_SECOND)
@@ -302,7 +303,8 @@ mod tests {
     fn connection_flood_does_not_fill_journal() {
         let folder = tempfile::tempdir().unwrap();
         let journal = Journal::open(folder.path(), "n", argosy_model::clock::Clock::system()).unwrap();
-        let (limiter, service) = (LogLimiter::default(), Name::parse("sftp").unwrap());
+        let limiter = LogLimiter::default();
+        let service = Name::parse("sftp").unwrap();
         for _ in 0..1_000 {
             limiter.record(&journal, "no SSH handshake".to_owned(), |reason| {
                 Event::ConnectionRejected {

@@ -174,7 +174,8 @@ impl Drop for Tunnel {
         // An unread `close_notify` would turn the close into a reset, which discards what has not been sent yet.
         let _ = rustix::net::recv(&*transport.socket, &mut [0; 64][..], RecvFlags::DONTWAIT);
         tls.send_close_notify();
-        let (mut transport, mut rest) = (TunnelTransport::new(transport.socket.clone()), Vec::new());
+        let mut transport = TunnelTransport::new(transport.socket.clone());
+        let mut rest = Vec::new();
         let _ = match &mut self.0 {
             TlsStream::Client(stream) => write_all_tls(stream.get_mut().1, &mut rest),
             TlsStream::Server(stream) => write_all_tls(stream.get_mut().1, &mut rest),

@@ -532,7 +532,8 @@ mod tests {
 
     /// Reads once and returns the contents of a four-byte buffer and of the overflow buffer.
     async fn read(stream: &mut Stream) -> (Vec<u8>, Vec<u8>) {
-        let (mut in_buffer, mut overflow) = ([0; 4], [0; 9]);
+        let mut in_buffer = [0; 4];
+        let mut overflow = [0; 9];
         let mut buffer = ReadBuf::new(&mut in_buffer);
         let reading = poll_fn(|context| stream.poll_read_with_overflow(context, &mut buffer, &mut overflow));
         let overflow_len = reading.await.unwrap();

@@ -39,7 +39,8 @@ impl Serve for Echo {
             } = accepted;
             let greeting = format!("{peer} {local}\n");
             stream.write_all(greeting.as_bytes()).await.unwrap();
-            let (mut byte, mut permit) = ([0], Some(permit));
+            let mut byte = [0];
+            let mut permit = Some(permit);
             loop {
                 tokio::select! {
                     read = stream.read_exact(&mut byte) => if read.is_err() { return },
@@ -195,7 +196,8 @@ async fn drain_signals_and_closes_connection() {
 #[tokio::test]
 async fn panic_affects_only_its_connection() {
     let fixture = Fixture::new(default_policy());
-    let (mut panicking, mut other) = (fixture.connect().await, fixture.connect().await);
+    let mut panicking = fixture.connect().await;
+    let mut other = fixture.connect().await;
     read_line(&mut panicking).await.unwrap();
     read_line(&mut other).await.unwrap();
     panicking.write_all(b"!").await.unwrap();
@@ -350,7 +352,8 @@ async fn eviction_closes_oldest_unauthenticated_connection_of_busiest_address() 
     let mut session = connect_from("192.0.2.1").await;
     assert!(echoes(&mut session).await);
     let slow = connect_from("192.0.2.2").await;
-    let (mut oldest, newer) = (connect_from("192.0.2.1").await, connect_from("192.0.2.1").await);
+    let mut oldest = connect_from("192.0.2.1").await;
+    let newer = connect_from("192.0.2.1").await;
     let newcomer = connect_from("192.0.2.3").await;
     assert_eq!(read_line(&mut oldest).await, None);
     assert_eq!(fixture.counters.rejected.values(), [(["evicted", "echo"], 1)].into());

@@ -81,7 +81,8 @@ impl Clocks {
 
     /// Queries the clocks of all other voters once and updates the cluster time.
     pub async fn compare(&self, node: &NodeHandle) {
-        let (status, level) = (node.status(), node.feature_level());
+        let status = node.status();
+        let level = node.feature_level();
         // The membership has not been applied yet, so the node cannot assume that it is the only voter.
         if level == 0 || !status.members.contains_key(&status.node) {
             return;
@@ -145,7 +146,8 @@ impl Clocks {
     /// Returns a message for the operator if the clocks disagree.
     pub fn skew_warning(&self) -> Option<String> {
         let offset = self.offset_millis();
-        let (skew, direction) = (offset.unsigned_abs(), if offset > 0 { "ahead of" } else { "behind" });
+        let skew = offset.unsigned_abs();
+        let direction = if offset > 0 { "ahead of" } else { "behind" };
         if skew > MAX_CLOCK_SKEW_MILLIS {
             let seconds = (skew + 500) / 1000;
             return Some(format!(

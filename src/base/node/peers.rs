@@ -191,7 +191,10 @@ impl PeerRouter {
         R: 'static,
         F: Future<Output = Result<R, PeerServiceError>> + Send + 'static,
     {
-        let (state, name, may_wait, encode) = (state.clone(), route.name, route.may_wait, route.encode);
+        let state = state.clone();
+        let name = route.name;
+        let may_wait = route.may_wait;
+        let encode = route.encode;
         let run = Box::new(move |from: NodeId, body: Bytes| -> Reply {
             let state = state.clone();
             Box::pin(async move {

@@ -77,7 +77,8 @@ impl NodeHandle {
 impl Proposal<'_> {
     /// Makes the change on behalf of `actor`, whose client has the address `from`. The catalog authorizes the actor.
     pub fn by(mut self, actor: Actor, from: Option<IpAddr>) -> Self {
-        (self.command.actor, self.command.from) = (actor, from);
+        self.command.actor = actor;
+        self.command.from = from;
         self
     }
 
@@ -90,7 +91,8 @@ impl Proposal<'_> {
 
     /// Identifies the change by the ID and the hash of a request that a client may repeat.
     pub fn for_request(mut self, request: RequestId, body_hash: [u8; 32]) -> Self {
-        (self.request, self.body_hash) = (Some(request), Some(body_hash));
+        self.request = Some(request);
+        self.body_hash = Some(body_hash);
         self
     }
 

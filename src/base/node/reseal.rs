@@ -51,7 +51,8 @@ pub fn stale_objects(view: &View, newest: u32) -> Vec<Object<Spec>> {
 
 /// Returns a transaction that replaces `object` with a resealed copy, unless it has been changed in the meantime.
 pub async fn transaction(node: &NodeHandle, object: &Object<Spec>) -> Result<Transaction, ResealError> {
-    let (kind, name) = (object.spec.kind(), object.name.clone());
+    let kind = object.spec.kind();
+    let name = object.name.clone();
     let context = Secret::context(kind, &name);
     let mut secrets = object.spec.secrets();
     for (_, secret) in &mut secrets {
@@ -70,7 +71,8 @@ pub async fn run(node: NodeHandle, mut stop: StopSignal) {
         if !node.is_leader() {
             continue;
         }
-        let (newest, view) = (node.data_key_id(), node.view());
+        let newest = node.data_key_id();
+        let view = node.view();
         if checked == Some((newest, view.revision)) {
             continue;
         }
@@ -80,7 +82,8 @@ pub async fn run(node: NodeHandle, mut stop: StopSignal) {
         };
         checked = current.filter(|_| stale.is_empty());
         for object in stale {
-            let (kind, name) = (object.spec.kind(), &object.name);
+            let kind = object.spec.kind();
+            let name = &object.name;
             match reseal_object(&node, &object).await {
                 Ok(_) => tracing::info!(%kind, %name, "resealed secrets with the newest data key"),
                 Err(error) => tracing::warn!(%kind, %name, %error, "failed to reseal secrets; will retry"),

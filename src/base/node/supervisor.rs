@@ -215,7 +215,9 @@ impl Supervisor {
     /// Returns one line for each worker that is restarting or crash-looping, with its last error.
     pub fn failures(&self) -> Vec<String> {
         let describe = |worker: &WorkerStatus| {
-            let (name, state, restarts) = (worker.name, worker.state, worker.restarts);
+            let name = worker.name;
+            let state = worker.state;
+            let restarts = worker.restarts;
             let error = worker.last_error.as_deref().unwrap_or_default();
             format!("worker {name} is {state} (restarts: {restarts}): {error}")
         };
@@ -234,7 +236,8 @@ impl Supervisor {
     }
 
     async fn supervise(self, name: &'static str, mut stop: StopSignal, run: Worker) {
-        let (mut failures, mut logged) = (0_u32, None);
+        let mut failures = 0_u32;
+        let mut logged = None;
         loop {
             let is_last = is_set(&stop);
             let mut attempt = tokio::spawn(run(stop.clone()).instrument(tracing::info_span!("worker", name)));
@@ -243,7 +246,8 @@ impl Supervisor {
                 Err(_) => {
                     if failures > 0 {
                         tracing::info!(worker = name, "worker recovered");
-                        (failures, logged) = (0, None);
+                        failures = 0;
+                        logged = None;
                         self.update(name, |worker| worker.state = WorkerState::Running);
                     }
                     attempt.await
@@ -464,7 +468,8 @@ mod tests {
 
     #[tokio::test]
     async fn crash_loop_backs_off_and_stays_unhealthy() {
-        let (started, mut fixture) = (Instant::now(), Fixture::new(Essential, SHORT, NEVER));
+        let started = Instant::now();
+        let mut fixture = Fixture::new(Essential, SHORT, NEVER);
         for _ in 0..CRASH_LOOP_FAILURES {
             fixture.exit(Exit::Error).await;
         }

@@ -320,10 +320,8 @@ impl ClusterHandle for FakeCluster {
     }
 
     fn create_join_token(&self, ttl: Duration) -> BoxFuture<'_, Result<IssuedJoinToken, NodeError>> {
-        let (id, text) = (
-            argosy_util::crypto::random().unwrap(),
-            format!("argosy-join-{}", ttl.as_secs()),
-        );
+        let id = argosy_util::crypto::random().unwrap();
+        let text = format!("argosy-join-{}", ttl.as_secs());
         Box::pin(async move { Ok(IssuedJoinToken { id, text }) })
     }
 
@@ -359,7 +357,8 @@ impl ClusterHandle for FakeCluster {
 
     fn set_voter(&self, node: NodeId, voter: bool) -> BoxFuture<'_, Result<(), NodeError>> {
         if let Some(member) = self.members.lock().get_mut(&node) {
-            (member.voter, member.permanent_learner) = (voter, !voter);
+            member.voter = voter;
+            member.permanent_learner = !voter;
         }
         Box::pin(async { Ok(()) })
     }

@@ -23,7 +23,8 @@ mod tests {
 
     #[test]
     fn doubles_up_to_the_maximum() {
-        let (first, max) = (Duration::from_secs(4), Duration::from_secs(20));
+        let first = Duration::from_secs(4);
+        let max = Duration::from_secs(20);
         for (failures, seconds) in [(0, 4), (1, 4), (2, 8), (3, 16), (4, 20), (u32::MAX, 20)] {
             let expected = Duration::from_secs(seconds);
             assert_eq!(delay(first, max, failures), expected);

@@ -33,7 +33,8 @@ pub fn random<const N: usize>() -> Result<[u8; N], RandomError> {
 /// Returns a UUID of version 4 (RFC 9562, section 5.4).
 pub fn random_uuid() -> Result<u128, RandomError> {
     let mut bytes = random::<16>()?;
-    (bytes[6], bytes[8]) = (bytes[6] & 0x0f | 0x40, bytes[8] & 0x3f | 0x80);
+    bytes[6] = bytes[6] & 0x0f | 0x40;
+    bytes[8] = bytes[8] & 0x3f | 0x80;
     Ok(u128::from_be_bytes(bytes))
 }
 

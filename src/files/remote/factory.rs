@@ -97,7 +97,8 @@ impl LazyConnector {
         let spec = &self.storage.spec;
         let not_remote = || RemoteError::Settings("the storage is not on a remote server".into());
         let remote = spec.remote().ok_or_else(not_remote)?;
-        let (dialer, password) = (self.dialer(remote).await?, self.unseal(&remote.password).await?);
+        let dialer = self.dialer(remote).await?;
+        let password = self.unseal(&remote.password).await?;
         Ok(match &spec.backend {
             StorageBackend::Ftp(ftp) => Box::new(FtpConnector {
                 dialer,

@@ -106,7 +106,8 @@ impl Pool {
             return Err(RemoteError::Busy(self.max_connections));
         };
         let reused = self.reuse(ping_after).await;
-        let (pool, is_reused) = (self.clone(), reused.is_some());
+        let pool = self.clone();
+        let is_reused = reused.is_some();
         let lease = move |client| Lease {
             client,
             pool,
@@ -333,7 +334,8 @@ pub(crate) mod tests {
     async fn connections_are_limited_reused_checked_and_expired() {
         let (server, pool) = pool(2, Duration::from_secs(60));
         let logins_and_open = || (server.logins.load(SeqCst), Arc::strong_count(&server.connections) - 1);
-        let (first, second) = (pool.get().await.unwrap(), pool.get().await.unwrap());
+        let first = pool.get().await.unwrap();
+        let second = pool.get().await.unwrap();
         let mut waiting = Box::pin(pool.get());
         assert!(waiting.as_mut().now_or_never().is_none());
         drop(first);

@@ -89,7 +89,8 @@ impl ProbeTarget for Probe {
                 let probe = self.clone();
                 tokio::spawn(async move {
                     let result = probe.check_server().await;
-                    let (at, was_working) = (Instant::now(), probe.pool.is_working());
+                    let at = Instant::now();
+                    let was_working = probe.pool.is_working();
                     *probe.last.lock() = Some(Check {
                         result,
                         at,
@@ -139,10 +140,8 @@ mod tests {
     #[tokio::test]
     async fn probe_logs_in_rarely_and_follows_what_clients_find() {
         let (server, pool) = pool(1, Duration::from_secs(60));
-        let (probe, required) = (
-            Probe::new(pool.clone(), None, false),
-            Probe::new(pool.clone(), None, true),
-        );
+        let probe = Probe::new(pool.clone(), None, false);
+        let required = Probe::new(pool.clone(), None, true);
         assert_eq!((probe.check().await, required.check().await), (Ok(()), Ok(())));
 
         server.dead_logins.store(1, SeqCst);

@@ -319,11 +319,14 @@ pub(crate) struct Unfinished {
 /// Returns the uploads that [`Backend::trim_partials`] removes.
 pub(crate) fn excess_uploads<T>(mut uploads: Vec<(Unfinished, T)>, max_bytes: u64) -> Vec<T> {
     uploads.sort_by_key(|(upload, _)| std::cmp::Reverse((upload.is_open, upload.changed)));
-    let (mut bytes, mut count, mut excess) = (0_u64, 0, Vec::new());
+    let mut bytes = 0_u64;
+    let mut count = 0;
+    let mut excess = Vec::new();
     for (upload, file) in uploads {
         let total = bytes.saturating_add(upload.size);
         if upload.is_open || (upload.size == 0 || total <= max_bytes) && count < crate::limits::MAX_TRIMMED_UPLOADS {
-            (bytes, count) = (total, count + 1);
+            bytes = total;
+            count = count + 1;
         } else {
             excess.push(file);
         }

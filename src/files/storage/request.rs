@@ -265,10 +265,12 @@ impl Caller {
         options: &OpenOptions,
         exists: bool,
     ) -> Result<Granted, StorageError> {
-        let operation = match exists {
-            false => Operation::Write,
-            true if options.append && !options.truncate => Operation::Append,
-            true => Operation::Overwrite,
+        let operation = if !exists {
+            Operation::Write
+        } else if options.append && !options.truncate {
+            Operation::Append
+        } else {
+            Operation::Overwrite
         };
         self.authorize_open_as(location, options, exists, operation)
     }

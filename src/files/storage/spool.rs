@@ -39,7 +39,8 @@ impl SpoolKey {
 
     /// Encrypts or decrypts the `data` at `offset`.
     pub fn apply(&self, offset: u64, data: &[u8]) -> io::Result<Bytes> {
-        let (counter, skipped) = (u128::from(offset / 16).to_be_bytes(), offset as usize % 16);
+        let counter = u128::from(offset / 16).to_be_bytes();
+        let skipped = offset as usize % 16;
         let mut aligned = [&[0; 16][..skipped], data].concat();
         self.0
             .less_safe_encrypt(&mut aligned, EncryptionContext::Iv128(counter.into()))

@@ -123,7 +123,8 @@ impl Receipt {
 
 impl Download {
     async fn apply(&self) {
-        let (context, path) = (self.context.for_new_operation(), &self.location.path);
+        let context = self.context.for_new_operation();
+        let path = &self.location.path;
         let rule = &self.rule;
         let mut target = None;
         let result = self.remove(rule, &mut target).await;
@@ -139,8 +140,10 @@ impl Download {
                 .as_ref()
                 .and_then(|target| self.location.mounted.storage_path(target));
             details.target_storage = target.as_ref().and(details.storage.clone());
-            (details.size, details.after_download) = (Some(self.version.size), true);
-            (event.path, event.target) = (path.clone(), target);
+            details.size = Some(self.version.size);
+            details.after_download = true;
+            event.path = path.clone();
+            event.target = target;
             context.emit(event);
         }
     }
@@ -150,10 +153,8 @@ impl Download {
         let Location { mounted, path } = &self.location;
         let too_long = || VfsError::InvalidName("the path in the archive is too long".to_owned());
         let stored = |path: &VirtualPath| mounted.storage_path(path).ok_or_else(too_long);
-        let (endpoint, source) = (
-            self.context.inner.endpoint("after-download", &mounted.storage),
-            stored(path)?,
-        );
+        let endpoint = self.context.inner.endpoint("after-download", &mounted.storage);
+        let source = stored(path)?;
         if endpoint.version(&source).await? != Some(self.version) {
             return Err(VfsError::NotFound);
         }

@@ -79,7 +79,8 @@ impl Vfs {
         path: &VirtualPath,
         source: &VirtualPath,
     ) -> Result<(), VfsError> {
-        let (context, source) = (self.context(session), source.clone());
+        let context = self.context(session);
+        let source = source.clone();
         let mounted = context.locate_authorized(Operation::Write, path);
         let (backend, request) = context
             .request(mounted.or_else(|error| context.locate_authorized(Operation::Rename, path).or(Err(error)))?);
@@ -111,7 +112,8 @@ impl Vfs {
 impl OpContext {
     /// Returns whether a complete file that appears at `path` has arrived.
     pub(super) fn is_final_name(&self, path: &VirtualPath) -> bool {
-        let (view, name) = ((self.inner.view)(), path.file_name().unwrap_or_default());
+        let view = (self.inner.view)();
+        let name = path.file_name().unwrap_or_default();
         let is_temporary = match view.settings.get(SETTINGS_NAME) {
             Some(settings) => settings.spec.temporary_names.contains(name),
             None => TemporaryNames::default().contains(name),
@@ -121,8 +123,10 @@ impl OpContext {
 
     /// Records the arrival of the file that `event` describes.
     pub(super) fn emit_arrival(&self, mut event: FileOperation, route: ArrivalRoute, source: Option<&VirtualPath>) {
-        (event.verb, event.bytes) = (FileVerb::Arrived, 0);
-        (event.details.via, event.details.source) = (Some(route), source.cloned());
+        event.verb = FileVerb::Arrived;
+        event.bytes = 0;
+        event.details.via = Some(route);
+        event.details.source = source.cloned();
         let location = event.details.storage.clone().zip(event.details.storage_path.clone());
         event.details.pending = self.pending_transfers(
             location.map(|(storage, path)| StoragePath { storage, path }),
@@ -140,7 +144,8 @@ impl OpContext {
         result: Result<NewName, VfsError>,
     ) -> Result<(), VfsError> {
         let attributes = result.as_ref().ok().and_then(|new_name| new_name.attributes.as_ref());
-        let (mut context, file) = (self.clone(), attributes.filter(|file| file.file_type == FileType::File));
+        let mut context = self.clone();
+        let file = attributes.filter(|file| file.file_type == FileType::File);
         context.tracking = match file {
             Some(file) => super::tracking::identify(placed, file).or_else(|| self.new_tracking()),
             None => placed.map(|placed| placed.tracking).filter(|_| result.is_err()),

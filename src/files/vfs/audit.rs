@@ -99,7 +99,9 @@ impl OpContext {
         path: &VirtualPath,
         change: impl FnOnce(Self, VirtualPath) -> F,
     ) -> Result<(), VfsError> {
-        let (context, path, change) = (self.clone(), path.clone(), change(self.clone(), path.clone()));
+        let context = self.clone();
+        let change = change(self.clone(), path.clone());
+        let path = path.clone();
         self.change(async move {
             let context = if verb == FileVerb::AttributesSet {
                 context.about(&path).await

@@ -150,7 +150,8 @@ impl Vfs {
 
     /// Returns the storages that have failed and not yet recovered, that hang, or that are misconfigured.
     pub fn unhealthy_storages(&self) -> Vec<Name> {
-        let (view, mut names) = ((self.inner.view)(), self.inner.health.unhealthy());
+        let view = (self.inner.view)();
+        let mut names = self.inner.health.unhealthy();
         let impaired = view
             .storages
             .values()
@@ -198,11 +199,9 @@ impl Vfs {
     {
         let mut running = Vec::new();
         for storage in (self.inner.view)().storages.values() {
-            let (inner, name, cleanup) = (
-                self.inner.clone(),
-                storage.name.clone(),
-                start(self.inner.backend(storage)),
-            );
+            let inner = self.inner.clone();
+            let name = storage.name.clone();
+            let cleanup = start(self.inner.backend(storage));
             // After a timeout, the cleanup continues in this task, and its success still counts.
             let task = tokio::spawn(async move {
                 cleanup

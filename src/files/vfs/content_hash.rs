@@ -134,7 +134,8 @@ impl Inner {
             tracing::warn!(path = %event.path, "not hashing a large file, because too many others are being hashed");
             return None;
         };
-        let (inner, event) = (self.clone(), event.clone());
+        let inner = self.clone();
+        let event = event.clone();
         spawn(async move {
             read_back.finish(&inner, event).await;
             drop(permit);
@@ -175,7 +176,8 @@ impl ReadBack {
         match self.file.attributes().await {
             Ok(current) if current.size != self.size || self.prefix.length() > self.size => Progress::Failed,
             Ok(current) if current.version_tag != self.version_tag => {
-                (self.version_tag, self.prefix) = (current.version_tag, PrefixHash::default());
+                self.version_tag = current.version_tag;
+                self.prefix = PrefixHash::default();
                 Progress::Touched
             }
             Ok(_) if self.prefix.length() < self.size => Progress::Unfinished,
@@ -190,7 +192,8 @@ impl ReadBack {
         loop {
             match self.run(inner, COPY_TIME_SLICE).await {
                 Progress::Finished(hash) => {
-                    (event.verb, event.bytes) = (FileVerb::Hashed, 0);
+                    event.verb = FileVerb::Hashed;
+                    event.bytes = 0;
                     event.details.sha256 = Some(hash);
                     return inner.journal.record(Event::FileOperation(event));
                 }

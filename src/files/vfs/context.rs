@@ -275,13 +275,12 @@ impl OpContext {
         first: &VirtualPath,
         second: &VirtualPath,
     ) -> Result<(MountedPath, MountedPath), VfsError> {
-        let (first, second) = (
-            self.locate_authorized(operation, first)?,
-            self.locate_authorized(operation, second)?,
-        );
-        match first.storage.spec.location() == second.storage.spec.location() {
-            true => Ok((first, second)),
-            false => Err(VfsError::CrossesStorages),
+        let first = self.locate_authorized(operation, first)?;
+        let second = self.locate_authorized(operation, second)?;
+        if first.storage.spec.location() == second.storage.spec.location() {
+            Ok((first, second))
+        } else {
+            Err(VfsError::CrossesStorages)
         }
     }
 

@@ -113,7 +113,8 @@ impl ClusterLink for Link {
 
     fn notify(&self, notice: Notice) -> BoxFuture<'_, bool> {
         async move {
-            let (node, status) = (&self.0.node, self.0.node.status());
+            let node = &self.0.node;
+            let status = self.0.node.status();
             let mut members: Vec<_> = status.members.into_keys().collect();
             members.retain(|id| *id != status.node && status.peers.get(id).is_none_or(|link| link.reachable));
             let responses = join_all(

@@ -119,7 +119,8 @@ impl Inner {
 impl Vfs {
     /// Returns the storages on which an open upload is older than the newest key.
     pub fn outdated_uploads(&self) -> Vec<Name> {
-        let (view, mut writers) = ((self.inner.view)(), self.inner.encryption.writers.lock());
+        let view = (self.inner.view)();
+        let mut writers = self.inner.encryption.writers.lock();
         writers.retain(|_, count| Arc::strong_count(count) > 1);
         let outdated = writers
             .keys()

@@ -101,7 +101,8 @@ impl Endpoint {
 
     /// Moves a file, without replacing one. A move to another folder needs the version, for the quotas.
     pub async fn rename(&self, from: &VirtualPath, to: &VirtualPath, how: Move) -> Result<(), VfsError> {
-        let ((backend, request), (_, target)) = (self.0.request_change(from)?, self.0.request_change(to)?);
+        let (backend, request) = self.0.request_change(from)?;
+        let (_, target) = self.0.request_change(to)?;
         backend.move_file(&request, &target.mounted, how).await?;
         if let Some(moved) = how.version.map(|version| Amount::file(version.size)) {
             self.0.inner.record_unlimited(&request.mounted, Amount::ZERO - moved);
@@ -196,9 +197,10 @@ impl Endpoint {
 
     /// Returns the size of the file that a publication would replace, if that matters for a quota.
     pub async fn replaced_by(&self, target: &VirtualPath, replace: bool) -> Result<Option<u64>, VfsError> {
-        match replace && self.0.inner.is_counted(&self.0.request(target)?.1.mounted) {
-            true => Ok(self.version(target).await?.map(|version| version.size)),
-            false => Ok(None),
+        if replace && self.0.inner.is_counted(&self.0.request(target)?.1.mounted) {
+            Ok(self.version(target).await?.map(|version| version.size))
+        } else {
+            Ok(None)
         }
     }
 

@@ -271,9 +271,10 @@ impl OpenFile {
                 ),
             }
         });
-        match recorded.await? {
-            true => self.inner().context.inner.acknowledge(Ok(())).await,
-            false => Ok(()),
+        if recorded.await? {
+            self.inner().context.inner.acknowledge(Ok(())).await
+        } else {
+            Ok(())
         }
     }
 

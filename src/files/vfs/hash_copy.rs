@@ -146,7 +146,8 @@ impl OpenFile {
         let _ = target.io_state.copied_from.set(source.mounted().path.clone());
         let mut within_storage = source.mounted().storage.name == target.mounted().storage.name;
         while copied < length {
-            let (read_offset, write_offset) = (source_offset + copied, target_offset.saturating_add(copied));
+            let read_offset = source_offset + copied;
+            let write_offset = target_offset.saturating_add(copied);
             source.check_read(read_offset, 0)?;
             target.check_write(write_offset, 0)?;
             // At the size limit, the buffered copy finds out whether the source has more data.

@@ -179,7 +179,9 @@ mod tests {
 
     #[test]
     fn root_check_clears_only_missing_root_fault() {
-        let (health, disk, journal) = (Health::default(), Name::parse("disk").unwrap(), Journal::default());
+        let health = Health::default();
+        let disk = Name::parse("disk").unwrap();
+        let journal = Journal::default();
         let root_error = VfsError::Io("nothing is mounted".to_owned());
         for fails_in_use in [false, true] {
             health.record_root_check(&disk, Some(&root_error), &journal);
@@ -197,7 +199,9 @@ mod tests {
 
     #[test]
     fn read_fault_expires_without_upload() {
-        let (health, disk, journal) = (Health::default(), Name::parse("disk").unwrap(), Journal::default());
+        let health = Health::default();
+        let disk = Name::parse("disk").unwrap();
+        let journal = Journal::default();
         let error = VfsError::Io("the file server did not respond".to_owned());
         let mark = |fault| health.mark(&disk, fault, &error, &journal);
         let check = |healthy: bool| {
@@ -218,7 +222,8 @@ mod tests {
 
     #[test]
     fn successful_cleanup_clears_only_cleanup_fault() {
-        let (disk, journal) = (Name::parse("disk").unwrap(), Journal::default());
+        let disk = Name::parse("disk").unwrap();
+        let journal = Journal::default();
         let check = |faults: &[Fault], healthy: bool| {
             let health = Health::default();
             for fault in faults {
@@ -241,7 +246,8 @@ mod tests {
     fn failure_and_recovery_are_each_reported_once() {
         let folder = tempfile::tempdir().unwrap();
         let journal = Journal::open(folder.path(), "n", Clock::system()).unwrap();
-        let (health, disk) = (Health::default(), Name::parse("disk").unwrap());
+        let health = Health::default();
+        let disk = Name::parse("disk").unwrap();
         health.record_upload_success(&disk, &journal);
         for _ in 0..2 {
             health.record_failure(&disk, &VfsError::Full, &journal);

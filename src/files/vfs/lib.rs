@@ -404,7 +404,8 @@ impl Vfs {
         if file.open_result().is_resumed && !options.write {
             return Err(VfsError::Denied(Operation::Read));
         }
-        let (mut context, opened) = (context.clone(), file.open_result());
+        let mut context = context.clone();
+        let opened = file.open_result();
         if let Some(attributes) = &opened.attributes {
             context.tracking = tracking::identify(
                 context.find_placement(tracking::stored_at(&opened.location)).await,
@@ -532,7 +533,8 @@ impl Vfs {
         path: &VirtualPath,
         expected: Option<FileVersion>,
     ) -> Result<(), VfsError> {
-        let (context, path) = (self.context(session), path.clone());
+        let context = self.context(session);
+        let path = path.clone();
         context
             .clone()
             .change(async move {
@@ -622,7 +624,9 @@ impl Vfs {
         overwrite: bool,
     ) -> BoxFuture<'a, Result<(), VfsError>> {
         Box::pin(async move {
-            let (context, from, to) = (self.context(session), from.clone(), to.clone());
+            let context = self.context(session);
+            let from = from.clone();
+            let to = to.clone();
             if let Ok((source, target)) = Self::locate_rename(&context, &from, &to)
                 && context.rename_needs_scan(&source, &target) == Ok(true)
             {
@@ -687,7 +691,9 @@ impl Vfs {
         target: &[u8],
         link: &VirtualPath,
     ) -> Result<(), VfsError> {
-        let (context, text, link) = (self.context(session), Bytes::copy_from_slice(target), link.clone());
+        let context = self.context(session);
+        let text = Bytes::copy_from_slice(target);
+        let link = link.clone();
         context
             .clone()
             .change(async move {
@@ -719,7 +725,9 @@ impl Vfs {
         existing: &VirtualPath,
         link: &VirtualPath,
     ) -> Result<(), VfsError> {
-        let (context, existing, link) = (self.context(session), existing.clone(), link.clone());
+        let context = self.context(session);
+        let existing = existing.clone();
+        let link = link.clone();
         context
             .clone()
             .change(async move {

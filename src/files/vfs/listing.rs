@@ -39,9 +39,10 @@ struct StoredFolder {
 impl StoredFolder {
     fn is_hidden(&self, name: &[u8]) -> bool {
         is_reserved(name)
-            || match self.ignores_case {
-                true => !self.hidden.is_empty() && self.hidden.contains(&fold_case(name)),
-                false => self.hidden.contains(name),
+            || if self.ignores_case {
+                !self.hidden.is_empty() && self.hidden.contains(&fold_case(name))
+            } else {
+                self.hidden.contains(name)
             }
     }
 }
@@ -99,7 +100,8 @@ impl Listing {
     ///
     /// Other storages are not accessed, so that a hung storage cannot block the listing of another.
     async fn stat_mounts(&mut self, access: &Access, backend: &dyn Backend, listed: &MountedPath) {
-        let (mut targets, mut folders) = (Vec::new(), Vec::new());
+        let mut targets = Vec::new();
+        let mut folders = Vec::new();
         for (name, attributes) in &mut self.mounts {
             let Ok(child) = listed.path.join(name) else { continue };
             // The first mount at a path hides the others.

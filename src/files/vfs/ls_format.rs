@@ -130,7 +130,8 @@ mod tests {
 
     #[test]
     fn formats_entries_like_ls() {
-        let (soon, later) = ("2026-11-24T00:00:00Z", "2027-11-24T00:00:00Z");
+        let soon = "2026-11-24T00:00:00Z";
+        let later = "2027-11-24T00:00:00Z";
         let rest = "   1 Ann_Lee  Ann_Lee         123 Nov 23";
         check(
             b"a",

@@ -39,7 +39,8 @@ impl Vfs {
         };
         // The target of a link may have fewer permissions than the link.
         authorize_locate(&context, &resolved, for_write)?;
-        let (storage, path) = (&request.mounted.storage, request.mounted.storage_path(&resolved));
+        let storage = &request.mounted.storage;
+        let path = request.mounted.storage_path(&resolved);
         let path = path.ok_or_else(|| VfsError::InvalidName("the path is too long for this storage".to_owned()))?;
         // Fold case based on the setting alone. Another node may not yet have detected what this node has.
         let path = storage.spec.normalize_case(path);

@@ -185,7 +185,8 @@ impl Request {
     /// Passes through every queue up to the last one that has a rate limit, then releases them all. Each queue thus has
     /// at most one request in the later queues.
     async fn acquire(self) -> Charge {
-        let (mut guards, mut charge) = (Vec::new(), Charge::default());
+        let mut guards = Vec::new();
+        let mut charge = Charge::default();
         let session = BucketOwner::Session(self.session.id);
         let account = BucketOwner::Account(self.session.account_id().clone());
         let service = BucketOwner::Service(self.session.service.clone());

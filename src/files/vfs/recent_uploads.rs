@@ -47,7 +47,8 @@ impl OpContext {
         if self.session.is_visitor() || self.authorize(Operation::SetAttributes, &mounted.path).is_ok() {
             return;
         }
-        let (mut accounts, account) = (self.inner.recent_uploads.0.lock(), self.session.account_id());
+        let mut accounts = self.inner.recent_uploads.0.lock();
+        let account = self.session.account_id();
         if !accounts.contains_key(account) {
             accounts.retain(|_, uploads| uploads.front().is_some_and(|(at, _)| at.elapsed() < RECENT_UPLOAD_TTL));
         }
@@ -74,10 +75,8 @@ impl OpContext {
         else {
             return;
         };
-        let (file, accounts) = (
-            UploadedFile::new(&request.mounted, &attributes),
-            self.inner.recent_uploads.0.lock(),
-        );
+        let file = UploadedFile::new(&request.mounted, &attributes);
+        let accounts = self.inner.recent_uploads.0.lock();
         let mut uploads = accounts.get(self.session.account_id()).into_iter().flatten();
         let is_own = uploads.any(|(at, own)| *own == file && at.elapsed() < RECENT_UPLOAD_TTL);
         self.recent_upload = is_own.then(|| path.clone());

@@ -159,7 +159,8 @@ impl OpContext {
         if (self.inner.view)().scanners.is_empty() {
             return Ok(BTreeSet::new());
         }
-        let (access, storage) = (self.access()?, &mounted.storage.name);
+        let access = self.access()?;
+        let storage = &mounted.storage.name;
         let of_storage = access.view().storages.get(storage);
         let mut scanners = Vec::from_iter(of_storage.and_then(|storage| storage.spec.scanner.as_ref()));
         let mounts = access.mounts().filter(|mount| mount.storage == *storage);
@@ -220,7 +221,8 @@ impl SealedUpload<'_> {
         let (Some(scanner), Some(client)) = (view.scanners.get(name), self.context.inner.hooks.scanner.as_ref()) else {
             return Err(VfsError::NotScanned(UNAVAILABLE.to_owned()));
         };
-        let (permits, spec) = (&self.context.inner.scan_permits, &scanner.spec);
+        let permits = &self.context.inner.scan_permits;
+        let spec = &scanner.spec;
         let permit = permits.acquire(
             self.context.session.account_id(),
             spec.max_concurrent_scans as usize,
@@ -303,7 +305,8 @@ impl SealedUpload<'_> {
             let path = quarantine.folder.join(name.as_bytes());
             path.map_err(|error| VfsError::InvalidName(error.to_string()))
         };
-        let (copy, note_path) = (path(&name)?, path(&format!("{name}.json"))?);
+        let copy = path(&name)?;
+        let note_path = path(&format!("{name}.json"))?;
         caller
             .clone()
             .encrypted_like(&self.location.mounted.storage.name)
@@ -320,14 +323,17 @@ impl SealedUpload<'_> {
     async fn fits(&self, caller: &SystemCaller, quarantine: &Quarantine, suffix: &str) -> Result<bool, VfsError> {
         caller.create_folder_all(&quarantine.folder).await?;
         let mut folder = caller.list(&quarantine.folder).await?;
-        let (mut total, mut own, mut own_files) = (self.size, self.size, 0);
+        let mut total = self.size;
+        let mut own = self.size;
+        let mut own_files = 0;
         while let entries = folder.next(MAX_BATCH_ENTRIES).await?
             && !entries.is_empty()
         {
             for entry in entries.iter().filter(|entry| entry.name.ends_with(b".infected")) {
                 total += entry.attributes.size;
                 if entry.name.ends_with(suffix.as_bytes()) {
-                    (own, own_files) = (own + entry.attributes.size, own_files + 1);
+                    own = own + entry.attributes.size;
+                    own_files = own_files + 1;
                 }
             }
         }
@@ -350,7 +356,9 @@ impl SealedUpload<'_> {
 
     fn event(&self, verb: FileVerb, scanner: &Name, outcome: EventOutcome) -> FileOperation {
         let mut event = self.context.describe_resolved(verb, &self.location, None);
-        (event.outcome, event.details.scanner, event.details.size) = (outcome, Some(scanner.clone()), Some(self.size));
+        event.outcome = outcome;
+        event.details.scanner = Some(scanner.clone());
+        event.details.size = Some(self.size);
         event
     }
 }

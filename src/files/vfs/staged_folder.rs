@@ -78,9 +78,10 @@ async fn create(context: &OpContext, path: &VirtualPath) -> Result<(Arc<StagedDi
     super::check_new_name(&request.mounted)?;
     context.admit().await?;
     context.admit_entry(&request.mounted).await?;
-    let folder = match backend.capabilities().staged_folders {
-        true => Some(backend.create_staged_folder(&request).await?),
-        false => backend.create_folder(&request, None).await.map(|()| None)?,
+    let folder = if backend.capabilities().staged_folders {
+        Some(backend.create_staged_folder(&request).await?)
+    } else {
+        backend.create_folder(&request, None).await.map(|()| None)?
     };
     let (sender, unused) = oneshot::channel();
     let staged_dir = StagedDir {
@@ -119,7 +120,9 @@ impl StagedFolder {
         };
         let mut result = Ok(());
         if complete {
-            let (context, staged_dir, folder) = (vfs.context(&session), staged_dir.clone(), folder.clone());
+            let context = vfs.context(&session);
+            let staged_dir = staged_dir.clone();
+            let folder = folder.clone();
             result = context
                 .clone()
                 .change(async move { staged_dir.publish(&context, &folder).await })

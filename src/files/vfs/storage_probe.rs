@@ -210,7 +210,8 @@ impl StorageProbes {
         let required = storages.entries.iter().filter(|(_, entry)| entry.storage.spec.required);
         let reasons = required.filter_map(|(name, entry)| {
             let result = entry.result.as_ref()?;
-            let (state, peer) = (result.state.as_str(), entry.healthy_peer.as_ref()?);
+            let state = result.state.as_str();
+            let peer = entry.healthy_peer.as_ref()?;
             view.uses_storage(name)
                 .then(|| format!("storage/{name}: {state} on this node, but healthy on {peer}"))
         });
@@ -319,7 +320,8 @@ impl Prober {
     }
 
     async fn probe_repeatedly(&self, failure: watch::Sender<Option<Instant>>) {
-        let (mut previous, mut failed_over) = (self.entry.result.clone(), false);
+        let mut previous = self.entry.result.clone();
+        let mut failed_over = false;
         loop {
             let result = self.probe(previous).await;
             if let Some(store) = self
@@ -328,7 +330,8 @@ impl Prober {
                 .object_store()
                 .filter(|store| store.failed_over != failed_over && result.failed_since.is_none())
             {
-                let (storage, endpoint) = (&self.entry.storage.name, store.endpoint);
+                let storage = &self.entry.storage.name;
+                let endpoint = store.endpoint;
                 failed_over = store.failed_over;
                 if failed_over {
                     tracing::warn!(%storage, using = endpoint, "the preferred endpoint has failed");
@@ -518,7 +521,8 @@ mod tests {
 
     #[tokio::test]
     async fn probe_that_predates_a_peers_failure_does_not_count_as_healthy() {
-        let (storage, mut view) = (object("files", Storage::default()), View::default());
+        let storage = object("files", Storage::default());
+        let mut view = View::default();
         view.storages.insert(storage.name.clone(), storage.clone());
         let vfs = Vfs::new(
             Arc::new(Arc::<View>::default),

@@ -82,7 +82,8 @@ impl Inner {
         // These settings describe the uploads of clients.
         let mut for_jobs = Object::clone(storage);
         if let StorageBackend::Posix(posix) = &mut for_jobs.spec.backend {
-            (posix.durability, posix.reserve) = (Durability::Strict, ByteSize(0));
+            posix.durability = Durability::Strict;
+            posix.reserve = ByteSize(0);
         }
         for_jobs.spec.keep_partial_uploads = false;
         SystemCaller {
@@ -118,9 +119,10 @@ impl SystemCaller {
     }
 
     pub(super) fn request_change(&self, path: &VirtualPath) -> Result<(Arc<dyn Backend>, Request), VfsError> {
-        match self.storage.spec.read_only {
-            true => Err(VfsError::Forbidden("the storage is read-only".to_owned())),
-            false => self.request(path),
+        if self.storage.spec.read_only {
+            Err(VfsError::Forbidden("the storage is read-only".to_owned()))
+        } else {
+            self.request(path)
         }
     }
 
@@ -189,7 +191,8 @@ impl SystemCaller {
         };
         let file = backend.open(&request, &options).await?;
         let write = async {
-            let (mut content, mut size) = (std::pin::pin!(content), 0);
+            let mut content = std::pin::pin!(content);
+            let mut size = 0;
             while let Some(chunk) = content.try_next().await? {
                 let length = chunk.len() as u64;
                 file.write_at(size, chunk).await?;

@@ -107,7 +107,8 @@ impl OpContext {
             };
             tokio::time::timeout_at(deadline, self.admit()).await.ok()?.ok()?;
             let mut event = self.describe(FileVerb::Moved, &old, Some(&new), None);
-            (event.details.tracking, event.details.size) = (Some(tracking), Some(copy.size));
+            event.details.tracking = Some(tracking);
+            event.details.size = Some(copy.size);
             event.details.pending = self.pending_transfers(self.storage_location(&new), Some(copy.size));
             self.emit(event);
             tokio::task::consume_budget().await;

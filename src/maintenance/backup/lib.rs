@@ -292,7 +292,8 @@ impl BackupTimes {
     /// Returns a warning for each schedule that has missed two backups.
     pub fn warnings(&self, view: &View, now: UnixMillis) -> Vec<Finding> {
         let warning = |(schedule, age): (&Object<BackupSchedule>, i64)| {
-            let (name, missed) = (&schedule.name, age.checked_div(schedule.spec.interval.signed_millis())?);
+            let name = &schedule.name;
+            let missed = age.checked_div(schedule.spec.interval.signed_millis())?;
             let message = format!("backup schedule {name} has missed {missed} backups");
             (missed >= 2).then(|| {
                 Finding::about(Kind::BackupSchedule, name, message)

@@ -77,7 +77,8 @@ impl ExpiryMonitor {
     }
 
     fn warn(&self, item: &ExpiringItem, days: u32) {
-        let (kind, expires_at) = (item.kind, item.expires_at.to_rfc3339());
+        let kind = item.kind;
+        let expires_at = item.expires_at.to_rfc3339();
         match days {
             0 => {
                 tracing::error!(kind, name = %item.name, subject = %item.subject, %expires_at, "certificate or CRL has expired")
@@ -229,7 +230,8 @@ mod tests {
     /// Returns a host key with a certificate.
     fn host_key() -> HostKey {
         let random = || PrivateKey::random(&mut safe_rng(), Algorithm::Ed25519).unwrap();
-        let (key, end) = (random(), NOT_AFTER.0 as u64 / 1000);
+        let key = random();
+        let end = NOT_AFTER.0 as u64 / 1000;
         let public = key.public_key();
         let mut builder = Builder::new_with_random_nonce(&mut safe_rng(), public.key_data().clone(), 0, end).unwrap();
         builder.cert_type(CertType::Host).unwrap();

@@ -115,7 +115,8 @@ mod tests {
 
     #[test]
     fn reports_earliest_certificate_and_crl_expiry_of_ca() {
-        let (first_ca, second_ca) = (issuer("One"), issuer("Other"));
+        let first_ca = issuer("One");
+        let second_ca = issuer("Other");
         let short_lived = issue(&first_ca, "Former", |params| {
             params.not_after = date_time_ymd(2031, 1, 1)
         });

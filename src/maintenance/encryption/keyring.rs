@@ -114,7 +114,8 @@ impl Keyring {
             wrapped.as_deref().unwrap_or(&*key.secret),
         );
         // An earlier backup may depend on a server that is about to go away.
-        (spec.secret, spec.backed_up) = (Secret::new(sealed.or(Err(KeyError::Sealed))?), false);
+        spec.secret = Secret::new(sealed.or(Err(KeyError::Sealed))?);
+        spec.backed_up = false;
         (spec.vault_server, spec.wrapped_by) = server
             .map(|server| (server.name.clone().into(), server.spec.transit_url("keys")))
             .unzip();
@@ -123,13 +124,11 @@ impl Keyring {
 
     /// Returns the change that gives `storage` a new key.
     pub async fn generate(&self, storage: &Object<Storage>) -> Result<Transaction, KeyError> {
-        let (view, key) = (
-            self.node.view(),
-            Key {
-                id: KeyId(u64::from_be_bytes(random()?)),
-                secret: random()?.into(),
-            },
-        );
+        let view = self.node.view();
+        let key = Key {
+            id: KeyId(u64::from_be_bytes(random()?)),
+            secret: random()?.into(),
+        };
         let location = storage.spec.location().to_string();
         let own = view
             .storage_keys
@@ -252,7 +251,9 @@ impl Keyring {
         let mut next_check = Instant::now();
         let mut expired = ExpiredKeys::default();
         loop {
-            let (view, mut problems, is_due) = (self.node.view(), BTreeMap::new(), Instant::now() >= next_check);
+            let view = self.node.view();
+            let mut problems = BTreeMap::new();
+            let is_due = Instant::now() >= next_check;
             self.keys.lock().retain(|name, _| view.storage_keys.get(name).is_some());
             for storage in view
                 .storages

@@ -73,7 +73,8 @@ impl Credential {
 /// Returns what the configuration says about an account's credentials.
 pub fn of_account(view: &View, account: &Object<Account>) -> Vec<Credential> {
     let max_password_age = inherit::password_rules(view, &account.spec).max_age;
-    let (owner, spec) = (Owner(Kind::Account, &account.name), &account.spec);
+    let owner = Owner(Kind::Account, &account.name);
+    let spec = &account.spec;
     let changed_at = spec.password_state.changed_at;
     let mut all = Vec::from_iter(
         spec.expires_at

@@ -71,7 +71,8 @@ fn threshold(created_at: Option<UnixMillis>, expires_at: UnixMillis, now: UnixMi
 }
 
 fn of_credential(credential: &Credential, now: UnixMillis) -> Option<Reminder> {
-    let (Credential { owner, kind, name, .. }, expires_at) = (credential, credential.expires_at?);
+    let Credential { owner, kind, name, .. } = credential;
+    let expires_at = credential.expires_at?;
     let days = threshold(credential.created_at, expires_at, now)?;
     // Otherwise changing the password would cause the next reminder at once.
     if *kind == "password" && days > WEEK && now < credential.created_at? + DAY * WEEK {
@@ -141,12 +142,10 @@ fn of_quota(
     let percent = percent(used.bytes, limit.bytes)
         .max(percent(used.files, limit.files))
         .filter(|percent| *percent >= QUOTA_PERCENT)?;
-    let (account, key) = (
-        label.account.clone(),
-        format!(
-            "{:016x}",
-            short_hash(format!("{folder}/{}/{}", limit.bytes, limit.files).as_bytes())
-        ),
+    let account = label.account.clone();
+    let key = format!(
+        "{:016x}",
+        short_hash(format!("{folder}/{}/{}", limit.bytes, limit.files).as_bytes())
     );
     let local = account.as_deref().and_then(|name| view.account(name));
     let message = format!("the folder {folder} uses {percent}% of its quota");
@@ -296,11 +295,16 @@ impl Reminders {
     /// Checks indefinitely.
     pub fn run(self, node: NodeHandle, index: Arc<AuditIndex>) -> futures_util::future::BoxFuture<'static, ()> {
         Box::pin(async move {
-            let (mut expiries, mut done, mut pause) = (Expiries::default(), None, INTERVAL);
+            let mut expiries = Expiries::default();
+            let mut done = None;
+            let mut pause = INTERVAL;
             loop {
-                let (term, was_leader) = (node.status().term, node.is_confirmed_leader());
+                let term = node.status().term;
+                let was_leader = node.is_confirmed_leader();
                 tokio::time::sleep(pause).await;
-                let (view, now, started) = (node.view(), node.clock.now(), tokio::time::Instant::now());
+                let view = node.view();
+                let now = node.clock.now();
+                let started = tokio::time::Instant::now();
                 let presented = if view.authorities.is_empty() {
                     Vec::new()
                 } else {
@@ -312,7 +316,8 @@ impl Reminders {
                 let Ok((due, updated)) = blocking(move || (expiries.due(view, presented, now), expiries)).await else {
                     return;
                 };
-                (expiries, pause) = (updated, (started.elapsed() * 20).clamp(INTERVAL, INTERVAL * 30));
+                expiries = updated;
+                pause = (started.elapsed() * 20).clamp(INTERVAL, INTERVAL * 30);
                 self.publish(&due);
                 // During the pause, the last events of the previous leader have arrived.
                 if !was_leader
@@ -370,12 +375,14 @@ impl Reminders {
 impl Done {
     /// Records the events and sends the mails that are outstanding. An account gets one mail for all of its reminders.
     async fn remind(&mut self, node: &NodeHandle, due: &[Reminder], now: UnixMillis) {
-        let (view, day) = (node.view(), now.0 / DAY.as_millis() as i64);
+        let view = node.view();
+        let day = now.0 / DAY.as_millis() as i64;
         if std::mem::replace(&mut self.day, day) != day {
             self.accounts.clear();
             self.times.retain(|_, time| now < *time + DAY * THRESHOLDS[3]);
         }
-        let (mut by_account, mut handled) = (BTreeMap::<_, Vec<_>>::new(), 0);
+        let mut by_account = BTreeMap::<_, Vec<_>>::new();
+        let mut handled = 0;
         due.iter()
             .for_each(|reminder| by_account.entry(&reminder.account).or_default().push(reminder));
         let can_send = view.settings().mail.smtp_server.is_some();

@@ -60,7 +60,8 @@ struct Builder {
 /// Produces a report from this node's copy of the audit log.
 pub fn produce(index: Arc<AuditIndex>, request: ReportRequest) -> BoxFuture<'static, Result<Report, SearchError>> {
     Box::pin(async move {
-        let (name, view) = (request.name, request.view.clone());
+        let name = request.name;
+        let view = request.view.clone();
         let (since, until) = name
             .has_period()
             .then_some((request.period.start, request.period.end))
@@ -83,15 +84,13 @@ pub fn produce(index: Arc<AuditIndex>, request: ReportRequest) -> BoxFuture<'sta
             columns: Vec::new(),
             rows: Vec::new(),
         };
-        let (mut builder, mut presented) = (
-            Builder {
-                request,
-                index,
-                report,
-                bytes: 0,
-            },
-            Vec::new(),
-        );
+        let mut builder = Builder {
+            request,
+            index,
+            report,
+            bytes: 0,
+        };
+        let mut presented = Vec::new();
         if name.has_period() {
             builder.find_gaps().await?;
         }
@@ -158,7 +157,8 @@ impl Builder {
 
     fn search(&self, event: &str, limit: usize) -> Search {
         let mut filter = Filter::default();
-        (filter.since, filter.until) = (self.report.since, self.report.until);
+        filter.since = self.report.since;
+        filter.until = self.report.until;
         filter
             .keywords
             .insert("type".to_owned(), event.split(',').map(str::to_owned).collect());
@@ -191,10 +191,8 @@ impl Builder {
         );
         gaps.extend(page.missing.iter().map(ToString::to_string));
         for record in &page.events {
-            let (event, time) = (
-                Value::Object(record.to_json()),
-                record.time().map(format_time).unwrap_or_default(),
-            );
+            let event = Value::Object(record.to_json());
+            let time = record.time().map(format_time).unwrap_or_default();
             let [node, reason] = ["node", "reason"].map(|field| plain(&event[field]));
             gaps.push(match (event["event"] == "events-lost", event["count"].as_u64()) {
                 (true, Some(count)) => format!("{node} lost {count} events before {time}: {reason}"),
@@ -259,17 +257,15 @@ impl Builder {
             tenants,
             ..
         } = &self.request;
-        let (found, mut states) = (
-            deadlines::list(
-                &self.index,
-                view,
-                tenants.as_ref(),
-                period.start..period.end.min(*now),
-                *now,
-            )
-            .await?,
-            BTreeMap::<_, Vec<_>>::new(),
-        );
+        let found = deadlines::list(
+            &self.index,
+            view,
+            tenants.as_ref(),
+            period.start..period.end.min(*now),
+            *now,
+        )
+        .await?;
+        let mut states = BTreeMap::<_, Vec<_>>::new();
         self.report.gaps.extend(found.gaps);
         for due in found
             .deadlines
@@ -361,7 +357,8 @@ impl Builder {
             "account last_login enabled expires_at changed_at email description",
             "These local accounts have not logged in since the start of the period. Logins are tracked in whole days.",
         );
-        let (view, day) = (self.request.view.clone(), TimeSpan::days(1).signed_millis());
+        let view = self.request.view.clone();
+        let day = TimeSpan::days(1).signed_millis();
         for name in self.accounts() {
             let last = view
                 .last_used
@@ -370,12 +367,10 @@ impl Builder {
             if last.is_none_or(|last| last.0 + day <= self.request.period.start.0)
                 && let Some(account) = view.accounts.get(&name)
             {
-                let (last, spec) = (
-                    last.map_or("never".to_owned(), |last| {
-                        last.to_timestamp().strftime("%F").to_string()
-                    }),
-                    &account.spec,
-                );
+                let last = last.map_or("never".to_owned(), |last| {
+                    last.to_timestamp().strftime("%F").to_string()
+                });
+                let spec = &account.spec;
                 self.push(json!([
                     name,
                     last,

@@ -66,7 +66,8 @@ impl Job for ReportJob {
         Box::pin(async move {
             let mut stored: Option<(String, UnixMillis)> = lease.load(STATE_KEY).await?;
             loop {
-                let (view, now) = (job.node.view(), job.node.clock.now() - REPLICATION_DELAY);
+                let view = job.node.view();
+                let now = job.node.clock.now() - REPLICATION_DELAY;
                 let schedule = view.report_schedules.get(&name).ok_or("the schedule was deleted")?;
                 let cron = CronSchedule::parse(&schedule.spec.cron, &view.settings().time_zone)?;
                 let mut reported = stored
@@ -98,12 +99,10 @@ impl ReportJob {
         Object { name, spec, .. }: &Object<ReportSchedule>,
         period: std::ops::Range<UnixMillis>,
     ) -> Result<(), JobError> {
-        let (due, filter) = (
-            period.end,
-            AccountFilter {
-                account: spec.account.as_ref().map(Name::to_string),
-            },
-        );
+        let due = period.end;
+        let filter = AccountFilter {
+            account: spec.account.as_ref().map(Name::to_string),
+        };
         self.index.catch_up().await;
         let report = produce(
             self.index.clone(),
@@ -118,7 +117,8 @@ impl ReportJob {
         )
         .await?;
         let stem = format!("{name}-{}", due.to_timestamp().strftime("%Y%m%dT%H%M%SZ"));
-        let (rows, statements) = (report.rows.len(), report.statements().join("\n"));
+        let rows = report.rows.len();
+        let statements = report.statements().join("\n");
         let (csv, html) = argosy_util::task::blocking(move || (report.to_csv(), report.to_html())).await?;
         let attachments = vec![
             Attachment {

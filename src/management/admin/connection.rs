@@ -133,11 +133,13 @@ impl Drop for InFlight {
 
 /// Completes once no request has been in flight for at least `idle`.
 async fn wait_until_idle(activity: &Activity, idle: Duration) {
-    let (mut last_started, mut idle_since) = (None, Instant::now());
+    let mut last_started = None;
+    let mut idle_since = Instant::now();
     loop {
         let started = activity.started.load(Ordering::SeqCst);
         if last_started != Some(started) || activity.in_flight.load(Ordering::SeqCst) > 0 {
-            (last_started, idle_since) = (Some(started), Instant::now());
+            last_started = Some(started);
+            idle_since = Instant::now();
         } else if idle_since.elapsed() >= idle {
             return;
         }

@@ -42,7 +42,8 @@ mod tests {
 
     #[tokio::test]
     async fn concurrent_scrapes_share_one_fresh_rendering() {
-        let (cache, renders) = (MetricsCache::default(), AtomicU64::new(0));
+        let cache = MetricsCache::default();
+        let renders = AtomicU64::new(0);
         let scrape = || cache.get_or_render(|| renders.fetch_add(1, Ordering::SeqCst).to_string());
         let started = Instant::now();
         assert_eq!(scrape().await, "0");

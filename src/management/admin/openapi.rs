@@ -18,7 +18,8 @@ use crate::request::list_query::FilterType;
 
 /// Returns the OpenAPI document.
 pub fn document() -> Value {
-    let (mut paths, mut schemas) = (Map::new(), schemas());
+    let mut paths = Map::new();
+    let mut schemas = schemas();
     for declaration in argosy_api::declarations() {
         let mut response = (declaration.response)();
         if response["title"] == "Changed" && response == schema::of::<Changed>() {
@@ -123,10 +124,8 @@ fn with_part(doc: OperationDoc, method: &str, kind: Option<Kind>, part: &Part) -
             })
         }
         (Place::Query | Place::Headers, _) => properties(&part.schema).fold(doc, |doc, (name, field)| {
-            let (mut schema, description) = (
-                publish(field, Usage::Put),
-                field["description"].as_str().unwrap_or_default(),
-            );
+            let mut schema = publish(field, Usage::Put);
+            let description = field["description"].as_str().unwrap_or_default();
             if let Value::Object(keywords) = &mut schema {
                 keywords.retain(|keyword, value| keyword != "description" && !value.is_null());
             }
@@ -196,7 +195,8 @@ fn schemas() -> Map<String, Value> {
     for kind in Kind::ALL {
         let name = kind_name(kind);
         let mut add = |suffix: &str, schema: &mut Value, field: &str, value| {
-            (schema["title"], schema["properties"][field]) = (format!("{name}{suffix}").into(), value);
+            schema["title"] = format!("{name}{suffix}").into();
+            schema["properties"][field] = value;
             schemas.insert(format!("{name}{suffix}"), schema.clone());
         };
         object["properties"]["kind"] = json!({ "const": kind });

@@ -67,7 +67,8 @@ fn is_in(view: &View, tenants: Option<&TenantSet>, session: &Session) -> bool {
 pub fn add_routes(router: &mut PeerRouter, registry: &Arc<Registry>, traffic: &Arc<TrafficSampler>, views: ViewSource) {
     let state = (registry.clone(), traffic.clone(), views);
     router.add(SESSIONS, &state, |(registry, traffic, views), _, request| async move {
-        let (mut live, view) = (registry.list(), views());
+        let mut live = registry.list();
+        let view = views();
         live.retain(|session| is_in(&view, request.tenants.as_ref(), session));
         let rows = live.iter().map(|session| session_row(session, &traffic));
         let limit = request

@@ -143,14 +143,16 @@ mod tests {
             "not-found",
             "account `alice` does not exist",
         );
-        let (from, to) = (alice.clone(), disk.clone());
+        let from = alice.clone();
+        let to = disk.clone();
         check(
             rejected(Rejection::MissingReference { from, to }),
             422,
             "missing-reference",
             "storage `disk`",
         );
-        let (key, by) = (disk, alice);
+        let key = disk;
+        let by = alice;
         check(
             rejected(Rejection::InUse { key, by }),
             409,

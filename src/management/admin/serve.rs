@@ -119,7 +119,9 @@ pub async fn serve_socket(listener: Arc<UnixListener>, router: Router, mut stop:
                 continue;
             }
         };
-        let (router, alive, stop) = (router.clone(), alive.clone(), stop.clone());
+        let router = router.clone();
+        let alive = alive.clone();
+        let stop = stop.clone();
         tokio::spawn(async move {
             let _guard = (permit, alive);
             connection::serve(stream, None, router, Origin::Local { uid }, limits::IDLE_DEADLINE, stop)
@@ -161,10 +163,12 @@ enum SocketPeerError {
 
 /// Returns the peer's UID if the peer may use the socket.
 fn check_peer(stream: &UnixStream) -> Result<u32, SocketPeerError> {
-    let (peer_uid, node_uid) = (stream.peer_cred()?.uid(), rustix::process::geteuid().as_raw());
-    match peer_uid == 0 || peer_uid == node_uid {
-        true => Ok(peer_uid),
-        false => Err(SocketPeerError::OtherUser { peer_uid, node_uid }),
+    let peer_uid = stream.peer_cred()?.uid();
+    let node_uid = rustix::process::geteuid().as_raw();
+    if peer_uid == 0 || peer_uid == node_uid {
+        Ok(peer_uid)
+    } else {
+        Err(SocketPeerError::OtherUser { peer_uid, node_uid })
     }
 }
 

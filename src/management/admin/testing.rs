@@ -77,8 +77,11 @@ impl TestNode {
         };
         let enforced = Arc::new(Mutex::new(report));
         let ready = Arc::new(Mutex::new(Readiness::default()));
-        let (report, readiness) = (enforced.clone(), ready.clone());
-        let (mut router, traffic, sessions) = (PeerRouter::default(), Arc::default(), registry.clone());
+        let report = enforced.clone();
+        let readiness = ready.clone();
+        let mut router = PeerRouter::default();
+        let traffic = Arc::default();
+        let sessions = registry.clone();
         let weak = Arc::downgrade(&cluster);
         let views = Arc::new(move || {
             weak.upgrade()

@@ -66,7 +66,8 @@ impl TrafficSampler {
         let rate = |new: u64, old: u64| (new.saturating_sub(old) as f64 / elapsed.as_secs_f64()) as u64;
         let mut sessions = self.sessions.lock();
         let progress = live.iter().map(|session| {
-            let (total, old) = (session.bytes(), sessions.get(&session.id).copied().unwrap_or_default());
+            let total = session.bytes();
+            let old = sessions.get(&session.id).copied().unwrap_or_default();
             let per_second = (rate(total.0, old.total.0), rate(total.1, old.total.1));
             (session.id, Progress { total, per_second })
         });

@@ -64,9 +64,10 @@ impl Run for AccessCommand {
             &Vec::from_iter(services.chain(restrictions).chain(notes)).join("\n"),
             &report.json,
         )?;
-        match report.decision.allowed {
-            true => Ok(()),
-            false => Err(CliError::failed("access is denied")),
+        if report.decision.allowed {
+            Ok(())
+        } else {
+            Err(CliError::failed("access is denied"))
         }
     }
 }

@@ -130,14 +130,17 @@ fn render(review: &RequestReview) -> String {
         reason,
         ..
     } = &review.request;
-    let (at, reason) = (format_time(review.request.requested_at), one_line(reason));
+    let at = format_time(review.request.requested_at);
+    let reason = one_line(reason);
     let mut text = format!("Change request {id} ({state}), {at}, by {requested_by}\nReason: {reason}\n");
     if let Some(decision) = &review.request.decision {
         let reason = decision
             .reason
             .as_deref()
             .map(|reason| format!(": {}", one_line(reason)));
-        let (by, at, revision) = (&decision.by, format_time(decision.at), decision.revision);
+        let by = &decision.by;
+        let at = format_time(decision.at);
+        let revision = decision.revision;
         text += &format!(
             "Decided by {by}, {at}, in revision {revision}{}\n",
             reason.unwrap_or_default()

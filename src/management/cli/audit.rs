@@ -49,13 +49,14 @@ pub async fn run(global: &GlobalArgs, command: &AuditCommand) -> Result<(), CliE
     match command {
         AuditCommand::Status => status(&global.client()?, global.output).await,
         AuditCommand::Verify { folders, journal } => {
-            let report = match folders.is_empty() {
-                true => verify_online(&global.client()?, journal.as_ref()).await?,
-                false => files::verify_folders(folders, journal.as_ref()).map_err(|error| match error {
+            let report = if folders.is_empty() {
+                verify_online(&global.client()?, journal.as_ref()).await?
+            } else {
+                files::verify_folders(folders, journal.as_ref()).map_err(|error| match error {
                     FolderError::File(_) | FolderError::Empty(_) => CliError::from_error(Exit::Usage, &error),
                     FolderError::Read(..) => CliError::new(Exit::Partial, error.to_string()),
                     FolderError::Manifest(..) => CliError::other(error),
-                })?,
+                })?
             };
             if let Some(journal) = journal.as_ref().filter(|_| report.journals == 0) {
                 let message = format!("journal {journal} was not found");
@@ -99,9 +100,12 @@ async fn verify_online(client: &Client, journal: Option<&JournalId>) -> Result<R
 }
 
 fn print_report(format: Format, report: &Report, is_online: bool) -> Result<(), CliError> {
-    let ids = |journal: &str, first: u64, last: u64| match first == last {
-        true => format!("{journal}-{first}"),
-        false => format!("{journal}-{first} to {last}"),
+    let ids = |journal: &str, first: u64, last: u64| {
+        if first == last {
+            format!("{journal}-{first}")
+        } else {
+            format!("{journal}-{first} to {last}")
+        }
     };
     let mut lines = Vec::new();
     for gap in &report.gaps {
@@ -155,7 +159,8 @@ async fn export(client: &Client, folder: &Path, format: Format) -> Result<(), Cl
     sys::create_private_dir(folder)?;
     let text = serde_json::to_vec_pretty(&manifest).map_err(CliError::other)?;
     sys::write_file(&folder.join(MANIFEST_NAME), &text, 0o600)?;
-    let (mut journals, mut bytes) = (0, 0);
+    let mut journals = 0;
+    let mut bytes = 0;
     for (id, entry) in manifest.journals.iter().filter(|(_, entry)| !entry.files.is_empty()) {
         let dir = folder.join(JOURNALS_FOLDER).join(id.as_str());
         sys::create_private_dir(&dir)?;
@@ -167,7 +172,8 @@ async fn export(client: &Client, folder: &Path, format: Format) -> Result<(), Cl
         }
         journals += 1;
     }
-    let (node, folder) = (&manifest.node, folder.display().to_string());
+    let node = &manifest.node;
+    let folder = folder.display().to_string();
     let message = format!("exported {journals} journals ({bytes} bytes) from node {node} to {folder}");
     let document = json!({ "node": node, "folder": folder, "journals": journals, "bytes": bytes });
     output::print_message(format, &message, &document)

@@ -53,7 +53,8 @@ impl CreateArgs {
     pub fn download(&self, client: &Client, passphrase: &str) -> Result<AtomicFile, CliError> {
         let mut file = AtomicFile::create(&self.backup.file, 0o600)?;
         let passphrase = passphrase.to_owned();
-        let (read, options) = (self.read.options(), BackupOptions { passphrase });
+        let read = self.read.options();
+        let options = BackupOptions { passphrase };
         let request = CreateBackup { read, options }.to_request();
         crate::block_on(async { Download::start(client, &request).await?.copy_to(&mut file).await })?;
         file.file

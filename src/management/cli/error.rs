@@ -148,7 +148,8 @@ impl CliError {
 
     /// Converts a problem, with advice for the command line instead of the API.
     fn from_problem(exit: Exit, problem: &Problem) -> Self {
-        let (members, mut message) = (&problem.members, problem.detail.clone());
+        let members = &problem.members;
+        let mut message = problem.detail.clone();
         let related = [&members.used_by, &members.refers_to, &members.object];
         let related = related.into_iter().flatten().next().map(|key| (key.kind, &key.name));
         let hint = match (problem.code, related) {

@@ -171,15 +171,13 @@ impl Run for FileCommand {
                 period,
                 limit,
             } => {
-                let (filter, period) = (
-                    TrackingFilter {
-                        account,
-                        transfer,
-                        state,
-                        name,
-                    },
-                    Period::from(period),
-                );
+                let filter = TrackingFilter {
+                    account,
+                    transfer,
+                    state,
+                    name,
+                };
+                let period = Period::from(period);
                 let mut list = context
                     .client
                     .list_first(limit.get(), |page| ListFiles {

@@ -78,7 +78,8 @@ fn unreadable_secret(source_name: &str, reason: &str) -> CliError {
 }
 
 fn read_line(source: impl BufRead, source_name: &str) -> Result<Zeroizing<String>, CliError> {
-    let (mut source, mut bytes) = (source.take(MAX_SECRET_BYTES), Zeroizing::new(Vec::new()));
+    let mut source = source.take(MAX_SECRET_BYTES);
+    let mut bytes = Zeroizing::new(Vec::new());
     let failed = |error| unreadable_secret(source_name, "the input cannot be read").with_source(error);
     source.read_until(b'\n', &mut bytes).map_err(failed)?;
     // In UTF-16, a line feed has two bytes, and other characters can contain one of them.

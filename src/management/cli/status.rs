@@ -41,7 +41,8 @@ pub async fn run(context: &Context) -> Result<(), CliError> {
 }
 
 fn print(status: &Status) -> Result<(), CliError> {
-    let (node, leader) = (&status.node.name, status.leader.as_deref().unwrap_or("none"));
+    let node = &status.node.name;
+    let leader = status.leader.as_deref().unwrap_or("none");
     let summary = [
         ("State", status.state.to_string().replace('-', " ")),
         ("Cluster", status.cluster.clone()),
@@ -78,9 +79,10 @@ fn check<'a>(cluster: ClusterState, nodes: impl Iterator<Item = (&'a str, NodeSt
     let states =
         nodes.filter(|(_, state)| *state == NodeState::Unreachable || (is_degraded && *state == NodeState::Unhealthy));
     let causes: Vec<_> = states.map(|(name, state)| format!("{name} is {state}")).collect();
-    let causes = match causes.is_empty() {
-        true => String::new(),
-        false => format!(": {}", causes.join(", ")),
+    let causes = if causes.is_empty() {
+        String::new()
+    } else {
+        format!(": {}", causes.join(", "))
     };
     match cluster {
         ClusterState::NoQuorum => Err(CliError::unavailable(format!(

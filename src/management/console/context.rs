@@ -143,9 +143,10 @@ impl Context {
 
     /// Sends the browser to `location`, and shows `toast` there unless it is empty.
     pub fn redirect(&self, location: &str, toast: &str) -> Response {
-        let response = match self.is_script() {
-            true => [("argosy-redirect", location)].into_response(),
-            false => (StatusCode::SEE_OTHER, [(header::LOCATION, location)]).into_response(),
+        let response = if self.is_script() {
+            [("argosy-redirect", location)].into_response()
+        } else {
+            (StatusCode::SEE_OTHER, [(header::LOCATION, location)]).into_response()
         };
         match toast {
             "" => response,

@@ -50,7 +50,8 @@ impl ObjectDiff {
     /// Reads one entry of a plan or revision. The API lists no fields for a created or deleted object, so they are
     /// taken from `spec`, which may contain secrets or be null.
     pub fn new(change: &changes::ObjectDiff, spec: &Value) -> Self {
-        let (action, mut fields) = (change.action, Vec::new());
+        let action = change.action;
+        let mut fields = Vec::new();
         match action {
             Action::Create => compare("", &Value::Null, &compact_spec(change.kind, spec), &mut fields),
             Action::Delete => compare("", &compact_spec(change.kind, spec), &Value::Null, &mut fields),
@@ -69,7 +70,8 @@ impl ObjectDiff {
             } else {
                 ("", "(new secret)")
             };
-            let (before, after) = (before.to_owned(), after.to_owned());
+            let before = before.to_owned();
+            let after = after.to_owned();
             fields.push(FieldDiff { path, before, after });
         }
         fields.retain(|field| !field.path.ends_with("_set"));
@@ -100,14 +102,16 @@ fn compare(path: &str, before: &Value, after: &Value, fields: &mut Vec<FieldDiff
         }
     } else if sides.iter().flat_map(|side| side.items("")).any(Value::is_object) {
         // The common end is left out, so that adding or removing an entry does not show the later ones as changed.
-        let (old, new) = (before.items(""), after.items(""));
+        let old = before.items("");
+        let new = after.items("");
         let common = old
             .iter()
             .rev()
             .zip(new.iter().rev())
             .take_while(|(old, new)| old == new)
             .count();
-        let (old, new) = (&old[..old.len() - common], &new[..new.len() - common]);
+        let old = &old[..old.len() - common];
+        let new = &new[..new.len() - common];
         for index in 0..old.len().max(new.len()) {
             let [old, new] = [old, new].map(|items| items.get(index).unwrap_or(&Value::Null));
             compare(&child(&index), old, new, fields);

@@ -61,7 +61,8 @@ pub fn list_local(kind: Kind, page: Paging) -> ListObjects {
 impl Context {
     /// Reads an object of any kind.
     pub async fn object(&self, kind: Kind, name: &str) -> Result<Object> {
-        let (name, read) = (name.parse()?, Default::default());
+        let name = name.parse()?;
+        let read = Default::default();
         self.call(GetObject { kind, name, read }).await
     }
 

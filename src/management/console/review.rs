@@ -136,7 +136,8 @@ impl Review {
             if review.count > limit {
                 continue;
             }
-            let (kind, name) = (change.kind, &change.name);
+            let kind = change.kind;
+            let name = &change.name;
             let object = objects
                 .iter()
                 .find(|object| object.kind == kind && object.name == *name);

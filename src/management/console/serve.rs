@@ -97,8 +97,11 @@ async fn run(ctx: &mut Context, pages: Router, mut parts: Parts, body: Body) -> 
             role: caller.role,
             tenants: caller.tenants.map(FromIterator::from_iter),
         };
-        (ctx.has_tenants, ctx.has_approval) = (caller.has_tenants, caller.has_approval);
-        (ctx.actor, ctx.node, ctx.quorum) = (caller.actor, caller.node, caller.quorum);
+        ctx.has_tenants = caller.has_tenants;
+        ctx.has_approval = caller.has_approval;
+        ctx.actor = caller.actor;
+        ctx.node = caller.node;
+        ctx.quorum = caller.quorum;
     }
     if !is_read {
         ctx.form = read_form(

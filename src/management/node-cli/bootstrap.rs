@@ -158,7 +158,8 @@ pub fn create_node_if_missing(data: &Path, unlock: &UnlockArgs) -> Result<Option
     let Some(mode) = variable("ARGOSY_BOOTSTRAP") else {
         return Ok(None);
     };
-    let (marker, mut guard) = (data.join(CREATING_MARKER), None);
+    let marker = data.join(CREATING_MARKER);
+    let mut guard = None;
     if !init::is_node(data) {
         let args = node_arguments(&variable)?;
         let mode = Mode::new(&mode, data, &args)?;
@@ -186,9 +187,11 @@ pub fn create_node_if_missing(data: &Path, unlock: &UnlockArgs) -> Result<Option
 /// Ends the process on SIGTERM or SIGINT until the result is dropped. The first process of a container ignores signals that it
 /// does not handle, and the creation of a node can be interrupted at any point.
 fn exit_on_signal() -> Result<oneshot::Sender<()>, CliError> {
-    let ((guard, dropped), runtime) = (oneshot::channel(), sys::runtime()?);
+    let (guard, dropped) = oneshot::channel();
+    let runtime = sys::runtime()?;
     let listen = |kind| runtime.block_on(async { signal(kind) }).map_err(CliError::other);
-    let (mut terminate, mut interrupt) = (listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?);
+    let mut terminate = listen(SignalKind::terminate())?;
+    let mut interrupt = listen(SignalKind::interrupt())?;
     std::thread::spawn(move || {
         runtime.block_on(async {
             tokio::select! {

@@ -100,14 +100,12 @@ fn read_keys(args: &DecryptArgs) -> Result<Keys, CliError> {
         .as_deref()
         .map(input::read_secret_file)
         .transpose()?;
-    let (store, runtime) = (
-        KeyStore {
-            view: &view,
-            unseal: &unseal,
-            token: token.as_deref(),
-        },
-        sys::runtime()?,
-    );
+    let store = KeyStore {
+        view: &view,
+        unseal: &unseal,
+        token: token.as_deref(),
+    };
+    let runtime = sys::runtime()?;
     Ok(view
         .storage_keys
         .values()
@@ -153,7 +151,9 @@ fn decrypt_file(keys: &Keys, file: &File, target: Option<PathBuf>) -> Result<(),
 
 /// Runs the command.
 pub fn run(args: &DecryptArgs, format: Format) -> Result<(), CliError> {
-    let (keys, mut files, mut failed) = (read_keys(args)?, 0, 0);
+    let keys = read_keys(args)?;
+    let mut files = 0;
+    let mut failed = 0;
     let base = args.from.parent().filter(|_| !args.from.is_dir()).unwrap_or(&args.from);
     for (path, file) in walk(&args.from) {
         let target = args

@@ -109,10 +109,8 @@ fn serve(identity: Identity, listen: SocketAddr) -> Result<(), CliError> {
     let runtime = sys::runtime()?;
     let result = runtime.block_on(async {
         let listen_for = |kind| signal(kind).map_err(|error| CliError::other(ServeError::Signal(error)));
-        let (mut terminate, mut interrupt) = (
-            listen_for(SignalKind::terminate())?,
-            listen_for(SignalKind::interrupt())?,
-        );
+        let mut terminate = listen_for(SignalKind::terminate())?;
+        let mut interrupt = listen_for(SignalKind::interrupt())?;
         let mut stop_requested = async || {
             tokio::select! {
                 _ = terminate.recv() => {}

@@ -201,7 +201,8 @@ pub fn run(data: &Path, args: &InitArgs, passphrase: Option<Passphrase>, format:
     let url = argosy_api::console_link_url(&crate::admin_authority(&config), &link);
     let authority = trust::fingerprint_of_file(&config.cluster_dir().join("ca.crt")).ok();
     let authority = authority.map(|fingerprint| fingerprint.to_string());
-    let (name, data) = (&config.name, config.data_dir.display().to_string());
+    let name = &config.name;
+    let data = config.data_dir.display().to_string();
     let mut message = format!("Created node `{name}`, the first node of a new cluster, in {data}.\n");
     if sealed {
         message += "The node key is sealed. The passphrase is required at every start.\n";
@@ -270,9 +271,11 @@ async fn propose_initial_objects(
     sftp_port: u16,
 ) -> Result<Credentials, CliError> {
     let name = |text: &str| Name::parse(text).map_err(CliError::other);
-    let (admin, token_name) = (name("admin")?, name("first")?);
+    let admin = name("admin")?;
+    let token_name = name("first")?;
     let now = Clock::system().now();
-    let (mut puts, mut key_names) = (Vec::new(), Vec::new());
+    let mut puts = Vec::new();
+    let mut key_names = Vec::new();
     for (key_name, algorithm) in HOST_KEYS {
         let key_name = name(key_name)?;
         let generated = blocking(move || generate_host_key(algorithm)).await;

@@ -66,7 +66,8 @@ pub fn run(
 ) -> Result<(), CliError> {
     let sealed = passphrase.is_some();
     let (config, id) = create(data, args, token, passphrase)?;
-    let (name, data) = (&config.name, config.data_dir.display().to_string());
+    let name = &config.name;
+    let data = config.data_dir.display().to_string();
     let mut message = format!(
         "Created node `{name}` with ID {id} in {data}. To start the node, run:\n  {}\n",
         start_command(&config.data_dir)
@@ -74,9 +75,10 @@ pub fn run(
     if sealed {
         message += "The node key is sealed. The passphrase is required at every start.\n";
     }
-    message += match args.learner {
-        true => "The node stays a learner until you run `argosy node promote`.",
-        false => "The node becomes a voter once it has caught up. Check its progress with `argosy status`.",
+    message += if args.learner {
+        "The node stays a learner until you run `argosy node promote`."
+    } else {
+        "The node becomes a voter once it has caught up. Check its progress with `argosy status`."
     };
     let output_value = json!({ "node": name, "id": id.0, "data": data, "sealed": sealed, "learner": args.learner });
     output::print_message(format, &message, &output_value)

@@ -93,7 +93,8 @@ fn execute(arguments: Vec<OsString>) -> u8 {
 }
 
 fn dispatch(Cli { global, command }: Cli) -> Result<(), Box<dyn Error>> {
-    let (data_dir, format) = (global.data_dir(), global.output);
+    let data_dir = global.data_dir();
+    let format = global.output;
     match command {
         Command::Init(args) => init::run(&data_dir, &args, args.node.unlock.initial_passphrase()?, format)?,
         Command::Join(args) => {

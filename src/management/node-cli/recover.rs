@@ -102,7 +102,8 @@ pub fn recover(data: &Path, args: &RecoverArgs, format: Format) -> Result<(), Cl
     if node.lacks_data_key() {
         eprintln!("warning: this node lacks the newest data key; secrets that were sealed with it must be set again");
     }
-    let (cutoff, removed) = (Cutoff::of(&node)?, node.other_members());
+    let cutoff = Cutoff::of(&node)?;
+    let removed = node.other_members();
     if !args.yes {
         eprintln!(
             "This permanently removes {} from the cluster. {}",

@@ -252,7 +252,8 @@ mod tests {
         }
         assert_eq!(pending_count(), MAX_PENDING_SIGN_OUTS_PER_ACCOUNT);
         for session in MAX_PENDING_SIGN_OUTS_PER_ACCOUNT..MAX_PENDING_SIGN_OUTS - 1 {
-            let (revoked, rejected) = (revoked_session(1), false);
+            let revoked = revoked_session(1);
+            let rejected = false;
             pending
                 .0
                 .write()

@@ -66,7 +66,8 @@ impl Space {
     pub fn statvfs(&self) -> FsStats {
         let mut stats = self.storage;
         if let Some((max, used)) = self.byte_quota() {
-            (stats.bsize, stats.frsize) = (BLOCK_BYTES, BLOCK_BYTES);
+            stats.bsize = BLOCK_BYTES;
+            stats.frsize = BLOCK_BYTES;
             stats.blocks = max.max(used).div_ceil(BLOCK_BYTES);
             stats.bfree = stats.blocks - used.div_ceil(BLOCK_BYTES);
             stats.bavail = stats.bfree.min(self.available_bytes() / BLOCK_BYTES);

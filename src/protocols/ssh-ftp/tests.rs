@@ -35,7 +35,8 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Self {
-        let (folder, name) = (tempfile::tempdir().unwrap(), |text| Name::parse(text).unwrap());
+        let folder = tempfile::tempdir().unwrap();
+        let name = |text| Name::parse(text).unwrap();
         fs::create_dir(folder.path().join("home")).unwrap();
         fs::write(folder.path().join("secret"), SECRET).unwrap();
         let mut account = Account {
@@ -143,9 +144,11 @@ impl scp::Channel for ScriptedChannel {
 #[test]
 fn fuzz_sftp() {
     let runtime = argosy_fuzz::runtime();
-    let (fixture, output) = (runtime.block_on(async { Fixture::new() }), Output::default());
+    let fixture = runtime.block_on(async { Fixture::new() });
+    let output = Output::default();
     argosy_fuzz::run("sftp", |input| {
-        let (flow, mut exit) = (FlowControl::new(Arc::default()), None);
+        let flow = FlowControl::new(Arc::default());
+        let mut exit = None;
         let inbox = Inbox::new(flow.clone());
         inbox.push(b"\0\0\0\x05\x01\0\0\0\x03");
         argosy_fuzz::frames(input)
@@ -178,7 +181,8 @@ fn fuzz_sftp() {
 #[test]
 fn fuzz_scp() {
     let runtime = argosy_fuzz::runtime();
-    let (fixture, output) = (runtime.block_on(async { Fixture::new() }), Output::default());
+    let fixture = runtime.block_on(async { Fixture::new() });
+    let output = Output::default();
     argosy_fuzz::run("scp", |input| {
         let parts = argosy_fuzz::parts(input);
         let program = match parts[0] {

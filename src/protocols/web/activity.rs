@@ -307,7 +307,8 @@ mod tests {
         let activity = Arc::new(Activity::default());
         let mut stream = CountingStream::new(local, activity.clone());
         let limit = usize::try_from(MAX_PREAUTH_BYTES).unwrap();
-        let (first, second) = (activity.limit_buffering(), activity.limit_buffering());
+        let first = activity.limit_buffering();
+        let second = activity.limit_buffering();
         stream.read_exact(&mut vec![0; limit]).await.unwrap();
         assert_read_blocks(&mut stream, "read exceeded the limit").await;
         drop(first);

@@ -142,11 +142,13 @@ pub async fn authenticate(connection: &Connection, headers: &HeaderMap) -> Resul
     if let Some(guard) = accepted_session(connection, &cache_key) {
         return Ok(guard);
     }
-    let (mut code, mut sent_password) = (None, None);
+    let mut code = None;
+    let mut sent_password = None;
     let result = match &authorization {
         Authorization::Basic { user, password } => {
             let (password, suffix) = split_code(connection, user, password);
-            (code, sent_password) = (suffix, Some(password.clone()));
+            code = suffix;
+            sent_password = Some(password.clone());
             let has_session = || sessions.get(&cache_key).is_some();
             verify_session_credentials(connection, user, &password, None, has_session)
                 .boxed()
@@ -345,7 +347,8 @@ fn parse_authorization(value: &HeaderValue) -> Option<Authorization> {
         Err(_) => decoded.iter().copied().map(char::from).collect(),
     });
     let (user, password) = text.split_once(':')?;
-    let (user, password) = (user.to_owned(), Zeroizing::new(password.to_owned()));
+    let user = user.to_owned();
+    let password = Zeroizing::new(password.to_owned());
     Some(match self_service::token_account(&password) {
         Some(_) => Authorization::Token {
             user: Some(user),
@@ -399,7 +402,8 @@ async fn verify_session_credentials(
     has_session: impl Fn() -> bool + Send,
 ) -> Result<AuthOutcome, AuthError> {
     let service = &connection.service;
-    let (authenticator, peer_ip) = (&service.node.authenticator, connection.peer.ip());
+    let authenticator = &service.node.authenticator;
+    let peer_ip = connection.peer.ip();
     let mut partial = None;
     if let Some(certificate) = &connection.certificate {
         let has_session = has_session();
@@ -422,7 +426,8 @@ async fn verify_session_credentials(
         "password"
     };
     let mut pending = PendingLogin::new(connection, user);
-    let (password, client) = (password.clone(), &connection.login_client);
+    let password = password.clone();
+    let client = &connection.login_client;
     let result = match prompt.map(|prompt| argosy_auth::PendingLogin {
         prompt,
         principal: None,
@@ -485,7 +490,8 @@ pub async fn verify_password(
 /// Returns the partial authentication that the client certificate provides if the account also requires a password.
 fn partial_certificate_auth(connection: &Connection, user: &str) -> Option<Principal> {
     let certificate = connection.certificate.as_ref()?;
-    let (service, peer_ip) = (&connection.service, connection.peer.ip());
+    let service = &connection.service;
+    let peer_ip = connection.peer.ip();
     let authenticator = &service.node.authenticator;
     let result = authenticator.authenticate_client_certificate(user, certificate, &service.name, peer_ip);
     match authenticator.combine_credentials(None, result.ok()?, &service.name, peer_ip) {
@@ -572,8 +578,10 @@ fn password_change_context<'a>(
 ///
 /// When a load balancer spreads the requests of one client over several nodes, its sessions share this ID.
 fn shared_slot_id(connection: &Connection, principal: &Principal) -> u128 {
-    let (account, credential) = (principal.id(), principal.credential.describe());
-    let (service, peer_ip) = (&connection.service.name, connection.peer.ip().to_canonical());
+    let account = principal.id();
+    let credential = principal.credential.describe();
+    let service = &connection.service.name;
+    let peer_ip = connection.peer.ip().to_canonical();
     let input = format!("{account}\0{service}\0{peer_ip}\0{credential}");
     let digest = sha256(input.as_bytes());
     let mut prefix = [0; 16];

@@ -195,10 +195,12 @@ pub fn ranges(headers: &HeaderMap, size: u64, current: Validators<'_>) -> Ranges
         .iter()
         .map(|(first, last)| last - first + 1)
         .fold(0, u64::saturating_add);
-    match satisfiable.is_empty() {
-        true => Ranges::Unsatisfiable,
-        false if satisfiable.len() > 1 && total > size => Ranges::Full,
-        false => Ranges::Partial(satisfiable),
+    if satisfiable.is_empty() {
+        Ranges::Unsatisfiable
+    } else if satisfiable.len() > 1 && total > size {
+        Ranges::Full
+    } else {
+        Ranges::Partial(satisfiable)
     }
 }
 
@@ -222,11 +224,9 @@ mod tests {
 
     #[test]
     fn evaluates_preconditions_in_rfc_order() {
-        let (same, before, after) = (
-            "Thu, 01 Jan 1970 00:16:40 GMT",
-            "Thu, 01 Jan 1970 00:16:39 GMT",
-            "Thu, 01 Jan 1970 00:16:41 GMT",
-        );
+        let same = "Thu, 01 Jan 1970 00:16:40 GMT";
+        let before = "Thu, 01 Jan 1970 00:16:39 GMT";
+        let after = "Thu, 01 Jan 1970 00:16:41 GMT";
         assert_eq!(format_date(NOW.modified), same);
         assert_eq!(format_date(UnixMillis(i64::MIN)), "Thu, 01 Jan 1970 00:00:00 GMT");
         for (method, pairs, exists, expected) in [

@@ -212,7 +212,9 @@ async fn serve_requests(
     let handler = connection.clone();
     let handler_drain = drain.clone();
     let http_service = service_fn(move |request: Request<Incoming>| {
-        let (limiter, connection, drain) = (handler.limiter.clone(), handler.clone(), handler_drain.clone());
+        let limiter = handler.limiter.clone();
+        let connection = handler.clone();
+        let drain = handler_drain.clone();
         let is_http2 = request.version() == Version::HTTP_2;
         connection
             .needs_goaway
@@ -246,9 +248,12 @@ async fn serve_requests(
     let mut repoller = None::<Repoller>;
     loop {
         // The limit on reads before authentication relies on yielding, so only uploads are polled repeatedly.
-        let served = poll_fn(|context| match connection.uploads.is_active() {
-            true => repoller.get_or_insert_default().poll(serving.as_mut(), context),
-            false => serving.as_mut().poll(context),
+        let served = poll_fn(|context| {
+            if connection.uploads.is_active() {
+                repoller.get_or_insert_default().poll(serving.as_mut(), context)
+            } else {
+                serving.as_mut().poll(context)
+            }
         });
         let should_close = tokio::select! {
             result = served => {
@@ -381,7 +386,8 @@ async fn discard_small_body(head: &Parts, body: &mut Incoming) -> bool {
 
 /// Reads and discards a body. Returns `true` if it ended within both limits.
 async fn discard_body(body: &mut Incoming, max_bytes: usize, max_time: Duration) -> bool {
-    let (deadline, mut discarded) = (Instant::now() + max_time, 0_usize);
+    let deadline = Instant::now() + max_time;
+    let mut discarded = 0_usize;
     while discarded <= max_bytes && Instant::now() < deadline {
         match timeout_at(deadline.min(Instant::now() + DISCARD_IDLE_TIMEOUT), body.frame()).await {
             Ok(Some(Ok(frame))) => discarded = discarded.saturating_add(frame.data_ref().map_or(0, |data| data.len())),

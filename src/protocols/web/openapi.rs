@@ -38,7 +38,8 @@ impl DocumentBuilder {
     /// Describes an operation that responds with `status` and, unless that is 204, with a `T`.
     pub fn returning<T: JsonSchema>(&mut self, status: StatusCode, summary: &str) -> OperationDoc {
         let schema = (status != StatusCode::NO_CONTENT).then(|| self.schema::<T>());
-        let (code, reason) = (status.as_str(), status.canonical_reason().unwrap_or_default());
+        let code = status.as_str();
+        let reason = status.canonical_reason().unwrap_or_default();
         OperationDoc::without_content(summary, code, reason).response(code, reason, schema)
     }
 

@@ -42,7 +42,8 @@ impl Wake for SharedState {
 impl Repoller {
     /// Polls `future`, which must be the same in every call.
     pub fn poll<F: Future>(&self, mut future: Pin<&mut F>, context: &mut Context<'_>) -> Poll<F::Output> {
-        let (waker, state) = (Waker::from(self.0.clone()), &self.0.0);
+        let waker = Waker::from(self.0.clone());
+        let state = &self.0.0;
         for _ in 0..MAX_CONSECUTIVE_POLLS {
             *state.lock() = State::default();
             if let Poll::Ready(output) = future.as_mut().poll(&mut Context::from_waker(&waker)) {
@@ -79,7 +80,8 @@ mod tests {
     #[test]
     fn wakes_the_task_only_at_the_limit_or_after_the_poll() {
         for (own_wakes, expected) in [(0, (1, 0)), (3, (4, 0)), (usize::MAX, (MAX_CONSECUTIVE_POLLS, 1))] {
-            let (task, mut wakers) = (Arc::new(Task::default()), Vec::new());
+            let task = Arc::new(Task::default());
+            let mut wakers = Vec::new();
             let future = poll_fn(|context| {
                 if wakers.len() < own_wakes {
                     context.waker().wake_by_ref();

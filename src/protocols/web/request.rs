@@ -24,7 +24,8 @@ pub async fn read_json<T: DeserializeOwned>(body: &mut Incoming) -> Result<T, Er
     };
     // Report only the position, never the content, because a value could be a password.
     serde_json::from_slice(&bytes).map_err(|error| {
-        let (line, column) = (error.line(), error.column());
+        let line = error.line();
+        let column = error.column();
         bad_request(&format!(
             "invalid request body at line {line}, column {column}; see openapi.json for the expected fields"
         ))

@@ -144,7 +144,8 @@ impl WebSession {
 
     /// Rebuilds the principal and revalidates its credentials.
     pub fn principal(&self, connection: &Connection) -> Result<Principal, AuthError> {
-        let (service, peer_ip) = (&connection.service, connection.peer.ip());
+        let service = &connection.service;
+        let peer_ip = connection.peer.ip();
         let authenticator = &service.node.authenticator;
         let presented = match (&self.certificate, &connection.certificate) {
             (None, presented) => presented.as_ref(),
@@ -316,7 +317,8 @@ pub async fn authenticate(connection: &Connection, head: &Parts) -> Result<Arc<S
 /// Returns the web session and the raw cookie value if the cookie is valid and the session has not ended.
 fn open_cookie<'a>(connection: &Connection, headers: &'a HeaderMap) -> Result<(WebSession, &'a str), RequestAuthError> {
     let sealed = cookie(connection, headers).ok_or(RequestAuthError::NoCredentials)?;
-    let (service, node) = (&connection.service, &connection.service.node);
+    let service = &connection.service;
+    let node = &connection.service.node;
     let web = WebSession::open(sealed, &node.secret, &service.name).ok_or(RequestAuthError::SessionExpired)?;
     let seconds = u32::try_from(connection.http_settings().web_session_lifetime.0.as_secs()).unwrap_or(u32::MAX);
     if web.is_expired(seconds, node.clock.now()) || node.sign_outs.is_signed_out(web.id) {
@@ -398,7 +400,8 @@ fn cached_session(
     connection: &Connection,
     cache_key: &CacheKey,
 ) -> Result<Option<Arc<SessionGuard>>, RequestAuthError> {
-    let (service, node) = (&connection.service, &connection.service.node);
+    let service = &connection.service;
+    let node = &connection.service.node;
     let Some(guard) = service.sessions.get(cache_key) else {
         return Ok(None);
     };

@@ -56,7 +56,9 @@ impl AccountFiles for VfsFiles {
     ) -> BoxFuture<'_, io::Result<FolderListing>> {
         Box::pin(async move {
             let mut folder = self.0.for_administrator(&storage).list(&path).await.map_err(to_io)?;
-            let (text, mut entries, mut read) = (text.to_lowercase(), Vec::new(), 0);
+            let text = text.to_lowercase();
+            let mut entries = Vec::new();
+            let mut read = 0;
             while read < MAX_READ_ENTRIES {
                 let batch = folder.next(MAX_LISTED_ENTRIES).await.map_err(to_io)?;
                 if batch.is_empty() {

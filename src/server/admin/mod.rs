@@ -21,7 +21,8 @@ use crate::{object_stores, services};
 
 /// Starts to sample traffic and resources, and returns the routes on which the admin API of any member queries this node.
 pub fn peer_routes(cx: &Components, stop: StopSignal) -> PeerRouter {
-    let (mut router, traffic) = (PeerRouter::default(), Arc::<TrafficSampler>::default());
+    let mut router = PeerRouter::default();
+    let traffic = Arc::<TrafficSampler>::default();
     argosy_admin::peers::add_routes(&mut router, &cx.registry, &traffic, cx.node.views());
     router.add(DRAIN, &cx.drain, |drain, _, request| async move {
         Ok(drain.handle(request).await?)
@@ -46,8 +47,11 @@ pub fn peer_routes(cx: &Components, stop: StopSignal) -> PeerRouter {
 
 /// Creates the API, and records changes for its watches until `stop` is set.
 pub fn start(cx: &Components, stop: StopSignal) -> Arc<AdminApi> {
-    let (probed, warning, as2) = (cx.clone(), cx.clone(), cx.as2.clone());
-    let (metrics, supervisor) = (cx.node.metrics.clone(), cx.supervisor.clone());
+    let probed = cx.clone();
+    let warning = cx.clone();
+    let as2 = cx.as2.clone();
+    let metrics = cx.node.metrics.clone();
+    let supervisor = cx.supervisor.clone();
     let api = AdminApi::new(AdminApiDeps {
         node: cx.node.clone(),
         audit: Some(AuditDeps {

@@ -47,7 +47,8 @@ pub fn open(
         }
     })?;
     // The socket stays bound across restarts of the worker.
-    let (socket, router) = (Arc::new(socket), admin.router());
+    let socket = Arc::new(socket);
+    let router = admin.router();
     let local = supervisor.spawn("admin-socket", WorkerKind::Housekeeping, stop.clone(), move |stop| {
         serve::serve_socket(socket.clone(), router.clone(), stop)
     });

@@ -45,7 +45,9 @@ struct Test(Arc<Mutex<StorageTest>>);
 /// Returns the function with which the admin API tests a storage.
 pub fn tester(vfs: Vfs, unseal: Unseal, gateways: Arc<argosy_gateway::Links>) -> StorageTester {
     Arc::new(move |storage, request: StorageTestOptions| {
-        let (vfs, unseal, test) = (vfs.clone(), unseal.clone(), Test::default());
+        let vfs = vfs.clone();
+        let unseal = unseal.clone();
+        let test = Test::default();
         let gateways = gateways.gateways_of(&storage.spec);
         Box::pin(async move {
             test.step(format!("testing {}", storage.spec.location()));
@@ -143,7 +145,8 @@ impl Test {
             self.step("plain HTTP has no listings");
         } else {
             let list = async {
-                let (mut listing, mut entries) = (client.list(root.as_bytes()).await?, Vec::new());
+                let mut listing = client.list(root.as_bytes()).await?;
+                let mut entries = Vec::new();
                 while entries.len() < MAX_STORAGE_TEST_ENTRIES {
                     match listing.next().await? {
                         batch if batch.is_empty() => break,
@@ -161,14 +164,16 @@ impl Test {
             return Ok(());
         }
         // An unfinished listing can make a connection unusable.
-        let client = match client.is_usable() {
-            true => client,
-            false => connector.connect(&observer).await.map_err(TestError::Connect)?,
+        let client = if client.is_usable() {
+            client
+        } else {
+            connector.connect(&observer).await.map_err(TestError::Connect)?
         };
         let name = format!(".argosy-test-{:08x}.tmp", argosy_storage::names::random_bits()?);
-        let name = match request.folder.is_root() {
-            true => name,
-            false => format!("{}/{name}", request.folder.to_string().trim_start_matches('/')),
+        let name = if request.folder.is_root() {
+            name
+        } else {
+            format!("{}/{name}", request.folder.to_string().trim_start_matches('/'))
         };
         let mut has_dot_names = true;
         let mut path = match settings.root.as_str() {
@@ -264,10 +269,8 @@ impl Test {
                 "the file was gone after its upload; if the server collects each upload, give transfers `--temporary-name none`",
             )
         };
-        let (found, again) = (
-            query(path).await?.ok_or_else(gone)?,
-            query(path).await?.ok_or_else(gone)?,
-        );
+        let found = query(path).await?.ok_or_else(gone)?;
+        let again = query(path).await?.ok_or_else(gone)?;
         let is_http = matches!(storage.backend, StorageBackend::Http(_));
         let folder = path
             .rsplit_once('/')
@@ -297,7 +300,8 @@ impl Test {
     /// Downloads the file, if the login may. Returns whether it is still there.
     async fn read_file(&self, client: &dyn Client, settings: &RemoteSettings, path: &str) -> Result<bool, TestError> {
         let read = async {
-            let (mut reader, mut content) = (client.read(path.as_bytes(), 0).await?, Vec::new());
+            let mut reader = client.read(path.as_bytes(), 0).await?;
+            let mut content = Vec::new();
             while content.len() <= CONTENT.len()
                 && let Some(data) = reader.next().await?
             {

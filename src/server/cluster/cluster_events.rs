@@ -115,7 +115,8 @@ impl StatusTracker {
         let mut events = Vec::new();
         for (id, link) in &status.peers {
             let Some(member) = status.members.get(id) else { continue };
-            let (target, target_id) = (member.name.clone(), id.0);
+            let target = member.name.clone();
+            let target_id = id.0;
             if !link.reachable {
                 let outage = self.outages.entry(*id).or_insert(Outage {
                     since: now,
@@ -141,7 +142,8 @@ impl StatusTracker {
     fn update_members(&mut self, members: &BTreeMap<NodeId, Member>) -> Vec<Event> {
         let mut events = Vec::new();
         for (id, member) in members {
-            let (target, target_id) = (member.name.clone(), id.0);
+            let target = member.name.clone();
+            let target_id = id.0;
             let before = self.members.get(id);
             if before.is_none() {
                 events.push(Event::NodeAdmitted {
@@ -208,7 +210,8 @@ pub(crate) mod tests {
 
     #[test]
     fn records_each_peer_outage_once_and_ignores_one_failed_probe() {
-        let (started, mut status) = (Instant::now(), status(&[(1, true), (2, false)], None, 1, true));
+        let started = Instant::now();
+        let mut status = status(&[(1, true), (2, false)], None, 1, true);
         let mut tracker = StatusTracker::new(started, &status);
         for (second, reachable, expected) in [
             (0, false, None),
@@ -230,7 +233,8 @@ pub(crate) mod tests {
 
     #[test]
     fn records_each_change_once_and_ignores_brief_election() {
-        let (started, single) = (Instant::now(), [(1, true)]);
+        let started = Instant::now();
+        let single = [(1, true)];
         let mut tracker = StatusTracker::new(started, &status(&single, None, 0, false));
         let mut check = |millis: u64, status: ClusterStatus, expected: &[&str]| {
             let events = tracker.update(started + Duration::from_millis(millis), &status);

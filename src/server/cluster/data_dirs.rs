@@ -30,7 +30,8 @@ pub async fn run(node: NodeHandle, vfs: Vfs) {
 
 /// Queries the other members once. An unreachable member keeps the directories that it last reported.
 pub async fn refresh(node: &NodeHandle, vfs: &Vfs) {
-    let (request, timeout) = (EnforcedRequest::default(), limits::DATA_DIR_QUERY_TIMEOUT);
+    let request = EnforcedRequest::default();
+    let timeout = limits::DATA_DIR_QUERY_TIMEOUT;
     for response in node.call_others(ENFORCED, &request, timeout).await {
         if let Ok(report) = response.result {
             vfs.set_data_dirs(response.id.0, report.data_dirs.into_iter().map(PathBuf::from).collect());

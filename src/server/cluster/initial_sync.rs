@@ -13,7 +13,8 @@ pub async fn wait(node: &NodeHandle) {
         .is_err()
     {
         let status = node.status();
-        let (revision, committed) = (status.applied, status.committed);
+        let revision = status.applied;
+        let committed = status.committed;
         if !is_behind(&status) {
             tracing::warn!(
                 revision,
@@ -52,7 +53,8 @@ mod tests {
     fn is_behind_only_with_recent_leader_contact() {
         let check = |committed: u64, last_contact_seconds: f64, expected: bool| {
             let mut status = status(&[(1, true), (2, true)], Some(2), 1, true);
-            (status.committed, status.applied) = (committed, 7);
+            status.committed = committed;
+            status.applied = 7;
             status.health.leader_last_contact_seconds = last_contact_seconds;
             assert_eq!(
                 is_behind(&status),

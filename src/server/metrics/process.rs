@@ -64,7 +64,8 @@ fn field(text: &str, name: &str) -> Option<u64> {
 pub async fn sample(data_dir: PathBuf, resources: watch::Sender<NodeResources>) {
     let started = Instant::now();
     loop {
-        let (data_dir, resources) = (data_dir.clone(), resources.clone());
+        let data_dir = data_dir.clone();
+        let resources = resources.clone();
         let _ = argosy_util::task::blocking(move || {
             let bytes =
                 |file, name| field(&std::fs::read_to_string(file).unwrap_or_default(), name).unwrap_or_default() * 1024;

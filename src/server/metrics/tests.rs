@@ -13,12 +13,11 @@ use super::*;
 
 #[test]
 fn scrape_reports_state_and_counters() {
-    let (metrics, dir) = (Metrics::default(), tempfile::tempdir().unwrap());
+    let metrics = Metrics::default();
+    let dir = tempfile::tempdir().unwrap();
     let journal = Journal::open_with_metrics(dir.path(), "n", Clock::system(), &metrics).unwrap();
-    let (ftp, ssh) = (
-        Name::parse("ftp").unwrap(),
-        object("ssh", Service::sftp(22, Vec::new())),
-    );
+    let ftp = Name::parse("ftp").unwrap();
+    let ssh = object("ssh", Service::sftp(22, Vec::new()));
     let mut view = View::default();
     view.services.insert(ssh.name.clone(), ssh);
     journal.counters().received("ftp", &ftp, 0);

@@ -133,7 +133,8 @@ mod tests {
 
     #[test]
     fn staged_key_does_not_replace_unloadable_key() {
-        let (mut view, mut all) = (View::default(), LoadedHostKeys::new());
+        let mut view = View::default();
+        let mut all = LoadedHostKeys::new();
         let mut service = Service::sftp(22, Vec::new());
         for (key_name, algorithm) in [
             ("present", "ssh-ed25519"),

@@ -36,9 +36,10 @@ pub enum OpenPortError {
 
 /// Returns advice to append to a bind error if the port needs a privilege that the node lacks, or else an empty string.
 pub fn bind_hint(address: &SocketAddr, error: &std::io::Error) -> &'static str {
-    match error.kind() == std::io::ErrorKind::PermissionDenied && address.port() < 1024 {
-        true => "; use a port from 1024 up, or give the node the capability CAP_NET_BIND_SERVICE",
-        false => "",
+    if error.kind() == std::io::ErrorKind::PermissionDenied && address.port() < 1024 {
+        "; use a port from 1024 up, or give the node the capability CAP_NET_BIND_SERVICE"
+    } else {
+        ""
     }
 }
 
@@ -149,7 +150,8 @@ impl PortReconciler {
     /// Closes the ports of services that are disabled on this node and drains their connections. Does not need any
     /// keys.
     pub async fn close_disabled(&mut self, view: &View) {
-        let (node, address) = (self.node.clone(), self.service_address);
+        let node = self.node.clone();
+        let address = self.service_address;
         let is_enabled = |name: &Name| {
             view.services
                 .get(name)
@@ -436,7 +438,8 @@ mod tests {
         let node = "node-1".to_owned();
         let mut ports = PortReconciler::new(opener.clone(), Journal::default(), node, "127.0.0.1".parse().unwrap());
         let main = Name::parse("main").unwrap();
-        let (keys, no_tls) = ([(main.clone(), key(1))].into(), empty_tls_configs());
+        let keys = [(main.clone(), key(1))].into();
+        let no_tls = empty_tls_configs();
         let keys = LoadedKeys {
             host_keys: &keys,
             tls_configs: &no_tls,
@@ -481,7 +484,8 @@ mod tests {
         let opener = Arc::new(FakeOpener::default());
         let node = "node-1".to_owned();
         let mut ports = PortReconciler::new(opener.clone(), Journal::default(), node, "127.0.0.1".parse().unwrap());
-        let (main, tls_configs) = (Name::parse("main").unwrap(), empty_tls_configs());
+        let main = Name::parse("main").unwrap();
+        let tls_configs = empty_tls_configs();
         let present: host_keys::LoadedHostKeys = [(main.clone(), key(1))].into();
         let absent = host_keys::LoadedHostKeys::new();
         for (case, port, keys, open) in [

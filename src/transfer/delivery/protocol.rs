@@ -167,7 +167,8 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Delivery<'_, R, S, D> {
                 self.hold(&mut record).await?;
                 return Ok(Outcome::Held(Hold::Failed));
             }
-            (record.stage, record.attempts) = (Stage::Rejected, 0);
+            record.stage = Stage::Rejected;
+            record.attempts = 0;
             record.abandon(|_, _| true);
             self.save(&mut record).await?;
         }
@@ -201,14 +202,17 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Delivery<'_, R, S, D> {
                 self.forget(record).await?;
                 return Ok(Outcome::Gone { incomplete });
             }
-            (record.stage, record.attempts, record.error) = (Stage::Delivered, 0, None);
+            record.stage = Stage::Delivered;
+            record.attempts = 0;
+            record.error = None;
             record.destinations.clear();
             self.save(record).await?;
         }
         self.source.after_delivery().await?;
         let has_lingered = self.source.linger().await;
         if self.keep {
-            (record.stage, record.error) = (Stage::Kept, None);
+            record.stage = Stage::Kept;
+            record.error = None;
             self.save(record).await?;
             return Ok(Outcome::Kept);
         }
@@ -228,9 +232,10 @@ impl<R: Records<D::Handle>, S: Source, D: Destinations> Delivery<'_, R, S, D> {
         if !record.has_progress() {
             // If the file was set aside, a sweep puts it back and it starts afresh.
             let version = self.source.version(None).await?;
-            return match version.as_ref() == Some(&record.version) {
-                true => Err(changed.into()),
-                false => Ok(false),
+            return if version.as_ref() == Some(&record.version) {
+                Err(changed.into())
+            } else {
+                Ok(false)
             };
         }
         match self.locate(record).await? {

@@ -51,7 +51,8 @@ impl Throttle {
         }
         let length = (length as u64).min(rate.div_ceil(16));
         let until = {
-            let (mut paid_at, now) = (self.paid_at.lock(), Instant::now());
+            let mut paid_at = self.paid_at.lock();
+            let now = Instant::now();
             let earliest = now.checked_sub(BURST).unwrap_or(now);
             let start = paid_at.map_or(now, |paid_at| paid_at.max(earliest));
             *paid_at.insert(start + Duration::from_secs_f64(length as f64 / rate as f64))
@@ -87,7 +88,8 @@ impl Content {
     }
 
     pub(crate) fn stored(file: StoredFile) -> Self {
-        let (size, origin) = (file.version.size, Origin::Stored(Arc::new(file)));
+        let size = file.version.size;
+        let origin = Origin::Stored(Arc::new(file));
         Self { size, origin }
     }
 
@@ -154,7 +156,8 @@ impl Content {
             None => None,
         };
         let mut encryptor = cipher.clone().map(|cipher| Encryptor::new(cipher, 0));
-        let (mut reader, mut unchecked) = (self.open(PrefixHash::default()).await?, 0);
+        let mut reader = self.open(PrefixHash::default()).await?;
+        let mut unchecked = 0;
         reader.max_size = self.size.saturating_add(MAX_EXCESS_BYTES);
         let mut next = reader.next().await;
         while let Ok(Some(data)) = next {
@@ -180,11 +183,14 @@ impl Content {
         }
         file.flush().await.map_err(failed)?;
         next?;
-        let (file, size) = (Arc::new(file.into_std().await), reader.hash.length());
+        let file = Arc::new(file.into_std().await);
+        let size = reader.hash.length();
         Ok(Self::local(size, move |start| {
-            let (file, cipher) = (file.clone(), cipher.clone());
+            let file = file.clone();
+            let cipher = cipher.clone();
             let read = move |offset: u64| {
-                let (file, cipher) = (file.clone(), cipher.clone());
+                let file = file.clone();
+                let cipher = cipher.clone();
                 async move { blocking(move || read_spool(&file, cipher.as_deref(), offset, size)).await? }
             };
             let offsets = (start..size).step_by(SPOOL_READ_BYTES as usize);
@@ -248,7 +254,8 @@ impl Reader {
         let Some(mut chunks) = self.chunks.take() else {
             return Ok(None);
         };
-        let (size, file) = (self.content.size, self.content.file());
+        let size = self.content.size;
+        let file = self.content.file();
         let has_any_size = file.is_some_and(|file| file.endpoint.storage().spec.ignores_sizes());
         let wrong_size = || {
             let advice = "if the server's sizes are missing or wrong, set `ignore_sizes`";
@@ -296,7 +303,8 @@ pub(crate) async fn copy(
 ) -> Result<String, CopyError> {
     // The reader of a remote file applies the limit itself.
     let throttle = Some(throttle).filter(|_| !reader.content.is_remote());
-    let (mut position, start) = (reader.hash.length(), writer.resumed_size());
+    let mut position = reader.hash.length();
+    let start = writer.resumed_size();
     progress.store(start, Ordering::Relaxed);
     let mut next = reader.next().await.map_err(CopyError::Read)?;
     while let Some(data) = next {

@@ -287,7 +287,8 @@ mod tests {
         let mut link = ZipWriter::new(Cursor::new(Vec::new()));
         (link.add_symlink("link", "/etc/passwd", SimpleFileOptions::default())).unwrap();
         let link = link.finish().unwrap().into_inner();
-        let (zeros, large) = (vec![0; 2 << 20], random(3 << 20));
+        let zeros = vec![0; 2 << 20];
+        let large = random(3 << 20);
         let pair = archive(&[("first", b"1"), ("other", b"2")]);
         let announcement = [&b"PK\x06\x06"[..], &44_u64.to_le_bytes(), &[0; 12], &[0x7f; 32], &pair].concat();
         for (archive, expected) in [
@@ -313,7 +314,8 @@ mod tests {
     #[test]
     #[ignore = "needs python3"]
     fn archives_are_exchanged_with_python() {
-        let (folder, content) = (tempfile::tempdir().unwrap(), random(3 << 20));
+        let folder = tempfile::tempdir().unwrap();
+        let content = random(3 << 20);
         let python = |arguments: &str| {
             let mut command = Command::new("python3");
             command.args(["-m", "zipfile"]).args(arguments.split(' '));

@@ -79,7 +79,8 @@ impl Encoding {
         match self {
             Self::SingleByte(characters, _) => characters.get(usize::from(first)).copied(),
             Self::Utf8 => {
-                let (mut bytes, length) = ([first; 4], first.leading_ones().clamp(1, 4) as usize);
+                let mut bytes = [first; 4];
+                let length = first.leading_ones().clamp(1, 4) as usize;
                 for byte in &mut bytes[1..length] {
                     *byte = next()?;
                 }
@@ -124,14 +125,18 @@ pub fn convert(input: &mut dyn Read, output: &mut dyn Write, step: &ConvertStep)
     // Latin-1 leaves every byte as it is.
     let default = if has_charset { Charset::Utf8 } else { Charset::Latin1 };
     let [from, to] = [step.from, step.to].map(|charset| charset.unwrap_or(default));
-    let (mut drops_mark, decoder, encoder) = (from != to, Encoding::new(from), Encoding::new(to));
+    let mut drops_mark = from != to;
+    let decoder = Encoding::new(from);
+    let encoder = Encoding::new(to);
     let ending = step.line_ending.map(|ending| match ending {
         LineEnding::Lf => "\n",
         LineEnding::Crlf => "\r\n",
         LineEnding::Nel => "\u{85}",
     });
-    let (mut input, mut converted) = (BufReader::with_capacity(CHUNK_BYTES, input).bytes(), Vec::new());
-    let (mut line, mut previous) = (1, '\0');
+    let mut input = BufReader::with_capacity(CHUNK_BYTES, input).bytes();
+    let mut converted = Vec::new();
+    let mut line = 1;
+    let mut previous = '\0';
     while let Some(first) = input.next().transpose()? {
         let mut failure = None;
         let decoded = decoder.decode(first, || input.next()?.map_err(|error| failure = Some(error)).ok());
@@ -149,7 +154,9 @@ pub fn convert(input: &mut dyn Read, output: &mut dyn Write, step: &ConvertStep)
             _ if drops_mark && character == BYTE_ORDER_MARK => {}
             _ => encode(character)?,
         }
-        (line, previous, drops_mark) = (line + u64::from(starts_break), character, false);
+        line = line + u64::from(starts_break);
+        previous = character;
+        drops_mark = false;
         if converted.len() >= CHUNK_BYTES {
             output.write_all(&std::mem::take(&mut converted))?;
         }

@@ -134,7 +134,9 @@ pub fn special_characters() -> Vec<Row> {
 
 /// Returns the rows that combine the most difficult names with steps that only some protocols support.
 pub fn renames_and_deletes() -> Vec<Row> {
-    let (spaces, pattern, raw): (RowPath, RowPath, RowPath) = (b" a  blank ", b"*?[x]", b"\xfe\x80\xff");
+    let spaces: RowPath = b" a  blank ";
+    let pattern: RowPath = b"*?[x]";
+    let raw: RowPath = b"\xfe\x80\xff";
     [
         ("rename, list and delete a name with spaces", spaces, pattern),
         ("rename, list and delete a name with glob characters", pattern, raw),

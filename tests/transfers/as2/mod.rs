@@ -97,8 +97,10 @@ struct Exchange<'a> {
 
 impl<'a> Exchange<'a> {
     fn new(cluster: &'a Cluster) -> Self {
-        let (transfer, mut peer) = (Fixture::new(cluster), Peer::start());
-        let (name, partner) = (transfer.name.clone(), peer.call("describe", json!({})));
+        let transfer = Fixture::new(cluster);
+        let mut peer = Peer::start();
+        let name = transfer.name.clone();
+        let partner = peer.call("describe", json!({}));
         peer.trust(
             &cluster
                 .cli(0, &["as2-partner", "certificate", &name], b"")
@@ -216,7 +218,8 @@ impl<'a> Exchange<'a> {
 
 impl Drop for Exchange<'_> {
     fn drop(&mut self) {
-        let (api, name) = (self.transfer.cluster.api(0), &self.transfer.name);
+        let api = self.transfer.cluster.api(0);
+        let name = &self.transfer.name;
         for collection in ["transfers", "as2-partners", "certificates"] {
             let _ = api.request("DELETE", &format!("/api/v1/{collection}/{name}"), &[], b"");
         }
@@ -258,10 +261,8 @@ fn every_combination_is_received() {
     exchange.put(json!({"receive": {"require_signature": false, "require_encryption": false}}));
     let cases = combinations().flat_map(|combination| [(combination, false), (combination, true)]);
     for (index, ((sign, encrypt, receipt, is_later), compress)) in cases.enumerate() {
-        let (name, content) = (
-            format!("{sign}-{encrypt}-{receipt}-{is_later}-{compress}.bin"),
-            random_bytes(index as u64, index * 9000),
-        );
+        let name = format!("{sign}-{encrypt}-{receipt}-{is_later}-{compress}.bin");
+        let content = random_bytes(index as u64, index * 9000);
         let mode = (receipt != "none").then_some(if is_later { "ASYNC" } else { "SYNC" });
         let digest = (receipt == "signed").then_some("sha256");
         let options =
@@ -374,10 +375,8 @@ fn unacceptable_messages_are_refused() {
         let disposition = exchange.disposition("refused", &vec![b'x'; size], options.clone());
         assert_eq!(disposition, format!("processed/error {reason}"), "{options}");
     }
-    let (id, url) = (
-        exchange.peer.build("refused", b"x", json!({"mdn_mode": "ASYNC"})),
-        exchange.url(0),
-    );
+    let id = exchange.peer.build("refused", b"x", json!({"mdn_mode": "ASYNC"}));
+    let url = exchange.url(0);
     for (headers, status) in [
         (json!({"receipt-delivery-option": "http://127.0.0.1:1/"}), 400),
         (json!({"AS2-To": "argosy"}), 403),
@@ -596,7 +595,8 @@ fn message_is_published_once_if_the_receiving_node_dies() {
         cluster.nodes[node].stop();
         start_with_scripts(&cluster, node);
     }
-    let (mut exchange, content) = (Exchange::new(&cluster), random_bytes(1, 4 << 20));
+    let mut exchange = Exchange::new(&cluster);
+    let content = random_bytes(1, 4 << 20);
     // The scan comes between the commit of the message and the publication of its file.
     let source = format!("cat >/dev/null; curl --silent --noproxy '*' {}", exchange.spec["url"]);
     put_object(&cluster, "scripts/gate", &json!({"source": source}));
@@ -613,10 +613,8 @@ fn message_is_published_once_if_the_receiving_node_dies() {
     };
     for step in ["in-request", "writing", "scanning", "published", "refuse-receipts"] {
         let mode = if step == "refuse-receipts" { "ASYNC" } else { "SYNC" };
-        let (id, before) = (
-            exchange.peer.build(step, &content, json!({"mdn_mode": mode})),
-            count_files(&cluster.path("files")),
-        );
+        let id = exchange.peer.build(step, &content, json!({"mdn_mode": mode}));
+        let before = count_files(&cluster.path("files"));
         exchange.peer.call("behave", json!({"behavior": step}));
         exchange
             .peer
@@ -654,7 +652,8 @@ fn message_is_published_once_if_the_receiving_node_dies() {
 fn message_keeps_its_id_if_the_sending_node_dies() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(3);
-    let (mut exchange, content) = (Exchange::new(&cluster), random_bytes(1, 4 << 20));
+    let mut exchange = Exchange::new(&cluster);
+    let content = random_bytes(1, 4 << 20);
     for step in ["before-reading", "before-responding", "before-receipt"] {
         let owner = exchange.transfer.await_owner(0, None);
         let other = (owner + 1) % 3;

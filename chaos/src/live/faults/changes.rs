@@ -143,7 +143,8 @@ fn sign_host_certificate(folder: &Path, name: &str, public: &str) -> Result<Stri
     }
     let file: PathBuf = folder.join(format!("{name}.pub"));
     std::fs::write(&file, format!("{public}\n")).map_err(|error| io_error(&file, error))?;
-    let (ca_key, file) = (path_string(&ca_key), path_string(&file));
+    let ca_key = path_string(&ca_key);
+    let file = path_string(&file);
     run_command(&[
         "ssh-keygen",
         "-q",

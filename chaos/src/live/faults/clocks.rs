@@ -60,7 +60,8 @@ impl FakeClocks {
     /// # Errors
     /// Fails if the offset file cannot be written.
     pub fn set_offset(&self, node: &str, seconds: i64) -> Result<(), HarnessError> {
-        let (file, temp_file) = (self.offset_file(node), self.folder.join(format!("{node}.clock.new")));
+        let file = self.offset_file(node);
+        let temp_file = self.folder.join(format!("{node}.clock.new"));
         // Replace the file atomically so that libfaketime never reads a partial number.
         std::fs::write(&temp_file, format!("{seconds:+}\n"))
             .and_then(|()| std::fs::rename(&temp_file, &file))

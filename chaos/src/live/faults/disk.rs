@@ -32,7 +32,8 @@ impl Disk {
         File::create(&image)
             .and_then(|file| file.set_len(bytes))
             .map_err(io_error)?;
-        let (from, to) = (image.display().to_string(), mount.display().to_string());
+        let from = image.display().to_string();
+        let to = mount.display().to_string();
         run_command(&["mkfs.ext4", "-q", "-F", "-m", "0", &from])?;
         run_command(&["mount", "-o", "loop", &from, &to])?;
         Ok(Self {
@@ -209,7 +210,8 @@ mod tests {
             image: mount.with_extension("image"),
             mount: mount.clone(),
         };
-        let (pid, extra_file) = (std::process::id(), mount.join("more"));
+        let pid = std::process::id();
+        let extra_file = mount.join("more");
         assert!(!disk.is_filled_for(pid));
         disk.fill().unwrap();
         assert!(disk.is_filled_for(pid));

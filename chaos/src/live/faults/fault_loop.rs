@@ -141,7 +141,8 @@ impl FaultLoop<'_> {
             None => std::thread::sleep(duration),
         }
         if let Some(term) = term {
-            let (name, after) = (nemesis.name(), self.cluster.term());
+            let name = nemesis.name();
+            let after = self.cluster.term();
             result.violations.extend(leader_stability::check(&name, term, after));
             let gap = longest_write_gap(&self.load.history.operations(), from, self.now());
             result
@@ -178,7 +179,9 @@ impl FaultLoop<'_> {
     fn start_write_burst(&self, round: u64) -> Arc<AtomicBool> {
         let injected = Arc::new(AtomicBool::new(false));
         for writer in 0..BURST_WRITERS {
-            let (load, injected, seed) = (self.load.clone(), injected.clone(), self.options.seed ^ (round << 16));
+            let load = self.load.clone();
+            let injected = injected.clone();
+            let seed = self.options.seed ^ (round << 16);
             std::thread::spawn(move || load.run_write_burst(200 + writer, seed, &injected));
         }
         injected

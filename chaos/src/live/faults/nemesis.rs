@@ -343,7 +343,8 @@ fn rolling_restart(cluster: &Cluster, fault: &mut ActiveFault) -> Result<(), Har
 fn clock_jump(cluster: &Cluster, index: usize, rng: &mut SimRng, fault: &mut ActiveFault) -> Result<(), HarnessError> {
     let jump = if rng.below(2) == 0 { 3_600 } else { -3_600 };
     let restarts = rng.below(2) == 0;
-    let (node, clocks) = (&cluster.nodes[index], cluster.clocks.as_ref());
+    let node = &cluster.nodes[index];
+    let clocks = cluster.clocks.as_ref();
     let clocks = clocks.ok_or("the cluster was started without fake clocks")?;
     fault.affected = vec![index];
     fault.undo = vec![UndoStep::ResetClock(index)];

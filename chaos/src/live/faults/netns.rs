@@ -66,7 +66,8 @@ impl Namespaces {
     /// # Errors
     /// Fails if `ip` or `nft` fails.
     pub fn add_node(&mut self, index: usize) -> Result<(), HarnessError> {
-        let (namespace, host_veth) = (self.namespace(index), format!("{}{index}v", self.prefix));
+        let namespace = self.namespace(index);
+        let host_veth = format!("{}{index}v", self.prefix);
         run_command(&["ip", "netns", "add", &namespace])?;
         self.nodes.push(index);
         run_command(&[
@@ -120,7 +121,8 @@ impl Namespaces {
     }
 
     fn heal_node(&self, index: usize) -> Result<u64, HarnessError> {
-        let (namespace, list) = (self.namespace(index), "list chain inet chaos in");
+        let namespace = self.namespace(index);
+        let list = "list chain inet chaos in";
         let listing = run_command(&["ip", "netns", "exec", &namespace, "nft", "-j", list]);
         self.run_nft(index, "flush chain inet chaos in")?;
         count_packets(&listing?)

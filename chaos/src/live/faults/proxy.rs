@@ -91,7 +91,8 @@ impl Loopback {
         if !locked(&self.proxied_nodes).insert(index) {
             return Ok(());
         }
-        let (proxy_addr, node_addr) = (self.proxy_address(index), self.listen_address(index));
+        let proxy_addr = self.proxy_address(index);
+        let node_addr = self.listen_address(index);
         let bind_error = |error: std::io::Error| harness_error!("failed to bind the proxy to {proxy_addr}: {error}");
         let listener = TcpListener::bind(proxy_addr).map_err(bind_error)?;
         let links = self.links.clone();
@@ -258,7 +259,8 @@ impl Links {
 fn inode(table: &str, local: SocketAddrV4, remote: SocketAddrV4) -> Option<u64> {
     let format_addr =
         |addr: SocketAddrV4| format!("{:08X}:{:04X}", u32::from_le_bytes(addr.ip().octets()), addr.port());
-    let (local, remote) = (format_addr(local), format_addr(remote));
+    let local = format_addr(local);
+    let remote = format_addr(remote);
     let mut lines = table.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
     let line =
         lines.find(|fields| fields.get(1) == Some(&local.as_str()) && fields.get(2) == Some(&remote.as_str()))?;
@@ -275,7 +277,8 @@ mod tests {
         let listener = TcpListener::bind(loopback.listen_address(index)).unwrap();
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
-                let (mut from, mut to) = (stream.try_clone().unwrap(), stream);
+                let mut from = stream.try_clone().unwrap();
+                let mut to = stream;
                 std::thread::spawn(move || std::io::copy(&mut from, &mut to));
             }
         });
@@ -362,7 +365,8 @@ mod tests {
         let table = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode\n   \
                      0: 0100007F:9C40 0201587F:1CE9 01 00000000:00000000 00:00000000 00000000     0        0 4711 1 0 20 4 \
                      30 10 -1\n";
-        let (local, remote) = ("127.0.0.1:40000".parse().unwrap(), "127.88.1.2:7401".parse().unwrap());
+        let local = "127.0.0.1:40000".parse().unwrap();
+        let remote = "127.88.1.2:7401".parse().unwrap();
         assert_eq!(inode(table, local, remote), Some(4711));
         assert_eq!(inode(table, remote, local), None);
     }

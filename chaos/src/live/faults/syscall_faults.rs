@@ -76,7 +76,8 @@ pub fn eio(cluster: &Cluster, index: usize, rng: &mut SimRng, fault: &mut Active
 /// Restarts a node under strace so that reading its log fails.
 fn restart_with_failing_reads(cluster: &Cluster, index: usize) -> Result<(), HarnessError> {
     let node = &cluster.nodes[index];
-    let (log, trace_file) = (node.data.join("cluster/log"), trace_path(node));
+    let log = node.data.join("cluster/log");
+    let trace_file = trace_path(node);
     let io_error = |error: std::io::Error| harness_error!("{}: {error}", log.display());
     node.kill();
     // With `-D`, strace runs as a grandchild, so the spawned process is still the node itself.
@@ -145,7 +146,8 @@ fn find_threads(node: &Node, name: &str) -> Result<Vec<u32>, HarnessError> {
 
 /// Returns the strace arguments that fail `calls` with EIO.
 fn inject_eio_args(calls: &str) -> [String; 4] {
-    let (trace, inject) = (format!("trace={calls}"), format!("inject={calls}:error=EIO"));
+    let trace = format!("trace={calls}");
+    let inject = format!("inject={calls}:error=EIO");
     ["-e".to_owned(), trace, "-e".to_owned(), inject]
 }
 

@@ -231,7 +231,8 @@ impl Disk {
 
     /// Simulates a power cut. Only the durable content and the surviving writes are visible after the next boot.
     pub fn cut(&mut self, loss_mode: LossMode, rng: &mut SimRng) -> LossStats {
-        (self.armed, self.triggered) = (false, false);
+        self.armed = false;
+        self.triggered = false;
         // A disk that acknowledges flushes early must still persist writes in order, or no file system would survive.
         let loss_mode = if self.flush_lag.is_some() {
             LossMode::All
@@ -380,7 +381,8 @@ mod tests {
 
     #[test]
     fn per_sector_mode_tears_writes_at_sector_boundaries() {
-        let (mut torn, mut older) = (false, false);
+        let mut torn = false;
+        let mut older = false;
         for seed in 0..200 {
             let mut disk = disk();
             disk.write(0, [sector(1), sector(1)].concat());

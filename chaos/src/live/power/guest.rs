@@ -38,7 +38,8 @@ impl CpioArchive {
     fn add(&mut self, name: &str, mode: u32, content: &[u8]) {
         self.entries += 1;
         let length = |bytes: usize| u32::try_from(bytes).unwrap_or(u32::MAX);
-        let (size, name_size) = (length(content.len()), length(name.len() + 1));
+        let size = length(content.len());
+        let name_size = length(name.len() + 1);
         let mut header = "070701".to_owned();
         for field in [self.entries, mode, 0, 0, 1, 0, size, 0, 0, 0, 0, name_size, 0] {
             // Writing into a String cannot fail.
@@ -132,7 +133,8 @@ pub fn build_image(program: &Path, kernel: Option<&Path>, folder: &Path) -> Resu
     let busybox = run_command(&["sh", "-c", "command -v busybox"])?;
     archive.add("bin/busybox", EXECUTABLE_MODE, &read(Path::new(busybox.trim()))?);
     archive.add("bin/argosy", EXECUTABLE_MODE, &read_stripped(program, folder)?);
-    let (mut created_dirs, output) = (Vec::new(), run_command(&["ldd", path_str(program)?])?);
+    let mut created_dirs = Vec::new();
+    let output = run_command(&["ldd", path_str(program)?])?;
     for library in parse_libraries(&output) {
         let ancestors: Vec<&Path> = library.ancestors().skip(1).collect();
         for ancestor in ancestors.into_iter().rev() {

@@ -126,7 +126,8 @@ impl Machine {
         listener.set_nonblocking(true).map_err(with_context)?;
         let qemu = self.qemu_command(&socket, setup, eager).spawn().map_err(with_context)?;
         let stop = Arc::new(AtomicBool::new(false));
-        let (disk, thread_stop) = (self.disk.clone(), stop.clone());
+        let disk = self.disk.clone();
+        let thread_stop = stop.clone();
         let nbd_thread = std::thread::spawn(move || serve(&listener, &disk, &thread_stop));
         self.running = Some(Running { qemu, stop, nbd_thread });
         Ok(())

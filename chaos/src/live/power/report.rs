@@ -17,7 +17,8 @@ pub fn write(config: &PowerCutConfig, report: &PowerCutReport) -> Result<(), Har
 }
 
 fn page(config: &PowerCutConfig, report: &PowerCutReport) -> String {
-    let (label, class) = (report.verdict().as_str(), report.verdict().css_class());
+    let label = report.verdict().as_str();
+    let class = report.verdict().css_class();
     let title = format!("power cuts, seed {}", config.seed);
     let mut text = format!(
         "<h1>{title}: <span class={class}>invariants {label}</span></h1>\n<p>{} virtual machines; {}.</p>\n",

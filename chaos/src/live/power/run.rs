@@ -204,7 +204,8 @@ pub fn run(config: &PowerCutConfig) -> Result<PowerCutReport, HarnessError> {
         println!("  {}", cut.summary());
         run_report.cuts.push(cut);
         // Each verification covers all operations so far, so it replaces the previous result.
-        (run_report.violations, run_report.inconclusive) = (findings.violations, findings.inconclusive);
+        run_report.violations = findings.violations;
+        run_report.inconclusive = findings.inconclusive;
         if !run_report.violations.is_empty() {
             save_disks(config, &mut cluster)?;
             break;
@@ -296,14 +297,16 @@ fn restart_and_verify(
     let started = Instant::now();
     for index in 0..cluster.machines.len() {
         if let Err(error) = cluster.wait_ready(index) {
-            return match error.contains("GUEST cannot mount") {
+            return if error.contains("GUEST cannot mount") {
                 // No invariant covers a file system that can no longer be mounted.
-                true => Err(error),
-                false => Ok(recovery_failure(error.to_string())),
+                Err(error)
+            } else {
+                Ok(recovery_failure(error.to_string()))
             };
         }
     }
-    (cut.ready_after, cut.recovered_at) = (started.elapsed(), load.started.elapsed());
+    cut.ready_after = started.elapsed();
+    cut.recovered_at = load.started.elapsed();
     let result = verify::after_cut(cluster, load, &mut state.check_counts, state.last);
     Ok(result.unwrap_or_else(|error| recovery_failure(error.to_string())))
 }

@@ -373,7 +373,8 @@ impl Clients {
             _ => {}
         }
         command.args(args).arg("--user").arg(format!("{account}:{PASSWORD}"));
-        let (scheme, port) = (protocol.scheme_and_prefix().0, protocol.port());
+        let scheme = protocol.scheme_and_prefix().0;
+        let port = protocol.port();
         command.arg(format!("{scheme}://{}:{port}{path}", self.addresses[node]));
         spawn(command, "")
     }

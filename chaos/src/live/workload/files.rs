@@ -64,7 +64,8 @@ impl TransferRecord {
 
 impl std::fmt::Display for TransferRecord {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (protocol, node) = (self.way.name(), self.node + 1);
+        let protocol = self.way.name();
+        let node = self.node + 1;
         write!(
             f,
             "{protocol} at n{node}, {} to {}",
@@ -138,7 +139,8 @@ impl FileResults {
             Ok(()) => {
                 self.transfers.acknowledged += 1;
                 let name = self.names.entry(name.to_owned()).or_default();
-                (name.acknowledged, name.transfer) = (number, Some(record));
+                name.acknowledged = number;
+                name.transfer = Some(record);
                 name.uploads += 1;
             }
             Err(error) => {
@@ -195,16 +197,15 @@ pub fn verify_content(bytes: &[u8]) -> Result<u64, HarnessError> {
     let number = header.and_then(|header| header.parse().ok());
     let number: u64 = number.ok_or_else(|| harness_error!("{} bytes without a valid header", bytes.len()))?;
     let expected = content(number);
-    match expected == bytes {
-        true => Ok(number),
-        false => {
-            let first_difference = expected.iter().zip(bytes).position(|(left, right)| left != right);
-            Err(harness_error!(
-                "content {number} has {} bytes (expected {}), first difference at {first_difference:?}",
-                bytes.len(),
-                expected.len()
-            ))
-        }
+    if expected == bytes {
+        Ok(number)
+    } else {
+        let first_difference = expected.iter().zip(bytes).position(|(left, right)| left != right);
+        Err(harness_error!(
+            "content {number} has {} bytes (expected {}), first difference at {first_difference:?}",
+            bytes.len(),
+            expected.len()
+        ))
     }
 }
 
@@ -239,10 +240,8 @@ impl FileWorkload {
     pub fn run_transfers(&self, load: &LoadContext, process: u64, seed: u64) {
         let mut rng = SimRng::new(seed ^ (process << 40));
         let nodes = self.clients.node_count() as u64;
-        let (upload_path, download_path) = (
-            self.folder.join(format!("up-{process}")),
-            self.folder.join(format!("down-{process}")),
-        );
+        let upload_path = self.folder.join(format!("up-{process}"));
+        let download_path = self.folder.join(format!("down-{process}"));
         for count in 1_u64.. {
             if load.is_stopped() {
                 return;
@@ -303,7 +302,8 @@ impl FileWorkload {
             if load.is_stopped() {
                 return;
             }
-            let (node, protocol) = (attempt % self.clients.node_count(), attempt / self.clients.node_count());
+            let node = attempt % self.clients.node_count();
+            let protocol = attempt / self.clients.node_count();
             let protocol = Protocol::ALL[protocol % Protocol::ALL.len()];
             let at = load.started.elapsed();
             let error = self.clients.log_in(protocol, node, ACCOUNT).err();

@@ -143,8 +143,10 @@ impl LoadContext {
         let mut rng = SimRng::new(seed ^ (process << 32));
         let deadline = Instant::now() + MAX_BURST_DURATION;
         while !fault_injected.load(Ordering::Relaxed) && Instant::now() < deadline {
-            let (number, node) = (self.history.next_number(), self.random_node(&mut rng));
-            let (key, invoked) = (marker_name(number), self.started.elapsed());
+            let number = self.history.next_number();
+            let node = self.random_node(&mut rng);
+            let key = marker_name(number);
+            let invoked = self.started.elapsed();
             let result = WriteRequest::new(number, &key, None).send(&self.apis[node], BURST_RESPONSE_TIMEOUT);
             let outcome = match result {
                 Ok(response) => match response.status {
@@ -223,7 +225,9 @@ impl LoadContext {
     /// Retries with the same request ID until the outcome is known. After an attempt with an unknown outcome, a later
     /// retryable error does not prove that the write failed.
     fn write(&self, node: usize, request: &WriteRequest, rng: &mut SimRng) -> (usize, Outcome, u32) {
-        let (mut unknown, mut last_error, mut via) = (None, String::new(), node);
+        let mut unknown = None;
+        let mut last_error = String::new();
+        let mut via = node;
         for tries in 1..=MAX_WRITE_ATTEMPTS {
             match request.send(&self.apis[via], self.timeout) {
                 Ok(response) => match response.status {

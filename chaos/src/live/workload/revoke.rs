@@ -54,7 +54,8 @@ impl RevocationTarget {
     /// Fails if the account cannot be created or a transfer does not start.
     pub fn start(cluster: &Cluster, files: &FileWorkload, name: &'static str) -> Result<Self, HarnessError> {
         cluster.create_account(name)?;
-        let (source, home) = (files.folder().join("big"), cluster.folder.join("files").join(name));
+        let source = files.folder().join("big");
+        let home = cluster.folder.join("files").join(name);
         std::fs::create_dir_all(&home).map_err(|error| harness_error!("{}: {error}", home.display()))?;
         for file in [&source, &home.join(DOWNLOAD)] {
             let result = File::create(file).and_then(|file| file.set_len(TRANSFER_BYTES));

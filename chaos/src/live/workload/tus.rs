@@ -63,7 +63,8 @@ impl Upload<'_> {
         from.seek(SeekFrom::Start(offset)).map_err(with_context)?;
         let mut to = std::fs::File::create(&chunk).map_err(with_context)?;
         std::io::copy(&mut from.take(length), &mut to).map_err(with_context)?;
-        let (offset, source) = (format!("Upload-Offset: {offset}"), chunk.display().to_string());
+        let offset = format!("Upload-Offset: {offset}");
+        let source = chunk.display().to_string();
         let args = ["-X", "PATCH", "-H", CONTENT_TYPE, "-H", &offset, "-T", &source];
         self.request_with_retry(node, location, &args).map(drop)
     }

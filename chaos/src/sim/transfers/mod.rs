@@ -327,7 +327,8 @@ impl Simulation {
         if !state.is_calm && state.rng.below(4) == 0 {
             state.storage.produce(self.plan.destinations, &mut state.rng);
         }
-        let (id, node) = (state.runs.len(), state.owner);
+        let id = state.runs.len();
+        let node = state.owner;
         if state.runs.last().is_none_or(|run| run.has_ended || run.node != node) {
             state.runs.push(RunState { node, has_ended: false });
             let simulation = self.clone();

@@ -65,7 +65,8 @@ impl Run {
 
     /// Injects the pending fault if it is meant for this point of the newest run. Returns whether it did.
     fn inject_at(&self, action: Action, moment: Moment) -> bool {
-        let (cluster, mut state) = (&self.simulation.cluster, self.simulation.state.lock());
+        let cluster = &self.simulation.cluster;
+        let mut state = self.simulation.state.lock();
         let is_owner = self.id + 1 == state.runs.len() && !state.runs[self.id].has_ended;
         let pending = state
             .pending
@@ -118,7 +119,8 @@ impl Run {
             expected: token,
             level: 1,
         };
-        let (cluster, request) = (&self.simulation.cluster, RequestId(u128::from(number).to_be_bytes()));
+        let cluster = &self.simulation.cluster;
+        let request = RequestId(u128::from(number).to_be_bytes());
         let result = cluster
             .propose::<Registers<2>>(self.node, request, &put, ATTEMPT_TIMEOUT)
             .await;
@@ -185,7 +187,8 @@ struct PathWorker {
 impl PathWorker {
     /// Lists the path and acts on the listing, which is out of date by then. Also plays the operator.
     async fn scan(&self) -> Result<(), Fenced> {
-        let (simulation, path) = (&self.run.simulation, self.path);
+        let simulation = &self.run.simulation;
+        let path = self.path;
         let delivery = Delivery {
             records: self,
             source: self,
@@ -228,7 +231,8 @@ impl PathWorker {
         for progress in record.destinations.values() {
             if let Some(Step::InDoubt(handle)) = &progress.step {
                 let tally = state.storage.tally(handle.output);
-                (tally.was_in_doubt, tally.resends) = (true, tally.resends + resends);
+                tally.was_in_doubt = true;
+                tally.resends = tally.resends + resends;
             }
         }
     }
@@ -288,7 +292,8 @@ fn commit_action(record: Option<&Record<Handle>>) -> Action {
 
 impl Source for PathWorker {
     async fn version(&self, aside: Option<&str>) -> Result<Option<String>, Fault> {
-        let (path, aside) = (self.path, aside.map(str::to_owned));
+        let path = self.path;
+        let aside = aside.map(str::to_owned);
         let file = self.run.request(Action::Read, move |storage| storage.file(path, aside));
         Ok(file.await?.map(|file| file.to_string()))
     }
@@ -297,7 +302,8 @@ impl Source for PathWorker {
         if self.run.simulation.plan.removal != Removal::Rename {
             return Ok(SetAside::Unsupported);
         }
-        let (path, name) = (self.path, self.run.simulation.random(u64::MAX).to_string());
+        let path = self.path;
+        let name = self.run.simulation.random(u64::MAX).to_string();
         let rename = move |storage: &mut Storage| {
             let Some(file) = storage.source.remove(&path) else {
                 return SetAside::Missing;
@@ -316,7 +322,8 @@ impl Source for PathWorker {
     }
 
     async fn put_back(&self, aside: &str) -> Result<(), Fault> {
-        let (path, name) = (self.path, aside.to_owned());
+        let path = self.path;
+        let name = aside.to_owned();
         let rename = move |storage: &mut Storage| {
             if !storage.source.contains_key(&path)
                 && let Some(file) = storage.aside.remove(&(path, name))
@@ -328,7 +335,9 @@ impl Source for PathWorker {
     }
 
     async fn dispose(&self, aside: Option<&str>, version: &str) -> Result<(), Fault> {
-        let (path, aside, file) = (self.path, aside.map(str::to_owned), version.parse::<u64>().ok());
+        let path = self.path;
+        let aside = aside.map(str::to_owned);
+        let file = version.parse::<u64>().ok();
         // Only a storage without renames checks the version.
         let is_conditional = self.run.simulation.plan.removal == Removal::ConditionalDelete;
         let delete = move |storage: &mut Storage| {
@@ -369,7 +378,8 @@ impl Destinations for PathWorker {
         }
         let mut destinations = self.run.simulation.plan.destinations.iter();
         let destination = destinations.find(|destination| format!("{destination:?}") == key);
-        let (id, file) = (self.run.simulation.random(u64::MAX), self.file.load(Ordering::Relaxed));
+        let id = self.run.simulation.random(u64::MAX);
+        let file = self.file.load(Ordering::Relaxed);
         Ok(destination.map(|&destination| Handle {
             id,
             output: Output {

@@ -189,11 +189,9 @@ fn rebuild_on_full_disk_reclaims_quarantined_state() {
 #[ignore = "needs root to mount a tmpfs"]
 fn space_probe_does_not_starve_concurrent_writers() {
     let tmpfs = Tmpfs::with_size(256);
-    let (old_state, spare, other) = (
-        tmpfs.path().join("state"),
-        tmpfs.path().join("spare"),
-        tmpfs.path().join("other"),
-    );
+    let old_state = tmpfs.path().join("state");
+    let spare = tmpfs.path().join("spare");
+    let other = tmpfs.path().join("other");
     std::fs::create_dir(&old_state).unwrap();
     std::fs::write(old_state.join("db"), vec![1; 64 << 20]).unwrap();
     std::fs::write(&spare, vec![1; 32 << 20]).unwrap();

@@ -11,7 +11,8 @@ async fn writes_continue_after_leader_crash_and_it_catches_up() {
     put(cluster.machines[0].node(), "a", "1").await;
     let mut attempts = 0;
     let (leader, survivor) = loop {
-        let (leader, survivor) = (cluster.leader_index(), cluster.follower_index());
+        let leader = cluster.leader_index();
+        let survivor = cluster.follower_index();
         cluster.machines[leader].kill();
         let started = Instant::now();
         put(cluster.machines[survivor].node(), "a", "2").await;
@@ -44,7 +45,8 @@ async fn quorum_loss_fails_writes_fast_and_allows_local_reads() {
     let mut cluster = TestCluster::three_nodes().await;
     put(cluster.machines[0].node(), "a", "1").await;
     cluster.wait_for_value("a", "1").await;
-    let (leader, follower) = (cluster.leader_index(), cluster.follower_index());
+    let leader = cluster.leader_index();
+    let follower = cluster.follower_index();
     let third = 3 - leader - follower;
     cluster.machines[leader].kill();
     cluster.machines[third].kill();
@@ -100,7 +102,8 @@ async fn quorum_loss_fails_writes_fast_and_allows_local_reads() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn finds_quorum_while_proposal_connections_are_pending() {
     let cluster = TestCluster::three_nodes().await;
-    let (leader, follower) = (cluster.leader_index(), cluster.follower_index());
+    let leader = cluster.leader_index();
+    let follower = cluster.follower_index();
     let node = cluster.machines[follower].node().node().clone();
     let others = (0..3)
         .filter(|index| *index != follower)

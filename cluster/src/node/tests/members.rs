@@ -126,7 +126,8 @@ async fn joins_through_follower() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn removal_rejects_node_and_rotates_data_key() {
     let mut cluster = TestCluster::three_nodes().await;
-    let (leader, follower) = (cluster.leader_index(), cluster.follower_index());
+    let leader = cluster.leader_index();
+    let follower = cluster.follower_index();
     let third = 3 - leader - follower;
     let key_before = cluster.machines[follower].node().data_key_id();
     let removed = cluster.machines[third].node().clone();
@@ -156,7 +157,8 @@ async fn removal_rejects_node_and_rotates_data_key() {
     }
     // The peer table lags slightly behind the membership. Requests on connections that are still open must not receive
     // keys either.
-    let (held, authority) = (Vec::new(), true);
+    let held = Vec::new();
+    let authority = true;
     let request = messages::KeysRequestV1 {
         known_ids: held,
         needs_ca_key: authority,
@@ -202,7 +204,8 @@ async fn removal_rejects_node_and_rotates_data_key() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn offline_node_learns_of_removal_from_single_member() {
     let mut cluster = TestCluster::three_nodes().await;
-    let (leader, follower) = (cluster.leader_index(), cluster.follower_index());
+    let leader = cluster.leader_index();
+    let follower = cluster.follower_index();
     let third = 3 - leader - follower;
     let id = NodeId(third as u64 + 1);
     cluster.machines[third].stop().await;
@@ -232,7 +235,8 @@ async fn learner_gets_data_keys_and_ca_key_before_promotion() {
     cluster
         .wait_until("a learner", |status| status.members.len() == 2)
         .await;
-    let (held, authority) = (Vec::new(), true);
+    let held = Vec::new();
+    let authority = true;
     let request = messages::KeysRequestV1 {
         known_ids: held,
         needs_ca_key: authority,
@@ -296,7 +300,8 @@ async fn learner_with_fatal_error_is_not_promoted() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stale_member_list_does_not_readmit_removed_node() {
     let mut cluster = TestCluster::three_nodes().await;
-    let (leader, follower) = (cluster.leader_index(), cluster.follower_index());
+    let leader = cluster.leader_index();
+    let follower = cluster.follower_index();
     let third = 3 - leader - follower;
     let id = NodeId(third as u64 + 1);
     let member = cluster.machines[leader].node().status().members[&id].clone();

@@ -70,10 +70,8 @@ async fn demotion_keeps_the_quorum_and_moves_leadership() {
 async fn interrupted_demotion_does_not_remove_the_node() {
     let cluster = TestCluster::three_nodes().await;
     let index = cluster.leader_index();
-    let (leader, id) = (
-        cluster.machines[index].node().node(),
-        cluster.machines[(index + 1) % 3].node().id(),
-    );
+    let leader = cluster.machines[index].node().node();
+    let id = cluster.machines[(index + 1) % 3].node().id();
     let guard = leader.membership_lock.lock().await;
     leader.set_permanent_learner(id, true).await.unwrap();
     leader.core.change_role_partially(id, false).await.unwrap();

@@ -130,7 +130,8 @@ async fn long_polling_calls_do_not_block_others() {
 async fn transfers_leadership_to_target() {
     let cluster = TestCluster::three_nodes().await;
     for _ in 0..2 {
-        let (leader, follower) = (cluster.leader_index(), cluster.follower_index());
+        let leader = cluster.leader_index();
+        let follower = cluster.follower_index();
         cluster.make_leader(NodeId(follower as u64 + 1)).await;
         put(cluster.machines[leader].node(), "a", "1").await;
     }

@@ -102,8 +102,9 @@ pub(super) fn short_entry_error(rest: &[u8]) -> io::Error {
     let has_record = (0..rest.len())
         .filter_map(|offset| rest.get(offset..))
         .any(|bytes| bytes.starts_with(&COMMIT_RECORD_TYPE) && RaftLogAction::<Wal>::decode(bytes).is_ok());
-    match has_record {
-        true => io::Error::new(io::ErrorKind::InvalidData, "the length of an entry is corrupt"),
-        false => io::ErrorKind::UnexpectedEof.into(),
+    if has_record {
+        io::Error::new(io::ErrorKind::InvalidData, "the length of an entry is corrupt")
+    } else {
+        io::ErrorKind::UnexpectedEof.into()
     }
 }

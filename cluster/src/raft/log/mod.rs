@@ -316,11 +316,9 @@ impl DiskLog {
         if self.commit_pending.swap(true, Ordering::SeqCst) {
             return;
         }
-        let (log, pending, reporter) = (
-            Arc::downgrade(&self.log),
-            self.commit_pending.clone(),
-            self.reporter.clone(),
-        );
+        let log = Arc::downgrade(&self.log);
+        let pending = self.commit_pending.clone();
+        let reporter = self.reporter.clone();
         drop(TypeConfig::<RT>::spawn(async move {
             TypeConfig::<RT>::sleep(LOG_COMMIT_WAIT).await;
             pending.store(false, Ordering::SeqCst);
@@ -492,7 +490,8 @@ impl<RT: AsyncRuntime> RaftLogStorage<TypeConfig<RT>> for DiskLog {
 /// Entries after `retain_after` are retained if the log has all of them. They are useless after a gap, such as the one
 /// left by a snapshot from the leader.
 fn last_entry_to_purge(log: &RaftLog<Wal>, upto: LogIdV1, retain_after: Option<u64>) -> io::Result<LogIdV1> {
-    let (purged, last) = (log.log_state().purged().copied(), log.log_state().last().copied());
+    let purged = log.log_state().purged().copied();
+    let last = log.log_state().last().copied();
     let has_all = |after: u64| {
         purged.is_none_or(|purged| purged.index <= after) && last.is_some_and(|last| last.index >= upto.index)
     };

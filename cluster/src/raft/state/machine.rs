@@ -258,7 +258,8 @@ impl<M: StateMachine> Machine<M> {
     /// Makes the state diverge by inserting a row that no command wrote.
     #[cfg(test)]
     pub(in crate::raft) fn corrupt(&mut self, key: &[u8], value: &[u8]) -> Result<(), CodecError> {
-        let (head, mut rows) = (self.replica().head(), self.replica().rows());
+        let head = self.replica().head();
+        let mut rows = self.replica().rows();
         rows.insert(super::rows::machine_key(key).into(), value.into());
         *self.replica() = Replica::restore(&head, rows)?;
         let published = self.published.clone();
@@ -341,7 +342,8 @@ impl<RT: AsyncRuntime, M: StateMachine> RaftStateMachine<TypeConfig<RT>> for Mac
     /// Returns `None` during a repair, while the state is ahead of the entries that Raft has delivered, shortly after a
     /// failed attempt, or if no snapshot is due.
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<MachineSnapshotBuilder> {
-        let (revision, rows) = (self.replica().revision(), self.replica().rows().len());
+        let revision = self.replica().revision();
+        let rows = self.replica().rows().len();
         let too_early = self.snapshot_schedule.is_backing_off(revision)
             || !(force || self.snapshot_schedule.is_due(revision, rows));
         if self.repair_buffer.is_some() || revision > self.last_delivered || too_early {
@@ -360,7 +362,8 @@ impl<RT: AsyncRuntime, M: StateMachine> RaftStateMachine<TypeConfig<RT>> for Mac
     }
 
     async fn install_snapshot(&mut self, _meta: &SnapshotMeta, snapshot: SnapshotData) -> Result<(), io::Error> {
-        let (source, applied) = (snapshot.clone(), self.applied.clone());
+        let source = snapshot.clone();
+        let applied = self.applied.clone();
         let read = move || LoadedState::<M>::read(&source, &*applied);
         // Load on a blocking thread so that reading a large state does not delay heartbeats.
         let load: BoxFuture<'static, _> = match &snapshot {

@@ -135,7 +135,9 @@ impl<M: StateMachine> OfflineState<M> {
 
     /// Durably makes this node the only member. `next_node` determines the epoch.
     pub async fn start_epoch(&mut self, record: NodeRecord, next_node: NodeId, data_key_id: u32) -> io::Result<()> {
-        let (node, log_id, name) = (self.node.0, self.next_log_id(), record.name.clone());
+        let node = self.node.0;
+        let log_id = self.next_log_id();
+        let name = record.name.clone();
         let membership = Membership::new(vec![BTreeSet::from([node])], BTreeMap::from([(node, record)]));
         let membership = membership.map_err(|error| io::Error::other(error.to_string()))?;
         self.apply_entry(&LogEntry::new(log_id, EntryPayload::Membership(membership)))?;

@@ -117,7 +117,8 @@ pub(in crate::raft) fn no_majority_message(index: u64) -> String {
 impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
     /// Compares states periodically until this node stops.
     pub(in crate::raft) async fn run_state_checks(self) {
-        let (weak, interval) = (Arc::downgrade(&self.inner), self.inner.config.state_check_interval);
+        let weak = Arc::downgrade(&self.inner);
+        let interval = self.inner.config.state_check_interval;
         drop(self);
         loop {
             TypeConfig::<RT>::sleep(interval).await;
@@ -200,9 +201,10 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
             StateVerdict::Minority(minority) => {
                 // Repair one node at a time. The others wait until it has finished. If two nodes started at the same
                 // time, the one with the lower ID continues.
-                let should_repair = match self.health().repairing {
-                    true => repairing_peers.iter().all(|other| *other > local_id),
-                    false => repairing_peers.is_empty() && minority.diverged.first() == Some(&local_id),
+                let should_repair = if self.health().repairing {
+                    repairing_peers.iter().all(|other| *other > local_id)
+                } else {
+                    repairing_peers.is_empty() && minority.diverged.first() == Some(&local_id)
                 };
                 if should_repair {
                     self.repair(&minority, metrics).await;
@@ -316,7 +318,8 @@ impl<RT: AsyncRuntime, M: StateMachine> Core<RT, M> {
         if !self.health().repairing {
             return Err(reject("this node did not request a repair".to_owned()));
         }
-        let (source, applied) = (data.clone(), self.applied_store());
+        let source = data.clone();
+        let applied = self.applied_store();
         let read = move || LoadedState::<M>::read(&source, &*applied).map_err(|error| error.to_string());
         let loaded = match &data {
             SnapshotData::File { .. } => RT::spawn_blocking(read)

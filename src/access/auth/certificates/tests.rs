@@ -286,7 +286,8 @@ fn enforces_source_address() {
 
 #[test]
 fn rejects_certificate_after_service_is_deleted() {
-    let (authority, other_ca) = (new_key(), new_key());
+    let authority = new_key();
+    let other_ca = new_key();
     let with_service = view(Account::default(), trusting(&authority));
     let mut without_service = with_service.clone();
     without_service.services.clear();
@@ -313,14 +314,16 @@ fn rejects_certificate_after_service_is_deleted() {
 
 #[test]
 fn rejects_forged_ca_key() {
-    let (real, forger) = (new_key(), new_key());
+    let real = new_key();
+    let forger = new_key();
     let genuine = certificate(&real, for_alice).to_bytes().unwrap();
     let forged = certificate(&forger, for_alice).to_bytes().unwrap();
     // Combine the real CA's key with the forger's signature. These fields have the same length in both certificates.
     let signature = 4 + 4 + 11 + 4 + 64;
     let key = signature + 4 + 4 + 11 + 4 + 32;
     let mut mixed = forged.clone();
-    let (start, end) = (genuine.len() - key, genuine.len() - signature);
+    let start = genuine.len() - key;
+    let end = genuine.len() - signature;
     mixed[forged.len() - key..forged.len() - signature].copy_from_slice(&genuine[start..end]);
     let mixed = Certificate::from_bytes(&mixed).unwrap();
     assert_eq!(mixed.signature_key(), real.public_key().key_data());

@@ -46,7 +46,8 @@ fn trusting(issuer: &Issuer, crls: Vec<RevocationList>) -> Authority {
 
 /// Returns the result of a handshake that presents `chain` to a service that trusts `issuer`.
 fn verify_chain(issuer: &Issuer, chain: &[Certificate]) -> ClientCertificate {
-    let (name, anchor) = (parse_name("partners"), anchor(issuer));
+    let name = parse_name("partners");
+    let anchor = anchor(issuer);
     ClientCertificate::from_chain(chain, std::iter::once((&name, &anchor))).unwrap()
 }
 
@@ -132,7 +133,8 @@ fn account_accepts_only_matching_certificates() {
 #[test]
 fn trust_depends_on_mode_ca_crls_and_validity() {
     use ClientCertificates::{Off, Optional, Required};
-    let (root, other) = (issuer("Top"), issuer("Top"));
+    let root = issuer("Top");
+    let other = issuer("Top");
     let intermediate = intermediate_issuer(&root, "Middle");
     let alice = issue(&intermediate, "alice", |params| {
         params.serial_number = Some(SerialNumber::from(7));
@@ -257,10 +259,8 @@ fn trust_depends_on_mode_ca_crls_and_validity() {
 #[test]
 fn anchor_is_trusted_by_name_and_key_until_revoked() {
     let root = issuer("Top");
-    let (intermediate, same_name) = (
-        intermediate_issuer(&root, "Middle"),
-        intermediate_issuer(&root, "Middle"),
-    );
+    let intermediate = intermediate_issuer(&root, "Middle");
+    let same_name = intermediate_issuer(&root, "Middle");
     let alice = issue(&intermediate, "alice", |params| {
         params.serial_number = Some(SerialNumber::from(7))
     });
@@ -313,8 +313,10 @@ fn log_in(view: View, leaf: &CertificateWithKey, username: &str) -> Result<Strin
 
 #[test]
 fn certificate_authenticates_only_requested_account() {
-    let (ours, theirs) = (issuer("Partners"), issuer("Partners"));
-    let (alice, foreign) = (issue(&ours, "alice", |_| {}), issue(&theirs, "alice", |_| {}));
+    let ours = issuer("Partners");
+    let theirs = issuer("Partners");
+    let alice = issue(&ours, "alice", |_| {});
+    let foreign = issue(&theirs, "alice", |_| {});
     let expired = issue(&ours, "alice", |params| params.not_after = date_time_ymd(2021, 1, 1));
     let account = |change: fn(&mut Account)| {
         let mut account = Account {
@@ -384,7 +386,8 @@ fn certificate_authenticates_only_requested_account() {
 
 #[test]
 fn stale_crl_blocks_resumed_session() {
-    let (ours, others) = (issuer("Partners"), issuer("Others"));
+    let ours = issuer("Partners");
+    let others = issuer("Others");
     let alice = issue(&ours, "alice", |_| {});
     let account = Account {
         enabled: true,
@@ -418,7 +421,8 @@ fn failure_reason_includes_certificate_error() {
     };
     view.accounts.insert(parse_name("alice"), object("alice", account));
     let authenticator = authenticator(view);
-    let (service, wrong) = (parse_name("ftps"), "the password is wrong");
+    let service = parse_name("ftps");
+    let wrong = "the password is wrong";
     let check = |subject: &str, username: &str, reason: &str, expected: &str| {
         let certificate = Arc::new(verify_chain(&issuer, &[issue(&issuer, subject, |_| {}).certificate]));
         let origin = (&service, CLIENT_IP.parse().unwrap());

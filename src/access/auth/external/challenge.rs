@@ -158,13 +158,17 @@ impl Authenticator {
         attempt: LoginAttempt,
         client: &LoginClient,
     ) -> Result<Principal, AuthError> {
-        let (name, client_ip) = (lockout_name(&principal), client.peer.ip());
+        let name = lockout_name(&principal);
+        let client_ip = client.peer.ip();
         let waiting = client.start_waiting();
         let slot = self.throttle.reserve_second_factor_slot(&name).await;
-        let (slot, this, delay) = (slot.ok_or(AuthError::Busy)?, self.clone(), self.delay(&name, client_ip));
+        let slot = slot.ok_or(AuthError::Busy)?;
+        let this = self.clone();
+        let delay = self.delay(&name, client_ip);
         // Run in a separate task, so that the attempt is counted even if the client disconnects.
         let task = spawn(async move {
-            let (_slot, throttle) = (slot, &this.throttle);
+            let _slot = slot;
+            let throttle = &this.throttle;
             let check_lockout = || match throttle.lockout(&name, client_ip, AuthMethod::Password) {
                 Some(Lockout::Immediate(error) | Lockout::AfterVerification(error)) => Err(error),
                 None => Ok(()),

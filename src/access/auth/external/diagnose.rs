@@ -39,7 +39,8 @@ impl Authenticator {
                     LoginCredential::Password(_) => "password",
                     LoginCredential::SshKey { .. } | LoginCredential::ClientCertificate(_) => "key",
                 };
-                let (chain, attempt) = (std::slice::from_ref(&provider), client.attempt(username, credential));
+                let chain = std::slice::from_ref(&provider);
+                let attempt = client.attempt(username, credential);
                 // A second factor is also asked about local accounts.
                 identity = Some(match provider.object.spec.second_factor() {
                     Some(_) => provider.authenticate(&attempt, &trace).await.map_err(failed)?,

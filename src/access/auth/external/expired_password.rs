@@ -69,7 +69,8 @@ impl Authenticator {
             subject: String::new(),
             revision: None,
         };
-        let (journal, account) = (self.inner.node.journal.clone(), principal.account.clone());
+        let journal = self.inner.node.journal.clone();
+        let account = principal.account.clone();
         // Run in a separate task, so that the change is recorded even if the client disconnects.
         let task = spawn(async move {
             let changed = provider.change_password(account.as_str(), &old, &new).await;

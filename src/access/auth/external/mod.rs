@@ -130,7 +130,8 @@ impl Authenticator {
         has_session: impl FnOnce() -> bool + Send + 'a,
     ) -> BoxFuture<'a, Result<PasswordOutcome, AuthError>> {
         Box::pin(async move {
-            let ((chain, is_local), client_ip) = (self.route(username, client), client.peer.ip());
+            let (chain, is_local) = self.route(username, client);
+            let client_ip = client.peer.ip();
             if !is_local {
                 let attempt = client.attempt(username, LoginCredential::Password(password));
                 return self
@@ -167,7 +168,8 @@ impl Authenticator {
             } else {
                 let view = self.inner.node.view();
                 let context = self.auth_context(&view, &client.service, client.peer.ip());
-                let (key, fingerprint) = (keys::validate(key, context.accepts_dsa())?, keys::fingerprint(key));
+                let fingerprint = keys::fingerprint(key);
+                let key = keys::validate(key, context.accepts_dsa())?;
                 let credential = Credential::Key {
                     key: key.clone(),
                     fingerprint: fingerprint.clone(),
@@ -224,7 +226,8 @@ impl Authenticator {
             LoginCredential::Password(password) if !password.is_empty() => password.clone(),
             _ => return Err(AuthError::EmptyPassword),
         };
-        let (throttle, client_ip) = (&self.throttle, client.peer.ip());
+        let throttle = &self.throttle;
+        let client_ip = client.peer.ip();
         let name = self.lockout_name(&chain, &attempt);
         self.check_passwords_accepted(&name, client_ip)?;
         let waiting = client.start_waiting();
@@ -236,7 +239,8 @@ impl Authenticator {
         // Run in a separate task, so that the attempt is counted even if the client disconnects.
         let this = self.clone();
         let task = spawn(async move {
-            let (_slot, throttle) = (slot, &this.throttle);
+            let _slot = slot;
+            let throttle = &this.throttle;
             let asked = this.ask_unless_locked_out(&chain, &attempt, has_session).await;
             // The provider may have revealed the user's canonical name.
             let name = this.lockout_name(&chain, &attempt);
@@ -359,7 +363,8 @@ impl Authenticator {
             LoginCredential::SshKey { .. } | LoginCredential::ClientCertificate(_) => AuthMethod::Key,
         };
         let check_lockout = || {
-            let (throttle, client_ip) = (&self.throttle, attempt.peer.ip());
+            let throttle = &self.throttle;
+            let client_ip = attempt.peer.ip();
             let is_banned = throttle.has_manual_ban(&attempt.username);
             let name = if is_banned {
                 attempt.username.clone()
@@ -469,7 +474,8 @@ impl Authenticator {
             }
         };
         let call = async {
-            let (identity, keys) = (provider.authenticate(attempt, trace).await?, Vec::new());
+            let identity = provider.authenticate(attempt, trace).await?;
+            let keys = Vec::new();
             Ok(DirectoryEntry { identity, keys })
         };
         let mut result = self.reuse_or_call(provider, key, max_age, call).await;

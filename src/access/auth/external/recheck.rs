@@ -42,7 +42,8 @@ impl Authenticator {
             return Ok(identity.clone());
         }
         let failed = |error| AuthError::Provider(identity.provider.clone(), error);
-        let (username, trace) = (identity.username.as_str(), Trace::default());
+        let username = identity.username.as_str();
+        let trace = Trace::default();
         let key = self.inner.password_cache.tag(username, "recheck", "");
         let look_up = provider.look_up(username, &trace);
         let entry = match self.reuse_or_call(&provider, key, interval, look_up).await {

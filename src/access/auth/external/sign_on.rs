@@ -44,7 +44,8 @@ impl Authenticator {
         client: &LoginClient,
     ) -> Result<Principal, AuthError> {
         self.check_staleness()?;
-        let (name, client_ip) = (identity.username.as_str(), client.peer.ip());
+        let name = identity.username.as_str();
+        let client_ip = client.peer.ip();
         match self.throttle.lockout(name, client_ip, AuthMethod::Key) {
             Some(Lockout::Immediate(error) | Lockout::AfterVerification(error)) => Err(error),
             None => self.admit_external(identity, Credential::SingleSignOn, &client.service, client_ip),

@@ -111,12 +111,12 @@ struct Fixture {
 
 impl Fixture {
     fn new(configure: impl FnOnce(&mut IdentityProvider)) -> Self {
-        let (mut view, mut settings, clock) = (View::default(), Settings::default(), Clock::fixed(NOW));
+        let mut view = View::default();
+        let mut settings = Settings::default();
+        let clock = Clock::fixed(NOW);
         settings.login_delay = TimeSpan::millis(0);
-        (
-            settings.throttle.max_failures_per_address,
-            settings.throttle.max_failures_per_account,
-        ) = (10, 4);
+        settings.throttle.max_failures_per_address = 10;
+        settings.throttle.max_failures_per_account = 4;
         view.settings.insert(name("cluster"), object("cluster", settings));
         view.services.insert(name("files"), object("files", Service::default()));
         view.accounts
@@ -138,8 +138,11 @@ impl Fixture {
         corp.add("alice", &[]);
         portal.add("alice", &[]);
         portal.add("bob", &[]);
-        let (view, events) = (Arc::new(Mutex::new(Arc::new(view))), Arc::new(Mutex::new(Vec::new())));
-        let (source, recorded, fakes) = (view.clone(), events.clone(), [corp.clone(), portal.clone()]);
+        let view = Arc::new(Mutex::new(Arc::new(view)));
+        let events = Arc::new(Mutex::new(Vec::new()));
+        let source = view.clone();
+        let recorded = events.clone();
+        let fakes = [corp.clone(), portal.clone()];
         let views: ViewSource = Arc::new(move || source.lock().clone());
         let monitor = ProviderMonitor::new(&Metrics::default(), move |event| recorded.lock().push(event));
         let factory: ProviderFactory = Arc::new(move |provider| {
@@ -267,7 +270,8 @@ async fn lockout_and_bans_cover_every_spelling_and_spare_the_provider() {
     }
     assert_eq!(fixture.corp.take_calls(), 0);
 
-    let (key, mut view) = (new_key(), View::clone(&fixture.view.lock()));
+    let key = new_key();
+    let mut view = View::clone(&fixture.view.lock());
     fixture.corp.add("carol", &[&key]);
     let ban = Ban {
         target: BanTarget::Account(name("carol")),
@@ -317,7 +321,9 @@ async fn logins_that_wait_for_a_provider_block_no_local_login() {
     *fixture.corp.health.lock() = Health::Hanging;
     let waiting = Arc::new(AtomicUsize::new(0));
     for number in 0..1000 {
-        let (fixture, waiting, mut client) = (fixture.clone(), waiting.clone(), client(number % 200));
+        let fixture = fixture.clone();
+        let waiting = waiting.clone();
+        let mut client = client(number % 200);
         client.on_wait = Some(Arc::new(move |is_waiting| {
             waiting.fetch_add(if is_waiting { 1 } else { usize::MAX }, Ordering::Relaxed);
         }));
@@ -354,7 +360,9 @@ async fn silent_provider_is_not_called_for_a_while() {
 #[tokio::test]
 async fn one_lookup_serves_all_keys_and_a_password_completes_the_login() {
     let fixture = Fixture::new(|spec| spec.required_auth = RequiredAuth::PasswordAndKey);
-    let (authenticator, key, mut client) = (&fixture.authenticator, new_key(), client(1));
+    let authenticator = &fixture.authenticator;
+    let key = new_key();
+    let mut client = client(1);
     fixture.corp.add("alice", &[&key]);
     for _ in 0..5 {
         let offer = authenticator.log_in_with_key("alice", &new_key(), &client).await;
@@ -400,7 +408,9 @@ async fn http_session_reuses_the_answer_for_its_password() {
 
 #[tokio::test]
 async fn recheck_updates_or_closes_sessions() {
-    let (fixture, registry, key) = (Fixture::new(|_| {}), Arc::new(Registry::default()), new_key());
+    let fixture = Fixture::new(|_| {});
+    let registry = Arc::new(Registry::default());
+    let key = new_key();
     let mut principals = Vec::new();
     for username in ["kept", "kept", "deleted", "replaced", "keyless"] {
         fixture.corp.add(username, &[&key]);
@@ -494,7 +504,8 @@ async fn another_spelling_does_not_bypass_the_second_factor() {
             fixture.log_in(1, "BOB", PASSWORD).await.err(),
             user.map(AuthError::from)
         );
-        let (username, password) = ("BOB".to_owned(), Zeroizing::new(PASSWORD.to_owned()));
+        let username = "BOB".to_owned();
+        let password = Zeroizing::new(PASSWORD.to_owned());
         let credential = AdminCredential::Password { username, password };
         let signed_in = fixture
             .authenticator

@@ -242,7 +242,9 @@ mod tests {
 
     #[test]
     fn delay_doubles_up_to_maximum() {
-        let (failures, settings, now) = (FailureCounters::default(), Settings::default(), Instant::now());
+        let failures = FailureCounters::default();
+        let settings = Settings::default();
+        let now = Instant::now();
         let mut delays = Vec::new();
         for _ in 0..8 {
             delays.push(failures.delay("alice", CLIENT_IP, &settings, now).as_millis());
@@ -253,7 +255,9 @@ mod tests {
 
     #[test]
     fn delay_applies_per_account_and_per_address() {
-        let (failures, settings, now) = (FailureCounters::default(), Settings::default(), Instant::now());
+        let failures = FailureCounters::default();
+        let settings = Settings::default();
+        let now = Instant::now();
         failures.record_all("alice", CLIENT_IP, &settings, now);
         for (username, client_ip, millis) in [
             ("alice", OTHER_IP, 500),
@@ -268,7 +272,9 @@ mod tests {
 
     #[test]
     fn success_clears_account_but_only_decrements_address() {
-        let (failures, settings, now) = (FailureCounters::default(), Settings::default(), Instant::now());
+        let failures = FailureCounters::default();
+        let settings = Settings::default();
+        let now = Instant::now();
         for _ in 0..3 {
             failures.record_all("alice", CLIENT_IP, &settings, now);
         }
@@ -282,7 +288,9 @@ mod tests {
 
     #[test]
     fn success_decrements_address_only_after_typo_or_with_credit() {
-        let (failures, settings, now) = (FailureCounters::default(), Settings::default(), Instant::now());
+        let failures = FailureCounters::default();
+        let settings = Settings::default();
+        let now = Instant::now();
         let address_count = || failures.unsettled(&FailureKey::address(CLIENT_IP), &settings, now);
         for _ in 0..3 {
             failures.record_all("alice", CLIENT_IP, &settings, now);
@@ -297,7 +305,9 @@ mod tests {
 
     #[test]
     fn failures_expire_after_window() {
-        let (failures, settings, now) = (FailureCounters::default(), Settings::default(), Instant::now());
+        let failures = FailureCounters::default();
+        let settings = Settings::default();
+        let now = Instant::now();
         failures.record_all("alice", CLIENT_IP, &settings, now);
         let later = now + Duration::from_secs(900);
         assert_eq!(failures.delay("alice", CLIENT_IP, &settings, later), Duration::ZERO);
@@ -310,7 +320,9 @@ mod tests {
 
     #[test]
     fn groups_ipv6_by_network_and_mapped_addresses_as_ipv4() {
-        let (failures, settings, now) = (FailureCounters::default(), Settings::default(), Instant::now());
+        let failures = FailureCounters::default();
+        let settings = Settings::default();
+        let now = Instant::now();
         failures.record_all("a", "2001:db8::1".parse().unwrap(), &settings, now);
         failures.record_all("b", "::ffff:192.0.2.1".parse().unwrap(), &settings, now);
         for client_ip in ["2001:db8::ffff:1", "192.0.2.1"] {
@@ -321,7 +333,9 @@ mod tests {
 
     #[test]
     fn remote_failures_add_to_delay_but_not_local_count() {
-        let (failures, settings, now) = (FailureCounters::default(), Settings::default(), Instant::now());
+        let failures = FailureCounters::default();
+        let settings = Settings::default();
+        let now = Instant::now();
         let key = FailureKey::address(CLIENT_IP);
         assert_eq!(failures.record(key.clone(), &settings, now), 1);
         failures.set_cluster_total(key.clone(), 4);

@@ -254,7 +254,8 @@ mod tests {
             ("2001:db8:2:5::1", 99, Some("abuse"), None),
             ("2001:db8:3::1", 99, None, None),
         ] {
-            let (client_ip, now) = (address.parse().unwrap(), UnixMillis(now));
+            let client_ip = address.parse().unwrap();
+            let now = UnixMillis(now);
             let found = [index.address_ban(client_ip, now), index.password_ban(client_ip, now)];
             let found = found.map(|entry| entry.map(|entry| entry.ban.as_str()));
             assert_eq!(found, [address_ban, password_ban], "{address} at {now:?}");

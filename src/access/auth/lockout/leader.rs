@@ -128,7 +128,8 @@ pub async fn remove_expired(node: NodeHandle, mut stop: StopSignal) {
             continue;
         }
         // Use the lower bound of the time, because a ban removed early by a fast clock cannot be restored.
-        let (view, cutoff) = (node.view(), node.clock.now_lower_bound());
+        let view = node.view();
+        let cutoff = node.clock.now_lower_bound();
         let mut transaction = Transaction::default();
         let expired = view
             .bans

@@ -95,7 +95,8 @@ impl Providers {
         };
         self.clients.lock().retain(|name, _| is_enabled(name));
         self.monitor.retain(is_enabled);
-        let (mut checks, trace) = (Vec::new(), &Trace::default());
+        let mut checks = Vec::new();
+        let trace = &Trace::default();
         for provider in view.identity_providers.values() {
             if self.monitor.is_down(&provider.name) {
                 let client = self.client(provider);
@@ -233,7 +234,10 @@ impl ProviderClient {
                 state.retry_at = Instant::now() + PROVIDER_RETRY_DELAY;
             }
             Some(ProviderError::Unavailable(_)) => state.slow_failures = 0,
-            _ => (state.slow_failures, state.latency) = (0, duration),
+            _ => {
+                state.slow_failures = 0;
+                state.latency = duration;
+            }
         }
         drop(state);
         if let Some(monitor) = &self.monitor {

@@ -75,7 +75,8 @@ impl ProviderMonitor {
             .is_none_or(|at| at.elapsed() >= OUTAGE_EVENT_INTERVAL);
         match outage {
             Some(reason) if !health.is_recorded && is_due => {
-                (health.is_recorded, health.recorded_at) = (true, Some(Instant::now()));
+                health.is_recorded = true;
+                health.recorded_at = Some(Instant::now());
                 tracing::warn!(provider = %name, %reason, "identity provider is unavailable");
                 (self.record_event)(Event::ProviderFailed {
                     provider: name.clone(),

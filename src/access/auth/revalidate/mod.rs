@@ -115,7 +115,8 @@ pub(super) fn allows_address(networks: &[Network], address: IpAddr) -> bool {
 
 /// Checks that `credential` satisfies the account's required authentication methods.
 pub(super) fn check_required_auth(required_auth: RequiredAuth, credential: &Credential) -> Result<(), AuthError> {
-    let (password, key) = (credential.has_password(), credential.has_key());
+    let password = credential.has_password();
+    let key = credential.has_key();
     match required_auth {
         // Creating the token or link required a fully authenticated session.
         _ if credential.token_hash().is_some() || credential.share().is_some() => Ok(()),
@@ -216,7 +217,9 @@ impl<'a> AuthContext<'a> {
 
     /// Checks that the service allows this account, address and time.
     fn check_service_access(&self, service: &Service, account: &Object<Account>) -> Result<(), AuthError> {
-        let (view, client_ip, now) = (self.view, self.from, self.now);
+        let view = self.view;
+        let client_ip = self.from;
+        let now = self.now;
         if self.provider.is_some_and(|provider| !service.uses_provider(provider)) {
             return Err(AuthError::ProviderNotUsed);
         }
@@ -312,9 +315,10 @@ impl<'a> AuthContext<'a> {
             }
             Credential::ClientCertificate(certificate) => {
                 client_certificates::check_trusted(self.view, self.service, certificate, self.now)?;
-                match is_external {
-                    true => Ok(()),
-                    false => client_certificates::check_authorized(account, certificate),
+                if is_external {
+                    Ok(())
+                } else {
+                    client_certificates::check_authorized(account, certificate)
                 }
             }
             Credential::WithClientCertificate(within) => {

@@ -143,10 +143,8 @@ pub fn owned_by<'a>(view: &'a View, session: &Session) -> impl Iterator<Item = &
 ///
 /// Only a directory with a service account tells us that a user has left, so the links of other external users are short-lived.
 pub fn policy(view: &View, session: &Session, account: &Account) -> SharePolicy {
-    let (mut policy, provider) = (
-        SharePolicy::of(view, account),
-        session.provider().and_then(|name| view.identity_providers.get(name)),
-    );
+    let mut policy = SharePolicy::of(view, account);
+    let provider = session.provider().and_then(|name| view.identity_providers.get(name));
     if provider.is_some_and(|provider| !provider.spec.can_look_up()) {
         policy.max_lifetime = policy.max_lifetime.min(DEFAULT_SHARE_LIFETIME);
     }
@@ -181,7 +179,8 @@ impl Authenticator {
         node: &str,
         new: NewShare,
     ) -> Result<(Share, Zeroizing<String>), SelfServiceError> {
-        let (view, now) = (self.inner.node.view(), self.inner.node.clock.now());
+        let view = self.inner.node.view();
+        let now = self.inner.node.clock.now();
         let account = link_owner(&view, session)?;
         let session_expired = |_| SelfServiceError::Forbidden("Your session has expired. Sign in again".to_owned());
         self.validate_new_session(session, node).map_err(session_expired)?;
@@ -291,7 +290,8 @@ impl Authenticator {
         if share.max_uses.is_some() {
             return self.commit_share(only(ShareOp::Use(share.id.clone())), None).await;
         }
-        let (this, mut uses) = (self.clone(), self.inner.shares.uses.lock());
+        let this = self.clone();
+        let mut uses = self.inner.shares.uses.lock();
         if uses.is_empty() {
             spawn(async move {
                 tokio::time::sleep(SHARE_COUNT_DELAY).await;
@@ -347,7 +347,9 @@ impl Authenticator {
         let slot = self.throttle.reserve_slot(&name, client_ip).await;
         let slot = slot.ok_or(AuthError::Busy)?;
         self.check_passwords_accepted(&name, client_ip)?;
-        let (inner, throttle, delay) = (self.inner.clone(), self.throttle.clone(), self.delay(&name, client_ip));
+        let inner = self.inner.clone();
+        let throttle = self.throttle.clone();
+        let delay = self.delay(&name, client_ip);
         // Run in a separate task, so that the attempt is counted even if the client disconnects.
         let task = spawn(async move {
             let _slot = slot;

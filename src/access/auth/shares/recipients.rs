@@ -66,11 +66,9 @@ const NO_CODE: &str = "--------";
 impl Authenticator {
     /// Checks the recipients of a new link, and counts them towards the owner's limit.
     pub(super) fn admit_recipients(&self, owner: &AccountId, new: &NewShare) -> Result<(), SelfServiceError> {
-        let (settings, now, recipients) = (
-            self.inner.node.view().settings(),
-            self.inner.node.clock.now(),
-            &new.recipients,
-        );
+        let settings = self.inner.node.view().settings();
+        let now = self.inner.node.clock.now();
+        let recipients = &new.recipients;
         let problem = match recipients
             .iter()
             .find(|address| !is_email(address) || !address.is_ascii() || address.len() > 254)
@@ -162,11 +160,9 @@ impl Authenticator {
     /// The code stays the same for [`CODE_MINUTES`], so that the requests of a stranger cannot leave the recipient without one.
     /// Returns `None` if the cluster's key is unavailable.
     pub fn challenge_recipient(&self, share: &Arc<Share>, email: &str) -> Option<Challenge> {
-        let (limits, now, lifetime) = (
-            &self.inner.shares.mail,
-            self.inner.node.clock.now(),
-            CODE_MINUTES * 60_000,
-        );
+        let limits = &self.inner.shares.mail;
+        let now = self.inner.node.clock.now();
+        let lifetime = CODE_MINUTES * 60_000;
         let key = hmac::Key::new(hmac::HMAC_SHA256, &self.inner.node.derive(b"share code 1")?[..]);
         let mac = hmac::sign(
             &key,
@@ -197,7 +193,9 @@ impl Authenticator {
             "Your code for the link from {} is:\n\n{code}\n\nIt works for {CODE_MINUTES} minutes. If you did not ask for it, ignore this message.\n",
             share.account
         );
-        let (this, share, to) = (self.clone(), share.clone(), email.clone());
+        let this = self.clone();
+        let share = share.clone();
+        let to = email.clone();
         spawn(async move {
             let result = match this.inner.shares.mail.pending.try_acquire() {
                 Ok(_permit) => {
@@ -224,7 +222,8 @@ impl Authenticator {
 
     /// Returns whether `code` answers a `challenge` that was issued for `share`.
     pub fn confirm_recipient(&self, share: &Share, challenge: Challenge, code: &str, peer: SocketAddr) -> bool {
-        let (limits, now) = (&self.inner.shares.mail, self.inner.node.clock.now());
+        let limits = &self.inner.shares.mail;
+        let now = self.inner.node.clock.now();
         let is_confirmed = challenge.code != NO_CODE
             && now < challenge.expires_at
             && limits

@@ -65,16 +65,19 @@ impl TotpUser {
         if provider.is_none() || self.enrollment(view).is_some() {
             return Ok(());
         }
-        let (owner, own) = (self.owner.to_string(), self.owner.name.as_str());
-        let (realm, folded) = (owner.strip_suffix(own).unwrap_or_default(), fold_case(own.as_bytes()));
+        let owner = self.owner.to_string();
+        let own = self.owner.name.as_str();
+        let realm = owner.strip_suffix(own).unwrap_or_default();
+        let folded = fold_case(own.as_bytes());
         let by_name = view
             .totps
             .values()
             .filter(|totp| is_http || totp.spec.subject.is_none());
         let mut enrolled = by_name.filter_map(|totp| totp.name.as_str().strip_prefix(realm));
-        match enrolled.any(|name| name != own && fold_case(name.as_bytes()) == folded) {
-            true => Err(TotpError::OtherSpelling),
-            false => Ok(()),
+        if enrolled.any(|name| name != own && fold_case(name.as_bytes()) == folded) {
+            Err(TotpError::OtherSpelling)
+        } else {
+            Ok(())
         }
     }
 
@@ -294,7 +297,8 @@ impl Authenticator {
         if code.is_empty() {
             return Err(TotpError::CodeRequired.into());
         }
-        let (name, client_ip) = (lockout_name(&principal), peer.ip());
+        let name = lockout_name(&principal);
+        let client_ip = peer.ip();
         let slot = self.throttle.reserve_slot(&name, client_ip).await;
         let slot = slot.ok_or(AuthError::Busy)?;
         let lockout = self.throttle.lockout(&name, client_ip, AuthMethod::Password);
@@ -302,9 +306,11 @@ impl Authenticator {
             return Err(error);
         }
         // Run in a separate task, so that the attempt is counted even if the client disconnects.
-        let (this, user) = (self.clone(), TotpUser::of(&principal));
+        let this = self.clone();
+        let user = TotpUser::of(&principal);
         let task = spawn(async move {
-            let (_slot, throttle) = (slot, &this.throttle);
+            let _slot = slot;
+            let throttle = &this.throttle;
             let result = this.second_factors().verify(&user, &code, peer).await;
             match result {
                 Ok(_) => throttle.record_success(&name, client_ip),

@@ -177,7 +177,8 @@ impl SecondFactors {
         code: &str,
         peer: SocketAddr,
     ) -> Result<&'static str, TotpError> {
-        let (name, id) = (&totp.name, totp.spec.id);
+        let name = &totp.name;
+        let id = totp.spec.id;
         let usage = self.node.view().operational.totp.get(name).cloned().unwrap_or_default();
         if let Some(hash) = codes::recovery_hash(code) {
             if !usage.recovery_codes.contains(&hash) {

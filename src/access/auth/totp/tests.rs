@@ -63,12 +63,14 @@ impl Store {
 
 impl Fixture {
     async fn new(account: Account) -> Self {
-        let (store, clock) = (Store(FakeCluster::new()), Clock::fixed(START));
+        let store = Store(FakeCluster::new());
+        let clock = Clock::fixed(START);
         store.put("staff", Group::default());
         store.put("alice", account);
         let nodes = [(); 2].map(|()| store.0.handle(clock.clone()));
         let nodes = nodes.map(|node| Authenticator::new(AuthenticatorDeps::standalone(node)).unwrap());
-        let (secret, user) = (TotpSecret::parse("GEZDGNBVGY3TQOJQGEZDGNBVGY3TQOJQ").unwrap(), alice());
+        let secret = TotpSecret::parse("GEZDGNBVGY3TQOJQGEZDGNBVGY3TQOJQ").unwrap();
+        let user = alice();
         let factors = nodes[0].second_factors();
         let unconfirmed = factors.enroll(&user, &secret, "000000", peer()).await;
         assert_eq!(unconfirmed.err(), Some(TotpError::WrongCode));
@@ -111,7 +113,8 @@ fn computes_the_codes_of_rfc_6238_and_finds_suffixes() {
 #[tokio::test]
 async fn accepts_each_code_once() {
     let fixture = Fixture::new(Account::default()).await;
-    let (used, wrong) = (Err(TotpError::CodeUsed), Err(TotpError::WrongCode));
+    let used = Err(TotpError::CodeUsed);
+    let wrong = Err(TotpError::WrongCode);
     assert_eq!(fixture.verify(1, &fixture.code(0)).await, used, "used to enroll");
     fixture.clock.set(UnixMillis(START.0 + 3 * 30_000));
     for (node, step, expected) in [
@@ -218,7 +221,8 @@ async fn correct_password_does_not_reset_the_count_of_wrong_codes() {
     };
     settings.throttle.max_failures_per_account = 3;
     fixture.store.put("cluster", settings);
-    let (node, service) = (&fixture.nodes[0], name("sftp"));
+    let node = &fixture.nodes[0];
+    let service = name("sftp");
     let log_in = async |text: &str| {
         let (password, code) = node.split_code("alice", text, &service, peer());
         let principal = node

@@ -57,8 +57,10 @@ struct Outage(Option<Instant>);
 
 impl Outage {
     fn continues(&mut self, links: &Links, link: &Link, reason: String) {
-        let (gateway, mut report) = (link.gateway.name.clone(), link.report.lock());
-        (report.error, report.claims) = (Some(reason.clone()), GatewayClaims::default());
+        let gateway = link.gateway.name.clone();
+        let mut report = link.report.lock();
+        report.error = Some(reason.clone());
+        report.claims = GatewayClaims::default();
         let is_long = self.0.get_or_insert_with(Instant::now).elapsed() >= OUTAGE;
         if is_long && link.gateway.spec.is_in_service() && links.down.lock().insert(gateway.clone()) {
             tracing::warn!(%gateway, reason, "gateway unreachable");
@@ -116,7 +118,8 @@ async fn serve(
                 FromGateway::Report(claims) => {
                     outage.ends(links, link);
                     let mut report = link.report.lock();
-                    (report.error, report.claims) = (None, shortened(claims));
+                    report.error = None;
+                    report.claims = shortened(claims);
                 }
                 FromGateway::Offer(offer) => {
                     let id = offer.id;
@@ -190,7 +193,8 @@ struct Release(Arc<Control>, u64);
 
 impl Drop for Release {
     fn drop(&mut self) {
-        let (control, id) = (self.0.clone(), self.1);
+        let control = self.0.clone();
+        let id = self.1;
         let reservation = control.reservations.lock().remove(&id);
         // If possible it is queued at once, so that it precedes the session's next reservation.
         if let Some(address) = reservation.and_then(|reservation| reservation.address)
@@ -209,7 +213,8 @@ impl Control {
     }
 
     async fn send_heartbeats(&self, link: &Link, is_ready: &ReadinessCheck) {
-        let (node, mut sent) = (&link.node, None);
+        let node = &link.node;
+        let mut sent = None;
         let mut revisions = node.revisions();
         loop {
             revisions.mark_unchanged();
@@ -238,7 +243,8 @@ impl Control {
 
     /// Starts to open the tunnel for an offer. Returns `None` if the node does not take the client.
     fn accept(self: &Arc<Self>, links: &Arc<Links>, link: &Arc<Link>, offer: Offer) -> Option<()> {
-        let (peer, name) = (canonical(offer.client), &link.gateway.name);
+        let peer = canonical(offer.client);
+        let name = &link.gateway.name;
         if !is_possible_client(peer.ip(), self.is_local) {
             return None;
         }
@@ -266,7 +272,9 @@ impl Control {
                 Box::new(move |relayed| drop(place.send((Socket::Relayed(relayed), peer.ip()))))
             }
         };
-        let (this, link, gateway) = (self.clone(), link.clone(), links.gateway(name));
+        let this = self.clone();
+        let link = link.clone();
+        let gateway = links.gateway(name);
         tokio::spawn(async move {
             match link.open(&Request::Accept(offer.id)).await {
                 Ok(tunnel) => deliver(Box::new(Relayed { tunnel, gateway, peer })),
@@ -283,7 +291,8 @@ impl Control {
     /// Reserves a passive port. Cancel safe.
     pub(super) async fn listen(self: Arc<Self>, request: PassiveRequest) -> io::Result<PassivePort> {
         let id = self.last_reservation.fetch_add(1, Ordering::Relaxed);
-        let ((reply, replied), (sender, connections)) = (oneshot::channel(), mpsc::channel(MAX_PASSIVE_CONNECTIONS));
+        let (reply, replied) = oneshot::channel();
+        let (sender, connections) = mpsc::channel(MAX_PASSIVE_CONNECTIONS);
         let reservation = Reservation {
             request: request.clone(),
             reply: Some(reply),

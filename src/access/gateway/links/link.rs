@@ -166,7 +166,8 @@ impl Link {
         if !is_valid_proof(&self.keys()?.token_key, &key, &proof) {
             return Err(LinkError::OtherIdentity);
         }
-        let (view, name) = (self.node.view(), self.gateway.name.clone());
+        let view = self.node.view();
+        let name = self.gateway.name.clone();
         let Some(current) = view.gateways.get(&name).filter(|current| self.serves(&current.spec)) else {
             return Ok(());
         };

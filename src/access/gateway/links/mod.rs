@@ -66,7 +66,8 @@ impl Links {
             std::mem::take(&mut *self.links.lock())
                 .values()
                 .for_each(|link| link.close());
-            let (mut revisions, mut tasks) = (self.node.revisions(), JoinSet::new());
+            let mut revisions = self.node.revisions();
+            let mut tasks = JoinSet::new();
             loop {
                 revisions.mark_unchanged();
                 self.follow(&self.node.view(), &is_ready, &mut tasks);
@@ -120,7 +121,8 @@ impl Links {
 
     /// Returns the listener for a client of `service`, if that is open and published on `gateway`.
     fn listener(&self, service: &Name, gateway: &Name) -> Option<GatewayListener> {
-        let (view, mut services) = (self.node.view(), self.services.lock());
+        let view = self.node.view();
+        let mut services = self.services.lock();
         let published = &view.services.get(service)?.spec.gateways;
         let OpenService { factory, listeners } = services.get_mut(service)?;
         listeners.retain(|gateway, _| published.contains(gateway));
@@ -146,7 +148,8 @@ impl Links {
 
     /// Describes the connection to each enabled gateway.
     pub fn reports(&self) -> BTreeMap<Name, GatewayReport> {
-        let (view, links) = (self.node.view(), self.links.lock());
+        let view = self.node.view();
+        let links = self.links.lock();
         let describe = |(name, link): (&Name, &Arc<Link>)| {
             let published = view
                 .services
@@ -165,7 +168,8 @@ impl Links {
 
     /// Adds the metrics of the gateways that are in service.
     pub fn report_metrics(&self, samples: &mut Samples) {
-        let (view, mut reports) = (self.node.view(), self.reports());
+        let view = self.node.view();
+        let mut reports = self.reports();
         reports.retain(|name, _| {
             view.gateways
                 .get(name)

@@ -107,7 +107,8 @@ impl Server {
         });
         server.register_gauges();
         tokio::spawn(server.clone().accept_nodes(argosy_net::bind(address)?));
-        let (version, public_key) = (env!("CARGO_PKG_VERSION"), hex::encode(key.public()));
+        let version = env!("CARGO_PKG_VERSION");
+        let public_key = hex::encode(key.public());
         tracing::info!(%address, version, public_key, "gateway started; waiting for the nodes to connect");
         Ok(server)
     }
@@ -117,7 +118,9 @@ impl Server {
         Box::pin(async move {
             self.is_stopping.store(true, Ordering::Relaxed);
             self.update_ports().await;
-            let (started, mut active, mut relayed) = (Instant::now(), Instant::now(), None);
+            let started = Instant::now();
+            let mut active = Instant::now();
+            let mut relayed = None;
             while self.metrics.connections() > 0 && started.elapsed() < STOP_TIMEOUT && active.elapsed() < STOP_IDLE {
                 if relayed.replace(self.metrics.relayed_bytes()) != relayed || self.metrics.is_writing() {
                     active = Instant::now();
@@ -181,7 +184,8 @@ impl Server {
             self.clone().serve_http(socket).await;
             return Ok(None);
         }
-        let (started, from) = (Instant::now(), socket.peer_addr()?.ip());
+        let started = Instant::now();
+        let from = socket.peer_addr()?.ip();
         let mut tunnel = tls::accept(self.tls.clone(), socket).await?;
         if started.elapsed() < NEAR_HANDSHAKE {
             self.near_nodes.lock().insert(from);

@@ -63,12 +63,11 @@ impl Table {
         let nodes = self.nodes.iter_mut().filter(|(link, _)| !excluded.contains(link));
         let mut ranked = Vec::from_iter(nodes.filter_map(|(link, node)| Some((node.rank()?, *link, node))));
         let best = ranked.iter().map(|(rank, ..)| *rank).min()?;
-        let (mut total, mut credits) = (0, Vec::new());
+        let mut total = 0;
+        let mut credits = Vec::new();
         for (_, link, node) in ranked.iter_mut().filter(|(rank, ..)| *rank == best) {
-            let (weight, credit) = (
-                node.heartbeat.weight.max(1),
-                node.credit.entry(service.clone()).or_default(),
-            );
+            let weight = node.heartbeat.weight.max(1);
+            let credit = node.credit.entry(service.clone()).or_default();
             *credit += i64::from(weight);
             total += i64::from(weight);
             credits.push((credit, *link));
@@ -127,7 +126,8 @@ impl Nodes {
 
     pub(super) fn set_heartbeat(&self, link: LinkId, heartbeat: Heartbeat) {
         if let Some(node) = self.0.lock().nodes.get_mut(&link) {
-            (node.heartbeat, node.heard_at) = (heartbeat, Instant::now());
+            node.heartbeat = heartbeat;
+            node.heard_at = Instant::now();
         }
     }
 
@@ -183,7 +183,8 @@ impl Nodes {
         };
         let offer = Offer { id, to, client, local };
         let search = async {
-            let (mut asked, mut declined) = (BTreeSet::new(), BTreeSet::new());
+            let mut asked = BTreeSet::new();
+            let mut declined = BTreeSet::new();
             loop {
                 let wait = match self.send_offer(&candidates, &offer, &asked) {
                     Some(link) => {
@@ -228,7 +229,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn clients_follow_weights_readiness_and_silence() {
-        let (nodes, service) = (Nodes::default(), Name::parse("sftp").unwrap());
+        let nodes = Nodes::default();
+        let service = Name::parse("sftp").unwrap();
         let links = ["a", "b", "standby"].map(|name| nodes.add(name.to_owned(), mpsc::channel(1).0));
         let beat = |node: usize, ready, weight| {
             nodes.set_heartbeat(

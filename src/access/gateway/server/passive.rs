@@ -71,7 +71,8 @@ impl Server {
         id: u64,
         request: &PassiveRequest,
     ) -> io::Result<SocketAddr> {
-        let (clients, range) = (request.clients, request.ports.0..=request.ports.1);
+        let clients = request.clients;
+        let range = request.ports.0..=request.ports.1;
         let reservation = Reservation { link, id, clients };
         let start = usize::from(u16::from_ne_bytes(random().map_err(io::Error::other)?)) % range.len().max(1);
         let mut failure = io::Error::new(io::ErrorKind::AddrInUse, "all passive ports are in use");

@@ -114,7 +114,8 @@ impl Server {
             let _ = task.await;
             tracing::info!(%service, %address, "port closed");
         }
-        let (mut applied, mut failures) = (self.ports.applied.lock(), BTreeMap::new());
+        let mut applied = self.ports.applied.lock();
+        let mut failures = BTreeMap::new();
         wanted.retain(|service, _| !open.contains_key(service));
         for (service, address) in wanted {
             match open_port(address) {
@@ -139,7 +140,8 @@ impl Server {
     async fn accept_clients(self: Arc<Self>, service: Name, listener: TcpListener) {
         // FTP clients send the last byte of ABOR as urgent data.
         let _ = rustix::net::sockopt::set_socket_oobinline(&listener, true);
-        let (slots, offers) = (Arc::new(Slots::default()), Arc::new(Semaphore::new(MAX_OFFERS)));
+        let slots = Arc::new(Slots::default());
+        let offers = Arc::new(Semaphore::new(MAX_OFFERS));
         loop {
             let (socket, client) = self.accept(&listener).await;
             // A client must never take a failure for the end of the data.

@@ -30,7 +30,8 @@ enum Failure {
 
 /// Relays until the node closes the tunnel or either side fails. `slots` limits the connections that are stalled.
 pub(super) async fn run(mut outside: TcpStream, mut tunnel: Box<Tunnel>, slots: &Slots, metrics: &GatewayMetrics) {
-    let (_counted, inside) = (metrics.count_connection(), tunnel.tcp().clone());
+    let _counted = metrics.count_connection();
+    let inside = tunnel.tcp().clone();
     // From here on both sockets are reset when they are closed, also if this process is killed.
     if outside
         .set_zero_linger()
@@ -103,7 +104,8 @@ async fn copy_outbound(
     slots: &Slots,
     metrics: &GatewayMetrics,
 ) -> io::Result<()> {
-    let (mut total, mut waited) = (0, Duration::ZERO);
+    let mut total = 0;
+    let mut waited = Duration::ZERO;
     loop {
         let read = poll_fn(|context| {
             let mut chunk = Vec::with_capacity(CHUNK_BYTES);
@@ -114,7 +116,8 @@ async fn copy_outbound(
         if chunk.is_empty() {
             break;
         }
-        let (started, _counted) = (Instant::now(), metrics.count_write());
+        let started = Instant::now();
+        let _counted = metrics.count_write();
         total += chunk.len() as u64;
         tokio::select! {
             biased;

@@ -45,7 +45,8 @@ pub(super) struct Slot {
 
 impl Slots {
     pub(super) fn take(self: &Arc<Self>, address: IpAddr, limits: PermitLimits) -> Result<Slot, ConnectionLimitError> {
-        let (network, mut counts) = (client_network(address).addr(), self.counts.lock());
+        let network = client_network(address).addr();
+        let mut counts = self.counts.lock();
         if counts.total >= limits.total {
             self.eviction.notify_waiters();
             return Err(ConnectionLimitError::Total(counts.total));
@@ -56,7 +57,8 @@ impl Slots {
             return Err(ConnectionLimitError::PerAddress(network, *count));
         }
         *count += 1;
-        let (slots, offers) = (self.clone(), offers.clone());
+        let slots = self.clone();
+        let offers = offers.clone();
         counts.total += 1;
         Ok(Slot { slots, network, offers })
     }
@@ -95,7 +97,9 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn stalled_clients_give_up_their_places() {
-        let (slots, total, mut stalls) = (Arc::new(Slots::default()), MAX_STALLED as u32 + 1, JoinSet::new());
+        let slots = Arc::new(Slots::default());
+        let total = MAX_STALLED as u32 + 1;
+        let mut stalls = JoinSet::new();
         let take = || {
             slots.take(
                 [192, 0, 2, 1].into(),

@@ -96,9 +96,10 @@ impl HttpClient {
             timeout: context.spec.timeout.0,
             max_response_bytes: MAX_RESPONSE_BYTES,
         };
-        let client = match spec.is_https() {
-            true => PooledClient::new(context.tls_config(&spec.tls)?, limits, spec.allow_private_network),
-            false => plain_config().and_then(|tls| PooledClient::private_only(tls, limits)),
+        let client = if spec.is_https() {
+            PooledClient::new(context.tls_config(&spec.tls)?, limits, spec.allow_private_network)
+        } else {
+            plain_config().and_then(|tls| PooledClient::private_only(tls, limits))
         };
         let mut headers = HeaderMap::new();
         headers.insert(
@@ -278,13 +279,14 @@ fn parse_object<T: DeserializeOwned>(body: &[u8]) -> Result<T, ResponseError> {
     serde_json::from_slice(body).map_err(|error| {
         let text = error.to_string();
         ResponseError::Json(
-            match text.starts_with("unknown field") || text.starts_with("missing field") {
-                true => text,
-                false => format!(
+            if text.starts_with("unknown field") || text.starts_with("missing field") {
+                text
+            } else {
+                format!(
                     "invalid value or syntax at line {}, column {}",
                     error.line(),
                     error.column()
-                ),
+                )
             },
         )
     })

@@ -221,7 +221,8 @@ impl Connection {
     /// Performs a simple bind. An empty password, which servers may accept as anonymous (RFC 4513, 5.1.2), is not sent.
     pub async fn bind(&mut self, dn: &str, password: &str) -> Result<Outcome, LdapError> {
         if password.is_empty() {
-            let (code, message) = (code::INVALID_CREDENTIALS, "the password is empty".to_owned());
+            let code = code::INVALID_CREDENTIALS;
+            let message = "the password is empty".to_owned();
             return Ok(Outcome { code, message });
         }
         let password = Zeroizing::new(encode(tag::CONTEXT_0, password.as_bytes()));
@@ -254,7 +255,8 @@ impl Connection {
             ];
             encode(tag::SEQUENCE, &fields.concat())
         };
-        let (add, delete) = (0, 1);
+        let add = 0;
+        let delete = 1;
         let changes = encode(tag::SEQUENCE, &[change(delete, old), change(add, new)].concat());
         let request = Zeroizing::new([encode(tag::STRING, dn.as_bytes()), changes].concat());
         self.send(tag::MODIFY, &request).await?;
@@ -289,7 +291,8 @@ impl Connection {
     async fn send(&mut self, operation: u8, body: &[u8]) -> io::Result<()> {
         // An ID may be reused once its operation is complete.
         self.message_id = self.message_id % 127 + 1;
-        (self.is_busy, self.budget) = (true, MAX_RESPONSE_BYTES);
+        self.is_busy = true;
+        self.budget = MAX_RESPONSE_BYTES;
         let operation = Zeroizing::new(encode(operation, body));
         let content = Zeroizing::new([&[tag::INTEGER, 1, self.message_id][..], &operation].concat());
         let message = Zeroizing::new(encode(tag::SEQUENCE, &content));
@@ -382,11 +385,13 @@ fn decode_entry(body: &[u8]) -> Option<Entry> {
     let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).ok();
     let mut reader = Reader(body);
     let dn = text(reader.take(tag::STRING)?)?;
-    let (mut list, mut attributes) = (Reader(reader.take(tag::SEQUENCE)?), Vec::new());
+    let mut list = Reader(reader.take(tag::SEQUENCE)?);
+    let mut attributes = Vec::new();
     while !list.0.is_empty() {
         let mut attribute = Reader(list.take(tag::SEQUENCE)?);
         let name = text(attribute.take(tag::STRING)?)?;
-        let (mut set, mut values) = (Reader(attribute.take(tag::SET)?), Vec::new());
+        let mut set = Reader(attribute.take(tag::SET)?);
+        let mut values = Vec::new();
         while !set.0.is_empty() {
             values.push(set.take(tag::STRING)?.to_vec());
         }

@@ -7,7 +7,9 @@ pub(super) struct Dn(Vec<Vec<u8>>);
 
 impl Dn {
     pub fn parse(text: &str) -> Self {
-        let (mut components, mut current, mut rest) = (Vec::new(), Vec::new(), text.as_bytes());
+        let mut components = Vec::new();
+        let mut current = Vec::new();
+        let mut rest = text.as_bytes();
         while let Some((&byte, tail)) = rest.split_first() {
             rest = tail;
             match byte {

@@ -31,9 +31,10 @@ impl Lookup<'_> {
         if provider.mentioned_groups().next().is_none() {
             return Ok(Vec::new());
         }
-        let groups = match client.is_active_directory() {
-            true => self.active_directory_groups(user).await?,
-            false => self.walk_groups(user).await?,
+        let groups = if client.is_active_directory() {
+            self.active_directory_groups(user).await?
+        } else {
+            self.walk_groups(user).await?
         };
         for group in &groups {
             self.trace.step(format_args!("member of {}", group.dn));

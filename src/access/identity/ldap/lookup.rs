@@ -129,7 +129,8 @@ impl<'a> Lookup<'a> {
 
     /// If there is no service account, binds the search connection as the user, and returns the name that it used.
     async fn bind_by_template(&mut self, request: Request<'_>) -> Result<Option<Dn>, Failure> {
-        let (client, login) = (self.client, request.login);
+        let client = self.client;
+        let login = request.login;
         let Some(template) = &client.spec.bind_template else {
             return Ok(None);
         };
@@ -166,7 +167,8 @@ impl<'a> Lookup<'a> {
 
     /// Finds the one entry that `login` names.
     async fn find_user(&mut self, login: &str) -> Result<User, Failure> {
-        let (client, attribute) = (self.client, self.name_attribute());
+        let client = self.client;
+        let attribute = self.name_attribute();
         let by_name = |name: &str| format!("({attribute}={})", ldap_escape(name));
         let by_principal_name = format!("(userPrincipalName={})", ldap_escape(login));
         let (short_name, filter) = match (login.split_once('\\'), login.rsplit_once('@')) {

@@ -61,9 +61,10 @@ impl LdapClient {
     /// Creates a client, without connecting.
     pub fn new(context: &ProviderContext, spec: &LdapProvider) -> Result<Self, ProviderError> {
         let addresses = spec.addresses().map_err(ProviderError::unavailable)?;
-        let tls = match addresses.iter().all(|server| server.transport == LdapTransport::Plain) {
-            true => outbound::plain_config().map_err(ProviderError::unavailable)?,
-            false => context.tls_config(&spec.tls)?,
+        let tls = if addresses.iter().all(|server| server.transport == LdapTransport::Plain) {
+            outbound::plain_config().map_err(ProviderError::unavailable)?
+        } else {
+            context.tls_config(&spec.tls)?
         };
         let password = spec.bind_password.as_ref().map(|secret| context.secret(secret));
         let labels = Dn::parse(&spec.base_dn).domain_labels();
@@ -73,9 +74,10 @@ impl LdapClient {
             servers: addresses.into_iter().map(Server::new).collect(),
             tls: Arc::new(tls),
             service_password: password.transpose()?.unwrap_or_default(),
-            root_dn: match labels.is_empty() {
-                true => spec.base_dn.clone(),
-                false => format!("dc={}", labels.join(",dc=")),
+            root_dn: if labels.is_empty() {
+                spec.base_dn.clone()
+            } else {
+                format!("dc={}", labels.join(",dc="))
             },
             dns_domain: labels.join("."),
             netbios_domain: OnceLock::new(),
@@ -96,7 +98,8 @@ impl LdapClient {
     async fn change(&self, login: &str, old: &str, new: &str) -> Result<bool, Failure> {
         let mut servers = pool::in_order(&self.servers).into_iter();
         let server = servers.find(|server| self.can_change_passwords(server));
-        let (server, trace) = (server.ok_or(ProviderError::Unsupported)?, &Trace::default());
+        let server = server.ok_or(ProviderError::Unsupported)?;
+        let trace = &Trace::default();
         let mut lookup = Lookup {
             connection: self.open(server, Purpose::Service, trace).await?,
             client: self,
@@ -110,7 +113,8 @@ impl LdapClient {
     /// would lock the account sooner.
     async fn ask(&self, request: Request<'_>, trace: &Trace) -> Result<DirectoryEntry, ProviderError> {
         let deadline = Instant::now() + self.context.spec.timeout.0;
-        let (provider, mut errors) = (&self.context.name, Vec::new());
+        let provider = &self.context.name;
+        let mut errors = Vec::new();
         for server in pool::in_order(&self.servers) {
             let is_last = errors.len() + 1 == self.servers.len();
             let allowed = deadline.saturating_duration_since(Instant::now()) / if is_last { 1 } else { 2 };
@@ -266,9 +270,10 @@ impl Provider for LdapClient {
                 .into_iter()
                 .flatten()
                 .collect();
-            match errors.is_empty() {
-                true => Ok(()),
-                false => Err(ProviderError::unavailable(errors.join("; "))),
+            if errors.is_empty() {
+                Ok(())
+            } else {
+                Err(ProviderError::unavailable(errors.join("; ")))
             }
         })
     }

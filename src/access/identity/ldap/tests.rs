@@ -164,7 +164,8 @@ fn account_state_is_read_from_attributes() {
         }
     };
     // 2020-01-01 and the next day.
-    let (now, tomorrow) = (UnixMillis(1_577_836_800_000), Ok(Some(UnixMillis(1_577_923_200_000))));
+    let now = UnixMillis(1_577_836_800_000);
+    let tomorrow = Ok(Some(UnixMillis(1_577_923_200_000)));
     for (preset, attributes, expected) in [
         (ActiveDirectory, "", Err(ProviderDenied)),
         (ActiveDirectory, "userAccountControl=514", Err(AccountDisabled)),

@@ -65,9 +65,10 @@ struct TokenError {
 impl OidcClient {
     /// Creates a client without contacting the provider.
     pub(crate) fn new(context: &ProviderContext, spec: &OidcProvider) -> Result<Self, ProviderError> {
-        let tls = match spec.is_https() {
-            true => context.tls_config(&spec.tls)?,
-            false => plain_config().map_err(ProviderError::unavailable)?,
+        let tls = if spec.is_https() {
+            context.tls_config(&spec.tls)?
+        } else {
+            plain_config().map_err(ProviderError::unavailable)?
         };
         let limits = RequestLimits {
             timeout: context.spec.timeout.0,
@@ -277,9 +278,10 @@ fn parse<T: DeserializeOwned>(source: &str, response: &http::Response<Bytes>) ->
         )));
     }
     serde_json::from_slice(response.body()).map_err(|error| {
-        let problem = match error.is_data() {
-            true => "lacks a required field or has one of the wrong type",
-            false => "is not JSON",
+        let problem = if error.is_data() {
+            "lacks a required field or has one of the wrong type"
+        } else {
+            "is not JSON"
         };
         ProviderError::unavailable(format!("the response of the {source} {problem}"))
     })

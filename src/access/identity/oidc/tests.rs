@@ -169,7 +169,8 @@ impl Fixture {
 async fn rejects_replayed_foreign_expired_and_forged_tokens() {
     let fixture = Fixture::start().await;
     let client = fixture.client(&json!({}));
-    let (now, invalid) = (get_current_timestamp(), Some(ReasonCode::InvalidToken));
+    let now = get_current_timestamp();
+    let invalid = Some(ReasonCode::InvalidToken);
     for changes in [
         json!({}),
         json!({"aud": ["argosy"]}),
@@ -329,7 +330,8 @@ async fn reads_the_username_groups_and_email_from_the_token_or_userinfo() {
         fixture.respond("/userinfo", 200, merged(json!({"sub": "U1"}), &userinfo));
         finish(&fixture.client(&spec)).await
     };
-    let (none, by_name) = (|| json!({}), || json!({"username_claim": "name"}));
+    let none = || json!({});
+    let by_name = || json!({"username_claim": "name"});
     for (claim, token) in [
         ("groups", json!({"groups": ["staff", 5]})),
         ("groups", json!({"groups": "staff"})),

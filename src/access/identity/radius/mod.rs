@@ -93,10 +93,8 @@ impl RadiusClient {
     /// Servers differ in whether they ignore case. Sending only lower case gives each user one name with all of them.
     fn names(&self, login: &str) -> Result<(Name, String), ProviderError> {
         let invalid = |reason: &str| ProviderError::denied(ReasonCode::InvalidName, reason, None);
-        let (login, domain) = (
-            login.to_lowercase(),
-            self.spec.domain.as_ref().map(|domain| domain.to_lowercase()),
-        );
+        let login = login.to_lowercase();
+        let domain = self.spec.domain.as_ref().map(|domain| domain.to_lowercase());
         let (name, sent) = match (login.rsplit_once('@'), domain) {
             (None, Some(domain)) => (login.as_str(), format!("{login}@{domain}")),
             (Some((name, typed)), Some(domain)) if typed == domain && !name.contains('@') => (name, login.clone()),
@@ -191,7 +189,8 @@ impl RadiusClient {
         let mut servers = Vec::from_iter(&self.servers);
         servers.sort_by_key(|server| server.failed_at.lock().is_some_and(|at| at.elapsed() < FAILURE_MEMORY));
         let allowed = self.context.spec.timeout.0 / servers.len().max(1) as u32;
-        let (provider, mut errors) = (&self.context.name, Vec::new());
+        let provider = &self.context.name;
+        let mut errors = Vec::new();
         for server in servers {
             let attempt = async {
                 let mut addresses = resolve(server, allowed).await?;
@@ -232,7 +231,8 @@ impl RadiusClient {
         let LoginCredential::Password(password) = &attempt.credential else {
             return Err(ProviderError::Unsupported);
         };
-        let ((name, sent), earlier) = (self.names(&attempt.username)?, attempt.challenge.as_ref());
+        let (name, sent) = self.names(&attempt.username)?;
+        let earlier = attempt.challenge.as_ref();
         let deny = |code, reason: &str| ProviderError::denied(code, reason, Some(name.clone()));
         let is_code = earlier.is_some() || self.spec.second_factor.is_some();
         let wrong = if is_code {

@@ -83,7 +83,8 @@ fn hide_password(password: &[u8], secret: &[u8], mut previous: [u8; 16]) -> Vec<
 impl Request {
     /// Encodes a request. The caller limits the lengths of `password` and of the values. Empty values are left out.
     pub fn new(secret: &[u8], password: &[u8], attributes: &[(u8, &[u8])]) -> Result<Self, RandomError> {
-        let ([identifier], authenticator) = (random::<1>()?, random::<16>()?);
+        let [identifier] = random::<1>()?;
+        let authenticator = random::<16>()?;
         let mut packet = [&[ACCESS_REQUEST, identifier, 0, 0][..], &authenticator].concat();
         let hidden = hide_password(password, secret, authenticator);
         let first = [
@@ -118,7 +119,8 @@ impl Request {
             11 => Verdict::Challenge,
             _ => return None,
         };
-        let (mut attributes, mut offset) = (Vec::new(), HEADER_BYTES);
+        let mut attributes = Vec::new();
+        let mut offset = HEADER_BYTES;
         while let Some(&kind) = signed.get(offset) {
             let end = offset + usize::from(*signed.get(offset + 1)?);
             let value = signed.get_mut(offset + 2..end)?;

@@ -17,7 +17,8 @@ impl LeaderClient for Member {
     }
 
     fn request_slot(&self, request: SlotRequest) -> BoxFuture<'static, Result<bool, LeaderError>> {
-        let (cluster, node) = (self.0.upgrade().unwrap(), self.node_id());
+        let cluster = self.0.upgrade().unwrap();
+        let node = self.node_id();
         Box::pin(async move {
             // Simulate latency, so that concurrent requests interleave.
             tokio::task::yield_now().await;

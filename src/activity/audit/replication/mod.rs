@@ -211,7 +211,8 @@ impl Replication {
     }
 
     fn missing_events(&self) -> Vec<MissingEvents> {
-        let (own, state) = (self.inventory(), self.state.lock());
+        let own = self.inventory();
+        let state = self.state.lock();
         let mut missing = BTreeMap::new();
         for peer in state.peers.values() {
             let reason = match peer.is_reachable {

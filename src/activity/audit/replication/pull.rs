@@ -32,7 +32,8 @@ const COMPARE_INTERVAL: Duration = Duration::from_secs(1);
 impl Replication {
     /// Pulls from every other member. Returns only if one of the tasks has panicked.
     pub async fn run(self: Arc<Self>) -> Result<(), JoinError> {
-        let (mut tasks, mut running) = (JoinSet::new(), BTreeMap::<NodeId, AbortHandle>::new());
+        let mut tasks = JoinSet::new();
+        let mut running = BTreeMap::<NodeId, AbortHandle>::new();
         loop {
             let mut members = self.node.status().members;
             members.remove(&self.node.id());
@@ -63,9 +64,12 @@ impl Replication {
     }
 
     async fn pull_from(self: Arc<Self>, id: NodeId, name: String) {
-        let (mut max_bytes, mut compare_at, mut wait) = (MIN_PULL_BYTES, Instant::now(), false);
+        let mut max_bytes = MIN_PULL_BYTES;
+        let mut compare_at = Instant::now();
+        let mut wait = false;
         loop {
-            let (started, own) = (Instant::now(), self.inventory());
+            let started = Instant::now();
+            let own = self.inventory();
             let committed = self.node.view().operational.journals.clone();
             let status = self.node.status();
             let round_trip = status
@@ -79,7 +83,8 @@ impl Replication {
             let request = PullRequest { after, max_bytes, wait };
             let response = self.node.call(id, PULL_ROUTE, &request, PULL_TIMEOUT).await;
             let response = response.map_err(io::Error::other);
-            let (duration, received_at) = (started.elapsed(), self.node.clock.now());
+            let duration = started.elapsed();
+            let received_at = self.node.clock.now();
             let is_full = response.as_ref().is_ok_and(|response| response.len() >= max_bytes);
             let must_compare = response.is_ok() && compare_at <= started;
             if must_compare {
@@ -103,11 +108,14 @@ impl Replication {
                     Instant::now() + RETRY_INTERVAL
                 }
             };
-            max_bytes = match is_full {
-                _ if result.is_err() => MIN_PULL_BYTES,
-                true if duration < TARGET_PULL_DURATION + round_trip => MAX_PULL_BYTES.min(max_bytes * 2),
-                true => MIN_PULL_BYTES.max(max_bytes / 2),
-                false => max_bytes,
+            max_bytes = if result.is_err() {
+                MIN_PULL_BYTES
+            } else if !is_full {
+                max_bytes
+            } else if duration < TARGET_PULL_DURATION + round_trip {
+                MAX_PULL_BYTES.min(max_bytes * 2)
+            } else {
+                MIN_PULL_BYTES.max(max_bytes / 2)
             };
             wait = result.is_ok();
             let own = self.inventory();
@@ -115,7 +123,8 @@ impl Replication {
                 peer.is_reachable = Some(result.is_ok());
                 if let Ok((inventory, _)) = result {
                     if own.end(&inventory.local) >= inventory.end(&inventory.local) {
-                        (peer.current_at, peer.lag_start) = (Some(received_at), Instant::now());
+                        peer.current_at = Some(received_at);
+                        peer.lag_start = Instant::now();
                     }
                     peer.inventory = Some(inventory);
                 }
@@ -168,9 +177,10 @@ impl Replication {
         }
         let end = self.store.extent(journal).map_or(0, |copy| copy.head.sequence);
         let start = records.first().map_or(0, |record| record.sequence().saturating_sub(1));
-        match end < start && start <= committed.expired {
-            true => self.store.append_replica_after_gap(journal, records),
-            false => self.store.append_replica(journal, records),
+        if end < start && start <= committed.expired {
+            self.store.append_replica_after_gap(journal, records)
+        } else {
+            self.store.append_replica(journal, records)
         }
     }
 
@@ -181,7 +191,8 @@ impl Replication {
         let own = self.inventory();
         for journal in own.copies.keys() {
             let head = theirs.copies.get(journal).map(|copy| copy.head).unwrap_or_default();
-            let (end, own_end) = (head.sequence, own.end(journal));
+            let end = head.sequence;
+            let own_end = own.end(journal);
             let reason = if *journal == theirs.local && end < before.end(journal) {
                 Some(format!("its writer is at record {end}, but had reached {own_end}"))
             } else if *journal == own.local && end > own_end {

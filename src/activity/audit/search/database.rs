@@ -80,9 +80,10 @@ pub(super) type Positions = BTreeMap<String, Position>;
 
 /// Fails if the index file has been deleted.
 pub(super) fn check_exists(path: &Path) -> Result<(), IndexError> {
-    match path.try_exists()? {
-        true => Ok(()),
-        false => Err(IndexError::Unusable("its file is missing".to_owned())),
+    if path.try_exists()? {
+        Ok(())
+    } else {
+        Err(IndexError::Unusable("its file is missing".to_owned()))
     }
 }
 
@@ -152,7 +153,8 @@ impl Writer {
     pub fn step(&mut self, store: &JournalStore) -> Result<bool, IndexError> {
         check_exists(&self.path)?;
         let mut positions = self.positions()?;
-        let (mut is_behind, mut has_removed) = (false, false);
+        let mut is_behind = false;
+        let mut has_removed = false;
         let transaction = self.db.unchecked_transaction()?;
         let mut files = Update::new(&self.db);
         for journal in store.journals() {
@@ -187,7 +189,8 @@ impl Writer {
         position: Option<Position>,
         files: &mut Update<'_>,
     ) -> Result<bool, IndexError> {
-        let (indexed, head) = (position.map_or(0, |position| position.sequence), journal.head.sequence);
+        let indexed = position.map_or(0, |position| position.sequence);
+        let head = journal.head.sequence;
         if indexed > head {
             return Err(IndexError::Unusable(format!(
                 "it is ahead of the journal {}",
@@ -220,7 +223,8 @@ impl Writer {
         let mut add_terms = self
             .db
             .prepare_cached("INSERT INTO terms (rowid, text) VALUES (?, ?)")?;
-        let (mut texts, mut previous) = (Vec::new(), -1);
+        let mut texts = Vec::new();
+        let mut previous = -1;
         for record in &records {
             // `audit verify` reports a damaged record.
             let Ok(fields) = record.fields() else { continue };
@@ -234,7 +238,10 @@ impl Writer {
                     None => break first,
                     Some(key) if key < last => break key + 1,
                     // Only a broken clock uses up a millisecond.
-                    Some(_) => (first, last) = (last + 1, last + (1 << COUNTER_BITS)),
+                    Some(_) => {
+                        first = last + 1;
+                        last = last + (1 << COUNTER_BITS);
+                    }
                 }
             };
             previous = key;

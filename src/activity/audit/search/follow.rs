@@ -121,7 +121,9 @@ impl Follower {
         let mut changes = self.store.subscribe();
         loop {
             changes.mark_unchanged();
-            let (store, filter, mut cursor) = (self.store.clone(), self.filter.clone(), self.cursor.clone());
+            let store = self.store.clone();
+            let filter = self.filter.clone();
+            let mut cursor = self.cursor.clone();
             let read = blocking(move || Ok((read_batch(&store, &filter, &mut cursor)?, cursor)));
             let (events, cursor) = read.await.map_err(IndexError::from).flatten()?;
             let is_idle = cursor == self.cursor;

@@ -82,7 +82,8 @@ impl AuditIndex {
     /// Creates the index of `store` in the folder `dir`, without accessing any file, and registers its metrics.
     pub fn new(dir: &Path, store: JournalStore, completeness: CompletenessSource, metrics: &Metrics) -> Arc<Self> {
         let positions = watch::Sender::new(None);
-        let (scraped_store, scraped_positions) = (store.clone(), positions.subscribe());
+        let scraped_store = store.clone();
+        let scraped_positions = positions.subscribe();
         metrics.on_scrape("audit_index", move |samples| {
             let lag = total_lag(&scraped_store.journals(), scraped_positions.borrow().as_ref());
             samples.gauge(
@@ -298,7 +299,8 @@ impl AuditIndex {
         if self.needs_rebuild.load(Ordering::SeqCst) || self.positions.borrow().is_none() {
             return Err(SearchError::NotReady);
         }
-        let (index, (send_interrupt, mut interrupt)) = (self.clone(), oneshot::channel());
+        let index = self.clone();
+        let (send_interrupt, mut interrupt) = oneshot::channel();
         let task = blocking(move || {
             let _permit = permit;
             database::check_exists(&index.path)?;

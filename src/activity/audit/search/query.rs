@@ -62,7 +62,8 @@ impl FromStr for Cursor {
     fn from_str(text: &str) -> Result<Self, FilterError> {
         let parse = || {
             let (time, id) = text.split_once('_')?;
-            let (time, (journal, sequence)) = (time.parse().ok()?, filter::parse_id(id)?);
+            let time = time.parse().ok()?;
+            let (journal, sequence) = filter::parse_id(id)?;
             Some(Self {
                 time,
                 journal,
@@ -129,7 +130,8 @@ impl Search {
             }
             Ok(None)
         };
-        let (mut page, mut bytes) = (Page::default(), 0);
+        let mut page = Page::default();
+        let mut bytes = 0;
         let mut pending = next_candidate()?;
         while pending.is_some() {
             // A batch ends between two milliseconds, because the order of keys within one differs between nodes.

@@ -162,7 +162,8 @@ async fn filters_select_the_same_events_with_and_without_the_index() {
     ];
     for (query, expected) in cases {
         assert_eq!(node.find(query).await, *expected, "{query}");
-        let (filter, mut matching) = (filter(query).unwrap(), records.clone());
+        let filter = filter(query).unwrap();
+        let mut matching = records.clone();
         matching.retain(|record| filter.matches(record));
         assert_eq!(sequences(&matching), *expected, "{query}");
     }
@@ -202,7 +203,8 @@ async fn pages_continue_on_a_node_that_indexed_in_another_order() {
         }
     }
     for (query, oldest_first, count) in [("", true, 800), ("", false, 800), ("account=u1", false, 400)] {
-        let (mut found, mut after) = (Vec::new(), None::<String>);
+        let mut found = Vec::new();
+        let mut after = None::<String>;
         for node in nodes.iter().cycle() {
             let search = Search {
                 oldest_first,
@@ -238,7 +240,8 @@ async fn slow_search_returns_a_cursor_instead_of_running_on() {
     node.update().await;
     let db = Connection::open(&node.index.path).unwrap();
     // The glob has nothing that the index could look up.
-    let (mut search, mut pages) = (search("path=[x-z]"), Vec::new());
+    let mut search = search("path=[x-z]");
+    let mut pages = Vec::new();
     while pages.is_empty() || search.after.is_some() {
         let page = search.run(&db, &node.store, Instant::now()).unwrap();
         pages.push(sequences(&page.events));
@@ -444,10 +447,8 @@ async fn burst_postpones_indexing_up_to_a_bound() {
         assert_eq!(is_postponed(), expected, "{count}");
     }
     // Every kind of query ends the postponement.
-    let (query, urgent) = (
-        node.index.latest(crate::tracking::Topic::Login),
-        node.index.urgent.notified(),
-    );
+    let query = node.index.latest(crate::tracking::Topic::Login);
+    let urgent = node.index.urgent.notified();
     query.await.unwrap();
     assert!(timeout(Duration::ZERO, urgent).await.is_ok());
 }

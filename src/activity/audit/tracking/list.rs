@@ -127,7 +127,8 @@ impl FileSearch {
     }
 
     pub(super) fn run(&self, db: &Connection) -> Result<TrackedFiles, IndexError> {
-        let (name, conditions) = (self.filter.name.as_deref().map(PathPattern::new), self.conditions());
+        let name = self.filter.name.as_deref().map(PathPattern::new);
+        let conditions = self.conditions();
         let ends = [
             self.until.map(|until| keys_at(until.0).0 - 1),
             self.after.as_ref().map(|after| keys_at(after.0).1),
@@ -148,7 +149,9 @@ impl FileSearch {
                 Ok(FileCursor(row.get::<_, i64>(0)? >> COUNTER_BITS, row.get(1)?))
             })?
             .peekable();
-        let (mut page, mut details, deadline) = (TrackedFiles::default(), 0, Instant::now() + limits::PAGE_TIME);
+        let mut page = TrackedFiles::default();
+        let mut details = 0;
+        let deadline = Instant::now() + limits::PAGE_TIME;
         while let Some(first) = candidates.next().transpose()? {
             // The order of keys within a millisecond differs between nodes.
             let mut group = vec![first];

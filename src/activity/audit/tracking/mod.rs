@@ -92,7 +92,8 @@ fn encode(value: &impl Serialize) -> Result<String, IndexError> {
 /// Runs a query for one column of JSON.
 fn select<T: DeserializeOwned>(db: &Connection, sql: &str, parameters: impl Params) -> Result<Vec<T>, IndexError> {
     let mut statement = db.prepare_cached(sql)?;
-    let (mut rows, mut values) = (statement.query(parameters)?, Vec::new());
+    let mut rows = statement.query(parameters)?;
+    let mut values = Vec::new();
     while let Some(row) = rows.next()? {
         values.push(serde_json::from_str(&row.get::<_, String>(0)?)?);
     }

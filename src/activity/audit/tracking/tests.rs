@@ -9,7 +9,8 @@ use crate::search::tests::{Fixture, NOW, journal_id};
 
 /// Returns the events of one step in the life of the file `id`, which arrives as `/in/ID`.
 fn events(id: &str, step: &str) -> Vec<Value> {
-    let (path, (step, to)) = (format!("/in/{id}"), step.split_once(':').unwrap_or((step, "")));
+    let path = format!("/in/{id}");
+    let (step, to) = step.split_once(':').unwrap_or((step, ""));
     let pending = json!([{"transfer": "t", "destinations": ["a", "b"]}]);
     let target = format!("/{to}/{id}");
     let mut events = match step {
@@ -36,8 +37,9 @@ fn events(id: &str, step: &str) -> Vec<Value> {
     {
         common["storage_path"] = json!(path);
     } else {
-        (common["event"], common["transfer"], common["destinations"]) =
-            (json!(format!("transfer-{step}")), json!("t"), json!(["a", "b"]));
+        common["event"] = json!(format!("transfer-{step}"));
+        common["transfer"] = json!("t");
+        common["destinations"] = json!(["a", "b"]);
     }
     for event in &mut events {
         for (name, value) in common.as_object().unwrap() {
@@ -99,14 +101,12 @@ fn history() -> Vec<(i64, Value)> {
 
 async fn list(node: &Fixture, filter: Value) -> Vec<TrackedFile> {
     let filter: TrackingFilter = serde_json::from_value(filter).unwrap();
-    let (mut search, mut files) = (
-        FileSearch {
-            filter,
-            limit: 4,
-            ..FileSearch::default()
-        },
-        Vec::new(),
-    );
+    let mut search = FileSearch {
+        filter,
+        limit: 4,
+        ..FileSearch::default()
+    };
+    let mut files = Vec::new();
     loop {
         let page = node.index.files(search.clone()).await.unwrap();
         files.extend(page.files);
@@ -119,7 +119,8 @@ async fn list(node: &Fixture, filter: Value) -> Vec<TrackedFile> {
 async fn rows_follow_from_events_in_any_order() {
     let mut results = Vec::new();
     for order in 0..4_usize {
-        let (node, mut events) = (Fixture::new(), history());
+        let node = Fixture::new();
+        let mut events = history();
         match order {
             0 => {}
             1 => events.reverse(),

@@ -180,10 +180,8 @@ fn sum(
     let mut select = db.prepare_cached(
         "SELECT name, counter, files, bytes, tenant FROM totals WHERE scope = ? AND time >= ? AND time < ? AND files > 0",
     )?;
-    let (mut rows, mut sums) = (
-        select.query([scope as i64, period.start.0, period.end.0])?,
-        BTreeMap::new(),
-    );
+    let mut rows = select.query([scope as i64, period.start.0, period.end.0])?;
+    let mut sums = BTreeMap::new();
     while let Some(row) = rows.next()? {
         if tenants.is_some_and(|tenants| {
             !row.get::<_, String>(4)

@@ -73,7 +73,8 @@ impl Recent {
     }
 
     fn add(&mut self, movement: Movement, is_own: bool) {
-        let (new, key) = (&movement.placement, location_key(&movement.placement.copy.location));
+        let new = &movement.placement;
+        let key = location_key(&movement.placement.copy.location);
         if let Some((_, Movement { placement: known, .. })) = self.expire().by_location.get(&key) {
             let is_outdated = if movement.is_present {
                 !is_own && new.copy.since <= known.copy.since
@@ -199,7 +200,8 @@ impl FileTracker {
 
     /// Sends this node's movements. Each member has one request at a time, so one that is down delays no other.
     pub async fn run(self: Arc<Self>) {
-        let (mut requests, mut busy) = (JoinSet::new(), BTreeMap::<NodeId, Unsent>::new());
+        let mut requests = JoinSet::new();
+        let mut busy = BTreeMap::<NodeId, Unsent>::new();
         let send = |member, movements: Vec<Movement>| {
             let node = self.node.clone();
             async move {
@@ -245,7 +247,8 @@ impl Tracker for FileTracker {
         else {
             return;
         };
-        (fields.event, fields.outcome) = (event.name().to_owned(), event.outcome().as_str().to_owned());
+        fields.event = event.name().to_owned();
+        fields.outcome = event.outcome().as_str().to_owned();
         for movement in fields.movements(self.node.clock.now()) {
             self.unsent.lock().extend(std::slice::from_ref(&movement));
             self.recent.lock().add(movement, true);
@@ -257,7 +260,8 @@ impl Tracker for FileTracker {
         if let Some(movement) = self.recent(location) {
             return movement.is_present.then_some(movement.placement);
         }
-        let (version, key) = (self.index.version(), location_key(location));
+        let version = self.index.version();
+        let key = location_key(location);
         if let Some(placement) = self.found.lock().get(version, &key) {
             return placement;
         }
@@ -271,10 +275,8 @@ impl Tracker for FileTracker {
     }
 
     async fn find_below(&self, folder: &StoragePath, limit: usize) -> Vec<Placement> {
-        let (keys, sql) = (
-            keys_below(folder),
-            "SELECT body FROM copies WHERE current_location >= ? AND current_location < ? LIMIT ?",
-        );
+        let keys = keys_below(folder);
+        let sql = "SELECT body FROM copies WHERE current_location >= ? AND current_location < ? LIMIT ?";
         let indexed = self
             .index
             .look_up(move |db| select::<Placement>(db, sql, params![keys.start, keys.end, limit as u32]))
@@ -296,7 +298,8 @@ impl Tracker for FileTracker {
 
     async fn sent_by(&self, account: &str, after: Option<&str>) -> Option<TrackedFiles> {
         let _turn = timeout(QUEUE_TIMEOUT, self.account_turn.lock()).await.ok()?;
-        let (account, after) = (account.to_owned(), after.and_then(FileCursor::parse));
+        let account = account.to_owned();
+        let after = after.and_then(FileCursor::parse);
         let search = move |db: &rusqlite::Connection| {
             // An earlier account of the same name may have belonged to someone else.
             let deletion =

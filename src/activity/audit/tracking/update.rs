@@ -115,10 +115,8 @@ impl<'a> Update<'a> {
     }
 
     fn pass(&mut self, id: &str, transfer: &Name, source: &StoragePath) -> Result<&mut Pass, IndexError> {
-        let (db, hash) = (
-            self.db,
-            short_hash(&[transfer.as_str().as_bytes(), b"/", &location_key(source)].concat()).cast_signed(),
-        );
+        let db = self.db;
+        let hash = short_hash(&[transfer.as_str().as_bytes(), b"/", &location_key(source)].concat()).cast_signed();
         Ok(match self.file(id)?.passes.entry(hash) {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(entry) => {
@@ -141,7 +139,8 @@ impl<'a> Update<'a> {
         stamp: Stamp,
         order: Stamp,
     ) -> Result<(), IndexError> {
-        let (db, location) = (self.db, location_key(&placement.copy.location));
+        let db = self.db;
+        let location = location_key(&placement.copy.location);
         let hash = short_hash(&location).cast_signed();
         let mut occupant = db.prepare_cached("SELECT file FROM copies WHERE current_location = ?")?;
         if let Some(id) = occupant
@@ -152,10 +151,8 @@ impl<'a> Update<'a> {
             db.prepare_cached("UPDATE copies SET current_location = NULL WHERE current_location = ?")?
                 .execute([&location])?;
         }
-        let (placed, state) = (
-            if *is_present { stamp.0 } else { 0 },
-            2 * order.0 + i64::from(*is_present),
-        );
+        let placed = if *is_present { stamp.0 } else { 0 };
+        let state = 2 * order.0 + i64::from(*is_present);
         db.prepare_cached(
             "INSERT INTO copies VALUES (?1, ?2, ?3, ?4, ?5, NULL) ON CONFLICT DO UPDATE
              SET body = iif(?3 > placed, ?5, body), placed = max(placed, ?3), state = max(state, ?4)",

@@ -36,7 +36,8 @@ pub(super) async fn build(spec: &EmailAction, context: &ActionContext) -> Result
     let server = &server
         .ok_or_else(|| DeliveryError::temporary(format!("smtp-server {name} does not exist")))?
         .spec;
-    let (mut password, mut key) = (None, None);
+    let mut password = None;
+    let mut key = None;
     if let Some(secret) = server.credential() {
         password = Some(context.unseal_from(Kind::SmtpServer, name, secret).await?);
     }
@@ -176,7 +177,8 @@ impl Action for Email {
 
     fn deliver<'a>(&'a mut self, events: &'a [Record]) -> BoxFuture<'a, Result<(), DeliveryError>> {
         Box::pin(async move {
-            let (view, mut messages) = ((self.views)(), BTreeMap::<_, Vec<Record>>::new());
+            let view = (self.views)();
+            let mut messages = BTreeMap::<_, Vec<Record>>::new();
             for event in events {
                 let fields = event
                     .fields()
@@ -197,7 +199,8 @@ impl Action for Email {
                     }
                 }
             }
-            let (mut result, mut has_sent) = (Ok(()), false);
+            let mut result = Ok(());
+            let mut has_sent = false;
             for ((name, to), events) in messages {
                 let sent = self.send(to, &events).await;
                 has_sent |= matches!(sent, Ok(()) | Err(DeliveryError::Partial { .. }));
@@ -323,7 +326,8 @@ mod tests {
 
     #[test]
     fn rate_limit_allows_a_burst_and_then_combines_events() {
-        let (start, minute) = (Instant::now(), Duration::from_secs(60));
+        let start = Instant::now();
+        let minute = Duration::from_secs(60);
         let mut rate = RateLimit::new(60, start);
         let policy = |rate: &RateLimit, digest, now| {
             let policy = rate.batch_policy(digest, now);

@@ -49,7 +49,8 @@ impl OutputFolder {
     /// Creates the folder if needed, and locks it against a test of the handler and against other nodes. Blocks.
     pub(super) fn lock(&self) -> io::Result<LockedFolder> {
         create_folder(&self.output_dir)?;
-        let (root, data_dir) = (self.output_dir.canonicalize()?, self.data_dir.canonicalize()?);
+        let root = self.output_dir.canonicalize()?;
+        let data_dir = self.data_dir.canonicalize()?;
         if data_dir.starts_with(&root)
             || root.starts_with(&data_dir) && !root.starts_with(data_dir.join(DEFAULT_OUTPUT_DIR))
         {

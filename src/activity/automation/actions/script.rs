@@ -65,7 +65,8 @@ impl Action for ScriptRunner {
                     .map_err(DeliveryError::temporary)?
                     && file.size <= self.script.max_memory.0
                 {
-                    (invocation.memory_file, input) = (Some(file.size), file.data.chain(input).boxed());
+                    invocation.memory_file = Some(file.size);
+                    input = file.data.chain(input).boxed();
                 }
                 let result = script::run(&self.script, &self.context.local.scripts, invocation, input).await;
                 result.map_err(|error| match &error {
@@ -87,7 +88,8 @@ impl Action for ScriptRunner {
 impl ScriptRunner {
     /// Opens the file of an event if it is on an encrypted file system, where the script could not read it.
     async fn decrypt(&self, event: &Record) -> Option<std::io::Result<super::FileContent>> {
-        let (view, fields) = ((self.context.views)(), event.to_json());
+        let view = (self.context.views)();
+        let fields = event.to_json();
         let storage = view
             .storages
             .get(fields.get("storage")?.as_str()?)
@@ -99,7 +101,8 @@ impl ScriptRunner {
     }
 
     fn invocation(&self, event: &Record) -> Invocation<'_> {
-        let (view, fields) = ((self.context.views)(), event.to_json());
+        let view = (self.context.views)();
+        let fields = event.to_json();
         let storage = fields.get("storage").and_then(Value::as_str);
         let root = storage.and_then(|name| storage_root(&view, &Name::parse(name).ok()?));
         let mut variables = variables(&fields);

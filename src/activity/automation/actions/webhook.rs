@@ -72,9 +72,10 @@ pub(super) async fn build(spec: &WebhookAction, context: &ActionContext) -> Resu
         }
     }
     let [path, headers, signing_secret, key] = secrets.each_ref().map(|text| text.as_ref().map(|text| text.as_str()));
-    let tls = match spec.is_https() {
-        true => client_config(&spec.tls, key.map(str::as_bytes)),
-        false => plain_config(),
+    let tls = if spec.is_https() {
+        client_config(&spec.tls, key.map(str::as_bytes))
+    } else {
+        plain_config()
     };
     let limits = RequestLimits {
         timeout: spec.timeout.0,
@@ -224,7 +225,8 @@ impl Content {
     }
 
     fn body(&mut self, events: &[Record]) -> Result<String, FieldError> {
-        let (mut parts, mut size) = (Vec::new(), 0);
+        let mut parts = Vec::new();
+        let mut size = 0;
         for event in events {
             let part = match &mut self.body {
                 Some(template) => template
@@ -241,9 +243,10 @@ impl Content {
             }
             parts.push(part);
         }
-        Ok(match self.is_array {
-            true => format!("[{}]", parts.join(",")),
-            false => parts.join("\n"),
+        Ok(if self.is_array {
+            format!("[{}]", parts.join(","))
+        } else {
+            parts.join("\n")
         })
     }
 

@@ -141,7 +141,8 @@ impl Engine {
         mut previous: BTreeMap<Name, Progress>,
         mut stop: watch::Receiver<bool>,
     ) -> Result<(), JoinError> {
-        let (mut tasks, mut revisions) = (JoinSet::new(), host.revisions());
+        let mut tasks = JoinSet::new();
+        let mut revisions = host.revisions();
         let mut running: BTreeMap<Name, (Creation, AbortHandle)> = BTreeMap::new();
         while !is_set(&stop) {
             let view = host.view();
@@ -193,7 +194,8 @@ impl Engine {
 
     /// Commits the progress that is not in the view. Cursors that have only skipped events need `is_complete`.
     async fn commit(&self, host: &dyn Host, is_complete: bool) {
-        let (view, handlers) = (host.view(), self.handlers.lock().clone());
+        let view = host.view();
+        let handlers = self.handlers.lock().clone();
         let mut reports = Vec::new();
         for (name, shared) in &handlers {
             let Some(committed) = view.operational.handlers.positions.get(name) else {
@@ -215,7 +217,8 @@ impl Engine {
         for reports in commands {
             let mut operations = Vec::new();
             for (name, _, progress) in reports {
-                let (handler, change) = (Name::clone(name), DeliveryOp::Advance(progress.clone()));
+                let handler = Name::clone(name);
+                let change = DeliveryOp::Advance(progress.clone());
                 operations.push(OperationalOp::Delivery { handler, change });
             }
             let is_committed = host.commit(operations).await;
@@ -244,7 +247,8 @@ impl Engine {
         if current == *saved {
             return;
         }
-        let (path, content) = (self.deps.progress_file.clone(), serde_json::to_vec(&current));
+        let path = self.deps.progress_file.clone();
+        let content = serde_json::to_vec(&current);
         let write = move || {
             let temporary = path.with_extension("tmp");
             std::fs::write(&temporary, content?)?;

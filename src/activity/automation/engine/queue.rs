@@ -92,7 +92,8 @@ impl Queue {
     pub fn push_retry(&mut self, record: Record) {
         self.bytes += record.line().len();
         let index = self.entries.partition_point(|entry| entry.is_retry);
-        let (queued, is_retry) = (Instant::now(), true);
+        let queued = Instant::now();
+        let is_retry = true;
         self.entries.insert(
             index,
             Entry {
@@ -135,8 +136,11 @@ impl Queue {
             let Some(source) = source.filter(|source| source.read < journal.head.sequence) else {
                 continue;
             };
-            let (store, filter, id) = (store.clone(), filter.clone(), journal.id.clone());
-            let (reader, after) = (source.reader.take(), source.read);
+            let store = store.clone();
+            let filter = filter.clone();
+            let id = journal.id.clone();
+            let reader = source.reader.take();
+            let after = source.read;
             let read = move || {
                 let mut reader = reader.unwrap_or_else(|| store.reader(&id, after));
                 let mut records = reader.read(limits::READ_RECORDS, limits::READ_BYTES)?;
@@ -155,9 +159,11 @@ impl Queue {
                     if available > after + 1 {
                         filled.expired.push((journal.id, after + 1..=available - 1));
                     }
-                    (source.reader, source.read) = (Some(reader), last);
+                    source.reader = Some(reader);
+                    source.read = last;
                     filled.has_more |= last < journal.head.sequence;
-                    let (queued, is_retry) = (Instant::now(), false);
+                    let queued = Instant::now();
+                    let is_retry = false;
                     for record in records {
                         source.waiting.push_back(record.sequence());
                         self.bytes += record.line().len();

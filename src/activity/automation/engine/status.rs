@@ -62,7 +62,8 @@ pub(super) struct Activity {
 impl Engine {
     /// Returns the state of the handlers on this node.
     pub fn report(&self) -> NodeReport {
-        let (journals, now) = (self.deps.journals.journals(), self.deps.system_clock.now());
+        let journals = self.deps.journals.journals();
+        let now = self.deps.system_clock.now();
         let handlers = self.handlers.lock().clone().into_iter().map(|(name, state)| {
             let state = state.lock();
             let own = journals

@@ -137,10 +137,12 @@ async fn until(what: &str, mut condition: impl FnMut() -> bool) {
 
 impl Fixture {
     fn new() -> Self {
-        let (dir, clock) = (TempDir::new().unwrap(), Clock::fixed(UnixMillis(1_800_000_000_000)));
+        let dir = TempDir::new().unwrap();
+        let clock = Clock::fixed(UnixMillis(1_800_000_000_000));
         let journal = Journal::open(&dir.path().join("events"), "node-1", clock.clone()).unwrap();
         let journals = JournalStore::open(&journal, &dir.path().join("replicas")).unwrap();
-        let (world, running) = (Arc::default(), None);
+        let world = Arc::default();
+        let running = None;
         Self {
             dir,
             clock,
@@ -192,7 +194,8 @@ impl Fixture {
     }
 
     fn change_letters(&self, change: fn(Vec<String>) -> DeliveryOp, count: usize) {
-        let (handler, change) = (name(), change(self.letters().into_keys().take(count).collect()));
+        let handler = name();
+        let change = change(self.letters().into_keys().take(count).collect());
         self.operate(OperationalOp::Delivery { handler, change });
     }
 
@@ -283,7 +286,8 @@ async fn handler_starts_at_its_creation_and_keeps_its_position_until_deleted() {
     node.operate(OperationalOp::Resume);
     node.expect("b c").await;
 
-    let (kind, name) = (Kind::EventHandler, name());
+    let kind = Kind::EventHandler;
+    let name = name();
     node.world.apply(UnixMillis(0), |transaction| {
         transaction.deletes.push(ObjectKey { kind, name })
     });
@@ -440,7 +444,8 @@ fn advance(node: &Fixture, journal: &JournalId, cursor: u64) {
     let mut position = node.world.view().operational.handlers.positions[&name()].clone();
     position.cursors = BTreeMap::from([(journal.to_string(), cursor)]);
     let dead_letters = BTreeMap::new();
-    let (handler, change) = (name(), DeliveryOp::Advance(Progress { position, dead_letters }));
+    let handler = name();
+    let change = DeliveryOp::Advance(Progress { position, dead_letters });
     node.operate(OperationalOp::Delivery { handler, change });
 }
 

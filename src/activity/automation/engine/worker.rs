@@ -133,14 +133,17 @@ impl Worker {
 
     /// Starts afresh with the latest configuration. Returns `None` if the handler has been deleted.
     fn configure(&mut self) -> Option<Run> {
-        let (view, created) = (self.host.view(), self.state.lock().progress.position.created);
+        let view = self.host.view();
+        let created = self.state.lock().progress.position.created;
         let position = view.operational.handlers.positions.get(&self.name)?;
         let handler = view
             .event_handlers
             .get(&self.name)
             .filter(|_| position.created == created)?;
-        let (kind, name) = (Kind::EventHandler, self.name.clone());
-        let (mut dependencies, mut pending) = (BTreeMap::new(), vec![ObjectKey { kind, name }]);
+        let kind = Kind::EventHandler;
+        let name = self.name.clone();
+        let mut dependencies = BTreeMap::new();
+        let mut pending = vec![ObjectKey { kind, name }];
         while let Some(key) = pending.pop() {
             if dependencies.insert(key.clone(), view.revision_of(&key)).is_none() {
                 pending.extend(
@@ -177,9 +180,11 @@ impl Worker {
 
     /// Opens and closes adopted journals, and skips the events that another node has delivered.
     async fn refresh_journals(&mut self, run: &mut Run) {
-        let (view, store) = (self.host.view(), self.engine.deps.journals.clone());
+        let view = self.host.view();
+        let store = self.engine.deps.journals.clone();
         let committed = view.operational.handlers.positions.get(&self.name);
-        let (open, mut assigned) = (run.queue.cursors(), self.host.adopted_journals());
+        let open = run.queue.cursors();
+        let mut assigned = self.host.adopted_journals();
         assigned.insert(store.local());
         for journal in open.keys().filter(|journal| !assigned.contains(journal)) {
             run.queue.seek(journal, None);
@@ -210,9 +215,11 @@ impl Worker {
             return None;
         }
         let engine = self.engine.clone();
-        let (deps, created) = (&engine.deps, self.state.lock().progress.position.created.at);
+        let deps = &engine.deps;
+        let created = self.state.lock().progress.position.created.at;
         let start = UnixMillis(created.0 + (deps.system_clock.now().0 - deps.cluster_clock.now().0));
-        let (store, id) = (deps.journals.clone(), journal.id.clone());
+        let store = deps.journals.clone();
+        let id = journal.id.clone();
         match blocking(move || store.sequence_before(&id, start)).await.flatten() {
             // A replica that is still being copied may lack more events from before the creation.
             Ok(cursor) if cursor >= journal.head.sequence && journal.id != deps.journals.local() => {
@@ -251,7 +258,8 @@ impl Worker {
                 Ok(_) => self.put_dead_letter(&id, "the event is no longer in the audit log"),
                 Err(error) => self.put_dead_letter(&id, format_args!("failed to read the journal: {error}")),
             }
-            (run.attempts, run.next_attempt) = (None, Instant::now());
+            run.attempts = None;
+            run.next_attempt = Instant::now();
         }
     }
 
@@ -279,7 +287,8 @@ impl Worker {
                 let (first, last) = range.into_inner();
                 tracing::error!(%journal, first, last, "events expired before the handler reached them");
                 self.state.lock().activity.report.expired += last - first + 1;
-                let (handler, journal) = (self.name.clone(), journal.to_string());
+                let handler = self.name.clone();
+                let journal = journal.to_string();
                 self.record(Event::HandlerEventsExpired {
                     handler,
                     journal,
@@ -342,11 +351,11 @@ impl Worker {
         let Some(action) = &mut run.action else { return };
         let result = action.deliver(&batch).await;
         #[cfg(feature = "injected-bugs")]
-        let result =
-            match argosy_model::injected_bugs::is_active(argosy_model::injected_bugs::Bug::CursorBeforeDelivery) {
-                true => Ok(()),
-                false => result,
-            };
+        let result = if argosy_model::injected_bugs::is_active(argosy_model::injected_bugs::Bug::CursorBeforeDelivery) {
+            Ok(())
+        } else {
+            result
+        };
         match result {
             Ok(()) => {
                 let mut state = self.state.lock();
@@ -359,11 +368,13 @@ impl Worker {
                 }
                 state.activity.report.delivered += batch.len() as u64;
                 drop(state);
-                (run.attempts, run.singles) = (None, run.singles.saturating_sub(1));
+                run.attempts = None;
+                run.singles = run.singles.saturating_sub(1);
                 self.recover(run);
             }
             Err(DeliveryError::Rejected { .. }) if batch.len() > 1 => {
-                (run.attempts, run.singles) = (None, batch.len());
+                run.attempts = None;
+                run.singles = batch.len();
                 return;
             }
             Err(DeliveryError::Rejected { message }) if !self.has_room(run, 1) => {
@@ -409,7 +420,9 @@ impl Worker {
             .since_success
             .filter(|_| attempts.code == code)
             .map(|count| count + 1);
-        (attempts.count, attempts.events, attempts.code) = (attempts.count.saturating_add(1), batch.len(), code);
+        attempts.count = attempts.count.saturating_add(1);
+        attempts.events = batch.len();
+        attempts.code = code;
         run.is_target_failing = true;
         if run.handler.spec.max_attempts.is_some_and(|max| attempts.count >= max) && self.has_room(run, batch.len()) {
             self.give_up(run, batch.len(), &error.to_string());
@@ -447,7 +460,8 @@ impl Worker {
             None => attempts.since.elapsed() >= limits::OUTAGE_BEFORE_PROBE,
         };
         if is_due && attempts.since_success.is_none() && self.probe(run, &mut attempts.candidates).await {
-            (attempts.since_success, run.failures) = (Some(0), 0);
+            attempts.since_success = Some(0);
+            run.failures = 0;
         } else {
             self.fail(run, error, retry_after);
         }
@@ -504,7 +518,8 @@ impl Worker {
                 break;
             };
             self.report_dead_letter(&record, error, is_listed);
-            (run.attempts, run.singles) = (None, run.singles.saturating_sub(1));
+            run.attempts = None;
+            run.singles = run.singles.saturating_sub(1);
         }
     }
 
@@ -517,7 +532,9 @@ impl Worker {
             .fields()
             .is_ok_and(|fields| fields.event != "handler-dead-letter")
         {
-            let (handler, event_id, reason) = (self.name.clone(), record.id().to_owned(), error.to_owned());
+            let handler = self.name.clone();
+            let event_id = record.id().to_owned();
+            let reason = error.to_owned();
             self.record(Event::HandlerDeadLetter {
                 handler,
                 event_id,
@@ -540,7 +557,8 @@ impl Worker {
     }
 
     fn note_error(&self, error: impl Display) {
-        let (at, message) = (self.engine.deps.cluster_clock.now(), truncate(error));
+        let at = self.engine.deps.cluster_clock.now();
+        let message = truncate(error);
         let report = &mut self.state.lock().activity.report;
         report.failures += 1;
         report.last_error = Some(Failure { at, message });
@@ -564,14 +582,17 @@ impl Worker {
             .is_none_or(|(at, is_open)| !is_open && at.elapsed() >= limits::FAILURE_EVENT_INTERVAL)
         {
             self.reported = Some((Instant::now(), true));
-            let (handler, reason) = (self.name.clone(), truncate(error));
+            let handler = self.name.clone();
+            let reason = truncate(error);
             tracing::warn!(error = reason, "event handler failed; will retry");
             self.record(Event::HandlerFailed { handler, reason });
         }
     }
 
     fn recover(&mut self, run: &mut Run) {
-        (run.failures, run.is_target_failing, run.next_attempt) = (0, false, Instant::now());
+        run.failures = 0;
+        run.is_target_failing = false;
+        run.next_attempt = Instant::now();
         self.state.lock().activity.report.failing_since = None;
         if let Some((at, true)) = self.reported {
             self.reported = Some((at, false));

@@ -132,9 +132,11 @@ fn new_id() -> io::Result<String> {
 }
 
 async fn unsealed(node: &NodeHandle, server: &Object<SmtpServer>) -> Result<Mailer, MailError> {
-    let (context, mut spec) = (Secret::context(Kind::SmtpServer, &server.name), server.spec.clone());
+    let context = Secret::context(Kind::SmtpServer, &server.name);
+    let mut spec = server.spec.clone();
     spec.timeout = spec.timeout.min(MAX_SEND_TIME);
-    let (mut password, mut key) = (None, None);
+    let mut password = None;
+    let mut key = None;
     for (secret, plaintext) in [
         (spec.credential(), &mut password),
         (spec.tls.client_key.as_ref(), &mut key),
@@ -255,7 +257,8 @@ impl Mailer {
 
     /// Sends `mail` to the recipients that the server accepts, and fails with [`MailError::Partial`] if it refused others.
     pub async fn send(&self, mail: &Mail) -> Result<(), MailError> {
-        let (message, timeout) = (self.format(mail)?, self.server.timeout.0);
+        let message = self.format(mail)?;
+        let timeout = self.server.timeout.0;
         let result = tokio::time::timeout(timeout, self.submit(mail, &message)).await;
         let (mut session, refusal) = result.map_err(|_| MailError::Timeout(timeout))??;
         let _ = tokio::time::timeout(QUIT_TIMEOUT, session.command("QUIT", 2, "QUIT")).await;
@@ -348,7 +351,8 @@ impl Mailer {
         message: &str,
     ) -> Result<(Session<Box<dyn Stream>>, Option<MailError>), MailError> {
         let mut session = self.begin(&mut Vec::new()).await?;
-        let (mut refusal, mut has_recipient) = (None, false);
+        let mut refusal = None;
+        let mut has_recipient = false;
         for address in &mail.to {
             match session.command(&format!("RCPT TO:<{address}>"), 2, address).await {
                 Ok(_) => has_recipient = true,
@@ -421,7 +425,8 @@ impl<S: Stream> Session<S> {
 
     /// Reads a reply whose first digit must be `class`, and returns the text of its lines. `what` is for the error.
     async fn reply(&mut self, class: u16, what: &str) -> Result<Vec<String>, MailError> {
-        let (mut reader, mut lines) = ((&mut self.0).take(MAX_REPLY_BYTES), Vec::new());
+        let mut reader = (&mut self.0).take(MAX_REPLY_BYTES);
+        let mut lines = Vec::new();
         let code = loop {
             let mut line = Vec::new();
             reader.read_until(b'\n', &mut line).await?;
@@ -436,10 +441,8 @@ impl<S: Stream> Session<S> {
         if code / 100 == class {
             return Ok(lines);
         }
-        let (what, text) = (
-            what.to_owned(),
-            lines.join(" ").chars().take(MAX_QUOTED_REPLY_CHARS).collect(),
-        );
+        let what = what.to_owned();
+        let text = lines.join(" ").chars().take(MAX_QUOTED_REPLY_CHARS).collect();
         Err(MailError::Rejected { what, code, text })
     }
 
@@ -465,7 +468,8 @@ impl<S: Stream> Session<S> {
             return Err(MailError::NoOAuth);
         }
         let plain = Zeroizing::new(format!("user={username}\x01auth=Bearer {token}\x01\x01"));
-        let (encoded, what) = (Zeroizing::new(STANDARD.encode(&*plain)), "the access token");
+        let encoded = Zeroizing::new(STANDARD.encode(&*plain));
+        let what = "the access token";
         let mut result = self
             .command(&Zeroizing::new(format!("AUTH XOAUTH2 {}", *encoded)), 2, what)
             .await;
@@ -552,7 +556,8 @@ mod tests {
 
     #[tokio::test]
     async fn only_a_permanent_reply_to_the_content_rejects_the_message() {
-        let (plain, starttls) = (SmtpSecurity::None, SmtpSecurity::Starttls);
+        let plain = SmtpSecurity::None;
+        let starttls = SmtpSecurity::Starttls;
         let endless = "220-x\r\n".repeat(3000);
         for (security, replies, expected) in [
             (starttls, "220 a\r\n250-a\r\n250 AUTH PLAIN\r\n", "NoStartTls"),
@@ -572,7 +577,8 @@ mod tests {
             ),
         ] {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-            let (mailer, mail) = (mailer(listener.local_addr().unwrap().port(), security), mail());
+            let mailer = mailer(listener.local_addr().unwrap().port(), security);
+            let mail = mail();
             let serve = async {
                 let (mut socket, _) = listener.accept().await.unwrap();
                 let _ = socket.write_all(replies.as_bytes()).await;

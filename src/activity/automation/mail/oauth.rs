@@ -169,10 +169,8 @@ impl TokenSource {
             .body(self.form()?.into());
         let started = Instant::now();
         let response = self.client.send(request.map_err(|_| RequestError::InvalidUrl)?).await?;
-        let (status, body) = (
-            response.status(),
-            serde_json::from_slice::<Value>(response.body()).unwrap_or_default(),
-        );
+        let status = response.status();
+        let body = serde_json::from_slice::<Value>(response.body()).unwrap_or_default();
         if !status.is_success() {
             let text = ["error", "error_description"].map(|name| body[name].as_str().unwrap_or_default());
             let text = text

@@ -33,7 +33,8 @@ async fn send(writer: impl AsyncWrite + Unpin, mut file: ScanFile<'_>) -> Result
 }
 
 pub(super) async fn receive(reader: impl AsyncRead + Unpin) -> Result<Verdict, ScanError> {
-    let (mut reader, mut response) = (BufReader::new(reader.take(MAX_RESPONSE_BYTES)), Vec::new());
+    let mut reader = BufReader::new(reader.take(MAX_RESPONSE_BYTES));
+    let mut response = Vec::new();
     if reader.read_until(0, &mut response).await? == 0 {
         return Err(ScanError::Io(std::io::ErrorKind::UnexpectedEof.into()));
     }

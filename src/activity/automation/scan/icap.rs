@@ -30,7 +30,8 @@ pub(super) async fn scan(
     if !server.is_tls {
         return exchange(stream, |writer| send(writer, head, file), receive).await;
     }
-    let (name, key) = (&context.scanner.name, spec.tls.client_key.as_ref());
+    let name = &context.scanner.name;
+    let key = spec.tls.client_key.as_ref();
     let key = context.unseal(Kind::Scanner, name, key).await?;
     let config = outbound::client_config(&spec.tls, key.as_ref().map(|key| key.as_slice()));
     let connector = TlsConnector::from(Arc::new(config.map_err(DeliveryError::temporary)?));

@@ -164,7 +164,8 @@ impl Scanners {
         file: ScanFile<'a>,
     ) -> BoxFuture<'a, Result<Verdict, ScanError>> {
         Box::pin(async move {
-            let (name, started) = (context.scanner.name.as_str(), Instant::now());
+            let name = context.scanner.name.as_str();
+            let started = Instant::now();
             let result = self.run(context, file).await;
             let verdict = match &result {
                 Ok(Verdict::Clean) => "clean",
@@ -211,7 +212,8 @@ impl Scanners {
     }
 
     async fn run(&self, context: &ScanContext<'_>, file: ScanFile<'_>) -> Result<Verdict, ScanError> {
-        let (name, spec) = (&context.scanner.name, &context.scanner.spec);
+        let name = &context.scanner.name;
+        let spec = &context.scanner.spec;
         if file.size > spec.max_size.0 {
             return Err(ScanError::TooLarge(spec.max_size));
         }
@@ -324,7 +326,8 @@ where
     Receiving: Future<Output = Result<Verdict, ScanError>>,
 {
     let (reader, writer) = tokio::io::split(stream);
-    let (mut sending, mut receiving) = (Box::pin(send(writer)), Box::pin(receive(reader)));
+    let mut sending = Box::pin(send(writer));
+    let mut receiving = Box::pin(receive(reader));
     let (sent, verdict) = tokio::select! {
         biased;
         sent = &mut sending => match sent {

@@ -85,7 +85,8 @@ impl Scanners {
 
 /// Returns a file that begins with `start`, padded with zeros to at least `size` bytes.
 fn sample(name: &'static str, start: Vec<u8>, size: u64) -> ScanFile<'static> {
-    let (length, zeros) = (start.len() as u64, Bytes::from(vec![0; PADDING_CHUNK_BYTES]));
+    let length = start.len() as u64;
+    let zeros = Bytes::from(vec![0; PADDING_CHUNK_BYTES]);
     let offsets = (length..size).step_by(PADDING_CHUNK_BYTES);
     let padding = offsets.map(move |offset| zeros.slice(..PADDING_CHUNK_BYTES.min((size - offset) as usize)));
     ScanFile {

@@ -86,9 +86,12 @@ async fn incomplete_scans_have_no_verdict_and_only_outages_are_reported() {
         spec: Scanner::deserialize(spec).unwrap(),
     };
     let scanners = Scanners::new(ScriptPolicy::default(), &Metrics::default());
-    let (view, unsealer): (_, Unsealer) = (View::default(), Arc::new(|_, _| unreachable!()));
+    let view = View::default();
+    let unsealer: Unsealer = Arc::new(|_, _| unreachable!());
     let scan = async |scanner: &Object<Scanner>, size, content| {
-        let (view, unsealer, name) = (&view, &unsealer, b"a");
+        let view = &view;
+        let unsealer = &unsealer;
+        let name = b"a";
         let context = ScanContext {
             view,
             scanner,

@@ -145,7 +145,8 @@ pub async fn run(
         .stdout(stdout)
         .spawn()?;
     let group = ProcessGroup(child.id().and_then(|id| Pid::from_raw(id.cast_signed())));
-    let (stdin, mut stderr) = (child.stdin.take(), child.stderr.take());
+    let stdin = child.stdin.take();
+    let mut stderr = child.stderr.take();
     let mut output = OutputTail::new(invocation.secret);
     let write_input = async {
         if let Some(mut stdin) = stdin {
@@ -167,7 +168,8 @@ pub async fn run(
     };
     drop(group);
     let _ = tokio::time::timeout(OUTPUT_TIMEOUT, output.read_to_end(&mut stderr)).await;
-    let (output, timeout) = (output.into_text(), script.timeout);
+    let output = output.into_text();
+    let timeout = script.timeout;
     match status {
         Ok(Ok(status)) if status.success() => Ok(()),
         Ok(Ok(status)) => Err(ScriptError::Failed { status, output }),

@@ -178,7 +178,8 @@ fn receive_file(size: u64) -> io::Result<OwnedFd> {
 }
 
 fn restrict_files(sandbox: &Sandbox) -> Result<(), SandboxError> {
-    let (read, all) = (AccessFs::from_read(LANDLOCK_ABI), AccessFs::from_all(LANDLOCK_ABI));
+    let read = AccessFs::from_read(LANDLOCK_ABI);
+    let all = AccessFs::from_all(LANDLOCK_ABI);
     let resolve = |path: &PathBuf| path.canonicalize().unwrap_or_else(|_| path.clone());
     let denied: Vec<_> = sandbox.denied.iter().map(resolve).collect();
     let ruleset = Ruleset::default().handle_access(all)?;
@@ -241,7 +242,8 @@ fn restrict_resources(sandbox: &Sandbox) -> rustix::io::Result<()> {
         .chain(tasks)
     {
         let limit = Some(limit.min(rustix::process::getrlimit(resource).maximum.unwrap_or(u64::MAX)));
-        let (current, maximum) = (limit, limit);
+        let current = limit;
+        let maximum = limit;
         rustix::process::setrlimit(resource, Rlimit { current, maximum })?;
     }
     // Fails only if the node already has a lower priority.

@@ -127,7 +127,8 @@ impl Report {
             });
             format!("<tr>{}</tr>\n", String::from_iter(cells))
         };
-        let (title, head) = (self.report.title(), line("th", &Self::heading));
+        let title = self.report.title();
+        let head = line("th", &Self::heading);
         let statements = String::from_iter(
             self.statements()
                 .into_iter()

@@ -190,7 +190,8 @@ fn check(chain: &[Certificate], public: &[u8], now: UnixMillis) -> Result<(), Ch
 
 /// Checks that the certificate at `index` signed the preceding one.
 fn check_issuer(chain: &[Certificate], metadata: &[&CertificateMetadata], index: usize) -> Result<(), ChainError> {
-    let (child, parent) = (metadata[index - 1], metadata[index]);
+    let child = metadata[index - 1];
+    let parent = metadata[index];
     if child.issuer_der == parent.subject_der {
         return verify_signature(chain[index - 1].der(), &parent.spki).map_err(|reason| ChainError::Signature {
             entry: ChainEntry::new(index - 1, child),

@@ -200,8 +200,10 @@ mod tests {
 
     #[test]
     fn chain_uses_signing_issuer_that_expires_last() {
-        let (old, new) = (issuer("Old"), issuer("New"));
-        let (intermediate, same_name) = (intermediate_issuer(&new, "Middle"), intermediate_issuer(&new, "Middle"));
+        let old = issuer("Old");
+        let new = issuer("New");
+        let intermediate = intermediate_issuer(&new, "Middle");
+        let same_name = intermediate_issuer(&new, "Middle");
         let leaf = issue(&intermediate, "files.example.org", |_| {}).certificate;
         let expected = vec![leaf.clone(), anchor(&intermediate), anchor(&new)];
         let public = leaf.metadata().unwrap().spki.clone();
@@ -245,7 +247,8 @@ mod tests {
 
         // The same, in a part with legacy encryption and one iteration.
         let derive = |purpose, bytes| derive_key::<Sha1>(b"\0s\0e\0c\0r\0e\0t\0\0", b"s", purpose, 1, bytes).unwrap();
-        let (key, iv) = (derive(Pkcs12KeyType::EncryptionKey, 24), derive(Pkcs12KeyType::Iv, 8));
+        let key = derive(Pkcs12KeyType::EncryptionKey, 24);
+        let iv = derive(Pkcs12KeyType::Iv, 8);
         let cipher = cbc::Encryptor::<des::TdesEde3>::new_from_slices(&key, &iv).unwrap();
         let encrypted = cipher.encrypt_padded_vec::<Pkcs7>(&costly);
         let length = u16::try_from(encrypted.len()).unwrap().to_be_bytes();

@@ -10,10 +10,8 @@ const MODERN_PKCS12: &[u8] = include_bytes!("fixtures/new.p12");
 
 #[test]
 fn pkcs12_yields_ordered_chain_and_key() {
-    let (leaf, ca) = (
-        pem::parse_certificates(CERTIFICATE).unwrap(),
-        pem::parse_certificates(AUTHORITY).unwrap(),
-    );
+    let leaf = pem::parse_certificates(CERTIFICATE).unwrap();
+    let ca = pem::parse_certificates(AUTHORITY).unwrap();
     let (chain, pair) = pkcs12::open(MODERN_PKCS12, "secret").unwrap();
     assert_eq!(chain, [leaf[0].clone(), ca[0].clone()]);
     assert_eq!(pair.public, leaf[0].metadata().unwrap().spki);
@@ -220,7 +218,8 @@ fn validates_chain_order_validity_key_and_usage() {
         |change: fn(&mut rcgen::CertificateParams)| testing::issue(&intermediate, "files.example.org", change);
     let good = issue_leaf(|_| {});
     let key = |issued: &testing::CertificateWithKey| issued.certificate.metadata().unwrap().spki.clone();
-    let (intermediate_certificate, root) = (testing::anchor(&intermediate), testing::anchor(&root_issuer));
+    let intermediate_certificate = testing::anchor(&intermediate);
+    let root = testing::anchor(&root_issuer);
     let leaf = good.certificate.clone();
     let chain_of = |issued: &testing::CertificateWithKey| {
         (

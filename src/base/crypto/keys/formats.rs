@@ -51,7 +51,8 @@ pub fn split_public_keys(text: &str) -> Result<Vec<String>, SshKeyError> {
     if text.contains("PRIVATE KEY") || text.contains("PuTTY-User-Key-File") {
         return Err(SshKeyError::PrivateKey);
     }
-    let (mut entries, mut in_block) = (Vec::<String>::new(), false);
+    let mut entries = Vec::<String>::new();
+    let mut in_block = false;
     for line in text.split(['\r', '\n']) {
         let line = line.trim_start_matches('\u{feff}').trim().replace('\t', " ");
         if line.contains(char::is_control) {
@@ -89,7 +90,8 @@ pub(super) fn decode(entry: &str, extra_options: &[&str]) -> Result<(PublicKey, 
     if lines.next_back().and_then(|last| marker(last, "END ")) != Some(label) {
         return Err(SshKeyError::MalformedBlock);
     }
-    let (mut body, mut comment) = (String::new(), String::new());
+    let mut body = String::new();
+    let mut comment = String::new();
     // A backslash continues a header on the next line (RFC 4716, section 3.3).
     for line in lines.collect::<Vec<_>>().join("\n").replace("\\\n", "").lines() {
         match line.split_once(':') {
@@ -151,7 +153,9 @@ fn split_word(text: &str) -> (&str, &str) {
 /// Returns the options at the start of `line`, and the text after them. Quoted values may contain commas, spaces and
 /// escaped quotes.
 pub fn split_options(line: &str) -> (Vec<&str>, &str) {
-    let (mut options, mut start, mut is_quoted) = (Vec::new(), 0, false);
+    let mut options = Vec::new();
+    let mut start = 0;
+    let mut is_quoted = false;
     for (index, character) in line.char_indices() {
         if character == '"' && !line[..index].ends_with('\\') {
             is_quoted = !is_quoted;
@@ -215,7 +219,8 @@ fn integers<const N: usize>(bytes: &[u8]) -> Option<[&[u8]; N]> {
     let mut integers = [rest; N];
     for integer in &mut integers {
         let element = der::expect(rest, INTEGER)?;
-        (*integer, rest) = (element.contents, element.rest);
+        *integer = element.contents;
+        rest = element.rest;
     }
     rest.is_empty().then_some(integers)
 }

@@ -506,7 +506,8 @@ impl Shared {
 
     /// Logs and counts an alteration, sets its warning, and returns its event for writing.
     fn note_alteration(&self, alteration: &Alteration) -> serde_json::Result<Vec<u8>> {
-        let (file, restored) = (alteration.path.display().to_string(), alteration.is_restored);
+        let file = alteration.path.display().to_string();
+        let restored = alteration.is_restored;
         let result = if restored {
             "was restored"
         } else {
@@ -574,7 +575,8 @@ impl Shared {
     /// Returns whether all entries are synced.
     fn flush(&self) -> bool {
         let mut state = self.state.lock();
-        let (target, deadline) = (state.queued, Instant::now() + limits::FLUSH_TIMEOUT);
+        let target = state.queued;
+        let deadline = Instant::now() + limits::FLUSH_TIMEOUT;
         let has_failed = |progress: &Progress| matches!(progress.failure, Some(JournalFailure::Io(_)));
         while state.synced.entries < target && !has_failed(&state.synced) && Instant::now() < deadline {
             if has_failed(&state.written) && state.synced.entries == state.written.entries {

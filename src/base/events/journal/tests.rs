@@ -28,7 +28,8 @@ fn stop_cleanly(journal: Journal) {
 
 /// Returns all records, and checks that they form one chain in which every gap is explained.
 fn read_chain(dir: &Path) -> Vec<Record> {
-    let (mut records, mut head) = (Vec::new(), Head::default());
+    let mut records = Vec::new();
+    let mut head = Head::default();
     for segment in list_segments(dir).unwrap() {
         for line in std::fs::read(&segment.path)
             .unwrap()
@@ -63,7 +64,8 @@ fn wait_until(is_done: impl Fn() -> bool) {
 
 #[test]
 fn clean_restart_continues_journal_and_new_directory_starts_another() {
-    let (dir, replaced) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let dir = TempDir::new().unwrap();
+    let replaced = TempDir::new().unwrap();
     for dir in [&dir, &dir, &replaced] {
         // A start that fails before its first event leaves no trace.
         drop(open(dir.path()));
@@ -115,7 +117,8 @@ fn archived_journal_becomes_private_replica() {
     use std::os::unix::fs::PermissionsExt;
 
     let data = TempDir::new().unwrap();
-    let (events, replicas) = (data.path().join("events"), data.path().join("audit/journals"));
+    let events = data.path().join("events");
+    let replicas = data.path().join("audit/journals");
     record(&open(&events), 3);
     Journal::archive(&events, &replicas).unwrap();
     let store = JournalStore::open(&open(&events), &replicas).unwrap();
@@ -217,7 +220,8 @@ fn flood_of_failed_or_large_file_events_leaves_room_for_others() {
             details: Box::default(),
         }));
     };
-    let (state, long) = (&journal.shared().unwrap().state, b"\x01\x01\x01/".repeat(1000));
+    let state = &journal.shared().unwrap().state;
+    let long = b"\x01\x01\x01/".repeat(1000);
     state.lock().queued_bytes = limits::MAX_QUEUE_BYTES_FOR_FAILURES;
     delete(b"denied", EventOutcome::Failed(ReasonCode::Permission, String::new()));
     assert!(journal.failure().is_none(), "one account would stop all others");
@@ -266,7 +270,8 @@ async fn concurrent_waiters_find_their_events_in_the_file() {
     let dir = TempDir::new().unwrap();
     let journal = open(dir.path());
     let client = |number: usize| {
-        let (journal, dir) = (journal.clone(), dir.path().to_owned());
+        let journal = journal.clone();
+        let dir = dir.path().to_owned();
         tokio::spawn(async move {
             for round in 0..20 {
                 let reason = format!("event {number}.{round}.");
@@ -344,7 +349,8 @@ fn reader_seeks_follows_and_survives_expiry() {
 fn reader_skips_damaged_lines_and_stops_at_synced_head() {
     let dir = TempDir::new().unwrap();
     let (_journal, store) = three_days(dir.path());
-    let (id, newest) = (store.local(), store.segments(&store.local()).unwrap().pop().unwrap());
+    let id = store.local();
+    let newest = store.segments(&store.local()).unwrap().pop().unwrap();
     let unsynced = Record::chained(&id, 1501, store.journals()[0].head, b"{\"a\":1}");
     let text = std::fs::read_to_string(&newest.path).unwrap();
     let text = text.replace("-1100\"", "-1400\"").replace("-1200\"", "-????\"");
@@ -360,7 +366,8 @@ fn reader_skips_damaged_lines_and_stops_at_synced_head() {
 
 #[test]
 fn replica_accepts_only_its_chain_and_recovers_from_torn_line() {
-    let (source, dir) = (TempDir::new().unwrap(), TempDir::new().unwrap());
+    let source = TempDir::new().unwrap();
+    let dir = TempDir::new().unwrap();
     let (_journal, source) = three_days(source.path());
     let id = source.local();
     let records = source.reader(&id, 0).read(1500, usize::MAX).unwrap();
@@ -424,7 +431,8 @@ fn journal_and_replica_continue_after_another_program_alters_their_file() {
         });
         let [(journal, source), (_, replica)] = &nodes;
         let id = source.local();
-        let (mut sender, mut handler) = (source.reader(&id, 0), replica.reader(&id, 0));
+        let mut sender = source.reader(&id, 0);
+        let mut handler = replica.reader(&id, 0);
         let mut replicate = || {
             record(journal, 3);
             journal.flush();

@@ -110,7 +110,8 @@ impl Writer {
         }
         self.head = state.synced.head;
         self.gap = Some(Gap::FailedSync);
-        (state.written.head, state.written.bytes) = (self.head, bytes);
+        state.written.head = self.head;
+        state.written.bytes = bytes;
         state.last_loss = Some(Instant::now());
         state.must_rewind = false;
     }
@@ -142,7 +143,8 @@ impl Writer {
 
     /// Writes the gap and the batch, or nothing. Does its I/O without the lock.
     fn write(&mut self, state: &mut MutexGuard<'_, State>) -> io::Result<()> {
-        let (shared, now) = (self.shared.clone(), self.shared.clock.now());
+        let shared = self.shared.clone();
+        let now = self.shared.clock.now();
         let checked = MutexGuard::unlocked(state, || self.segment.as_mut().map(OpenSegment::check).transpose())?;
         if let Some(alteration) = checked.flatten() {
             self.segment = None;
@@ -169,7 +171,8 @@ impl Writer {
                 OpenSegment::create(&shared.dir, self.next_sequence, now)
             })?;
             state.segment = Some((segment.file.clone(), segment.first));
-            (state.written.bytes, state.synced.bytes) = (segment.bytes, segment.bytes);
+            state.written.bytes = segment.bytes;
+            state.synced.bytes = segment.bytes;
             self.segment = Some(segment);
         }
         let bytes = MutexGuard::unlocked(state, || self.append())?;
@@ -177,7 +180,9 @@ impl Writer {
         if state.synced.head == state.written.head {
             shared.wake_syncer.notify_one();
         }
-        (state.written.entries, state.written.head, state.written.bytes) = (self.taken, self.head, bytes);
+        state.written.entries = self.taken;
+        state.written.head = self.head;
+        state.written.bytes = bytes;
         Ok(())
     }
 
@@ -188,20 +193,24 @@ impl Writer {
             .map(|gap| self.shared.render(&self.events_lost(gap)))
             .transpose()?;
         let segment = self.segment.as_mut().ok_or(io::ErrorKind::NotFound)?;
-        let (mut lines, mut head) = (Vec::new(), self.head);
+        let mut lines = Vec::new();
+        let mut head = self.head;
         for (sequence, body) in (self.next_sequence..).zip(gap.iter().chain(&self.batch)) {
             #[cfg(feature = "injected-bugs")]
             inject_bugs(&segment.file, sequence, body, &mut lines)?;
             head = append_line(&mut lines, &self.shared.id, sequence, head, body);
         }
         segment.append(&lines)?;
-        (self.head, self.next_sequence, self.gap) = (head, head.sequence + 1, None);
+        self.head = head;
+        self.next_sequence = head.sequence + 1;
+        self.gap = None;
         self.batch.clear();
         Ok(segment.bytes)
     }
 
     fn events_lost(&self, gap: Gap) -> Event {
-        let (first_skipped, last_skipped) = (self.head.sequence + 1, self.next_sequence - 1);
+        let first_skipped = self.head.sequence + 1;
+        let last_skipped = self.next_sequence - 1;
         let (code, count, reason) = match gap {
             Gap::UncleanStop => (
                 ReasonCode::UncleanStop,
@@ -262,13 +271,17 @@ pub(super) fn sync_until_stopped(shared: &Shared) {
             .wait_while_until(&mut state, |state| !state.is_sync_urgent, not_before);
         state.is_sync_urgent = false;
         not_before = Instant::now() + limits::SYNC_INTERVAL;
-        let (entries, head, bytes) = (state.written.entries, state.written.head, state.written.bytes);
+        let entries = state.written.entries;
+        let head = state.written.head;
+        let bytes = state.written.bytes;
         let result = MutexGuard::unlocked(&mut state, || file.sync_data());
         if result.is_ok() {
             shared
                 .extents
                 .advance(&shared.id, first, head, bytes - state.synced.bytes);
-            (state.synced.entries, state.synced.head, state.synced.bytes) = (entries, head, bytes);
+            state.synced.entries = entries;
+            state.synced.head = head;
+            state.synced.bytes = bytes;
         } else {
             state.must_rewind = true;
             shared.wake_writer.notify_one();

@@ -93,12 +93,13 @@ impl ChainCheck {
 
     /// Reports that the copy at `other` has a different record `sequence`.
     pub(super) fn report_difference(&mut self, sequence: u64, other: &str, report: &mut Report) {
-        let (kind, detail) = match self.sequence() == Some(sequence) {
-            true => (FindingKind::Changed, format!("differs from the copy in {other}")),
-            false => (
+        let (kind, detail) = if self.sequence() == Some(sequence) {
+            (FindingKind::Changed, format!("differs from the copy in {other}"))
+        } else {
+            (
                 FindingKind::Removed,
                 format!("declared as lost, but present in {other}"),
-            ),
+            )
         };
         self.is_explained = true;
         self.report(report, kind, sequence, sequence, detail);
@@ -112,7 +113,8 @@ impl ChainCheck {
         if let Err(error) = self.fill_window(report) {
             let unchecked = format!("{} in {}, after record {}", self.journal, self.location, self.last_read);
             report.unchecked.push(format!("{unchecked}: {error}"));
-            (self.lines, self.end) = (None, 0);
+            self.lines = None;
+            self.end = 0;
         }
         let Some((sequence, record)) = self.window.pop_first() else {
             if self.position < self.end {
@@ -162,7 +164,8 @@ impl ChainCheck {
         let is_due = |checkpoint: &mut Head| checkpoint.sequence <= head.sequence;
         while let Some(checkpoint) = self.checkpoints.pop_front_if(is_due) {
             if checkpoint == head {
-                (self.confirmed, self.is_explained) = (head.sequence, false);
+                self.confirmed = head.sequence;
+                self.is_explained = false;
             } else if checkpoint.sequence >= start && !self.is_explained {
                 self.is_explained = true;
                 let first = self.confirmed.saturating_add(1).min(checkpoint.sequence);

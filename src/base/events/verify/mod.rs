@@ -129,7 +129,8 @@ impl Report {
             if let Some((first, reason_code)) = lost.find_map(ChainCheck::first_lost)
                 && self.gaps.len() < MAX_LISTED
             {
-                let (journal, last) = (journal.to_string(), sequence - 1);
+                let journal = journal.to_string();
+                let last = sequence - 1;
                 self.gaps.push(Gap {
                     journal,
                     first,

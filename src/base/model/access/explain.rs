@@ -20,7 +20,8 @@ impl Access {
     /// Returns the result of [`decide`](Self::decide) together with the rule that it follows from.
     pub fn explain(&self, operation: Operation, path: &VirtualPath) -> Explanation {
         let decision = self.decide(operation, path);
-        let (allowed, name) = (decision == Decision::Allow, operation.as_str());
+        let allowed = decision == Decision::Allow;
+        let name = operation.as_str();
         let (effective, match_path) = self.locate(path);
         let mut object = key(Kind::Account, &self.account.name);
         let rule = match effective {

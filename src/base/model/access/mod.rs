@@ -278,7 +278,8 @@ impl Access {
         operation: Operation,
         covers: impl Fn(&GrantScope, bool) -> bool,
     ) -> Option<bool> {
-        let (home, covers) = (|| effective.whole_home_grants(), &covers);
+        let home = || effective.whole_home_grants();
+        let covers = &covers;
         if home().any(|grant| grant.deny.contains(operation)) {
             return Some(false);
         }
@@ -387,7 +388,8 @@ impl Access {
 
 /// Returns `group` with the name of `member` in the folders of its mounts. Omits a mount whose folder cannot have it.
 fn for_member(group: &Arc<Object<Group>>, member: &Name) -> Arc<Object<Group>> {
-    let (mounts, mut group) = (&group.spec.mounts, group.clone());
+    let mounts = &group.spec.mounts;
+    let mut group = group.clone();
     if mounts.iter().any(Mount::is_template) {
         Arc::make_mut(&mut group).spec.mounts = mounts.iter().filter_map(|mount| mount.for_user(member)).collect();
     }
@@ -407,7 +409,8 @@ fn evaluate_tier<'a>(
 ) -> Option<bool> {
     let mut verdict = None;
     for grant in grants {
-        let (allows, denies) = (grant.allow.contains(operation), grant.deny.contains(operation));
+        let allows = grant.allow.contains(operation);
+        let denies = grant.deny.contains(operation);
         // Skip grants that cannot change the result, because matching a pattern costs more than testing a bit.
         if !(denies || allows && verdict.is_none()) || !covers(&grant.scope, denies) {
             continue;

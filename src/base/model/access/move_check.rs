@@ -99,7 +99,8 @@ impl Access {
         let allows = |operation, path: &VirtualPath| self.decide(operation, path) == Decision::Allow;
         let allows_rename_by_pattern =
             |grant: &Grant| grant.allow.contains(Operation::Rename) && matches!(grant.scope, GrantScope::Matching(_));
-        let (mut source, mut target) = (from.clone(), to.clone());
+        let mut source = from.clone();
+        let mut target = to.clone();
         !self.grants().any(allows_rename_by_pattern)
             || (0..MOVE_CHECK_DEPTH).all(|_| {
                 let (Ok(source_child), Ok(target_child)) =
@@ -107,7 +108,8 @@ impl Access {
                 else {
                     return false;
                 };
-                (source, target) = (source_child, target_child);
+                source = source_child;
+                target = target_child;
                 allows(Operation::Rename, &source) && allows(Operation::Rename, &target)
                     || Operation::ALL
                         .into_iter()

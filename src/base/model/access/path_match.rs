@@ -46,9 +46,10 @@ impl<'a> MatchPath<'a> {
 
     /// Returns the prefix of all paths below this one, in the form in which patterns match it.
     pub(super) fn descendant_prefix(&self) -> Vec<u8> {
-        let mut prefix = match self.case_insensitive() {
-            true => self.path.fold_case().as_bytes().to_vec(),
-            false => self.path.as_bytes().to_vec(),
+        let mut prefix = if self.case_insensitive() {
+            self.path.fold_case().as_bytes().to_vec()
+        } else {
+            self.path.as_bytes().to_vec()
         };
         if !self.path.is_root() {
             prefix.push(b'/');

@@ -40,12 +40,10 @@ impl View {
             })
         });
         let tenant = &self.tenants.get(tenant?)?.spec;
-        let (max_size, folder) = (
-            tenant.max_size?,
-            tenant
-                .locations()
-                .find(|folder| path.is_within(folder) && path != folder)?,
-        );
+        let max_size = tenant.max_size?;
+        let folder = tenant
+            .locations()
+            .find(|folder| path.is_within(folder) && path != folder)?;
         let others = tenant.locations().filter(|other| *other != folder);
         let used: u64 = others
             .filter_map(|other| Some(counted.get(&other)?.used.bytes.max(0).unsigned_abs()))
@@ -81,9 +79,10 @@ pub fn configured_quotas(view: &Arc<View>) -> BTreeMap<StoragePath, QuotaLabel> 
     for mount in shared_mounts(view).filter(|mount| !mount.is_template()) {
         add(mount, mount.quota, None);
     }
-    let accounts: Box<dyn Iterator<Item = _>> = match has_inherited_quotas(view) {
-        true => Box::new(view.accounts.iter()),
-        false => Box::new(view.accounts.with_quotas()),
+    let accounts: Box<dyn Iterator<Item = _>> = if has_inherited_quotas(view) {
+        Box::new(view.accounts.iter())
+    } else {
+        Box::new(view.accounts.with_quotas())
     };
     for account in accounts {
         for (mount, limit) in Access::new(view.clone(), account.clone()).quotas() {

@@ -47,10 +47,8 @@ impl Access {
             GrantScope::Matching(_) => None,
         }));
         let describe = |path: &VirtualPath| {
-            let (effective, file) = (
-                self.innermost_mount(path)?,
-                path.join(PLACEHOLDER_NAME).unwrap_or_else(|_| path.clone()),
-            );
+            let effective = self.innermost_mount(path)?;
+            let file = path.join(PLACEHOLDER_NAME).unwrap_or_else(|_| path.clone());
             let is_allowed = |operation: &Operation| {
                 self.decide(*operation, if *operation == Operation::List { path } else { &file }) == Decision::Allow
             };

@@ -70,10 +70,8 @@ impl Access {
                     }),
                 })
             };
-            let (source, target) = (
-                |operation| evaluate(from, SOURCE, operation),
-                |operation| evaluate(to, TARGET, operation),
-            );
+            let source = |operation| evaluate(from, SOURCE, operation);
+            let target = |operation| evaluate(to, TARGET, operation);
             first_gain(FOLDER_OPERATIONS, source, target).is_some()
         };
         let (_, target_path) = self.locate(to);
@@ -99,7 +97,8 @@ impl Access {
                 GrantScope::Below(_) => None,
                 GrantScope::Matching(pattern) => Some(pattern),
             });
-        let (source, target) = (self.locate(from).1, self.locate(to).1);
+        let source = self.locate(from).1;
+        let target = self.locate(to).1;
         let prefixes = [source.descendant_prefix(), target.descendant_prefix()];
         let mut found = Vec::new();
         for (index, pattern) in patterns.enumerate() {

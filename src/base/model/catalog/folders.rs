@@ -54,7 +54,8 @@ fn compare(view: &View, folders: [(&Name, &VirtualPath); 2]) -> Option<Overlap> 
         let names: Vec<_> = names.map(|name| windows::trim_end(name).to_vec()).collect();
         Some((StorageLocation { path: "", ..location }, names))
     });
-    let ((server, mounted), (other_server, other)) = (mounted?, other?);
+    let (server, mounted) = mounted?;
+    let (other_server, other) = other?;
     let mut pairs = mounted.iter().zip(&other);
     if server != other_server || !pairs.all(|(left, right)| Mount::may_equal(left, right)) {
         return None;
@@ -182,7 +183,8 @@ pub(crate) fn restricted_dependent(
     if view.backup_schedules.is_empty() && !view.storages.values().any(|storage| storage.spec.restricted) {
         return None;
     }
-    let (mut pending, mut seen): (Vec<_>, _) = (changed.collect(), BTreeSet::new());
+    let mut pending: Vec<_> = changed.collect();
+    let mut seen = BTreeSet::new();
     while let Some(key) = pending.pop() {
         let dependents: Vec<ObjectKey> = match key.kind {
             Kind::Group | Kind::GrantSet => view.referrers(&key).collect(),

@@ -338,7 +338,8 @@ impl Kind {
             }
         }
         static ORDER: LazyLock<Vec<Kind>> = LazyLock::new(|| {
-            let (mut visited, mut order) = (BTreeSet::new(), Vec::new());
+            let mut visited = BTreeSet::new();
+            let mut order = Vec::new();
             for kind in Kind::ALL {
                 add(kind, &mut visited, &mut order);
             }

@@ -34,7 +34,9 @@ impl LocalCatalog {
 
     /// Applies a node's transaction, which must not be rejected.
     pub fn apply(&mut self, at: UnixMillis, transaction: Transaction) {
-        let (node, user, from) = ("test".to_owned(), None, None);
+        let node = "test".to_owned();
+        let user = None;
+        let from = None;
         let actor = Actor::Root { node, user };
         let command = Command {
             actor,

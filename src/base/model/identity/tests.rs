@@ -150,7 +150,8 @@ fn second_factor_follows_the_subject() {
         provider: Some(name("corp")),
         name: name(username),
     };
-    let (mut view, enrolled) = (View::default(), owner("bob").object_name().unwrap());
+    let mut view = View::default();
+    let enrolled = owner("bob").object_name().unwrap();
     let totp = Totp {
         subject: Some("1".to_owned()),
         ..Totp::default()

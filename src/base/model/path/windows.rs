@@ -84,7 +84,8 @@ fn needs_encoding(name: &[u8]) -> bool {
 }
 
 fn encode(name: &[u8]) -> Vec<u8> {
-    let (end, mut encoded) = (trim_end(name).len(), Vec::new());
+    let end = trim_end(name).len();
+    let mut encoded = Vec::new();
     for (index, byte) in name.iter().enumerate() {
         if matches!(byte, b'\\' | b':' | b'%') || index >= end || (index == 0 && is_device(name)) {
             encoded.extend(percent::escape_byte(*byte).bytes());

@@ -170,12 +170,14 @@ impl CertificateMetadata {
         if let Ok(Some(alternative)) = parsed.subject_alternative_name() {
             names.extend(alternative.value.general_names.iter().filter_map(name::format_alt_name));
         }
-        let (subject, issuer) = (name::format_dn(parsed.subject()), name::format_dn(parsed.issuer()));
+        let subject = name::format_dn(parsed.subject());
+        let issuer = name::format_dn(parsed.issuer());
         let too_long = |name: &String| name.len() > MAX_NAME_BYTES;
         if names.len() > MAX_ALT_NAMES || names.iter().any(too_long) || too_long(&subject) || too_long(&issuer) {
             return Err(X509ParseError::TooManyNames);
         }
-        let (mut allows_server_auth, mut allows_client_auth) = (true, true);
+        let mut allows_server_auth = true;
+        let mut allows_client_auth = true;
         for extension in parsed.extensions() {
             if let ParsedExtension::ExtendedKeyUsage(usage) = extension.parsed_extension() {
                 allows_server_auth = usage.any || usage.server_auth;

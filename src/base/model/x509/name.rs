@@ -106,7 +106,8 @@ pub fn normalize_dn(text: &str) -> Result<String, X509NameError> {
     parts.push(&text[start..]);
     let part = |part: &&str| {
         let (kind, value) = part.split_once('=').ok_or(X509NameError::NotSubject)?;
-        let (kind, value) = (kind.trim(), value.trim_start());
+        let kind = kind.trim();
+        let value = value.trim_start();
         // An escaped trailing space is part of the value.
         let trimmed = value.trim_end();
         let value = match value[trimmed.len()..].chars().next() {
@@ -169,7 +170,8 @@ fn normalize_email(address: &str) -> String {
 /// Fails if the kind is missing or unknown, or if the value is invalid.
 pub fn normalize_alt_name(text: &str) -> Result<String, X509NameError> {
     let (kind, value) = text.trim().split_once(':').ok_or(X509NameError::UnknownKind)?;
-    let (kind, value) = (kind.trim().to_ascii_lowercase(), value.trim());
+    let kind = kind.trim().to_ascii_lowercase();
+    let value = value.trim();
     if value.is_empty() || value.chars().any(char::is_control) {
         return Err(X509NameError::InvalidValue);
     }

@@ -186,7 +186,8 @@ fn detects_key_type_and_size() {
 #[test]
 fn rejects_malformed_certificates_and_crls() {
     let authority = issuer("Example CA");
-    let (certificate, crl) = (anchor(&authority), crl_revoking(&authority, 1, &[7]));
+    let certificate = anchor(&authority);
+    let crl = crl_revoking(&authority, 1, &[7]);
     let mut too_many_names = params("x");
     let name = |index: usize| SanType::DnsName(format!("{index}.example").try_into().unwrap());
     too_many_names.subject_alt_names = (0..=limits::MAX_ALT_NAMES).map(name).collect();
@@ -238,7 +239,8 @@ fn rejects_malformed_certificates_and_crls() {
 
 #[test]
 fn crl_revokes_only_serials_of_its_issuer() {
-    let (ours, theirs) = (issuer("Ours"), issuer("Theirs"));
+    let ours = issuer("Ours");
+    let theirs = issuer("Theirs");
     let crl = crl_revoking(&ours, 3, &[7, 300]);
     let name_of = |issuer: &Issuer| metadata(&anchor(issuer)).subject_der.clone();
     for (issuer, serial, revoked) in [
@@ -280,7 +282,8 @@ fn compares_crl_numbers_numerically() {
         );
     }
     // If either CRL has no number, the issue times are compared.
-    let (mut old, new) = (numbered(9), numbered(1));
+    let mut old = numbered(9);
+    let new = numbered(1);
     old.number = None;
     assert!(
         !new.is_newer_than(&old),
@@ -292,7 +295,8 @@ fn compares_crl_numbers_numerically() {
 
 #[test]
 fn signature_requires_matching_key_data_and_strong_algorithm() {
-    let (ours, impostor) = (issuer("Example CA"), issuer("Example CA"));
+    let ours = issuer("Example CA");
+    let impostor = issuer("Example CA");
     let leaf = issue(&ours, "alice", |_| {});
     let der = leaf.certificate.der();
     let mut changed = der.to_vec();
@@ -334,7 +338,8 @@ fn builds_path_from_certificates_in_any_order() {
     let middle = intermediate_issuer(&top, "Middle");
     let other = issuer("Other");
     let alice = issue(&middle, "alice", |params| params.not_after = date_time_ymd(2030, 1, 1)).certificate;
-    let (intermediate, roots) = (anchor(&middle), [("other", anchor(&other)), ("top", anchor(&top))]);
+    let intermediate = anchor(&middle);
+    let roots = [("other", anchor(&other)), ("top", anchor(&top))];
     for presented in [
         vec![alice.clone(), intermediate.clone()],
         vec![alice.clone(), anchor(&other), intermediate.clone()],
@@ -368,12 +373,14 @@ fn builds_path_from_certificates_in_any_order() {
 
 #[test]
 fn prefers_cross_signed_certificate_that_expires_last() {
-    let (old, new) = (issuer("Old"), issuer("New"));
+    let old = issuer("Old");
+    let new = issuer("New");
     let middle = intermediate_issuer(&old, "Middle");
     let alice = issue(&middle, "alice", |_| {}).certificate;
     let by_old = cross_sign(&middle, "Middle", &old, 2025);
     let by_new = cross_sign(&middle, "Middle", &new, 2080);
-    let (old, new) = (("old", anchor(&old)), ("new", anchor(&new)));
+    let old = ("old", anchor(&old));
+    let new = ("new", anchor(&new));
     for presented in [
         [alice.clone(), by_old.clone(), by_new.clone()],
         [alice.clone(), by_new.clone(), by_old.clone()],
@@ -389,7 +396,8 @@ fn prefers_cross_signed_certificate_that_expires_last() {
         }
     }
     // Two CAs that signed each other form a cycle that reaches no trust anchor.
-    let (one, other) = (issuer("One"), issuer("Other"));
+    let one = issuer("One");
+    let other = issuer("Other");
     let cycle = [
         issue(&one, "eve", |_| {}).certificate,
         cross_sign(&one, "One", &other, 2080),
@@ -401,7 +409,8 @@ fn prefers_cross_signed_certificate_that_expires_last() {
 #[test]
 fn rejects_certificate_without_path_to_anchor() {
     let top = issuer("Top");
-    let (middle, impostor) = (intermediate_issuer(&top, "Middle"), issuer("Top"));
+    let middle = intermediate_issuer(&top, "Middle");
+    let impostor = issuer("Top");
     let alice = issue(&middle, "alice", |_| {}).certificate;
     let trusted = [("top", anchor(&top))];
     let no_path = "does not chain to a CA";

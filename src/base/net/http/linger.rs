@@ -108,9 +108,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for LingeringStream<S> {
 
 /// Returns when to stop waiting for a peer that has sent `discarded` bytes since the shutdown, the last at `now`.
 fn linger_deadline(started_at: Instant, now: Instant, discarded: usize) -> Instant {
-    match discarded >= MIN_DISCARDED_BODY_BYTES {
-        true => (now + DISCARD_IDLE_TIMEOUT).min(started_at + MAX_DISCARD_TIME),
-        false => started_at + HTTP_CLOSE_TIMEOUT,
+    if discarded >= MIN_DISCARDED_BODY_BYTES {
+        (now + DISCARD_IDLE_TIMEOUT).min(started_at + MAX_DISCARD_TIME)
+    } else {
+        started_at + HTTP_CLOSE_TIMEOUT
     }
 }
 

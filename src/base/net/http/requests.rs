@@ -115,7 +115,8 @@ impl RequestLimiter {
     pub fn set_authenticated(&self, user: &dyn std::fmt::Display) {
         if !self.is_authenticated() {
             self.update(|usage| {
-                (usage.is_authenticated, usage.holder) = (true, Some(Holder::User(user.to_string().into())))
+                usage.is_authenticated = true;
+                usage.holder = Some(Holder::User(user.to_string().into()));
             });
             let permit = self.permit.lock().take();
             drop(permit);
@@ -143,12 +144,13 @@ impl RequestLimiter {
         H: FnOnce(Request<I>) -> F,
         F: Future<Output = Response<B>>,
     {
-        let (is_head, is_http2) = (request.method() == Method::HEAD, request.version() == Version::HTTP_2);
-        let slot = match request.headers().len() > MAX_HEADER_FIELDS {
-            true => Err(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE),
-            false => self
-                .reserve(is_http2 && !request.body().is_end_stream())
-                .ok_or(StatusCode::SERVICE_UNAVAILABLE),
+        let is_head = request.method() == Method::HEAD;
+        let is_http2 = request.version() == Version::HTTP_2;
+        let slot = if request.headers().len() > MAX_HEADER_FIELDS {
+            Err(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE)
+        } else {
+            self.reserve(is_http2 && !request.body().is_end_stream())
+                .ok_or(StatusCode::SERVICE_UNAVAILABLE)
         };
         let admitted = slot.map(move |slot| (slot, request));
         async move {
@@ -188,7 +190,8 @@ impl RequestLimiter {
     /// Applies `change` and adjusts the pool. Returns `false` if that took more slots than the holder may have.
     fn update(&self, change: impl FnOnce(&mut Usage)) -> bool {
         let mut usage = self.usage.lock();
-        let (before, previous_holder) = (usage.shared_slots(), usage.holder.clone());
+        let before = usage.shared_slots();
+        let previous_holder = usage.holder.clone();
         change(&mut usage);
         let after = usage.shared_slots();
         if before == after {

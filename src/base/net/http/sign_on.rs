@@ -66,7 +66,8 @@ impl SignOnCookie<'_> {
 
     /// The cookie is `Lax`, because the callback is a navigation from another site.
     fn header(&self, value: &str, seconds: i64) -> String {
-        let (name, secure) = (self.full_name(), if self.secure { "; Secure" } else { "" });
+        let name = self.full_name();
+        let secure = if self.secure { "; Secure" } else { "" };
         format!("{name}={value}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Lax{secure}")
     }
 }

@@ -142,7 +142,8 @@ impl HttpClient {
     }
 
     async fn execute(&self, request: Request) -> Result<http::Response<Bytes>, RequestError> {
-        let (server, timeout) = (server_of(request.url())?, self.limits.timeout);
+        let server = server_of(request.url())?;
+        let timeout = self.limits.timeout;
         let exchange = async {
             let response = self.start(request, server.clone()).await?;
             read(response, server.clone(), self.limits.max_response_bytes).await

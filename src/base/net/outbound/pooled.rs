@@ -259,7 +259,8 @@ struct CheckingResolver {
 
 impl CheckingResolver {
     async fn lookup(self, host: String) -> Result<Addrs, ResolveError> {
-        let (mut allowed, mut denial) = (Vec::new(), None);
+        let mut allowed = Vec::new();
+        let mut denial = None;
         for address in lookup_host((host, 0)).await? {
             match check_address(address.ip(), self.allow_private_network) {
                 Ok(()) if self.private_only && check_private(address.ip()).is_err() => {

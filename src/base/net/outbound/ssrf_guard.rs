@@ -112,9 +112,10 @@ pub(crate) fn check_address(address: IpAddr, allow_private_network: bool) -> Res
 
 /// Checks that `address` is not public.
 pub(super) fn check_private(address: IpAddr) -> Result<(), ResolveError> {
-    match is_public(address.to_canonical()) {
-        true => Err(ResolveError::Public(address)),
-        false => Ok(()),
+    if is_public(address.to_canonical()) {
+        Err(ResolveError::Public(address))
+    } else {
+        Ok(())
     }
 }
 

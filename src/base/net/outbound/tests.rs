@@ -81,7 +81,8 @@ async fn limits_response_size_and_redirect_targets() {
         format!("HTTP/1.1 302 Found\r\nLocation: {location}\r\nContent-Length: 0\r\n\r\n").into_bytes()
     };
     for version in [&rustls::version::TLS12, &rustls::version::TLS13] {
-        let ((plain, http), (secure, https)) = (listen("http").await, listen("https").await);
+        let (plain, http) = listen("http").await;
+        let (secure, https) = listen("https").await;
         let responses = vec![
             ("/ca.crl?x=1", ok(b"list")),
             ("/moved", redirect_to("/ca.crl?x=1")),
@@ -179,7 +180,8 @@ async fn rejects_untrusted_and_silent_servers() {
 
 #[tokio::test]
 async fn proxy_serves_external_hosts_under_the_same_policy() {
-    let ((proxy, proxy_url), (local, local_url)) = (listen("http").await, listen("http").await);
+    let (proxy, proxy_url) = listen("http").await;
+    let (local, local_url) = listen("http").await;
     let ok = |body: &str| format!("HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n{body}").into_bytes();
     let redirect = b"HTTP/1.1 302 Found\r\nLocation: http://10.0.0.1/\r\nContent-Length: 0\r\n\r\n".to_vec();
     let responses = vec![("http://192.0.2.1/a", ok("proxied")), ("http://192.0.2.1/b", redirect)];
@@ -198,7 +200,8 @@ async fn proxy_serves_external_hosts_under_the_same_policy() {
 
 #[tokio::test]
 async fn server_behind_proxy_cannot_redirect_to_the_proxys_machine() {
-    let ((proxy, proxy_url), (local, local_url)) = (listen("http").await, listen("http").await);
+    let (proxy, proxy_url) = listen("http").await;
+    let (local, local_url) = listen("http").await;
     let redirect = format!("HTTP/1.1 302 Found\r\nLocation: {local_url}/\r\nContent-Length: 0\r\n\r\n");
     // This name is not valid in DNS, so its lookup fails without a query.
     tokio::spawn(serve(
@@ -264,7 +267,8 @@ async fn pooled_client_checks_resolved_addresses_and_follows_no_redirect() {
     let cause = root_cause(&error).to_string();
     assert!(cause.contains("is not a public address"), "{cause}");
 
-    let (client, long) = (pooled(true, None), format!("{url}/long"));
+    let client = pooled(true, None);
+    let long = format!("{url}/long");
     assert_eq!(client.send(get(&url)).await.unwrap().status(), 302);
     assert_eq!(client.send_ignoring_body(get(&long)).await.unwrap().0, 200);
     let error = client.send(get(&long)).await.unwrap_err();
@@ -276,9 +280,11 @@ async fn pooled_client_leaves_a_name_to_the_proxy_only_if_private_addresses_are_
     let (listener, proxy) = listen("http").await;
     let ok = b"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n".to_vec();
     // This name is not valid in DNS, so its lookup fails without a query.
-    let (unknown, public) = ("http://erp..invalid/", "http://8.8.8.8/");
+    let unknown = "http://erp..invalid/";
+    let public = "http://8.8.8.8/";
     tokio::spawn(serve(listener, None, vec![(unknown, ok.clone()), (public, ok)]));
-    let (strict, lenient) = (pooled(false, Some(&proxy)), pooled(true, Some(&proxy)));
+    let strict = pooled(false, Some(&proxy));
+    let lenient = pooled(true, Some(&proxy));
     assert_eq!(strict.send(get(public)).await.unwrap().status(), 200);
     assert_eq!(lenient.send(get(unknown)).await.unwrap().status(), 200);
     for url in [unknown, "https://erp..invalid/"] {
@@ -315,8 +321,10 @@ async fn socks_proxy_serves_requests_under_the_same_policy() {
         respond(stream, &[("/", response.into_bytes())]).await;
     };
     // This name is not valid in DNS, so its lookup fails without a query.
-    let (url, request) = ("http://erp..invalid/", b"\x05\x01\x00\x03\x0cerp..invalid\x00\x50");
-    let (strict, lenient) = (pooled(false, Some(&proxy)), pooled(true, Some(&proxy)));
+    let url = "http://erp..invalid/";
+    let request = b"\x05\x01\x00\x03\x0cerp..invalid\x00\x50";
+    let strict = pooled(false, Some(&proxy));
+    let lenient = pooled(true, Some(&proxy));
     tokio::join!(accept(request, "200 OK"), async {
         assert_eq!(lenient.send(get(url)).await.unwrap().status(), 200)
     });

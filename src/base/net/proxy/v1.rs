@@ -35,12 +35,15 @@ fn parse_line(line: &str) -> Result<ProxyHeader, ProxyError> {
         return Ok(ProxyHeader::Local);
     }
     let mut next = || fields.next().ok_or(ProxyError::Malformed("too few fields"));
-    let (source, destination) = (next()?, next()?);
-    let (source_port, destination_port) = (parse_port(next()?)?, parse_port(next()?)?);
+    let source = next()?;
+    let destination = next()?;
+    let source_port = parse_port(next()?)?;
+    let destination_port = parse_port(next()?)?;
     if fields.next().is_some() {
         return Err(ProxyError::Malformed("too many fields"));
     }
-    let (source, destination) = (parse_address(family, source)?, parse_address(family, destination)?);
+    let source = parse_address(family, source)?;
+    let destination = parse_address(family, destination)?;
     Ok(ProxyHeader::Client {
         source: canonical(SocketAddr::new(source, source_port)),
         destination: canonical(SocketAddr::new(destination, destination_port)),

@@ -135,13 +135,14 @@ fn check_key_types(provider: &CryptoProvider, keys: &[KeyKind]) -> Result<(), Tl
             .iter()
             .any(|suite| suite_name(*suite).contains(key_exchange))
     };
-    match keys.is_empty() || keys.iter().any(has_suite) {
-        true => Ok(()),
-        false => Err(invalid(
+    if keys.is_empty() || keys.iter().any(has_suite) {
+        Ok(())
+    } else {
+        Err(invalid(
             "cipher_suites",
             "contains no cipher suite for the keys of the certificates (RSA keys need `..._ECDHE_RSA_...`, \
                  other keys need `..._ECDHE_ECDSA_...`)",
-        )),
+        ))
     }
 }
 

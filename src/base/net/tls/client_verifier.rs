@@ -104,9 +104,12 @@ impl ClientCertVerifier for CrlVerifier {
         let not_revoked = |certificate: &&CertificateDer<'_>| !self.is_revoked(&Certificate::from_stored(certificate));
         let unrevoked: Vec<CertificateDer<'_>> = intermediates.iter().filter(not_revoked).cloned().collect();
         let verified = self.inner.verify_client_cert(end_entity, &unrevoked, now);
-        let verified = verified.map_err(|error| match unrevoked.len() < intermediates.len() {
-            true => CertificateError::Revoked.into(),
-            false => error,
+        let verified = verified.map_err(|error| {
+            if unrevoked.len() < intermediates.len() {
+                CertificateError::Revoked.into()
+            } else {
+                error
+            }
         })?;
         let now = UnixMillis(i64::try_from(now.as_secs().saturating_mul(1000)).unwrap_or(i64::MAX));
         for der in std::iter::once(end_entity).chain(&unrevoked) {

@@ -54,7 +54,8 @@ pub fn check_crl(
     if let Some(stored) = stored.find(|stored| stored.issuer_der == metadata.issuer_der)
         && stored.is_newer_than(metadata)
     {
-        let (issued, current) = (metadata.this_update, stored.this_update);
+        let issued = metadata.this_update;
+        let current = stored.this_update;
         return Err(CrlError::Older { issued, current });
     }
     if let Some(due) = metadata

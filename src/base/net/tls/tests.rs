@@ -161,7 +161,8 @@ const ONLY_13: (TlsVersion, TlsVersion) = (TlsVersion::V13, TlsVersion::V13);
 
 #[test]
 fn rejects_unusable_settings_with_field_and_hint() {
-    let (ec, rsa) = ([KeyKind::P256], [KeyKind::Rsa(3072)]);
+    let ec = [KeyKind::P256];
+    let rsa = [KeyKind::Rsa(3072)];
     let ecdsa = "TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256";
     let suite = "TLS_AES_128_GCM_SHA256";
     for (settings, keys, field, expected) in [
@@ -333,13 +334,16 @@ fn session_resumes_across_nodes_and_midnight_for_12_hours() {
 #[test]
 fn stale_crl_rejects_issuers_certificates_unless_allowed() {
     let fixture = Fixture::new();
-    let (ours, theirs) = (testing::issuer("Partners"), testing::issuer("Others"));
+    let ours = testing::issuer("Partners");
+    let theirs = testing::issuer("Others");
     let certificate = |issuer: &Issuer, serial: u64| {
         testing::issue(issuer, "alice", |params| {
             params.serial_number = Some(SerialNumber::from(serial));
         })
     };
-    let (good, bad, other) = (certificate(&ours, 7), certificate(&ours, 8), certificate(&theirs, 7));
+    let good = certificate(&ours, 7);
+    let bad = certificate(&ours, 8);
+    let other = certificate(&theirs, 7);
     let fresh_authority =
         Authority::tls_client(vec![anchor(&theirs)], vec![crl_revoking_until(&theirs, 1, &[99], 2090)]);
     for versions in [ONLY_12, ONLY_13] {
@@ -373,7 +377,8 @@ fn stale_crl_rejects_issuers_certificates_unless_allowed() {
 #[test]
 fn crl_covers_all_issuer_keys_and_subordinate_cas() {
     let fixture = Fixture::new();
-    let (previous, current) = (testing::issuer("Partners"), testing::issuer("Partners"));
+    let previous = testing::issuer("Partners");
+    let current = testing::issuer("Partners");
     let subordinate = testing::intermediate_issuer(&current, "Below");
     // CA certificates have the serial number 1.
     for (case, issuer, serial, revoked, accepted) in [

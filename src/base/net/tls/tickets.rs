@@ -90,7 +90,8 @@ impl ProducesTickets for Ticketer {
     fn decrypt(&self, ticket: &[u8]) -> Option<Vec<u8>> {
         let (header, rest) = ticket.split_first_chunk::<DAY_BYTES>()?;
         let (nonce, body) = rest.split_at_checked(NONCE_BYTES)?;
-        let (day, now) = (u32::from_be_bytes(*header), self.now());
+        let day = u32::from_be_bytes(*header);
+        let now = self.now();
         // Reject other days before deriving a key, so that an unauthenticated client cannot trigger arbitrary key
         // derivations.
         if day.abs_diff(day_of(now)) > 1 {

@@ -124,7 +124,8 @@ impl Lease {
         let error = error.map(|error| truncate(&error, MAX_ERROR_CHARS));
         let recorded = self.context.node.view().operational.leases.get(&self.job).cloned();
         if recorded.is_some_and(|lease| lease.error != error) {
-            let (job, token) = (self.job.clone(), self.token);
+            let job = self.job.clone();
+            let token = self.token;
             let report = OperationalOp::Report { job, token, error };
             self.context.commit_operations(vec![report]).await?;
         }

@@ -63,7 +63,8 @@ fn held_token(context: &JobContext, job: &JobId) -> Option<u64> {
 }
 
 async fn run_with_retries(context: JobContext, job: JobId, kind: Arc<dyn Job>, name: Name) {
-    let (mut failures, mut logged) = (0_u32, None);
+    let mut failures = 0_u32;
+    let mut logged = None;
     while let Some(token) = held_token(&context, &job) {
         let lease = match Lease::acquire(&context, &job, token).await {
             Ok(lease) => lease,
@@ -76,7 +77,8 @@ async fn run_with_retries(context: JobContext, job: JobId, kind: Arc<dyn Job>, n
         let work = AssertUnwindSafe(kind.run(name.clone(), lease.clone())).catch_unwind();
         let clear_failures = async {
             tokio::time::sleep(HEALTHY_AFTER).await;
-            (failures, logged) = (0, None);
+            failures = 0;
+            logged = None;
             while !lease.has_reported() && lease.report(None).await.is_err() {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }

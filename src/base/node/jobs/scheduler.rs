@@ -35,7 +35,8 @@ enum Availability {
 /// Schedules jobs whenever this node is the leader.
 pub async fn run(context: JobContext) {
     // When each member last responded. A new leader starts afresh, since it cannot know what the previous one saw.
-    let (mut last_response, mut term) = (BTreeMap::new(), 0);
+    let mut last_response = BTreeMap::new();
+    let mut term = 0;
     let mut available_since = BTreeMap::new();
     let mut misplaced = Misplaced::default();
     loop {
@@ -46,7 +47,8 @@ pub async fn run(context: JobContext) {
         let is_leader = context.node.is_confirmed_leader();
         let is_active = is_leader && !(jobs.is_empty() && view.operational.leases.is_empty());
         if !is_active || status.term != term {
-            (last_response, term) = (BTreeMap::new(), status.term);
+            last_response = BTreeMap::new();
+            term = status.term;
             available_since.clear();
         }
         if !is_active {
@@ -179,7 +181,8 @@ fn plan(
             (None, None) if lease.is_some() && holder.is_none() => continue,
             (None, None) => None,
         };
-        let (job, token) = (job.clone(), lease.map(|lease| lease.token));
+        let job = job.clone();
+        let token = lease.map(|lease| lease.token);
         operations.push(OperationalOp::Assign { job, token, node });
     }
     operations
@@ -225,7 +228,8 @@ async fn removal_step(
     job: &JobId,
     lease: &LeaseRecord,
 ) -> Result<Vec<OperationalOp>, LeaseError> {
-    let (job, token) = (job.clone(), lease.token);
+    let job = job.clone();
+    let token = lease.token;
     if lease.node.is_some() {
         let token = Some(token);
         return Ok(vec![OperationalOp::Assign { job, token, node: None }]);

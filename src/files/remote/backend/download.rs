@@ -75,7 +75,10 @@ impl Source {
                     "reading a file other than once from start to end",
                 ));
             }
-            (self.stream, self.window, self.start, self.end) = (None, VecDeque::new(), offset, offset);
+            self.stream = None;
+            self.window = VecDeque::new();
+            self.start = offset;
+            self.end = offset;
             self.has_ended = false;
         }
         self.discard_before(offset.saturating_sub(WINDOW_BYTES));
@@ -90,7 +93,8 @@ impl Source {
         let mut piece_end = self.end;
         for piece in self.window.iter().rev() {
             let piece_start = piece_end - piece.len() as u64;
-            let (from, to) = (piece_start.max(offset), piece_end.min(end));
+            let from = piece_start.max(offset);
+            let to = piece_end.min(end);
             if from < to {
                 chunk.as_mut_slice()[(from - offset) as usize..(to - offset) as usize]
                     .copy_from_slice(&piece[(from - piece_start) as usize..(to - piece_start) as usize]);

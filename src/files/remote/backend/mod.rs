@@ -87,7 +87,8 @@ impl RemoteBackend {
             .filter(|(client, _)| request.caller.client == Some(*client));
         own.filter_map(|(_, upload)| {
             let upload = upload.upgrade()?;
-            let (path, attributes) = (upload.open_result().location.path.clone(), upload.visible()?);
+            let path = upload.open_result().location.path.clone();
+            let attributes = upload.visible()?;
             path.is_within(&request.mounted.path)
                 .then_some((path, upload, attributes))
         })
@@ -114,7 +115,8 @@ impl RemoteBackend {
     }
 
     async fn open_download(&self, request: &Request, options: &OpenOptions) -> Result<Download, StorageError> {
-        let (server, location) = (self.server.clone(), Location::from(request.mounted.clone()));
+        let server = self.server.clone();
+        let location = Location::from(request.mounted.clone());
         let found = server.existing(&request.mounted).await?;
         check_file(&found)?;
         let granted = request.caller.authorize_open(&location, options, true)?;
@@ -141,7 +143,8 @@ impl RemoteBackend {
             return Ok(result?);
         };
         let limit = server.environment.clock.now().0 - ABANDONED_MILLIS;
-        let (mut entries, mut abandoned) = (Entries::open(server, path).await?, Vec::new());
+        let mut entries = Entries::open(server, path).await?;
+        let mut abandoned = Vec::new();
         while let Some(batch) = entries.next().await? {
             for entry in batch {
                 let is_old = entry.attributes.modified.is_some_and(|time| time.0 < limit);
@@ -193,7 +196,8 @@ impl Backend for RemoteBackend {
 
     async fn list(&self, request: &Request) -> Result<Box<dyn Folder>, StorageError> {
         request.authorize(Operation::List)?;
-        let (server, mounted) = (&self.server, &request.mounted);
+        let server = &self.server;
+        let mounted = &request.mounted;
         let path = server.path(mounted)?;
         let own = self
             .own_uploads(request)
@@ -292,16 +296,20 @@ impl Backend for RemoteBackend {
     }
 
     async fn rename(&self, request: &Request, to: &MountedPath, overwrite: bool) -> Result<NewName, StorageError> {
-        let (server, from, caller) = (&self.server, &request.mounted, &request.caller);
+        let server = &self.server;
+        let from = &request.mounted;
+        let caller = &request.caller;
         if from.storage.name != to.storage.name {
             return Err(StorageError::CrossesStorages);
         }
         if !server.settings.rename {
             return Err(StorageError::unsupported("renaming"));
         }
-        let (from_path, to_path) = (server.path(from)?, server.path(to)?);
+        let from_path = server.path(from)?;
+        let to_path = server.path(to)?;
         self.check_closed(request).await?;
-        let (source, location) = (attributes(&server.existing(from).await?), Location::from(to.clone()));
+        let source = attributes(&server.existing(from).await?);
+        let location = Location::from(to.clone());
         caller.authorize_rename(source.file_type, &from.clone().into(), &location)?;
         let target = server.lookup(&to_path).await?.as_ref().map(attributes);
         let renamed = request.authorize_rename_target(source, location, target.as_ref(), overwrite)?;

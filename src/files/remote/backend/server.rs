@@ -78,7 +78,9 @@ pub(super) fn sibling(path: &[u8], name: &[u8]) -> Vec<u8> {
 
 /// Returns a new temporary name next to `path`.
 pub(super) fn temporary_path(path: &[u8]) -> Result<Vec<u8>, StorageError> {
-    let (high, middle, low) = (random_bits()?, random_bits()?, random_bits()?);
+    let high = random_bits()?;
+    let middle = random_bits()?;
+    let low = random_bits()?;
     let name = format!("{TEMPORARY_PREFIX}{high:08x}{middle:08x}{low:08x}{TEMPORARY_SUFFIX}");
     Ok(sibling(path, name.as_bytes()))
 }
@@ -202,7 +204,8 @@ impl Server {
     }
 
     async fn find_in_listing(&self, path: &[u8]) -> Result<RemoteAttributes, RemoteError> {
-        let (mut entries, mut found) = (Entries::open(self, parent(path)).await?, None);
+        let mut entries = Entries::open(self, parent(path)).await?;
+        let mut found = None;
         // Abandoning a listing can cost the connection.
         while let Some(batch) = entries.next().await? {
             found = found.or(batch.into_iter().find(|entry| entry.name == split(path).1));
@@ -296,7 +299,8 @@ impl Server {
             return Ok(());
         }
         // The server may ignore case.
-        let (mut entries, name) = (Entries::open(self, parent(path)).await?, fold_case(split(path).1));
+        let mut entries = Entries::open(self, parent(path)).await?;
+        let name = fold_case(split(path).1);
         let mut is_taken = false;
         while let Some(batch) = entries.next().await? {
             is_taken |= batch.iter().any(|entry| fold_case(&entry.name) == name);

@@ -37,9 +37,10 @@ impl Memory {
     fn start(&self, operation: &'static str) -> Remote<parking_lot::MutexGuard<'_, Disk>> {
         let mut disk = self.0.lock();
         disk.operations.push(operation);
-        match disk.failing.contains(&operation) {
-            true => Err(RemoteError::Failed(operation.to_owned())),
-            false => Ok(disk),
+        if disk.failing.contains(&operation) {
+            Err(RemoteError::Failed(operation.to_owned()))
+        } else {
+            Ok(disk)
         }
     }
 }
@@ -211,7 +212,8 @@ fn writing(truncate: bool) -> OpenOptions {
 
 impl Fixture {
     fn new(configure: impl FnOnce(&mut RemoteSettings)) -> Self {
-        let (memory, mut settings) = (Memory::default(), RemoteSettings::default());
+        let memory = Memory::default();
+        let mut settings = RemoteSettings::default();
         configure(&mut settings);
         settings.max_connections = 1;
         memory.0.lock().files.insert(b"old".to_vec(), b"before".to_vec());
@@ -351,7 +353,8 @@ async fn holes_are_filled_with_zeros() {
 #[tokio::test]
 async fn permissions_are_checked_at_open_and_at_commit() {
     let fixture = Fixture::new(|_| {});
-    let (backend, old) = (&fixture.backend, fixture.at("old"));
+    let backend = &fixture.backend;
+    let old = fixture.at("old");
     let file = fixture.start("late", true).await.unwrap();
     fixture.disk.lock().files.insert(b"late".to_vec(), b"other".to_vec());
     fixture.rules.deny(&[Operation::Overwrite]);
@@ -432,7 +435,10 @@ async fn hostile_names_sizes_and_listings_are_rejected() {
 #[tokio::test]
 async fn restricted_server_gets_only_the_requests_that_it_allows() {
     let fixture = Fixture::new(|settings| {
-        (settings.stat, settings.setstat, settings.rename, settings.read_once) = (false, false, false, true);
+        settings.stat = false;
+        settings.setstat = false;
+        settings.rename = false;
+        settings.read_once = true;
     });
     fixture.start("aborted", true).await.unwrap().release(true).await;
     fixture.put("old").await.unwrap();
@@ -462,10 +468,8 @@ async fn open_files_share_one_connection() {
     let fixture = Fixture::new(|_| {});
     let content: Vec<u8> = (0..3_000_000u32).map(|index| (index % 251) as u8).collect();
     fixture.disk.lock().files.insert(b"old".to_vec(), content.clone());
-    let (download, upload) = (
-        fixture.download("old").await.unwrap(),
-        fixture.start("copy", true).await.unwrap(),
-    );
+    let download = fixture.download("old").await.unwrap();
+    let upload = fixture.start("copy", true).await.unwrap();
     for offset in [1500, 0, 2_900_000, 10] {
         let chunk = download.read_at(offset as u64, 2500).await.unwrap();
         assert_eq!(chunk.as_ref(), &content[offset..offset + 2500]);

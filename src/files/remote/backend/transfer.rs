@@ -84,9 +84,10 @@ impl FileWriter for Upload {
 
 impl RemoteBackend {
     fn temporary_path(&self, request: &Request, name: &str) -> Result<Vec<u8>, StorageError> {
-        match is_valid(name.as_bytes()) {
-            true => Ok(sibling(&self.server.path(&request.mounted)?, name.as_bytes())),
-            false => Err(StorageError::InvalidName("the temporary name is invalid".to_owned())),
+        if is_valid(name.as_bytes()) {
+            Ok(sibling(&self.server.path(&request.mounted)?, name.as_bytes()))
+        } else {
+            Err(StorageError::InvalidName("the temporary name is invalid".to_owned()))
         }
     }
 
@@ -132,7 +133,8 @@ impl TransferBackend for RemoteBackend {
     }
 
     async fn move_file(&self, request: &Request, to: &MountedPath, how: Move) -> Result<(), StorageError> {
-        let (from, to) = (self.server.path(&request.mounted)?, self.server.path(to)?);
+        let from = self.server.path(&request.mounted)?;
+        let to = self.server.path(to)?;
         if how.is_unused {
             return Ok(self.server.connect().await?.rename(&from, &to, true).await?);
         }
@@ -194,7 +196,8 @@ impl TransferBackend for RemoteBackend {
     }
 
     async fn publish_temporary(&self, request: &Request, name: &str, replace: bool) -> Result<(), StorageError> {
-        let (path, target) = (self.temporary_path(request, name)?, self.server.path(&request.mounted)?);
+        let path = self.temporary_path(request, name)?;
+        let target = self.server.path(&request.mounted)?;
         self.server.rename(&path, &target, replace).await
     }
 

@@ -98,9 +98,10 @@ impl Sink {
         current.map_or(Ok(()), check_file)?;
         let status = self.status.lock();
         let is_accepted = |accepts: &Precondition| accepts(current.map(attributes).as_ref());
-        match status.precondition.as_ref().is_none_or(is_accepted) && (may_replace || current.is_none()) {
-            true => status.failure.clone().map_or(Ok(()), Err),
-            false => Err(StorageError::Exists),
+        if status.precondition.as_ref().is_none_or(is_accepted) && (may_replace || current.is_none()) {
+            status.failure.clone().map_or(Ok(()), Err)
+        } else {
+            Err(StorageError::Exists)
         }
     }
 
@@ -302,7 +303,8 @@ impl Transfer for Sink {
 
     async fn close(&mut self) {
         self.status.lock().is_open = false;
-        (self.source, self.early) = (None, ReorderBuffer::default());
+        self.source = None;
+        self.early = ReorderBuffer::default();
         if !self.is_direct() {
             // Otherwise the server could still be creating the file when the removal arrives.
             let _ = self.finish_stream().await;
@@ -339,9 +341,11 @@ impl Upload {
         request: &Request,
         options: &OpenOptions,
     ) -> Result<Opened, StorageError> {
-        let (caller, location) = (&request.caller, Location::from(request.mounted.clone()));
+        let caller = &request.caller;
+        let location = Location::from(request.mounted.clone());
         caller.check_not_mount(&location, StorageError::IsFolder)?;
-        let (target, is_direct) = (server.path(&request.mounted)?, !server.settings.rename);
+        let target = server.path(&request.mounted)?;
+        let is_direct = !server.settings.rename;
         let existing = server.lookup(&target).await?;
         existing.as_ref().map_or(Ok(()), check_file)?;
         let is_exclusive = options.create && options.exclusive;

@@ -221,7 +221,8 @@ impl Trial<'_> {
 
     /// Returns a handle of an upload to `file` that another handle has published.
     pub(super) async fn published(&self) -> Result<Arc<dyn File>> {
-        let (first, second) = (self.write("file", "wt").await?, self.open("file", "w").await?);
+        let first = self.write("file", "wt").await?;
+        let second = self.open("file", "w").await?;
         first.commit().await.map(|_| second)
     }
 
@@ -248,16 +249,20 @@ impl Trial<'_> {
     async fn snapshot(&self) -> Result<Vec<String>> {
         let as_other = |name: &str| {
             let mut request = self.at(name);
-            (request.caller.owner, request.caller.client) = ("observer".into(), None);
+            request.caller.owner = "observer".into();
+            request.caller.client = None;
             request
         };
-        let (mut lines, mut folder) = (Vec::new(), self.backend.list(&as_other("")).await?);
+        let mut lines = Vec::new();
+        let mut folder = self.backend.list(&as_other("")).await?;
         while let Some(entry) = folder.next(1).await?.pop() {
-            let (name, attributes) = (str::from_utf8(&entry.name).unwrap(), entry.attributes);
+            let name = str::from_utf8(&entry.name).unwrap();
+            let attributes = entry.attributes;
             lines.push(format!("{name} {:?} {:o}", attributes.file_type, attributes.mode));
             if attributes.file_type == FileType::File {
                 let file = self.backend.open(&as_other(name), &OpenOptions::reading()).await?;
-                let (content, properties) = (file.read_at(0, 1000).await?, file.properties().await?);
+                let content = file.read_at(0, 1000).await?;
+                let properties = file.properties().await?;
                 lines.push(format!(
                     "{name} {:?} {:?} {properties:?}",
                     attributes.modified,

@@ -116,7 +116,8 @@ impl Session {
         let Some(mut data) = entries.data.take() else {
             return Ok(Vec::new());
         };
-        let (mut batch, now) = (Vec::new(), Clock::system().now());
+        let mut batch = Vec::new();
+        let now = Clock::system().now();
         let read = async {
             while batch.is_empty() || data.buffer().contains(&b'\n') {
                 let Some(line) = read_line(&mut data).await? else { break };
@@ -149,7 +150,9 @@ impl Session {
     /// Returns the lines of `NLST`, or `None` if the server refuses it.
     async fn read_names(&mut self, argument: &[u8]) -> Result<Option<Vec<Vec<u8>>>, RemoteError> {
         let read = async {
-            let (mut data, mut names, mut size) = (self.start("NLST", argument, 0).await?, Vec::new(), 0);
+            let mut data = self.start("NLST", argument, 0).await?;
+            let mut names = Vec::new();
+            let mut size = 0;
             while let Some(line) = within(
                 self.dialer.timeout,
                 "a listing from the FTP server",

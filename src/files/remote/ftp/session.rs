@@ -164,7 +164,8 @@ impl Session {
         // Disconnects first, because the server may limit the number of sessions.
         self.control.send("QUIT", b"").await?;
         self.control = Control::new(Box::new(tokio::io::empty()), self.dialer.timeout);
-        let (connector, observer) = (self.connector.clone(), unobserved());
+        let connector = self.connector.clone();
+        let observer = unobserved();
         *self = match connector.open(&observer, connector.tls12.as_ref()).await {
             // The server may allow only TLS 1.3.
             Err(RemoteError::Protocol(_) | RemoteError::Unreachable(_)) => connector.open(&observer, None).await?,
@@ -183,7 +184,8 @@ impl Session {
                 .require("TYPE", if is_ascii { b"A" } else { b"I" }, &[200])
                 .await?;
         }
-        (self.is_ascii, self.ends_in_cr) = (is_ascii, false);
+        self.is_ascii = is_ascii;
+        self.ends_in_cr = false;
         Ok(())
     }
 

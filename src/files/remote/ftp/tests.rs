@@ -348,10 +348,8 @@ async fn transfers_succeed_only_when_confirmed() {
         "150 Again",
         "421 Bye",
     ] {
-        let (file, listing) = (
-            format!("150 part|{last}"),
-            format!("150 01-31-20 12:00PM 1 a\r\n|{last}"),
-        );
+        let file = format!("150 part|{last}");
+        let listing = format!("150 01-31-20 12:00PM 1 a\r\n|{last}");
         let stored = format!("150 |{last}");
         let script = [("RETR", &*file), ("STOR", &*stored), ("LIST", &*listing)];
         assert!(get(&*scripted_client(&script).await.0, "a", 0).await.is_err(), "{last}");
@@ -414,7 +412,8 @@ async fn data_connections_go_through_the_proxy_to_the_same_host() {
     connector.host = "partner.invalid".into();
     tokio::spawn(async move {
         while let Ok((client, _)) = proxy.accept().await {
-            let (mut client, mut head) = (BufReader::new(client), String::new());
+            let mut client = BufReader::new(client);
+            let mut head = String::new();
             while !head.ends_with("\r\n\r\n") {
                 assert_ne!(client.read_line(&mut head).await.unwrap(), 0);
             }

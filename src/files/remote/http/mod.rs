@@ -249,7 +249,8 @@ impl Client for HttpClient {
         self.require_webdav("renaming")?;
         // Some servers delete the destination before they notice that the source is missing.
         let is_folder = self.stat(from).await?.file_type == FileType::Folder;
-        let (source, destination) = (self.url(from, is_folder)?, self.url(to, is_folder)?);
+        let source = self.url(from, is_folder)?;
+        let destination = self.url(to, is_folder)?;
         let replace = replace && !is_folder;
         match self.type_of(to).await? {
             Some(FileType::File) if replace && source == destination => return Ok(()),

@@ -267,7 +267,8 @@ impl Multistatus {
 
     fn close_element(&mut self) -> Option<Resource> {
         let text = std::mem::take(&mut self.text);
-        let (text, resource) = (text.trim_ascii(), &mut self.resource);
+        let text = text.trim_ascii();
+        let resource = &mut self.resource;
         let status = || text.split_whitespace().nth(1)?.parse::<StatusCode>().ok();
         match self.open.pop()? {
             Tag::Multistatus => self.is_complete = true,
@@ -276,7 +277,8 @@ impl Multistatus {
             Tag::Status if self.open.last() == Some(&Tag::Response) => resource.status = status(),
             Tag::Status => resource.pending_status = status(),
             Tag::Propstat => {
-                let (pending, found) = (std::mem::take(&mut resource.pending), &mut resource.found);
+                let pending = std::mem::take(&mut resource.pending);
+                let found = &mut resource.found;
                 if resource.pending_status.take().is_some_and(|status| status.is_success()) {
                     found.file_type = pending.file_type.or(found.file_type);
                     found.size = pending.size.or(found.size);

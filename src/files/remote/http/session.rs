@@ -170,7 +170,8 @@ impl Session {
         body: Body,
     ) -> Result<Response, RemoteError> {
         let url = &request.url;
-        let (host, is_own_origin) = (url.authority(), self.is_own_origin(url));
+        let host = url.authority();
+        let is_own_origin = self.is_own_origin(url);
         let query = url.query().map(|query| format!("?{query}")).unwrap_or_default();
         let mut builder = http::Request::builder()
             .method(request.method.clone())
@@ -382,7 +383,8 @@ impl Response {
     }
 
     pub async fn into_error(self) -> RemoteError {
-        let (status, method) = (self.status, &self.request.method);
+        let status = self.status;
+        let method = &self.request.method;
         let error = match self.redirect_target() {
             // The query can contain a secret.
             Some(target) => RemoteError::Failed(printable(

@@ -53,11 +53,12 @@ impl Identity {
     fn client(&self, has_certificate: bool) -> Arc<ClientConfig> {
         let builder = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
         let builder = builder.unwrap().with_root_certificates(self.roots());
-        Arc::new(match has_certificate {
-            true => builder
+        Arc::new(if has_certificate {
+            builder
                 .with_client_auth_cert(vec![self.0.cert.der().clone()], self.key())
-                .unwrap(),
-            false => builder.with_no_client_auth(),
+                .unwrap()
+        } else {
+            builder.with_no_client_auth()
         })
     }
 
@@ -92,7 +93,8 @@ async fn connect(
 }
 
 async fn get(client: &dyn Client, path: &[u8], offset: u64) -> Result<Vec<u8>, RemoteError> {
-    let (mut reader, mut data) = (client.read(path, offset).await?, Vec::new());
+    let mut reader = client.read(path, offset).await?;
+    let mut data = Vec::new();
     while let Some(chunk) = reader.next().await? {
         data.extend(&chunk[..]);
     }
@@ -108,7 +110,8 @@ async fn put(client: &dyn Client, path: &[u8], mode: WriteMode, data: &[u8]) -> 
 }
 
 async fn list(client: &dyn Client, path: &[u8]) -> Result<Vec<RemoteEntry>, RemoteError> {
-    let (mut listing, mut entries) = (client.list(path).await?, Vec::new());
+    let mut listing = client.list(path).await?;
+    let mut entries = Vec::new();
     loop {
         match listing.next().await? {
             batch if batch.is_empty() => return Ok(entries),
@@ -122,9 +125,12 @@ async fn check_real_server(program: DavProgram) {
     let identity = Identity::new();
     let pem = identity.0.cert.pem() + &identity.0.signing_key.serialize_pem();
     let server = DavServer::start(program, Some(&pem));
-    let (url, root, tls) = (&server.url, server.root(), identity.client(true));
+    let url = &server.url;
+    let root = server.root();
+    let tls = identity.client(true);
     let login = |password: &str| HttpLogin::Basic(DavServer::USER.into(), password.to_owned().into());
-    let (good, bad) = (login(DavServer::PASSWORD), login("wrong"));
+    let good = login(DavServer::PASSWORD);
+    let bad = login("wrong");
     assert_fails!(connect(Dialect::WebDav, url, &bad, tls.clone()), LoginRefused(_));
     assert_fails!(connect(Dialect::Plain, url, &bad, tls.clone()), LoginRefused(_));
     assert_fails!(
@@ -269,10 +275,8 @@ impl Peer {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let scheme = if identity.is_some() { "https" } else { "http" };
         let url = format!("{scheme}://{}", listener.local_addr().unwrap());
-        let (peer, tls) = (
-            Arc::new(Self { url, ..Self::default() }),
-            identity.map(Identity::server),
-        );
+        let peer = Arc::new(Self { url, ..Self::default() });
+        let tls = identity.map(Identity::server);
         let server = peer.clone();
         tokio::spawn(async move {
             for number in 0..u32::MAX {
@@ -334,10 +338,8 @@ impl Peer {
 
     /// Returns a client for `/dav` that has made no request yet.
     async fn client(&self, dialect: Dialect, identity: &Identity, timeout: Duration) -> HttpClient {
-        let (url, login) = (
-            format!("{}/dav", self.url),
-            HttpLogin::Bearer("secret".to_owned().into()),
-        );
+        let url = format!("{}/dav", self.url);
+        let login = HttpLogin::Bearer("secret".to_owned().into());
         let connector = HttpConnector::new(dialect, &url, &login, identity.client(true), Dialer::direct(timeout));
         HttpClient(Session::open(connector.unwrap(), &unobserved()).await.unwrap())
     }
@@ -578,7 +580,8 @@ async fn stalls_time_out() {
 #[tokio::test]
 async fn redirects_carry_no_credentials_to_another_origin() {
     let identity = Identity::new();
-    let (peer, other) = (Peer::start(Some(&identity)).await, Peer::start(Some(&identity)).await);
+    let peer = Peer::start(Some(&identity)).await;
+    let other = Peer::start(Some(&identity)).await;
     let plain = &peer.client(Dialect::Plain, &identity, TIMEOUT).await;
     let to = |url: &str| reply(&format!("307\r\nLocation: {url}"), "");
     let away = to(&format!("{}/x?signature=1", other.url));

@@ -198,7 +198,8 @@ impl SftpReader {
         }
         self.fill_pipeline();
         let read = self.in_flight.front_mut().ok_or_else(closed)?;
-        let (length, reply) = (read.length, self.file.wait(&mut read.pending).await);
+        let length = read.length;
+        let reply = self.file.wait(&mut read.pending).await;
         self.in_flight.pop_front();
         let Some(mut fields) = reply? else {
             self.in_flight.clear();

@@ -88,7 +88,8 @@ impl Handler for Events {
 
     async fn check_server_key(&mut self, key: &PublicKeyOrCertificate) -> Result<bool, Self::Error> {
         let key = key.public_key();
-        let (algorithm, fingerprint) = (key.algorithm(), key.fingerprint(HashAlg::Sha256).to_string());
+        let algorithm = key.algorithm();
+        let fingerprint = key.fingerprint(HashAlg::Sha256).to_string();
         let trusted = self.spec.is_pinned(&fingerprint);
         *self.presented.lock() = Some(HostKey { algorithm, fingerprint });
         Ok(trusted)
@@ -134,7 +135,8 @@ impl SftpConnector {
         let mut algorithms = Preferred::DEFAULT.key.to_vec();
         algorithms.sort_by_key(|algorithm| !likely.iter().any(|other| is_same_key_type(algorithm, other)));
 
-        let (mut first_key, quiet) = (None::<HostKey>, unobserved());
+        let mut first_key = None::<HostKey>;
+        let quiet = unobserved();
         loop {
             let dial_observer = if first_key.is_some() { &quiet } else { observer };
             let stream = self
@@ -187,7 +189,8 @@ impl SftpConnector {
     /// Logs in and returns the last method used. Each credential is tried once, because servers count failures.
     pub(super) async fn log_in(&self, handle: &mut Handle<Events>) -> Result<&'static str, RemoteError> {
         let user = self.spec.remote.username.as_deref().unwrap_or_default();
-        let (mut key, mut password) = (self.private_key.clone(), self.password.as_deref());
+        let mut key = self.private_key.clone();
+        let mut password = self.password.as_deref();
         let mut method = MethodKind::None;
         let mut result = handle.authenticate_none(user).await;
         loop {

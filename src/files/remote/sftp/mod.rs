@@ -117,7 +117,9 @@ struct SftpClient {
 impl SftpClient {
     async fn apply_limits(&mut self) -> Result<(), RemoteError> {
         let mut limits = self.session.call(Request::new(kind::EXTENDED, LIMITS)).await?;
-        let (_packet, read, write) = (limits.u64()?, limits.u64()?, limits.u64()?);
+        let _packet = limits.u64()?;
+        let read = limits.u64()?;
+        let write = limits.u64()?;
         // Zero means that the server states no limit.
         let size = |limit: u64| {
             if limit == 0 {
@@ -126,7 +128,8 @@ impl SftpClient {
                 limit.min(MAX_DATA_BYTES) as u32
             }
         };
-        (self.read_bytes, self.write_bytes) = (size(read), size(write));
+        self.read_bytes = size(read);
+        self.write_bytes = size(write);
         Ok(())
     }
 

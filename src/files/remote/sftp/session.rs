@@ -161,7 +161,8 @@ async fn send_requests(
     channel: &ChannelWriteHalf<Msg>,
     unanswered: &Unanswered,
 ) -> Result<Infallible, RemoteError> {
-    let (mut id, mut batch) = (0_u32, BytesMut::new());
+    let mut id = 0_u32;
+    let mut batch = BytesMut::new();
     loop {
         let (request, reply) = queued.recv().await.ok_or_else(closed)?;
         id = id.wrapping_add(1);

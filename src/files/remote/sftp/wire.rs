@@ -148,10 +148,12 @@ impl Expected {
     /// Interprets a packet as the reply. Fails if the server may not answer the request in this way.
     pub fn check(self, kind: u8, mut fields: Fields) -> Result<Reply, RemoteError> {
         if kind != kind::STATUS {
-            return match kind == self.kind {
-                true if fields.0.len() <= self.max_bytes => Ok(Ok(Some(fields))),
-                true => Err(violation("more data than requested")),
-                false => Err(violation(format!("an unexpected reply of type {kind}"))),
+            return if kind != self.kind {
+                Err(violation(format!("an unexpected reply of type {kind}")))
+            } else if fields.0.len() <= self.max_bytes {
+                Ok(Ok(Some(fields)))
+            } else {
+                Err(violation("more data than requested"))
             };
         }
         let code = fields.u32()?;

@@ -40,11 +40,14 @@ impl Sshd {
             folder: tempfile::tempdir().unwrap(),
             sessions: Arc::new(Mutex::new(Some(Vec::new()))),
         };
-        let (folder, home) = (server.folder.path().to_owned(), server.home());
+        let folder = server.folder.path().to_owned();
+        let home = server.home();
         for path in [Path::new("/run/sshd"), &home, &folder.join("pam.d")] {
             fs::create_dir_all(path).unwrap();
         }
-        let (user, hash, home) = (Self::USER, Self::PASSWORD_HASH, home.display());
+        let user = Self::USER;
+        let hash = Self::PASSWORD_HASH;
+        let home = home.display();
         let passwd = format!("{user}:x:0:0::{home}:/bin/sh\nsshd:x:65534:65534::/run/sshd:/bin/false\n");
         let pam = "auth required pam_unix.so nodelay\naccount required pam_permit.so\nsession required pam_permit.so\n";
         server.write("passwd", &passwd);

@@ -123,7 +123,8 @@ impl Backend for EncryptedBackend {
 
     async fn remove(&self, request: &Request) -> Result<Option<u64>, StorageError> {
         let _locks = self.lock(&[&request.mounted]).await?;
-        let (plain, own) = (self.find_plain(request).await?, self.own_upload(request));
+        let plain = self.find_plain(request).await?;
+        let own = self.own_upload(request);
         let removed = self.inner.remove(request).await?;
         own.inspect(|upload| upload.mark_removed());
         Ok(removed.map(|size| plain.size(size)))
@@ -137,7 +138,8 @@ impl Backend for EncryptedBackend {
             mounted: to.clone(),
             caller: request.caller.clone(),
         };
-        let (source, replaced) = (self.find_plain(request).await?, self.find_plain(&target).await?);
+        let source = self.find_plain(request).await?;
+        let replaced = self.find_plain(&target).await?;
         let displaced = self
             .own_upload(&target)
             .filter(|displaced| own.as_ref().is_none_or(|own| !Arc::ptr_eq(own, displaced)));
@@ -342,9 +344,11 @@ impl Listing {
 #[async_trait]
 impl Folder for Listing {
     async fn next(&mut self, max: usize) -> Result<Vec<Entry>, StorageError> {
-        let (mut entries, mut ambiguous) = (self.inner.next(max).await?, Vec::new());
+        let mut entries = self.inner.next(max).await?;
+        let mut ambiguous = Vec::new();
         let own: HashMap<_, _> = self.backend.own_uploads(&self.request);
-        let (folder, accepts_plain) = (self.request.mounted.rel(), self.backend.accepts_plain());
+        let folder = self.request.mounted.rel();
+        let accepts_plain = self.backend.accepts_plain();
         for entry in &mut entries {
             match convert(&entry.attributes, own.get(&join(&folder, &entry.name))) {
                 Some(attributes) => entry.attributes = attributes,

@@ -98,7 +98,8 @@ pub fn stored_size(size: u64) -> u64 {
 
 /// Returns the size of the content in the first `stored` bytes of a file.
 pub fn plain_size(stored: u64) -> u64 {
-    let (blocks, rest) = (stored / BLOCK_BYTES as u64, stored % BLOCK_BYTES as u64);
+    let blocks = stored / BLOCK_BYTES as u64;
+    let rest = stored % BLOCK_BYTES as u64;
     (blocks * CAPACITY + rest.saturating_sub(OVERHEAD)).saturating_sub(HEADER_BYTES as u64)
 }
 

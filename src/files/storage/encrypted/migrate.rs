@@ -60,7 +60,8 @@ impl EncryptedBackend {
             Err(StorageError::NotFound) => return Ok(()),
             found => found?.file_type,
         };
-        let (mut pending, mut count) = (vec![(request.mounted.path.clone(), file_type)], 0);
+        let mut pending = vec![(request.mounted.path.clone(), file_type)];
+        let mut count = 0;
         while let Some((path, file_type)) = pending.pop() {
             request.mounted.path = path.clone();
             if file_type == FileType::File && self.needs_rewrite(&request).await? {
@@ -166,7 +167,8 @@ impl EncryptedBackend {
         };
         let mut staged = StagedFile::new(copy, Arc::new(Cipher::generate(&key, Some(origin))?), false);
         // By the last passes nothing is changed in place, and a client that keeps setting times must not hold them up.
-        let (stored, is_verifying) = (file.stored(), self.is_verifying());
+        let stored = file.stored();
+        let is_verifying = self.is_verifying();
         staged.file.set_precondition(Box::new(move |current| {
             current.is_some_and(|current| {
                 current.version_tag == stored.version_tag || is_verifying && is_same_file(current, &stored)

@@ -83,7 +83,8 @@ fn to_plain(mut attributes: Attributes) -> Attributes {
 
 /// Returns whether two stored files have the same content. On an encrypted storage, every change replaces the file.
 fn is_same_file(left: &Attributes, right: &Attributes) -> bool {
-    let (left, right) = (FileVersion::of(left), FileVersion::of(right));
+    let left = FileVersion::of(left);
+    let right = FileVersion::of(right);
     left == right || left.identity != 0 && (left.identity, left.size) == (right.identity, right.size)
 }
 

@@ -167,7 +167,8 @@ impl StagedFile {
     /// Adds data. The caller awaits the result, and need not keep others from writing meanwhile.
     pub(super) async fn write(&mut self, offset: u64, data: &[u8]) -> Result<Option<StartedWrite>, StorageError> {
         let end = offset + data.len() as u64;
-        let (first, last) = (chunk_at(offset), chunk_at(end - 1));
+        let first = chunk_at(offset);
+        let last = chunk_at(end - 1);
         let is_covered = |range: &Range<u64>| offset <= range.start && range.end <= end;
         for index in [first, last] {
             if !is_covered(&chunk_range(index)) {
@@ -179,7 +180,8 @@ impl StagedFile {
         if let Some(hash) = &mut self.hash {
             hash.record_write(offset, data);
         }
-        let (mut blocks, mut start) = (Vec::new(), first);
+        let mut blocks = Vec::new();
+        let mut start = first;
         for index in first..=last {
             let range = chunk_range(index);
             let is_complete = self.withheld != Some(index) && self.known.gaps(&range).next().is_none();
@@ -251,9 +253,11 @@ impl StagedFile {
     /// Copies what is known of the content at `offset` into `output`.
     pub(super) async fn read(&mut self, offset: u64, output: &mut [u8]) -> Result<(), StorageError> {
         for index in chunk_at(offset)..=chunk_at(offset + output.len() as u64) {
-            let (range, chunk) = (chunk_range(index), self.chunk(index).await?);
+            let range = chunk_range(index);
+            let chunk = self.chunk(index).await?;
             for known in self.known.overlapping(&range) {
-                let (start, end) = (known.start.max(range.start), known.end.min(range.end));
+                let start = known.start.max(range.start);
+                let end = known.end.min(range.end);
                 copy_overlap(
                     start,
                     &chunk[(start - range.start) as usize..(end - range.start) as usize],
@@ -321,7 +325,8 @@ impl StagedFile {
         };
         self.settle().await?;
         self.file.resume_at(stored.min(self.stored_end)).await?;
-        (self.stored_end, self.is_tail_stored) = (stored.min(self.stored_end), false);
+        self.stored_end = stored.min(self.stored_end);
+        self.is_tail_stored = false;
         tail.truncate(length);
         self.pending.split_off(&index);
         self.pending.insert(index, tail);
@@ -335,10 +340,8 @@ impl StagedFile {
 
     /// Stores the tail, unless the storage could not replace it later.
     pub(super) async fn store_tail(&mut self) -> Result<(), StorageError> {
-        let (index, storage) = (
-            chunk_at(self.length()),
-            &self.file.open_result().location.mounted.storage,
-        );
+        let index = chunk_at(self.length());
+        let storage = &self.file.open_result().location.mounted.storage;
         let length = (self.length() - chunk_range(index).start) as usize;
         if !self.is_tail_stored
             && !self.is_finished

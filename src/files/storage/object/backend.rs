@@ -70,7 +70,8 @@ impl ObjectBackend {
     }
 
     async fn open_reader(&self, request: &Request) -> Result<Reader, StorageError> {
-        let (client, buffers) = (self.client().await?, &self.environment.buffers);
+        let client = self.client().await?;
+        let buffers = &self.environment.buffers;
         if !request.mounted.path_in_mount().is_empty()
             && let Some(reader) = Reader::open(client, &client.key_of(&request.mounted)?, buffers).await?
         {
@@ -100,10 +101,12 @@ impl ObjectBackend {
 
     /// Fails if the folder `key` contains anything but its marker.
     async fn check_empty(&self, key: &str) -> Result<(), StorageError> {
-        let (keys, marker) = (self.client().await?.first_keys(key, 2).await?, folder_prefix(key));
-        match keys.iter().all(|key| *key == marker) {
-            true => Ok(()),
-            false => Err(StorageError::NotEmpty),
+        let keys = self.client().await?.first_keys(key, 2).await?;
+        let marker = folder_prefix(key);
+        if keys.iter().all(|key| *key == marker) {
+            Ok(())
+        } else {
+            Err(StorageError::NotEmpty)
         }
     }
 }
@@ -118,7 +121,9 @@ impl Backend for ObjectBackend {
         if let Some(attributes) = self.uploads().await?.own_attributes(request) {
             return Ok(attributes);
         }
-        let (client, caller, now) = (self.client().await?, &request.caller, self.environment.clock.now());
+        let client = self.client().await?;
+        let caller = &request.caller;
+        let now = self.environment.clock.now();
         let key = client.key_of(&request.mounted)?;
         if request.mounted.path_in_mount().is_empty() {
             return Ok(Attributes::folder(now));
@@ -150,12 +155,14 @@ impl Backend for ObjectBackend {
 
     async fn list(&self, request: &Request) -> Result<Box<dyn Folder>, StorageError> {
         request.authorize(Operation::List)?;
-        let (client, now) = (self.client().await?, self.environment.clock.now());
+        let client = self.client().await?;
+        let now = self.environment.clock.now();
         let key = client.key_of(&request.mounted)?;
         let uploads = self.uploads().await?;
-        let partial = match request.mounted.storage.spec.list_partial_uploads {
-            true => uploads.partial_entries(request).await?,
-            false => Vec::new(),
+        let partial = if request.mounted.storage.spec.list_partial_uploads {
+            uploads.partial_entries(request).await?
+        } else {
+            Vec::new()
         };
         let (listing, has_keys) =
             Listing::open(client.clone(), &key, now, uploads.own_entries(request)?, partial).await?;
@@ -195,7 +202,8 @@ impl Backend for ObjectBackend {
 
     async fn create_folder(&self, request: &Request, _mode: Option<u32>) -> Result<(), StorageError> {
         request.authorize(Operation::MakeFolder)?;
-        let (client, mounted) = (self.client().await?, &request.mounted);
+        let client = self.client().await?;
+        let mounted = &request.mounted;
         let (node, parent) = tokio::join!(client.lookup_target(mounted), client.check_parent(mounted));
         if node?.is_some() {
             return Err(StorageError::Exists);
@@ -231,7 +239,8 @@ impl Backend for ObjectBackend {
 
     async fn remove(&self, request: &Request) -> Result<Option<u64>, StorageError> {
         request.authorize(Operation::Delete)?;
-        let (client, uploads) = (self.client().await?, self.uploads().await?);
+        let client = self.client().await?;
+        let uploads = self.uploads().await?;
         let had_upload = uploads.remove_own(request).await;
         let node = match client
             .cache
@@ -252,16 +261,20 @@ impl Backend for ObjectBackend {
     }
 
     async fn rename(&self, request: &Request, to: &MountedPath, overwrite: bool) -> Result<NewName, StorageError> {
-        let (client, from, caller) = (self.client().await?, &request.mounted, &request.caller);
+        let client = self.client().await?;
+        let from = &request.mounted;
+        let caller = &request.caller;
         if from.storage.spec.location() != to.storage.spec.location() {
             return Err(StorageError::CrossesStorages);
         }
-        let (from_key, to_key) = (client.key_of(from)?, client.key_of(to)?);
+        let from_key = client.key_of(from)?;
+        let to_key = client.key_of(to)?;
         let uploads = self.uploads().await?;
         uploads.check_closed(request).await?;
         let (found, parent) = tokio::join!(client.lookup_pair(from, to), client.check_parent(to));
         let (source, target) = found?;
-        let (source, location) = (source.ok_or(StorageError::NotFound)?, Location::from(to.clone()));
+        let source = source.ok_or(StorageError::NotFound)?;
+        let location = Location::from(to.clone());
         let attributes = source.attributes(self.environment.clock.now());
         caller.authorize_rename(attributes.file_type, &from.clone().into(), &location)?;
         parent?;

@@ -129,7 +129,8 @@ impl MemoryPermit {
 
     /// Moves up to `bytes` to a new permit.
     pub(super) fn split(&mut self, bytes: u64) -> Self {
-        let (shared, bytes) = (self.shared.clone(), bytes.min(self.bytes));
+        let shared = self.shared.clone();
+        let bytes = bytes.min(self.bytes);
         self.bytes -= bytes;
         Self { shared, bytes }
     }
@@ -160,7 +161,8 @@ mod tests {
     fn waiters_are_served_in_order_even_if_one_needs_more_than_the_limit() {
         let budget = MemoryBudget::new(10);
         let held = budget.try_acquire(6);
-        let (mut large, mut small) = (pin!(budget.acquire(20)), pin!(budget.acquire(1)));
+        let mut large = pin!(budget.acquire(20));
+        let mut small = pin!(budget.acquire(1));
         assert!(!budget.is_contended());
         assert!(large.as_mut().now_or_never().is_none() && small.as_mut().now_or_never().is_none());
         assert!(budget.is_contended());

@@ -232,7 +232,8 @@ struct Change<'a, 'b> {
 impl Change<'_, '_> {
     /// Waits until the key may be changed, and returns the time until which the store may accept the change.
     async fn wait_for_key(&mut self) -> Result<UnixMillis, ClaimError> {
-        let (claiming, mut failures) = (self.request.claiming, 0);
+        let claiming = self.request.claiming;
+        let mut failures = 0;
         loop {
             let now = self.client.transport.clock.now();
             let expires = self.client.transport.store_time() + self.ttl;
@@ -306,10 +307,8 @@ impl Change<'_, '_> {
 
     /// Makes one attempt, and extends the claim for as long as that takes.
     async fn send(&mut self, expires: UnixMillis) -> Result<RawResponse, Failure> {
-        let (transport, was_pending) = (
-            &self.client.transport,
-            std::mem::replace(&mut self.guard.is_pending, true),
-        );
+        let transport = &self.client.transport;
+        let was_pending = std::mem::replace(&mut self.guard.is_pending, true);
         let extend = async {
             while !self.guard.is_shared() {
                 sleep(SIGNATURE_TTL).await;

@@ -309,7 +309,8 @@ impl KeyGuard {
 
 impl Drop for KeyGuard {
     fn drop(&mut self) {
-        let (key, holder) = (std::mem::take(&mut self.key), self.holder);
+        let key = std::mem::take(&mut self.key);
+        let holder = self.holder;
         if self.is_shared {
             let unclaimed = &mut self.coordinator.state.lock().unclaimed;
             if let Some(count @ 2..) = unclaimed.remove(&key) {

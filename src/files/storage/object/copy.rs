@@ -40,7 +40,8 @@ impl Client {
 
     /// Like [`copy`](Self::copy), with the target and the condition of `put`.
     pub async fn copy_if(&self, source: &ObjectVersion, put: RawRequest) -> Result<String, ObjectError> {
-        let (target, condition) = (&put.key, &put.condition);
+        let target = &put.key;
+        let condition = &put.condition;
         let request = put.clone().results_in("etag", &source.etag);
         let request = self.with_source(request, &source.key, &source.etag);
         match self.provider {
@@ -79,7 +80,8 @@ impl Client {
 
     /// Azure may acknowledge a copy before it has made it.
     async fn copy_blob(&self, request: RawRequest, target: &str) -> Result<String, ObjectError> {
-        let (started_at, mut response) = (Instant::now(), self.send(request).await?);
+        let started_at = Instant::now();
+        let mut response = self.send(request).await?;
         let id = response.header("x-ms-copy-id").to_owned();
         while response.header("x-ms-copy-status") == "pending" && started_at.elapsed() < COPY_TIMEOUT {
             tokio::time::sleep(COPY_POLL_INTERVAL).await;
@@ -116,7 +118,8 @@ impl Client {
         let upload = |method| RawRequest::new(method, target).query("uploadId", &id);
         let part_size = COPY_PART_BYTES.max(source.size.div_ceil(MAX_PARTS));
         let copy_part = |index: u64| {
-            let (number, end) = (index + 1, source.size.min((index + 1) * part_size));
+            let number = index + 1;
+            let end = source.size.min((index + 1) * part_size);
             let mut request = self.with_source(
                 upload(Method::PUT).query("partNumber", &number.to_string()),
                 &source.key,

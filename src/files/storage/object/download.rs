@@ -102,7 +102,8 @@ impl Reader {
         if offset >= end {
             return Ok(self.buffers.take(0));
         }
-        let (mut position, mut pieces) = (offset, Vec::new());
+        let mut position = offset;
+        let mut pieces = Vec::new();
         for prefetch in self.advance(offset..end) {
             let data = prefetch.data.clone().await.inspect_err(|_| self.clear())?;
             let Range { start, end: range_end } = prefetch.range;
@@ -113,7 +114,8 @@ impl Reader {
         if position < end {
             pieces.push(fetch(&self.client, &self.object, position..end).await?);
         }
-        let (mut chunk, mut filled) = (self.buffers.take((end - offset) as usize), 0);
+        let mut chunk = self.buffers.take((end - offset) as usize);
+        let mut filled = 0;
         for piece in pieces {
             chunk.as_mut_slice()[filled..filled + piece.len()].copy_from_slice(&piece);
             filled += piece.len();
@@ -137,7 +139,8 @@ impl Reader {
         let distance = (window.end - window.origin).clamp(MIN_READ_BYTES, READ_BEHIND_BYTES);
         if read.start < start || read.start > window.end + distance {
             window.ranges.clear();
-            (window.origin, window.end) = (read.start, read.start);
+            window.origin = read.start;
+            window.end = read.start;
         }
         window
             .ranges
@@ -156,7 +159,9 @@ impl Reader {
 
     fn prefetch(&self, range: Range<u64>) -> Option<Prefetch> {
         let memory = self.client.budget.try_acquire_spare(range.end - range.start)?;
-        let (client, object, requested) = (self.client.clone(), self.object.clone(), range.clone());
+        let client = self.client.clone();
+        let object = self.object.clone();
+        let requested = range.clone();
         let task = spawn(async move { fetch(&client, &object, requested).await });
         let stopped = |_| Err(StorageError::Io("a read from the object store was stopped".to_owned()));
         Some(Prefetch {

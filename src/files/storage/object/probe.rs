@@ -70,7 +70,8 @@ impl ProbeTarget for Probe {
 
     fn create_marker(&self) -> BoxFuture<'_, Result<u64, ProbeError>> {
         Box::pin(async move {
-            let (client, marker) = (self.client().await?, random_id().map_err(unreachable)?);
+            let client = self.client().await?;
+            let marker = random_id().map_err(unreachable)?;
             let put = client.creating(marker_request(client, Method::PUT, marker));
             client.send(put).await.map_err(unwritable)?;
             Ok(marker)

@@ -37,16 +37,19 @@ impl Client {
 
     /// Moves a folder. The target must not exist, or must be an empty folder with `has_marker` set.
     pub async fn rename_folder(&self, source: &str, target: &str, has_marker: bool) -> Result<(), StorageError> {
-        let (from, to) = (folder_prefix(source), folder_prefix(target));
+        let from = folder_prefix(source);
+        let to = folder_prefix(target);
         let objects = self.list_for_rename(&from, &to).await?;
         // Of two concurrent renames to one name, only one can create the marker.
         if !has_marker {
             self.create_marker(target, Claiming::Always).await.map_err(exists)?;
         }
         let target_of = |object: &ObjectVersion| format!("{to}{}", &object.key[from.len()..]);
-        let (objects, failed) = (&objects, &AtomicBool::new(false));
+        let objects = &objects;
+        let failed = &AtomicBool::new(false);
         let copy = |index: usize| {
-            let (object, key) = (&objects[index], target_of(&objects[index]));
+            let object = &objects[index];
+            let key = target_of(&objects[index]);
             let is_marker = object.key == from;
             async move {
                 if is_marker || failed.load(Ordering::Relaxed) {
@@ -85,7 +88,8 @@ impl Client {
 
     /// Lists all objects below `from`, and checks that they can be moved below `to`.
     async fn list_for_rename(&self, from: &str, to: &str) -> Result<Vec<ObjectVersion>, StorageError> {
-        let (mut objects, mut token) = (Vec::new(), None);
+        let mut objects = Vec::new();
+        let mut token = None;
         loop {
             let query = ListQuery {
                 prefix: from,

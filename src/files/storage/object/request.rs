@@ -108,7 +108,8 @@ impl RawRequest {
     /// Makes the request fail with [`ObjectError::Precondition`] unless `condition` holds.
     pub fn only_if(mut self, condition: &Condition) -> Self {
         if *condition != Condition::Any {
-            (self.condition, self.claiming) = (condition.clone(), Claiming::Always);
+            self.condition = condition.clone();
+            self.claiming = Claiming::Always;
         }
         self
     }

@@ -151,7 +151,9 @@ impl Client {
         expires: Option<UnixMillis>,
         retry: &Retry,
     ) -> Result<RawResponse, Failure> {
-        let (transport, endpoint, started_at) = (&self.transport, self.transport.current(), Instant::now());
+        let transport = &self.transport;
+        let endpoint = self.transport.current();
+        let started_at = Instant::now();
         let signed = self.sign(request, &endpoint.url, expires).await?;
         let mut silence = retry.response_timeout();
         let limit = if request.is_copy() || request.is_completion() {

@@ -53,7 +53,8 @@ impl Fixture {
             buffers: Arc::default(),
             monitor: TestPolicy::allow_all(&storage),
         };
-        let (budget, observed) = (MemoryBudget::new(64 << 20), Arc::new(Mutex::new(Vec::new())));
+        let budget = MemoryBudget::new(64 << 20);
+        let observed = Arc::new(Mutex::new(Vec::new()));
         let log = observed.clone();
         let context = ObjectContext {
             unseal: Arc::new(|_, secret| Box::pin(async move { Some(secret.sealed.into()) })),
@@ -89,7 +90,8 @@ impl Fixture {
 
     /// Returns the sorted names in a folder, with a slash after each folder. Checks that `stat` agrees.
     async fn names(&self, path: &str) -> Vec<String> {
-        let (mut folder, mut names) = (self.backend.list(&self.at(path)).await.unwrap(), Vec::new());
+        let mut folder = self.backend.list(&self.at(path)).await.unwrap();
+        let mut names = Vec::new();
         while let Some(entry) = folder.next(1).await.unwrap().pop() {
             let name = str::from_utf8(&entry.name).unwrap();
             let found = self
@@ -148,7 +150,8 @@ fn is_copy(request: &RelayedRequest) -> bool {
 
 async fn check_tree(flavor: Flavor) {
     let fixture = Fixture::new(flavor);
-    let (backend, bucket) = (&fixture.backend, &fixture.bucket);
+    let backend = &fixture.backend;
+    let bucket = &fixture.bucket;
     let odd = "ü 100%+#[~]&<?='.txt";
     for key in [
         odd,
@@ -235,7 +238,8 @@ async fn check_tree(flavor: Flavor) {
 
 async fn check_renames(flavor: Flavor) {
     let fixture = Fixture::new(flavor);
-    let (bucket, large) = (&fixture.bucket, content(6 * MIB));
+    let bucket = &fixture.bucket;
+    let large = content(6 * MIB);
     for (key, data) in [
         ("a", &b"a"[..]),
         ("b", b"bb"),
@@ -266,7 +270,8 @@ async fn check_renames(flavor: Flavor) {
     fixture.put_before("p/c", if flavor == Flavor::Garage { is_lookup } else { is_copy });
     assert_eq!(fixture.rename("b", "c", false).await, Err(StorageError::Exists));
     assert_eq!(bucket.get("p/c").unwrap(), b"meanwhile");
-    let (replacer, mut is_copied) = (bucket.clone(), false);
+    let replacer = bucket.clone();
+    let mut is_copied = false;
     fixture.relay.inject(move |request| {
         if std::mem::replace(&mut is_copied, is_copy(request)) {
             replacer.put("p/b", b"newer");

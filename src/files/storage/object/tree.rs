@@ -180,7 +180,9 @@ impl Client {
 
     /// Returns `count` keys or common prefixes in the folder `key`, including its marker, or all if it has fewer.
     pub async fn first_keys(&self, key: &str, count: usize) -> Result<Vec<String>, ObjectError> {
-        let (prefix, mut token, mut keys) = (folder_prefix(key), None, Vec::new());
+        let prefix = folder_prefix(key);
+        let mut token = None;
+        let mut keys = Vec::new();
         let known = self.folder_as_of_now();
         loop {
             let query = ListQuery {
@@ -219,7 +221,8 @@ impl Client {
 
     /// Gives the folder that contains `key` a marker, so that it remains when `key` is removed.
     pub async fn keep_parent(&self, key: &str) -> Result<(), ObjectError> {
-        let (folder, known) = (parent(key), self.folder_as_of_now());
+        let folder = parent(key);
+        let known = self.folder_as_of_now();
         if folder == self.prefix || self.known_folder(folder).is_some_and(|known| known.has_marker) {
             return Ok(());
         }

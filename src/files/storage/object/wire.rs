@@ -4,7 +4,9 @@ use argosy_util::percent;
 
 /// Iterates over the raw content of the elements named `name`, which must have no attributes and must not be nested.
 pub fn elements<'a>(xml: &'a str, name: &str) -> impl Iterator<Item = &'a str> + use<'a> {
-    let (open, close, mut rest) = (format!("<{name}>"), format!("</{name}>"), xml);
+    let open = format!("<{name}>");
+    let close = format!("</{name}>");
+    let mut rest = xml;
     std::iter::from_fn(move || {
         let (content, after) = rest.split_once(&open)?.1.split_once(&close)?;
         rest = after;

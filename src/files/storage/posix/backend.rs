@@ -30,7 +30,8 @@ impl PosixBackend {
         request: &Request,
         job: impl FnOnce(&OpContext, MountedPath) -> Result<T, StorageError> + Send + 'static,
     ) -> Result<T, StorageError> {
-        let (context, mounted) = (self.posix.context(request), request.mounted.clone());
+        let context = self.posix.context(request);
+        let mounted = request.mounted.clone();
         self.posix.pool(&self.storage).run(move || job(&context, mounted)).await
     }
 
@@ -38,16 +39,18 @@ impl PosixBackend {
         &self,
         job: impl FnOnce(&Posix, &Object<Storage>) -> Result<CleanupStats, StorageError> + Send + 'static,
     ) -> Result<CleanupStats, StorageError> {
-        let (posix, storage) = (self.posix.clone(), self.storage.clone());
+        let posix = self.posix.clone();
+        let storage = self.storage.clone();
         let cleanup = move || {
             // A missing root has already been reported.
             let Ok(root) = posix.open_root(&storage) else {
                 return Ok(CleanupStats::default());
             };
             posix.probe_case(&root, &storage);
-            match storage.spec.read_only {
-                true => Ok(CleanupStats::default()),
-                false => job(&posix, &storage),
+            if storage.spec.read_only {
+                Ok(CleanupStats::default())
+            } else {
+                job(&posix, &storage)
             }
         };
         self.posix.pool(&self.storage).run(cleanup).await
@@ -151,7 +154,9 @@ impl Backend for PosixBackend {
     async fn lock_name(&self, name: &[u8]) -> Result<crate::NameLock, StorageError> {
         let started = Instant::now();
         while started.elapsed() < POOL_QUEUE_TIMEOUT {
-            let (posix, storage, name) = (self.posix.clone(), self.storage.clone(), name.to_vec());
+            let posix = self.posix.clone();
+            let storage = self.storage.clone();
+            let name = name.to_vec();
             let attempt = move || {
                 replace_lock::try_lock_name(posix.pool(&storage), &posix.open_root(&storage)?, &name, &posix.faults)
             };
@@ -188,7 +193,8 @@ impl Backend for PosixBackend {
     }
 
     async fn stat_mount_folders(&self, folders: Vec<VirtualPath>) -> Vec<Option<Attributes>> {
-        let (posix, storage) = (self.posix.clone(), self.storage.clone());
+        let posix = self.posix.clone();
+        let storage = self.storage.clone();
         let job = move || {
             let root = posix.open_verified_root(&storage)?;
             let stat = |folder: &VirtualPath| Some(root.lstat(&folder.as_bytes()[1..]).ok()??.metadata.attributes);
@@ -240,7 +246,8 @@ impl Backend for PosixBackend {
         update: PropertyUpdate,
         times: Option<(UnixMillis, UnixMillis)>,
     ) -> Result<(), StorageError> {
-        let (context, mounted) = (self.posix.context(request), request.mounted.clone());
+        let context = self.posix.context(request);
+        let mounted = request.mounted.clone();
         let job = move || properties::update(&context, mounted, update, times);
         self.posix.pool(&self.storage).start_locking(job).await
     }

@@ -52,7 +52,8 @@ impl CaseSensitivity {
 
     /// Records whether a storage is `misconfigured`, and returns the previous state.
     fn record(&self, storage: &Object<Storage>, misconfigured: bool) -> bool {
-        let (name, spec) = (&storage.name, storage.settings());
+        let name = &storage.name;
+        let spec = storage.settings();
         // Hold the lock until the end, so that concurrent updates are not lost.
         let mut probed = self.probed.lock();
         probed.insert(name.clone(), (spec.root.clone(), spec.case_insensitive));

@@ -68,7 +68,8 @@ pub(super) struct HandleCount {
 impl HandleCount {
     /// Also returns whether the client has the file open through another handle.
     pub(super) fn new(context: &OpContext, identity: FileId) -> (Self, bool) {
-        let (posix, client) = (context.posix.clone(), context.caller.client);
+        let posix = context.posix.clone();
+        let client = context.caller.client;
         let is_shared = client.is_some_and(|client| posix.uploads.add_handle((client, identity)));
         (
             Self {
@@ -428,7 +429,8 @@ impl PosixFile {
         if self.append && change.size.is_some() {
             self.apply_rewrite()?;
         }
-        let (caller, location) = (&self.context.caller, &self.info.location);
+        let caller = &self.context.caller;
+        let location = &self.info.location;
         let change = &AttributeChange {
             mode: change
                 .mode
@@ -505,7 +507,8 @@ impl PosixFile {
             if faults.errno(FaultPoint::CopyRange).is_some() {
                 return Ok((target_offset..target_offset, None));
             }
-            let (mut read_offset, mut write_offset) = (source_offset, target_offset);
+            let mut read_offset = source_offset;
+            let mut write_offset = target_offset;
             let step = usize::try_from(step).unwrap_or(usize::MAX);
             loop {
                 let copied = rustix::fs::copy_file_range(

@@ -168,14 +168,16 @@ impl File for PosixHandle {
         let Some(source) = Self::downcast(source) else {
             return Ok(None);
         };
-        let (source, file) = (Self::prepare_read(source).await?, self.file()?);
+        let source = Self::prepare_read(source).await?;
+        let file = self.file()?;
         file.pool()
             .run_bulk(move || file.copy_from(&source, source_offset, offset, length.min(MAX_COPY_BYTES)))
             .await
     }
 
     async fn set_attributes(&self, change: &AttributeChange) -> Result<(), StorageError> {
-        let (file, change) = (self.file()?, change.clone());
+        let file = self.file()?;
+        let change = change.clone();
         // Truncating may free a lot of memory, which is too slow to do inline.
         if file.is_in_memory() && change.size.is_none() && !file.is_undecided() {
             return file.set_attributes(&change);
@@ -263,7 +265,8 @@ impl File for PosixHandle {
             let (staged, resumable) = resumable(file)?;
             let mut locked = resumable.record.lock();
             let mut record = locked.record.clone();
-            (record.length, record.unchecked_from) = (length, unchecked_from);
+            record.length = length;
+            record.unchecked_from = unchecked_from;
             if record != locked.record {
                 staged.check_not_taken_over(&staged.read())?;
                 // This transfers the lock to the new record.
@@ -281,10 +284,8 @@ impl File for PosixHandle {
         pool.start(move || {
             file.sync()?;
             let (staged, resumable) = resumable(&file)?;
-            let (length, record) = (
-                staged.written_ranges().contiguous_len(),
-                resumable.record.lock().record.clone(),
-            );
+            let length = staged.written_ranges().contiguous_len();
+            let record = resumable.record.lock().record.clone();
             file.release(true);
             let offset = record.unchecked_from.map_or(length, |from| from.min(length));
             Ok((offset, record.expires_at(file.context.posix.env.clock.now())))

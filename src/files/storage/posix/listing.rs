@@ -66,16 +66,18 @@ struct ReturnedNames {
 
 impl ReturnedNames {
     fn insert(&mut self, name: &Bytes) {
-        self.names.insert(match self.case_insensitive {
-            true => fold_case(name).into(),
-            false => name.clone(),
+        self.names.insert(if self.case_insensitive {
+            fold_case(name).into()
+        } else {
+            name.clone()
         });
     }
 
     fn contains(&self, name: &[u8]) -> bool {
-        match self.case_insensitive {
-            true => self.names.contains(fold_case(name).as_slice()),
-            false => self.names.contains(name),
+        if self.case_insensitive {
+            self.names.contains(fold_case(name).as_slice())
+        } else {
+            self.names.contains(name)
         }
     }
 }

@@ -40,7 +40,8 @@ pub(super) async fn open(
     }
     let mut attempts = 1;
     loop {
-        let (job_path, options) = (mounted.clone(), options.clone());
+        let job_path = mounted.clone();
+        let options = options.clone();
         // Create the handle inside the job, so that the file is closed on the pool even if the caller has gone away.
         let job = move |context: &OpContext| {
             let resolved = context.resolve(job_path, !(options.create && options.exclusive))?;

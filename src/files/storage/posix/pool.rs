@@ -274,7 +274,8 @@ fn lost_job_error() -> StorageError {
 /// Runs jobs on one thread until it has been idle for [`POOL_IDLE_TIMEOUT`], or is that old and not needed.
 fn run_worker(shared: &Arc<Shared>) {
     let mut state = shared.lock();
-    let (mut searching, started) = (true, Instant::now());
+    let mut searching = true;
+    let started = Instant::now();
     loop {
         if let Some(job) = state.jobs.pop_front() {
             if std::mem::take(&mut searching) {
@@ -338,7 +339,8 @@ mod tests {
 
     #[tokio::test]
     async fn threads_of_a_burst_end_under_a_light_load() {
-        let (pool, barrier) = (Pool::new(), Arc::new(std::sync::Barrier::new(MAX_POOL_THREADS)));
+        let pool = Pool::new();
+        let barrier = Arc::new(std::sync::Barrier::new(MAX_POOL_THREADS));
         let meet = |barrier: Arc<std::sync::Barrier>| pool.start(move || Ok(barrier.wait().is_leader()));
         for job in std::iter::repeat_n(barrier, MAX_POOL_THREADS)
             .map(meet)
@@ -385,7 +387,8 @@ mod tests {
         let gate = Arc::new(Mutex::new(gate));
         let jobs: Vec<_> = (0..MAX_POOL_THREADS * 2)
             .map(|number| {
-                let (pool, gate) = (pool.clone(), gate.clone());
+                let pool = pool.clone();
+                let gate = gate.clone();
                 let step = move || {
                     let _ = gate.lock().recv();
                     Ok(number)

@@ -49,7 +49,8 @@ impl PosixTarget {
     ) -> BoxFuture<'_, Result<T, ProbeError>> {
         Box::pin(async move {
             let permit = self.threads.clone().acquire_owned().await.map_err(unreachable)?;
-            let (posix, storage) = (self.posix.clone(), self.storage.clone());
+            let posix = self.posix.clone();
+            let storage = self.storage.clone();
             let (sender, result) = oneshot::channel();
             let work = move || {
                 let root = open_root(&posix, &storage);
@@ -79,7 +80,8 @@ impl ProbeTarget for PosixTarget {
         } else {
             self.storage.settings().reserve.0
         };
-        let (posix, path) = (self.posix.clone(), self.storage.settings().root.clone());
+        let posix = self.posix.clone();
+        let path = self.storage.settings().root.clone();
         self.run(move |root| {
             let failed = |error| match error {
                 StorageError::Full => ProbeError::Full,

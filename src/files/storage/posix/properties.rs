@@ -48,7 +48,8 @@ pub(super) fn update(
     times: Option<(UnixMillis, UnixMillis)>,
 ) -> Result<(), StorageError> {
     let resolved = context.resolve(mounted, true)?;
-    let (storage, faults) = (&resolved.mounted.storage, &context.posix.faults);
+    let storage = &resolved.mounted.storage;
+    let faults = &context.posix.faults;
     let pool = context.posix.pool(storage);
     let _replace_guard = replace_lock::acquire(&pool, &resolved.root, storage.settings(), &resolved.rel, faults)?;
     // Authorize only now, because waiting for the lock may have taken a long time.

@@ -153,7 +153,8 @@ fn move_on_disk(
     to: &ResolvedPath,
     overwrite: bool,
 ) -> Result<(), StorageError> {
-    let (source, target) = (from.parent_fd()?, to.parent_fd()?);
+    let source = from.parent_fd()?;
+    let target = to.parent_fd()?;
     context.posix.faults.check(FaultPoint::Rename)?;
     let may_replace = overwrite && context.caller.authorize(Operation::Overwrite, to).is_ok();
     // With a trailing slash, the rename fails if a file, which needs other checks, has replaced the folder by now.
@@ -240,7 +241,8 @@ pub(super) fn create_hard_link(
     if link.stat.is_some() || own_upload(context, &link).is_some() {
         return Err(StorageError::Exists);
     }
-    let (source, target) = (existing.parent_fd()?, link.parent_fd()?);
+    let source = existing.parent_fd()?;
+    let target = link.parent_fd()?;
     rustix::fs::linkat(source, existing.name(), target, link.name(), AtFlags::empty())
         .map_err(|errno| map_errno("linking", errno))?;
     context.sync_parent(&link)?;

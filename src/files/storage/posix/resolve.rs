@@ -98,9 +98,10 @@ impl OpContext {
     /// meant for others, who may collect it directly from the storage.
     pub(super) fn keep_group_access(&self, path: &VirtualPath, file_type: FileType, mode: u32) -> u32 {
         let group_bits = if file_type == FileType::Folder { 0o050 } else { 0o040 };
-        match mode & group_bits == group_bits || self.caller.policy.authorize(Operation::Read, path).is_ok() {
-            true => mode,
-            false => mode | group_bits,
+        if mode & group_bits == group_bits || self.caller.policy.authorize(Operation::Read, path).is_ok() {
+            mode
+        } else {
+            mode | group_bits
         }
     }
 

@@ -45,7 +45,8 @@ impl StagedFolder for PosixStagedFolder {
     }
 
     async fn publish(&self, request: &Request) -> Result<(), StorageError> {
-        let (context, dir) = (self.0.posix.context(request), self.0.clone());
+        let context = self.0.posix.context(request);
+        let dir = self.0.clone();
         context.run(&request.mounted, move |context| dir.publish(context)).await
     }
 
@@ -136,7 +137,8 @@ fn create_unique_folder(context: &OpContext, resolved: &ResolvedPath) -> Result<
 impl StagedDir {
     /// Applies the parent's group and the setgid bit, as if the folder had been created at its destination.
     fn inherit_group(&self, parent_metadata: &Metadata, metadata: &Metadata) -> rustix::io::Result<()> {
-        let (folder, name) = (&self.folder, self.name.as_slice());
+        let folder = &self.folder;
+        let name = self.name.as_slice();
         let group = Some(Gid::from_raw(parent_metadata.attributes.gid));
         rustix::fs::chownat(folder, name, None, group, AtFlags::SYMLINK_NOFOLLOW)?;
         let mode = Mode::from_raw_mode(metadata.attributes.mode | SET_GROUP_ID);
@@ -150,7 +152,8 @@ impl StagedDir {
         context.caller.reauthorize(Operation::MakeFolder, target)?;
         let (parent, name) = split(&self.rel);
         let parent_fd = context.open_root(&target.mounted)?.open_folder(parent)?;
-        let (folder, faults): (&OwnedFd, _) = (&self.folder, &self.posix.faults);
+        let folder: &OwnedFd = &self.folder;
+        let faults = &self.posix.faults;
         faults.check(FaultPoint::Rename)?;
         rename_no_replace((folder, &self.name), (&parent_fd, name), faults)
             .map_err(|errno| map_errno("publishing the folder", errno))?;

@@ -138,7 +138,8 @@ mod tests {
 
     /// Makes three requests during a first fsync. Returns their results, and how many fsyncs they ran.
     fn request_during_fsync(result: Result<(), Errno>) -> (Vec<Result<(), Errno>>, u64) {
-        let (syncs, calls) = (FolderSyncs::default(), AtomicU64::new(0));
+        let syncs = FolderSyncs::default();
+        let calls = AtomicU64::new(0);
         let results = std::thread::scope(|scope| {
             let mut threads = Vec::new();
             let fsync = || {

@@ -106,17 +106,19 @@ impl TemporaryFile {
     }
 
     fn write(&self, context: &OpContext, offset: u64, data: &[u8], is_last: bool) -> Result<(), StorageError> {
-        let (storage, end) = (&self.mounted.storage, offset + data.len() as u64);
+        let storage = &self.mounted.storage;
+        let end = offset + data.len() as u64;
         context.posix.faults.check(FaultPoint::Write)?;
         let written = self.file.write_all_at(data, offset);
         written.map_err(|error| io_error("writing the file", &error))?;
         if is_last || checkpoint(end + 1) == end {
             context.posix.sync_file(&storage.name, &self.file)?;
         }
-        match is_last {
+        if is_last {
             // Otherwise the file could be gone after a power failure, and count as published.
-            true => context.sync_folder(storage, &self.folder),
-            false => check_reserve(&self.folder, storage.settings().reserve.0),
+            context.sync_folder(storage, &self.folder)
+        } else {
+            check_reserve(&self.folder, storage.settings().reserve.0)
         }
     }
 }
@@ -133,7 +135,9 @@ struct Writer {
 
 impl Writer {
     async fn flush(&mut self, is_last: bool) -> Result<(), StorageError> {
-        let (file, offset, buffer) = (self.file.clone(), self.offset, std::mem::take(&mut self.buffer));
+        let file = self.file.clone();
+        let offset = self.offset;
+        let buffer = std::mem::take(&mut self.buffer);
         self.offset += buffer.len() as u64;
         let write = move |context: &OpContext| file.write(context, offset, &buffer, is_last).map(|()| buffer);
         self.buffer = self.context.run(&self.file.mounted, write).await?;
@@ -181,7 +185,8 @@ impl FileWriter for Writer {
 #[async_trait]
 impl TransferBackend for PosixBackend {
     async fn check_available(&self) -> Result<(), StorageError> {
-        let (posix, storage) = (self.posix.clone(), self.storage.clone());
+        let posix = self.posix.clone();
+        let storage = self.storage.clone();
         let open = move || posix.open_root(&storage).map(drop);
         self.posix.pool(&self.storage).run(open).await
     }
@@ -193,14 +198,14 @@ impl TransferBackend for PosixBackend {
     async fn move_file(&self, request: &Request, to: &MountedPath, how: Move) -> Result<(), StorageError> {
         let to = to.clone();
         self.run(request, move |context, from| {
-            let (from, to) = (
-                context.resolve(from, false)?.closed(),
-                context.resolve(to, false)?.closed(),
-            );
-            let (source, target) = ((from.parent_fd()?, from.name()), (to.parent_fd()?, to.name()));
-            let renamed = match how.is_unused {
-                true => rustix::fs::renameat(source.0, source.1, target.0, target.1),
-                false => rename_no_replace(source, target, &context.posix.faults),
+            let from = context.resolve(from, false)?.closed();
+            let to = context.resolve(to, false)?.closed();
+            let source = (from.parent_fd()?, from.name());
+            let target = (to.parent_fd()?, to.name());
+            let renamed = if how.is_unused {
+                rustix::fs::renameat(source.0, source.1, target.0, target.1)
+            } else {
+                rename_no_replace(source, target, &context.posix.faults)
             };
             renamed.map_err(|errno| map_errno("renaming", errno))?;
             if from.parent() != to.parent() {
@@ -247,9 +252,11 @@ impl TransferBackend for PosixBackend {
     async fn read_temporary(&self, request: &Request, name: &str) -> Result<Option<ByteStream>, StorageError> {
         let name = name.to_owned();
         let open = move |context: &OpContext, mounted| open_in(&open_folder(context, &mounted)?, &name, OFlags::RDONLY);
-        let (file, pool) = (Arc::new(self.run(request, open).await?), self.posix.pool(&self.storage));
+        let file = Arc::new(self.run(request, open).await?);
+        let pool = self.posix.pool(&self.storage);
         Ok(Some(stream_chunks(0, move |offset, length| {
-            let (file, pool) = (file.clone(), pool.clone());
+            let file = file.clone();
+            let pool = pool.clone();
             let read = move || {
                 let size = file.metadata()?.len();
                 let mut data = vec![0; size.saturating_sub(offset).min(length as u64) as usize];
@@ -286,13 +293,12 @@ impl TransferBackend for PosixBackend {
     async fn publish_temporary(&self, request: &Request, name: &str, replace: bool) -> Result<(), StorageError> {
         let name = name.to_owned();
         self.run(request, move |context, mounted| {
-            let (folder, to) = (
-                open_folder(context, &mounted)?,
-                context.resolve(mounted, false)?.closed(),
-            );
-            let renamed = match replace {
-                true => rustix::fs::renameat(&folder, &name, to.parent_fd()?, to.name()),
-                false => rename_once((&folder, name.as_bytes()), (to.parent_fd()?, to.name())),
+            let folder = open_folder(context, &mounted)?;
+            let to = context.resolve(mounted, false)?.closed();
+            let renamed = if replace {
+                rustix::fs::renameat(&folder, &name, to.parent_fd()?, to.name())
+            } else {
+                rename_once((&folder, name.as_bytes()), (to.parent_fd()?, to.name()))
             };
             renamed.map_err(|errno| map_errno("publishing the file", errno))?;
             // Any other error would say that nothing was published.

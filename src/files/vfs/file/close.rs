@@ -179,7 +179,8 @@ impl OpenFileInner {
             return;
         }
         // Protocols that do not close a file after a rejected write also end up here.
-        let (closing, error) = (self.closing(), self.file.failure());
+        let closing = self.closing();
+        let error = self.file.failure();
         self.settle_in_place(self.file.state(), None);
         let is_upload = self.is_upload(&closing, error.as_ref());
         let read = self.bytes_transferred().0;
@@ -227,7 +228,8 @@ impl OpenFileInner {
 
     /// Returns whether an interrupted upload is retained.
     fn keeps_partial(&self) -> bool {
-        let (view, mounted) = ((self.context.inner.view)(), self.mounted());
+        let view = (self.context.inner.view)();
+        let mounted = self.mounted();
         let storage = view.storages.get(&mounted.storage.name).unwrap_or(&mounted.storage);
         // A created log is resumable only where files are edited in place.
         // An upload into a staged folder is discarded with that folder.
@@ -259,8 +261,8 @@ impl OpenFileInner {
             Err(_) => (FileVerb::UploadAborted, None),
         };
         let mut event = self.upload_event(verb, closing, result.as_ref().err());
-        (event.details.tracking, event.details.copied) =
-            (context.tracking.clone(), self.io_state.original.get().is_some());
+        event.details.tracking = context.tracking.clone();
+        event.details.copied = self.io_state.original.get().is_some();
         let Some(attributes) = attributes else {
             return context.emit(event);
         };

@@ -74,9 +74,10 @@ async fn send_reports(node: NodeHandle, vfs: &Vfs, registry: Arc<Registry>, mut 
         let is_last = is_stopping && registry.count() == 0;
         let status = node.status();
         accounting.set_cluster(status.members.len(), status.quorum);
-        let reports = match status.quorum {
-            true => accounting.take_reports(is_last),
-            false => Vec::new(),
+        let reports = if status.quorum {
+            accounting.take_reports(is_last)
+        } else {
+            Vec::new()
         };
         for batch in reports.chunks(MAX_BATCH) {
             let changes = batch.iter().cloned();
@@ -168,7 +169,8 @@ impl QuotaJob {
     /// Starts and stops counting folders as their quotas are set and removed.
     async fn follow_catalog(&self, lease: &Lease) -> Result<(), JobError> {
         loop {
-            let (view, started) = (self.node.view(), Instant::now());
+            let view = self.node.view();
+            let started = Instant::now();
             let source = view.clone();
             let configured = blocking(move || configured_quotas(&source)).await?;
             let mut pause = started.elapsed() * PAUSE_FACTOR;
@@ -189,10 +191,13 @@ impl QuotaJob {
     }
 
     async fn scan_folders(&self, lease: &Lease) -> Result<(), JobError> {
-        let (mut scans, mut running) = (JoinSet::new(), BTreeSet::new());
-        let (mut not_before, mut failures) = (BTreeMap::new(), BTreeMap::new());
+        let mut scans = JoinSet::new();
+        let mut running = BTreeSet::new();
+        let mut not_before = BTreeMap::new();
+        let mut failures = BTreeMap::new();
         loop {
-            let (view, now) = (self.node.view(), self.node.clock.now());
+            let view = self.node.view();
+            let now = self.node.clock.now();
             let folders = &view.operational.quotas.folders;
             not_before.retain(|_, at| *at > Instant::now());
             failures.retain(|folder, _| folders.contains_key(folder));
@@ -200,7 +205,8 @@ impl QuotaJob {
             due.retain(|usage| !running.contains(&usage.folder) && !not_before.contains_key(&usage.folder));
             due.sort_by_key(|usage| usage.scan);
 
-            let (deadline, mut ended) = (Instant::now() + POLL_INTERVAL, Vec::new());
+            let deadline = Instant::now() + POLL_INTERVAL;
+            let mut ended = Vec::new();
             while ended.len() < MAX_BATCH {
                 while scans.len() < MAX_SCANS
                     && let Some(usage) = due.pop()
@@ -217,9 +223,11 @@ impl QuotaJob {
                 tokio::time::sleep_until(deadline).await;
             }
 
-            let (mut changes, mut events) = (Vec::new(), Vec::new());
+            let mut changes = Vec::new();
+            let mut events = Vec::new();
             for scan in ended {
-                let (folder, used_before) = (scan.before.folder.clone(), scan.before.used);
+                let folder = scan.before.folder.clone();
+                let used_before = scan.before.used;
                 running.remove(&folder);
                 let found = match scan.result {
                     Ok(found) => found,
@@ -292,7 +300,8 @@ fn reconcile(
     configured: &BTreeMap<StoragePath, QuotaLabel>,
     now: UnixMillis,
 ) -> Vec<(StoragePath, QuotaOp)> {
-    let (folders, has_inherited) = (&view.operational.quotas.folders, has_inherited_quotas(view));
+    let folders = &view.operational.quotas.folders;
+    let has_inherited = has_inherited_quotas(view);
     let outdated = configured.iter();
     let outdated = outdated.filter(|(folder, label)| folders.get(*folder).is_none_or(|usage| usage.label != **label));
     let track = outdated.map(|(folder, label)| (folder.clone(), QuotaOp::Track(label.clone())));

@@ -174,9 +174,10 @@ impl OpenFileInner {
             return Ok(());
         }
         let size = self.file.attributes().await?.size;
-        let existing = match self.file.open_result().existing_size.is_some() || state == FileState::Published {
-            true => self.context.published_size(location).await?,
-            false => None,
+        let existing = if self.file.open_result().existing_size.is_some() || state == FileState::Published {
+            self.context.published_size(location).await?
+        } else {
+            None
         };
         let credit = self.context.credit(charge.targets(), existing);
         self.context.hold(charge, Amount::file(size) - credit).await
@@ -185,7 +186,8 @@ impl OpenFileInner {
     /// Ends the charge of a file that was closed in `state` without publishing an upload. `size` is its final size.
     pub(crate) fn settle_in_place(&self, state: FileState, size: Option<u64>) {
         let Some(quota) = &self.quota else { return };
-        let (targets, written) = (quota.charge.targets(), self.bytes_transferred().1);
+        let targets = quota.charge.targets();
+        let written = self.bytes_transferred().1;
         let is_edited = quota.is_edited.load(Ordering::Relaxed);
         if state == FileState::Staged || !is_edited && written == 0 {
             return quota.charge.settle(&Targets::new(), None);

@@ -154,10 +154,8 @@ impl Inner {
     /// # Errors
     /// Fails with `QuotaExceeded` if there is no room at present, and with `Limit` if the amount exceeds a whole quota.
     pub(crate) async fn hold_for_job(&self, mounted: &MountedPath, amount: Amount) -> Result<QuotaHold, VfsError> {
-        let (view, mut targets) = (
-            (self.view)(),
-            self.counted_folders(&storage_path(&mounted.clone().into())),
-        );
+        let view = (self.view)();
+        let mut targets = self.counted_folders(&storage_path(&mounted.clone().into()));
         for (folder, label) in &mut targets {
             *label = (view.operational.quotas.folders.get(folder))
                 .map_or_else(QuotaLabel::default, |usage| usage.label.clone());
@@ -196,7 +194,8 @@ impl Inner {
             return Ok(Amount::ZERO);
         };
         let job = self.for_job("quota/rescan", &storage);
-        let (mut total, mut stack) = (Amount::ZERO, vec![(folder.path.clone(), None)]);
+        let mut total = Amount::ZERO;
+        let mut stack = vec![(folder.path.clone(), None)];
         let mut entry_count = 0;
         while let Some((path, listing)) = stack.pop() {
             let next = async {

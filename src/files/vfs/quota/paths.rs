@@ -29,7 +29,8 @@ impl OpContext {
     /// Returns the attributes of the published entry at `location`, ignoring the client's own uploads.
     async fn published(&self, location: &Location) -> Result<Option<Attributes>, VfsError> {
         let (backend, mut request) = self.request(location.mounted.clone());
-        (request.mounted.path, request.caller.client) = (location.path.clone(), None);
+        request.mounted.path = location.path.clone();
+        request.caller.client = None;
         match backend.stat(&request, false).await {
             Err(VfsError::NotFound) => Ok(None),
             result => result.map(Some),
@@ -68,7 +69,8 @@ impl OpContext {
         remove: impl Future<Output = Result<Option<u64>, VfsError>>,
     ) -> Result<Option<u64>, VfsError> {
         let location = self.locate_for_quota(mounted).await?;
-        let (targets, races) = (self.quota_targets(&location), self.check_races(&[&location]));
+        let targets = self.quota_targets(&location);
+        let races = self.check_races(&[&location]);
         let size = remove.await?;
         self.count_orphans(size).await;
         if let Some(races) = races {
@@ -87,7 +89,8 @@ impl OpContext {
     /// Checks that a folder or symbolic link may be created at `mounted`. Only scans count those.
     pub(crate) async fn admit_entry(&self, mounted: &MountedPath) -> Result<(), VfsError> {
         let location = self.locate_for_quota(mounted).await?;
-        let (targets, quotas) = (self.quota_targets(&location), &self.inner.quotas);
+        let targets = self.quota_targets(&location);
+        let quotas = &self.inner.quotas;
         if !is_limited(&targets) {
             return Ok(());
         }
@@ -107,7 +110,8 @@ impl OpContext {
 
     /// Requests a scan of the exceeded quotas above `mounted`, where a folder or symbolic link has been removed.
     pub(crate) fn recount_entries(&self, mounted: &MountedPath) {
-        let (mut targets, quotas) = (self.quota_targets(&mounted.clone().into()), &self.inner.quotas);
+        let mut targets = self.quota_targets(&mounted.clone().into());
+        let quotas = &self.inner.quotas;
         targets.retain(|folder, label| !quotas.used(folder).fits(label.limit.amount()));
         quotas.record(&targets, None);
     }
@@ -164,13 +168,13 @@ impl OpContext {
         (from, to): (&MountedPath, &MountedPath),
         rename: impl Future<Output = Result<NewName, VfsError>>,
     ) -> Result<NewName, VfsError> {
-        let (from, to) = (self.locate_for_quota(from).await?, self.locate_for_quota(to).await?);
+        let from = self.locate_for_quota(from).await?;
+        let to = self.locate_for_quota(to).await?;
         let sources = self.quota_targets(&from);
-        let (targets, quotas) = (self.quota_targets(&to), &self.inner.quotas);
-        let (losing, gaining) = (
-            difference(&sources, &targets),
-            quotas.charge(difference(&targets, &sources)),
-        );
+        let targets = self.quota_targets(&to);
+        let quotas = &self.inner.quotas;
+        let losing = difference(&sources, &targets);
+        let gaining = quotas.charge(difference(&targets, &sources));
         let crosses = !losing.is_empty() || !gaining.targets().is_empty();
         let mut moved = Amount::ZERO;
         if crosses && let Some(attributes) = self.published(&from).await? {

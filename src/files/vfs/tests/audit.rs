@@ -22,7 +22,8 @@ async fn records_changes_after_client_disconnects() {
         size: Some(3),
         ..AttributeChange::default()
     };
-    let (vfs, session) = (&alice.vfs, &alice.session);
+    let vfs = &alice.vfs;
+    let session = &alice.session;
     let [folder, link, first, second, changed, noted] =
         ["/folder", "/link", "/first", "/second", "/changed", "/noted"].map(path);
     let busy = alice.block_pool();

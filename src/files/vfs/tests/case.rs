@@ -184,7 +184,8 @@ async fn spellings_share_lock_path_if_case_insensitive() {
     let alice = User::alice(&fixture);
     for case_insensitive in [false, true] {
         fixture.update_storage(|storage| storage.posix_mut().case_insensitive = case_insensitive);
-        let (first, second) = (path("/Report"), path("/rePORT"));
+        let first = path("/Report");
+        let second = path("/rePORT");
         let first = alice.vfs.storage_path(&alice.session, &first, false).await.unwrap();
         let second = alice.vfs.storage_path(&alice.session, &second, false).await.unwrap();
         assert_eq!(first == second, case_insensitive);

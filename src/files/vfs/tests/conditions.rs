@@ -107,7 +107,8 @@ fn node_detecting_overlap(fixture: &Fixture) -> (Vfs, Arc<AtomicBool>) {
     // Attempts per thread. A waiter that never gets the lock makes exactly `MAX_LOCK_ATTEMPTS` attempts.
     let attempts = Mutex::new(HashMap::<_, u32>::new());
     let hook = move |point| {
-        let (mut attempts, thread) = (attempts.lock(), std::thread::current().id());
+        let mut attempts = attempts.lock();
+        let thread = std::thread::current().id();
         if point == FaultPoint::Lock {
             *attempts.entry(thread).or_default() += 1;
         } else if point == FaultPoint::Replace {

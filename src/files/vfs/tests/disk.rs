@@ -361,7 +361,8 @@ async fn concurrent_writes_on_tmpfs_all_complete() {
             .map(|(chunk, index)| {
                 let byte = round.wrapping_mul(31).wrapping_add(u8::try_from(index).unwrap());
                 chunk.fill(byte);
-                let (file, chunk) = (file.clone(), Bytes::copy_from_slice(chunk));
+                let file = file.clone();
+                let chunk = Bytes::copy_from_slice(chunk);
                 tokio::spawn(async move { file.write_at(index * 1024, chunk).await })
             })
             .collect();
@@ -375,7 +376,8 @@ async fn concurrent_writes_on_tmpfs_all_complete() {
 
 /// Runs one namespace operation as `alice`, whose home must contain `file` and `folder`.
 async fn run_operation(alice: &User, operation: &str) -> Result<(), VfsError> {
-    let (vfs, session) = (&alice.vfs, &alice.session);
+    let vfs = &alice.vfs;
+    let session = &alice.session;
     match operation {
         "mkdir" => alice.create_folder("/new").await,
         "rmdir" => vfs.remove_folder(session, &path("/folder")).await,

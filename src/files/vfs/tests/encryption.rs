@@ -101,8 +101,10 @@ async fn random_changes_match_a_plain_file() {
                 0 => below(70_000),
                 _ => (plain_size((below(5) * BLOCK_BYTES) as u64) as usize + below(3)).saturating_sub(1),
             };
-            let (first, second) = (position(), position());
-            let (start, length) = (first.min(second), first.abs_diff(second) + usize::from(first == second));
+            let first = position();
+            let second = position();
+            let start = first.min(second);
+            let length = first.abs_diff(second) + usize::from(first == second);
             match below(8) {
                 0 => {
                     file.set_attributes(&resize(first)).await.unwrap();
@@ -115,10 +117,8 @@ async fn random_changes_match_a_plain_file() {
                     "round {round}"
                 ),
                 _ => {
-                    let (start, data) = (
-                        if options.append { model.len() } else { start },
-                        content(round + step, length),
-                    );
+                    let start = if options.append { model.len() } else { start };
+                    let data = content(round + step, length);
                     write(&file, start, &data).await;
                     model.resize(model.len().max(start + length), 0);
                     model[start..start + length].copy_from_slice(&data);
@@ -138,21 +138,18 @@ async fn random_changes_match_a_plain_file() {
 
 #[tokio::test]
 async fn every_manipulation_is_refused() {
-    let ((fixture, user), data) = (set_up(), content(0, plain_size(3 * BLOCK_BYTES as u64) as usize));
+    let (fixture, user) = set_up();
+    let data = content(0, plain_size(3 * BLOCK_BYTES as u64) as usize);
     user.upload("/b", &data).await.unwrap();
     let earlier = fixture.read_file("b").unwrap();
     let edit = user.open("/b", &resuming()).await.unwrap();
     write(&edit, 1, &data[1..2]).await;
     edit.commit().await.unwrap();
     interrupt(&user, user.start_upload("/a", &data[..20_000]).await).await;
-    let (good, unfinished) = (
-        fixture.read_file("b").unwrap(),
-        std::fs::read(&fixture.staged_files()[0]).unwrap(),
-    );
-    let (own, other) = (
-        Vec::from_iter(good.chunks(BLOCK_BYTES)),
-        Vec::from_iter(earlier.chunks(BLOCK_BYTES)),
-    );
+    let good = fixture.read_file("b").unwrap();
+    let unfinished = std::fs::read(&fixture.staged_files()[0]).unwrap();
+    let own = Vec::from_iter(good.chunks(BLOCK_BYTES));
+    let other = Vec::from_iter(earlier.chunks(BLOCK_BYTES));
     let mut cases = vec![
         data.clone(),
         unfinished,
@@ -174,7 +171,8 @@ async fn every_manipulation_is_refused() {
         fixture.write_file("b", case);
         // Like an HTTP client, this reads no further than the size.
         let read = async {
-            let (file, size) = (user.open("/b", &reading()).await?, user.size("/b").await?);
+            let file = user.open("/b", &reading()).await?;
+            let size = user.size("/b").await?;
             for offset in (0..size).step_by(5000) {
                 assert!(
                     data[offset as usize..].starts_with(&file.read_at(offset, 5000.min(size - offset) as usize).await?)
@@ -211,7 +209,9 @@ async fn every_manipulation_is_refused() {
 
 #[tokio::test]
 async fn resumes_at_the_exact_byte_with_a_new_nonce() {
-    let ((fixture, user), data, mut nonces) = (set_up(), content(0, 60_000), HashSet::new());
+    let (fixture, user) = set_up();
+    let data = content(0, 60_000);
+    let mut nonces = HashSet::new();
     let mut size = interrupt(&user, user.start_upload("/a", &data[..20_000]).await).await;
     for end in [20_001, 20_002, 25_000, 40_000] {
         let user = log_in(&fixture);
@@ -238,7 +238,8 @@ async fn resumes_at_the_exact_byte_with_a_new_nonce() {
 
 #[tokio::test]
 async fn scattered_writes_are_complete_and_never_resume_after_padding() {
-    let ((_fixture, user), data) = (set_up(), content(0, 600 * BLOCK_BYTES));
+    let (_fixture, user) = set_up();
+    let data = content(0, 600 * BLOCK_BYTES);
     for is_completed in [false, true] {
         let file = user.start_upload("/a", &data[..20_000]).await;
         for offset in (30_000..data.len()).step_by(BLOCK_BYTES) {

@@ -40,7 +40,8 @@ fn carol_of(fixture: &Fixture, provider: &str) -> User {
 #[tokio::test]
 async fn users_with_the_same_name_have_their_own_homes_and_partial_uploads() {
     let fixture = Fixture::new();
-    let (corp, portal) = (carol_of(&fixture, "corp"), carol_of(&fixture, "portal"));
+    let corp = carol_of(&fixture, "corp");
+    let portal = carol_of(&fixture, "portal");
     corp.upload("/a", b"1").await.unwrap();
     assert_eq!(std::fs::read(fixture.root().join("corp/carol/a")).unwrap(), b"1");
     assert_eq!(portal.size("/a").await, Err(VfsError::NotFound));

@@ -31,7 +31,8 @@ struct Recorder {
 
 impl Recorder {
     fn new() -> Self {
-        let (fixture, folder) = (Fixture::new(), tempfile::tempdir().unwrap());
+        let fixture = Fixture::new();
+        let folder = tempfile::tempdir().unwrap();
         let journal = Journal::open(folder.path(), "n1", fixture.clock.clone()).unwrap();
         let seen = AtomicUsize::new(0);
         let recorder = Self {
@@ -146,7 +147,8 @@ async fn events_have_locations_sizes_and_groups_but_no_hash_by_default() {
             "service": "sftp", "groups": ["partners", "all"], "sha256": null,
         })
     };
-    let (mut renamed, mut moved) = (event("renamed", "/a"), event("file-arrived", "/b"));
+    let mut renamed = event("renamed", "/a");
+    let mut moved = event("file-arrived", "/b");
     renamed["target_storage"] = json!("disk");
     renamed["target_storage_path"] = json!("/alice/b");
     moved["source"] = json!("/a");
@@ -212,7 +214,8 @@ async fn upload_hash_is_right_for_any_order_of_changes() {
         (&[Write(0, "abc"), Resize(1), Resize(3)], "a\0\0", true),
         (&[Write(0, "abc"), Resize(4)], "abc\0", true),
     ];
-    let (recorder, reads) = (Recorder::new(), Arc::new(AtomicUsize::new(0)));
+    let recorder = Recorder::new();
+    let reads = Arc::new(AtomicUsize::new(0));
     let counter = reads.clone();
     let alice = recorder.alice_with(1, move |point| {
         counter.fetch_add(usize::from(point == FaultPoint::Read), Ordering::Relaxed);
@@ -236,7 +239,8 @@ async fn upload_hash_is_right_for_any_order_of_changes() {
 #[tokio::test]
 async fn resumed_uploads_arrive_once_with_total_size_and_hash() {
     let recorder = Recorder::new();
-    let (first, second) = (recorder.alice(1), recorder.alice(2));
+    let first = recorder.alice(1);
+    let second = recorder.alice(2);
     first.interrupt(first.start_upload("/a", b"abc").await).await;
     recorder.expect(&[json!({"event": "upload-aborted", "outcome": "aborted", "bytes": 3, "size": null})]);
     let file = second.open("/a", &resuming()).await.unwrap();
@@ -267,7 +271,8 @@ async fn resumed_uploads_arrive_once_with_total_size_and_hash() {
 async fn temporary_file_arrives_when_it_gets_its_final_name() {
     let recorder = Recorder::new();
     recorder.fixture.allow_links();
-    let (first, second) = (recorder.alice(1), recorder.alice(2));
+    let first = recorder.alice(1);
+    let second = recorder.alice(2);
     first.upload("/a.filepart", b"abc").await.unwrap();
     first.rename("/a.filepart", "/a.tmp", false).await.unwrap();
     recorder.expect(&[whole("file-uploaded", b"abc"), named("renamed")]);
@@ -431,7 +436,8 @@ async fn slow_hash_follows_the_arrival_as_its_own_event() {
     drop(alice.vfs.inner.background_hashes.acquire_many(permits).await.unwrap());
     let events = recorder.take();
     let find = |name: &str| events.iter().find(|event| event["event"] == name).unwrap();
-    let (arrival, hashed) = (find("file-arrived"), find("file-hashed"));
+    let arrival = find("file-arrived");
+    let hashed = find("file-hashed");
     assert!(
         arrival["size"] == content.len() && arrival["sha256"].is_null(),
         "{arrival}"

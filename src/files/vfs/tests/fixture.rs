@@ -384,7 +384,8 @@ impl User {
         let barrier = Arc::new(std::sync::Barrier::new(MAX_POOL_THREADS));
         let jobs: Vec<_> = (0..MAX_POOL_THREADS)
             .map(|_| {
-                let (pool, barrier) = (self.pool(), barrier.clone());
+                let pool = self.pool();
+                let barrier = barrier.clone();
                 tokio::spawn(async move {
                     pool.run(move || {
                         barrier.wait();

@@ -439,7 +439,8 @@ async fn copy_is_not_published_after_source_fails() {
         (point == FaultPoint::CopyRange).then_some(Errno::XDEV)
     });
     let vfs = fixture.node_with_faults(1, faults);
-    let (alice, other) = (User::new(&fixture, &vfs, "alice"), User::new(&fixture, &vfs, "alice"));
+    let alice = User::new(&fixture, &vfs, "alice");
+    let other = User::new(&fixture, &vfs, "alice");
     let source = other.open("/a", &reading()).await.unwrap();
     let target = alice.start_upload("/b", b"begun").await;
     reader.set(other.session.clone()).unwrap();

@@ -77,7 +77,8 @@ async fn staged_append_needs_only_its_own_permission_and_loses_no_other_change()
         "/",
         &[Operation::Write, Operation::Append, Operation::List],
     )]);
-    let (alice, other) = (User::alice(&fixture), User::new(&fixture, &fixture.node(2), "alice"));
+    let alice = User::alice(&fixture);
+    let other = User::new(&fixture, &fixture.node(2), "alice");
     let first = alice.open("/log", &inspected(true)).await.unwrap();
     let second = other.open("/log", &inspected(true)).await.unwrap();
     assert!(resize(&first, 0).await.is_err());

@@ -97,7 +97,8 @@ async fn swapping_folder_for_link_cannot_escape_mount() {
     std::fs::write(fixture.root().join("bob/file"), b"secret").unwrap();
     fixture.write_file("dir/file", b"mine");
     let alice = User::alice(&fixture);
-    let (dir, aside) = (fixture.on_disk("dir"), fixture.on_disk("aside"));
+    let dir = fixture.on_disk("dir");
+    let aside = fixture.on_disk("aside");
     let done = std::sync::Arc::new(std::sync::atomic::AtomicBool::new(false));
     let stop = done.clone();
     let swapper = std::thread::spawn(move || {
@@ -208,7 +209,8 @@ async fn link_event_records_resolved_target() {
     symlink("deep/down", fixture.on_disk("short")).unwrap();
     let events = tempfile::tempdir().unwrap();
     let journal = Journal::open(events.path(), "n", fixture.clock.clone()).unwrap();
-    let (vfs, alice) = (fixture.node_with_journal(journal.clone()), fixture.session("alice"));
+    let vfs = fixture.node_with_journal(journal.clone());
+    let alice = fixture.session("alice");
     let table = [
         ("/deep/down/file", "/link1", "/deep/down/file"),
         ("file", "/short/link2", "/deep/down/file"),
@@ -258,7 +260,8 @@ async fn rejects_link_into_another_mount() {
     assert_eq!(create_link(&alice, "/file", "/box/l").await, Err(VfsError::OutOfMount));
     assert_eq!(create_link(&alice, "/box/file", "/box/l").await, Ok(()));
     assert_eq!(read_link(&alice, "/box/l").await.unwrap(), "file");
-    let (file, link) = (path("/file"), path("/box/hard"));
+    let file = path("/file");
+    let link = path("/box/hard");
     assert!(forbidden(
         &alice.vfs.create_hard_link(&alice.session, &file, &link).await
     ));

@@ -200,7 +200,8 @@ async fn events_record_peer_address_of_connection() {
     let fixture = Fixture::new();
     let events = tempfile::tempdir().unwrap();
     let journal = Journal::open(events.path(), "n", fixture.clock.clone()).unwrap();
-    let (vfs, alice) = (fixture.node_with_journal(journal.clone()), fixture.session("alice"));
+    let vfs = fixture.node_with_journal(journal.clone());
+    let alice = fixture.session("alice");
     let later = vfs.for_peer(([127, 0, 0, 1], 5000).into());
     vfs.create_folder(&alice, &path("/first"), None).await.unwrap();
     later.create_folder(&alice, &path("/second"), None).await.unwrap();

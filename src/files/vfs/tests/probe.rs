@@ -20,7 +20,8 @@ fn target(vfs: &Vfs) -> Arc<dyn ProbeTarget> {
 
 #[tokio::test]
 async fn marker_is_seen_only_on_the_same_storage_and_does_not_remain() {
-    let (fixture, other) = (Fixture::new(), Fixture::new());
+    let fixture = Fixture::new();
+    let other = Fixture::new();
     let node = fixture.node(1);
     let [writer, peer, stranger] = [&node, &fixture.node(2), &other.node(3)].map(target);
     let marker = writer.create_marker().await.unwrap();
@@ -63,8 +64,10 @@ async fn probe_tells_missing_unwritable_and_full_apart() {
 #[tokio::test]
 async fn hung_storage_occupies_a_limited_number_of_threads() {
     let fixture = Fixture::new();
-    let (calls, release) = (Arc::new(AtomicUsize::new(0)), Arc::new(std::sync::OnceLock::new()));
-    let (counted, released) = (calls.clone(), release.clone());
+    let calls = Arc::new(AtomicUsize::new(0));
+    let release = Arc::new(std::sync::OnceLock::new());
+    let counted = calls.clone();
+    let released = release.clone();
     let faults = Faults::from_hook(move |_| {
         counted.fetch_add(1, Ordering::SeqCst);
         Some(*released.wait())
@@ -114,7 +117,8 @@ async fn read_only_storage_is_never_written() {
         assert!(matches!(result, Err(VfsError::Denied(_))), "{result:?}");
     }
     let storage = (alice.vfs.inner.view)().storages.get("disk").unwrap().clone();
-    let (old, new) = (path("/alice/old"), path("/backup"));
+    let old = path("/alice/old");
+    let new = path("/backup");
     for result in [
         alice
             .vfs

@@ -122,9 +122,10 @@ async fn interrupted_download_is_recorded_as_aborted() {
             file.set_expected_bytes(bytes);
         }
         file.read_at(0, read).await.unwrap();
-        match closed {
-            true => file.commit().await.unwrap(),
-            false => alice.interrupt(file).await,
+        if closed {
+            file.commit().await.unwrap()
+        } else {
+            alice.interrupt(file).await
         }
         let operations = journal.counters().counts().operations;
         let outcome = if expected == "download-aborted" {
@@ -159,9 +160,10 @@ async fn read_write_handle_records_upload_and_download() {
         let file = alice.open("/a", &both).await.unwrap();
         assert_eq!(file.read_at(0, 6).await.unwrap(), &b"conten"[..]);
         file.write_at(0, Bytes::from_static(b"c")).await.unwrap();
-        match closed {
-            true => file.commit().await.unwrap(),
-            false => alice.interrupt(file).await,
+        if closed {
+            file.commit().await.unwrap()
+        } else {
+            alice.interrupt(file).await
         }
         let operations = journal.counters().counts().operations;
         assert_eq!(operations, expected.map(|event| (event, 1)).into(), "{closed}");

@@ -231,7 +231,8 @@ async fn service_rate_limit_changes_apply_to_open_files() {
             view.services.insert(name("sftp"), object("sftp", spec));
         });
     };
-    let (alice, bob) = (User::alice(&fixture), User::new(&fixture, &fixture.node(1), "bob"));
+    let alice = User::alice(&fixture);
+    let bob = User::new(&fixture, &fixture.node(1), "bob");
     let bob = User {
         vfs: alice.vfs.clone(),
         ..bob

@@ -253,7 +253,8 @@ async fn token_cannot_query_or_abort_upload_outside_its_scope() {
             secret_hash: [7; 32],
             name: name("program"),
         };
-        let (vfs, session) = (&alice.vfs, fixture.session_with_credential("alice", token));
+        let vfs = &alice.vfs;
+        let session = fixture.session_with_credential("alice", token);
         let out_of_scope = VfsError::OutOfTokenScope(Write);
         let exists = vfs.resumable_state(&session, id).await.map(|state| state.is_some());
         assert_eq!(

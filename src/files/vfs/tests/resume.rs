@@ -344,7 +344,8 @@ async fn concurrent_takeovers_publish_complete_file() {
         let takers: Vec<_> = nodes
             .iter()
             .map(|node| {
-                let (user, target) = (User::new(&fixture, node, "alice"), target.clone());
+                let user = User::new(&fixture, node, "alice");
+                let target = target.clone();
                 tokio::spawn(async move {
                     let options = OpenOptions {
                         create: false,
@@ -493,7 +494,8 @@ async fn restart_releases_reserved_name() {
 async fn cleans_storage_mounted_after_start() {
     let fixture = Fixture::new();
     leak_upload(&User::alice(&fixture), "/big").await;
-    let (root, elsewhere) = (fixture.root(), fixture.root().with_extension("unmounted"));
+    let root = fixture.root();
+    let elsewhere = fixture.root().with_extension("unmounted");
     std::fs::rename(root, &elsewhere).unwrap();
     let after = User::alice(&fixture);
     assert_eq!(after.vfs.clean_at_start().await, CleanupStats::default());

@@ -16,7 +16,8 @@ use crate::{TemporaryState, VfsError, VfsHooks};
 
 #[tokio::test]
 async fn job_creates_complete_files_follows_no_link_and_is_named_in_events() {
-    let (fixture, events) = (Fixture::new(), tempfile::tempdir().unwrap());
+    let fixture = Fixture::new();
+    let events = tempfile::tempdir().unwrap();
     let journal = Journal::open(events.path(), "n", Clock::system()).unwrap();
     let vfs = fixture.node_with_journal(journal.clone());
     let job = vfs.for_job(
@@ -60,7 +61,8 @@ async fn job_creates_complete_files_follows_no_link_and_is_named_in_events() {
 
 #[tokio::test]
 async fn transfer_is_counted_and_announced_and_its_temporary_files_survive_cleanups() {
-    let (fixture, storage) = (Fixture::new(), name("disk"));
+    let fixture = Fixture::new();
+    let storage = name("disk");
     let folder = StoragePath {
         storage,
         path: path("/bob"),
@@ -88,7 +90,8 @@ async fn transfer_is_counted_and_announced_and_its_temporary_files_survive_clean
     alice.rename("/f.filepart", "/f", false).await.unwrap();
 
     let endpoint = vfs.endpoint("transfer/t", (vfs.inner.view)().storages.get("disk").unwrap());
-    let (target, used) = (path("/bob/f"), || vfs.inner.quotas.used(&folder));
+    let target = path("/bob/f");
+    let used = || vfs.inner.quotas.used(&folder);
     for content in ["abc", "abcde"] {
         let mut writer = endpoint.begin(&target, content, false).await.unwrap();
         writer.write(Bytes::from(content)).await.unwrap();

@@ -22,7 +22,8 @@ use crate::{CleanupStats, OpenOptions, Vfs, VfsError};
 pub(super) fn pausing_node(fixture: &Fixture, point: FaultPoint, nth: usize) -> (Vfs, Receiver<()>, Sender<()>) {
     let (paused_tx, paused) = channel();
     let (resume, resume_rx) = channel::<()>();
-    let (resume_rx, hits) = (Mutex::new(resume_rx), Mutex::new(0));
+    let resume_rx = Mutex::new(resume_rx);
+    let hits = Mutex::new(0);
     let hook = move |reached| {
         if reached == point {
             let mut hits = hits.lock();
@@ -120,7 +121,8 @@ async fn file_published_while_name_is_being_freed_survives() {
             None
         } else {
             fixture.write_file("a", b"old");
-            let (file, user) = (alice.start_upload("/a", b"12345").await, alice.clone());
+            let file = alice.start_upload("/a", b"12345").await;
+            let user = alice.clone();
             Some(tokio::spawn(async move {
                 user.rename("/a", "/b", false).await.unwrap();
                 file.commit().await
@@ -143,7 +145,8 @@ async fn file_published_while_name_is_being_freed_survives() {
 #[tokio::test]
 async fn restart_restores_file_moved_aside() {
     let fixture = Fixture::new();
-    let (new, published) = (fixture.root().join("new"), fixture.on_disk("a"));
+    let new = fixture.root().join("new");
+    let published = fixture.on_disk("a");
     let hook = move |reached: FaultPoint| match reached {
         // Another node publishes at this moment, and restoring its file then fails.
         FaultPoint::Remove => {
@@ -177,7 +180,8 @@ async fn takeover_fails_if_upload_is_published_during_lookup() {
     let other = User::new(&fixture, &fixture.node(2), "alice");
     let context = other.vfs.context(&other.session);
     let mounted = context.locate(&path("/big")).unwrap().unwrap();
-    let (posix, (_, request)) = (&other.vfs.inner.posix, context.request(mounted));
+    let posix = &other.vfs.inner.posix;
+    let (_, request) = context.request(mounted);
     let take_over = testing::start_takeover(posix, &request);
     file.commit().await.unwrap();
     assert_eq!(take_over().err(), Some(VfsError::TakenOver));

@@ -369,7 +369,8 @@ async fn denied_write_on_one_handle_prevents_publish_by_any() {
     let fixture = Fixture::new();
     let alice = User::alice(&fixture);
     let first = alice.start_upload("/a", b"one").await;
-    let (second, read) = (alice.open("/a", &resuming()).await, alice.open("/a", &reading()).await);
+    let second = alice.open("/a", &resuming()).await;
+    let read = alice.open("/a", &reading()).await;
     // A write on a read-only handle is not part of the upload, so its failure does not fail the upload.
     assert!(read.unwrap().write_at(0, Bytes::from_static(b"x")).await.is_err());
     first.write_at(3, Bytes::from_static(b"two")).await.unwrap();

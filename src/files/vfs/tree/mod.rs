@@ -104,9 +104,10 @@ fn authorize_remove(permissions: &Permissions, path: &VirtualPath, file_type: Fi
         FileType::Folder => Operation::RemoveFolder,
         _ => Operation::Delete,
     };
-    match permissions.allows(operation, path) {
-        true => Ok(()),
-        false => Err(VfsError::Denied(operation)),
+    if permissions.allows(operation, path) {
+        Ok(())
+    } else {
+        Err(VfsError::Denied(operation))
     }
 }
 
@@ -259,9 +260,10 @@ impl TreeOps<'_> {
     /// That is the case if everything that may be created and removed at the destination may also be created and
     /// removed at the temporary paths. Walks the trees but changes nothing.
     pub async fn can_copy_over(self, copy: &CopyOver) -> Result<bool, VfsError> {
-        let (entries, source_type) = match copy.is_file {
-            true => (Vec::new(), FileType::File),
-            false => (self.walk(&copy.from).await?, FileType::Folder),
+        let (entries, source_type) = if copy.is_file {
+            (Vec::new(), FileType::File)
+        } else {
+            (self.walk(&copy.from).await?, FileType::Folder)
         };
         let destination_type = self.vfs.attributes(self.session, &copy.to, false).await?.file_type;
         if self.check_removable(&copy.to, &copy.backup_path).await.is_err() {
@@ -298,9 +300,10 @@ impl TreeOps<'_> {
         copy: &CopyOver,
         cancel: oneshot::Receiver<()>,
     ) -> Result<Vec<EntryFailure>, VfsError> {
-        let entries = match !copy.is_file && copy.recursive {
-            true => self.walk(&copy.from).await?,
-            false => Vec::new(),
+        let entries = if !copy.is_file && copy.recursive {
+            self.walk(&copy.from).await?
+        } else {
+            Vec::new()
         };
         let vfs = &self.vfs.without_arrivals();
         let temp_ops = TreeOps {
@@ -328,9 +331,10 @@ impl TreeOps<'_> {
             Err(error) => Err(error),
         };
         if replaced.is_err() && temp_may_exist {
-            let _ = match copy.is_file {
-                true => self.vfs.remove(self.session, &copy.temp_path).await,
-                false => self.remove_temporary(&copy.temp_path).await.map(|_| ()),
+            let _ = if copy.is_file {
+                self.vfs.remove(self.session, &copy.temp_path).await
+            } else {
+                self.remove_temporary(&copy.temp_path).await.map(|_| ())
             };
         }
         replaced
@@ -338,7 +342,8 @@ impl TreeOps<'_> {
 
     /// Renames a finished copy of `entries` over the destination, and records the arrival of its files there.
     async fn replace_with_copy(self, copy: &CopyOver, entries: &[TreeEntry]) -> Result<Vec<EntryFailure>, VfsError> {
-        let (vfs, session) = (&self.vfs.without_arrivals(), self.session);
+        let vfs = &self.vfs.without_arrivals();
+        let session = self.session;
         let not_removed = TreeOps { vfs, session }
             .replace(&copy.temp_path, &copy.to, &copy.backup_path)
             .await?;
@@ -495,9 +500,10 @@ impl TreeOps<'_> {
     async fn move_folder_by_copy(self, from: &VirtualPath, to: &VirtualPath) -> Result<Vec<EntryFailure>, VfsError> {
         let entries = self.walk(from).await?;
         let failures = self.copy_staged((from, to), &entries, false, pending()).await?;
-        match failures.is_empty() {
-            true => self.remove_entries(from, entries, true).await,
-            false => Ok(failures),
+        if failures.is_empty() {
+            self.remove_entries(from, entries, true).await
+        } else {
+            Ok(failures)
         }
     }
 

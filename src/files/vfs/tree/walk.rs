@@ -117,7 +117,8 @@ mod tests {
     #[test]
     fn limits_tree_memory_per_session() {
         let registry = Arc::default();
-        let (first, second) = (session(&registry, 1), session(&registry, 2));
+        let first = session(&registry, 1);
+        let second = session(&registry, 2);
         let all = Reservation::acquire(&first, MAX_SESSION_TREE_BYTES, MAX_SESSION_TREE_BYTES).unwrap();
         let rejected = Reservation::acquire(&first, 1, MAX_SESSION_TREE_BYTES);
         assert!(matches!(rejected, Err(VfsError::Busy(_))));

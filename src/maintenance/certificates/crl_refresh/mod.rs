@@ -207,7 +207,8 @@ mod tests {
 
     #[test]
     fn installs_only_newer_crl_from_same_ca() {
-        let (ca, other_ca) = (issuer("Partners"), issuer("Others"));
+        let ca = issuer("Partners");
+        let other_ca = issuer("Others");
         let certificate = Certificate::parse(ca.der()).unwrap();
         let stored = Authority::tls_client(vec![certificate], vec![signed_crl(&ca, 5)]);
         let now = UnixMillis::from_rfc3339("2027-01-01T00:00:00Z").unwrap();

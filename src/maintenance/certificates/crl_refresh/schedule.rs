@@ -79,7 +79,8 @@ mod tests {
         let name = Name::parse("partners").unwrap();
         let started = Instant::now();
         let check = |case: &str, rounds: &[(u64, Source, RoundOutcome)]| {
-            let (mut schedule, mut failed) = (FetchSchedule::default(), false);
+            let mut schedule = FetchSchedule::default();
+            let mut failed = false;
             for (second, source, outcome) in rounds {
                 let now = started + Duration::from_secs(*second);
                 let source = source.map(|(url, interval)| RevocationSource {

@@ -35,7 +35,8 @@ pub fn challenge_source(node: NodeHandle) -> ChallengeSource {
     Arc::new(move || {
         // The clock of the node that orders may be ahead.
         let now = node.clock.now() + Duration::from_secs(60);
-        let (node, view) = (node.clone(), node.view());
+        let view = node.view();
+        let node = node.clone();
         let due = view
             .certificates
             .values()

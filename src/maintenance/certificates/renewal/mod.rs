@@ -149,7 +149,8 @@ impl CertificateRenewal {
     async fn follow(&self, name: &Name, lease: &Lease) -> Result<(), LeaseError> {
         let mut backoff = lease.load::<Option<Backoff>>(BACKOFF_KEY).await?.flatten();
         loop {
-            let (view, now) = (self.node.view(), self.node.clock.now());
+            let view = self.node.view();
+            let now = self.node.clock.now();
             let Some(object) = view.certificates.get(name).cloned() else {
                 return Ok(());
             };
@@ -259,7 +260,8 @@ mod tests {
 
     #[test]
     fn backoff_doubles_up_to_its_limit() {
-        let (mut backoff, mut minutes) = (None, Vec::new());
+        let mut backoff = None;
+        let mut minutes = Vec::new();
         for _ in 0..40 {
             let next = Backoff::after(backoff.as_ref(), &RenewalError::Timeout, 7, UnixMillis(0));
             minutes.push(next.retry_at.0 / MINUTE);

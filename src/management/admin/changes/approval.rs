@@ -110,10 +110,8 @@ pub(super) async fn announce_decision(api: &Arc<AdminApi>, caller: &Caller, id: 
     let Some((view, request)) = find(api, id, revision).await else {
         return;
     };
-    let (summary, reason) = (
-        describe(&view, &request, request.requested_at),
-        caller.approval.reason.clone(),
-    );
+    let summary = describe(&view, &request, request.requested_at);
+    let reason = caller.approval.reason.clone();
     let body = format!(
         "{caller} has {} your change to {}.\n\n{}",
         summary.state,
@@ -143,7 +141,8 @@ pub(super) async fn announce_decision(api: &Arc<AdminApi>, caller: &Caller, id: 
 }
 
 pub(super) fn announce_override(api: &Arc<AdminApi>, caller: &Caller, revision: u64, objects: &[String]) {
-    let (view, reason) = (api.node.view(), caller.approval.reason.clone().unwrap_or_default());
+    let view = api.node.view();
+    let reason = caller.approval.reason.clone().unwrap_or_default();
     let body = format!(
         "{caller} has made a change without approval.\n\n{}{}\n\nTo see it, run:\n\n    argosy history {revision}\n",
         quote(&reason),

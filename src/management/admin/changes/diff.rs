@@ -191,7 +191,8 @@ fn compare(path: &str, before: &Value, after: &Value, changes: &mut Vec<FieldDif
 /// Names the credentials that are added, removed or replaced.
 fn secrets_changed(before: Option<&Spec>, after: Option<&Spec>) -> Vec<String> {
     let credentials = |spec: Option<&Spec>| BTreeSet::from_iter(spec.map(dto::credentials).unwrap_or_default());
-    let (before, after) = (credentials(before), credentials(after));
+    let before = credentials(before);
+    let after = credentials(after);
     let names: BTreeSet<_> = before
         .symmetric_difference(&after)
         .map(|(name, _)| name.clone())

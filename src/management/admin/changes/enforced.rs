@@ -146,8 +146,9 @@ fn evaluate(report: &EnforcementReport, target: &EnforcementTarget) -> Enforceme
             .filter(|(service, _)| is_changed || is_affected(service));
         failures.extend(failed.map(|(_, reason)| format!("gateway/{name}: {reason}")));
     }
-    match failures.is_empty() {
-        true => Enforcement::Enforced,
-        false => Enforcement::Failed(failures.join("; ")),
+    if failures.is_empty() {
+        Enforcement::Enforced
+    } else {
+        Enforcement::Failed(failures.join("; "))
     }
 }

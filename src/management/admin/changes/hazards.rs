@@ -155,11 +155,10 @@ fn inherited(before: &View, after: &Arc<View>, key: &ObjectKey) -> Option<Vec<St
             .chain(&account.grants)
             .collect()
     }
-    let (old, new) = (before.accounts.get(&key.name), after.accounts.get(&key.name)?);
-    let (known, access) = (
-        old.as_ref().map(|old| grants(&old.spec)).unwrap_or_default(),
-        Access::new(after.clone(), new.clone()),
-    );
+    let old = before.accounts.get(&key.name);
+    let new = after.accounts.get(&key.name)?;
+    let known = old.as_ref().map(|old| grants(&old.spec)).unwrap_or_default();
+    let access = Access::new(after.clone(), new.clone());
     let added = grants(&new.spec)
         .into_iter()
         .filter(|grant| grant.allow != Operations::NONE && !known.contains(grant));
@@ -186,7 +185,8 @@ fn competitors(view: &View, key: &ObjectKey) -> Option<Vec<String>> {
         place(inner) == place(outer) || outer.source.recursive && place(inner).is_within(&place(outer))
     };
     let competes = |other: &Transfer| {
-        let (ours, theirs) = (&own.source.include, &other.source.include);
+        let ours = &own.source.include;
+        let theirs = &other.source.include;
         other.mode == own.mode
             && (covers(own, other) || covers(other, own))
             && [own.after, other.after] != [AfterDelivery::Keep; 2]
@@ -235,7 +235,8 @@ fn scan_limits(before: &View, after: &View, key: &ObjectKey) -> Vec<String> {
 
 async fn source(api: &AdminApi, before: &View, after: &View, key: &ObjectKey) -> Option<String> {
     let source = &after.transfers.get(&key.name)?.spec.source;
-    let (storage, path) = (after.storages.get(source.storage.name())?, source.fixed_path());
+    let storage = after.storages.get(source.storage.name())?;
+    let path = source.fixed_path();
     let saved = before
         .storages
         .get(&storage.name)
@@ -268,7 +269,8 @@ async fn source(api: &AdminApi, before: &View, after: &View, key: &ObjectKey) ->
 pub async fn scripts(api: &AdminApi, view: &View, changed: &[ObjectKey]) -> Vec<Hazard> {
     let mut needs = BTreeSet::new();
     for key in changed.iter().filter(|_| !view.scripts.is_empty()) {
-        let (mut pending, mut seen) = (vec![(key.clone(), false)], BTreeSet::new());
+        let mut pending = vec![(key.clone(), false)];
+        let mut seen = BTreeSet::new();
         while let Some((next, is_for_scans)) = pending.pop() {
             let Some(object) = view.object(&next).filter(|_| seen.insert(next.clone())) else {
                 continue;

@@ -97,9 +97,10 @@ pub async fn revision_records(api: &AdminApi, rights: &Rights, revision: u64) ->
     }
     if records.is_empty() {
         ensure_retained(api, revision).await?;
-        let ban_note = match revision < api.node.view().ban_history_complete_after {
-            true => ", or only automatic bans, whose history is retained for less time",
-            false => "",
+        let ban_note = if revision < api.node.view().ban_history_complete_after {
+            ", or only automatic bans, whose history is retained for less time"
+        } else {
+            ""
         };
         let detail = format!(
             "revision {revision} changed no object, or only a revocation list or a user's own credentials that have \
@@ -178,7 +179,8 @@ pub async fn changed_since(
             changes
                 .entry(record.key)
                 .and_modify(|object| {
-                    (object.original, object.has_moved) = (record.before.clone(), object.has_moved || has_moved)
+                    object.original = record.before.clone();
+                    object.has_moved = object.has_moved || has_moved;
                 })
                 .or_insert_with(|| ChangedObject {
                     deleted: match record.after {

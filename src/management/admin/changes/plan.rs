@@ -20,7 +20,8 @@ use crate::security::authn::Caller;
 pub fn of(view: &View, transaction: &Transaction) -> Plan {
     let mut after: BTreeMap<_, _> = transaction.deletes.iter().map(|key| (key.clone(), None)).collect();
     for (name, spec) in &transaction.puts {
-        let (kind, name) = (spec.kind(), name.clone());
+        let kind = spec.kind();
+        let name = name.clone();
         after.insert(ObjectKey { kind, name }, Some(spec));
     }
     let mut plan = Plan::default();
@@ -64,7 +65,8 @@ pub async fn preview(api: &AdminApi, caller: &Caller, mut transaction: Transacti
         reason: Some(String::new()),
         ..caller.approval.clone()
     };
-    let (view, proposal) = (api.node.view(), api.node.propose(transaction.clone()));
+    let view = api.node.view();
+    let proposal = api.node.propose(transaction.clone());
     let outcome = proposal
         .by(caller.actor.clone(), caller.origin.address())
         .dry_run(&view);

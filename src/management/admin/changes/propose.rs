@@ -134,7 +134,8 @@ pub async fn check_safety(api: &AdminApi, caller: &Caller, transaction: &Transac
     if caller.tenants().is_some() {
         return Ok(());
     }
-    let (view, now) = (api.node.view(), api.node.clock.now());
+    let view = api.node.view();
+    let now = api.node.clock.now();
     rules::check_proposal(&view, transaction, caller.origin.address(), now).map_err(|error| {
         let problem = Problem::from_error(ProblemCode::Invalid, &error);
         match error {
@@ -171,7 +172,8 @@ async fn propose(
     check_safety(api, caller, &transaction)
         .await
         .map_err(|problem| problem.with_request(request.original_id.to_string()))?;
-    let (api, caller) = (api.clone(), caller.clone());
+    let api = api.clone();
+    let caller = caller.clone();
     let task = argosy_util::task::spawn(async move {
         let before = api.node.view();
         let result = api

@@ -80,7 +80,8 @@ pub fn target(key: &ObjectKey, old: Option<&Spec>, current: Option<&Spec>, with_
 fn without_old_credentials(old: &Spec, current: Option<&Spec>) -> Option<RollbackTarget> {
     let mut spec = old.clone();
     let mut skipped: Vec<_> = spec.keep_credentials(current).into_iter().map(str::to_owned).collect();
-    let (mut value, current_value) = (spec.to_value(), current.map(Spec::to_value).unwrap_or_default());
+    let mut value = spec.to_value();
+    let current_value = current.map(Spec::to_value).unwrap_or_default();
     let secrets = spec
         .secrets()
         .into_iter()
@@ -183,7 +184,8 @@ mod tests {
             let targets = [("same", &secret), (url, &secret)].map(|(url, key)| json!({ "url": url, "key": key }));
             json!({ "token": secret, "targets": targets })
         };
-        let (current, mut old) = (spec("new", json!("current")), spec("old", json!("revoked")));
+        let current = spec("new", json!("current"));
+        let mut old = spec("old", json!("revoked"));
         let pointers = ["/token", "/targets/0/key", "/targets/1/key"].map(str::to_owned);
         copy_secrets(&current, &mut old, &pointers.into());
         let targets = json!([{ "url": "same", "key": "current" }, { "url": "old", "key": null }]);
@@ -199,7 +201,8 @@ mod tests {
             service.tls.client_certificates = client_certificates;
             Some(Spec::Service(service))
         };
-        let (key, old) = (key(Kind::Service), service(22, "stolen", ClientCertificates::Optional));
+        let key = key(Kind::Service);
+        let old = service(22, "stolen", ClientCertificates::Optional);
         for (trusted, client_certificates) in [
             ("new", ClientCertificates::Optional),
             ("stolen", ClientCertificates::Off),
@@ -236,7 +239,8 @@ mod tests {
 
     #[test]
     fn never_restores_older_crl() {
-        let (first, second) = (testing::issuer("One"), testing::issuer("Other"));
+        let first = testing::issuer("One");
+        let second = testing::issuer("Other");
         let [old_crl, new_crl] = [1, 2].map(|number| testing::crl_revoking(&first, number, &[7]));
         let second_crl = testing::crl_revoking(&second, 1, &[7]);
         let both = [&first, &second];
@@ -294,7 +298,8 @@ mod tests {
             })
         };
         let rolled_back = |old, now| target(&key(Kind::Ban), old, now, true).spec;
-        let (automatic, manual) = (ban(true), ban(false));
+        let automatic = ban(true);
+        let manual = ban(false);
         assert_eq!(rolled_back(None, Some(&automatic)), Some(automatic.clone()));
         assert_eq!(rolled_back(Some(&automatic), None), None);
         assert_eq!(rolled_back(None, Some(&manual)), None);

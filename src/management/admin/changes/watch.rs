@@ -97,7 +97,8 @@ impl ChangeLog {
         }
         let start = ring.entries.partition_point(|change| change.revision <= revision);
         let recent = || ring.entries.range(start..);
-        let (mut entries, mut positions) = (Vec::<LoggedChange>::new(), BTreeMap::new());
+        let mut entries = Vec::<LoggedChange>::new();
+        let mut positions = BTreeMap::new();
         for change in recent().rev() {
             let position = *positions.entry(&change.key).or_insert(entries.len());
             match entries.get_mut(position) {
@@ -175,7 +176,8 @@ pub struct ChangeRecorder {
 impl ChangeRecorder {
     /// Creates a recorder that starts at the current revision.
     pub fn new(node: NodeHandle) -> Self {
-        let (revisions, view) = (node.revisions(), node.view());
+        let revisions = node.revisions();
+        let view = node.view();
         Self {
             changes: Arc::new(ChangeLog::new(view.revision)),
             node,

@@ -82,9 +82,10 @@ impl<'a> ParseContext<'a> {
     }
 
     fn reject_if_quick(&self) -> Result<(), Problem> {
-        match self.quick {
-            true => Err(Problem::internal("this spec needs the slow path")),
-            false => Ok(()),
+        if self.quick {
+            Err(Problem::internal("this spec needs the slow path"))
+        } else {
+            Ok(())
         }
     }
 
@@ -131,7 +132,8 @@ impl Request<'_> {
 
     /// Seals the secrets in the remaining fields, deserializes them and validates the result.
     fn parse_spec(&mut self) -> Result<Spec, Problem> {
-        let (key, context) = (self.key, self.context);
+        let key = self.key;
+        let context = self.context;
         if api(key.kind).has_secrets {
             let current = context.view.object(key).map(|object| object.spec.to_value());
             let seal = |plaintext: &[u8]| context.seal(key, plaintext);
@@ -478,13 +480,15 @@ pub fn describe(object: &Object<Spec>) -> objects::Object {
 
 /// Returns a spec in the form of a request, without the fields that have their default value.
 pub fn export(spec: &Spec, with_credentials: bool) -> Export {
-    let (kind, mut value) = (spec.kind(), visible_fields(spec));
-    let omitted = match with_credentials {
-        true => Vec::new(),
-        false => Secret::find_all(&value)
+    let kind = spec.kind();
+    let mut value = visible_fields(spec);
+    let omitted = if with_credentials {
+        Vec::new()
+    } else {
+        Secret::find_all(&value)
             .iter()
             .map(|(pointer, _)| field_name(pointer))
-            .collect(),
+            .collect()
     };
     retain(input_schema(kind), &mut value, &|schema, _| {
         schema.is_some_and(|schema| schema["readOnly"] != true && (with_credentials || schema["x-secret"] != true))
@@ -515,9 +519,10 @@ fn omit_dependent_defaults(value: &mut Value, complete: &Value, defaults: &Value
             field = fields.remove(name).unwrap_or_else(|| json!({}));
             omit_dependent_defaults(&mut field, &complete[name], default);
         }
-        match field == *default || field == json!({}) {
-            true => fields.remove(name),
-            false => fields.insert(name.clone(), field),
+        if field == *default || field == json!({}) {
+            fields.remove(name)
+        } else {
+            fields.insert(name.clone(), field)
         };
     }
 }
@@ -544,7 +549,9 @@ pub fn page(view: &View, kind: Kind, selection: &ListQuery) -> Page {
             filter.is_some_and(|filter| (filter.test)(&object.spec, value))
         })
     };
-    let (objects, mut page, mut last) = (view.objects(kind), Page::default(), None);
+    let objects = view.objects(kind);
+    let mut page = Page::default();
+    let mut last = None;
     let tenant = selection
         .filters
         .iter()

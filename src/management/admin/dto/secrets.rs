@@ -32,7 +32,8 @@ pub(super) fn seal_all(
 ) -> Result<(), Problem> {
     let chosen = variant(schema, value);
     let same_variant = std::ptr::eq(chosen, variant(schema, current));
-    let (schema, current) = (chosen, if same_variant { current } else { &Value::Null });
+    let schema = chosen;
+    let current = if same_variant { current } else { &Value::Null };
     match value {
         Value::String(text) if is_secret(schema) => {
             let plaintext = Zeroizing::new(std::mem::take(text));
@@ -114,10 +115,12 @@ pub struct MovedSecret {
 
 /// Returns a secret that `next` keeps from `current` although its endpoint differs.
 pub fn moved_secret(current: &Spec, next: &Spec) -> Option<MovedSecret> {
-    let (before, after) = (current.to_value(), next.to_value());
+    let before = current.to_value();
+    let after = next.to_value();
     next.secrets().into_iter().find_map(|(pointer, _)| {
         let (parent, name) = pointer.rsplit_once('/')?;
-        let (before, after) = (before.pointer(parent)?, after.pointer(parent)?);
+        let before = before.pointer(parent)?;
+        let after = after.pointer(parent)?;
         let fields: &[&str] = match name {
             _ if before[name] != after[name] => &[],
             // The server learns nothing that it can use, and a generated key cannot be given again.

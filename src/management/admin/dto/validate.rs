@@ -124,12 +124,13 @@ fn check_integer(schema: &Value, value: &Value, path: &str) -> Result<(), Proble
     };
     let min = integer(&schema["minimum"]).unwrap_or(i64::MIN.into());
     let max = integer(&schema["maximum"]).unwrap_or(max_for_type);
-    match integer(value).is_some_and(|number| (min..=max).contains(&number)) {
-        true => Ok(()),
-        false => Err(Problem::invalid(
+    if integer(value).is_some_and(|number| (min..=max).contains(&number)) {
+        Ok(())
+    } else {
+        Err(Problem::invalid(
             path,
             format!("is {value}, but must be from {min} to {max}"),
-        )),
+        ))
     }
 }
 

@@ -37,14 +37,15 @@ pub fn track(request: Request<Incoming>) -> (Request<Body>, BodyDrain) {
         expects_continue: request.headers().contains_key(header::EXPECT),
     };
     // HTTP/2 needs no draining, because it closes only the stream.
-    let tracked = match request.version() <= Version::HTTP_11 {
-        true => request.map(|body| {
+    let tracked = if request.version() <= Version::HTTP_11 {
+        request.map(|body| {
             Body::new(TrackedBody {
                 body: Some(body),
                 remainder,
             })
-        }),
-        false => request.map(Body::new),
+        })
+    } else {
+        request.map(Body::new)
     };
     (tracked, drain)
 }

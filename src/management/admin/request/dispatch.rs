@@ -234,7 +234,8 @@ pub fn router(api: Arc<AdminApi>, routes: Vec<Route>) -> Router {
             continue;
         };
         for kind in route.declaration.kinds() {
-            let (path, route) = (route.declaration.path_for(kind), route.clone());
+            let path = route.declaration.path_for(kind);
+            let route = route.clone();
             let handler = move |State(api), request| async move {
                 route
                     .serve(api, kind, request)

@@ -91,7 +91,8 @@ mod tests {
             let found = super::parse_precondition(&headers(pairs)).map_err(|problem| problem.code.status());
             assert_eq!(found, expected, "{pairs:?}");
         };
-        let (if_match, if_none_match) = (header::IF_MATCH, header::IF_NONE_MATCH);
+        let if_match = header::IF_MATCH;
+        let if_none_match = header::IF_NONE_MATCH;
         check(&[], Ok(None));
         check(&[(if_match.clone(), "\"12\"")], Ok(Some(Precondition::Revision(12))));
         check(&[(if_match.clone(), "\"0\"")], Ok(Some(Precondition::Absent)));

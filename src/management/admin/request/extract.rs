@@ -31,7 +31,8 @@ pub(super) async fn parts(
     segments.extend(kind.map(|kind| ("kind".to_owned(), kind.to_string())));
     let mut query = query_pairs(head)?;
     check_known(operation, &query)?;
-    let (mut values, mut bytes) = (Vec::new(), Bytes::new());
+    let mut values = Vec::new();
+    let mut bytes = Bytes::new();
     for Part { place, name, schema } in &operation.parts {
         values.push(match place {
             Place::Path => check_parameters(schema, scalar(schema, segments.remove(*name).unwrap_or_default()), name)?,

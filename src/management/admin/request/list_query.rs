@@ -165,7 +165,8 @@ impl Glob {
     /// Returns `true` if the pattern matches all of `text`. The worst-case time is O(pattern length × text length).
     pub fn matches(&self, text: &str) -> bool {
         let text: Vec<char> = text.chars().flat_map(char::to_lowercase).collect();
-        let (mut text_pos, mut pattern_pos) = (0, 0);
+        let mut text_pos = 0;
+        let mut pattern_pos = 0;
         // The position of the last `*` in the pattern, and the end of the text that it has matched so far.
         let mut star: Option<(usize, usize)> = None;
         while text_pos < text.len() {

@@ -69,7 +69,8 @@ pub(super) fn files(api: &AdminApi) -> Result<&dyn AccountFiles, Problem> {
 }
 
 async fn check(call: Call, CheckAccess { name, query }: CheckAccess) -> Result<AccessReport, Problem> {
-    let (view, api) = (call.view(), call.api);
+    let view = call.view();
+    let api = call.api;
     let account = find_account(&view, &name)?;
     let path = query
         .path
@@ -84,7 +85,8 @@ async fn check(call: Call, CheckAccess { name, query }: CheckAccess) -> Result<A
     let address = query.address.map(|address| address.parse::<IpAddr>()).transpose();
     let address = address.map_err(|_| Problem::invalid("address", "must be an IP address such as 192.0.2.7"))?;
 
-    let (mut results, mut notes) = (Vec::new(), Vec::new());
+    let mut results = Vec::new();
+    let mut notes = Vec::new();
     for service in view.services.values() {
         let is_enabled = service.spec.enabled || service.spec.nodes.values().any(|node| node.enabled == Some(true));
         if !query.service.as_ref().map_or(is_enabled, |name| *name == service.name) {
@@ -92,9 +94,10 @@ async fn check(call: Call, CheckAccess { name, query }: CheckAccess) -> Result<A
         }
         let login = api.authenticator.check_login(&view, &account, service, address);
         let on_login = |allowed, rule: String, is_service_rule| {
-            let (kind, name) = match is_service_rule {
-                true => (Kind::Service, service.name.clone()),
-                false => (Kind::Account, account.name.clone()),
+            let (kind, name) = if is_service_rule {
+                (Kind::Service, service.name.clone())
+            } else {
+                (Kind::Account, account.name.clone())
             };
             let object = ObjectKey { kind, name };
             Explanation { allowed, rule, object }
@@ -169,10 +172,8 @@ fn restrictions(view: &View, account: &Object<Account>) -> Vec<Restriction> {
             .iter()
             .filter(|field| FIELDS.contains(&field.field.trim_start_matches("spec.")))
         {
-            let (field, nested) = (
-                field.trim_start_matches("spec."),
-                after.as_object().into_iter().flatten(),
-            );
+            let field = field.trim_start_matches("spec.");
+            let nested = after.as_object().into_iter().flatten();
             let values = nested.map(|(name, value)| (format!("{field}.{name}"), value));
             for (field, value) in values.chain((!after.is_object()).then(|| (field.to_owned(), after))) {
                 let value = value.to_string().replace(['"', '[', ']'], "").replace(',', ", ");
@@ -210,7 +211,8 @@ pub(super) async fn create_granted_folders(call: &Call, name: &Name) -> Vec<Stri
     let Some(account) = view.accounts.get(name) else {
         return Vec::new();
     };
-    let (access, mut failures) = (Access::new(view.clone(), account.clone()), Vec::new());
+    let access = Access::new(view.clone(), account.clone());
+    let mut failures = Vec::new();
     for grant in account
         .spec
         .home
@@ -254,10 +256,8 @@ async fn create_folder(api: &AdminApi, access: &Access, path: &VirtualPath) -> R
 }
 
 async fn last_login(call: Call, GetLastLogin { name }: GetLastLogin) -> Result<LastLogin, Problem> {
-    let (name, index) = (
-        find_account(&call.view(), &name)?.name.to_string(),
-        &call.audit()?.index,
-    );
+    let name = find_account(&call.view(), &name)?.name.to_string();
+    let index = &call.audit()?.index;
     let login = index
         .latest_time(Topic::Login, name.clone())
         .await
@@ -277,14 +277,13 @@ async fn external_users(
     call: Call,
     ListExternalUsers { pattern, page }: ListExternalUsers,
 ) -> Result<ExternalUsers, Problem> {
-    let (logins, pattern) = (
-        call.audit()?
-            .index
-            .latest(Topic::ExternalLogin)
-            .await
-            .map_err(search_failed)?,
-        Glob::from(pattern),
-    );
+    let logins = call
+        .audit()?
+        .index
+        .latest(Topic::ExternalLogin)
+        .await
+        .map_err(search_failed)?;
+    let pattern = Glob::from(pattern);
     let matching = logins
         .iter()
         .filter(|(id, _)| Some(*id) > page.after.as_ref() && pattern.matches(id));

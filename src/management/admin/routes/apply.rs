@@ -27,7 +27,8 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 async fn apply(call: Call, operation: Apply) -> Result<Changed<Planned>, Problem> {
-    let (document, wait) = (operation.document, options::wait(&operation.write)?);
+    let document = operation.document;
+    let wait = options::wait(&operation.write)?;
     let request = call.fingerprint("apply").await?;
     let expected = document.expected.into_iter().enumerate().map(parse_precondition);
     let mut transaction = Transaction {
@@ -94,7 +95,8 @@ fn skip_unchanged(transaction: &mut Transaction, view: &View, with_precondition:
 }
 
 fn check_steps(keys: &[&ObjectKey]) -> Result<(), Problem> {
-    let (steps, mut seen) = (keys.len(), BTreeSet::new());
+    let steps = keys.len();
+    let mut seen = BTreeSet::new();
     if steps > MAX_TRANSACTION_STEPS {
         let detail = format!("the change has {steps} steps, but the limit is {MAX_TRANSACTION_STEPS}");
         return Err(Problem::new(ProblemCode::TooLarge, detail).with_hint("split it into smaller changes"));

@@ -32,9 +32,11 @@ async fn list(
     call: Call,
     ListChangeRequests { read, filter, page }: ListChangeRequests,
 ) -> Result<RequestPage, Problem> {
-    let (limit, after) = (page_size(&page), options::cursor(&page, |text| text.parse().ok())?);
+    let limit = page_size(&page);
+    let after = options::cursor(&page, |text| text.parse().ok())?;
     read_view(&call, &read).await?;
-    let (view, now) = (call.node.view(), call.node.clock.now());
+    let view = call.node.view();
+    let now = call.node.clock.now();
     let all = view
         .change_requests
         .all
@@ -98,7 +100,8 @@ fn decision(request: u64, approves: bool) -> Transaction {
 }
 
 async fn show(call: Call, GetChangeRequest { id, read }: GetChangeRequest) -> Result<RequestReview, Problem> {
-    let (request, view) = (find(&call, id, &read).await?, call.node.view());
+    let request = find(&call, id, &read).await?;
+    let view = call.node.view();
     let transaction = pending_transaction(&call, &request);
     let objection = |approves| {
         let proposal = call
@@ -165,7 +168,8 @@ async fn approve(
     call: Call,
     ApproveChangeRequest { id, write, approval }: ApproveChangeRequest,
 ) -> Result<Changed, Problem> {
-    let (wait, request) = (options::wait(&write)?, find(&call, id, &ReadOptions::default()).await?);
+    let wait = options::wait(&write)?;
+    let request = find(&call, id, &ReadOptions::default()).await?;
     // The catalog says why a request that is not pending cannot be approved.
     let transaction = pending_transaction(&call, &request).unwrap_or_default();
     propose::check_safety(&call, &call.caller, &transaction).await?;

@@ -46,7 +46,8 @@ pub(super) fn routes() -> Vec<Route> {
 /// Gives this node a moment to receive the last records of `node`, which is about to be removed.
 pub(super) async fn collect_journal(api: &AdminApi, node: NodeId) {
     if let Ok(inventory) = inventory_of(api, node, false, COLLECT_TIMEOUT).await {
-        let (this, request) = (api.node.id(), inventory.wait_request());
+        let this = api.node.id();
+        let request = inventory.wait_request();
         let _ = api.node.call(this, WAIT_ROUTE, &request, limits::PEER_DEADLINE).await;
     }
 }
@@ -65,7 +66,8 @@ struct Inventories {
 
 impl Inventories {
     async fn collect(api: &AdminApi, with_files: bool) -> Self {
-        let (mut nodes, mut unreachable) = (Vec::new(), Vec::new());
+        let mut nodes = Vec::new();
+        let mut unreachable = Vec::new();
         for MemberResponse { id, member, result } in api
             .node
             .call_all(INVENTORY_ROUTE, &with_files, limits::PEER_DEADLINE)
@@ -165,8 +167,11 @@ async fn verify_cluster(api: Arc<AdminApi>, only: Option<JournalId>) -> io::Resu
     }
     let expired = api.node.view().operational.journals.clone();
 
-    let (alive, is_whole_log) = (Arc::new(()), only.is_none());
-    let (is_alive, runtime, reader) = (Arc::downgrade(&alive), tokio::runtime::Handle::current(), api.clone());
+    let alive = Arc::new(());
+    let is_whole_log = only.is_none();
+    let is_alive = Arc::downgrade(&alive);
+    let runtime = tokio::runtime::Handle::current();
+    let reader = api.clone();
     let read = move |node, request| {
         is_alive.upgrade().ok_or(io::ErrorKind::ConnectionAborted)?;
         runtime.block_on(read_chunk(&reader, node, request)).map(Cursor::new)
@@ -184,7 +189,8 @@ async fn verify_cluster(api: Arc<AdminApi>, only: Option<JournalId>) -> io::Resu
                 let Some(copy) = copy.cloned().or(must_be_whole.then(Default::default)) else {
                     continue;
                 };
-                let (node, read) = (*node, read.clone());
+                let node = *node;
+                let read = read.clone();
                 let chunks = inventory::read_requests(id.clone(), copy.files).map(move |request| read(node, request));
                 copies.push(JournalCopy {
                     location: name.clone(),

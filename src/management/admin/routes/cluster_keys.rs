@@ -78,7 +78,8 @@ async fn rotate_key(call: Call, RotateNodeKey { id }: RotateNodeKey) -> Result<N
         let fingerprint = hex::encode(call.node.rotate_node_key(id).await.map_err(failed)?);
         Ok(NodeKey { name, fingerprint })
     };
-    let (target, result) = (target_name(&call, &id), rotate.await);
+    let target = target_name(&call, &id);
+    let result = rotate.await;
     let request = call.caller.audit(&result);
     call.node.journal.record(Event::NodeKeyRotated { request, target });
     result

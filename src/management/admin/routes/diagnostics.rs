@@ -58,13 +58,11 @@ async fn view_with(call: &Call, kind: Kind, name: &Name, spec: Option<Value>) ->
     let Some(spec) = spec else {
         return current_view(call).await;
     };
-    let (key, mut transaction) = (
-        ObjectKey {
-            kind,
-            name: name.clone(),
-        },
-        Transaction::default(),
-    );
+    let key = ObjectKey {
+        kind,
+        name: name.clone(),
+    };
+    let mut transaction = Transaction::default();
     add_puts(
         &mut transaction,
         build(
@@ -116,7 +114,8 @@ async fn test_as2_partner(call: Call, TestAs2Partner { name }: TestAs2Partner) -
 async fn test_storage(call: Call, TestStorage { name, mut options }: TestStorage) -> Result<StorageTest, Problem> {
     call.confirm_role().await?;
     let view = view_with(&call, Kind::Storage, &name, options.spec.take()).await?;
-    let (storage, write) = (find(&view.storages, &name)?, options.write);
+    let storage = find(&view.storages, &name)?;
+    let write = options.write;
     if write && storage.spec.read_only {
         return Err(Problem::invalid("write", "cannot be used with a read-only storage"));
     }
@@ -174,7 +173,8 @@ async fn test_provider(call: Call, TestProvider { name, mut login }: TestProvide
     call.confirm_role().await?;
     let credentials = take_credentials(&mut login)?;
     let view = view_with(&call, Kind::IdentityProvider, &name, login.spec.take()).await?;
-    let (provider, user) = (find(&view.identity_providers, &name)?, login.user.as_deref());
+    let provider = find(&view.identity_providers, &name)?;
+    let user = login.user.as_deref();
     let client = LoginClient {
         service: services(&view, &name).first().unwrap_or(&name).clone(),
         peer: SocketAddr::from((Ipv4Addr::LOCALHOST, 0)),
@@ -242,12 +242,14 @@ fn describe_access(
     provider: &Object<IdentityProvider>,
     identity: &ExternalIdentity,
 ) -> Result<UserAccess, NoAccount> {
-    let (mut view, mut provider) = (view.clone(), provider.clone());
+    let mut view = view.clone();
+    let mut provider = provider.clone();
     provider.spec.enabled = true;
     let admin_role = provider.spec.admin_rights(identity).map(|rights| rights.role);
     view.identity_providers
         .insert(provider.name.clone(), Arc::new(provider));
-    let (account, view) = (identity.account(&view)?, Arc::new(view));
+    let account = identity.account(&view)?;
+    let view = Arc::new(view);
     let groups = inherit::groups(&view, &account.spec).unwrap_or_default();
     let access = Access::new(view.clone(), account.clone());
     let visible = access

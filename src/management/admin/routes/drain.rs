@@ -66,14 +66,16 @@ async fn send(api: &AdminApi, id: &str, request: DrainRequest) -> Result<(NodeId
 /// Describes what node `id` must still give up. Leadership and leases count only if another node can take them.
 async fn describe(api: &AdminApi, id: NodeId, progress: DrainProgress) -> DrainStatus {
     let reports = api.node.member_reports(limits::PEER_DEADLINE).await;
-    let (mut other_voter, mut other_server) = (false, false);
+    let mut other_voter = false;
+    let mut other_server = false;
     for other in reports.iter().filter(|other| other.id != id) {
         if let Some(report) = other.result.as_ref().ok().filter(|report| !report.drained) {
             other_voter |= other.member.voter;
             other_server |= !report.listening.is_empty();
         }
     }
-    let (status, view) = (api.node.status(), api.node.view());
+    let status = api.node.status();
+    let view = api.node.view();
     let leases = view
         .operational
         .leases
@@ -82,7 +84,8 @@ async fn describe(api: &AdminApi, id: NodeId, progress: DrainProgress) -> DrainS
         .count();
     let leader = status.leader == Some(id);
     let can_move = other_voter && status.quorum;
-    let (mut waiting_for, mut warnings) = (Vec::new(), Vec::new());
+    let mut waiting_for = Vec::new();
+    let mut warnings = Vec::new();
     if progress.drained {
         match progress.connections {
             None => waiting_for.push("load balancers to notice".to_owned()),

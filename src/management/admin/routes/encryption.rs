@@ -40,10 +40,8 @@ fn find_encrypted(view: &View, name: &Name) -> Result<Arc<Object<Storage>>, Prob
 }
 
 fn describe(view: &View, name: &Name) -> EncryptionStatus {
-    let (keys, lease) = (
-        view.keys_of(name),
-        view.operational.leases.get(&JobId::new(Migration::JOB_KIND, name)),
-    );
+    let keys = view.keys_of(name);
+    let lease = view.operational.leases.get(&JobId::new(Migration::JOB_KIND, name));
     let newest = view.newest_key(name);
     let pause = view
         .operational

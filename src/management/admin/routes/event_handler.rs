@@ -83,7 +83,8 @@ fn summarize(view: &View, handler: &Object<EventHandler>, responses: &[MemberRes
         None if is_failing => HandlerState::Failing,
         None => HandlerState::Running,
     };
-    let (mut nodes, mut errors) = (Vec::new(), Vec::new());
+    let mut nodes = Vec::new();
+    let mut errors = Vec::new();
     for MemberResponse { member, result, .. } in responses {
         let report = result
             .as_ref()
@@ -215,7 +216,8 @@ async fn change(
     }
     ids.sort();
     ids.dedup();
-    let (count, change) = (ids.len() as u64, operation(ids));
+    let count = ids.len() as u64;
+    let change = operation(ids);
     propose::commit_operations(&call, &call.caller, vec![OperationalOp::Delivery { handler, change }]).await?;
     Ok(Count { count })
 }

@@ -104,7 +104,9 @@ async fn start_follow(call: Call, FollowEvents { filter, resume }: FollowEvents)
     record(&call, "follow", &follower);
     let follower = follower?;
     let (response, frames, end_slot) = event_stream::open()?;
-    let (api, caller, shutdown) = (call.api, call.caller, call.head.extensions.get().cloned());
+    let api = call.api;
+    let caller = call.caller;
+    let shutdown = call.head.extensions.get().cloned();
     argosy_util::task::spawn(async move {
         let (code, reason, advice) = tokio::select! {
             end = stream_events(&api, &caller, follower, &frames) => end,

@@ -48,7 +48,10 @@ async fn export_page(call: &Call, request: &Export) -> Result<ExportPage, Proble
         .copied()
         .filter(|kind| kind.metadata().is_declarative);
     let kinds = kinds.skip_while(|kind| after.as_ref().is_some_and(|key| key.kind != *kind));
-    let (mut objects, mut omitted, mut last, mut next) = (Vec::new(), Vec::new(), None, None);
+    let mut objects = Vec::new();
+    let mut omitted = Vec::new();
+    let mut last = None;
+    let mut next = None;
     'kinds: for kind in kinds.collect::<Vec<_>>() {
         let mut cursor = after
             .as_ref()
@@ -113,7 +116,8 @@ fn parse_cursor(text: &str) -> Option<ObjectKey> {
 
 /// Replaces each sealed secret in the exported `spec` of `object` with its plaintext.
 async fn unseal(api: &AdminApi, object: &Object<Spec>, spec: &mut Value) -> Result<(), Problem> {
-    let (kind, name) = (object.spec.kind(), &object.name);
+    let kind = object.spec.kind();
+    let name = &object.name;
     for (pointer, secret) in Secret::find_all(spec) {
         let plaintext = api.node.unseal(&Secret::context(kind, name), &secret.sealed).await;
         let plaintext = plaintext.map_err(|error| {

@@ -77,7 +77,8 @@ async fn list(call: Call, ListFiles { filter, period, page }: ListFiles) -> Resu
     let gaps = gaps(&call).await?;
     let page = call.audit()?.index.files(search).await.map_err(search_failed);
     record(&call, "files", &page);
-    let (mut page, views) = (page?, [call.node.view(), call.view()]);
+    let mut page = page?;
+    let views = [call.node.view(), call.view()];
     page.files
         .iter_mut()
         .for_each(|file| redact_file(&call.caller, views.each_ref().map(Arc::as_ref), file));
@@ -118,23 +119,19 @@ async fn resend(call: Call, ResendFiles { selection }: ResendFiles) -> Result<Re
 }
 
 async fn resend_one(call: &Call, selection: &ResendSelection, id: String) -> Resend {
-    let (mut reply, mut tracking) = (
-        Resend {
-            id: id.clone(),
-            name: id.clone(),
-            ..Resend::default()
-        },
-        None,
-    );
+    let mut reply = Resend {
+        id: id.clone(),
+        name: id.clone(),
+        ..Resend::default()
+    };
+    let mut tracking = None;
     let result = async {
         let file = find(call, &id).await?;
-        (reply.name, tracking) = (
-            file.name.clone(),
-            Some(Tracking {
-                id: id.clone(),
-                sender: file.sender.clone(),
-            }),
-        );
+        reply.name = file.name.clone();
+        tracking = Some(Tracking {
+            id: id.clone(),
+            sender: file.sender.clone(),
+        });
         let mut results = Vec::new();
         for transfer in resending_transfers(&file, selection)? {
             let command = TransferCommand::Resend {
@@ -220,12 +217,10 @@ fn resending_transfers<'a>(file: &'a TrackedFile, selection: &ResendSelection) -
 }
 
 async fn counts(call: Call, _: GetFileCounts) -> Result<FileCounts, Problem> {
-    let (index, settings, now, gaps) = (
-        &call.audit()?.index,
-        call.node.view().settings(),
-        call.node.clock.now(),
-        gaps(&call).await?,
-    );
+    let index = &call.audit()?.index;
+    let settings = call.node.view().settings();
+    let now = call.node.clock.now();
+    let gaps = gaps(&call).await?;
     let zone = settings.zone();
     let hour = now.0 - (now.0 - now.start_of_day(&zone, 0).0) % HOUR_MILLIS;
     Ok(FileCounts {
@@ -249,12 +244,10 @@ async fn counts(call: Call, _: GetFileCounts) -> Result<FileCounts, Problem> {
 }
 
 async fn due_times(call: Call, ListDeadlines { filter, period }: ListDeadlines) -> Result<DueTimes, Problem> {
-    let (period, view, now, gaps) = (
-        parse_period(&call, &period)?,
-        call.view(),
-        call.node.clock.now(),
-        gaps(&call).await?,
-    );
+    let period = parse_period(&call, &period)?;
+    let view = call.view();
+    let now = call.node.clock.now();
+    let gaps = gaps(&call).await?;
     let period = period
         .since
         .unwrap_or_else(|| now.start_of_day(&view.settings().zone(), 0))

@@ -17,7 +17,9 @@ pub(super) fn describe(
     responses: &[MemberResponse<EnforcementReport>],
 ) -> GatewayStatus {
     let name = &gateway.name;
-    let (mut nodes, mut errors, mut latest) = (Vec::new(), BTreeMap::<&str, Vec<&str>>::new(), None);
+    let mut nodes = Vec::new();
+    let mut errors = BTreeMap::<&str, Vec<&str>>::new();
+    let mut latest = None;
     for MemberResponse { member, result, .. } in responses {
         let Some(report) = result.as_ref().ok().and_then(|report| report.gateways.get(name)) else {
             continue;

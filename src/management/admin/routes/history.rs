@@ -21,7 +21,8 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 async fn list_entries(call: Call, ListHistory { filter, pattern, page }: ListHistory) -> Result<HistoryPage, Problem> {
-    let (limit, pattern) = (page_size(&page), Glob::from(pattern));
+    let limit = page_size(&page);
+    let pattern = Glob::from(pattern);
     let mut from = match options::cursor(&page, parse_cursor)? {
         None => Some((u64::MAX, u32::MAX)),
         Some(position) => history::next_position(position, true),
@@ -32,7 +33,9 @@ async fn list_entries(call: Call, ListHistory { filter, pattern, page }: ListHis
             && pattern.matches(record.key.name.as_str())
             && filter.actor.as_deref().is_none_or(|actor| actor == record.actor)
     };
-    let (mut entries, mut next, mut scanned) = (Vec::new(), None, 0);
+    let mut entries = Vec::new();
+    let mut next = None;
+    let mut scanned = 0;
     'reading: while let Some(start) = from {
         let batch = history::read(&call, Some(start), limits::HISTORY_BATCH_SIZE, true).await?;
         from = None;
@@ -119,11 +122,10 @@ async fn read_revision(call: Call, GetRevision { revision, page }: GetRevision) 
 
 async fn compare(call: Call, CompareRevisions { query }: CompareRevisions) -> Result<Comparison, Problem> {
     let ComparisonQuery { kind, name, from, to } = query;
-    let (key, to) = (
-        ObjectKey { kind, name },
-        to.unwrap_or(current_view(&call).await?.revision),
-    );
-    let (before, after) = (spec_at(&call, &key, from).await?, spec_at(&call, &key, to).await?);
+    let key = ObjectKey { kind, name };
+    let to = to.unwrap_or(current_view(&call).await?.revision);
+    let before = spec_at(&call, &key, from).await?;
+    let after = spec_at(&call, &key, to).await?;
     if before.is_none() && after.is_none() {
         let detail = format!("{key} did not exist at revision {from} or at revision {to}");
         return Err(Problem::new(ProblemCode::NotFound, detail));

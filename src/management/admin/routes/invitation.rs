@@ -96,7 +96,8 @@ async fn create(call: Call, request: CreateInvitation) -> Result<Changed<NewInvi
     let reply = &mut response.details;
     let outcome = match call.authenticator.send_mail(mail).await {
         Ok(()) => {
-            (reply.sent_to, reply.url) = (Some(email.clone()), None);
+            reply.sent_to = Some(email.clone());
+            reply.url = None;
             EventOutcome::Success
         }
         Err(reason) => {

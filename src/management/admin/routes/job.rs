@@ -32,7 +32,8 @@ pub(super) fn problems(view: &View) -> Vec<Finding> {
 }
 
 async fn list(call: Call, _: ListJobs) -> Result<Jobs, Problem> {
-    let (view, status) = (call.node.view(), call.node.status());
+    let view = call.node.view();
+    let status = call.node.status();
     let pause = view.operational.pause.clone();
     let jobs = view.operational.leases.iter().map(|(job, lease)| JobStatus {
         name: job.to_string(),

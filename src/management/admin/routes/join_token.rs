@@ -58,7 +58,8 @@ pub(super) async fn revoke_issued_on(api: &Arc<AdminApi>, caller: &Caller, remov
     let mut transaction = Transaction::default();
     for (name, token) in api.node.view().join_tokens.iter() {
         if matches!(&token.spec.issuer, Actor::Root { node, .. } if node == removed) {
-            let (kind, name) = (Kind::JoinToken, name.clone());
+            let kind = Kind::JoinToken;
+            let name = name.clone();
             transaction.deletes.push(ObjectKey { kind, name });
         }
     }

@@ -36,7 +36,8 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 async fn list_nodes(call: Call, ListNodes { pattern, page }: ListNodes) -> Result<NodePage, Problem> {
-    let (after, name) = (options::cursor(&page, |text| text.parse().ok())?, Glob::from(pattern));
+    let after = options::cursor(&page, |text| text.parse().ok())?;
+    let name = Glob::from(pattern);
     let status = call.node.status();
     let members = status
         .members
@@ -120,7 +121,8 @@ fn find_node(known: &BTreeMap<NodeId, String>, segment: &str) -> Result<NodeId, 
 }
 
 async fn remove(call: Call, RemoveNode { id }: RemoveNode) -> Result<RemovedNode, Problem> {
-    let (target, result) = (target_name(&call, &id), remove_node(&call, &id).await);
+    let target = target_name(&call, &id);
+    let result = remove_node(&call, &id).await;
     let request = call.caller.audit(&result);
     call.node.journal.record(Event::NodeRemoved { request, target });
     let Target { id, name } = result?;
@@ -225,7 +227,8 @@ async fn transfer_leader(call: Call, TransferLeadership { id }: TransferLeadersh
             .map_err(operation_failed)?;
         Ok(Leader { leader: name })
     };
-    let (target, result) = (target_name(&call, &id), transfer.await);
+    let target = target_name(&call, &id);
+    let result = transfer.await;
     let request = call.caller.audit(&result);
     call.node
         .journal

@@ -103,7 +103,8 @@ async fn write(
     options: &WriteOptions,
     DryRun { dry_run }: DryRun,
 ) -> Result<Changed<Planned>, Problem> {
-    let (wait, precondition) = (options::wait(options)?, etag::parse_precondition(&call.head.headers)?);
+    let wait = options::wait(options)?;
+    let precondition = etag::parse_precondition(&call.head.headers)?;
     let (method, max_attempts) = match desired {
         DesiredSpec::Full(_) => ("put", limits::MAX_PUT_ATTEMPTS),
         DesiredSpec::Patch(_) => ("patch", limits::MAX_PATCH_ATTEMPTS),

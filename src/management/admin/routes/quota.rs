@@ -57,8 +57,10 @@ fn parse_cursor(text: &str) -> Option<StoragePath> {
 }
 
 async fn list(call: Call, ListQuotas { filter, page }: ListQuotas) -> Result<QuotaPage, Problem> {
-    let (limit, after) = (page_size(&page), options::cursor(&page, parse_cursor)?);
-    let (view, now) = (call.view(), call.node.clock.now());
+    let limit = page_size(&page);
+    let after = options::cursor(&page, parse_cursor)?;
+    let view = call.view();
+    let now = call.node.clock.now();
     let selected: Vec<_> = select(&view, &call.caller, &filter, after).take(limit).collect();
     let quotas = selected.iter().map(|usage| QuotaUsage {
         storage: usage.folder.storage.clone(),

@@ -26,7 +26,9 @@ async fn report(
         at,
     }: GetReport,
 ) -> Result<Report, Problem> {
-    let (period, now, mut view) = (parse_period(&call, &period)?, call.node.clock.now(), call.view());
+    let period = parse_period(&call, &period)?;
+    let now = call.node.clock.now();
+    let mut view = call.view();
     let unused = [
         ("revision", at.revision.is_some() && name.has_period()),
         ("since", period.since.is_some() && !name.has_period()),

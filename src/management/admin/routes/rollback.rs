@@ -35,7 +35,8 @@ fn add_hint(target: &RollbackTarget, mut problem: Problem) -> Problem {
 }
 
 async fn rollback(call: Call, request: Rollback) -> Result<Changed<Planned>, Problem> {
-    let (target, wait) = (&request.target, options::wait(&request.write)?);
+    let target = &request.target;
+    let wait = options::wait(&request.write)?;
     let fingerprint = call.fingerprint("rollback").await?;
     let mut retries = Retries::new(fingerprint, wait, None, limits::MAX_PATCH_ATTEMPTS);
     loop {
@@ -104,7 +105,8 @@ async fn build_transaction(
                 .with_hint("set them directly, or roll back only the other objects"));
         }
         let spec_of = |object: &Option<Object<Spec>>| object.as_ref().map(|object| object.spec.clone());
-        let (original_spec, current_spec) = (spec_of(&original), spec_of(&current));
+        let original_spec = spec_of(&original);
+        let current_spec = spec_of(&current);
         if original_spec == current_spec {
             continue;
         }

@@ -23,14 +23,12 @@ async fn list_sessions(call: Call, ListSessions { filter, mut page }: ListSessio
     let limit = page_size(&page);
     // One more shows whether there is a next page.
     page.limit = Some(limit + 1);
-    let (request, mut all) = (
-        ListSessionsRequest {
-            filter,
-            page,
-            tenants: call.caller.tenants().cloned(),
-        },
-        SessionPage::default(),
-    );
+    let request = ListSessionsRequest {
+        filter,
+        page,
+        tenants: call.caller.tenants().cloned(),
+    };
+    let mut all = SessionPage::default();
     for response in call.node.call_all(SESSIONS, &request, limits::PEER_DEADLINE).await {
         let node = response.member.name;
         all.count += response.result.as_ref().map_or(0, |page| page.count);
@@ -90,7 +88,8 @@ async fn close_on_any_node(call: &Call, id: SessionId) -> Result<String, Problem
 }
 
 async fn traffic(call: Call, _: GetTraffic) -> Result<Traffic, Problem> {
-    let (mut nodes, mut unreachable) = (Vec::new(), Vec::new());
+    let mut nodes = Vec::new();
+    let mut unreachable = Vec::new();
     for response in call.node.call_all(TRAFFIC, &(), limits::PEER_DEADLINE).await {
         match response.result {
             Ok(minutes) => nodes.push(minutes),

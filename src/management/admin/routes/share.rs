@@ -26,8 +26,10 @@ fn is_visible(call: &Call, view: &View, share: &Share) -> bool {
 }
 
 async fn list(call: Call, ListShares { filter, page }: ListShares) -> Result<SharePage, Problem> {
-    let (limit, after) = (page_size(&page), options::cursor(&page, |text| Name::parse(text).ok())?);
-    let (view, now) = (call.view(), call.node.clock.now());
+    let limit = page_size(&page);
+    let after = options::cursor(&page, |text| Name::parse(text).ok())?;
+    let view = call.view();
+    let now = call.node.clock.now();
     let shares = &view.operational.shares;
     let from = after.clone().map_or(Bound::Unbounded, Bound::Excluded);
     let selected: Box<dyn Iterator<Item = &Arc<Share>>> = match &filter.account {

@@ -52,7 +52,8 @@ fn of_tenants(view: &View, mut status: Status) -> Status {
             .iter_mut()
             .filter(|(name, _)| !is_own(Kind::Storage.as_str(), name.as_str()))
         {
-            (shared.reason, shared.object_store) = (None, None);
+            shared.reason = None;
+            shared.object_store = None;
         }
         if let Some(report) = &mut node.report {
             (report.sessions, report.resources, report.failures) = Default::default();
@@ -69,7 +70,8 @@ fn of_tenants(view: &View, mut status: Status) -> Status {
 }
 
 async fn of_cluster(call: &Call) -> Status {
-    let (status, revision) = (call.node.status(), call.node.view().revision);
+    let status = call.node.status();
+    let revision = call.node.view().revision;
     let (reports, handler_warnings, transfer_warnings, file_warnings) = tokio::join!(
         call.node.member_reports(limits::PEER_DEADLINE),
         super::event_handler::warnings(call),

@@ -24,7 +24,8 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 async fn usage(call: Call, GetStorageUsage { name }: GetStorageUsage) -> Result<StorageUsage, Problem> {
-    let (view, mut usage) = (call.view(), StorageUsage::default());
+    let view = call.view();
+    let mut usage = StorageUsage::default();
     let storage = find(&view.storages, &name)?;
     if storage.spec.posix().is_some() && call.caller.tenants().is_none() {
         usage.space = timeout(limits::PEER_DEADLINE, files(&call)?.space(storage))
@@ -34,7 +35,8 @@ async fn usage(call: Call, GetStorageUsage { name }: GetStorageUsage) -> Result<
     }
     let permit = call.review_permits.clone().acquire_owned().await;
     let search = argosy_util::task::blocking(move || {
-        let (_permit, mut counts) = (permit, BTreeMap::<Kind, usize>::new());
+        let _permit = permit;
+        let mut counts = BTreeMap::<Kind, usize>::new();
         for user in view.referrers(&ObjectKey {
             kind: Kind::Storage,
             name,

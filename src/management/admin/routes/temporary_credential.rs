@@ -72,7 +72,8 @@ async fn create(call: Call, request: CreateTemporaryCredential) -> Result<Change
 
 /// Returns the credential that `options` describe, and its secrets.
 fn generate(options: CredentialOptions, now: UnixMillis) -> Result<(TemporaryCredential, NewCredential), Problem> {
-    let (expires_at, public_key) = (options.expires_at, options.public_key);
+    let expires_at = options.expires_at;
+    let public_key = options.public_key;
     let scope = TokenScope {
         access: options.scope.unwrap_or_default(),
         folder: options.folder.unwrap_or_default(),
@@ -160,7 +161,9 @@ pub(super) async fn update(
     let mut retries = Retries::new(request, options::wait(options)?, None, limits::MAX_PATCH_ATTEMPTS);
     loop {
         let account = find_account(&*current_view(call).await?, name)?;
-        let (kind, name, mut spec) = (Kind::Account, name.clone(), account.spec.clone());
+        let kind = Kind::Account;
+        let name = name.clone();
+        let mut spec = account.spec.clone();
         edit(&mut spec)?;
         let transaction = Transaction {
             puts: vec![(name.clone(), Spec::Account(spec))],

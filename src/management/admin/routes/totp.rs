@@ -19,7 +19,8 @@ async fn enroll(Call { api, caller, .. }: Call, EnrollTotp { name }: EnrollTotp)
     let (name, owner) = owner.ok_or_else(|| Problem::invalid("name", format!("must be {}", TotpOwner::FORMS)))?;
     let secret = TotpSecret::generate().map_err(Problem::internal)?;
     let codes = RecoveryCodes::generate().map_err(Problem::internal)?;
-    let (kind, text) = (Kind::Totp, secret.to_base32());
+    let kind = Kind::Totp;
+    let text = secret.to_base32();
     let sealed = api.node.seal(&Secret::context(kind, &name), text.as_bytes());
     let spec = Totp {
         secret: Secret::new(sealed.map_err(Problem::internal)?),

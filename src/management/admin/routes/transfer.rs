@@ -322,7 +322,8 @@ async fn set_paused(call: Call, name: Name, paused: bool) -> Result<Revision, Pr
     let transfer = find_current(&call, &name).await?;
     let mut revision = transfer.revision;
     if transfer.spec.paused != paused {
-        let (kind, spec) = (Kind::Transfer, transfer.spec.clone());
+        let kind = Kind::Transfer;
+        let spec = transfer.spec.clone();
         let transaction = Transaction {
             puts: vec![(name.clone(), Transfer { paused, ..spec }.into())],
             expected: vec![(ObjectKey { kind, name }, Precondition::Revision(revision))],

@@ -40,7 +40,8 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 async fn start_watch(call: Call, Watch { query, resume }: Watch) -> Result<Response, Problem> {
-    let (api, caller) = (call.api.clone(), call.caller.clone());
+    let api = call.api.clone();
+    let caller = call.caller.clone();
     let kinds = parse_kinds(query.kinds.as_deref())?;
     let last_id = resume.last_event_id.map(|id| id.parse()).transpose();
     let from = last_id
@@ -253,7 +254,8 @@ impl Watcher {
     }
 
     async fn send_changes(&mut self, changed: Vec<LoggedChange>) -> Result<(), EndReason> {
-        let (view, rights) = (self.api.node.view(), self.caller.rights.clone());
+        let view = self.api.node.view();
+        let rights = self.caller.rights.clone();
         let mut text = String::new();
         // Advance the cursor only past sent events, so that a watch that ends while waiting to send reports the correct
         // revision to resume from.

@@ -251,7 +251,8 @@ async fn run_as(
 ) -> Response {
     api.access_log
         .record_use(&api.node.journal, &caller, api.node.clock.now());
-    let (method, uri) = (request.method().clone(), request.uri().clone());
+    let method = request.method().clone();
+    let uri = request.uri().clone();
     let response = match authorize(api, &caller, &request, requirement) {
         Err(problem) => problem::to_response(problem),
         Ok(()) => {
@@ -377,8 +378,10 @@ impl LoginFailure {
     /// Records the failure, subject to a per-second limit.
     pub(crate) fn record(self, api: &AdminApi, origin: Origin) {
         let mut requester = origin.requester();
-        (requester.actor, requester.token) = (self.actor, self.token);
-        let (method, code) = (self.method, self.code);
+        requester.actor = self.actor;
+        requester.token = self.token;
+        let method = self.method;
+        let code = self.code;
         let log_limiter = &api.token_throttle.log_limiter;
         log_limiter.record(&api.node.journal, self.reason, |reason| Event::AdminLoginFailed {
             requester,
@@ -450,7 +453,8 @@ pub type TokenIndex = Memo<ObjectMap<ApiToken>, HashMap<[u8; 32], Name>>;
 /// An unauthenticated client can present any number of tokens, so the lookup uses an index instead of scanning all
 /// tokens. It need not be constant-time, because a partial hash match reveals nothing about the secret.
 fn verify_token(api: &AdminApi, token: &str) -> Result<(Actor, Rights), LoginFailure> {
-    let (view, now) = (api.node.view(), api.node.clock.now());
+    let view = api.node.view();
+    let now = api.node.clock.now();
     let names = api.tokens.get_or_compute(
         |tokens| tokens.ptr_eq(&view.api_tokens),
         || (view.api_tokens.clone(), index_by_hash(&view.api_tokens)),

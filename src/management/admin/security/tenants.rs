@@ -40,7 +40,8 @@ pub async fn check_subject(
     let (Some(_), Some(kind), Some(Ok(name))) = (caller.tenants(), kind, name.map(Name::parse)) else {
         return Ok(());
     };
-    let (key, is_read) = (ObjectKey { kind, name }, operation.method == "GET");
+    let key = ObjectKey { kind, name };
+    let is_read = operation.method == "GET";
     if !api.node.view().contains(kind, &key.name) {
         // The handler may find an object that this node does not know yet.
         let _ = api.node.linearize(limits::READ_DEADLINE).await;
@@ -67,7 +68,8 @@ pub fn redact(api: &AdminApi, caller: &Caller, transaction: &Transaction, mut pr
     if caller.tenants().is_none() {
         return problem;
     }
-    let (all, visible) = (api.node.view(), caller.visible(api.node.view()));
+    let all = api.node.view();
+    let visible = caller.visible(api.node.view());
     let specs = || transaction.puts.iter().map(|(_, spec)| spec);
     let keys = transaction
         .keys()

@@ -72,7 +72,8 @@ fn decisions_match_access_matrix() {
     let matrix: Value = serde_json::from_str(include_str!("../../../../tests/matrix/access.json")).unwrap();
     let view = view(&matrix["objects"]);
     for row in matrix["rows"].as_array().unwrap() {
-        let (account, target) = (row["account"].as_str().unwrap(), row["path"].as_str().unwrap());
+        let account = row["account"].as_str().unwrap();
+        let target = row["path"].as_str().unwrap();
         let expected: BTreeSet<&str> = row["allow"]
             .as_array()
             .unwrap()
@@ -396,11 +397,9 @@ fn account_and_service_restrictions_both_apply() {
             .min();
         assert_eq!(access.max_upload_size(&name("sftp")), max.map(|size| size.0));
     };
-    let (none, csv, no_exe) = (
-        Restrictions::default(),
-        limits(10, &["*.csv"], &[]),
-        limits(20, &[], &["*.exe"]),
-    );
+    let none = Restrictions::default();
+    let csv = limits(10, &["*.csv"], &[]);
+    let no_exe = limits(20, &[], &["*.exe"]);
     check(&none, &none, "/a.exe", true);
     check(&csv, &none, "/in/a.CSV", true);
     check(&csv, &none, "/in.csv/a.txt", false);

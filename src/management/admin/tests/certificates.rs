@@ -42,7 +42,8 @@ async fn renewing_certificate_survives_apply_and_export() {
         json!({ "self_signed": { "names": ["files.example.org"], "days": 9 }, "algorithm": "ecdsa-p384" }),
         acme("contacts", json!(["it@example.org"])),
     ] {
-        let (node, other) = (TestNode::new(), TestNode::new());
+        let node = TestNode::new();
+        let other = TestNode::new();
         node.put("certificates/main", source.clone()).await;
         node.put(
             "services/web",
@@ -76,7 +77,8 @@ async fn renewing_certificate_survives_apply_and_export() {
             "invalid",
             "set the other to null",
         );
-        (imported["self_signed"], imported["acme"]) = (Value::Null, Value::Null);
+        imported["self_signed"] = Value::Null;
+        imported["acme"] = Value::Null;
         assert_eq!(patch(&node, imported).await.status, 200);
         assert_eq!((stored(&node).renews_at(), stored(&node).pending_key), (None, None));
     }
@@ -120,7 +122,8 @@ async fn post(node: &TestNode, path: &str, body: &Value) -> TestResponse {
 
 #[tokio::test]
 async fn export_omits_keys_and_applies_after_import() {
-    let (node, other) = (TestNode::new(), TestNode::new());
+    let node = TestNode::new();
+    let other = TestNode::new();
     let main = import_spec(&node);
     node.put("certificates/main", main.clone()).await;
     node.put(
@@ -236,7 +239,8 @@ async fn imports_key_and_chain_from_one_pem_in_any_order() {
 #[tokio::test]
 async fn rejects_invalid_certificate_with_field() {
     let node = TestNode::new();
-    let (first, other) = (import_spec(&node), import_spec(&node));
+    let first = import_spec(&node);
+    let other = import_spec(&node);
     let weak = include_str!("../../../base/model/x509/fixtures/weak.key");
     for (spec, field, fragment) in [
         (

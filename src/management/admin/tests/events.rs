@@ -13,7 +13,8 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Self {
-        let (mut node, folder) = (TestNode::new(), tempfile::tempdir().unwrap());
+        let mut node = TestNode::new();
+        let folder = tempfile::tempdir().unwrap();
         let journal = Journal::open(folder.path(), "node-1", node.clock.clone()).unwrap();
         node.api_mut().node.journal = journal;
         Self { node, folder }
@@ -119,7 +120,8 @@ async fn export_of_credentials_and_denials_are_recorded() {
     let fixture = Fixture::new();
     let owner = create_administrator(&fixture.node, "olga", "owner").await;
     let auditor = create_administrator(&fixture.node, "anna", "auditor").await;
-    let (peer, path) = ("192.0.2.1:9", "/api/v1/export?with_credentials=true");
+    let peer = "192.0.2.1:9";
+    let path = "/api/v1/export?with_credentials=true";
     assert_eq!(fixture.get(peer, "/api/v1/export", &owner).await, 200);
     assert_eq!(fixture.get(peer, path, &owner).await, 200);
     assert_eq!(fixture.get(peer, path, &auditor).await, 403);
@@ -162,7 +164,9 @@ async fn changes_have_their_fields_without_secrets_or_large_values() {
     let journal = fixture.finish();
     assert!(!journal.contains("canary") && !journal.contains("argon2"), "{journal}");
     let events = select(&journal, "catalog-changed", &["changes", "objects", "object_count"]);
-    let (created, updated, large) = (&events[0][0][0], &events[1][0][0], &events[2]);
+    let created = &events[0][0][0];
+    let updated = &events[1][0][0];
+    let large = &events[2];
     for (change, field) in [
         (
             created,

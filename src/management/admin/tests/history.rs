@@ -286,7 +286,8 @@ async fn export_and_apply_reproduce_catalog() {
     let other = TestNode::new();
     let applied = post(&other, "apply", &full).await;
     assert_eq!(applied.status, 200, "{}", applied.text);
-    let (source, target) = (node.cluster.view(), other.cluster.view());
+    let source = node.cluster.view();
+    let target = other.cluster.view();
     let carol = |view: &argosy_model::catalog::View| view.accounts.get("carol").unwrap().spec.clone();
     let mut imported = carol(&target);
     assert!(imported.password_state.restored_at.take().is_some());
@@ -304,7 +305,8 @@ async fn export_and_apply_reproduce_catalog() {
         200
     );
     // A paginated export has the same content.
-    let (mut after, mut paged) = (String::new(), Vec::new());
+    let mut after = String::new();
+    let mut paged = Vec::new();
     loop {
         let page = get(&node, &format!("export?with_credentials=true&limit=2{after}")).await;
         paged.extend(page["objects"].as_array().unwrap().clone());
@@ -325,7 +327,8 @@ async fn export_and_apply_reproduce_catalog() {
 
 #[tokio::test]
 async fn applying_export_removes_deleted_password() {
-    let (node, other) = (TestNode::new(), TestNode::new());
+    let node = TestNode::new();
+    let other = TestNode::new();
     for target in [&node, &other] {
         target
             .put("accounts/alice", json!({ "password": "correct horse" }))
@@ -429,7 +432,9 @@ async fn export_applies_after_host_certificate_expires() {
 
 #[tokio::test]
 async fn plain_export_preserves_existing_host_certificates() {
-    let (node, other, empty) = (TestNode::new(), TestNode::new(), TestNode::new());
+    let node = TestNode::new();
+    let other = TestNode::new();
+    let empty = TestNode::new();
     create_certified_host_key(&node).await;
     create_certified_host_key(&other).await;
     let plain = get(&node, "export").await;

@@ -352,7 +352,8 @@ async fn quorum_loss_rejects_writes_but_allows_local_reads() {
 #[tokio::test]
 async fn rejects_change_above_cluster_feature_level() {
     let node = TestNode::new();
-    let (level, storage) = (Kind::Storage.metadata().since, json!({ "root": "/srv" }));
+    let level = Kind::Storage.metadata().since;
+    let storage = json!({ "root": "/srv" });
     node.cluster.feature_level.store(level - 1, Ordering::SeqCst);
     let early = node
         .request("PUT", "/api/v1/storages/files", &[], &spec(&storage))

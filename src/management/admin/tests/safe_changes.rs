@@ -130,7 +130,8 @@ async fn changed_endpoint_needs_the_secret_again() {
             json!({ "action": { "type": "webhook", "url": "https://HOST/" } }),
         ),
     ] {
-        let (node, path) = (TestNode::new(), format!("{kind}/test"));
+        let node = TestNode::new();
+        let path = format!("{kind}/test");
         let at = |host: &str, value: Option<&str>| {
             let mut fields: Value = fields.to_string().replace("HOST", host).parse().unwrap();
             if let Some(value) = value {

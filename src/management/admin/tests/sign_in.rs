@@ -83,11 +83,13 @@ struct Fixture {
 
 impl Fixture {
     async fn new(mut settings: Value) -> Self {
-        let (mut node, journal) = (TestNode::new(), tempfile::tempdir().unwrap());
+        let mut node = TestNode::new();
+        let journal = tempfile::tempdir().unwrap();
         node.api_mut().node.journal = Journal::open(journal.path(), "node-1", node.clock.clone()).unwrap();
         let directory = Arc::new(Directory::default());
         *directory.groups.lock() = Some(vec!["admins".to_owned()]);
-        let (shared, clock) = (directory.clone(), node.clock.clone());
+        let shared = directory.clone();
+        let clock = node.clock.clone();
         let providers = Providers::new(
             Arc::new(move |object| {
                 let provider: Arc<dyn Provider> =
@@ -197,7 +199,8 @@ async fn session_works_without_quorum_and_ends() {
     assert_eq!(fixture.sign_in(&"x".repeat(20_000)).await.status, 413);
 
     node.cluster.quorum.store(false, Ordering::SeqCst);
-    let (signed_out, expiring) = (fixture.sign_in("anna").await, fixture.sign_in("anna").await);
+    let signed_out = fixture.sign_in("anna").await;
+    let expiring = fixture.sign_in("anna").await;
     assert_eq!(fixture.last_event("admin-login")["method"], "password");
     assert_eq!(fixture.status(&signed_out).await, 200);
     assert_eq!(argosy_auth::sanitize_for_log(token(&signed_out)), "argosy_[redacted]");
@@ -232,7 +235,8 @@ async fn session_works_without_quorum_and_ends() {
 #[tokio::test]
 async fn viewer_changes_only_own_password() {
     let fixture = Fixture::new(json!({})).await;
-    let (node, old) = (&fixture.node, fixture.sign_in("anna").await);
+    let node = &fixture.node;
+    let old = fixture.sign_in("anna").await;
     let actor = Actor::Session(Box::new(session::open(&node.api, token(&old)).await.unwrap()));
     let put = async |name: &str, role| {
         let spec = Administrator {
@@ -335,7 +339,8 @@ async fn required_second_factor_is_enrolled_and_limits_guesses() {
     fixture.assert_refused(&with_code(&code()).await, "code-reused");
     token(&with_code(second.body["recovery_codes"][0].as_str().unwrap()).await);
     // Neither a client of a service nor the correct password alone affects the count.
-    let (service, peer) = (Name::parse("sftp").unwrap(), "192.0.2.1".parse().unwrap());
+    let service = Name::parse("sftp").unwrap();
+    let peer = "192.0.2.1".parse().unwrap();
     for name in ["anna", "Administrator/anna", "anna", "Administrator/anna"] {
         let guess = Zeroizing::new(hex::encode(random::<8>().unwrap()));
         let authenticator = &fixture.node.api.authenticator;
@@ -376,7 +381,8 @@ async fn enrollment_needs_the_right_password() {
 #[tokio::test]
 async fn rollback_does_not_revive_a_session() {
     let fixture = Fixture::new(json!({})).await;
-    let (node, session) = (&fixture.node, fixture.sign_in("anna").await);
+    let node = &fixture.node;
+    let session = fixture.sign_in("anna").await;
     let revision = node.cluster.view().administrators.get("anna").unwrap().revision;
     fixture.advance(1);
     node.put(
@@ -522,10 +528,8 @@ async fn link_works_once_and_only_with_the_rights_of_its_issuer() {
         );
     }
 
-    let (expired, forged) = (
-        create(api_token).await,
-        json!({ "link": token(&session)["argosy_session_".len()..] }),
-    );
+    let expired = create(api_token).await;
+    let forged = json!({ "link": token(&session)["argosy_session_".len()..] });
     fixture.advance(30 * 60);
     for (link, reason) in [(expired, "credential-expired"), (forged, "invalid-token")] {
         assert_eq!(fixture.login(link).await.status, 401);

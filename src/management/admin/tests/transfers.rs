@@ -61,7 +61,8 @@ async fn rejects_transfer_that_feeds_itself() {
         );
     }
     let mut archiving = transfer("files:/in/**", "other:/");
-    (archiving["after"], archiving["archive"]) = (json!("archive"), json!({ "path": "/in/old" }));
+    archiving["after"] = json!("archive");
+    archiving["archive"] = json!({ "path": "/in/old" });
     assert_problem(
         &try_put(&node, "transfers/t", &archiving).await,
         422,
@@ -110,7 +111,8 @@ async fn operator_may_pause_but_not_edit() {
 
     // The catalog itself must reject anything else, whichever route proposes it.
     let mut edited = paused.spec.clone();
-    (edited.paused, edited.parallel) = (false, 1);
+    edited.paused = false;
+    edited.parallel = 1;
     let actor = Actor::Administrator {
         name: Name::parse("olga").unwrap(),
         token: Name::parse("olga").unwrap(),

@@ -324,7 +324,8 @@ async fn unread_watch_ends_with_reason_and_can_resume() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     let data = read_until_end(&mut watch).await;
-    let (reason, advice) = (data["reason"].as_str().unwrap(), data["advice"].as_str().unwrap());
+    let reason = data["reason"].as_str().unwrap();
+    let advice = data["advice"].as_str().unwrap();
     assert!(reason.contains("the client read nothing for 200ms"), "{data}");
     assert!(advice.contains("from `revision`"), "{data}");
     // Resume from that revision. Retry, because a busy machine can make this reader miss the deadline too.

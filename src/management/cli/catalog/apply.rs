@@ -123,7 +123,8 @@ async fn send(
 async fn create_folders(context: &Context, folders: &Folders) -> Result<(), CliError> {
     for (account, paths) in folders {
         for paths in paths.chunks(MAX_CREATED_FOLDERS) {
-            let (name, folders) = (account.clone(), accounts::Folders { paths: paths.to_vec() });
+            let name = account.clone();
+            let folders = accounts::Folders { paths: paths.to_vec() };
             if let Err(error) = context.call(CreateFolders { name, folders }).await {
                 let message = format!("the objects were applied, but creating folders failed at account `{account}`");
                 return Err(CliError::failed(message)
@@ -223,7 +224,8 @@ fn name_object(error: CliError, body: &Value) -> CliError {
     let rewrite = || {
         let (index, rest) = error.message.strip_prefix("`objects[")?.split_once("].")?;
         let object = &body["objects"][index.parse::<usize>().ok()?];
-        let (kind, name) = (object["kind"].as_str()?, object["name"].as_str()?);
+        let kind = object["kind"].as_str()?;
+        let name = object["name"].as_str()?;
         Some(format!("{kind} `{name}`: `{rest}"))
     };
     match rewrite() {
@@ -249,10 +251,8 @@ fn batch_error(error: CliError) -> CliError {
 fn sort_by_dependency(mut remaining: Vec<Value>) -> Vec<Value> {
     let mut ordered = Vec::with_capacity(remaining.len());
     while !remaining.is_empty() {
-        let (groups, grant_sets) = (
-            names_of_kind("group", &remaining),
-            names_of_kind("grant-set", &remaining),
-        );
+        let groups = names_of_kind("group", &remaining);
+        let grant_sets = names_of_kind("grant-set", &remaining);
         let tenants = names_of_kind("tenant", &remaining);
         let is_blocked = |object: &Value| {
             let refers_to = |list: &str, pending: &BTreeSet<String>| {
@@ -357,7 +357,8 @@ impl Manifest {
             }
             _ => format!("{} objects {verb}", objects.len()),
         };
-        let (applied, deleted) = (summarize(&self.objects, "applied"), summarize(&self.deletes, "deleted"));
+        let applied = summarize(&self.objects, "applied");
+        let deleted = summarize(&self.deletes, "deleted");
         let separator = if applied.is_empty() || deleted.is_empty() {
             ""
         } else {

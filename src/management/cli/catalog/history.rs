@@ -16,9 +16,12 @@ const COLUMNS: &[ColumnOf<HistoryEntry>] = &[
     ("REVISION", |row| json!(row.revision)),
     ("TIME", |row| json!(row.at)),
     ("ACTOR", |row| json!(row.actor)),
-    ("APPROVED BY", |row| match row.justification.emergency_override {
-        true => json!("(override)"),
-        false => json!(row.justification.approved_by),
+    ("APPROVED BY", |row| {
+        if row.justification.emergency_override {
+            json!("(override)")
+        } else {
+            json!(row.justification.approved_by)
+        }
     }),
     ("FROM", |row| json!(row.from)),
     ("ACTION", |row| json!(row.action)),
@@ -67,7 +70,8 @@ impl Run for HistoryArgs {
             return show_revision(context, revision).await;
         }
         let Self { kind, actor, name, .. } = self;
-        let (filter, pattern) = (HistoryFilter { kind, actor }, NamePattern { name });
+        let filter = HistoryFilter { kind, actor };
+        let pattern = NamePattern { name };
         let list = |page| ListHistory {
             filter: filter.clone(),
             pattern: pattern.clone(),
@@ -93,7 +97,8 @@ async fn show_revision(context: &Context, revision: u64) -> Result<(), CliError>
     let from = page
         .from
         .map_or("on the node itself".to_owned(), |from| format!("from {from}"));
-    let (at, actor) = (format_time(page.at), one_line(&page.actor));
+    let at = format_time(page.at);
+    let actor = one_line(&page.actor);
     let mut text = format!("Revision {revision}, {at}, by {actor} {from}\n");
     let Justification {
         reason,

@@ -34,7 +34,8 @@ fn parse_object_ref(text: &str) -> Result<ObjectKey, ValueError> {
     let (kind, name) = text
         .split_once('/')
         .ok_or(ValueError::Expected("KIND/NAME, such as account/alice"))?;
-    let (kind, name) = (parse::kind(kind)?, name.parse().map_err(ValueError::invalid)?);
+    let kind = parse::kind(kind)?;
+    let name = name.parse().map_err(ValueError::invalid)?;
     Ok(ObjectKey { kind, name })
 }
 
@@ -62,7 +63,8 @@ impl Run for RollbackArgs {
             confirm::prompt(&format!("{}Proceed?", diff::render_plan(&planned.details)))?;
         }
         rollback.dry_run = DryRun::default();
-        (rollback.write, rollback.idempotency) = (self.change.options(), self.change.idempotency()?);
+        rollback.write = self.change.options();
+        rollback.idempotency = self.change.idempotency()?;
         let response = context.call(rollback).await?;
         if context.format == Format::Table {
             output::emit(&diff::render_plan(&response.details))?;
@@ -78,9 +80,10 @@ impl Run for RollbackArgs {
 
 /// Prints the fields that were not rolled back. Some are skipped even with `--with-credentials`.
 fn print_skipped(planned: &Planned, with_credentials: bool) -> Result<(), CliError> {
-    let hint = match with_credentials {
-        true => "",
-        false => " (use --with-credentials to roll back these fields too)",
+    let hint = if with_credentials {
+        ""
+    } else {
+        " (use --with-credentials to roll back these fields too)"
     };
     let mut text = String::new();
     for SkippedFields { kind, name, fields } in planned.skipped.iter().flatten() {

@@ -107,7 +107,8 @@ impl Cursor {
 
     fn advance(&mut self, id: Option<String>) {
         if id.is_some() && id != self.id {
-            (self.id, self.is_unsaved) = (id, true);
+            self.id = id;
+            self.is_unsaved = true;
         }
     }
 

@@ -219,9 +219,10 @@ async fn add(global: &GlobalArgs, store: &ProfileStore, args: AddArgs) -> Result
             ..Profile::default()
         })?;
     }
-    let hint = match args.use_it {
-        true => "it is now the default",
-        false => "select it with `argosy profile use` or --profile",
+    let hint = if args.use_it {
+        "it is now the default"
+    } else {
+        "select it with `argosy profile use` or --profile"
     };
     output::print_message(
         global.output,
@@ -277,7 +278,8 @@ async fn test_connection(servers: &[String], remote: &RemoteConfig) -> Result<()
     } else {
         GetStatus {}.to_request()
     };
-    let (mut any_responded, mut last_error) = (false, None);
+    let mut any_responded = false;
+    let mut last_error = None;
     for endpoint in parse_endpoints(servers)? {
         match endpoint.send(Some(remote), &request, limits::CONNECT_TIMEOUT).await {
             Ok(_) => any_responded = true,

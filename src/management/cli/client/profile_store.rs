@@ -247,7 +247,8 @@ fn ensure_private(path: &Path) -> Result<(), CliError> {
     let failed = |reason: String| CliError::failed(format!("cannot use {}: {reason}", path.display()));
     let metadata =
         std::fs::metadata(path).map_err(|error| failed("failed to read its metadata".to_owned()).with_source(error))?;
-    let (mode, euid) = (metadata.mode() & 0o777, rustix::process::geteuid().as_raw());
+    let mode = metadata.mode() & 0o777;
+    let euid = rustix::process::geteuid().as_raw();
     if mode & 0o077 != 0 {
         return Err(failed(format!("it is accessible by other users (mode {mode:04o})"))
             .with_hint("run `chmod 600` on it, and rotate the token if it may have been exposed"));

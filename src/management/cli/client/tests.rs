@@ -42,7 +42,8 @@ impl MockServers {
 
     fn start(&self, number: usize, responses: &[MockResponse]) {
         let listener = UnixListener::bind(self.path(number)).unwrap();
-        let (requests, responses) = (self.requests.clone(), responses.to_vec());
+        let requests = self.requests.clone();
+        let responses = responses.to_vec();
         tokio::spawn(async move {
             for index in 0.. {
                 let (mut stream, _) = listener.accept().await.unwrap();

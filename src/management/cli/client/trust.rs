@@ -284,7 +284,8 @@ mod tests {
         };
         let (ours, our_issuer) = authority("ours");
         let (theirs, their_issuer) = authority("theirs");
-        let (good, bad) = (server(&our_issuer), server(&their_issuer));
+        let good = server(&our_issuer);
+        let bad = server(&their_issuer);
         let pin = Fingerprint::of(&ours);
         assert!(accepts(pin, &[good.clone(), ours.clone()], "node.example"));
         assert!(!accepts(pin, &[good.clone(), ours.clone()], "other.example"));

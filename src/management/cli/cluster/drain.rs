@@ -63,18 +63,25 @@ pub async fn undrain(context: &Context, node: Option<String>) -> Result<(), CliE
 /// Polls and prints the progress until the drain ends or `timeout` has passed.
 async fn wait(context: &Context, id: &str, state: &mut Reply<DrainStatus>, timeout: Duration) -> Result<(), CliError> {
     let started = Instant::now();
-    let (mut shown, mut shown_at, mut responded_at) = (String::new(), started, started);
+    let mut shown = String::new();
+    let mut shown_at = started;
+    let mut responded_at = started;
     while state.drained && !state.complete && started.elapsed() < timeout {
         let progress = state.waiting_for.join(", ");
         if progress != shown || shown_at.elapsed() >= limits::DRAIN_REPORT_INTERVAL {
-            let (name, elapsed) = (&state.name, started.elapsed().as_secs());
+            let name = &state.name;
+            let elapsed = started.elapsed().as_secs();
             let line = format!("{name}: waiting for {progress} ({elapsed}s of {})", TimeSpan(timeout));
             eprintln!("{}", output::sanitize(&line));
-            (shown, shown_at) = (progress, Instant::now());
+            shown = progress;
+            shown_at = Instant::now();
         }
         tokio::time::sleep(limits::DRAIN_POLL_INTERVAL).await;
         match context.call(GetDrain { id: id.to_owned() }).await {
-            Ok(response) => (*state, responded_at) = (response, Instant::now()),
+            Ok(response) => {
+                *state = response;
+                responded_at = Instant::now();
+            }
             Err(_) if responded_at.elapsed() < limits::DRAIN_RETRY_TIMEOUT => {}
             Err(error) => return Err(error),
         }

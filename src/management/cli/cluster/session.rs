@@ -73,7 +73,8 @@ impl Page for SessionPage {
                 self.unreachable.push(node);
             }
         }
-        (self.count, self.next) = (page.count, page.next);
+        self.count = page.count;
+        self.next = page.next;
     }
 }
 

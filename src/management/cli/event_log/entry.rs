@@ -68,7 +68,9 @@ fn to_json(value: &Value) -> String {
 }
 
 fn to_text(text: &str) -> String {
-    let (mut result, mut units, mut previous) = (String::new(), 0, ' ');
+    let mut result = String::new();
+    let mut units = 0;
+    let mut previous = ' ';
     for character in text.trim_end().replace('\n', "\r\n").chars() {
         // A word joiner is invisible.
         if previous == '%' && character.is_ascii_digit() {

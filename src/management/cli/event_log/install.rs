@@ -81,7 +81,8 @@ fn stop(manager: &ServiceManager) -> Result<Option<Service>, CliError> {
 async fn check_token(client: &Client) -> Result<(), CliError> {
     let caller = client.call(WhoAmI {}).await?;
     if caller.role != AdminRole::Auditor || caller.credential != "token" {
-        let (role, credential) = (caller.role.as_str(), &caller.credential);
+        let role = caller.role.as_str();
+        let credential = &caller.credential;
         return Err(CliError::usage(format!(
             "the service needs an API token with the role `auditor`, but this is a {credential} with the role `{role}`"
         ))
@@ -104,7 +105,9 @@ pub fn install(global: &GlobalArgs, filter: EventFilter) -> Result<(), CliError>
     let (servers, trust, token) = global.service_target()?;
     let client = remote_client(&servers, &trust, token.clone())?;
     crate::block_on(check_token(&client))?;
-    let (manager, dir, program) = (connect()?, state_dir()?, program_path()?);
+    let manager = connect()?;
+    let dir = state_dir()?;
+    let program = program_path()?;
     sys::create_private_dir(&dir)?;
     // The service must also get the events between now and its first connection.
     let mut cursor = Cursor::open(Some(dir.join(CURSOR_FILE)))?;
@@ -223,7 +226,8 @@ pub fn uninstall(global: &GlobalArgs) -> Result<(), CliError> {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
         result => result,
     };
-    let (dir, program) = (state_dir()?, program_path()?);
+    let dir = state_dir()?;
+    let program = program_path()?;
     retry(|| ignore_missing(std::fs::remove_dir_all(&dir))).map_err(failed("delete the service's token"))?;
     if std::env::current_exe().is_ok_and(|own| own != program) {
         retry(|| ignore_missing(std::fs::remove_file(&program))).map_err(failed("delete the service's program"))?;

@@ -118,7 +118,8 @@ fn serve() -> Result<(), CliError> {
 async fn forward(dir: &Path) -> Result<(), CliError> {
     let text = Zeroizing::new(input::read_text(&dir.join(SETTINGS_FILE))?);
     let settings: Settings = serde_json::from_str(&text).map_err(CliError::other)?;
-    let (client, mut cursor) = (settings.client()?, Cursor::open(Some(dir.join(CURSOR_FILE)))?);
+    let client = settings.client()?;
+    let mut cursor = Cursor::open(Some(dir.join(CURSOR_FILE)))?;
     let last_state = RefCell::new(None);
     let announce = |state: (u16, String), level, text: &str| {
         if last_state.replace(Some(state.clone())).as_ref() != Some(&state) {

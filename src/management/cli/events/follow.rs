@@ -33,9 +33,11 @@ pub async fn follow(
         }
         .to_request()
     };
-    let (mut warned, mut attempts) = (Vec::new(), 1);
+    let mut warned = Vec::new();
+    let mut attempts = 1;
     loop {
-        let (mut complete_at, mut switches) = (Instant::now(), false);
+        let mut complete_at = Instant::now();
+        let mut switches = false;
         let on_event = |name: &str, data: &Value| {
             if name == "record" {
                 return write(Some(data));
@@ -49,7 +51,8 @@ pub async fn follow(
                 ));
             }
             if status.missing.is_empty() {
-                (complete_at, attempts) = (Instant::now(), 1);
+                complete_at = Instant::now();
+                attempts = 1;
             }
             // Either this node is cut off, or another one is down and no server has its events.
             let delay = argosy_util::backoff::delay(FIRST_SWITCH_DELAY, MAX_SWITCH_DELAY, attempts);

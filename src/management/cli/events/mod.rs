@@ -180,7 +180,8 @@ impl Run for EventsCommand {
                 cursor_file,
                 csv,
             } => {
-                let (filter, mut cursor) = (filter.into_filter(None, None)?, Cursor::open(cursor_file)?);
+                let filter = filter.into_filter(None, None)?;
+                let mut cursor = Cursor::open(cursor_file)?;
                 let mut printer = Printer::new(context.format, csv)?;
                 // The output may be appended to that of the last run.
                 printer.has_header = csv && cursor.is_set();
@@ -193,7 +194,8 @@ impl Run for EventsCommand {
 
 /// Fetches one page of events.
 async fn fetch(context: &Context, filter: &EventFilter, order: Order, page: Paging) -> Result<EventPage, CliError> {
-    let (filter, order) = (filter.clone(), EventOrder { order });
+    let filter = filter.clone();
+    let order = EventOrder { order };
     Ok(context.call(SearchEvents { filter, order, page }).await?.value)
 }
 
@@ -240,8 +242,10 @@ async fn search(
     let mut printer = Printer::new(context.format, csv)?;
     let default_limit = (context.format == Format::Table && !csv).then_some(limits::DEFAULT_TABLE_EVENTS);
     let mut remaining = limit.or(default_limit).filter(|limit| *limit > 0).unwrap_or(usize::MAX);
-    let (mut after, mut warned) = (None, Vec::new());
-    let (mut has_expired, mut has_damaged) = (false, false);
+    let mut after = None;
+    let mut warned = Vec::new();
+    let mut has_expired = false;
+    let mut has_damaged = false;
     while remaining > 0 {
         let limit = Some(remaining.min(limits::PAGE_SIZE));
         let page = fetch(context, &filter, order, Paging { limit, after }).await?;

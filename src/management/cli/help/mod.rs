@@ -80,7 +80,8 @@ pub fn full_name(command: &Command) -> &str {
 /// Descriptions are wrapped only on a terminal, so that `grep` finds a flag together with its description.
 pub fn screen(root: Command, arguments: &[OsString]) -> String {
     let root = command_tree(root);
-    let (mut command, mut arguments) = (&root, arguments.iter().skip(1));
+    let mut command = &root;
+    let mut arguments = arguments.iter().skip(1);
     while let Some(argument) = arguments.next() {
         let takes_value = |arg: &Arg| {
             let long = arg.get_long().map(|long| format!("--{long}"));
@@ -112,9 +113,10 @@ pub fn render(command: &Command, width: usize) -> String {
         parts.push(format!("{heading}:{}", lines.collect::<String>()));
     }
     parts.extend(command.get_after_help().map(ToString::to_string));
-    parts.push(match command.has_subcommands() {
-        true => format!("Run `{} COMMAND --help` for flags and examples.", full_name(command)),
-        false => "Run `argosy --help` for the global options, such as --output, --data and --profile.".to_owned(),
+    parts.push(if command.has_subcommands() {
+        format!("Run `{} COMMAND --help` for flags and examples.", full_name(command))
+    } else {
+        "Run `argosy --help` for the global options, such as --output, --data and --profile.".to_owned()
     });
     parts.retain(|part| !part.is_empty());
     parts.join("\n\n") + "\n"
@@ -141,9 +143,12 @@ fn sections(command: &Command, is_root: bool) -> Vec<(&str, Vec<(String, String)
     }
     let is_shown = |arg: &&Arg| !arg.is_hide_set() && arg.get_id() != "help" && (is_root || !arg.is_global_set());
     let mut args: Vec<_> = command.get_arguments().filter(is_shown).collect();
-    args.sort_by_key(|arg| match arg.is_positional() {
-        true => (0, 0),
-        false => (1 + u8::from(arg.get_help_heading().is_some()), arg.get_display_order()),
+    args.sort_by_key(|arg| {
+        if arg.is_positional() {
+            (0, 0)
+        } else {
+            (1 + u8::from(arg.get_help_heading().is_some()), arg.get_display_order())
+        }
     });
     for arg in args {
         let heading = match arg.get_help_heading() {

@@ -87,7 +87,8 @@ pub struct InviteArgs {
 
 impl Run for InviteArgs {
     async fn run(self, context: &Context) -> Result<(), CliError> {
-        let (name, write) = (self.target.name, WriteOptions::default());
+        let name = self.target.name;
+        let write = WriteOptions::default();
         if self.revoke {
             let changed = context.call(RevokeInvitation { name, write }).await?;
             return edit::print_result(context, "invitation revoked", &changed);
@@ -100,7 +101,8 @@ impl Run for InviteArgs {
         };
         let changed = context.call(CreateInvitation { name, write, options }).await;
         let changed = changed.map_err(|error| error.rename("`lifetime`", "--lifetime"))?;
-        let (invitation, expires_at) = (&changed.details, format_time(changed.details.expires_at));
+        let invitation = &changed.details;
+        let expires_at = format_time(changed.details.expires_at);
         let Some(url) = invitation.url.as_ref().filter(|_| context.format == Format::Table) else {
             let sent_to = invitation.sent_to.as_deref().unwrap_or_default();
             let message = format!("invitation sent to {sent_to}, valid until {expires_at}");

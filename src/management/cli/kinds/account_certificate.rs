@@ -75,7 +75,8 @@ impl Run for CertificateCommand {
         match self {
             Self::List(target) => rules.list(&target, COLUMNS).await,
             Self::Add { target, selector } => {
-                let (name, rule) = (&target.name, selector.into_rule());
+                let name = &target.name;
+                let rule = selector.into_rule();
                 let exists = || {
                     CliError::failed(format!("account `{name}` already has certificate {rule}"))
                         .with_hint(format!("see `argosy account certificate list {name}`"))

@@ -37,7 +37,8 @@ impl Run for As2PartnerCommand {
             } => {
                 let certificates = read::list_all(context, Kind::Certificate, &Default::default()).await?;
                 if certificates.iter().all(|known| known.name != name) {
-                    let (spec, change) = (certificate::for_as2(&host), ChangeArgs::default());
+                    let spec = certificate::for_as2(&host);
+                    let change = ChangeArgs::default();
                     context
                         .call(edit::creation(Kind::Certificate, &name, spec, &change)?)
                         .await?;

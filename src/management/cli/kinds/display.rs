@@ -20,14 +20,24 @@ use crate::resource::nested::items;
 /// Sets the parts of `extension` that control the output of `list` and `show`.
 pub fn customize(kind: Kind, extension: &mut Extension) {
     match kind {
-        Kind::Account => (extension.rows, extension.describe) = (account_rows, describe_account),
+        Kind::Account => {
+            extension.rows = account_rows;
+            extension.describe = describe_account;
+        }
         Kind::As2Partner => extension.describe = describe_as2_partner,
-        Kind::Authority => (extension.rows, extension.describe) = (authority_rows, describe_authority),
-        Kind::Certificate => (extension.rows, extension.describe) = (certificate_rows, describe_certificate),
+        Kind::Authority => {
+            extension.rows = authority_rows;
+            extension.describe = describe_authority;
+        }
+        Kind::Certificate => {
+            extension.rows = certificate_rows;
+            extension.describe = describe_certificate;
+        }
         Kind::Group => extension.describe = describe_mounts,
         Kind::HostKey => extension.describe = |fields| remove(fields, &["private_set"]),
         Kind::Service => {
-            (extension.rows, extension.describe) = (service_rows, describe_service);
+            extension.rows = service_rows;
+            extension.describe = describe_service;
             extension.add_status = |context, services| Box::pin(add_node_states(context, Kind::Service, services));
         }
         Kind::Storage => {
@@ -121,7 +131,8 @@ fn describe_account(fields: &mut Value) {
 
 /// Lists the home folder with the mounts, and the grants of all of them in one table.
 fn describe_mounts(fields: &mut Value) {
-    let (mut mounts, grants) = (mount_rows(fields), grant_rows(fields));
+    let mut mounts = mount_rows(fields);
+    let grants = grant_rows(fields);
     mounts.iter_mut().for_each(|mount| remove(mount, &["grants"]));
     // Without a grant, a mount allows nothing, so the absence is worth showing.
     let lacks_grants = grants.is_empty() && !mounts.is_empty();
@@ -136,7 +147,8 @@ fn authority_rows(mut row: Value) -> Vec<Value> {
     let in_crls = items(&spec[field!(authority::Output, crl_summaries)])
         .iter()
         .filter_map(|crl| crl[field!(authority::CrlSummary, revoked)].as_u64());
-    let (keys, revoked) = (items(&spec["keys"]).len(), in_crls.chain(listed).sum::<u64>());
+    let keys = items(&spec["keys"]).len();
+    let revoked = in_crls.chain(listed).sum::<u64>();
     row["keys"] = json!((keys > 0).then_some(keys));
     row["revoked"] = revoked.into();
     vec![row]

@@ -121,7 +121,8 @@ impl Run for EventHandlerCommand {
         let (changed, outcome) = match self {
             Self::Test(target) => return test(context, target.name).await,
             Self::DeadLetter(DeadLetterCommand::List { target, read }) => {
-                let (name, read) = (target.name, read.options());
+                let name = target.name;
+                let read = read.options();
                 let letters = context.call(ListDeadLetters { name, read }).await?.value.dead_letters;
                 return output::print_table(context.format, DEAD_LETTER_COLUMNS, &letters, &json!(letters));
             }
@@ -155,7 +156,8 @@ impl Selection {
 
 async fn test(context: &Context, name: Name) -> Result<(), CliError> {
     let test = context.call(TestHandler { name }).await?;
-    let (node, id) = (&test.node, format_scalar(&test.event["id"]));
+    let node = &test.node;
+    let id = format_scalar(&test.event["id"]);
     if test.delivered {
         return context.print(&format!("{node} delivered the sample event {id}"), &test.json);
     }

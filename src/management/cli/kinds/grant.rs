@@ -120,7 +120,8 @@ impl GrantCommand {
                 {
                     own_path = None;
                 }
-                let (mut replaced_default, mut stays_open) = (false, false);
+                let mut replaced_default = false;
+                let mut stays_open = false;
                 let change = &mut |spec: &mut Value| {
                     let had_default = has_default_home(spec);
                     let grants = grants_of(&spec["home"]);

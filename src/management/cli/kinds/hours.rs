@@ -73,7 +73,8 @@ fn parse_days(text: &str) -> Result<Vec<&'static str>, ValueError> {
     let mut days = Vec::new();
     for part in text.split(',') {
         let (first, last) = part.split_once('-').unwrap_or((part, part));
-        let (mut day, last) = (day_index(first)?, day_index(last)?);
+        let mut day = day_index(first)?;
+        let last = day_index(last)?;
         // A range can wrap around the end of the week.
         loop {
             days.push(DAYS[day]);

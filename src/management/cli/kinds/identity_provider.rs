@@ -51,15 +51,13 @@ impl Run for IdentityProviderCommand {
         let password = (password || password_stdin).then(read_password).transpose()?;
         let key = key_file.as_deref().map(input::read_text).transpose()?;
         let password = password.as_deref().cloned();
-        let (name, login) = (
-            target.name,
-            TestLogin {
-                spec: None,
-                user,
-                password,
-                key,
-            },
-        );
+        let name = target.name;
+        let login = TestLogin {
+            spec: None,
+            user,
+            password,
+            key,
+        };
         let Reply { value: mut test, json } = context.call(TestProvider { name, login }).await?;
         for (step, number) in test.report.steps.iter_mut().zip(1..) {
             *step = format!("{number}. {step}");

@@ -50,9 +50,10 @@ impl<const IS_NEW: bool> ToPatch for ImportArgs<IS_NEW> {
 fn read_key(file: &Path, part: &str) -> Result<String, CliError> {
     let text = input::read_pem(file, &format!("PGP {} KEY BLOCK", part.to_uppercase()))?;
     // Unlike PEM, armor has an empty line before its data.
-    Ok(match text.lines().any(|line| line.trim().is_empty()) {
-        true => text,
-        false => text.replacen('\n', "\n\n", 1),
+    Ok(if text.lines().any(|line| line.trim().is_empty()) {
+        text
+    } else {
+        text.replacen('\n', "\n\n", 1)
     })
 }
 

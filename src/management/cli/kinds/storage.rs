@@ -80,14 +80,12 @@ impl Run for StorageCommand {
                 .await;
             }
         };
-        let (name, options) = (
-            target.name.clone(),
-            StorageTestOptions {
-                write,
-                folder,
-                spec: None,
-            },
-        );
+        let name = target.name.clone();
+        let options = StorageTestOptions {
+            write,
+            folder,
+            spec: None,
+        };
         let test = context.call(TestStorage { name, options }).await?;
         let mut notes = String::new();
         if let Some(fingerprint) = &test.unpinned_host_key {

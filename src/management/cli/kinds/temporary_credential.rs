@@ -90,7 +90,9 @@ impl Run for TemporaryCredentialCommand {
                 wait,
             } => {
                 let message = format!("temporary credential `{credential}` deleted");
-                let (name, id, write) = (target.name, credential, write_options(wait));
+                let name = target.name;
+                let id = credential;
+                let write = write_options(wait);
                 let changed = context.call(DeleteTemporaryCredential { name, id, write }).await?;
                 edit::print_result(context, &message, &changed)
             }
@@ -116,7 +118,8 @@ async fn create(context: &Context, args: CreateArgs) -> Result<(), CliError> {
         scope: Some(args.scope),
         folder: args.folder,
     };
-    let (name, write) = (args.target.name, write_options(args.wait));
+    let name = args.target.name;
+    let write = write_options(args.wait);
     let sent = context.call(CreateTemporaryCredential { name, write, options }).await;
     let response = sent.map_err(|error| {
         error
@@ -131,7 +134,8 @@ async fn create(context: &Context, args: CreateArgs) -> Result<(), CliError> {
     for secret in new.password.iter().chain(&new.private_key) {
         output::emit(&format!("{}\n", secret.trim_end()))?;
     }
-    let (name, expires_at) = (&new.credential.name, format_time(new.credential.expires_at));
+    let name = &new.credential.name;
+    let expires_at = format_time(new.credential.expires_at);
     eprintln!("Created the temporary credential `{name}`, valid until {expires_at}. No secret will be shown again.");
     edit::check_enforced(&response.enforced)
 }

@@ -30,9 +30,11 @@ pub fn render(object: &Value) -> String {
 
 fn render_section(object: &Value, indent: &str) -> String {
     let inner = format!("{indent}{INDENT}");
-    let (mut lines, mut sections) = (Vec::new(), String::new());
+    let mut lines = Vec::new();
+    let mut sections = String::new();
     for name in field_names(std::slice::from_ref(object)) {
-        let (label, value) = (label(name), &object[name]);
+        let label = label(name);
+        let value = &object[name];
         let body = match value {
             Value::Object(weights) if name == "weights" => {
                 let weights = Vec::from_iter(weights.iter().map(|(node, weight)| format!("{node}={weight}")));

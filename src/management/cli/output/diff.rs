@@ -143,9 +143,10 @@ fn is_blank(value: &Value) -> bool {
 }
 
 fn format_value(value: &Value) -> String {
-    match output::describe::is_empty(value) {
-        true => "-".to_owned(),
-        false => output::describe::inline(value),
+    if output::describe::is_empty(value) {
+        "-".to_owned()
+    } else {
+        output::describe::inline(value)
     }
 }
 

@@ -28,9 +28,10 @@ fn write(value: &Value, indent: usize, out: &mut String) {
                     Value::Array(items) => (!items.is_empty(), indent),
                     _ => (false, indent + 2),
                 };
-                match is_block {
-                    true => *out += &format!("\n{:indent$}", ""),
-                    false => out.push(' '),
+                if is_block {
+                    *out += &format!("\n{:indent$}", "");
+                } else {
+                    out.push(' ')
                 }
                 write(value, indent, out);
             }
@@ -87,9 +88,10 @@ fn inline(text: &str) -> String {
         && !text.contains(" #")
         && !KEYWORDS.contains(&lower.as_str())
         && !is_numeric;
-    match is_plain {
-        true => text.to_owned(),
-        false => format!("'{}'", text.replace('\'', "''")),
+    if is_plain {
+        text.to_owned()
+    } else {
+        format!("'{}'", text.replace('\'', "''"))
     }
 }
 

@@ -256,7 +256,8 @@ async fn write_back(
     let idempotency = change.idempotency_at(newest.unwrap_or_default())?;
     if let [object] = &objects[..] {
         let mut operation = creation(kind, &object.name, object.spec.clone(), change)?;
-        (operation.idempotency, operation.preconditions) = (idempotency, if_match(newest));
+        operation.idempotency = idempotency;
+        operation.preconditions = if_match(newest);
         return context.call(operation).await;
     }
     let mut document = ApplyDocument::default();
@@ -297,9 +298,10 @@ async fn read_base_versions(
     };
     let mut earlier = Vec::with_capacity(names.len());
     for (name, object) in names.iter().zip(&current) {
-        earlier.push(match object.revision > revision {
-            true => object_at_revision(context, kind, name, revision).await?,
-            false => Some(object.clone()),
+        earlier.push(if object.revision > revision {
+            object_at_revision(context, kind, name, revision).await?
+        } else {
+            Some(object.clone())
         });
     }
     // The ID ends with the newest revision of the objects that were read. If no object has that revision, the ID

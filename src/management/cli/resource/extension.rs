@@ -97,7 +97,8 @@ impl CustomFlags {
 
     /// Returns the derived flags of `kind` that no hand-written flag replaces, by field or by name.
     fn derived(&self, kind: Kind) -> impl Iterator<Item = &'static Flag> {
-        let (custom, replaces) = ((self.augment)(Command::new("custom")), self.replaces);
+        let custom = (self.augment)(Command::new("custom"));
+        let replaces = self.replaces;
         flags::for_kind(kind).iter().filter(move |flag| {
             let same_name = custom.get_arguments().any(|arg| arg.get_long() == Some(flag.long()));
             !same_name && !replaces.iter().any(|field| *field == "*" || flag.is_within(field))

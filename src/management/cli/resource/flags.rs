@@ -128,7 +128,9 @@ fn collect_union(union: &'static Value, id: &str, required: bool, flags: &mut Ve
             if flags.iter().any(|other| other.id == flag.id) {
                 flag.id = format!("{}#{tag}", flag.id);
             }
-            (flag.heading, flag.required, flag.alternatives) = (heading, false, vec![(tag, flag.field)]);
+            flag.heading = heading;
+            flag.required = false;
+            flag.alternatives = vec![(tag, flag.field)];
             flags.push(flag);
         }
     }
@@ -339,9 +341,10 @@ impl Flag {
         }
         let schema = self.scalar;
         // The value that `none` parses into. For a list, `parse::list` interprets it later.
-        let none = match self.is_list() {
-            true => Some(Value::from(NONE)),
-            false => (self.field["x-optional"] == true).then_some(Value::Null),
+        let none = if self.is_list() {
+            Some(Value::from(NONE))
+        } else {
+            (self.field["x-optional"] == true).then_some(Value::Null)
         };
         let is_boolean = schema["type"] == "boolean";
         if is_boolean || schema["enum"].is_array() {

@@ -73,7 +73,8 @@ impl Subcommand for ResourceCommand {
 impl FromArgMatches for ResourceCommand {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let parsed = matches.subcommand().and_then(|(name, matches)| {
-            let (kind, matches) = (Kind::parse(name)?, matches.clone());
+            let kind = Kind::parse(name)?;
+            let matches = matches.clone();
             Some(Self { kind, matches })
         });
         parsed.ok_or_else(|| clap::Error::new(ErrorKind::InvalidSubcommand))
@@ -94,8 +95,10 @@ fn add_verbs(group: Command) -> Command {
     let Some(kind) = Kind::parse(group.get_name()) else {
         return group;
     };
-    let (metadata, extension) = (kind.metadata(), kinds::extension(kind));
-    let (singular, plural) = (display_name(metadata.name), display_name(metadata.plural));
+    let metadata = kind.metadata();
+    let extension = kinds::extension(kind);
+    let singular = display_name(metadata.name);
+    let plural = display_name(metadata.plural);
     let starts_with_vowel = singular.to_lowercase().starts_with(['a', 'e', 'i', 'o', 'u']);
     let with_article = format!("{} {singular}", if starts_with_vowel { "an" } else { "a" });
     let named = |verb: &'static str| match metadata.singleton {
@@ -185,16 +188,20 @@ fn add_confirmation(command: Command) -> Command {
 /// Sets the help text of every [`NameArg`] in `command` and its subcommands.
 fn describe_names(command: Command, singular: &str) -> Command {
     command
-        .mut_args(|arg| match arg.get_id() == "name" && arg.is_positional() {
-            true => arg.help(format!("Name of the {singular}")),
-            false => arg,
+        .mut_args(|arg| {
+            if arg.get_id() == "name" && arg.is_positional() {
+                arg.help(format!("Name of the {singular}"))
+            } else {
+                arg
+            }
         })
         .mut_subcommands(|subcommand| describe_names(subcommand, singular))
 }
 
 impl Run for ResourceCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
-        let (mut verbs, mut matches) = (Vec::new(), &self.matches);
+        let mut verbs = Vec::new();
+        let mut matches = &self.matches;
         while let Some((verb, inner)) = matches.subcommand() {
             verbs.push(verb);
             matches = inner;
@@ -233,7 +240,9 @@ impl ResourceCommand {
     }
 
     async fn run_verb(&self, context: &Context) -> Result<(), CliError> {
-        let (kind, metadata, extension) = (self.kind, self.kind.metadata(), kinds::extension(self.kind));
+        let kind = self.kind;
+        let metadata = self.kind.metadata();
+        let extension = kinds::extension(self.kind);
         let Some((verb, matches)) = self.matches.subcommand() else {
             return Err(CliError::usage("a subcommand is required"));
         };
@@ -242,7 +251,8 @@ impl ResourceCommand {
             None => extract_args(matches).map(|NameArg { name }| name),
         };
         let target = || {
-            let (name, write) = (name()?, extract_args(matches)?);
+            let name = name()?;
+            let write = extract_args(matches)?;
             Ok::<_, CliError>(Target { name, write })
         };
         match verb {
@@ -289,7 +299,9 @@ async fn set_enabled(
 ) -> Result<(), CliError> {
     let state = if enabled { "enabled" } else { "disabled" };
     if let [name] = names {
-        let (name, write, fields) = (name.clone(), write.clone(), json!({ "enabled": enabled }));
+        let name = name.clone();
+        let write = write.clone();
+        let fields = json!({ "enabled": enabled });
         return Target { name, write }.patch(context, kind, fields, state).await;
     }
     let change = &mut |_: &Name, spec: &mut Value| {

@@ -72,7 +72,8 @@ fn parse_condition(text: &str) -> Result<(String, String), ValueError> {
 
 /// Fetches one object.
 pub async fn get(context: &Context, kind: Kind, name: &Name) -> Result<Reply<Object>, CliError> {
-    let (name, read) = (name.clone(), ReadOptions::default());
+    let name = name.clone();
+    let read = ReadOptions::default();
     context.call(GetObject { kind, name, read }).await
 }
 

@@ -42,7 +42,8 @@ async fn batched_apply_can_replace_its_own_token() {
     let group = |number: usize| serde_json::json!({ "kind": "group", "name": format!("g{number}"), "spec": {} });
     objects.extend((0..=limits::BATCH_SIZE).map(group));
     let file = server.write("export.json", &serde_json::Value::from(objects).to_string());
-    let (url, ca) = (&server.url, server.path("ca.crt"));
+    let url = &server.url;
+    let ca = server.path("ca.crt");
     let remote = format!("argosy --server {url} --ca {ca} --token-file {token}");
     execute_line(&format!("{remote} apply -f {file} --batched"), 0);
     assert_eq!(server.node.cluster.view().groups.len(), limits::BATCH_SIZE + 1);

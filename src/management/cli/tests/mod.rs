@@ -67,7 +67,8 @@ impl TestServer {
             .unwrap();
         let tls = Arc::new(tls);
         let service = serve::AdminService::new(node.api.router(), Arc::new(move || Ok(tls.clone())), Vec::new());
-        let (address, name) = (([127, 0, 0, 1], 0).into(), Name::parse("admin").unwrap());
+        let address = ([127, 0, 0, 1], 0).into();
+        let name = Name::parse("admin").unwrap();
         let listener = Listener::open(address, name, service, ListenerContext::standalone(Journal::default())).unwrap();
         let url = format!("https://localhost:{}", listener.local_addr().port());
         Self {

@@ -114,7 +114,8 @@ fn validates_tls_arguments_before_sending() {
 async fn creates_imports_requests_and_assigns_certificates() {
     let server = TestServer::new().await;
     let self_signed = |name: &str| rcgen::generate_simple_self_signed(vec![name.to_owned()]).unwrap();
-    let (first, second) = (self_signed("a.example"), self_signed("b.example"));
+    let first = self_signed("a.example");
+    let second = self_signed("b.example");
     let chain = server.write("a.pem", &first.cert.pem());
     let private = server.write("a.key", &first.signing_key.serialize_pem());
     let other = server.write("b.key", &second.signing_key.serialize_pem());
@@ -196,13 +197,15 @@ fn crl(issuer: &Issuer, number: u64) -> Vec<u8> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn manages_client_cas_and_account_certificate_rules() {
     let server = TestServer::new().await;
-    let (partners, others) = (issuer("Partners"), issuer("Others"));
+    let partners = issuer("Partners");
+    let others = issuer("Others");
     let both = server.write("ca.pem", &(partners.pem() + &others.pem()));
     let file = |name: &str, bytes: &[u8]| {
         std::fs::write(server.path(name), bytes).unwrap();
         server.path(name)
     };
-    let (older_crl, newer_crl) = (file("1.crl", &crl(&partners, 1)), file("2.crl", &crl(&partners, 2)));
+    let older_crl = file("1.crl", &crl(&partners, 1));
+    let newer_crl = file("2.crl", &crl(&partners, 2));
     let foreign = file("3.crl", &crl(&others, 1));
     server.run(
         &format!("authority create partners --kind tls-client --certificate-file {both} --crl-file {older_crl}"),

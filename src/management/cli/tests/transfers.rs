@@ -31,7 +31,8 @@ async fn folder_flags_set_source_destinations_and_archive() {
     );
     assert_eq!((changed.archive, changed.destinations.len()), (None, 2));
 
-    let (rename, fail) = (OverwriteRule::Rename, OverwriteRule::Fail);
+    let rename = OverwriteRule::Rename;
+    let fail = OverwriteRule::Fail;
     for (flags, expected) in [
         ("--overwrite rename", &[rename, rename][..]),
         ("--to files:/c --to files:/b", &[fail, rename]),

@@ -234,9 +234,10 @@ impl Submission {
             _ => shown.lines().count() == lines.len() && shown.lines().all(|line| lines.contains(&line)),
         };
         let must_be_list = value.is_null() && has_switch(schema);
-        match must_be_list || (self.0.contains_key(path) && !is_unchanged) {
-            true => lines.iter().map(|line| parse(&schema["items"], line)).collect(),
-            false => value,
+        if must_be_list || (self.0.contains_key(path) && !is_unchanged) {
+            lines.iter().map(|line| parse(&schema["items"], line)).collect()
+        } else {
+            value
         }
     }
 
@@ -262,7 +263,8 @@ impl Submission {
     /// Returns the chosen alternative of a union, and `value` or, if the choice has changed, a new value for it.
     fn choose<'s>(&self, schema: &'s Value, value: Value, path: &str) -> (Option<&'s Value>, Value) {
         let current = Some(variant(schema, &value)).filter(|current| !std::ptr::eq(*current, schema));
-        let (alternatives, submitted) = (alternatives(schema), self.get(&selector(schema, path)));
+        let alternatives = alternatives(schema);
+        let submitted = self.get(&selector(schema, path));
         let wanted = alternatives.iter().find(|(name, _)| Some(*name) == submitted);
         if current.is_some_and(|current| wanted.is_none_or(|(name, _)| alternative_name(current) == Some(name))) {
             return (current, value);

@@ -134,7 +134,8 @@ pub fn noun(identifier: &str) -> String {
 pub fn hint(description: &str, label: &str) -> String {
     const FILLERS: &str = "a an the of on to for in s is holds files its that be which with as free form number name user server tcp \
         authentication display";
-    let (description, label) = (description.replace('\n', " "), label.to_lowercase());
+    let description = description.replace('\n', " ");
+    let label = label.to_lowercase();
     let is_new =
         |word: &str| !label.contains(word.trim_end_matches('s')) && !FILLERS.split(' ').any(|filler| filler == word);
     let adds_something = |sentence: &&str| {

@@ -17,7 +17,8 @@ pub fn form_schema(kind: Kind, spec: &Value) -> Value {
 
 /// Returns `spec` without secrets, computed fields and default values.
 pub fn compact_spec(kind: Kind, spec: &Value) -> Value {
-    let (schema, mut spec) = (form_schema(kind, spec), spec.clone());
+    let schema = form_schema(kind, spec);
+    let mut spec = spec.clone();
     // A PEM bundle can contain a private key although its field is not a secret.
     let has_key = |value: &Value| value.as_str().is_some_and(|text| text.contains("PRIVATE KEY"));
     retain(&schema, &mut spec, &|field, value| {

@@ -133,7 +133,8 @@ pub struct Builder<'a> {
 impl<'a> Builder<'a> {
     /// Returns the widgets for a whole spec.
     pub fn build(&mut self, schema: &Value, spec: &Value) -> Vec<Tab<'a>> {
-        let (mut root, mut tabs) = (self.widget(schema, spec, "spec", String::new()), Vec::new());
+        let mut root = self.widget(schema, spec, "spec", String::new());
+        let mut tabs = Vec::new();
         root.help.clear();
         let mut add = |label, children: Vec<_>| {
             tabs.extend((!children.is_empty()).then(|| Tab {
@@ -274,7 +275,8 @@ impl<'a> Builder<'a> {
     }
 
     fn add_alternative(&mut self, group: &mut Widget<'a>, schema: &Value, value: &Value) {
-        let (chosen, alternatives) = (variant(schema, value), alternatives(schema));
+        let chosen = variant(schema, value);
+        let alternatives = alternatives(schema);
         group.control = Control::Group;
         if alternatives.len() > 1 {
             let mut select = self.empty(
@@ -300,7 +302,8 @@ impl<'a> Builder<'a> {
     }
 
     fn add_entries(&mut self, list: &mut Widget<'a>, schema: &Value, value: &Value) {
-        let (parent, noun) = (list.path.clone(), capitalize(list.entry_noun()));
+        let parent = list.path.clone();
+        let noun = capitalize(list.entry_noun());
         let place = |index: usize| (format!("{parent}.{index}"), format!("{noun} {}", index + 1));
         for (index, item) in value.items("").iter().enumerate() {
             let (path, label) = place(index);
@@ -326,7 +329,8 @@ impl<'a> Builder<'a> {
 
 /// Returns whether `error` is about the value of `widget` or a part of it.
 fn concerns(error: &Error, widget: &Widget<'_>) -> bool {
-    let (field, missing) = (error.field(), error.members.refers_to.as_ref());
+    let field = error.field();
+    let missing = error.members.refers_to.as_ref();
     let is_within = field
         .strip_prefix(&widget.path)
         .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'));
@@ -358,7 +362,8 @@ fn describe_input(widget: &mut Widget<'_>, schema: &Value, value: &Value) {
         Control::Select => schema,
         _ => return,
     };
-    let (mut names, selected): (_, Vec<_>) = (draft::choices(constants), widget.text.lines().collect());
+    let mut names = draft::choices(constants);
+    let selected: Vec<_> = widget.text.lines().collect();
     // A stored value can have a spelling that is not offered, such as `ssh-ed25519`.
     let unlisted: Vec<_> = selected.iter().filter(|name| !names.contains(name)).copied().collect();
     names.extend(unlisted);

@@ -87,7 +87,8 @@ async fn check(ctx: Context) -> Result {
         address: ctx.query.trimmed("address"),
         service: None,
     };
-    let (mut report, mut error) = (None, String::new());
+    let mut report = None;
+    let mut error = String::new();
     if let Some(account) = ctx.query.trimmed("account") {
         match check_access(&ctx, &account, query).await {
             Ok(checked) => report = Some(checked),
@@ -124,13 +125,16 @@ struct LoginsPage<'a> {
 }
 
 async fn logins(ctx: Context) -> Result {
-    let (account, address) = (ctx.query.trimmed("account"), ctx.query.trimmed("address"));
+    let account = ctx.query.trimmed("account");
+    let address = ctx.query.trimmed("address");
     let is_search = account.is_some() || address.is_some();
     let searches = [
         is_search.then(|| ("login-failed,login-accepted", account.clone())),
         address.is_some().then_some((CONNECTION_EVENTS, None)),
     ];
-    let (mut records, mut is_incomplete, mut error) = (Vec::new(), false, String::new());
+    let mut records = Vec::new();
+    let mut is_incomplete = false;
+    let mut error = String::new();
     for (types, account) in searches.into_iter().flatten() {
         let filter = EventFilter {
             types: vec![types.to_owned()],
@@ -149,7 +153,8 @@ async fn logins(ctx: Context) -> Result {
     let mut attempts: Vec<_> = records.iter().map(EventRow::new).collect();
     attempts.sort_by_key(|row| std::cmp::Reverse(row.event.time.parse::<Timestamp>().ok()));
     attempts.truncate(MAX_ATTEMPTS);
-    let (failure, mut now) = (attempts.iter().find(|row| !row.is_success()), None);
+    let failure = attempts.iter().find(|row| !row.is_success());
+    let mut now = None;
     if let Some(failure) = failure
         && let Some(name) = failure.event.account.as_deref().or(account.as_deref())
     {

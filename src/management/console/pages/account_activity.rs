@@ -40,7 +40,8 @@ pub struct AccountActivity {
 impl AccountActivity {
     /// Collects the parts. Those that need the audit log are empty while it cannot be read.
     pub async fn load(ctx: &Context, account: &Typed<Account>) -> Result<Self> {
-        let (mut this, name) = (Self::default(), Some(account.name.to_string()));
+        let mut this = Self::default();
+        let name = Some(account.name.to_string());
         this.has_second_factor = second_factor(ctx, account.name.as_str()).await.is_ok();
         this.last_login = ctx
             .call(GetLastLogin {
@@ -49,7 +50,8 @@ impl AccountActivity {
             .await
             .unwrap_or_default()
             .time;
-        let (mut groups, mut pending) = (BTreeSet::new(), account.spec.groups.clone());
+        let mut groups = BTreeSet::new();
+        let mut pending = account.spec.groups.clone();
         while let Some(group) = pending.pop() {
             if groups.insert(group.to_string()) {
                 let group = ctx.read::<Group>(group.as_str()).await?;

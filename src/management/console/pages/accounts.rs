@@ -176,7 +176,8 @@ impl Action {
 
     /// Adds the action on `account` to `change`. `revision` is the one that the administrator has seen.
     fn add_to(&self, change: &mut Change, account: &Typed<Account>, revision: u64) {
-        let (name, mut spec) = (account.name.as_str(), account.object.spec.clone());
+        let name = account.name.as_str();
+        let mut spec = account.object.spec.clone();
         let add = |list: &mut Value, item: &str| {
             if let Value::Array(items) = list
                 && !items.contains(&json!(item))
@@ -219,7 +220,8 @@ async fn show(ctx: Context, Path(name): Path<String>) -> Result {
     let mut shares = None;
     if ctx.is_auditor() {
         let account = Some(account.name.to_string());
-        let (filter, page) = (ShareFilter { account }, ctx.paging(PAGE_SIZE));
+        let filter = ShareFilter { account };
+        let page = ctx.paging(PAGE_SIZE);
         shares = Some(ctx.call(ListShares { filter, page }).await?);
     }
     let activity = AccountActivity::load(&ctx, &account).await?;

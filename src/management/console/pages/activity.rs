@@ -276,9 +276,10 @@ impl SearchPage<'_> {
     }
 
     fn toggle_live_url(&self) -> String {
-        match self.is_live() {
-            true => self.link("", &[]),
-            false => self.link("", &[("live", "1"), ("until", "")]),
+        if self.is_live() {
+            self.link("", &[])
+        } else {
+            self.link("", &[("live", "1"), ("until", "")])
         }
     }
 
@@ -340,7 +341,8 @@ async fn search(ctx: Context) -> Result {
 async fn follow(ctx: Context) -> Result {
     let last_id = ctx.headers.get("last-event-id").and_then(|id| id.to_str().ok());
     let last_event_id = last_id.map(str::to_owned);
-    let (filter, resume) = (list_filter(&ctx.query), Resume { last_event_id });
+    let filter = list_filter(&ctx.query);
+    let resume = Resume { last_event_id };
     let response = ctx.send(&FollowEvents { filter, resume }.to_request()).await?;
     // Within the process, a frame always consists of whole events.
     let frames = response.into_body().into_data_stream();

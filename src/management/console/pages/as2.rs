@@ -105,8 +105,10 @@ struct SheetPage<'a> {
 impl SheetPage<'_> {
     /// Returns the label and the value of each line.
     fn facts(&self) -> Vec<(&'static str, String)> {
-        let (spec, mut facts) = (&self.partner.spec, Vec::new());
-        let (send, receive) = (&spec.send, &spec.receive);
+        let spec = &self.partner.spec;
+        let mut facts = Vec::new();
+        let send = &spec.send;
+        let receive = &spec.receive;
         let protection = |is_signed: bool, is_encrypted: bool| match (is_signed, is_encrypted) {
             (true, true) => "Signed and encrypted",
             (true, false) => "Signed",

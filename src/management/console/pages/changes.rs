@@ -47,11 +47,9 @@ fn changed_fields(entry: &HistoryEntry) -> String {
 }
 
 async fn list(ctx: Context) -> Result {
-    let (kind, name, actor) = (
-        ctx.query.choice("kind")?,
-        ctx.query.trimmed("name"),
-        ctx.query.trimmed("actor"),
-    );
+    let kind = ctx.query.choice("kind")?;
+    let name = ctx.query.trimmed("name");
+    let actor = ctx.query.trimmed("actor");
     let list = ListHistory {
         filter: HistoryFilter { kind, actor },
         pattern: NamePattern { name },
@@ -88,7 +86,8 @@ async fn show(ctx: Context, Path(revision): Path<u64>) -> Result {
 
 /// Reviews or performs a rollback to the state before `revision`, of the objects that it changed or of everything.
 async fn undo(ctx: Context, Path(revision): Path<u64>) -> Result {
-    let (is_everything, with_credentials) = (ctx.form.get("scope") == "everything", ctx.form.has("with_credentials"));
+    let is_everything = ctx.form.get("scope") == "everything";
+    let with_credentials = ctx.form.has("with_credentials");
     let mut objects = Vec::new();
     if !is_everything {
         let page = first(MAX_TRANSACTION_STEPS.min(MAX_PAGE_SIZE));
@@ -116,7 +115,8 @@ async fn undo(ctx: Context, Path(revision): Path<u64>) -> Result {
     let previous = revision.saturating_sub(1);
     let planned = ctx.call(rollback(previous, true)).await?;
     let plan = planned.details.plan.unwrap_or_default();
-    let (changes, confirmation) = (&plan.changes, review::confirmation(&json!(plan)));
+    let changes = &plan.changes;
+    let confirmation = review::confirmation(&json!(plan));
     let title = format!("Undo change {revision}");
     if !changes.is_empty() && ctx.form.get("confirm") == confirmation {
         let reply = ctx.call(rollback(previous, false)).await?;
@@ -125,14 +125,19 @@ async fn undo(ctx: Context, Path(revision): Path<u64>) -> Result {
     let later = ctx.call(rollback(revision, true)).await;
     let mut review = Review::new(&plan, &[]);
     review.needs_approval = planned.details.needs_approval;
-    review.notice = match changes.is_empty() {
-        true if with_credentials => "",
-        true => {
+    review.notice = if changes.is_empty() {
+        if with_credentials {
+            ""
+        } else {
             "The change has already been undone, or it concerns credentials. To undo that, also restore credentials."
         }
-        false if later.is_ok_and(|later| later.details.plan.unwrap_or_default().changes.is_empty()) => "",
-        false => "This also undoes later changes. They are included below.",
+    } else if later.is_ok_and(|later| later.details.plan.unwrap_or_default().changes.is_empty()) {
+        ""
+    } else {
+        "This also undoes later changes. They are included below."
     };
-    (review.title, review.verb, review.confirmation) = (title, "Undo", confirmation);
+    review.title = title;
+    review.verb = "Undo";
+    review.confirmation = confirmation;
     render(&review)
 }

@@ -125,7 +125,9 @@ impl<'a> Card<'a> {
     }
 
     fn add_actions(&mut self, status: &Status) {
-        let (node, name, voters) = (self.node, &self.node.member.name, status.voters);
+        let node = self.node;
+        let name = &self.node.member.name;
+        let voters = status.voters;
         let is_reachable = node.state != NodeState::Unreachable;
         let mut add = |name, label, is_dangerous, question| {
             self.actions.push(Action {
@@ -145,9 +147,10 @@ impl<'a> Card<'a> {
             }
         } else if is_reachable {
             let mut others = status.nodes.iter().filter(|other| other.member.id != node.member.id);
-            let consequence = match others.any(|other| other.drained == Some(false)) {
-                true => "Leadership and jobs move to other nodes.",
-                false => "No other node is in service, so no client will be able to connect.",
+            let consequence = if others.any(|other| other.drained == Some(false)) {
+                "Leadership and jobs move to other nodes."
+            } else {
+                "No other node is in service, so no client will be able to connect."
             };
             let question = format!(
                 "Drain {name}? It stops accepting clients, and its uploads and downloads finish. {consequence} \

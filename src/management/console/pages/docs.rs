@@ -35,7 +35,9 @@ async fn show(ctx: Context, Path(path): Path<String>) -> Result {
         let target = VirtualPath::resolve(&VirtualPath::root(), format!("{path}/../{file}").as_bytes());
         file.is_empty() || target.is_ok_and(|target| find(target.to_string().trim_start_matches('/')).is_some())
     };
-    let (mut events, mut is_in_image, mut keeps_link) = (Vec::new(), false, false);
+    let mut events = Vec::new();
+    let mut is_in_image = false;
+    let mut keeps_link = false;
     for (mut event, range) in Parser::new_ext(text, Options::ENABLE_TABLES).into_offset_iter() {
         match &mut event {
             Event::Start(Tag::Heading { id, .. }) => *id = Some(anchor(&text[range]).into()),

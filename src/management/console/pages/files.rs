@@ -63,7 +63,8 @@ struct ListPage<'a> {
 }
 
 async fn list(ctx: Context) -> Result {
-    let (query, states) = (&ctx.query, ctx.query.get("state").split_terminator(','));
+    let query = &ctx.query;
+    let states = ctx.query.get("state").split_terminator(',');
     let filter = TrackingFilter {
         account: query.trimmed("account"),
         transfer: query.trimmed("transfer"),

@@ -84,7 +84,8 @@ async fn show(ctx: Context, Path(name): Path<String>) -> Result {
     let mut letters = Vec::new();
     // Reading dead letters is recorded as an event, so the periodic refresh leaves them out.
     if ctx.is_auditor() && !ctx.is_script() && status.dead_letters > 0 {
-        let (name, read) = (handler.name.clone(), Default::default());
+        let name = handler.name.clone();
+        let read = Default::default();
         letters = ctx.call(ListDeadLetters { name, read }).await?.dead_letters;
         letters.truncate(MAX_DEAD_LETTERS);
     }

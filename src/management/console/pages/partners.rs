@@ -223,7 +223,8 @@ async fn create_folders(ctx: &Context, name: &str, layout: &Layout) -> Result<Fo
     for (path, _) in layout.folders {
         paths.push(VirtualPath::parse(path.as_bytes()).map_err(Error::internal)?);
     }
-    let (name, folders) = (name.parse()?, Folders { paths });
+    let name = name.parse()?;
+    let folders = Folders { paths };
     ctx.call(CreateFolders { name, folders }).await
 }
 
@@ -246,7 +247,8 @@ pub async fn invite(ctx: &Context, name: &str) -> Result<NewInvitation> {
         message: ctx.form.trimmed("message"),
         ..Default::default()
     };
-    let (name, write) = (name.parse()?, Default::default());
+    let name = name.parse()?;
+    let write = Default::default();
     Ok(ctx.call(CreateInvitation { name, write, options }).await?.details)
 }
 

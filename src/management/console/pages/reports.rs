@@ -24,10 +24,8 @@ struct ReportPage<'a> {
 }
 
 async fn show(ctx: Context) -> Result {
-    let (name, format) = (
-        ctx.query.choice("tab")?.unwrap_or(ReportName::Volume),
-        ctx.query.get("format"),
-    );
+    let name = ctx.query.choice("tab")?.unwrap_or(ReportName::Volume);
+    let format = ctx.query.get("format");
     let revision = ctx
         .query
         .trimmed("revision")

@@ -92,9 +92,10 @@ async fn search(ctx: Context) -> Result {
 }
 
 async fn add_from_audit_log(ctx: &Context, text: &str, matches: &mut Vec<Match>) -> Result<()> {
-    let users = match ctx.is_limited() {
-        true => Vec::new(),
-        false => super::directory::find(ctx, text, first(MAX_OBJECTS)).await?.users,
+    let users = if ctx.is_limited() {
+        Vec::new()
+    } else {
+        super::directory::find(ctx, text, first(MAX_OBJECTS)).await?.users
     };
     matches.extend(users.into_iter().map(|user| Match {
         href: url("/console/directory", &[("q", &user.name)]),

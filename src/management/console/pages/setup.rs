@@ -75,7 +75,8 @@ async fn create_storage(ctx: Context) -> Result {
 
 /// Sets the public host, and creates the chosen services with a self-signed certificate for it.
 async fn create_services(ctx: Context) -> Result {
-    let (host, mut change) = (ctx.form.get("host").trim(), Change::new("Set up protocols", HERE));
+    let host = ctx.form.get("host").trim();
+    let mut change = Change::new("Set up protocols", HERE);
     let settings = settings(&ctx).await?;
     if settings.spec.public_host.as_deref().unwrap_or_default() != host {
         let mut spec = settings.object.spec;

@@ -80,7 +80,9 @@ async fn log_in(ctx: &Context, mut credentials: LoginCredentials, step: Step, ne
     };
     let message = match (error.code, &step) {
         (Some(ProblemCode::CodeRequired), _) => {
-            let (providers, needs_code, error) = (Vec::new(), true, "");
+            let providers = Vec::new();
+            let needs_code = true;
+            let error = "";
             return render(&SignInPage {
                 ctx,
                 step,

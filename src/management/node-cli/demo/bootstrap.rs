@@ -41,7 +41,8 @@ const SAMPLES: &[(&str, &[u8])] = samples![
 impl Demo {
     /// Runs `init` or `join` for a node.
     fn create_node(&self, number: u8, arguments: &[&str], input: Option<&str>) -> Result<Value, DemoError> {
-        let (peer, admin) = (self.address(number, PEER_PORT), self.address(number, ADMIN_PORT));
+        let peer = self.address(number, PEER_PORT);
+        let admin = self.address(number, ADMIN_PORT);
         let options = [
             format!("--name={}", node_name(number)),
             format!("--peer={peer}"),

@@ -31,13 +31,11 @@ struct History<'a> {
 
 /// Writes the events to the journal of a node that has never run, and the files below `root`. They match `objects.yaml`.
 pub fn write(node: &NodeConfig, root: &Path) -> Result {
-    let (now, mut history) = (
-        Clock::system().now(),
-        History {
-            root,
-            events: Vec::new(),
-        },
-    );
+    let now = Clock::system().now();
+    let mut history = History {
+        root,
+        events: Vec::new(),
+    };
     for age in 1..=ORDERS {
         history.order(now - Duration::from_secs(26) * age * age, age)?;
     }
@@ -88,23 +86,20 @@ impl History<'_> {
     }
 
     fn order(&mut self, time: UnixMillis, age: u32) -> Result {
-        let (account, is_rejected, has_failed) = (
-            if age.is_multiple_of(3) { "globex" } else { "acme" },
-            age % 40 == 9,
-            age % 40 == 4,
-        );
+        let account = if age.is_multiple_of(3) { "globex" } else { "acme" };
+        let is_rejected = age % 40 == 9;
+        let has_failed = age % 40 == 4;
         let name = format!("PO-{}.{}", 7700 - age, if is_rejected { "exe" } else { "csv" });
         let content = format!(
             "order,article,quantity\n{}",
             format!("{},A-{age},12\n", 7700 - age).repeat((age * 37 % 400 + 20) as usize)
         );
-        let (size, sha256, storage) = (
-            content.len() as u64,
-            Some(hex::encode(sha256(content.as_bytes()))),
-            Name::parse("files")?,
-        );
+        let size = content.len() as u64;
+        let sha256 = Some(hex::encode(sha256(content.as_bytes())));
+        let storage = Name::parse("files")?;
         let path = |folder: &str| VirtualPath::parse(format!("{folder}/{account}/{name}").as_bytes());
-        let (tracking, source) = (Tracking::generate(time, account.to_owned()), path("/suppliers")?);
+        let tracking = Tracking::generate(time, account.to_owned());
+        let source = path("/suppliers")?;
         let mut upload = FileOperation {
             verb: FileVerb::Uploaded,
             account: account.parse()?,
@@ -127,18 +122,17 @@ impl History<'_> {
             }),
         };
         if is_rejected {
-            (upload.verb, upload.outcome) = (
-                FileVerb::UploadAborted,
-                EventOutcome::Failed(
-                    ReasonCode::Infected,
-                    "the file contains Eicar-Test-Signature".to_owned(),
-                ),
+            upload.verb = FileVerb::UploadAborted;
+            upload.outcome = EventOutcome::Failed(
+                ReasonCode::Infected,
+                "the file contains Eicar-Test-Signature".to_owned(),
             );
             self.events.push((time, Event::FileOperation(upload)));
             return Ok(());
         }
         self.events.push((time, Event::FileOperation(upload.clone())));
-        (upload.verb, upload.details.via) = (FileVerb::Arrived, Some(ArrivalRoute::Upload));
+        upload.verb = FileVerb::Arrived;
+        upload.details.via = Some(ArrivalRoute::Upload);
         self.events.push((time, Event::FileOperation(upload)));
 
         let put = |folder: &str| -> Result<TransferredFile> {

@@ -78,13 +78,16 @@ impl Demo {
                 && let Ok(Some(status)) = node.child.try_wait()
             {
                 node.exited = true;
-                let (node, log) = (number, self.log_tail(number));
+                let node = number;
+                let log = self.log_tail(number);
                 return Err(DemoError::NodeExited { node, status, log });
             }
             match self.check_ready(number) {
                 Ok(()) => return Ok(()),
                 Err(error) if Instant::now() > deadline => {
-                    let (node, reason, log) = (number, Box::new(error), self.log_tail(number));
+                    let node = number;
+                    let reason = Box::new(error);
+                    let log = self.log_tail(number);
                     return Err(DemoError::NotReady { node, reason, log });
                 }
                 Err(_) => std::thread::sleep(POLL_INTERVAL),
@@ -129,7 +132,8 @@ impl Demo {
             {
                 node.exited = true;
                 let number = node.number;
-                let (name, command) = (node_name(number), self.serve_command(number));
+                let name = node_name(number);
+                let command = self.serve_command(number);
                 println!("{name} exited ({status}). To restart it, run: ./argosy {command} --data {name}");
             }
         }

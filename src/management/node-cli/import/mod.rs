@@ -138,10 +138,8 @@ pub fn run(command: &ImportCommand, format: Format) -> Result<(), CliError> {
 
     let accounts = || objects.iter().filter(|object| object["kind"] == "account");
     let disabled = accounts().filter(|account| account["spec"]["enabled"] == false).count();
-    let (count, batched) = (
-        accounts().count(),
-        if objects.len() > BATCH_SIZE { " --batched" } else { "" },
-    );
+    let count = accounts().count();
+    let batched = if objects.len() > BATCH_SIZE { " --batched" } else { "" };
     let absent = |object: &Value| json!({ "kind": object["kind"], "name": object["name"], "absent": true });
     let expected: Vec<_> = objects.iter().filter(|_| !options.replace).map(absent).collect();
     let mut manifest = json!({ "objects": objects, "expected": expected });

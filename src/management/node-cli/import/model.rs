@@ -239,9 +239,12 @@ impl Account {
     /// Limits logins to the addresses that `filter` allows, in addition to earlier limits.
     pub fn restrict_networks(&mut self, filter: &[AddressRule]) {
         let allowed = allowed_networks(filter);
-        let overlap = |left: &IpNet, right: &IpNet| match left.contains(right) {
-            true => Some(*right),
-            false => right.contains(left).then_some(*left),
+        let overlap = |left: &IpNet, right: &IpNet| {
+            if left.contains(right) {
+                Some(*right)
+            } else {
+                right.contains(left).then_some(*left)
+            }
         };
         self.networks = Some(match &self.networks {
             None => allowed,
@@ -274,7 +277,8 @@ impl Account {
 }
 
 fn totp_spec(text: &str) -> Option<Value> {
-    let (mut secret, mut algorithm) = (text, "sha1".to_owned());
+    let mut secret = text;
+    let mut algorithm = "sha1".to_owned();
     if let Some(uri) = text.strip_prefix("otpauth://totp/") {
         for (name, value) in uri
             .split_once('?')?

@@ -78,7 +78,8 @@ impl Rule {
     /// Leaves the operations for which `decides` is false to later rules.
     #[must_use]
     pub fn deciding(mut self, decides: impl Fn(Operation) -> bool) -> Self {
-        (self.allow, self.deny) = (filter(self.allow, &decides), filter(self.deny, &decides));
+        self.allow = filter(self.allow, &decides);
+        self.deny = filter(self.deny, &decides);
         self
     }
 
@@ -119,7 +120,9 @@ pub struct Grants {
 
 impl Grants {
     pub fn new(source: &[Rule]) -> Self {
-        let (mut rules, mut losses, mut ceiling) = (Vec::new(), Vec::new(), Operations::ALL);
+        let mut rules = Vec::new();
+        let mut losses = Vec::new();
+        let mut ceiling = Operations::ALL;
         for rule in source {
             if rule.paths.is_none() {
                 losses.push(format!(
@@ -149,7 +152,9 @@ impl Grants {
                 let lost = filter(earlier.allow, |operation| deny.contains(operation));
                 if lost != Operations::NONE {
                     let names: Vec<_> = lost.iter().map(Operation::as_str).collect();
-                    let (names, earlier, later) = (names.join(", "), &earlier.label, &rule.label);
+                    let names = names.join(", ");
+                    let earlier = &earlier.label;
+                    let later = &rule.label;
                     losses.push(format!(
                         "`{earlier}` loses {names} wherever `{later}` also applies, because a denial wins"
                     ));
@@ -173,7 +178,8 @@ impl Grants {
                 GrantScope::Below(path) if !path.is_within(mount) => return None,
                 scope => scope.clone(),
             };
-            let (allow, deny) = (rule.allow, rule.deny);
+            let allow = rule.allow;
+            let deny = rule.deny;
             (allow != Operations::NONE || deny != Operations::NONE).then_some(Grant { scope, allow, deny })
         };
         self.rules.iter().filter_map(grant).collect()
@@ -209,7 +215,8 @@ pub fn glob_to_regex(glob: &str, dialect: Dialect, ignore_case: bool) -> Option<
         Dialect::Python => (".*", "", '!'),
     };
     let one_except = |class: &str| format!(r"[^{class}\x80-\xBF][\x80-\xBF]*");
-    let (mut regex, mut characters) = (String::new(), glob.chars());
+    let mut regex = String::new();
+    let mut characters = glob.chars();
     while let Some(character) = characters.next() {
         regex += &match character {
             '*' => any.to_owned(),
@@ -227,9 +234,10 @@ pub fn glob_to_regex(glob: &str, dialect: Dialect, ignore_case: bool) -> Option<
                 {
                     return None;
                 }
-                match members == class {
-                    true => format!("[{members}]"),
-                    false => one_except(&format!("{members}{slash}")),
+                if members == class {
+                    format!("[{members}]")
+                } else {
+                    one_except(&format!("{members}{slash}"))
                 }
             }
             // The regex engine folds only ASCII letters.

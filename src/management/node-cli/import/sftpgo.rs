@@ -309,9 +309,11 @@ fn decrypt(secret: &Secret) -> Option<String> {
     if secret.status == "Plain" {
         return Some(secret.payload.clone());
     }
-    let (salt, context) = (hex::decode(&secret.key).ok()?, secret.additional_data.as_bytes());
+    let salt = hex::decode(&secret.key).ok()?;
+    let context = secret.additional_data.as_bytes();
     let seed = sha256(&[&salt[..], context, &salt[..]].concat());
-    let (mut key, info) = ([0; 32], [context]);
+    let mut key = [0; 32];
+    let info = [context];
     let extracted = hkdf::Salt::new(hkdf::HKDF_SHA256, &salt).extract(&seed);
     extracted.expand(&info, hkdf::HKDF_SHA256).ok()?.fill(&mut key).ok()?;
     let sealed = STANDARD.decode(&secret.payload).ok()?;
@@ -339,7 +341,8 @@ fn add_filters(account: &mut Account, layers: &[Layer<'_>], version: u32) {
             .map(String::as_str)
             .collect()
     };
-    let (allowed, denied) = (all(|filters| &filters.allowed_ip), all(|filters| &filters.denied_ip));
+    let allowed = all(|filters| &filters.allowed_ip);
+    let denied = all(|filters| &filters.denied_ip);
     if !allowed.is_empty() || !denied.is_empty() {
         let mut filter = Vec::new();
         filter.extend(
@@ -465,7 +468,8 @@ fn quota(size: i64, files: i64) -> Quota {
 }
 
 fn add_folders(account: &mut Account, layers: &[Layer<'_>], definitions: &BTreeMap<&str, &Folder>) {
-    let (mut home, mut is_local) = (None, true);
+    let mut home = None;
+    let mut is_local = true;
     let primary = layers.iter().filter(|layer| layer.kind <= PRIMARY_GROUP);
     let quotas = primary.map(|layer| quota(layer.settings.quota_size, layer.settings.quota_files));
     let user_quota = quotas.fold(Quota::default(), Quota::or);
@@ -523,7 +527,8 @@ fn add_start_folder(account: &mut Account, layers: &[Layer<'_>]) {
 
 /// Adds the rules. The permissions of the nearest folder apply, and so do the file patterns of the nearest folder.
 fn add_permissions(account: &mut Account, layers: &[Layer<'_>]) {
-    let (mut permissions, mut patterns) = (BTreeMap::new(), BTreeMap::new());
+    let mut permissions = BTreeMap::new();
+    let mut patterns = BTreeMap::new();
     for layer in layers {
         for (path, names) in &layer.settings.permissions {
             match layer.path(path, account) {

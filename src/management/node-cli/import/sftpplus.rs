@@ -63,7 +63,8 @@ impl Section {
 /// Adds the sections of the file at `path`. Its options replace those that `sections` has.
 fn parse_ini(path: &Path, sections: &mut BTreeMap<String, Section>) -> Result<(), CliError> {
     let text = read_source(path)?;
-    let (mut section, mut option) = (None, None);
+    let mut section = None;
+    let mut option = None;
     for (index, line) in text.lines().enumerate() {
         let content = line.trim();
         if content.is_empty() || content.starts_with([';', '#']) {
@@ -75,7 +76,8 @@ fn parse_ini(path: &Path, sections: &mut BTreeMap<String, Section>) -> Result<()
             .and_then(|rest| rest.strip_suffix(']'))
             .filter(|_| !is_continuation)
         {
-            (section, option) = (Some(name), None);
+            section = Some(name);
+            option = None;
             sections.entry(name.to_owned()).or_default();
             continue;
         }
@@ -120,10 +122,12 @@ pub fn read(path: &Path, root: &Path) -> Result<Import, CliError> {
         }
     };
 
-    let (mut import, mut denied_names) = (Import::default(), BTreeSet::new());
+    let mut import = Import::default();
+    let mut denied_names = BTreeSet::new();
     add_external_vaults(&mut import, &mut sections, &resolve);
     for (id, section) in &sections {
-        let (kind, name) = (id.split('/').next().unwrap_or(id), section.get("name").unwrap_or(id));
+        let kind = id.split('/').next().unwrap_or(id);
+        let name = section.get("name").unwrap_or(id);
         match kind {
             "accounts" => import.accounts.push(account(section, &sections, &resolve)),
             "groups" => {
@@ -221,29 +225,28 @@ fn add_host_keys(
     sections: &BTreeMap<String, Section>,
     resolve: &dyn Fn(&str) -> PathBuf,
 ) {
-    let texts = match value.contains(BEGIN) {
-        true => vec![value.to_owned()],
-        false => {
-            let read = |item: &str| {
-                let item = vault_key(sections, item).unwrap_or(item);
-                if item.contains(BEGIN) {
-                    return Some(item.to_owned());
-                }
-                let path = resolve(item);
-                input::read_text(&path)
-                    .inspect_err(|_| import.add_host_key_file(&path))
-                    .ok()
-            };
-            items(value, &[',', '\n']).filter_map(read).collect()
-        }
+    let texts = if value.contains(BEGIN) {
+        vec![value.to_owned()]
+    } else {
+        let read = |item: &str| {
+            let item = vault_key(sections, item).unwrap_or(item);
+            if item.contains(BEGIN) {
+                return Some(item.to_owned());
+            }
+            let path = resolve(item);
+            input::read_text(&path)
+                .inspect_err(|_| import.add_host_key_file(&path))
+                .ok()
+        };
+        items(value, &[',', '\n']).filter_map(read).collect()
     };
     for text in texts {
-        match text.contains(BEGIN) {
-            true => text
-                .split(BEGIN)
+        if text.contains(BEGIN) {
+            text.split(BEGIN)
                 .skip(1)
-                .for_each(|block| import.add_host_key(origin, &format!("{BEGIN}{block}"))),
-            false => import.add_host_key(origin, &text),
+                .for_each(|block| import.add_host_key(origin, &format!("{BEGIN}{block}")))
+        } else {
+            import.add_host_key(origin, &text)
         }
     }
 }
@@ -291,7 +294,8 @@ fn account(section: &Section, sections: &BTreeMap<String, Section>, resolve: &dy
     let required = inherited("required_credentials").unwrap_or("any").to_lowercase();
     let required: BTreeSet<_> = items(&required, &[',']).collect();
     let is = |names: &[&str]| required.iter().eq(names);
-    let (password, key) = (is(&["any"]) || is(&["password"]), is(&["any"]) || is(&["ssh-key"]));
+    let password = is(&["any"]) || is(&["password"]);
+    let key = is(&["any"]) || is(&["ssh-key"]);
     account.set_methods("required_credentials", password, key, is(&["password", "ssh-key"]));
     account.locked_credentials = vec![CredentialKind::Keys, CredentialKind::Tokens];
     if inherited("allow_own_password_change").and_then(parse_bool) != Some(true) {

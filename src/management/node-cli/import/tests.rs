@@ -114,7 +114,8 @@ fn sftpgo_permissions_are_never_wider_and_losses_are_reported() {
             &json!({ "permissions": permissions, "virtual_folders": mounted }),
             json!({}),
         );
-        let (access, mut is_exact) = (converted.access("ann"), true);
+        let access = converted.access("ann");
+        let mut is_exact = true;
         for (path, (name, operation)) in paths
             .iter()
             .flat_map(|path| operations.map(|operation| (*path, operation)))
@@ -126,10 +127,8 @@ fn sftpgo_permissions_are_never_wider_and_losses_are_reported() {
                 Path::new(path).parent().unwrap()
             };
             let nearest = names(folders.iter().rposition(|folder| checked.starts_with(folder)).unwrap());
-            let (before, after) = (
-                nearest.contains(&"*") || nearest.contains(&name),
-                allows(&access, operation, path),
-            );
+            let before = nearest.contains(&"*") || nearest.contains(&name);
+            let after = allows(&access, operation, path);
             assert!(before || !after, "{name} on {path} with {permissions}");
             is_exact &= before == after;
         }
@@ -410,7 +409,8 @@ fn openssh_user(root: &Path, config: &str, shadow: &str, keys: &str) -> Converte
 #[test]
 fn openssh_configuration_and_key_options() {
     let folder = tempfile::tempdir().unwrap();
-    let (root, hash) = (folder.path(), format!("{BCRYPT}:19000:0:99999:7:::"));
+    let root = folder.path();
+    let hash = format!("{BCRYPT}:19000:0:99999:7:::");
     let networks = |networks: &[&str]| json!({ "allowed_networks": networks });
     let configurations: Vec<(&str, &[&str], Value)> = vec![
         (

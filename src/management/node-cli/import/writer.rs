@@ -72,7 +72,8 @@ pub fn convert(mut import: Import, source: &str, options: &Options) -> Converted
         }
     }
 
-    let (mut names, mut folders) = (BTreeSet::new(), BTreeMap::new());
+    let mut names = BTreeSet::new();
+    let mut folders = BTreeMap::new();
     for mut account in accounts {
         let spec = account_spec(&mut account, &storages, &options.accept);
         let totp = account
@@ -209,7 +210,8 @@ fn account_spec(account: &mut Account, storages: &[StorageRoot], accepted: &[Str
 
     for finding in &mut account.findings {
         if finding.effect == Effect::Disabled && accepted.contains(&finding.setting) {
-            (finding.effect, finding.advice) = (Effect::Skipped, "accepted with --accept".to_owned());
+            finding.effect = Effect::Skipped;
+            finding.advice = "accepted with --accept".to_owned();
         }
     }
     let is_disabled = account
@@ -329,7 +331,8 @@ fn new_storages(accounts: &[Account], given: &[StorageRoot]) -> Vec<StorageRoot>
         root.truncate(shared_length(root, parent));
     }
     let storage = |root: Vec<&str>| {
-        let (name, directory) = (Name::parse(&root.join("-")).ok()?, format!("/{}", root.join("/")));
+        let name = Name::parse(&root.join("-")).ok()?;
+        let directory = format!("/{}", root.join("/"));
         Some(StorageRoot { name, directory })
     };
     roots.into_values().filter_map(storage).collect()

@@ -74,7 +74,8 @@ fn is_placeholder(error: &clap::Error) -> bool {
 #[test]
 fn commands_in_documentation_parse() {
     let root = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../.."));
-    let (mut count, mut errors) = (0, Vec::new());
+    let mut count = 0;
+    let mut errors = Vec::new();
     for page in ["README.md", "docs"]
         .iter()
         .flat_map(|path| find_pages(&root.join(path)))

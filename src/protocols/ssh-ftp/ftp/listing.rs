@@ -170,7 +170,8 @@ impl ListingReader {
         format: &ListFormat,
         options: ListOptions,
     ) -> Result<Self, VfsError> {
-        let (vfs, session) = (&context.vfs, &context.session);
+        let vfs = &context.vfs;
+        let session = &context.session;
         let mut reader = Self {
             context: context.clone(),
             folder: path.clone(),

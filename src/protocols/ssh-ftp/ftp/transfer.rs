@@ -268,7 +268,8 @@ async fn store(
         resumed.map_err(|error| task.vfs_error_reply(&error))?;
     }
     task.send_opening_reply("").await;
-    let (refused, starts_again) = (task.refused_resume.lock().take(), options.truncate);
+    let refused = task.refused_resume.lock().take();
+    let starts_again = options.truncate;
     let outcome = receive(task, file, connection, b"").await?;
     // When lftp 4.9.2 starts again, it can send a part of the file as if it were all.
     if let (Some((earlier, size)), TransferOutcome::Received(upload)) = (refused, &outcome)
@@ -506,7 +507,9 @@ async fn send_without_copying(
 /// Sends the file from `offset` to its end and returns the number of file bytes sent.
 async fn send_file(file: &OpenFile, stream: &mut DataStream, offset: u64, ascii: bool) -> Result<u64, TransferError> {
     let mut reads = FuturesOrdered::new();
-    let (mut next_offset, mut sent, mut read_ahead) = (offset, 0, 1);
+    let mut next_offset = offset;
+    let mut sent = 0;
+    let mut read_ahead = 1;
     let mut last = 0;
     loop {
         while reads.len() < read_ahead {
@@ -716,7 +719,8 @@ mod tests {
 
     /// Converts `chunks` as an ASCII upload does, with one spare byte before each chunk.
     fn convert_upload(chunks: &[&[u8]]) -> Vec<u8> {
-        let (mut pending_cr, mut output) = (false, Vec::new());
+        let mut pending_cr = false;
+        let mut output = Vec::new();
         for chunk in chunks {
             let mut buffer = vec![0];
             buffer.extend_from_slice(chunk);

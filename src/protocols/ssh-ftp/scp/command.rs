@@ -161,8 +161,11 @@ pub(super) fn parse_options(
 }
 
 fn parse_scp(args: impl Iterator<Item = ShellWord>) -> Result<Program, CommandError> {
-    let (mut is_sink, mut is_source, mut recursive, mut preserve, mut require_folder) =
-        (false, false, false, false, false);
+    let mut is_sink = false;
+    let mut is_source = false;
+    let mut recursive = false;
+    let mut preserve = false;
+    let mut require_folder = false;
     let mut paths = parse_options(args, |letters| {
         for letter in letters {
             match letter {

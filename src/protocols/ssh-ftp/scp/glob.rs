@@ -124,7 +124,8 @@ fn matches(pattern: &[Token], name: &[u8]) -> bool {
     if name.first() == Some(&b'.') && pattern.first() != Some(&Token::Byte(b'.')) {
         return false;
     }
-    let (mut token, mut byte) = (0, 0);
+    let mut token = 0;
+    let mut byte = 0;
     // Positions of the last `*` in the pattern and of the end of its current match in the name.
     let mut backtrack = None;
     while byte < name.len() {
@@ -140,10 +141,12 @@ fn matches(pattern: &[Token], name: &[u8]) -> bool {
             None => false,
         };
         if matched {
-            (token, byte) = (token + 1, byte + 1);
+            token = token + 1;
+            byte = byte + 1;
         } else if let Some((star, star_end)) = backtrack {
             backtrack = Some((star, star_end + 1));
-            (token, byte) = (star + 1, star_end + 1);
+            token = star + 1;
+            byte = star_end + 1;
         } else {
             return false;
         }
@@ -173,7 +176,8 @@ impl GlobBudget {
         let left = |left: usize, used| left.checked_sub(used);
         match (left(self.matches, matches), left(self.scanned, scanned)) {
             (Some(matches), Some(scanned)) => {
-                (self.matches, self.scanned) = (matches, scanned);
+                self.matches = matches;
+                self.scanned = scanned;
                 Ok(())
             }
             (None, _) => Err(VfsError::Limit(format!(

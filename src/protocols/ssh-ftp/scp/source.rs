@@ -139,7 +139,8 @@ impl<C: Channel> Sender<'_, '_, C> {
             };
             match next {
                 Ok(Some(name)) => {
-                    let (path, via_link) = (folder.path.join(&name), folder.via_link);
+                    let path = folder.path.join(&name);
+                    let via_link = folder.via_link;
                     let depth = stack.len();
                     match path {
                         Ok(path) => stack.extend(self.send_entry(path, via_link, depth).await?),

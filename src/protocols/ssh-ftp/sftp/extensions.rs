@@ -50,7 +50,8 @@ pub(super) async fn execute(
                 let name = move |owner_id: &u32| if *owner_id == own_id { name } else { b"" };
                 wire::concat_strings(ids.iter().map(name))
             };
-            let (users, groups) = (names(&users, user), names(&groups, group));
+            let users = names(&users, user);
+            let groups = names(&groups, group);
             Ok(RequestOutcome::Reply(wire::strings(id, &[&users, &groups], b"")))
         }
         Extended::CopyData {

@@ -215,7 +215,8 @@ pub(super) fn parse_path(context: &SftpContext, raw_path: &Bytes) -> Result<Virt
 }
 
 async fn execute_path_request(context: &SftpContext, id: u32, request: Request) -> RequestResult {
-    let (vfs, session) = (&context.vfs, &context.session);
+    let vfs = &context.vfs;
+    let session = &context.session;
     match request {
         Request::Stat { path } => stat(context, id, &path, true).await,
         Request::Lstat { path } => stat(context, id, &path, false).await,
@@ -270,7 +271,8 @@ async fn execute_path_request(context: &SftpContext, id: u32, request: Request) 
 }
 
 async fn execute_path_change(context: &SftpContext, request: Request) -> Result<(), VfsError> {
-    let (vfs, session) = (&context.vfs, &context.session);
+    let vfs = &context.vfs;
+    let session = &context.session;
     match request {
         Request::Setstat { path, attributes } => {
             let change = listing::to_change(&attributes);
@@ -313,7 +315,8 @@ async fn stat(context: &SftpContext, id: u32, path: &Bytes, follow: bool) -> Req
 
 /// Opens a file. As with open(2), a file can be created without write access, which paramiko does for the mode `x`.
 async fn open_file(context: &SftpContext, path: &VirtualPath, options: &OpenOptions) -> Result<OpenFile, VfsError> {
-    let (vfs, session) = (&context.vfs, &context.session);
+    let vfs = &context.vfs;
+    let session = &context.session;
     if options.write || !options.create {
         return vfs.open(session, path, options).await;
     }

@@ -241,7 +241,8 @@ mod tests {
     #[test]
     fn requests_wait_only_on_conflict() {
         let mut handles = HandleTable::default();
-        let (a, b) = (handles.insert(()).unwrap(), handles.insert(()).unwrap());
+        let a = handles.insert(()).unwrap();
+        let b = handles.insert(()).unwrap();
         for (new, running, waits) in [
             (Read(a, 0, 10), Read(a, 5, 15), false),
             (Read(a, 0, 10), Write(a, 5, 15), true),

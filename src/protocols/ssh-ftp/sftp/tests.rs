@@ -41,7 +41,8 @@ fn channel<O: ReplySink>(sink: O) -> SftpChannel<O> {
     let registered = Arc::new(Registry::default())
         .register(SessionId(1), testing::new())
         .unwrap();
-    let (view, clock) = (Arc::new(View::default()), Clock::system());
+    let view = Arc::new(View::default());
+    let clock = Clock::system();
     let flow = FlowControl::new(Arc::default());
     SftpChannel {
         vfs: Vfs::new(

@@ -304,7 +304,8 @@ impl ConnectionHandler {
         then: AfterSecondFactor,
         method: &'static str,
     ) -> Auth {
-        let (password, code) = (self.login.password.clone(), self.login.code.take());
+        let password = self.login.password.clone();
+        let code = self.login.code.take();
         let authenticator = &self.service.node.authenticator;
         let verified = tokio::select! {
             verified = authenticator.verify_second_factor(principal, password, code, &self.login_client) => verified,
@@ -330,7 +331,8 @@ impl ConnectionHandler {
             ),
             (Err(error), _) => self.fail_login(user, method, Reason::from(&error)),
             (Ok(principal), AfterSecondFactor::ChangePassword(instructions)) => {
-                (self.login.second_factor, self.login.challenge) = (principal.second_factor, None);
+                self.login.second_factor = principal.second_factor;
+                self.login.challenge = None;
                 let old = self.login.password.clone().unwrap_or_default();
                 self.prompt_new_password(user, old, instructions)
             }
@@ -492,7 +494,8 @@ impl ConnectionHandler {
             outcome = authenticator.log_in_with_password(user, password.clone(), &self.login_client, || false) => outcome,
             () = self.socket_control.aborted() => return None,
         };
-        (self.login.password, self.login.challenge) = (outcome.is_ok().then_some(password), None);
+        self.login.password = outcome.is_ok().then_some(password);
+        self.login.challenge = None;
         Some(outcome)
     }
 
@@ -518,7 +521,8 @@ impl ConnectionHandler {
     ) -> Auth {
         self.declined_offer = None;
         let authenticator = self.service.node.authenticator.clone();
-        let (service_name, peer_ip) = (self.service.name.clone(), self.peer.ip());
+        let service_name = self.service.name.clone();
+        let peer_ip = self.peer.ip();
         let progress = verified.and_then(|new| {
             authenticator.combine_credentials(self.login.partial_principal(), new, &service_name, peer_ip)
         });

@@ -191,7 +191,9 @@ impl LoginState {
     /// Marks the login as complete. Further authentication messages are rejected.
     pub fn finish(&mut self) {
         self.partial = None;
-        (self.password, self.code, self.challenge) = (None, None, None);
+        self.password = None;
+        self.code = None;
+        self.challenge = None;
         self.pending_prompt = PendingPrompt::None;
         self.done = true;
     }

@@ -113,7 +113,8 @@ impl Subsystem {
         publish_on_logout: Option<watch::Receiver<bool>>,
     ) -> Self {
         session.set_protocol(PROTOCOL);
-        let (handle, channel) = (outlet.handle.clone(), outlet.channel);
+        let handle = outlet.handle.clone();
+        let channel = outlet.channel;
         let inbox = Inbox::new(flow.clone());
         let serving = sftp::serve(sftp::SftpChannel {
             vfs: node.vfs.for_client(),

@@ -65,7 +65,8 @@ pub(super) async fn serve(service: Arc<SshService>, prepared: Arc<PreparedConfig
     let settings = prepared.service();
     let login_deadline = accepted.accepted_at + settings.login_grace.0;
     let (notifications, receiver) = mpsc::channel(MAX_QUEUED_NOTIFICATIONS);
-    let (control, flow) = (SocketControl::new(), FlowControl::new(service.flow.clone()));
+    let control = SocketControl::new();
+    let flow = FlowControl::new(service.flow.clone());
     let _abort_guard = AbortOnDrop(control.clone());
     let mut handler = ConnectionHandler::new(
         service.clone(),

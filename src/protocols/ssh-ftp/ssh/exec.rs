@@ -63,7 +63,8 @@ impl Channel for ProgramChannel {
 
 /// Runs `program` to completion, sends its exit status and closes the channel.
 pub(super) async fn run(program: Program, context: ScpContext, channel: ProgramChannel) {
-    let (vfs, session) = (context.vfs.clone(), context.session.clone());
+    let vfs = context.vfs.clone();
+    let session = context.session.clone();
     let running = AssertUnwindSafe(scp::run(program, context, &channel)).catch_unwind();
     let status = running.await.unwrap_or_else(|_| {
         tracing::error!(session = %session.id, "program on an SSH channel panicked; other channels are not affected");

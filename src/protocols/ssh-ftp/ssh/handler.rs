@@ -161,7 +161,8 @@ impl ConnectionHandler {
             self.flow.clone(),
             self.notifications.clone(),
         );
-        let (node, flow) = (&self.service.node, self.flow.clone());
+        let node = &self.service.node;
+        let flow = self.flow.clone();
         let subsystem = Some(match program {
             Some(program) => Subsystem::start_program(node, session, flow, outlet, (program, self.is_last.clone())),
             None => Subsystem::start_sftp(

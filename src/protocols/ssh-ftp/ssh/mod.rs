@@ -85,7 +85,8 @@ impl PreparedConfig {
         let is_unexpired =
             |identity: &&Arc<HostIdentity>| identity.certificate_expires_at().is_none_or(|expiry| now < expiry);
         for expired in allowed_keys.iter().filter(|identity| !is_unexpired(identity)) {
-            let (service, algorithm) = (&settings.name, expired.algorithm());
+            let service = &settings.name;
+            let algorithm = expired.algorithm();
             tracing::warn!(%service, %algorithm, "host certificate has expired and is not presented; renew it");
         }
         let certificates = allowed_keys.iter().filter(is_unexpired);
@@ -148,11 +149,9 @@ impl SshService {
 
     /// Returns the configuration for a new connection, or `None` if the service has been removed.
     fn current_config(&self) -> Option<Arc<PreparedConfig>> {
-        let (settings, host_keys, now) = (
-            self.node.settings(&self.name)?,
-            (self.host_keys)(),
-            self.node.clock.now(),
-        );
+        let settings = self.node.settings(&self.name)?;
+        let host_keys = (self.host_keys)();
+        let now = self.node.clock.now();
         if let Some(prepared) = &*self.prepared.load()
             && Arc::ptr_eq(&prepared.settings, &settings)
             && Arc::ptr_eq(&prepared.host_keys, &host_keys)
@@ -255,7 +254,8 @@ fn min_window(version: &[u8]) -> u32 {
 fn base_config(settings: &Service) -> Config {
     // At most 1 GiB, which keeps the number of packets per key safe for every supported cipher.
     let rekey_size = settings.ssh.rekey_size.0.min(limits::MAX_REKEY_BYTES) as usize;
-    let (idle, keepalive) = (settings.idle_timeout.non_zero(), settings.keepalive.non_zero());
+    let idle = settings.idle_timeout.non_zero();
+    let keepalive = settings.keepalive.non_zero();
     let keepalive_precedes_idle = keepalive.is_some_and(|keepalive| idle.is_some_and(|idle| keepalive < idle));
     let mut config = Config::default();
     config.server_id = SshId::Standard(SERVER_ID.into());

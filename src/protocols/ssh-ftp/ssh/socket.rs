@@ -256,10 +256,8 @@ mod tests {
 
     fn socket() -> (DuplexStream, Socket<DuplexStream>, Arc<SocketControl>, Arc<FlowControl>) {
         let (peer, stream) = tokio::io::duplex(1024);
-        let (control, flow) = (
-            SocketControl::new(),
-            FlowControl::new(Arc::new(NodeFlowControl::default())),
-        );
+        let control = SocketControl::new();
+        let flow = FlowControl::new(Arc::new(NodeFlowControl::default()));
         let socket = Socket::new(stream, control.clone(), flow.clone());
         (peer, socket, control, flow)
     }
@@ -327,7 +325,8 @@ mod tests {
 
     fn counting_socket() -> (DuplexStream, Socket<CountingStream>, Arc<AtomicU64>) {
         let (peer, stream) = tokio::io::duplex(512 * 1024);
-        let (reads, flow) = (Arc::default(), FlowControl::new(Arc::new(NodeFlowControl::default())));
+        let reads = Arc::default();
+        let flow = FlowControl::new(Arc::new(NodeFlowControl::default()));
         let socket = Socket::new(CountingStream(stream, Arc::clone(&reads)), SocketControl::new(), flow);
         (peer, socket, reads)
     }
@@ -387,7 +386,8 @@ mod tests {
         let flow = FlowControl::new(Arc::new(NodeFlowControl::default()));
         let mut socket = Socket::new(stream, SocketControl::new(), flow);
         peer.write_all(&vec![0; BATCH_RETRY_BYTES]).await.unwrap();
-        let (mut read, mut buffer) = (0, vec![0; 32 * 1024]);
+        let mut read = 0;
+        let mut buffer = vec![0; 32 * 1024];
         while let Some(part) = socket.read(&mut buffer).now_or_never() {
             read += part.unwrap();
         }

@@ -50,7 +50,8 @@ impl WindowTuner {
 
     /// Ends the current sample if it spans a round trip, and grows the window if the sample calls for it.
     pub(super) fn update(&mut self, round_trip: Duration, now: Instant) {
-        let (round_trip, elapsed) = (round_trip.min(MAX_ROUND_TRIP), now - self.sample_start);
+        let round_trip = round_trip.min(MAX_ROUND_TRIP);
+        let elapsed = now - self.sample_start;
         if elapsed <= round_trip {
             return;
         }

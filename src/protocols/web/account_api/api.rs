@@ -193,7 +193,8 @@ impl Call<'_> {
 
     /// Checks `password` if the request is authenticated by a cookie. Other requests carry their own credentials.
     async fn confirm_web_session(&self, password: Option<String>) -> Result<(), ErrorResponse> {
-        let (session, password) = (self.session()?, Zeroizing::new(password.unwrap_or_default()));
+        let session = self.session()?;
+        let password = Zeroizing::new(password.unwrap_or_default());
         if !web_session::uses_cookie(self.connection, &self.head.headers) {
             return Ok(());
         }
@@ -219,8 +220,10 @@ async fn create_token(call: &Call<'_>, request: CreateToken) -> Result<NewToken,
     call.confirm_web_session(request.password).await?;
     let expires_at = parse_expiry(request.expires_at.as_deref())?;
     let new = parse_new_token(&request.name, request.scope, &request.folder, expires_at).map_err(error_response)?;
-    let (name, scope) = (new.name.clone(), new.scope.clone());
-    let (node, session) = (&call.connection.service.node, call.session()?);
+    let name = new.name.clone();
+    let scope = new.scope.clone();
+    let node = &call.connection.service.node;
+    let session = call.session()?;
     let created = node.authenticator.create_token(session, &node.name, new).await;
     let secret = created.map_err(error_response)?.as_str().to_owned();
     let token = match call.account()?.spec.tokens.iter().find(|token| token.name == name) {
@@ -231,7 +234,8 @@ async fn create_token(call: &Call<'_>, request: CreateToken) -> Result<NewToken,
 }
 
 async fn delete_token(call: &Call<'_>) -> Result<(), ErrorResponse> {
-    let (node, session) = (&call.connection.service.node, call.session()?);
+    let node = &call.connection.service.node;
+    let session = call.session()?;
     let deleted = node.authenticator.delete_token(session, &node.name, call.item).await;
     deleted.map_err(error_response)
 }
@@ -254,7 +258,8 @@ async fn add_key(call: &Call<'_>, request: AddKey) -> Result<Key, ErrorResponse>
         comment: request.comment,
         expires_at: submitted.expires_at,
     };
-    let (node, session) = (&call.connection.service.node, call.session()?);
+    let node = &call.connection.service.node;
+    let session = call.session()?;
     let added = node.authenticator.add_key(session, &node.name, new).await;
     let fingerprint = added.map_err(error_response)?;
     let account = call.account()?;
@@ -263,7 +268,8 @@ async fn add_key(call: &Call<'_>, request: AddKey) -> Result<Key, ErrorResponse>
 }
 
 async fn delete_key(call: &Call<'_>) -> Result<(), ErrorResponse> {
-    let (node, session) = (&call.connection.service.node, call.session()?);
+    let node = &call.connection.service.node;
+    let session = call.session()?;
     let fingerprint = format!("SHA256:{}", call.item.replace('-', "+").replace('_', "/"));
     let deleted = node.authenticator.delete_key(session, &node.name, &fingerprint).await;
     deleted.map_err(error_response)
@@ -300,7 +306,8 @@ async fn change_password(call: &Call<'_>, request: ChangePassword) -> Result<(),
     let (changed, name) = match (auth::basic_credentials(&head.headers), call.session, request.password) {
         (Some((name, old)), ..) => (auth::change_basic_password(connection, &name, &old, new).await, name),
         (None, Some(session), Some(old)) => {
-            let (name, second_factor) = (session.account().to_string(), session.principal.second_factor);
+            let name = session.account().to_string();
+            let second_factor = session.principal.second_factor;
             let changed = auth::change_password(connection, &name, Zeroizing::new(old), new, second_factor).await;
             (changed, name)
         }

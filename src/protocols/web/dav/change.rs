@@ -261,7 +261,8 @@ fn destination(ctx: &RequestContext<'_>) -> Result<VirtualPath, ErrorResponse> {
 
 /// Handles COPY and MOVE.
 pub async fn copy_or_move(ctx: &RequestContext<'_>, is_move: bool) -> Result<Response, ErrorResponse> {
-    let (from, to) = (ctx.path(), destination(ctx)?);
+    let from = ctx.path();
+    let to = destination(ctx)?;
     let headers = &ctx.head.headers;
     let overwrite = match headers.get("overwrite").map(http::HeaderValue::as_bytes) {
         None | Some(b"T" | b"t") => true,
@@ -415,11 +416,17 @@ async fn move_over(
         .zip(destination_location.as_ref())
         .is_some_and(|(from, to)| from.storage == to.storage);
     if same_storage {
-        let (vfs, guard, locks) = (ctx.vfs.clone(), ctx.guard.clone(), ctx.node().locks.clone());
-        let (source_path, destination_path, backup_path) = (from.clone(), to.clone(), backup.clone());
-        let (source, location) = (source.clone(), location.cloned());
+        let vfs = ctx.vfs.clone();
+        let guard = ctx.guard.clone();
+        let locks = ctx.node().locks.clone();
+        let source_path = from.clone();
+        let destination_path = to.clone();
+        let backup_path = backup.clone();
+        let source = source.clone();
+        let location = location.cloned();
         let replacing = spawn(async move {
-            let (vfs, session) = (&vfs, guard.session());
+            let vfs = &vfs;
+            let session = guard.session();
             let replaced = TreeOps { vfs, session }
                 .replace(&source_path, &destination_path, &backup_path)
                 .await;
@@ -441,11 +448,14 @@ async fn move_over(
         backup_path: backup.clone(),
     };
     if tree_ops(ctx).can_copy_over(&plan).await.map_err(reject)? {
-        let (vfs, guard, locks) = (ctx.vfs.clone(), ctx.guard.clone(), ctx.node().locks.clone());
+        let vfs = ctx.vfs.clone();
+        let guard = ctx.guard.clone();
+        let locks = ctx.node().locks.clone();
         let source = source.clone();
         let (cancel_guard, cancelled) = oneshot::channel();
         let moving = spawn(async move {
-            let (vfs, session) = (&vfs, guard.session());
+            let vfs = &vfs;
+            let session = guard.session();
             let moved = TreeOps { vfs, session }.move_over(&plan, &source, cancelled).await;
             if matches!(moved, Ok((true, _))) {
                 preconditions::release_all(&*locks, &replaced_attributes, destination_location.as_ref()).await;
@@ -507,11 +517,14 @@ async fn copy_over(
     let replaced_attributes = ctx.vfs.attributes(ctx.session(), to, false).await;
     let replaced_attributes = replaced_attributes.map_err(reject)?;
     let destination_location = preconditions::locate(ctx, to).await?;
-    let (vfs, guard, locks) = (ctx.vfs.clone(), ctx.guard.clone(), ctx.node().locks.clone());
+    let vfs = ctx.vfs.clone();
+    let guard = ctx.guard.clone();
+    let locks = ctx.node().locks.clone();
     // The sender is dropped with the request future, which cancels the copy.
     let (cancel_guard, cancelled) = oneshot::channel();
     let copying = spawn(async move {
-        let (vfs, session) = (&vfs, guard.session());
+        let vfs = &vfs;
+        let session = guard.session();
         let copied = TreeOps { vfs, session }.copy_over(&plan, cancelled).await;
         if copied.is_ok() {
             preconditions::release_all(&*locks, &replaced_attributes, destination_location.as_ref()).await;

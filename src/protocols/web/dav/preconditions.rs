@@ -54,7 +54,10 @@ pub struct IfHeader(Vec<ConditionList>);
 impl IfHeader {
     /// Parses the header value. Returns `None` if it is malformed or has too many conditions.
     fn parse(text: &str) -> Option<Self> {
-        let (mut lists, mut resource, mut rest, mut count) = (Vec::new(), None, text.trim(), 0);
+        let mut lists = Vec::new();
+        let mut resource = None;
+        let mut rest = text.trim();
+        let mut count = 0;
         while !rest.is_empty() {
             if let Some(tag) = rest.strip_prefix('<') {
                 let (url, after) = tag.split_once('>')?;

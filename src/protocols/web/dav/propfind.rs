@@ -295,9 +295,10 @@ struct PendingEntries {
 impl ResponseWriter {
     /// Writes the response for the request target.
     async fn write_target(&self, attributes: &Attributes, out: &mut String) -> Result<(), VfsError> {
-        let xattr = match self.selection.needs_dead_properties() {
-            true => self.vfs.xattr(self.guard.session(), &self.folder).await?,
-            false => Bytes::new(),
+        let xattr = if self.selection.needs_dead_properties() {
+            self.vfs.xattr(self.guard.session(), &self.folder).await?
+        } else {
+            Bytes::new()
         };
         self.write_entry(&self.folder, attributes, &xattr, out);
         Ok(())
@@ -382,9 +383,10 @@ impl ResponseWriter {
             dead_properties: &dead_properties,
             now: self.clock.now(),
         };
-        let url = match path.is_root() {
-            true => format!("{}/", super::PREFIX),
-            false => href(path, attributes.file_type == FileType::Folder),
+        let url = if path.is_root() {
+            format!("{}/", super::PREFIX)
+        } else {
+            href(path, attributes.file_type == FileType::Folder)
         };
         self.selection.write_response(&url, &resource, out);
     }

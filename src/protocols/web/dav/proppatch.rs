@@ -45,9 +45,10 @@ fn parse_instructions(body: &Element) -> Result<Vec<Instruction>, ErrorResponse>
         for prop in change.elements().filter(|element| element.name.is_dav("prop")) {
             let language = [prop, change, body].into_iter().find_map(Element::language);
             for element in prop.elements() {
-                instructions.push(match is_set {
-                    true => Instruction::Set(element.clone().with_default_language(language)),
-                    false => Instruction::Remove(element.name.clone()),
+                instructions.push(if is_set {
+                    Instruction::Set(element.clone().with_default_language(language))
+                } else {
+                    Instruction::Remove(element.name.clone())
                 });
             }
         }

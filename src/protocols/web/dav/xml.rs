@@ -292,9 +292,10 @@ fn add_text(stack: &mut [Element], text: &str) -> Result<(), XmlError> {
         return Err(xml_error("the XML contains an invalid character"));
     }
     let Some(element) = stack.last_mut() else {
-        return match text.trim().is_empty() {
-            true => Ok(()),
-            false => Err(xml_error("the XML has text outside the root element")),
+        return if text.trim().is_empty() {
+            Ok(())
+        } else {
+            Err(xml_error("the XML has text outside the root element"))
         };
     };
     match element.children.last_mut() {

@@ -46,9 +46,10 @@ impl<'a> RequestContext<'a> {
 
 /// Returns a 412 response. `exists` indicates whether the resource exists.
 pub(super) fn precondition_failed(exists: bool) -> Response {
-    let detail = match exists {
-        true => "the resource does not match the precondition; fetch it again",
-        false => "the precondition requires a resource that does not exist",
+    let detail = if exists {
+        "the resource does not match the precondition; fetch it again"
+    } else {
+        "the precondition requires a resource that does not exist"
     };
     response::problem(StatusCode::PRECONDITION_FAILED, "precondition-failed", detail)
 }
@@ -116,7 +117,8 @@ async fn move_or_copy(
         return Err(bad_request("the destination path must start with `/`"));
     }
     let to = VirtualPath::parse(to).map_err(|error| invalid_target(&UriError::Path(error)))?;
-    let (is_move, overwrite) = (query.move_to.is_some(), query.overwrite);
+    let is_move = query.move_to.is_some();
+    let overwrite = query.overwrite;
     let to_response = |error| context.error_response(&error);
     let attributes = context
         .vfs()
@@ -125,7 +127,8 @@ async fn move_or_copy(
     let attributes = attributes.map_err(to_response)?;
     let is_folder = attributes.file_type == FileType::Folder;
     let _busy = context.connection.mark_busy();
-    let (tree_ops, from) = (context.tree_ops(), context.path());
+    let tree_ops = context.tree_ops();
+    let from = context.path();
     let result = match (is_move, is_folder) {
         (true, _) => tree_ops.move_path(from, &attributes, &to, overwrite).await,
         (false, true) => tree_ops.copy(from, &to).await.map(|()| Vec::new()),

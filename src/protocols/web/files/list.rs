@@ -47,7 +47,8 @@ pub(super) async fn get_folder(
     }
     let limit = page_limit(query)?;
     let after = query.after;
-    let (cache, session) = (&context.connection.service.page_cache, context.session().id);
+    let cache = &context.connection.service.page_cache;
+    let session = context.session().id;
     let cached = after.and_then(|after| cache.take(session, context.path(), after, attributes));
     let cached = cached.filter(|batch| batch.entries.len() >= limit || !batch.has_more);
     let (mut batch, is_large) = match cached {
@@ -93,7 +94,8 @@ async fn read_batch(
     folder: &Attributes,
 ) -> Result<(EntryBatch, bool), VfsError> {
     let mut heap: BinaryHeap<ByName> = BinaryHeap::new();
-    let (mut total, mut has_more) = (0, false);
+    let mut total = 0;
+    let mut has_more = false;
     loop {
         let entries = listing.next(LISTING_BATCH_ENTRIES).await?;
         if entries.is_empty() {

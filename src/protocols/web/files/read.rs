@@ -351,7 +351,9 @@ impl ReadAhead {
                 (false, Err(_)) => return,
             };
             let remaining = usize::try_from(self.end - self.offset).unwrap_or(TRANSFER_CHUNK_BYTES);
-            let (file, offset, length) = (self.file.clone(), self.offset, remaining.min(TRANSFER_CHUNK_BYTES));
+            let file = self.file.clone();
+            let offset = self.offset;
+            let length = remaining.min(TRANSFER_CHUNK_BYTES);
             self.offset += length as u64;
             self.reads.push_back(Box::pin(async move {
                 let bytes = file.read_at(offset, length).await?;

@@ -61,7 +61,8 @@ pub(super) async fn handle(
 /// Returns the unexpired links of the session's account, newest first.
 pub fn list(connection: &Connection, session: &Session) -> Result<Vec<ShareSummary>, SelfServiceError> {
     let node = &connection.service.node;
-    let (view, now) = ((node.views)(), node.clock.now());
+    let view = (node.views)();
+    let now = node.clock.now();
     link_owner(&view, session)?;
     let shares = owned_by(&view, session);
     let mut shares: Vec<_> = shares.filter(|share| now < share.expires_at).collect();
@@ -137,7 +138,8 @@ async fn inspect(
     session: &Arc<Session>,
     request: &CreateShare,
 ) -> Result<ShareTarget, ErrorResponse> {
-    let (vfs, path) = (&connection.vfs, &request.path);
+    let vfs = &connection.vfs;
+    let path = &request.path;
     let failed = |error: VfsError| Box::new(status::error_response(&error, session));
     let attributes = vfs.attributes(session, path, false).await.map_err(failed)?;
     match (&request.kind, attributes.file_type) {

@@ -186,7 +186,8 @@ fn parse_metadata(headers: &HeaderMap) -> Result<UploadMetadata, ErrorResponse> 
     if raw.len() > MAX_UPLOAD_METADATA_BYTES {
         return Err(bad_request("`Upload-Metadata` is too long"));
     }
-    let (mut path, mut overwrite) = (None, false);
+    let mut path = None;
+    let mut overwrite = false;
     for pair in raw.split(',') {
         let (key, value) = pair.trim().split_once(' ').unwrap_or((pair.trim(), ""));
         let value = STANDARD.decode(value.trim()).map_err(|_| {

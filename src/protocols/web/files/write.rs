@@ -115,7 +115,8 @@ pub fn recheck_preconditions_on_publish(file: &OpenFile, head: &http::request::P
     if !conditions::is_conditional(&head.headers) {
         return Ok(());
     }
-    let (method, headers) = (head.method.clone(), head.headers.clone());
+    let method = head.method.clone();
+    let headers = head.headers.clone();
     file.set_precondition(Box::new(move |current| conditions::are_met(&method, &headers, current)))
 }
 

@@ -59,7 +59,8 @@ impl Tab {
     /// Returns the tab of the submitted form, of the confirmation in `?done=`, or that `?tab=` names.
     fn of(head: &Parts) -> Self {
         let query = Query::parse(head.uri.query()).unwrap_or_default();
-        let (tab, done) = (field(&query, "tab"), field(&query, "done"));
+        let tab = field(&query, "tab");
+        let done = field(&query, "done");
         match head
             .uri
             .path()

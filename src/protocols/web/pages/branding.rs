@@ -87,7 +87,8 @@ mod tests {
         assert!((contrast([0x76; 3], WHITE) - 4.54).abs() < 0.01);
         for index in 0..216_u8 {
             let color = [index / 36 * 51, index / 6 % 6 * 51, index % 6 * 51];
-            let (light, dark) = (readable(color, WHITE, [0; 3]), readable(color, DARK_SURFACE, WHITE));
+            let light = readable(color, WHITE, [0; 3]);
+            let dark = readable(color, DARK_SURFACE, WHITE);
             // The page background and the text on buttons, from `style.css`.
             for (accent, other) in [
                 (light, [0xf6, 0xf7, 0xf6]),

@@ -104,7 +104,8 @@ pub(super) async fn post(connection: &Connection, body: &mut Incoming) -> Respon
         Err(response) => return *response,
     };
     let _busy = connection.mark_busy();
-    let (sealed, next) = (field(&fields, "ticket"), field(&fields, "next"));
+    let sealed = field(&fields, "ticket");
+    let next = field(&fields, "next");
     let next = sign_in::safe_redirect_target(&next);
     let start_over = |status, message: &str| {
         let mut form = SignInForm::new(next);
@@ -114,7 +115,8 @@ pub(super) async fn post(connection: &Connection, body: &mut Incoming) -> Respon
     let Some((pending, must_change_password)) = redeem(connection, &sealed) else {
         return start_over(StatusCode::UNAUTHORIZED, sign_in::EXPIRED);
     };
-    let (prompt, can_retry) = (pending.prompt.clone(), pending.can_retry());
+    let prompt = pending.prompt.clone();
+    let can_retry = pending.can_retry();
     let response = Zeroizing::new(field(&fields, "response"));
     let verified = if pending.principal.is_some() {
         let authenticator = &connection.service.node.authenticator;

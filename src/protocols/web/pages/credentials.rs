@@ -63,8 +63,10 @@ fn parse_expiry(form: &Query, name: &str, now: UnixMillis) -> Result<Option<Unix
 pub(super) async fn post(context: &AccountContext<'_>, path: &str, form: &Query) -> Response {
     let connection = context.connection;
     let node = &connection.service.node;
-    let (authenticator, session) = (&node.authenticator, context.guard.session());
-    let (id, now) = (field(form, "id"), node.clock.now());
+    let authenticator = &node.authenticator;
+    let session = context.guard.session();
+    let id = field(form, "id");
+    let now = node.clock.now();
     if !path.ends_with("/delete")
         && let Err(error) = confirm_password(connection, session, Zeroizing::new(field(form, "password"))).await
     {

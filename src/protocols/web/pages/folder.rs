@@ -266,9 +266,10 @@ impl FolderPage<'_> {
 
     /// Returns whether the entries of this folder cannot be changed. Those of a subfolder may be.
     fn is_read_only(&self) -> bool {
-        match self.permissions.uses_patterns() {
-            true => !self.may_change_within(self.path),
-            false => !CHANGES.iter().any(|change| self.can_create(*change)),
+        if self.permissions.uses_patterns() {
+            !self.may_change_within(self.path)
+        } else {
+            !CHANGES.iter().any(|change| self.can_create(*change))
         }
     }
 
@@ -323,7 +324,8 @@ impl FolderPage<'_> {
     }
 
     fn columns(&self) -> [Column; 3] {
-        let (sortable, descending) = (!self.listing.is_large, self.options.descending);
+        let sortable = !self.listing.is_large;
+        let descending = self.options.descending;
         SortKey::ALL.map(|(sort, key, label)| {
             let active = sortable && self.options.sort == sort;
             Column {
@@ -341,7 +343,8 @@ impl FolderPage<'_> {
 
     fn row<'e>(&self, entry: &'e Entry) -> Option<Row<'e>> {
         let path = VirtualPath::resolve(self.path, &entry.name).ok()?;
-        let (attributes, permissions) = (&entry.attributes, &self.permissions);
+        let attributes = &entry.attributes;
+        let permissions = &self.permissions;
         let encoded_path = encode_path(path.as_bytes());
         let (kind, href, size) = match attributes.file_type {
             FileType::Folder => ("folder", Some(folder_url(&path)), String::new()),
@@ -389,7 +392,8 @@ impl FolderPage<'_> {
 
     /// Returns the link and the label of each adjacent page. A large folder is paged by name instead of by number.
     fn page_links(&self) -> Vec<(String, &'static str)> {
-        let (listing, first) = (&self.listing, self.first_page());
+        let listing = &self.listing;
+        let first = self.first_page();
         let previous = match (listing.is_large, listing.page) {
             (true, _) if self.options.after.is_some() => Some((first.clone(), "First page")),
             (false, page @ 1..) => Some((format!("{first}&page={page}"), "Previous page")),

@@ -77,8 +77,10 @@ pub(super) async fn request_reset(connection: &Connection, head: &Parts, body: &
         Ok(fields) => fields,
         Err(response) => return *response,
     };
-    let (authenticator, is_requested) = (&connection.service.node.authenticator, !is_safe_method(&head.method));
-    let (name, network) = (field(&fields, "name"), client_network(connection.peer.ip()).addr());
+    let authenticator = &connection.service.node.authenticator;
+    let is_requested = !is_safe_method(&head.method);
+    let name = field(&fields, "name");
+    let network = client_network(connection.peer.ip()).addr();
     if is_requested && !authenticator.request_password_reset(name.trim().to_owned(), client(connection), network) {
         let text = "Too many links were requested from your network. Try again in an hour.";
         return message_page(connection, StatusCode::TOO_MANY_REQUESTS, "Too many requests", text);
@@ -94,8 +96,10 @@ pub(super) async fn set_credentials(connection: &Connection, head: &Parts, body:
         Err(response) => return *response,
     };
     let _busy = connection.mark_busy();
-    let (node, client) = (&connection.service.node, client(connection));
-    let (token, key) = (field(&fields, "token"), field(&fields, "key"));
+    let node = &connection.service.node;
+    let client = client(connection);
+    let token = field(&fields, "token");
+    let key = field(&fields, "key");
     let Some(link) = node.authenticator.open_link(&token, &client) else {
         let text = "It has expired or has already been used. Ask for a new one.";
         return message_page(connection, StatusCode::NOT_FOUND, "This link no longer works", text);

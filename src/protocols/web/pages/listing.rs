@@ -130,7 +130,8 @@ pub(super) async fn load_page(
     listing: Listing,
     options: &ListOptions,
 ) -> Result<ListingPage, VfsError> {
-    let (service, session) = (&context.connection.service, context.session.id);
+    let service = &context.connection.service;
+    let session = context.session.id;
     if !options.filter.is_empty() {
         return scan(context, listing, options).await;
     }
@@ -245,9 +246,10 @@ impl<'a> PageBuilder<'a> {
                     entry.name = [relative_path, &entry.name].join(&b'/').into();
                 }
                 if !self.filter.is_empty() && entry.attributes.file_type == FileType::Folder {
-                    match self.pending_folders.len() < MAX_SEARCH_FOLDERS {
-                        true => self.pending_folders.push_back(entry.name.clone()),
-                        false => self.incomplete = true,
+                    if self.pending_folders.len() < MAX_SEARCH_FOLDERS {
+                        self.pending_folders.push_back(entry.name.clone())
+                    } else {
+                        self.incomplete = true;
                     }
                 }
                 self.add(entry);
@@ -294,8 +296,11 @@ impl<'a> PageBuilder<'a> {
     }
 
     fn finish(self) -> ListingPage {
-        let (matched, scanned, max_rows) = (self.matched, self.scanned, self.max_rows);
-        let (searched_subfolders, incomplete) = (self.searched_subfolders, self.incomplete);
+        let matched = self.matched;
+        let scanned = self.scanned;
+        let max_rows = self.max_rows;
+        let searched_subfolders = self.searched_subfolders;
+        let incomplete = self.incomplete;
         if let Some(by_name) = self.by_name {
             let sorted = by_name.into_iter().map(|(name, attributes)| Entry { name, attributes });
             let batch = EntryBatch::new(sorted.collect(), self.has_more, scanned, self.folder);
@@ -350,7 +355,8 @@ fn compare_entries(options: &ListOptions, a: &(String, Entry), b: &(String, Entr
 /// Compares names in natural order, so that `a2` sorts before `a10`.
 fn natural_cmp(a: &str, b: &str) -> Ordering {
     let prefix_len = shared_prefix_len(a, b);
-    let (mut a, mut b) = (&a[prefix_len..], &b[prefix_len..]);
+    let mut a = &a[prefix_len..];
+    let mut b = &b[prefix_len..];
     loop {
         let (Some(left), Some(right)) = (a.chars().next(), b.chars().next()) else {
             return a.len().cmp(&b.len());
@@ -362,7 +368,8 @@ fn natural_cmp(a: &str, b: &str) -> Ordering {
             if by_number != Ordering::Equal {
                 return by_number;
             }
-            (a, b) = (rest_a, rest_b);
+            a = rest_a;
+            b = rest_b;
         } else if left == right {
             a = &a[left.len_utf8()..];
             b = &b[right.len_utf8()..];
@@ -466,7 +473,8 @@ mod tests {
                 ("é", "", "a"),
             ] {
                 let prefix = same.repeat(length);
-                let (less, greater) = (prefix.clone() + less, prefix + greater);
+                let less = prefix.clone() + less;
+                let greater = prefix + greater;
                 assert_eq!(natural_cmp(&less, &greater), Ordering::Less, "{less} {greater}");
                 assert_eq!(natural_cmp(&greater, &less), Ordering::Greater, "{less} {greater}");
             }

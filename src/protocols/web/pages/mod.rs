@@ -137,9 +137,10 @@ pub async fn handle(connection: &Arc<Connection>, head: &Parts, body: &mut Incom
 }
 
 fn serve_static(connection: &Connection, path: &str) -> Option<Response> {
-    match path.starts_with("/branding/") {
-        true => branding::serve(&connection.http_settings(), path),
-        false => assets::serve(path),
+    if path.starts_with("/branding/") {
+        branding::serve(&connection.http_settings(), path)
+    } else {
+        assets::serve(path)
     }
 }
 
@@ -171,7 +172,8 @@ fn message_page(connection: &Connection, status: StatusCode, title: &str, text: 
 
 /// Renders the error page for a request from a stale tab, after `current` has signed in with the same browser.
 fn other_account_page(connection: &Connection, current: &Name) -> Response {
-    let (layout, text) = (Layout::new(connection, Some(current)), other_account_message(current));
+    let layout = Layout::new(connection, Some(current));
+    let text = other_account_message(current);
     render(&OtherAccountPage { layout, text }, StatusCode::UNAUTHORIZED)
 }
 
@@ -204,9 +206,10 @@ async fn require_session(
         Err(error) => error,
     };
     // A form is not resubmitted after sign-in, and most form endpoints have no page, so return to the account page.
-    let next = match web_session::is_safe_method(&head.method) {
-        true => head.uri.path_and_query().map_or("/files/", |target| target.as_str()),
-        false => "/account",
+    let next = if web_session::is_safe_method(&head.method) {
+        head.uri.path_and_query().map_or("/files/", |target| target.as_str())
+    } else {
+        "/account"
     };
     let from_other_origin = head
         .headers

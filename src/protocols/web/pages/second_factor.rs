@@ -136,9 +136,10 @@ impl CodeForm<'_> {
 
     fn reject(&self, connection: &Connection, error: &AuthError) -> Response {
         auth::record_failed_login(connection, self.principal.account.as_str(), METHOD, error.into());
-        let (status, message) = match is_outage(error) {
-            true => (StatusCode::SERVICE_UNAVAILABLE, UNAVAILABLE),
-            false => (StatusCode::UNAUTHORIZED, WRONG_CODE),
+        let (status, message) = if is_outage(error) {
+            (StatusCode::SERVICE_UNAVAILABLE, UNAVAILABLE)
+        } else {
+            (StatusCode::UNAUTHORIZED, WRONG_CODE)
         };
         self.to_response(connection, status, &format!("{message}."))
     }
@@ -179,7 +180,8 @@ enum Task {
 }
 
 fn missing(connection: &Connection, principal: &Principal) -> Option<Task> {
-    let (service, authenticator) = (&connection.service.name, &connection.service.node.authenticator);
+    let service = &connection.service.name;
+    let authenticator = &connection.service.node.authenticator;
     match authenticator.check_second_factor(principal, service, connection.peer) {
         Err(AuthError::SecondFactor(TotpError::CodeRequired)) => Some(Task::GiveCode),
         Err(AuthError::SecondFactor(TotpError::NotEnrolled)) => Some(Task::Enroll),
@@ -240,7 +242,8 @@ pub(super) async fn post_code(connection: &Connection, body: &mut Incoming) -> R
         Err(response) => return *response,
     };
     let _busy = connection.mark_busy();
-    let (ticket, next) = (field(&fields, "ticket"), field(&fields, "next"));
+    let ticket = field(&fields, "ticket");
+    let next = field(&fields, "next");
     let next = sign_in::safe_redirect_target(&next);
     let start_over = |status, message: &str| {
         let mut form = SignInForm::new(next);
@@ -303,7 +306,8 @@ async fn verify_or_enroll(
     form: &CodeForm<'_>,
     code: Zeroizing<String>,
 ) -> Result<(Principal, Option<RecoveryCodes>), AuthError> {
-    let (authenticator, mut principal) = (&connection.service.node.authenticator, form.principal.clone());
+    let authenticator = &connection.service.node.authenticator;
+    let mut principal = form.principal.clone();
     let Some(secret) = form.secret else {
         return Ok((authenticator.verify_code(principal, code, connection.peer).await?, None));
     };
@@ -330,14 +334,16 @@ pub(super) async fn post_account(context: &AccountContext<'_>, path: &str, form:
         let text = format!("{UNAVAILABLE}.");
         return page.unwrap_or_else(|_| message_page(connection, StatusCode::SERVICE_UNAVAILABLE, "Try again", &text));
     }
-    let (code, removes) = (Zeroizing::new(field(form, "code")), path.ends_with("/delete"));
+    let code = Zeroizing::new(field(form, "code"));
+    let removes = path.ends_with("/delete");
     match change(connection, session.principal.clone(), code, removes).await {
         Ok(response) => response,
         Err(error) => {
             auth::record_failed_login(connection, session.account().as_str(), METHOD, (&error).into());
-            let error = match is_outage(&error) {
-                true => SelfServiceError::Unavailable(UNAVAILABLE.to_owned()),
-                false => SelfServiceError::Forbidden(WRONG_CODE.to_owned()),
+            let error = if is_outage(&error) {
+                SelfServiceError::Unavailable(UNAVAILABLE.to_owned())
+            } else {
+                SelfServiceError::Forbidden(WRONG_CODE.to_owned())
             };
             context.render_error(&error, &Query::default()).await
         }
@@ -351,10 +357,12 @@ async fn change(
     code: Zeroizing<String>,
     removes: bool,
 ) -> Result<Response, AuthError> {
-    let (authenticator, peer) = (&connection.service.node.authenticator, connection.peer);
+    let authenticator = &connection.service.node.authenticator;
+    let peer = connection.peer;
     let mut principal = authenticator.verify_code(principal, code, peer).await?;
     let id = principal.second_factor.take().ok_or(TotpError::CodeRequired)?;
-    let (factors, user) = (authenticator.second_factors(), TotpUser::of(&principal));
+    let factors = authenticator.second_factors();
+    let user = TotpUser::of(&principal);
     if !removes {
         let codes = factors.replace_recovery_codes(&user, id, peer).await?;
         return Ok(recovery_codes_page(connection, &codes, "/account"));

@@ -44,7 +44,8 @@ pub(super) async fn get(connection: &Connection, head: &Parts) -> Response {
         Ok(context) => context,
         Err(response) => return *response,
     };
-    let (session, _busy) = (context.guard.session(), connection.mark_busy());
+    let session = context.guard.session();
+    let _busy = connection.mark_busy();
     let after = head.uri.query().and_then(|query| query.strip_prefix("after="));
     let Some(page) = connection.vfs.sent_files(session, after).await else {
         let text = "Your files can’t be listed right now. Try again in a moment.";

@@ -51,13 +51,18 @@ pub(super) async fn handle(connection: &Connection, head: &Parts, body: &mut Inc
         Ok(parsed) => parsed,
         Err(response) => return *response,
     };
-    let (session, _busy) = (context.guard.session(), connection.mark_busy());
-    let (mut status, mut error) = (StatusCode::OK, String::new());
+    let session = context.guard.session();
+    let _busy = connection.mark_busy();
+    let mut status = StatusCode::OK;
+    let mut error = String::new();
     if head.method == Method::POST {
         let authenticator = &connection.service.node.authenticator;
         match authenticator.revoke_share(session, &field(&form, "id")).await {
             Ok(()) => return redirect(&format!("{PATH}?revoked")),
-            Err(failure) => (status, error) = (account_api::error_status(&failure).0, format!("{failure}.")),
+            Err(failure) => {
+                status = account_api::error_status(&failure).0;
+                error = format!("{failure}.");
+            }
         }
     }
     let page = SharesPage {

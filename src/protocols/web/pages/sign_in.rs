@@ -113,7 +113,8 @@ pub(super) fn safe_redirect_target(url: &str) -> &str {
 /// current account. An empty `name` counts as different.
 pub(super) async fn get(connection: &Connection, head: &Parts) -> Response {
     let query = Query::parse(head.uri.query()).unwrap_or_default();
-    let (next, name) = (field(&query, "next"), field(&query, "name"));
+    let next = field(&query, "next");
+    let name = field(&query, "name");
     let mut form = SignInForm::new(safe_redirect_target(&next));
     form.name = &name;
     if let Ok((session, _)) = web_session::authenticate_cookie(connection, &head.headers).await {
@@ -134,8 +135,10 @@ pub(super) async fn post(connection: &Connection, body: &mut Incoming) -> Respon
         Err(response) => return *response,
     };
     let _busy = connection.mark_busy();
-    let (name, next) = (field(&fields, "name"), field(&fields, "next"));
-    let (password, ticket) = (Zeroizing::new(field(&fields, "password")), field(&fields, "ticket"));
+    let name = field(&fields, "name");
+    let next = field(&fields, "next");
+    let password = Zeroizing::new(field(&fields, "password"));
+    let ticket = field(&fields, "ticket");
     let mut form = SignInForm::new(safe_redirect_target(&next));
     form.name = &name;
     let mut must_change_password = false;

@@ -113,7 +113,8 @@ async fn send_to_provider(
 /// Handles the provider's callback.
 pub(super) async fn finish(connection: &Connection, head: &Parts) -> Response {
     let _busy = connection.mark_busy();
-    let (node, cookie) = (&connection.service.node, cookie(connection));
+    let node = &connection.service.node;
+    let cookie = cookie(connection);
     let Some(SignOnState {
         provider,
         pending,

@@ -31,7 +31,8 @@ impl Frames {
             self.filled += 1;
         }
         let [high, middle, low, kind, flags, stream @ ..] = self.header;
-        (self.filled, self.skip) = (0, u32::from_be_bytes([0, high, middle, low]) as usize);
+        self.filled = 0;
+        self.skip = u32::from_be_bytes([0, high, middle, low]) as usize;
         Some((kind, flags, u32::from_be_bytes(stream)))
     }
 }

@@ -367,7 +367,8 @@ async fn web_session_needs_password_to_create_key_or_token() {
     let page = super::pages::account_tabs(&fixture, &cookie).await;
     assert_eq!(page.matches("autocomplete=\"current-password\"").count(), 4, "{page}");
     let post_json = async |path: &str, body: Value| {
-        let (target, body) = (format!("{ACCOUNT_API}/{path}"), body.to_string());
+        let target = format!("{ACCOUNT_API}/{path}");
+        let body = body.to_string();
         fixture.bare_request("POST", &target, &headers, body.as_bytes()).await
     };
     let key_field = format!("key={}", KEY.replace('+', "%2B").replace(' ', "+"));
@@ -376,7 +377,8 @@ async fn web_session_needs_password_to_create_key_or_token() {
             ("keys", &*key_field, json!({"key": KEY})),
             ("tokens", "token=t&scope=all", json!({"name": "t"})),
         ] {
-            let (target, fields) = (format!("/account/{path}"), format!("{fields}&password={password}"));
+            let target = format!("/account/{path}");
+            let fields = format!("{fields}&password={password}");
             body["password"] = json!((!password.is_empty()).then_some(password));
             let from_page = post_form(&fixture, &target, &headers, &fields).await;
             for response in [from_page, post_json(path, body).await] {

@@ -28,7 +28,8 @@ fn unpack(zip: &[u8]) -> BTreeMap<String, Vec<u8>> {
         END_SIGNATURE,
         "missing end of central directory record"
     );
-    let (count, mut offset) = (read_le(zip, end + 10, 2), read_le(zip, end + 16, 4));
+    let count = read_le(zip, end + 10, 2);
+    let mut offset = read_le(zip, end + 16, 4);
     let mut entries = BTreeMap::new();
     for _ in 0..count {
         assert_eq!(&zip[offset..offset + 4], b"PK\x01\x02");
@@ -39,7 +40,8 @@ fn unpack(zip: &[u8]) -> BTreeMap<String, Vec<u8>> {
             header_offset + 30 + read_le(zip, header_offset + 26, 2) + read_le(zip, header_offset + 28, 2);
         let mut content = Vec::new();
         while read_le(zip, offset + 10, 2) == 8 {
-            let (is_final, length) = (zip[position] == 1, read_le(zip, position + 1, 2));
+            let is_final = zip[position] == 1;
+            let length = read_le(zip, position + 1, 2);
             content.extend_from_slice(&zip[position + 5..position + 5 + length]);
             position += 5 + length;
             if is_final {
@@ -188,10 +190,8 @@ async fn omits_files_that_account_cannot_read() {
         allow,
         deny,
     };
-    let (read_and_list, none) = (
-        Operations::NONE.with(Operation::Read).with(Operation::List),
-        Operations::NONE,
-    );
+    let read_and_list = Operations::NONE.with(Operation::Read).with(Operation::List);
+    let none = Operations::NONE;
     fixture.change_alice(|alice: &mut Account| {
         alice.home.as_mut().unwrap().grants = vec![
             grant(b"/", read_and_list, none),

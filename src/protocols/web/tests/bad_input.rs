@@ -173,7 +173,8 @@ fn frame(kind: u8, flags: u8, payload: &[u8]) -> Vec<u8> {
 async fn stream_reset_with_no_error_does_not_replace_file() {
     let fixture = Fixture::new();
     std::fs::write(fixture.file("f"), b"old").unwrap();
-    let (target, authorization) = (format!("{TREE}/f"), basic_auth("alice", "secret"));
+    let target = format!("{TREE}/f");
+    let authorization = basic_auth("alice", "secret");
     let mut head = Vec::new();
     for (name, value) in [
         (":method", "PUT"),

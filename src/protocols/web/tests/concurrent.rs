@@ -10,7 +10,8 @@ async fn concurrent_puts_each_return_their_own_etag() {
     for target in [format!("{TREE}/f"), "/dav/f".to_owned()] {
         for _ in 0..10 {
             let puts = (1..=5_usize).map(|size| {
-                let (fixture, target) = (&fixture, &target);
+                let fixture = &fixture;
+                let target = &target;
                 async move { (size, fixture.request("PUT", target, &[], &b"12345"[..size]).await) }
             });
             for (size, response) in join_all(puts).await {

@@ -39,10 +39,8 @@ async fn copies_within_and_across_storages_and_records_events() {
         (false, "/other/c", other.path().join("c")),
         (true, "/other/dav-c", other.path().join("dav-c")),
     ] {
-        let (created, uploaded) = (
-            fixture.event_counts("folder-created"),
-            fixture.event_counts("file-uploaded"),
-        );
+        let created = fixture.event_counts("folder-created");
+        let uploaded = fixture.event_counts("file-uploaded");
         let copied = copy(&fixture, dav, to).await;
         assert_eq!(copied.status, 201, "{to}: {copied:?}");
         for name in ["a", "e/f", "z"] {
@@ -92,7 +90,8 @@ async fn only_one_concurrent_request_wins_without_overwrite() {
         }
         let to = format!("/dav/{method}");
         let requests = names.iter().map(|name| {
-            let (fixture, to) = (&fixture, &*to);
+            let fixture = &fixture;
+            let to = &*to;
             async move {
                 let headers = [("Destination", to), ("Overwrite", "F")];
                 let response = fixture.request(method, &format!("/dav/{name}"), &headers, b"").await;
@@ -172,7 +171,8 @@ async fn moves_and_copies_do_not_make_denied_files_readable() {
         ("MOVE", "move-to", "/d/e"),
         ("COPY", "copy-to", "/d/a"),
     ] {
-        let (dav_url, api_url) = (format!("/dav{from}"), format!("{TREE}{from}?{parameter}=/open"));
+        let dav_url = format!("/dav{from}");
+        let api_url = format!("{TREE}{from}?{parameter}=/open");
         let dav = fixture
             .request(dav_method, &dav_url, &[("Destination", "/dav/open")], b"")
             .await;

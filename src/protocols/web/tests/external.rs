@@ -36,10 +36,8 @@ fn cookie_of_carol(fixture: &Fixture, provider: &str, id: u64) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn cookie_carries_the_identity() {
     let fixture = Fixture::new();
-    let (corp, portal) = (
-        cookie_of_carol(&fixture, "corp", 1),
-        cookie_of_carol(&fixture, "portal", 2),
-    );
+    let corp = cookie_of_carol(&fixture, "corp", 1);
+    let portal = cookie_of_carol(&fixture, "portal", 2);
     let headers = [SAME_ORIGIN, ("Cookie", &*corp), ("Content-Type", "application/json")];
     let uploaded = fixture.bare_request("PUT", &format!("{TREE}/a"), &headers, b"1").await;
     assert_eq!(uploaded.status, 201, "{uploaded:?}");

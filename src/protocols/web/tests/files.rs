@@ -123,7 +123,8 @@ async fn records_ranges_as_downloads_and_disconnects_as_aborts() {
         assert_eq!(response.status, status, "{range}");
     }
     let mut client = fixture.connect().await;
-    let (file, authorization) = (tree_url("/f"), basic_auth("alice", "secret"));
+    let file = tree_url("/f");
+    let authorization = basic_auth("alice", "secret");
     let request = format!("GET {file} HTTP/1.1\r\nHost: h\r\nAuthorization: {authorization}\r\n\r\n");
     client.write_all(request.as_bytes()).await.unwrap();
     client.read_u8().await.unwrap();
@@ -226,7 +227,8 @@ async fn only_one_concurrent_conditional_put_succeeds() {
 async fn serves_old_content_until_replacement_is_complete() {
     let fixture = Fixture::new();
     std::fs::write(fixture.file("f"), b"before").unwrap();
-    let (target, authorization) = (tree_url("/f"), basic_auth("alice", "secret"));
+    let target = tree_url("/f");
+    let authorization = basic_auth("alice", "secret");
     let head = format!(
         "PUT {target} HTTP/1.1\r\nHost: h\r\nConnection: close\r\nAuthorization: {authorization}\r\n\
          Content-Length: 4\r\n\r\nha"
@@ -256,7 +258,8 @@ async fn partial_upload_is_not_copied_and_does_not_block_put() {
     let fixture = Fixture::new();
     fixture.keep_partial_uploads();
     std::fs::create_dir(fixture.file("d")).unwrap();
-    let (authorization, half) = (basic_auth("alice", "secret"), vec![b'x'; 1_000_000]);
+    let authorization = basic_auth("alice", "secret");
+    let half = vec![b'x'; 1_000_000];
     for (target, name) in [(tree_url("/d/f"), "f"), ("/dav/d/g".to_owned(), "g")] {
         let head = format!(
             "PUT {target} HTTP/1.1\r\nHost: h\r\nAuthorization: {authorization}\r\nIf-None-Match: *\r\n\
@@ -308,7 +311,9 @@ async fn creates_paginates_and_removes_folders() {
     for n in 0..25 {
         std::fs::write(fixture.file(&format!("d/{n:02} é")), b"x").unwrap();
     }
-    let (mut names, mut next, mut pages) = (Vec::new(), tree_url("/d/?limit=10"), 0);
+    let mut names = Vec::new();
+    let mut next = tree_url("/d/?limit=10");
+    let mut pages = 0;
     loop {
         let page = fixture.request("GET", &next, &[], b"").await.json();
         let entries = page["entries"].as_array().unwrap();

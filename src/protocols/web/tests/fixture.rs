@@ -140,7 +140,9 @@ impl Fixture {
             let view = view.clone();
             Arc::new(move || view.lock().clone())
         };
-        let (registry, journal, clock) = (Arc::new(Registry::default()), Journal::default(), Clock::system());
+        let registry = Arc::new(Registry::default());
+        let journal = Journal::default();
+        let clock = Clock::system();
         let lock_service = argosy_protocol_core::locks::testing::InMemory::new(clock.clone());
         let (sender, outbox) = tokio::sync::mpsc::channel(100);
         let mut deps = AuthenticatorDeps {
@@ -364,9 +366,10 @@ impl Fixture {
         }
         // Finder sends no length, because it uploads while the file is still being written.
         let chunked = headers.contains(&("Transfer-Encoding", "chunked"));
-        let body = match chunked {
-            true => Cow::Owned(encode_chunked(body)),
-            false => Cow::Borrowed(body),
+        let body = if chunked {
+            Cow::Owned(encode_chunked(body))
+        } else {
+            Cow::Borrowed(body)
         };
         if !chunked && (!body.is_empty() || matches!(method, "PUT" | "POST" | "PATCH")) {
             head.push_str(&format!("Content-Length: {}\r\n", body.len()));

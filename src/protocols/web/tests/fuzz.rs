@@ -52,7 +52,8 @@ fn fuzz_http() {
             request.extend(lines.flat_map(|line| [b"\r\n", line]));
             request.extend([b"\r\n\r\n", body]);
             let response = runtime.block_on(async {
-                let (mut stream, mut response) = (fixture.connect().await, Vec::new());
+                let mut stream = fixture.connect().await;
+                let mut response = Vec::new();
                 let _ = stream.write_all(&request.concat()).await;
                 let _ = stream.read_to_end(&mut response).await;
                 response

@@ -148,7 +148,8 @@ async fn check_removed_mount_is_not_listed(fixture: &Fixture, cookie: &str) {
 /// again for every page.
 async fn check_api_pagination(fixture: &Fixture) {
     backdate_folder(fixture);
-    let (mut names, mut total_size) = (Vec::new(), 0);
+    let mut names = Vec::new();
+    let mut total_size = 0;
     let mut next = Some(format!("{TREE}/d/?limit=9000"));
     while let Some(target) = next {
         let page = fixture.request("GET", &target, &[], b"").await.json();
@@ -387,7 +388,8 @@ async fn closes_idle_connections() {
     stream.write_all(request.as_bytes()).await.unwrap();
     // On a busy machine the idle timeout can expire before the first request is sent, so retry.
     let client = loop {
-        let (started, mut client) = (Instant::now(), connect_http2(&fixture).await);
+        let started = Instant::now();
+        let mut client = connect_http2(&fixture).await;
         match client
             .send_request(get("/none"))
             .await
@@ -415,7 +417,8 @@ async fn drain_finishes_http1_responses_then_closes() {
     std::fs::write(fixture.file("big"), vec![b'x'; 64 << 20]).unwrap();
     let authorization = basic_auth("alice", "secret");
     let request = format!("GET {TREE}/big HTTP/1.1\r\nHost: h\r\nAuthorization: {authorization}\r\n\r\n");
-    let (mut idle, mut busy) = (fixture.connect().await, fixture.connect().await);
+    let mut idle = fixture.connect().await;
+    let mut busy = fixture.connect().await;
     idle.write_all(request.replace("GET", "HEAD").as_bytes()).await.unwrap();
     let mut head = [0; 8];
     idle.read_exact(&mut head).await.unwrap();
@@ -434,7 +437,8 @@ async fn drain_finishes_http1_responses_then_closes() {
 async fn drain_finishes_http2_responses_and_rejects_new_requests() {
     let mut fixture = Fixture::new();
     std::fs::write(fixture.file("big"), vec![b'x'; 64 << 20]).unwrap();
-    let (mut idle, mut busy) = (connect_http2(&fixture).await, connect_http2(&fixture).await);
+    let mut idle = connect_http2(&fixture).await;
+    let mut busy = connect_http2(&fixture).await;
     assert_eq!(
         idle.send_request(get("/none")).await.unwrap().status(),
         StatusCode::NOT_FOUND
@@ -451,10 +455,8 @@ async fn drain_finishes_http2_responses_and_rejects_new_requests() {
 #[tokio::test(flavor = "multi_thread")]
 async fn drain_finishes_running_uploads_then_closes() {
     let mut fixture = Fixture::new();
-    let (authorization, upload_url) = (
-        basic_auth("alice", "secret"),
-        create_upload(&fixture, "/steps", 8).await,
-    );
+    let authorization = basic_auth("alice", "secret");
+    let upload_url = create_upload(&fixture, "/steps", 8).await;
     let tus = "Tus-Resumable: 1.0.0\r\nUpload-Offset: 0\r\nContent-Type: application/offset+octet-stream\r\n";
     let mut running = Vec::new();
     for (method, target, extra_headers, name, status) in [
@@ -503,7 +505,8 @@ async fn drain_finishes_running_uploads_then_closes() {
 async fn serves_listings_beyond_concurrent_sort_limit() {
     let fixture = Fixture::new();
     let cookie = super::pages::sign_in(&fixture).await;
-    let (headers, tree) = ([("Cookie", &*cookie)], format!("{TREE}/"));
+    let headers = [("Cookie", &*cookie)];
+    let tree = format!("{TREE}/");
     let pages = (0..3 * MAX_CONCURRENT_SORTS).map(|index| {
         let target = if index % 2 == 0 { "/files/" } else { &*tree };
         fixture.bare_request("GET", target, &headers, b"")

@@ -69,13 +69,15 @@ async fn assert_all_unauthorized(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rejects_every_mix_of_missing_wrong_and_foreign_credentials() {
-    let (fixture, other_server) = (Fixture::new(), Fixture::new());
+    let fixture = Fixture::new();
+    let other_server = Fixture::new();
     fixture.disable_throttle();
     std::fs::write(fixture.file("kept"), b"x").unwrap();
     other_server.add_account("bob");
     let foreign_cookie = sign_in_as(&other_server, "bob").await;
     let foreign_token = create_token(&other_server, json!({"name": "all"})).await;
-    let (wrong, foreign) = (basic_auth("alice", "wrong"), format!("Bearer {foreign_token}"));
+    let wrong = basic_auth("alice", "wrong");
+    let foreign = format!("Bearer {foreign_token}");
     let token_as_password = basic_auth("alice", &foreign_token);
     let bad: [&[&str]; 7] = [
         &[],

@@ -13,7 +13,8 @@ use super::pages::{get, sign_in};
 #[tokio::test(flavor = "multi_thread")]
 async fn file_api_webdav_and_folder_page_show_quota() {
     let fixture = Fixture::new();
-    let (cookie, stat) = (sign_in(&fixture).await, format!("{TREE}/?stat"));
+    let cookie = sign_in(&fixture).await;
+    let stat = format!("{TREE}/?stat");
     assert_eq!(get(&fixture, &stat, &cookie).await.json().get("quota"), None);
     assert!(!get(&fixture, "/files/", &cookie).await.text().contains("<progress"));
 

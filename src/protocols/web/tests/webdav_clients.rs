@@ -196,7 +196,8 @@ async fn finder_copies_file_with_resource_fork() {
         ("X-Expected-Entity-Length", "19"),
         IF_LOCK,
     ];
-    let (photo, fork) = ("/dav/photo.jpg", "/dav/._photo.jpg");
+    let photo = "/dav/photo.jpg";
+    let fork = "/dav/._photo.jpg";
     let lock = &[("Timeout", "Second-600"), DEPTH_0];
     let steps = [
         step(("OPTIONS", "/dav/"), &[], "", 200, &["1, 2, 3"]),

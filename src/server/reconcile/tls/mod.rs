@@ -64,7 +64,8 @@ impl TlsConfigCache {
 
     /// Returns the source from which each handshake of `service` gets its configuration.
     pub fn source(&self, service: &Name) -> TlsSource {
-        let (current, service) = (self.current.clone(), service.clone());
+        let current = self.current.clone();
+        let service = service.clone();
         Arc::new(move || match current.load().get(&service) {
             Some(Ok(config)) => Ok(config.clone()),
             Some(Err(reason)) => Err(reason.clone()),
@@ -131,7 +132,8 @@ impl TlsConfigCache {
         let authorities = settings.authorities.iter();
         let authorities =
             authorities.filter_map(|name| Some((name.name().clone(), view.authorities.get(name.name())?.revision)));
-        let (certificates, authorities) = (certificates.collect(), authorities.collect());
+        let certificates = certificates.collect();
+        let authorities = authorities.collect();
         (service.kind, settings.clone(), certificates, authorities)
     }
 

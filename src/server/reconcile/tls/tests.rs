@@ -117,11 +117,9 @@ fn client(trusted: &[Vec<u8>], client_cert: Option<(&CertificateDer<'static>, &K
 
 #[tokio::test]
 async fn presents_newest_certificate_and_rebuilds_only_on_change() {
-    let (first, second, other) = (
-        certificate(&["a.example"]),
-        certificate(&["a.example"]),
-        certificate(&["b.example"]),
-    );
+    let first = certificate(&["a.example"]);
+    let second = certificate(&["a.example"]);
+    let other = certificate(&["b.example"]);
     let client = client(&[der(&first), der(&second), der(&other)], None);
     let mut node = new_cache();
     let source = node.source(&name("ftps"));

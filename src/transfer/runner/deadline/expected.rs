@@ -62,7 +62,9 @@ struct Arrivals {
 impl Arrivals {
     /// Returns the file that an event has put into `folder`, if it counts.
     fn file(&self, record: &Record, folder: &StoragePath) -> Option<SourceFile> {
-        let (event, time, spec) = (Value::Object(record.to_json()), record.time()?, &self.config.spec);
+        let event = Value::Object(record.to_json());
+        let time = record.time()?;
+        let spec = &self.config.spec;
         let [storage, path] = match event["event"].as_str()? {
             "file-arrived" => ["storage", "storage_path"],
             "file-moved" => ["target_storage", "target_storage_path"],
@@ -74,11 +76,10 @@ impl Arrivals {
         } else {
             path.parent()? == folder.path
         };
-        let (include, name) = (
-            spec.include_at(time, &TimeZone::get(&self.config.time_zone).ok()?)
-                .ok()?,
-            path.file_name()?,
-        );
+        let include = spec
+            .include_at(time, &TimeZone::get(&self.config.time_zone).ok()?)
+            .ok()?;
+        let name = path.file_name()?;
         let counts = event[storage] == folder.storage.as_str()
             && is_inside
             && (include.is_empty() || include.iter().any(|pattern| pattern.matches(name)));

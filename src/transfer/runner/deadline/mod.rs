@@ -175,7 +175,8 @@ impl Deadlines {
                 UnixMillis(state.current.due.0 - 1).min(context.clock.now()),
             );
             state.is_warning_done &= period.due == state.current.due;
-            (state.current.start, state.current.due) = (period.start, period.due);
+            state.current.start = period.start;
+            state.current.due = period.due;
             let mut tracker = Tracker {
                 account: set.account.clone(),
                 spec: spec.clone(),
@@ -333,12 +334,14 @@ impl Tracker {
     /// Gives the verdicts that are due, for at most one due time. With `skips_overdue`, the next one is in the future.
     fn evaluate(&mut self, now: UnixMillis, skips_overdue: bool) {
         if let Some(missed) = self.state.missed.take() {
-            match self.is_met(&missed) {
-                true => self.state.unrecorded.push(notice(Verdict::Recovered, &missed)),
-                false => self.state.missed = Some(missed),
+            if self.is_met(&missed) {
+                self.state.unrecorded.push(notice(Verdict::Recovered, &missed))
+            } else {
+                self.state.missed = Some(missed);
             }
         }
-        let (is_met, due) = (self.is_met(&self.state.current), self.state.current.due);
+        let is_met = self.is_met(&self.state.current);
+        let due = self.state.current.due;
         if is_met && self.state.met.replace(due) != Some(due) {
             self.state.unrecorded.push(notice(Verdict::Met, &self.state.current));
         }

@@ -135,7 +135,8 @@ impl<'a> Destination<'a> {
 
     /// Returns the source folder and the folder of `target`, unless they are known to be separate.
     fn unchecked_folders(&self, target: &VirtualPath) -> Option<(VirtualPath, Name, VirtualPath)> {
-        let ((source, path), storage) = (self.source?.location(), &self.endpoint.storage().name);
+        let (source, path) = self.source?.location();
+        let storage = &self.endpoint.storage().name;
         let folders = (path.parent()?, storage.clone(), target.parent()?);
         // Validation covers the paths of one storage, in which transfers follow no link.
         let is_known = source.storage().name == *storage && !self.is_remote();
@@ -239,7 +240,8 @@ impl<'a> Destination<'a> {
 
     /// Returns whether `path` is known to have this size and hash.
     async fn has_file(&self, path: &VirtualPath, size: u64, sha256: &str) -> Result<bool, Fault> {
-        let (endpoint, spec) = (self.endpoint, &self.endpoint.storage().spec);
+        let endpoint = self.endpoint;
+        let spec = &self.endpoint.storage().spec;
         // The size alone could be that of an older file. A read could use up the partner's only download.
         let matches = async {
             let has_size =
@@ -291,9 +293,10 @@ impl<'a> Destination<'a> {
             _ => target.clone(),
         };
         let id = self.run.new_id()?;
-        let temporary = match self.is_remote() {
-            true => self.spec.temporary_name_for(&id).filter(|_| self.endpoint.can_rename()),
-            false => Some(id),
+        let temporary = if self.is_remote() {
+            self.spec.temporary_name_for(&id).filter(|_| self.endpoint.can_rename())
+        } else {
+            Some(id)
         };
         Ok(Some(Handle {
             storage: self.endpoint.storage().name.clone(),
@@ -385,7 +388,8 @@ impl<'a> Destination<'a> {
 
     /// Spools and scans the content as far as necessary.
     async fn checked_content(&self, target: &VirtualPath, content: &Content) -> Result<Content, Fault> {
-        let (endpoint, storage) = (self.endpoint, self.endpoint.storage());
+        let endpoint = self.endpoint;
+        let storage = self.endpoint.storage();
         if content.file().is_some_and(StoredFile::is_read_once) {
             // The file is safer on its server than in a spool file.
             endpoint.check_available().or_fault(endpoint).await?;
@@ -415,10 +419,12 @@ impl<'a> Destination<'a> {
     ) -> Result<String, Fault> {
         let endpoint = self.endpoint;
         let is_resumed = self.run.resumable.lock().remove(name);
-        let mut writer = match is_resumed {
-            true if is_stable => self.resume(path, name, content.size()).await?,
-            true => return Err(restart("the transfer has steps now")),
-            false => endpoint.begin(path, name, false).or_fault(endpoint).await?,
+        let mut writer = if !is_resumed {
+            endpoint.begin(path, name, false).or_fault(endpoint).await?
+        } else if is_stable {
+            self.resume(path, name, content.size()).await?
+        } else {
+            return Err(restart("the transfer has steps now"));
         };
         let start = writer.resumed_size();
         progress.store(start, Ordering::Relaxed);
@@ -488,7 +494,8 @@ impl<'a> Destination<'a> {
 
     /// Fails with [`FaultKind::Unknown`] if the partner has or may have collected any of the file.
     async fn write_direct(&self, path: &VirtualPath, content: &Content, progress: &AtomicU64) -> Result<String, Fault> {
-        let (endpoint, replace) = (self.endpoint, self.replaces());
+        let endpoint = self.endpoint;
+        let replace = self.replaces();
         let unknown = |fault: Fault| Fault::new(FaultKind::Unknown, fault);
         let replaced = endpoint.replaced_by(path, replace).or_fault(endpoint).await?;
         // An outage must be noticed before the request that may create the file.
@@ -574,7 +581,8 @@ impl<'a> Destination<'a> {
 
     /// Finds out whether an output has been published.
     pub async fn probe(&self, handle: &Handle) -> Result<Probe, Fault> {
-        let (endpoint, path) = (self.endpoint, &handle.path);
+        let endpoint = self.endpoint;
+        let path = &handle.path;
         let (Some(name), Some(sha256)) = (&handle.temporary, &handle.sha256) else {
             return Ok(Probe::Unknown);
         };
@@ -603,7 +611,8 @@ impl<'a> Destination<'a> {
     /// These must be all handles of the records as this run found them. Earlier runs can no longer commit, so nobody will
     /// publish any other of their objects. On a remote server, subfolders are not searched.
     pub async fn remove_orphans(&self, needed: &[Handle]) -> Result<(), Fault> {
-        let (endpoint, folder) = (self.endpoint, &self.spec.path);
+        let endpoint = self.endpoint;
+        let folder = &self.spec.path;
         let names = endpoint.temporaries(folder, &self.run.tag).or_fault(endpoint).await?;
         // Any target in the folder leads to the same temporary objects.
         let target = folder.join(b"file");

@@ -60,7 +60,8 @@ impl EndpointContext {
         let rest = path.file_name()?.strip_prefix(CLAIM_PREFIX.as_bytes())?;
         let (id, name) = rest.split_at_checked(self.tag.len() + ID_DIGITS)?;
         let id = str::from_utf8(id).ok().filter(|id| id.starts_with(&self.tag))?;
-        let (folder, name) = (path.parent()?, name.strip_prefix(b"-")?);
+        let folder = path.parent()?;
+        let name = name.strip_prefix(b"-")?;
         let original = folder.join(name).ok()?;
         let signed = self.sign_claim(id.get(..id.len() - SIGNATURE_DIGITS)?, &original)?;
         aws_lc_rs::constant_time::verify_slices_are_equal(signed.as_bytes(), id.as_bytes()).ok()?;
@@ -219,7 +220,9 @@ impl SourcePath {
     }
 
     async fn dispose_as(&self, disposal: &Disposal, aside: Option<&str>, version: &str) -> Result<(), Fault> {
-        let (endpoint, path, parsed) = (&self.endpoint, self.locate(aside)?, parse_version(version)?);
+        let endpoint = &self.endpoint;
+        let path = self.locate(aside)?;
+        let parsed = parse_version(version)?;
         // The server may have another file of that name by now.
         let is_copy = aside.is_none() && self.copied_version().await?.is_some();
         match disposal {
@@ -346,7 +349,8 @@ impl SourcePath {
                 target.parent().unwrap_or_default(),
             )
         };
-        let (run, spec) = (&*self.run, &spec);
+        let run = &*self.run;
+        let spec = &spec;
         let archive = Destination {
             source: Some(self),
             ..Destination::new(run, endpoint, spec)
@@ -423,7 +427,8 @@ impl Source for SourcePath {
         if !self.can_set_aside() || matches!(self.disposal, Disposal::Keep) && !self.can_reject() {
             return Ok(Vec::new());
         }
-        let (called_at, storage) = (Instant::now(), self.endpoint.storage().name.clone());
+        let called_at = Instant::now();
+        let storage = self.endpoint.storage().name.clone();
         let folder = (storage, self.path.parent().unwrap_or_default());
         // After a failover many files ask at once, and those that wait for one listing share the next.
         let mut shared = self.run.aside_listing.lock().await;

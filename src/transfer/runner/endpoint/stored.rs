@@ -205,7 +205,8 @@ impl StoredFile {
 
     /// Checks that the content with this hash, which has just been read to its end, is that of the version.
     pub(crate) async fn finish_read(&self, sha256: String) -> Result<(), Fault> {
-        let (endpoint, hashed) = (&self.endpoint, (self.version, sha256));
+        let endpoint = &self.endpoint;
+        let hashed = (self.version, sha256);
         // The content that this version is known to have is right whatever time the file has now.
         if !self.is_read_once() && self.known.hashed.get() != Some(&hashed) {
             let found = file_attributes(endpoint, &self.path).or_fault(endpoint).await?;
@@ -264,7 +265,8 @@ impl StoredFile {
         if self.is_read_once() {
             self.check_version().await?;
         }
-        let (folder, owned) = (&self.run.undelivered_dir, self.run.undelivered_dir.clone());
+        let folder = &self.run.undelivered_dir;
+        let owned = self.run.undelivered_dir.clone();
         let failed = |error| spool_fault(folder, &error);
         let create = move || {
             std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&owned)?;

@@ -98,7 +98,8 @@ impl Fixture {
         view.storages.insert(storage.name.clone(), storage.clone());
         let scanner = object("scanner", Default::default());
         view.scanners.insert(scanner.name.clone(), scanner);
-        let (view, folder) = (Arc::new(view), tempfile::tempdir().unwrap());
+        let view = Arc::new(view);
+        let folder = tempfile::tempdir().unwrap();
         let journal = Journal::open(&folder.path().join("events"), "n", Clock::system()).unwrap();
         let unseal = || -> Unseal { Arc::new(|_, secret| Box::pin(async move { Some(secret.sealed.into()) })) };
         let arrivals = Arc::new(Mutex::new(Vec::new()));
@@ -213,7 +214,8 @@ impl Fixture {
 }
 
 async fn current_content(source: &SourcePath) -> Option<(String, Content)> {
-    let (version, aside) = (&*source.version(None).await.unwrap()?, None);
+    let version = &*source.version(None).await.unwrap()?;
+    let aside = None;
     let content = source.content(argosy_delivery::Content { version, aside }).unwrap();
     Some((version.to_owned(), content))
 }
@@ -239,7 +241,8 @@ async fn check_storage(mut fixture: Fixture, when_collected: Probe) {
 }
 
 async fn check_publication(fixture: &mut Fixture, when_collected: Probe) {
-    (fixture.spec.verify, fixture.spec.overwrite) = (Verification::Hash, OverwriteRule::Replace);
+    fixture.spec.verify = Verification::Hash;
+    fixture.spec.overwrite = OverwriteRule::Replace;
     for (target, size) in [("/out/empty", 0), ("/out/new/folder/a", 3), ("/out/large", 5 * MIB + 1)] {
         let data = pattern(size);
         let handle = fixture.prepare(target, &data).await;
@@ -361,11 +364,14 @@ async fn check_removal(fixture: &mut Fixture) {
 /// Interrupts a copy from an SFTP server, and marks its temporary file in `folder` to see that it is not written again.
 async fn check_resume(fixture: &Fixture, folder: PathBuf) {
     // The copy can use up one read-ahead and receive another before the interruption runs, so the file must be longer.
-    let (server, mut data) = (Sshd::start(), pattern(80 * MIB));
+    let server = Sshd::start();
+    let mut data = pattern(80 * MIB);
     fs::write(server.home().join("big"), &data).unwrap();
     let partner = Fixture::new(sftp(&server));
     let content = partner.content("/big").await.unwrap();
-    let (destination, handle, progress) = (fixture.destination(), fixture.reserve("/big").await, AtomicU64::new(0));
+    let destination = fixture.destination();
+    let handle = fixture.reserve("/big").await;
+    let progress = AtomicU64::new(0);
     let interrupt = async {
         while progress.load(Ordering::Relaxed) < 18 * MIB as u64 {
             tokio::task::yield_now().await;
@@ -508,7 +514,8 @@ async fn lost_reply_to_a_publication_is_resolved_by_a_probe() {
     relay.inject(|_| Some(testing::Fault::Status(403)));
     let failed_check = fixture.destination().probe(&handle).await;
     assert_eq!(failed_check.unwrap_err().kind, FaultKind::Outage);
-    let (consumer, mut completions) = (bucket.clone(), 0);
+    let consumer = bucket.clone();
+    let mut completions = 0;
     relay.inject(move |request| {
         completions += usize::from(request.method == "POST");
         match (request.method.as_str(), completions) {
@@ -574,7 +581,8 @@ async fn server_that_cannot_rename_or_read_twice() {
 #[tokio::test]
 async fn new_time_alone_is_not_a_new_version_of_a_file_that_was_read() {
     let root = tempfile::tempdir().unwrap();
-    let (fixture, file) = (Fixture::posix(&root), root.path().join("a"));
+    let fixture = Fixture::posix(&root);
+    let file = root.path().join("a");
     fs::write(&file, "abc").unwrap();
     let source = fixture.source("/a", Disposal::Delete);
     let (version, content) = current_content(&source).await.unwrap();
@@ -630,7 +638,8 @@ async fn nothing_is_written_to_a_scanned_storage_without_a_clean_verdict() {
 #[tokio::test]
 async fn file_that_would_fill_the_disk_is_not_spooled() {
     let root = tempfile::tempdir().unwrap();
-    let (version, aside) = (&*format!("{}:0:0", i64::MAX), None);
+    let version = &*format!("{}:0:0", i64::MAX);
+    let aside = None;
     let source = Fixture::posix(&root).source("/a", Disposal::Keep);
     let content = source.content(argosy_delivery::Content { version, aside }).unwrap();
     let fault = content.spool(root.path()).await.err().unwrap();

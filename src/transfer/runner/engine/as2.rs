@@ -77,7 +77,8 @@ impl Attempt<'_> {
                 as2.send(&file, chunks).await.map_err(|error| fault(partner, error))?
             {
                 let mut written = handle.clone();
-                (written.size, written.sha256) = (size, Some(sha256));
+                written.size = size;
+                written.sha256 = Some(sha256);
                 return Ok(written);
             }
             // Other files are sent while this one waits for its receipt, unless its steps take space on the node's disk.

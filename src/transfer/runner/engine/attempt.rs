@@ -98,7 +98,8 @@ impl<'a> Attempt<'a> {
         info: FileDetails,
         saved: Option<Record<Handle>>,
     ) -> Self {
-        let (spec, now) = (&config.spec, run.node.clock.now());
+        let spec = &config.spec;
+        let now = run.node.clock.now();
         let is_kept = info.is_batch || info.resend.is_some();
         let disposal = match (spec.archive_destination(), &spec.rename) {
             _ if is_kept || spec.after == AfterDelivery::Keep => Ok(Disposal::Keep),
@@ -282,7 +283,8 @@ impl<'a> Attempt<'a> {
 
     /// Returns the content of the file under its own name, in a form whose size is known.
     pub(super) async fn own_content(&self) -> Result<copy::Content, Fault> {
-        let (version, aside) = (&encode_version(self.file.version), None);
+        let version = &encode_version(self.file.version);
+        let aside = None;
         self.source.content(Content { version, aside })?.repeatable().await
     }
 
@@ -293,12 +295,11 @@ impl<'a> Attempt<'a> {
 
     async fn run_script(&self, script: &Name) -> Result<(), Fault> {
         self.take_slot().await?;
-        let (view, delivered) = ((self.run.node.views)(), self.info.lock().delivered.clone());
+        let view = (self.run.node.views)();
+        let delivered = self.info.lock().delivered.clone();
         let content = self.own_content().await?;
-        let (source, chunks) = (
-            self.step_source(&view, content.size()),
-            content.stream().map_err(io::Error::other).boxed(),
-        );
+        let source = self.step_source(&view, content.size());
+        let chunks = content.stream().map_err(io::Error::other).boxed();
         let result = self
             .run
             .node
@@ -403,14 +404,16 @@ impl Source for Attempt<'_> {
                 result => result?,
             }
             let mut info = self.info.lock();
-            (info.has_run_script, info.delivered) = (true, Vec::new());
+            info.has_run_script = true;
+            info.delivered = Vec::new();
         }
         self.disposal.as_ref().map_err(Fault::clone)?;
         self.source.after_delivery().boxed().await
     }
 
     async fn linger(&self) -> bool {
-        let (linger, arrived) = (self.config.spec.source.linger, self.info.lock().arrived);
+        let linger = self.config.spec.source.linger;
+        let arrived = self.info.lock().arrived;
         let remaining = (arrived.0 + linger.signed_millis() - self.run.node.clock.now().0).min(linger.signed_millis());
         let Some(remaining) = u64::try_from(remaining)
             .ok()

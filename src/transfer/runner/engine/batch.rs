@@ -104,7 +104,8 @@ impl OpenBatch {
 
 /// Returns why `files` are not yet a batch.
 pub(super) fn unmet_condition<'a>(config: &Config, files: impl Iterator<Item = &'a VirtualPath>) -> Option<String> {
-    let (batch, files) = (&config.spec.batch, files.collect::<HashSet<_>>());
+    let batch = &config.spec.batch;
+    let files = files.collect::<HashSet<_>>();
     let is_missing = |pattern: &&Pattern| {
         !files
             .iter()
@@ -118,7 +119,8 @@ pub(super) fn unmet_condition<'a>(config: &Config, files: impl Iterator<Item = &
 
 /// Returns the name of the archive of a batch that is opened at `now`, if batches are archives.
 pub(super) fn archive_name(config: &Config, now: UnixMillis) -> Result<Option<String>, StateError> {
-    let (template, time) = (config.spec.batch.zip.as_ref(), config.spec.local_time(now)?);
+    let template = config.spec.batch.zip.as_ref();
+    let time = config.spec.local_time(now)?;
     Ok(template
         .map(|template| NameTemplate::expand_dates(template, &time))
         .transpose()?)
@@ -157,7 +159,9 @@ impl TransferRun {
             return Ok(());
         }
         let mut files = std::mem::take(&mut scan.files);
-        (scan.pending, scan.is_truncated, scan.needs_follow_up) = (0, false, false);
+        scan.pending = 0;
+        scan.is_truncated = false;
+        scan.needs_follow_up = false;
         // An earlier version could keep a file from being recorded as delivered.
         if config.spec.batch.zip.is_some() {
             let queue = &self.state.lock().queue;
@@ -248,7 +252,8 @@ impl TransferRun {
         let mut is_incomplete = false;
         let (batch, is_abandoned) = {
             let state = &mut *self.state.lock();
-            let (queue, open) = (&mut state.queue, state.batch.as_mut());
+            let queue = &mut state.queue;
+            let open = state.batch.as_mut();
             let Some(open) = open.filter(|_| queue.working() == 0 && queue.queued() == 0) else {
                 return Ok(false);
             };

@@ -92,7 +92,8 @@ fn name_fault(error: NameError) -> Fault {
 impl Config {
     /// Builds the current configuration. Returns `None` if the transfer has been deleted.
     pub(super) async fn load(run: &TransferRun) -> Result<Option<Self>, StateError> {
-        let (view, clock) = ((run.node.views)(), run.node.clock.clone());
+        let view = (run.node.views)();
+        let clock = run.node.clock.clone();
         let Some(transfer) = view.transfers.get(&run.name) else {
             return Ok(None);
         };
@@ -169,7 +170,8 @@ impl Config {
     }
 
     pub(super) fn namer(&self) -> Namer<'_> {
-        let (transfer, regex) = (&self.spec, self.regex.as_ref());
+        let transfer = &self.spec;
+        let regex = self.regex.as_ref();
         Namer {
             transfer,
             regex,
@@ -185,7 +187,8 @@ impl Config {
         output: &[u8],
         context: NameContext<'_>,
     ) -> Result<VirtualPath, Fault> {
-        let (mut namer, endpoint) = (self.namer(), self.endpoints.get(&destination.storage_name()));
+        let mut namer = self.namer();
+        let endpoint = self.endpoints.get(&destination.storage_name());
         namer.allows_unsafe_names = endpoint.is_some_and(|endpoint| endpoint.storage().spec.allow_unsafe_names);
         namer.target(destination, file, output, context).map_err(name_fault)
     }

@@ -24,7 +24,8 @@ pub(super) fn failed(error: impl ToString) -> TransferError {
 }
 
 fn missing_source(config: &Config) -> String {
-    let (storage, path) = (config.source_storage(), &config.spec.source.path);
+    let storage = config.source_storage();
+    let path = &config.spec.source.path;
     format!(
         "the source folder {storage}:{path} does not exist, and counts as empty; its path starts at the root of the storage"
     )
@@ -97,7 +98,8 @@ impl TransferRun {
         }
         match command {
             TransferCommand::Run => {
-                let (mut state, now) = (self.state.lock(), self.node.clock.now());
+                let mut state = self.state.lock();
+                let now = self.node.clock.now();
                 state.wants_run = true;
                 state.queue.retry_now();
                 self.wake_scanner.notify_one();
@@ -130,7 +132,8 @@ impl TransferRun {
             scan.waiting.count += std::mem::take(&mut scan.pending);
             scan.files.clear();
         }
-        let (archive, now) = (config.spec.archive_destination(), self.node.clock.now());
+        let archive = config.spec.archive_destination();
+        let now = self.node.clock.now();
         let archive = archive.filter(|_| config.spec.destinations.is_empty());
         let zip = archive_name(config, now).map_err(failed)?;
         let files = scan.files.iter().take(MAX_FILES).map(|file| {
@@ -172,7 +175,8 @@ impl TransferRun {
         after: Option<String>,
         limit: usize,
     ) -> Result<FilePage, TransferError> {
-        let (after, limit) = (after.as_deref().and_then(FileKey::from_hex), limit.clamp(1, MAX_FILES));
+        let after = after.as_deref().and_then(FileKey::from_hex);
+        let limit = limit.clamp(1, MAX_FILES);
         let select = |state| {
             wanted.map_or(!matches!(state, FileState::Kept | FileState::Skipped), |wanted| {
                 wanted == state
@@ -242,7 +246,8 @@ impl TransferRun {
         action: FileAction,
         paths: Vec<VirtualPath>,
     ) -> Result<Vec<FileKey>, TransferError> {
-        let (view, state) = ((self.node.views)(), self.state.lock());
+        let view = (self.node.views)();
+        let state = self.state.lock();
         if paths.is_empty() {
             return Ok(state.queue.keys(|state| action.applies_to_all(state)).collect());
         }

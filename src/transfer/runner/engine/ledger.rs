@@ -216,7 +216,9 @@ impl Ledger {
     pub(super) async fn commit_groups(&self, mut queue: mpsc::Receiver<Write>) -> Result<(), StateError> {
         while let Some(first) = queue.recv().await {
             tokio::time::sleep(GROUP_DELAY).await;
-            let (mut changes, mut waiting, mut bytes) = (Vec::new(), Vec::new(), 0);
+            let mut changes = Vec::new();
+            let mut waiting = Vec::new();
+            let mut bytes = 0;
             for Write { change, committed } in
                 std::iter::once(first).chain(std::iter::from_fn(|| queue.try_recv().ok()))
             {
@@ -263,7 +265,8 @@ impl Ledger {
     /// Reads all values whose keys start with `prefix`, after the changes that are queued. Returns the rest of each key.
     pub(super) async fn read_all<T: DeserializeOwned>(&self, prefix: &str) -> Result<Vec<(String, T)>, StateError> {
         self.write(None).await?;
-        let (mut values, mut from) = (Vec::new(), prefix.to_owned());
+        let mut values = Vec::new();
+        let mut from = prefix.to_owned();
         loop {
             let rows = self.store.list(prefix, &from, PAGE_SIZE).await?;
             let Some((last, _)) = rows.last() else {

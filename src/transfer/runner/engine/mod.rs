@@ -191,7 +191,8 @@ impl TransferRun {
 
     /// Announces complete files that have arrived on the source storage.
     pub fn announce(&self, paths: Vec<VirtualPath>) {
-        let (arrivals, now) = (&mut self.state.lock().arrivals, Instant::now());
+        let arrivals = &mut self.state.lock().arrivals;
+        let now = Instant::now();
         arrivals.extend(paths.into_iter().map(|path| (now, path)));
         arrivals.drain(..arrivals.len().saturating_sub(MAX_QUEUED));
         self.wake_arrivals.notify_one();
@@ -256,7 +257,8 @@ impl TransferRun {
 
     /// Reads the records of earlier runs, and returns the temporary objects that they refer to.
     async fn load_records(&self) -> Result<Vec<Handle>, StateError> {
-        let (mut handles, mut after) = (Vec::new(), None);
+        let mut handles = Vec::new();
+        let mut after = None;
         loop {
             let rows = self.ledger.files_after(after).await?;
             if rows.is_empty() {
@@ -282,7 +284,8 @@ impl TransferRun {
         self.endpoints.forget_storages();
         let mut state = self.state.lock();
         let previous = state.config.replace(config.clone());
-        (state.is_scanning, state.is_source_missing) = (false, false);
+        state.is_scanning = false;
+        state.is_source_missing = false;
         state.queue.outages.retain(|dependency, _| match dependency {
             Dependency::Destination(key) => config.routes.iter().any(|route| route.key == *key),
             Dependency::Steps => !config.spec.steps.is_empty(),
@@ -439,12 +442,14 @@ impl TransferRun {
         let storage = config.source_storage();
         {
             let mut state = self.state.lock();
-            (state.is_scanning, state.next_run) = (true, timetable.next_run());
+            state.is_scanning = true;
+            state.next_run = timetable.next_run();
             state.queue.begin_scan();
         }
         let skipped = Mutex::new(Notes::default());
         let is_known = |file: &SourceFile| {
-            let (key, queue) = (FileKey::new(storage, &file.path), &mut self.state.lock().queue);
+            let key = FileKey::new(storage, &file.path);
+            let queue = &mut self.state.lock().queue;
             let is_known = queue.see(key, file);
             if is_known && queue.state(key) == Some(FileState::Skipped) {
                 skipped.lock().add(&file.path, "was skipped by an administrator");
@@ -484,7 +489,8 @@ impl TransferRun {
                 let mut state = self.state.lock();
                 state.queue.end_scan(scan);
                 state.is_source_missing = scan.is_source_missing;
-                (state.waiting, state.ignored) = (std::mem::take(&mut scan.waiting), std::mem::take(&mut scan.ignored));
+                state.waiting = std::mem::take(&mut scan.waiting);
+                state.ignored = std::mem::take(&mut scan.ignored);
             }
             self.wake_dispatcher.notify_one();
             let gone = config.selector.remove_spent_markers(scan).await;
@@ -504,14 +510,13 @@ impl TransferRun {
     }
 
     fn end_run(&self, cause: RunCause) {
-        let (mut state, finished_at) = (self.state.lock(), self.node.clock.now());
+        let mut state = self.state.lock();
+        let finished_at = self.node.clock.now();
         let totals = state.totals;
         let (started_at, before) = state.current_run.take().unwrap_or((finished_at, totals));
-        let (files, bytes, failed) = (
-            totals.files - before.files,
-            totals.bytes - before.bytes,
-            totals.failed - before.failed,
-        );
+        let files = totals.files - before.files;
+        let bytes = totals.bytes - before.bytes;
+        let failed = totals.failed - before.failed;
         state.last_run = Some(RunSummary {
             started_at,
             finished_at,
@@ -520,7 +525,8 @@ impl TransferRun {
             failed,
         });
         drop(state);
-        let (transfer, trigger) = (self.name.clone(), cause.as_str());
+        let transfer = self.name.clone();
+        let trigger = cause.as_str();
         (self.node.record)(Event::TransferRunFinished {
             transfer,
             trigger,
@@ -557,11 +563,14 @@ impl TransferRun {
 
     /// Starts or prolongs the back-off of `dependency`. The failures of files that were in flight together count once.
     fn note_outage(&self, config: &Config, dependency: Dependency, storage: &Name, reason: &str) {
-        let (now, reason) = (Instant::now(), reason.to_owned());
+        let now = Instant::now();
+        let reason = reason.to_owned();
         let outages = &mut self.state.lock().queue.outages;
         if outages.is_empty() {
             tracing::warn!(%storage, reason, "transfer is blocked; will retry");
-            let (transfer, storage, reason) = (self.name.clone(), storage.clone(), reason.clone());
+            let transfer = self.name.clone();
+            let storage = storage.clone();
+            let reason = reason.clone();
             (self.node.record)(Event::TransferBlocked {
                 transfer,
                 storage,

@@ -83,7 +83,8 @@ impl Attempt<'_> {
             .as_ref()
             .and_then(|record| record.destinations.get(key).cloned());
         file.partial = progress.is_some_and(|progress| progress.done + 1 < progress.outputs.count);
-        (file.destination, file.marker) = (self.route(key).ok().map(Route::label), handle.is_marker);
+        file.destination = self.route(key).ok().map(Route::label);
+        file.marker = handle.is_marker;
         match handle.sha256.clone() {
             Some(sha256) => TransferredFile {
                 size: handle.size,
@@ -153,10 +154,8 @@ impl Attempt<'_> {
 
     /// Copies the file to the node's disk as the input of steps.
     async fn spool(&self, content: copy::Content) -> Result<StepOutputs, StepError> {
-        let (view, chunks) = (
-            (self.run.node.views)(),
-            content.stream().map_err(io::Error::other).boxed(),
-        );
+        let view = (self.run.node.views)();
+        let chunks = content.stream().map_err(io::Error::other).boxed();
         self.run
             .node
             .pipeline
@@ -169,7 +168,8 @@ impl Attempt<'_> {
         // The slot is kept for as long as the outputs take space on the node's disk.
         self.take_slot().await?;
         self.check_available(&Dependency::Steps)?;
-        let (view, pipeline) = ((self.run.node.views)(), &self.run.node.pipeline);
+        let view = (self.run.node.views)();
+        let pipeline = &self.run.node.pipeline;
         let source = self.step_source(&view, self.file.version.size);
         let result = async {
             let unreadable = |fault| StepError::Source(io::Error::other::<Fault>(fault));
@@ -230,7 +230,8 @@ impl Attempt<'_> {
         } else if self.has_only_markers() {
             return Ok(Vec::new());
         } else if !self.is_batch() && self.config.spec.steps.is_empty() && route.spec.steps.is_empty() {
-            let (name, content) = (self.file.name().to_vec(), self.source.content(content)?);
+            let name = self.file.name().to_vec();
+            let content = self.source.content(content)?;
             return Ok(vec![OutputFile { name, content }]);
         }
         // These run once for all destinations, but a file that has moved can be read under its other name.
@@ -319,7 +320,8 @@ impl Attempt<'_> {
         let Some((template, file)) = route.spec.marker.as_ref().zip(files.first()) else {
             return Ok(None);
         };
-        let (name, now) = (file.path.file_name().unwrap_or_default(), self.run.node.clock.now());
+        let name = file.path.file_name().unwrap_or_default();
+        let now = self.run.node.clock.now();
         let target = self.config.name_in(&folder, template, &self.file, name, now)?;
         let handle = self.destination(&route.key, true)?.reserve(&target, None).await?;
         Ok(handle.map(Handle::into_marker))
@@ -388,10 +390,8 @@ impl Attempt<'_> {
             return self.send_message(partner, handle, &content).boxed().await;
         }
         let destination = self.destination(&route.key, handle.is_marker)?;
-        let (endpoint, replace) = (
-            destination.endpoint,
-            destination.spec.overwrite == OverwriteRule::Replace,
-        );
+        let endpoint = destination.endpoint;
+        let replace = destination.spec.overwrite == OverwriteRule::Replace;
         let quota = endpoint
             .hold_quota(&handle.path, content.size(), replace)
             .or_fault(endpoint)
@@ -434,10 +434,8 @@ impl Destinations for Attempt<'_> {
             .iter()
             .map(|file| file.name.strip_prefix(b"/").unwrap_or(&file.name))
             .collect();
-        let (count, digest) = (
-            self.layout(route, files.len()).count() as u32,
-            short_hash(&names.join(&0)),
-        );
+        let count = self.layout(route, files.len()).count() as u32;
+        let digest = short_hash(&names.join(&0));
         if route.name.as_ref().is_some_and(NameTemplate::uses_sequence) && !self.info.lock().sequences.contains_key(key)
         {
             let first = self.run.take_sequence(&route.sequence_key, files.len() as u32).await;
@@ -469,7 +467,8 @@ impl Destinations for Attempt<'_> {
     }
 
     async fn write(&self, key: &str, index: u32, _content: Content<'_>, handle: &Handle) -> Result<Handle, Fault> {
-        let (route, dependency) = (self.route(key)?, Dependency::Destination(key.to_owned()));
+        let route = self.route(key)?;
+        let dependency = Dependency::Destination(key.to_owned());
         self.take_slot().await?;
         let written = match self.check_available(&dependency) {
             Ok(()) => self.write_output(route, index, handle).boxed().await,
@@ -527,10 +526,8 @@ impl Destinations for Attempt<'_> {
                 }
                 _ => "the temporary file is gone, and there is no matching file under the final name",
             };
-            let (file, reason) = (
-                self.describe_output(key, handle),
-                doubt.flatten().unwrap_or_else(|| reason.to_owned()),
-            );
+            let file = self.describe_output(key, handle);
+            let reason = doubt.flatten().unwrap_or_else(|| reason.to_owned());
             (self.run.node.record)(Event::TransferInDoubt { file, action, reason });
         }
         Ok(probe)
@@ -552,7 +549,8 @@ impl Destinations for Attempt<'_> {
         let mut file = self.describe_output(key, handle);
         match completion {
             Completion::Published => {
-                let (node, target) = (&self.run.node, StoragePath::new(&handle.storage, &handle.path));
+                let node = &self.run.node;
+                let target = StoragePath::new(&handle.storage, &handle.path);
                 file.pending = pending_transfers(&(node.views)(), &target, file.size, node.clock.now());
                 (node.record)(Event::TransferDelivered { file });
             }

@@ -161,7 +161,8 @@ impl Queue {
         };
         self.record_bytes += usize::from(bytes);
         self.record_bytes -= previous.as_ref().map_or(0, |entry| usize::from(entry.bytes));
-        let (before, after) = (previous.map(|entry| entry.state), row.map(FileRow::state));
+        let before = previous.map(|entry| entry.state);
+        let after = row.map(FileRow::state);
         for (count, state) in [
             (&mut self.failed, FileState::Failed),
             (&mut self.in_doubt, FileState::InDoubt),
@@ -232,7 +233,8 @@ impl Queue {
             until: Instant::now(),
             seen: self.scan_number,
         });
-        (unstable.attempts, unstable.listed) = (unstable.attempts + 1, listed);
+        unstable.attempts = unstable.attempts + 1;
+        unstable.listed = listed;
         Some(unstable)
     }
 
@@ -266,7 +268,8 @@ impl Queue {
 
     /// Forgets what was decided under the previous configuration. Returns the arrivals, to be selected again.
     pub(super) fn reconfigure(&mut self) -> Vec<VirtualPath> {
-        (self.scanned, self.overflow) = (VecDeque::new(), 0);
+        self.scanned = VecDeque::new();
+        self.overflow = 0;
         self.retry_now();
         let arrivals = self.urgent.drain(..).filter_map(|(_, work)| match work {
             Work::Deliver(file) if file.is_announced => Some(file.path),
@@ -310,7 +313,8 @@ impl Queue {
         self.trial.take_if(|trial| *trial == key);
         let active = self.active.get_mut(&key)?;
         self.lingering += usize::from(!active.is_lingering);
-        (active.is_lingering, active.shown) = (true, None);
+        active.is_lingering = true;
+        active.shown = None;
         Some(active.has_deferred.clone())
     }
 
@@ -350,7 +354,8 @@ impl Queue {
             if let Some((at, _)) = retry {
                 self.timers.remove(&(at, key));
             }
-            let (outages, deferred) = (retry.map_or(0, |retry| retry.1), Vec::new());
+            let outages = retry.map_or(0, |retry| retry.1);
+            let deferred = Vec::new();
             self.active.insert(
                 key,
                 Active {
@@ -367,7 +372,8 @@ impl Queue {
     }
 
     fn pop(&mut self, config: &Config, outage: Option<Instant>) -> Option<(FileKey, Work)> {
-        let (spec, now) = (&config.spec, Instant::now());
+        let spec = &config.spec;
+        let now = Instant::now();
         if self.active.len() - self.lingering.min(MAX_LINGERING_FILES) >= spec.parallel as usize + EXTRA_ACTIVE_FILES {
             return None;
         }

@@ -101,7 +101,8 @@ pub(super) async fn rescue_batch(
     config: &Config,
     batch: &Batch,
 ) -> Result<Option<Batch>, StateError> {
-    let (mut members, mut has_copies) = (Vec::new(), false);
+    let mut members = Vec::new();
+    let mut has_copies = false;
     for member in &batch.members {
         let attempt = Attempt::for_member(run, config, config.source_endpoint()?, member);
         has_copies |= attempt.source.copied_version().await?.is_some();
@@ -181,10 +182,8 @@ impl<'a> Task<'a> {
             // The attempt will fail and report it.
             Err(_) => return Ok(true),
         };
-        let (found, version) = (
-            FileVersion::of(&attributes),
-            std::mem::replace(&mut file.version, FileVersion::of(&attributes)),
-        );
+        let found = FileVersion::of(&attributes);
+        let version = std::mem::replace(&mut file.version, FileVersion::of(&attributes));
         if has_other_time && (found.size == version.size || spec.ignores_sizes()) {
             self.run.lookups_differ.fetch_or(found != version, Ordering::Relaxed);
             return Ok(true);
@@ -248,7 +247,8 @@ impl<'a> Task<'a> {
     }
 
     async fn deliver(&self, mut file: SourceFile) -> Result<Duration, StateError> {
-        let (as_listed, mut listed) = (file.clone(), file.fingerprint());
+        let as_listed = file.clone();
+        let mut listed = file.fingerprint();
         if !self.look_up(&mut file, &mut listed).await? {
             // A server of a store that has missed a deletion lists the file until it has caught up.
             let endpoint = self.config.source_endpoint()?;
@@ -267,7 +267,8 @@ impl<'a> Task<'a> {
             return Ok(delay);
         }
         let tracking = self.run.identify(self.config, &file).boxed().await;
-        let (version, attempt) = (encode_version(file.version), self.begin(file, listed, tracking)?);
+        let version = encode_version(file.version);
+        let attempt = self.begin(file, listed, tracking)?;
         attempt.show();
         // Only a record tells a successor where the only copy is.
         if attempt.info.lock().backup.is_some() {
@@ -285,7 +286,8 @@ impl<'a> Task<'a> {
 
     /// Counts an attempt at a file that was not as it was listed. It has no record, and the next scan may list it again.
     async fn count_change(&self, file: SourceFile) -> Result<Duration, StateError> {
-        let (retry, listed) = (&self.config.spec.retry, file.fingerprint());
+        let retry = &self.config.spec.retry;
+        let listed = file.fingerprint();
         let counted = {
             let queue = &mut self.run.state.lock().queue;
             // The next version is announced as well.
@@ -316,7 +318,8 @@ impl<'a> Task<'a> {
                 attempt.record_retry(reason.to_owned(), attempts, delay)
             }
             Some((attempts, _)) => {
-                let (hold, error) = (Some(Hold::Failed), Some(reason.to_owned()));
+                let hold = Some(Hold::Failed);
+                let error = Some(reason.to_owned());
                 let record = Record {
                     hold,
                     attempts,
@@ -331,7 +334,8 @@ impl<'a> Task<'a> {
     }
 
     async fn deliver_batch(&self, batch: &Batch) -> Result<Duration, StateError> {
-        let (file, endpoint) = (batch.as_file(), self.config.source_endpoint()?.clone());
+        let file = batch.as_file();
+        let endpoint = self.config.source_endpoint()?.clone();
         let info = FileDetails {
             is_batch: true,
             tracking: batch
@@ -339,10 +343,8 @@ impl<'a> Task<'a> {
                 .then(|| Tracking::derive(batch.opened_at, batch.path.as_bytes())),
             ..FileDetails::new(&batch.storage, &file, 0)
         };
-        let (version, attempt) = (
-            encode_version(file.version),
-            Attempt::new(self.run, self.config, endpoint, file, info, None),
-        );
+        let version = encode_version(file.version);
+        let attempt = Attempt::new(self.run, self.config, endpoint, file, info, None);
         attempt.show();
         let outcome = attempt.delivery().start(&version).boxed().await?;
         Ok(attempt.conclude(outcome).await?)
@@ -438,7 +440,8 @@ impl<'a> Task<'a> {
             }
             FileAction::Skip => {
                 attempt.delivery().skip(record).boxed().await?;
-                let (file, reason) = (attempt.describe(None), "an administrator skipped the file".to_owned());
+                let file = attempt.describe(None);
+                let reason = "an administrator skipped the file".to_owned();
                 (self.run.node.record)(Event::TransferSkipped { file, reason });
             }
             FileAction::Forget => attempt.save(None).await?,
@@ -497,12 +500,14 @@ impl Attempt<'_> {
 
     pub(super) fn record_failure(&self, reason: &str, attempts: u32) {
         tracing::warn!(path = %self.file.path, reason, "failed to transfer a file");
-        let (file, reason) = (self.describe(None), reason.to_owned());
+        let file = self.describe(None);
+        let reason = reason.to_owned();
         (self.run.node.record)(Event::TransferFailed { file, attempts, reason });
     }
 
     fn record_retry(&self, reason: String, attempts: u32, delay: Duration) {
-        let (file, retry_at) = (self.describe(None), self.run.node.clock.now() + delay);
+        let file = self.describe(None);
+        let retry_at = self.run.node.clock.now() + delay;
         (self.run.node.record)(Event::TransferRetrying {
             file,
             attempts,
@@ -513,7 +518,8 @@ impl Attempt<'_> {
 
     /// Reports the outcome, and returns the delay before the next attempt.
     async fn conclude(&self, outcome: Outcome) -> Result<Duration, Fenced> {
-        let (run, retry) = (self.run, &self.config.spec.retry);
+        let run = self.run;
+        let retry = &self.config.spec.retry;
         let record = self.saved.lock().clone();
         if matches!(outcome, Outcome::Retry { .. } | Outcome::Held(_)) {
             self.source.secure_download().boxed().await;
@@ -523,7 +529,8 @@ impl Attempt<'_> {
             Outcome::Rejected { error } => {
                 run.state.lock().totals.failed += 1;
                 tracing::warn!(path = %self.file.path, reason = error, "moved a file to the error folder");
-                let (file, attempts) = (self.describe_moved(), self.earlier_attempts + 1);
+                let file = self.describe_moved();
+                let attempts = self.earlier_attempts + 1;
                 (run.node.record)(Event::TransferFailed {
                     file,
                     attempts,

@@ -53,7 +53,8 @@ impl TransferRun {
 
     /// Returns the identity of a file in the source. One that is to be delivered gets an identity if it has none.
     pub(super) async fn identify(&self, config: &Config, file: &SourceFile) -> Option<Tracking> {
-        let (location, started) = (StoragePath::new(config.source_storage(), &file.path), Instant::now());
+        let location = StoragePath::new(config.source_storage(), &file.path);
+        let started = Instant::now();
         let placed = loop {
             let placed = self.node.tracker.find(&location).await;
             let placed = placed.filter(|placed| {
@@ -129,7 +130,8 @@ impl TransferRun {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
-        let (file, mut by_source) = (load().await?, BTreeMap::<_, Vec<_>>::new());
+        let file = load().await?;
+        let mut by_source = BTreeMap::<_, Vec<_>>::new();
         let is_selected = |delivery: &&Delivery| {
             delivery.transfer == self.name
                 && destination.is_none_or(|wanted| wanted == delivery.destination)
@@ -197,7 +199,8 @@ impl TransferRun {
         deliveries: &[&Delivery],
         is_only_source: bool,
     ) -> Result<ResendOrder, TransferError> {
-        let (source, tracking) = (&deliveries[0].source, tracking_of(file));
+        let source = &deliveries[0].source;
+        let tracking = tracking_of(file);
         let is_unfinished = |delivery: &&Delivery| delivery.state <= TrackingState::Waiting;
         let mut event = self.describe(source.location.clone(), source.size, Some(&tracking));
         event.resend = true;

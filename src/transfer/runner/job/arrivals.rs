@@ -57,7 +57,8 @@ impl ArrivalForwarder {
 
     /// Sends the arrivals. Each transfer has one request at a time, so a node that is down delays no other.
     pub async fn run(self: Arc<Self>, node: NodeHandle, tracker: Arc<FileTracker>) {
-        let (mut requests, mut sending) = (JoinSet::new(), BTreeSet::new());
+        let mut requests = JoinSet::new();
+        let mut sending = BTreeSet::new();
         loop {
             self.pending.lock().retain(|transfer, paths| {
                 let is_busy = !sending.insert(transfer.clone());
@@ -80,7 +81,8 @@ impl ArrivalForwarder {
 }
 
 async fn send(node: NodeHandle, tracker: Arc<FileTracker>, transfer: Name, paths: Vec<VirtualPath>) -> Name {
-    let (job, started) = (Transfer::job_id(&transfer), Instant::now());
+    let job = Transfer::job_id(&transfer);
+    let started = Instant::now();
     for batch in paths.chunks(MAX_BATCH) {
         let storage = node
             .view()

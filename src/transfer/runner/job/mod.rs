@@ -166,7 +166,9 @@ pub struct TransferDeps<'a> {
 impl TransferJob {
     /// Empties the spool folder, and returns the kind of job whose runs appear in `transfers`.
     pub fn new(transfers: Transfers, deps: TransferDeps<'_>) -> io::Result<Self> {
-        let (node, journal, tracker) = (deps.node, deps.node.journal.clone(), deps.tracker.clone());
+        let node = deps.node;
+        let journal = deps.node.journal.clone();
+        let tracker = deps.tracker.clone();
         let record: Arc<dyn Fn(Event) + Send + Sync> = Arc::new(move |event| {
             tracker.observe(&event);
             journal.record(event);

@@ -132,7 +132,8 @@ pub struct Timetable {
 impl Timetable {
     /// Continues the schedule of `transfer` from its recorded state.
     pub async fn load(transfer: &Transfer, context: ScheduleContext) -> Result<Self, StateError> {
-        let (trigger, now) = (transfer.trigger.clone(), context.clock.now());
+        let trigger = transfer.trigger.clone();
+        let now = context.clock.now();
         let source = trigger.cron.clone().map(|cron| (cron, transfer.time_zone.clone()));
         let cron = source.as_ref().map(|(cron, zone)| CronSchedule::parse(cron, zone));
         let cron = cron.transpose().map_err(|error| format!("trigger.cron {error}"))?;
@@ -158,7 +159,8 @@ impl Timetable {
         let start = recorded.map_or(now, |next| UnixMillis(next.0 - 1).min(now));
         let next = timetable.cron.as_ref().and_then(|cron| cron.after(start));
         if (&timetable.saved.cron, timetable.saved.next) != (&source, next) {
-            (timetable.saved.cron, timetable.saved.next) = (source, next);
+            timetable.saved.cron = source;
+            timetable.saved.next = next;
             timetable.save().await?;
         }
         Ok(timetable)
@@ -188,7 +190,8 @@ impl Timetable {
                 .filter(|_| self.scan_started.is_none())
                 .map(|time| time.max(self.earliest));
             if scan_at.is_some_and(|time| time <= now) {
-                (self.scan_started, self.requested) = (Some(now), None);
+                self.scan_started = Some(now);
+                self.requested = None;
                 return Ok(());
             }
             self.context
@@ -212,7 +215,8 @@ impl Timetable {
 
     fn start_run(&mut self, cause: RunCause) {
         self.saved.run.get_or_insert(cause);
-        (self.requested, self.may_wait) = (Some(self.context.clock.now()), true);
+        self.requested = Some(self.context.clock.now());
+        self.may_wait = true;
     }
 
     /// Starts a run now, even if the previous scan has just failed.
@@ -247,7 +251,8 @@ impl Timetable {
             self.earliest = after(self.retry_delay);
             return self.request_scan();
         };
-        (self.retry_delay, self.earliest) = (0, after(duration.max(MIN_PAUSE)));
+        self.retry_delay = 0;
+        self.earliest = after(duration.max(MIN_PAUSE));
         self.needs_follow_up |= scan.needs_follow_up;
         let may_wait = scan.stable_at.is_some() && std::mem::take(&mut self.may_wait);
         if may_wait && self.saved.run.is_some() {
@@ -277,7 +282,8 @@ impl Timetable {
     }
 
     async fn save(&mut self) -> Result<(), StateError> {
-        let (state, value) = (self.context.state.clone(), serde_json::to_value(&self.saved)?);
+        let state = self.context.state.clone();
+        let value = serde_json::to_value(&self.saved)?;
         self.commit = Some(Box::pin(async move { state.store(STATE_KEY, value).await }));
         self.finish_commit().await
     }

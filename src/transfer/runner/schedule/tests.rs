@@ -28,9 +28,10 @@ impl JobState for MemoryJob {
 
     async fn store(&self, key: &str, value: Value) -> Result<(), StateError> {
         self.values.lock().insert(key.to_owned(), value);
-        match *self.loses_replies.lock() {
-            true => Err("the outcome is unknown".into()),
-            false => Ok(()),
+        if *self.loses_replies.lock() {
+            Err("the outcome is unknown".into())
+        } else {
+            Ok(())
         }
     }
 }
@@ -61,7 +62,8 @@ async fn scan_at(timetable: &mut Timetable, fixture: &Fixture, seconds: i64) -> 
 
 #[tokio::test]
 async fn polls_rechecks_and_backs_off() {
-    let (fixture, job) = (Fixture::new(json!({})), Arc::default());
+    let fixture = Fixture::new(json!({}));
+    let job = Arc::default();
     let mut timetable = load(&job, &fixture).await;
     fixture.write("a", 1, 0);
     for (seconds, expected) in [(0, Some(0)), (4, None), (5, Some(1)), (34, None), (35, Some(1))] {
@@ -84,7 +86,8 @@ async fn polls_rechecks_and_backs_off() {
 
 #[tokio::test]
 async fn a_run_survives_a_failover_waits_once_and_drains_its_backlog() {
-    let (fixture, job) = (Fixture::new(json!({"trigger": {"cron": "0 * * * *"}})), Arc::default());
+    let fixture = Fixture::new(json!({"trigger": {"cron": "0 * * * *"}}));
+    let job = Arc::default();
     let mut timetable = load(&job, &fixture).await;
     fixture.write("growing", 1, 3599);
     assert_eq!(scan_at(&mut timetable, &fixture, 3599).await, None);
@@ -131,7 +134,8 @@ async fn missed_runs_happen_once_or_are_skipped() {
 
 #[tokio::test]
 async fn markers_are_looked_for_after_their_files_despite_a_scan_in_between() {
-    let (fixture, job) = (Fixture::new(json!({"source": {"marker": "READY"}})), Arc::default());
+    let fixture = Fixture::new(json!({"source": {"marker": "READY"}}));
+    let job = Arc::default();
     let mut timetable = load(&job, &fixture).await;
     fixture.write("a", 1, -1);
     fixture.write("READY", 0, 0);

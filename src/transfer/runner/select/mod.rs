@@ -196,7 +196,8 @@ impl Selector {
         let storage = view.storages.get(transfer.source.storage.name());
         let kind = storage.map_or(SourceKind::Remote, |storage| SourceKind::of(&storage.spec));
         let mut selector = Self::with_tree(transfer, kind, Arc::new(caller), context.clock)?;
-        (selector.used_markers, selector.has_dated_folder) = (context.used_markers, context.has_dated_folder);
+        selector.used_markers = context.used_markers;
+        selector.has_dated_folder = context.has_dated_folder;
         selector.views = Some(context.views);
         if let Some(remote) = storage.and_then(|storage| storage.spec.remote()) {
             selector.root.clone_from(&remote.root);
@@ -275,7 +276,8 @@ impl Selector {
             Err(_) => return Arrival::NeedsScan,
         };
         let now = self.clock.now();
-        (file.arrived, file.is_announced) = (now, true);
+        file.arrived = now;
+        file.is_announced = true;
         if self.attribute_mismatch(&file, now).is_some() {
             return Arrival::Ignored;
         }
@@ -315,7 +317,8 @@ impl Selector {
         let Some(views) = self.views.as_ref().filter(|_| file.version.size == 0) else {
             return false;
         };
-        let (storage, path) = (self.source.storage.name().clone(), file.path.clone());
+        let storage = self.source.storage.name().clone();
+        let path = file.path.clone();
         let locks = views()
             .ephemeral
             .locks_on(&StoragePath { storage, path }, false, self.clock.now());
@@ -333,7 +336,8 @@ impl Selector {
 
     /// Returns why the file at `path` is not taken, if its path is the reason.
     fn path_mismatch(&self, path: &VirtualPath) -> Option<&'static str> {
-        let (source, name) = (&self.source, path.file_name().unwrap_or_default());
+        let source = &self.source;
+        let name = path.file_name().unwrap_or_default();
         let any = |patterns: &[Pattern]| patterns.iter().any(|pattern| pattern.matches(name));
         let relative = path.relative_to(&source.path).unwrap_or_default();
         // A pattern such as `*.tmp` asks for temporary names. Retention also removes what clients have abandoned.
@@ -367,7 +371,8 @@ impl Selector {
 
     /// Returns why `file` is not taken, if its size or its age is the reason.
     fn attribute_mismatch(&self, file: &SourceFile, now: UnixMillis) -> Option<&'static str> {
-        let (source, FileVersion { size, modified, .. }) = (&self.source, file.version);
+        let source = &self.source;
+        let FileVersion { size, modified, .. } = file.version;
         Some(if source.min_size.is_some_and(|min| size < min.0) {
             "is smaller than `min_size`"
         } else if source.max_size.is_some_and(|max| size > max.0) {
@@ -392,9 +397,10 @@ impl Selector {
     /// Returns when the file reaches `min_age`.
     fn old_enough_at(&self, file: &SourceFile) -> Option<UnixMillis> {
         // Clients preserve modification times, so a file that has just arrived can have any.
-        let start = match self.is_retention && self.kind == SourceKind::Own {
-            true => file.version.modified.max(file.arrived),
-            false => file.version.modified,
+        let start = if self.is_retention && self.kind == SourceKind::Own {
+            file.version.modified.max(file.arrived)
+        } else {
+            file.version.modified
         };
         Some(UnixMillis(start.0.saturating_add(self.source.min_age?.signed_millis())))
     }

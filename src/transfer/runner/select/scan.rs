@@ -37,7 +37,8 @@ impl Notes {
         self.count += 1;
         let same = self.files.iter().filter(|file| file.reason == reason);
         if self.files.len() < MAX_NOTED_FILES && same.count() < MAX_NOTES_PER_REASON {
-            let (path, reason) = (path.clone(), reason.to_owned());
+            let path = path.clone();
+            let reason = reason.to_owned();
             self.files.push(NotedFile { path, reason });
         }
     }
@@ -187,7 +188,8 @@ impl Selector {
             unseen_markers,
             ..
         } = collector;
-        (scan.problem, scan.claims) = (findings.problem, findings.claims);
+        scan.problem = findings.problem;
+        scan.claims = findings.claims;
         scan.is_source_missing = findings.is_source_missing;
         // A file that was not listed may come first.
         if scan.is_complete() || !self.source.strict_order {
@@ -244,7 +246,8 @@ impl Selector {
 
 impl Collector<'_> {
     fn add(&mut self, mut file: SourceFile, marker: Option<Marker>, is_known: bool) {
-        let (selector, now) = (self.selector, self.selector.clock.now());
+        let selector = self.selector;
+        let now = self.selector.clock.now();
         let old_enough_at = selector.old_enough_at(&file).filter(|time| *time > now);
         if selector.is_retention && old_enough_at.is_some() {
             return self.scan.ignored.add(&file.path, "is younger than `min_age`");
@@ -339,7 +342,8 @@ impl Collector<'_> {
             // The change time says the rest, unless it is in the future.
             is_needed = !is_known && (sighting.is_announced || sighting.first_seen < file.arrived);
         }
-        (file.arrived, file.is_announced) = (sighting.arrived, sighting.is_announced);
+        file.arrived = sighting.arrived;
+        file.is_announced = sighting.is_announced;
         if is_needed && self.sightings.files.len() < MAX_SIGHTINGS >> u8::from(is_known) {
             self.sightings.files.push(sighting);
         } else if is_needed {
@@ -360,7 +364,8 @@ impl Collector<'_> {
             && let Some((last, _)) = self.ready.pop_last()
         {
             self.path_bytes -= last.1.as_bytes().len();
-            (self.cutoff, self.scan.is_truncated) = (Some(last), true);
+            self.cutoff = Some(last);
+            self.scan.is_truncated = true;
         }
     }
 

@@ -106,7 +106,8 @@ impl Fixture {
     }
 
     fn of_kind(kind: SourceKind, fields: Value) -> Self {
-        let (transfer, clock) = (transfer(fields), Clock::fixed(UnixMillis(START)));
+        let transfer = transfer(fields);
+        let clock = Clock::fixed(UnixMillis(START));
         let tree = Arc::new(MemoryTree::default());
         let selector = Arc::new(Selector::with_tree(&transfer, kind, tree.clone(), clock.clone()).unwrap());
         Self {
@@ -457,11 +458,14 @@ fn names_stay_inside_the_destination() {
         (json!({}), "c:/x_a.zip", "..\\b", Some("/out/c%3A/..%5Cb")),
         (json!({"name": "{1}/{name}"}), "NUL_a", "a", Some("/out/%4EUL/a")),
     ] {
-        (destination["storage"], destination["path"]) = (json!("files"), json!("/out"));
+        destination["storage"] = json!("files");
+        destination["path"] = json!("/out");
         let fields = json!({"source": {"regex": "(.*)_.*", "recursive": true}, "destinations": [destination], "time_zone": "America/Lima"});
         let fixture = Fixture::new(fields);
-        let (transfer, file) = (&fixture.transfer, fixture.write(source, 1, 0));
-        let (regex, context) = (fixture.selector.regex.as_ref(), NameContext::at(UnixMillis(START)));
+        let transfer = &fixture.transfer;
+        let file = fixture.write(source, 1, 0);
+        let regex = fixture.selector.regex.as_ref();
+        let context = NameContext::at(UnixMillis(START));
         let result = Namer {
             allows_unsafe_names: false,
             transfer,

@@ -184,11 +184,14 @@ impl Pipeline {
         files: Vec<(Vec<u8>, UnixMillis, StepOutput)>,
     ) -> Result<StepOutputs, StepError> {
         let run = Run::new(self, source, [0; 32]);
-        let (spool, permit) = (run.spool.clone(), self.transformations.clone().acquire_owned().await);
+        let spool = run.spool.clone();
+        let permit = self.transformations.clone().acquire_owned().await;
         let write = move || {
-            let (_permit, mut output) = (permit, spool.create()?);
+            let _permit = permit;
+            let mut output = spool.create()?;
             let inputs = files.iter().map(|(name, modified, input)| {
-                let (modified, level) = (modified.to_timestamp(), ZipStep::default().level);
+                let modified = modified.to_timestamp();
+                let level = ZipStep::default().level;
                 Ok((
                     NewEntry {
                         name,
@@ -222,7 +225,8 @@ impl Pipeline {
         steps: &[Step],
         input: StepOutputs,
     ) -> Result<StepOutputs, StepError> {
-        let (run, mut files) = (Run::new(self, source, input.source_sha256), input.files);
+        let run = Run::new(self, source, input.source_sha256);
+        let mut files = input.files;
         for step in steps {
             match step {
                 Step::Scan(step) => {
@@ -327,7 +331,9 @@ impl<'a> Run<'a> {
         let creator = spool.clone();
         let output = blocking(move || creator.create()).await?;
         let mut output = output.map_err(|error| StepError::Unavailable(describe(error)))?;
-        let (mut hash, mut size, mut has_ended) = (digest::Context::new(&digest::SHA256), 0, false);
+        let mut hash = digest::Context::new(&digest::SHA256);
+        let mut size = 0;
+        let mut has_ended = false;
         while !has_ended {
             let mut buffer = Vec::new();
             while !has_ended && buffer.len() < CHUNK_BYTES {
@@ -389,7 +395,8 @@ impl<'a> Run<'a> {
         let public_keys = self.keys(transform::public_keys(step), false).await?;
         let private_keys = self.keys(step.private_keys(), true).await?;
         let permit = self.pipeline.transformations.clone().acquire_owned().await;
-        let (spool, step) = (self.spool.clone(), step.clone());
+        let spool = self.spool.clone();
+        let step = step.clone();
         let work = move || {
             let _permit = permit;
             Transformation::new(spool, &public_keys, &private_keys)?.run(&step, files)
@@ -427,7 +434,8 @@ impl<'a> Run<'a> {
     }
 
     async fn scan(&self, name: &Name, file: &StepOutput) -> Result<(), StepError> {
-        let (parts, view) = (&self.pipeline.parts, self.source.view);
+        let parts = &self.pipeline.parts;
+        let view = self.source.view;
         let scanner = view.scanners.get(name).ok_or_else(|| missing(Kind::Scanner, name))?;
         let context = ScanContext {
             view,
@@ -507,7 +515,8 @@ impl<'a> Run<'a> {
             memory_file,
             output,
         };
-        let (spool, mut file) = (self.spool.clone(), file.clone());
+        let spool = self.spool.clone();
+        let mut file = file.clone();
         let copy = move || {
             let Some(mut reader) = reader else { return Ok(None) };
             let mut output = spool.create()?;
@@ -528,11 +537,14 @@ impl<'a> Run<'a> {
             _ if error.is_rejection() => StepError::Rejected(error.to_string()),
             _ => StepError::Failed(error.to_string()),
         });
-        let result = result.and_then(|()| match is_emptied {
-            true => Err(StepError::Rejected(
-                "the script has `replace`, but wrote nothing".to_owned(),
-            )),
-            false => Ok(()),
+        let result = result.and_then(|()| {
+            if is_emptied {
+                Err(StepError::Rejected(
+                    "the script has `replace`, but wrote nothing".to_owned(),
+                ))
+            } else {
+                Ok(())
+            }
         });
         let step = if delivered.is_some() { "after-script" } else { "script" };
         self.report(step, format!("script {name} for {}", file.name), result)

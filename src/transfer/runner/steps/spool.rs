@@ -57,7 +57,8 @@ impl Spool {
     }
 
     pub fn open(&self, file: &SpoolFile) -> io::Result<SpoolReader> {
-        let (input, spool) = (file.open()?, self.clone());
+        let input = file.open()?;
+        let spool = self.clone();
         Ok(SpoolReader { input, spool })
     }
 

@@ -21,7 +21,8 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Self {
-        let (folder, mut view) = (tempfile::tempdir().unwrap(), View::default());
+        let folder = tempfile::tempdir().unwrap();
+        let mut view = View::default();
         for name in ["ours", "other"] {
             let key = Key::generate(name, KeyAlgorithm::Ed25519, None).unwrap();
             let spec = PgpKey {
@@ -96,8 +97,10 @@ impl Fixture {
 }
 
 fn archive(name: &str) -> Vec<u8> {
-    let (mut archive, modified) = (io::Cursor::new(Vec::new()), jiff::Timestamp::UNIX_EPOCH);
-    let (size, level) = (1, 0);
+    let mut archive = io::Cursor::new(Vec::new());
+    let modified = jiff::Timestamp::UNIX_EPOCH;
+    let size = 1;
+    let level = 0;
     let entry = NewEntry {
         name: name.as_bytes(),
         size,

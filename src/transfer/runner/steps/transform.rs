@@ -102,7 +102,8 @@ impl Transformation {
     }
 
     fn apply(&mut self, step: &Step, input: &StepOutput) -> Result<(), StepError> {
-        let (name, reader) = (input.name.as_bytes(), self.spool.open(&input.file)?);
+        let name = input.name.as_bytes();
+        let reader = self.spool.open(&input.file)?;
         let mut output = self.spool.create()?;
         let suffix = match step {
             Step::PgpEncrypt(step) => self.write_message(input, &mut output, step.armor)?,
@@ -218,7 +219,8 @@ fn note(detail: &mut String, role: &str, key: &Key) {
 
 /// Removes `.pgp`, `.gpg` or `.asc`, unless no usable name would remain. The name inside a message is never used.
 fn without_pgp_suffix(path: &VirtualPath) -> &[u8] {
-    let (name, path) = (path.file_name().unwrap_or_default(), path.as_bytes());
+    let name = path.file_name().unwrap_or_default();
+    let path = path.as_bytes();
     match name.split_last_chunk::<4>() {
         Some((stem, suffix))
             if !matches!(stem, b"" | b"." | b"..")

@@ -133,7 +133,8 @@ impl Key {
         {
             let expiry = SubpacketData::KeyExpirationTime(valid_for.try_into().map_err(invalid)?);
             config.hashed_subpackets.push(Subpacket::regular(expiry)?);
-            let (key, password) = (&secret.primary_key, Password::empty());
+            let key = &secret.primary_key;
+            let password = Password::empty();
             user.signatures =
                 vec![config.sign_certification(key, key.public_key(), &password, Tag::UserId, &user.id)?];
         }
@@ -147,7 +148,8 @@ impl Key {
 
     /// Parses an armored private key, and removes its passphrase.
     pub fn from_private(armored: &str, passphrase: &str) -> Result<Self, KeyError> {
-        let (mut secret, password) = (parse_one::<SignedSecretKey>(armored)?, Password::from(passphrase));
+        let mut secret = parse_one::<SignedSecretKey>(armored)?;
+        let password = Password::from(passphrase);
         if !is_stub(secret.primary_key.secret_params()) {
             let unlocked = secret.primary_key.remove_password(&password);
             unlocked.map_err(|_| KeyError::WrongPassphrase)?;
@@ -164,9 +166,10 @@ impl Key {
     fn new(public: SignedPublicKey, secret: Option<SignedSecretKey>) -> Result<Self, KeyError> {
         let name = String::new();
         let key = Self { name, public, secret };
-        match key.components().is_empty() {
-            true => Err(KeyError::NoSelfSignature),
-            false => Ok(key),
+        if key.components().is_empty() {
+            Err(KeyError::NoSelfSignature)
+        } else {
+            Ok(key)
         }
     }
 
@@ -183,7 +186,8 @@ impl Key {
         if self.fingerprint() != other.fingerprint() {
             return false;
         }
-        let (details, others) = (&mut self.public.details, &other.public.details);
+        let details = &mut self.public.details;
+        let others = &other.public.details;
         add_missing(&mut details.revocation_signatures, &others.revocation_signatures);
         add_missing(&mut details.direct_signatures, &others.direct_signatures);
         for other in &others.users {
@@ -272,9 +276,10 @@ impl Key {
         };
         let mut components = self.components();
         components.retain(|component| component.can_sign && private_key(component).is_some());
-        let key = match components.is_empty() {
-            true => None,
-            false => private_key(newest_valid(&components, now).map_err(|problem| self.error(problem))?),
+        let key = if components.is_empty() {
+            None
+        } else {
+            private_key(newest_valid(&components, now).map_err(|problem| self.error(problem))?)
         };
         key.ok_or_else(|| self.error(KeyError::NoPrivateKey))
     }
@@ -288,9 +293,10 @@ impl Key {
         };
         let keys = self.private_keys().into_iter().map(|(_, key)| key);
         let keys: Vec<_> = keys.filter(can_decrypt).collect();
-        match keys.is_empty() {
-            true => Err(self.error(KeyError::NoPrivateKey)),
-            false => Ok(keys),
+        if keys.is_empty() {
+            Err(self.error(KeyError::NoPrivateKey))
+        } else {
+            Ok(keys)
         }
     }
 
@@ -340,7 +346,8 @@ impl Key {
     }
 
     fn bind<'a>(&self, subkey: &'a SignedPublicSubKey, primary: &Component<'_>) -> Option<Component<'a>> {
-        let (key, primary_key) = (&subkey.key, &self.public.primary_key);
+        let key = &subkey.key;
+        let primary_key = &self.public.primary_key;
         let valid = subkey.signatures.iter();
         let valid = valid.filter(|signature| signature.verify_subkey_binding(primary_key, key).is_ok());
         let (revocations, bindings): (Vec<&Signature>, Vec<&Signature>) =

@@ -70,9 +70,10 @@ fn finish<R: Read, E: Encryption>(
     output: impl Write,
     armor: bool,
 ) -> Result<(), TransformError> {
-    let written = match armor {
-        true => builder.to_armored_writer(OsRng, ArmorOptions::default(), output),
-        false => builder.to_writer(OsRng, output),
+    let written = if armor {
+        builder.to_armored_writer(OsRng, ArmorOptions::default(), output)
+    } else {
+        builder.to_writer(OsRng, output)
     };
     Ok(written.map_err(io::Error::other)?)
 }
@@ -87,9 +88,12 @@ pub fn write_signature(
 ) -> Result<(), TransformError> {
     let key: Box<&dyn SigningKey> = Box::new(signer.signing_key(now)?);
     let signature = DetachedSignature::sign_binary_data(OsRng, &key, &Password::empty(), key.hash_alg(), input);
-    let written = signature.and_then(|signature| match armor {
-        true => signature.to_armored_writer(&mut output, ArmorOptions::default()),
-        false => signature.to_writer(&mut output),
+    let written = signature.and_then(|signature| {
+        if armor {
+            signature.to_armored_writer(&mut output, ArmorOptions::default())
+        } else {
+            signature.to_writer(&mut output)
+        }
     });
     Ok(written.map_err(io::Error::other)?)
 }

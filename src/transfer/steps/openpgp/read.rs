@@ -183,7 +183,8 @@ impl<'a> MessageReader<'a> {
         if signatures == 0 && !self.options.signers.is_empty() {
             return Err(Rejection::NotSigned.into());
         }
-        let (mut size, max_size) = (0, self.options.max_size);
+        let mut size = 0;
+        let max_size = self.options.max_size;
         copy_checked(&mut message, output, invalid, |length| {
             for allowance in &self.allowances {
                 allowance.store(MAX_UNPRODUCTIVE_BYTES, Relaxed);
@@ -199,7 +200,8 @@ impl<'a> MessageReader<'a> {
 
     fn find_signer(&self, message: &Message<'_>, signatures: usize) -> Result<&'a Key, Rejection> {
         use HashAlgorithm::{Md5, Ripemd160, Sha1};
-        let (now, mut rejection) = (self.options.now, Rejection::NoValidSignature);
+        let now = self.options.now;
+        let mut rejection = Rejection::NoValidSignature;
         for signer in self.options.signers {
             for component in signer.components().iter().filter(|component| component.can_sign) {
                 let verify = |index| message.verify_nested_explicit(index, component.key).ok();

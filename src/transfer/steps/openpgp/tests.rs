@@ -85,7 +85,8 @@ fn random(length: usize) -> Vec<u8> {
 }
 
 fn write(content: &[u8], recipients: &[Key], signer: Option<&Key>, armor: bool) -> Result<Vec<u8>, KeyError> {
-    let (mut message, now) = (Vec::new(), Timestamp::now());
+    let mut message = Vec::new();
+    let now = Timestamp::now();
     let options = WriteOptions {
         recipients,
         signer,
@@ -187,7 +188,8 @@ fn messages_are_exchanged_with_gnupg() {
 #[test]
 #[ignore = "needs gnupg"]
 fn unacceptable_messages_of_gnupg_are_rejected() {
-    let (gpg, ours) = (Gpg::new(), [generate("argosy")]);
+    let gpg = Gpg::new();
+    let ours = [generate("argosy")];
     let theirs = [gpg.generate("partner", "rsa2048")];
     gpg.generate("stranger", "future-default");
     gpg.import(&ours[0]);
@@ -222,7 +224,8 @@ fn unacceptable_messages_of_gnupg_are_rejected() {
         Rejection::TooLarge(MAX_SIZE)
     );
 
-    let (message, now) = (gpg.run("-s -u partner --default-sig-expire 1d", b"x"), Timestamp::now());
+    let message = gpg.run("-s -u partner --default-sig-expire 1d", b"x");
+    let now = Timestamp::now();
     assert!(read_at(&message, &[], &theirs, now).is_ok());
     let later = now + SignedDuration::from_hours(25);
     assert_eq!(
@@ -313,7 +316,8 @@ fn protected_private_keys_are_imported() {
 
 #[test]
 fn modified_and_truncated_messages_never_yield_other_content() {
-    let (keys, content) = ([generate("argosy")], b"pay 100 to account 7");
+    let keys = [generate("argosy")];
+    let content = b"pay 100 to account 7";
     let mut compressed = MessageBuilder::from_reader("", &content[..]).seipd_v1(OsRng, SymmetricKeyAlgorithm::AES256);
     compressed.compression(CompressionAlgorithm::ZIP);
     (compressed.encrypt_to_key(OsRng, &keys[0].public.public_subkeys[0])).unwrap();
@@ -342,15 +346,18 @@ fn modified_and_truncated_messages_never_yield_other_content() {
 
 #[test]
 fn subkey_of_another_key_is_ignored() {
-    let (mut key, attacker) = (generate("partner"), generate("attacker"));
+    let mut key = generate("partner");
+    let attacker = generate("attacker");
     key.public.public_subkeys = attacker.public.public_subkeys;
     assert_eq!(write(b"x", &[key], None, false), Err(KeyError::NoSuitableSubkey));
 }
 
 #[test]
 fn version_2_encryption_is_read() {
-    let (keys, content) = ([generate("argosy")], random(100_000));
-    let (cipher, mode) = (SymmetricKeyAlgorithm::AES256, AeadAlgorithm::Ocb);
+    let keys = [generate("argosy")];
+    let content = random(100_000);
+    let cipher = SymmetricKeyAlgorithm::AES256;
+    let mode = AeadAlgorithm::Ocb;
     let mut builder = MessageBuilder::from_reader("", &content[..]).seipd_v2(OsRng, cipher, mode, ChunkSize::C4MiB);
     (builder.encrypt_to_key(OsRng, &keys[0].public.public_subkeys[0])).unwrap();
     assert!(read(&builder.to_vec(OsRng).unwrap(), &keys, &[]).unwrap() == content);
@@ -362,7 +369,8 @@ fn packets_that_would_fill_memory_are_rejected() {
     let compress = |packets: &[u8]| packet(8, &[&[0], packets].concat());
     let padding = |length| packet(21, &vec![0; length]);
     let signed = write(b"x", &[], Some(&generate("argosy")), false).unwrap();
-    let (one_pass, signature) = (&signed[..15], &signed[15 + 9..]);
+    let one_pass = &signed[..15];
+    let signature = &signed[15 + 9..];
     let sign = |count| [one_pass.repeat(count), literal.clone(), signature.repeat(count)].concat();
     assert_eq!(
         read(&compress(&[sign(8), padding(1000)].concat()), &[], &[]).unwrap(),
@@ -384,7 +392,8 @@ fn packets_that_would_fill_memory_are_rejected() {
 /// The first byte selects a valid message that the rest damages. With any other first byte, the input is a message.
 #[test]
 fn fuzz_openpgp() {
-    let (keys, now) = ([generate("fuzz")], Timestamp::now);
+    let keys = [generate("fuzz")];
+    let now = Timestamp::now;
     let valid = [(&keys[..], false), (&keys, true), (&[], false), (&[], true)].map(|(recipients, armor)| {
         (
             recipients,

@@ -69,7 +69,8 @@ impl<M: StateMachine> Replica<M> {
             });
             M::restore(&mut machine_rows)?
         };
-        let (mut requests, mut transient) = (BTreeMap::new(), BTreeSet::new());
+        let mut requests = BTreeMap::new();
+        let mut transient = BTreeSet::new();
         for request in rows::requests(&rows) {
             let (revision, row) = request?;
             requests.insert(row.request, revision);
@@ -187,9 +188,12 @@ impl<M: StateMachine> Replica<M> {
 
     fn put(&mut self, key: Vec<u8>, value: Option<Arc<[u8]>>, changes: &mut Vec<RowChange>) {
         let key: Arc<[u8]> = key.into();
-        let memory_value = value.as_ref().map(|value| match on_disk::<M>(&key) {
-            true => in_memory_value(on_disk::<M>, &key, value),
-            false => value.clone(),
+        let memory_value = value.as_ref().map(|value| {
+            if on_disk::<M>(&key) {
+                in_memory_value(on_disk::<M>, &key, value)
+            } else {
+                value.clone()
+            }
         });
         if let Some(memory_value) = &memory_value {
             self.hash = self
@@ -314,7 +318,8 @@ pub(in crate::raft) fn range(rows: &Rows, prefix: u8) -> impl Iterator<Item = (&
 }
 
 fn shared_range(rows: &Rows, prefix: u8) -> impl Iterator<Item = StoredRow<'_>> {
-    let (from, to) = ([prefix], [prefix + 1]);
+    let from = [prefix];
+    let to = [prefix + 1];
     let bounds: (Bound<&[u8]>, Bound<&[u8]>) = (Bound::Included(&from), Bound::Excluded(&to));
     rows.range::<_, [u8]>(bounds).map(|(key, value)| (&**key, value))
 }

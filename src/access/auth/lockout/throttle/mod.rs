@@ -211,7 +211,8 @@ impl Throttle {
     /// Returns the lockout that blocks this login attempt, if any.
     pub(crate) fn lockout(&self, username: &str, client_ip: IpAddr, method: AuthMethod) -> Option<Lockout> {
         let view = (self.views)();
-        let (index, now) = (self.bans.get(&view), self.clock.now());
+        let index = self.bans.get(&view);
+        let now = self.clock.now();
         let ban = if username.starts_with(crate::administrators::LOCKOUT_PREFIX) {
             index.administrator_ban(client_ip, now)
         } else {
@@ -427,7 +428,9 @@ impl Throttle {
     /// account from each network. Instead, each /64 contributes at most the per-address limit. Without that cap, one
     /// user who alternates between typos and successful logins could get the entire prefix banned.
     fn record_prefix_failures(&self, view: &View, client_ip: IpAddr, now: Instant) -> Vec<FailureCount<PrefixWindow>> {
-        let (index, settings, timestamp) = (self.bans.get(view), view.settings(), self.clock.now());
+        let index = self.bans.get(view);
+        let settings = view.settings();
+        let timestamp = self.clock.now();
         if index.address_ban(client_ip, timestamp).is_some() || index.password_ban(client_ip, timestamp).is_some() {
             return Vec::new();
         }

@@ -24,7 +24,8 @@ impl FailureReporter for Member {
     }
 
     fn report(&self, report: FailureReport) -> BoxFuture<'static, Result<FailureTotals, LeaderError>> {
-        let (cluster, node) = (self.0.clone(), self.1);
+        let cluster = self.0.clone();
+        let node = self.1;
         Box::pin(async move {
             if !cluster.status.lock().has_leader {
                 return Err(LeaderError::NoLeader);
@@ -105,7 +106,8 @@ async fn spray_until_blocked(nodes: &[Throttle], step: u16) -> u16 {
     let mut attempts = 0;
     while attempts < 200 {
         let node = &nodes[usize::from(attempts) % nodes.len()];
-        let (username, client_ip) = (format!("account-{attempts}"), neighbour(attempts * step));
+        let username = format!("account-{attempts}");
+        let client_ip = neighbour(attempts * step);
         if node.lockout(&username, client_ip, AuthMethod::Password).is_some() {
             break;
         }
@@ -144,7 +146,8 @@ impl FailureReporter for SlowReporter {
 #[tokio::test]
 async fn reports_failure_if_client_disconnects() {
     let (one, _) = cluster(3, 0);
-    let (views, leader) = (one.clone(), SlowReporter(Member(one.clone(), 1)));
+    let views = one.clone();
+    let leader = SlowReporter(Member(one.clone(), 1));
     let views: ViewSource = Arc::new(move || views.view.lock().clone());
     let node = Throttle::new(views, Clock::fixed(UnixMillis(0)), Arc::new(leader));
     for _ in 0..3 {
@@ -578,7 +581,8 @@ async fn success_clears_account_count_on_leader() {
 
 #[test]
 fn aggregator_handles_reordering_restarts_and_expiry() {
-    let (aggregator, settings) = (FailureAggregator::default(), Settings::default());
+    let aggregator = FailureAggregator::default();
+    let settings = Settings::default();
     let start = Instant::now();
     let report = |started_at, failures, login_succeeded| FailureReport {
         started_at: UnixMillis(started_at),

@@ -276,7 +276,8 @@ impl FailureAggregator {
         totals: &FailureTotals,
         now: UnixMillis,
     ) -> Vec<(Name, Ban)> {
-        let (index, settings) = (self.bans.get(view), view.settings());
+        let index = self.bans.get(view);
+        let settings = view.settings();
         let throttle = &settings.throttle;
         let is_over_limit = |total: u32, limit: u32| limit > 0 && total >= limit;
         let until = Some(UnixMillis(now.0.saturating_add(throttle.ban_duration.signed_millis())));
@@ -325,7 +326,8 @@ fn network_over_limit(client_ip: IpAddr, totals: &FailureTotals, settings: &Sett
         let network = client_network(client_ip);
         let address = network.addr();
         let name = Name::parse(&format!("auto-address-{address}")).ok()?;
-        let (failures, seconds) = (totals.address, settings.failure_window.0.as_secs());
+        let failures = totals.address;
+        let seconds = settings.failure_window.0.as_secs();
         return Some((
             name,
             network,
@@ -336,7 +338,8 @@ fn network_over_limit(client_ip: IpAddr, totals: &FailureTotals, settings: &Sett
     let count = prefixes.find(|count| is_over_limit(count.failures, count.key.max_failures(settings)))?;
     let network = count.key.network;
     let name = Name::parse(&format!("auto-network-{}-{}", network.addr(), network.prefix_len())).ok()?;
-    let (failures, seconds) = (count.failures, window_seconds(settings));
+    let failures = count.failures;
+    let seconds = window_seconds(settings);
     let reason =
         format!("{failures} failed logins within {seconds} s from several subnets; password logins are blocked");
     Some((name, IpNet::V6(network), reason))

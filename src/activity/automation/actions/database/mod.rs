@@ -56,7 +56,9 @@ impl Action for Sqlite {
     }
 
     fn deliver<'a>(&'a mut self, events: &'a [Record]) -> BoxFuture<'a, Result<(), DeliveryError>> {
-        let (table, folder, events) = (self.table.clone(), self.folder.clone(), events.to_vec());
+        let table = self.table.clone();
+        let folder = self.folder.clone();
+        let events = events.to_vec();
         // The file is opened for each batch, so that it can be moved away at any time between two batches.
         let write = move || {
             let folder = folder.lock()?;

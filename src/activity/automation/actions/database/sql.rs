@@ -69,7 +69,8 @@ impl Table {
     pub(super) fn create(&self) -> String {
         let define = |&(name, kind): &(&str, ColumnType)| format!("{} {}, ", self.quote(name), self.type_name(kind));
         let columns = COLUMNS.iter().map(define).collect::<String>() + "PRIMARY KEY (id)";
-        let (table, name) = (self.quote(&self.name), &self.name);
+        let table = self.quote(&self.name);
+        let name = &self.name;
         match self.driver {
             Sqlite => format!(
                 "CREATE TABLE IF NOT EXISTS {table} ({columns}); \
@@ -97,7 +98,8 @@ impl Table {
         };
         let values = (0..rows).map(row).collect::<Vec<_>>().join(",");
         let columns: Vec<_> = COLUMNS.iter().map(|(name, _)| self.quote(name)).collect();
-        let (table, columns) = (self.quote(&self.name), columns.join(","));
+        let table = self.quote(&self.name);
+        let columns = columns.join(",");
         match self.driver {
             Mysql => format!("INSERT IGNORE INTO {table} ({columns}) VALUES {values}"),
             Sqlite | Postgresql => format!("INSERT INTO {table} ({columns}) VALUES {values} ON CONFLICT DO NOTHING"),

@@ -12,10 +12,8 @@ async fn sqlite_stores_each_event_once_with_concurrent_writers() {
         ..DatabaseAction::default()
     };
     let context = local_context(data.path());
-    let (mut first, mut second) = (
-        build(&spec, &context).await.unwrap(),
-        build(&spec, &context).await.unwrap(),
-    );
+    let mut first = build(&spec, &context).await.unwrap();
+    let mut second = build(&spec, &context).await.unwrap();
     let events = [0, 1, 2].map(|_| failed_login(HOSTILE_NAME, &[("size", 5_000_000_000_u64.into())]));
     let results = tokio::join!(first.deliver(&events[..2]), second.deliver(&events[1..]));
     assert_eq!(results, (Ok(()), Ok(())));

@@ -49,7 +49,9 @@ impl Action for FileOutput {
     }
 
     fn deliver<'a>(&'a mut self, events: &'a [Record]) -> BoxFuture<'a, Result<(), DeliveryError>> {
-        let (spec, folder, events) = (self.spec.clone(), self.folder.clone(), events.to_vec());
+        let spec = self.spec.clone();
+        let folder = self.folder.clone();
+        let events = events.to_vec();
         Box::pin(async move {
             if spec.stdout {
                 let result = write_blocking(&STDOUT_WRITER, TIMEOUT, move || print(&events)).await;
@@ -64,7 +66,8 @@ impl Action for FileOutput {
 }
 
 fn print(events: &[Record]) -> io::Result<()> {
-    let (output, log) = (fstat(io::stdout())?, fstat(io::stderr())?);
+    let output = fstat(io::stdout())?;
+    let log = fstat(io::stderr())?;
     let is_shared = (output.st_dev, output.st_ino) == (log.st_dev, log.st_ino);
     let mut stdout = io::stdout().lock();
     for event in events {

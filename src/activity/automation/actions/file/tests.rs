@@ -23,7 +23,8 @@ fn names(folder: &Path) -> Vec<String> {
 #[tokio::test]
 async fn rotation_keeps_the_newest_events_in_order_and_within_the_limits() {
     let data = tempfile::tempdir().unwrap();
-    let (folder, events) = (data.path().join("output/test"), logins(40));
+    let folder = data.path().join("output/test");
+    let events = logins(40);
     for (max_files, batch) in [(5, &events[..25]), (3, &events[25..])] {
         let spec = FileAction {
             max_file_size: ByteSize(2048),
@@ -75,7 +76,8 @@ async fn every_csv_file_has_one_header_and_no_formula() {
 #[tokio::test]
 async fn nothing_is_appended_to_an_incomplete_line() {
     let data = tempfile::tempdir().unwrap();
-    let (folder, events) = (data.path().join("output/test"), logins(1));
+    let folder = data.path().join("output/test");
+    let events = logins(1);
     fs::create_dir_all(&folder).unwrap();
     fs::write(folder.join("events.jsonl"), "{\"id\":").unwrap();
     let mut action = build(&FileAction::default(), &local_context(data.path()));
@@ -92,7 +94,8 @@ async fn links_lead_neither_out_of_the_output_directory_nor_into_the_data_direct
         ("output", ""),
     ] {
         let data = tempfile::tempdir().unwrap();
-        let (link, cluster) = (data.path().join(link), data.path().join("cluster"));
+        let link = data.path().join(link);
+        let cluster = data.path().join("cluster");
         fs::create_dir_all(link.parent().unwrap()).unwrap();
         fs::create_dir(&cluster).unwrap();
         fs::write(cluster.join("node.key"), "key\n").unwrap();
@@ -111,7 +114,8 @@ async fn links_lead_neither_out_of_the_output_directory_nor_into_the_data_direct
 
 #[tokio::test]
 async fn write_that_hangs_times_out_and_starts_no_second_thread() {
-    let (writer, short) = (Arc::default(), Duration::from_millis(20));
+    let writer = Arc::default();
+    let short = Duration::from_millis(20);
     let (release, released) = std::sync::mpsc::channel::<()>();
     let hung = write_blocking(&writer, short, move || released.recv().map_err(io::Error::other)).await;
     let retried = write_blocking(&writer, short, || Ok(())).await;

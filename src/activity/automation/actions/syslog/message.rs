@@ -58,7 +58,10 @@ pub(super) fn format(spec: &SyslogAction, record: &Record) -> Result<String, Mes
         _ => (6, 2),
     };
     let priority = spec.facility as u8 * 8 + syslog_severity;
-    let (time, node, number, name) = (&fields.time, &fields.node, fields.number, &fields.event);
+    let time = &fields.time;
+    let node = &fields.node;
+    let number = fields.number;
+    let name = &fields.event;
     let header = format!("<{priority}>1 {time} {node} argosy - {name:.MAX_MESSAGE_ID_CHARS$} - ");
     let limit = spec.max_message_size.0 as usize;
     if spec.format == SyslogFormat::Json && header.len() + record.line().len() <= limit {

@@ -75,7 +75,8 @@ impl Action for Syslog {
             }
             let result = timeout(self.spec.timeout.0, self.send(&messages)).await;
             result.unwrap_or(Err(ErrorKind::TimedOut.into())).map_err(|error| {
-                let (host, port) = (&self.spec.host, self.spec.port());
+                let host = &self.spec.host;
+                let port = self.spec.port();
                 DeliveryError::temporary(format_args!("cannot send to {host} port {port}: {error}"))
             })
         })

@@ -23,11 +23,15 @@ impl Catalog {
         command: &EncodedCommand,
         next: &View,
     ) -> Result<Vec<Change>, Rejection> {
-        let (view, transaction) = (&self.view, &command.transaction);
+        let view = &self.view;
+        let transaction = &command.transaction;
         let reason = transaction.approval.reason.clone().ok_or(Denial::ReasonRequired)?;
         let requester = Person::of(view, &command.actor);
-        let (mut requests, mut changes) = (view.change_requests.all.clone(), Vec::new());
-        let (mut pending, mut bytes, mut closed) = (0, 0, 0);
+        let mut requests = view.change_requests.all.clone();
+        let mut changes = Vec::new();
+        let mut pending = 0;
+        let mut bytes = 0;
+        let mut closed = 0;
         for (id, request) in view.change_requests.all.iter().rev() {
             if request.expires_at + REQUEST_RETENTION.0 < command.at {
                 changes.push(requests.delete(id));
@@ -35,7 +39,8 @@ impl Catalog {
                 let state = request.state(view, command.at);
                 closed += usize::from(state != RequestState::Pending);
                 if state == RequestState::Pending {
-                    (pending, bytes) = (pending + 1, bytes + request.command.len());
+                    pending = pending + 1;
+                    bytes = bytes + request.command.len();
                 } else if closed > MAX_CLOSED_REQUESTS {
                     changes.push(requests.delete(id));
                 } else if state != request.stored_state {
@@ -79,7 +84,8 @@ impl Catalog {
         command: &Command,
         decision: &Decision,
     ) -> Result<Vec<Change>, Rejection> {
-        let (view, id) = (&self.view, decision.request);
+        let view = &self.view;
+        let id = decision.request;
         let rights = actor_rights(view, &command.actor, command.at)?;
         let request = view
             .change_requests
@@ -90,7 +96,8 @@ impl Catalog {
         let state = request.state(view, command.at);
         let requested = request.command().filter(|_| state == RequestState::Pending);
         let requested = requested.ok_or(Violation::ChangeRequestClosed { id, state })?;
-        let (person, from) = (Person::of(view, &command.actor), requested.from);
+        let person = Person::of(view, &command.actor);
+        let from = requested.from;
         let requested = requested.on_behalf_of(command);
         let (state, mut changes) = if decision.approves {
             if person.is(&request.requester) {

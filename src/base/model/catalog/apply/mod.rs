@@ -181,7 +181,8 @@ impl Catalog {
         if let Some(decision) = &command.transaction.decision {
             return Ok((Outcome::Applied, self.decide(revision, command, decision)?));
         }
-        let (name, options) = (command.actor.to_string(), &command.transaction.approval);
+        let name = command.actor.to_string();
+        let options = &command.transaction.approval;
         let prepared = prepare(&self.view, revision, command, &name)?;
         let (is_administrator, may_override) = match &command.actor {
             Actor::Root { .. } => (options.is_from_socket, true),
@@ -333,7 +334,8 @@ fn change_objects(next: &mut View, revision: u64, command: &EncodedCommand, auth
         }
     }
     for (name, spec, encoded) in interlaced(command.puts()) {
-        let (kind, name) = (spec.kind(), name.clone());
+        let kind = spec.kind();
+        let name = name.clone();
         let object = Object {
             name: name.clone(),
             spec: spec.clone(),
@@ -370,7 +372,8 @@ fn delete_invalid_join_tokens(before: &View, next: &mut View, at: UnixMillis, to
         // A token is invalid in `before` if the issuer's API token has expired, which this change may undo.
         if !token.spec.is_valid(before, at) || !token.spec.is_valid(next, at) {
             next.join_tokens.remove(name);
-            let (kind, name) = (Kind::JoinToken, name.clone());
+            let kind = Kind::JoinToken;
+            let name = name.clone();
             touched.insert(ObjectKey { kind, name }, None);
         }
     }
@@ -432,7 +435,8 @@ fn change_operational(
 ) -> Result<Vec<Change>, Rejection> {
     let mut changes = Vec::new();
     for (key, put) in touched.iter().filter(|(key, _)| key.kind == Kind::EventHandler) {
-        let (handlers, at) = (&mut next.operational.handlers, command.at);
+        let handlers = &mut next.operational.handlers;
+        let at = command.at;
         match put {
             Some(_) => handlers.create(&key.name, Creation { revision, at }, &mut changes),
             None => handlers.remove(&key.name, &mut changes),
@@ -557,9 +561,12 @@ fn authorize_role(view: &View, command: &Command) -> Result<(), Denial> {
                 .as_ref()
                 .is_some_and(|rights| rights.role >= rights.needed_for(role))
         };
-        let is_allowed = |change: &OperationalOp| match change.is_for_operators() {
-            true => has(AdminRole::Operator),
-            false => has(AdminRole::Owner) && change.is_administrative(),
+        let is_allowed = |change: &OperationalOp| {
+            if change.is_for_operators() {
+                has(AdminRole::Operator)
+            } else {
+                has(AdminRole::Owner) && change.is_administrative()
+            }
         };
         if !transaction.operational.iter().all(is_allowed) {
             return Err(Denial::OperationalChange);
@@ -674,7 +681,9 @@ fn authorize_result(before: &View, next: &View, command: &Command) -> Result<(),
 
 /// An account may change its own unlocked credentials, or its own locks and web sessions.
 fn authorize_account(view: &View, id: &AccountId, transaction: &Transaction, at: UnixMillis) -> Result<(), Denial> {
-    let (name, account, key) = (&id.name, id.name.clone(), id.object_key());
+    let name = &id.name;
+    let account = id.name.clone();
+    let key = id.object_key();
     let current = id.local_name().and_then(|name| view.accounts.get(name));
     let enabled = match &id.provider {
         Some(provider) => view.identity_providers.get(provider).map(|object| object.spec.enabled),

@@ -134,7 +134,9 @@ impl EncodedCommand {
 
     /// Returns the same changes as a command of the administrator who gave `approval`.
     pub(super) fn on_behalf_of(mut self, approval: &Command) -> Self {
-        (self.command.actor, self.command.from, self.command.at) = (approval.actor.clone(), approval.from, approval.at);
+        self.command.actor = approval.actor.clone();
+        self.command.from = approval.from;
+        self.command.at = approval.at;
         self
     }
 
@@ -189,7 +191,8 @@ pub fn row_key(key: &ObjectKey) -> Vec<u8> {
 pub fn parse_row_key(bytes: &[u8]) -> Result<ObjectKey, CodecError> {
     let text = String::from_utf8_lossy(bytes);
     let key = text.split_once('/').and_then(|(kind, name)| {
-        let (kind, name) = (Kind::parse(kind)?, Name::parse(name).ok()?);
+        let kind = Kind::parse(kind)?;
+        let name = Name::parse(name).ok()?;
         Some(ObjectKey { kind, name })
     });
     key.ok_or_else(|| error("object row key", format!("`{text}` is not known to this build")))

@@ -48,10 +48,8 @@ impl Mount {
     /// Checks that `after_download` is complete and stays within the mount.
     pub(crate) fn validate_after_download(&self) -> Result<(), FieldError> {
         let AfterDownload { action, path, archive } = &self.after_download;
-        let (path, outside) = (
-            path.as_ref().unwrap_or(&self.path),
-            format!("is outside its mount at {}", self.path),
-        );
+        let path = path.as_ref().unwrap_or(&self.path);
+        let outside = format!("is outside its mount at {}", self.path);
         let (field, reason) = match (action, archive) {
             _ if !path.is_within(&self.path) => ("path", outside.as_str()),
             (DownloadAction::Archive, None) => ("archive", "is required to archive files"),

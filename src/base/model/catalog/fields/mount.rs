@@ -184,7 +184,8 @@ impl GrantFields {
             (_, Some(regex)) => GrantScope::Matching(Pattern::from_stored(Syntax::Regex, Scope::Path, &regex)?),
             _ => GrantScope::Below(self.path.unwrap_or_else(|| default_path.clone())),
         };
-        let (allow, deny) = (self.allow, self.deny);
+        let allow = self.allow;
+        let deny = self.deny;
         Ok(Grant { scope, allow, deny })
     }
 }

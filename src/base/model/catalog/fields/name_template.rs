@@ -207,7 +207,8 @@ impl NameTemplate {
     /// # Errors
     /// Fails if a date is invalid.
     pub fn expand_dates(text: &str, time: &ZonedDateTime) -> Result<String, NameTemplateError> {
-        let (mut expanded, mut rest) = (String::new(), text);
+        let mut expanded = String::new();
+        let mut rest = text;
         while let Some(start) = rest.find("{date") {
             let (placeholder, after) = rest[start + 1..].split_once('}').ok_or(NameTemplateError::Brace)?;
             match parse_placeholder(placeholder, None) {

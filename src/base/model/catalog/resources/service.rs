@@ -203,9 +203,10 @@ Examples:
         for (node, overrides) in &mut self.nodes {
             overrides.enabled = current.and_then(|current| current.nodes.get(node)?.enabled);
         }
-        match trust_differs {
-            true => vec!["enabled", "authorities", "client_certificates"],
-            false => vec!["enabled"],
+        if trust_differs {
+            vec!["enabled", "authorities", "client_certificates"]
+        } else {
+            vec!["enabled"]
         }
     }
 }

@@ -89,10 +89,8 @@ impl SmtpServer {
     }
 
     fn validate_login(&self) -> Result<(), FieldError> {
-        let (has_secret, has_key) = (
-            self.oauth_client_secret.is_some(),
-            self.oauth_service_account_key.is_some(),
-        );
+        let has_secret = self.oauth_client_secret.is_some();
+        let has_key = self.oauth_service_account_key.is_some();
         let Some(url) = &self.oauth_token_url else {
             if has_secret || has_key || self.oauth_client_id.is_some() || self.oauth_scope.is_some() {
                 let reason = "is required for OAuth; to do without, also set `oauth_client_id`, `oauth_client_secret`, \

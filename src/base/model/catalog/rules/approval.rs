@@ -116,7 +116,8 @@ fn has_known_reach(kind: Kind) -> bool {
 
 /// Returns whether an object that depends on `key`, also through groups and grant sets, passes `test`.
 fn is_used_by(view: &View, key: &ObjectKey, test: &dyn Fn(&ObjectKey, &Spec) -> bool) -> bool {
-    let (mut pending, mut seen) = (vec![key.clone()], BTreeSet::new());
+    let mut pending = vec![key.clone()];
+    let mut seen = BTreeSet::new();
     while let Some(key) = pending.pop() {
         for user in view.referrers(&key) {
             let is_passed_on = matches!(user.kind, Kind::Group | Kind::GrantSet);
@@ -146,7 +147,8 @@ impl Reach {
         {
             return Self::of(view, &parent, &object.spec);
         }
-        let (mut locations, references) = (folders::own_locations(spec), spec.references());
+        let mut locations = folders::own_locations(spec);
+        let references = spec.references();
         match spec {
             // A date can expand to any name, and a script can read the whole storage.
             Spec::Transfer(_) => {
@@ -199,7 +201,8 @@ impl Reach {
 
 /// Returns what a tenant may refer to, and the groups and grant sets that it inherits through those.
 fn shared_with(view: &View, tenant: &Tenant) -> Vec<ObjectKey> {
-    let (mut found, mut next) = (Spec::from(tenant.clone()).references(), 0);
+    let mut found = Spec::from(tenant.clone()).references();
+    let mut next = 0;
     while let Some(key) = found.get(next) {
         let inherits = matches!(key.kind, Kind::Group | Kind::GrantSet);
         let mut parents = view

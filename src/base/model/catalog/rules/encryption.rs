@@ -37,7 +37,8 @@ fn may_erase(before: &View, transaction: &Transaction, key: &Name) -> bool {
 }
 
 fn storage_violation(before: &View, next: &View, name: &Name) -> Option<Violation> {
-    let (spec, storage) = (&next.storages.get(name)?.spec, name.clone());
+    let spec = &next.storages.get(name)?.spec;
+    let storage = name.clone();
     let is_encrypted = spec.encryption.enabled;
     if before.is_encrypted(name) && !is_encrypted {
         return Some(Violation::EncryptionDisabled { storage });

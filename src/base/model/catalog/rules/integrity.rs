@@ -61,7 +61,8 @@ pub(in crate::catalog) fn check(next: &View, touched: &Touched) -> Result<(), Re
         check_prefixes(next)?;
     }
     if touches(&[Kind::Storage, Kind::Transfer]) {
-        let (kind, is_any_affected) = (Kind::Transfer, touches(&[Kind::Storage]));
+        let kind = Kind::Transfer;
+        let is_any_affected = touches(&[Kind::Storage]);
         check_transfers(next, |name| {
             is_any_affected
                 || touched.contains_key(&ObjectKey {
@@ -93,7 +94,8 @@ pub(in crate::catalog) fn check_new(before: &View, next: &View, touched: &Touche
     let mut skeletons: BTreeMap<Kind, BTreeMap<String, &str>> = BTreeMap::new();
     for (key, put) in touched {
         let Some(put) = put else { continue };
-        let (name, known) = (key.name.as_str(), before.objects(key.kind));
+        let name = key.name.as_str();
+        let known = before.objects(key.kind);
         let similar = match key.kind {
             _ if known.revision(name).is_some() => None,
             // The cluster chooses such names too.
@@ -116,7 +118,8 @@ pub(in crate::catalog) fn check_new(before: &View, next: &View, touched: &Touche
         let Spec::BackupSchedule(schedule) = &put.object.spec else {
             continue;
         };
-        let (storage, folder) = (&schedule.storage, &schedule.folder);
+        let storage = &schedule.storage;
+        let folder = &schedule.folder;
         if before
             .backup_schedules
             .get(name)
@@ -162,7 +165,8 @@ fn with_mount<'a>(
 /// Checks that no account's home contains another home, unless it allows that or is an entire storage.
 fn check_homes(view: &View, touched: &Touched) -> Result<(), Violation> {
     let nested = |outer: &Name, kind, inner: &Name| {
-        let (outer, name) = (outer.clone(), inner.clone());
+        let outer = outer.clone();
+        let name = inner.clone();
         Err(Violation::NestedHomes {
             outer,
             inner: ObjectKey { kind, name },
@@ -213,7 +217,8 @@ fn check_private_pgp_keys(view: &View) -> Result<(), Violation> {
                 .get(key.name())
                 .is_some_and(|key| key.spec.private.is_none())
             {
-                let (transfer, key) = (transfer.name.clone(), key.name().clone());
+                let transfer = transfer.name.clone();
+                let key = key.name().clone();
                 return Err(Violation::NoPrivatePgpKey { transfer, key });
             }
         }
@@ -233,7 +238,8 @@ fn check_inheritance<T: Registered>(objects: &ObjectMap<T>, parents: fn(&T) -> &
         while let Some(name) = pending.pop() {
             for parent in objects.get(name).into_iter().flat_map(|object| parents(&object.spec)) {
                 if parent.name() == start {
-                    let (key, through) = (key(), name.clone());
+                    let key = key();
+                    let through = name.clone();
                     return Err(Violation::InheritanceCycle { key, through });
                 }
                 if inherited.insert(parent) {
@@ -301,7 +307,8 @@ fn check_prefixes(view: &View) -> Result<(), Violation> {
     for outer in buckets() {
         let location = outer.spec.location();
         if let Some(inner) = buckets().find(|inner| inner.spec.location().is_prefix_below(location)) {
-            let (outer, inner) = (outer.name.clone(), inner.name.clone());
+            let outer = outer.name.clone();
+            let inner = inner.name.clone();
             return Err(Violation::NestedStorages { outer, inner });
         }
     }
@@ -314,9 +321,11 @@ fn check_quarantines(view: &View, touched: &Touched) -> Result<(), Violation> {
         let Some(quarantine) = &object.spec.quarantine else {
             continue;
         };
-        let (scanner, storage) = (&object.name, quarantine.storage.name());
+        let scanner = &object.name;
+        let storage = quarantine.storage.name();
         if view.storages.get(storage).is_some_and(|storage| storage.spec.read_only) {
-            let (scanner, storage) = (scanner.clone(), storage.clone());
+            let scanner = scanner.clone();
+            let storage = storage.clone();
             return Err(Violation::QuarantineReadOnly { scanner, storage });
         }
         let reaches = |mount: &Mount| folders::overlap(view, mount, storage, &quarantine.folder).is_some();
@@ -346,7 +355,8 @@ fn check_quarantines(view: &View, touched: &Touched) -> Result<(), Violation> {
 fn check_ports(view: &View) -> Result<(), Violation> {
     let mut ports = BTreeMap::new();
     for service in view.services.values().filter(|service| service.spec.enabled) {
-        let (port, second) = (service.spec.port, service.name.clone());
+        let port = service.spec.port;
+        let second = service.name.clone();
         if let Some(first) = ports.insert(port, second.clone()) {
             return Err(Violation::PortConflict { first, second, port });
         }
@@ -357,7 +367,8 @@ fn check_ports(view: &View) -> Result<(), Violation> {
             if let Some(port) = service.spec.port_on_gateway(gateway)
                 && let Some(first) = published.insert((gateway, port), &service.name)
             {
-                let (first, second) = (first.clone(), service.name.clone());
+                let first = first.clone();
+                let second = service.name.clone();
                 return Err(Violation::PortConflict { first, second, port });
             }
         }
@@ -368,7 +379,8 @@ fn check_ports(view: &View) -> Result<(), Violation> {
 /// Checks that each service has usable certificates, and trusts only CAs of the right kind.
 fn check_trust(view: &View) -> Result<(), Violation> {
     for object in view.services.values() {
-        let (service, spec) = (object.name.clone(), &object.spec);
+        let service = object.name.clone();
+        let spec = &object.spec;
         if spec.kind.is_tls() && spec.enabled && spec.tls.certificates.is_empty() {
             return Err(Violation::NoCertificate { service });
         }

@@ -118,10 +118,8 @@ fn check_gateways(view: &View, transaction: &Transaction) -> Result<(), Proposal
 
 /// Rejects a rule that no user could satisfy.
 fn check_second_factors(view: &View, transaction: &Transaction) -> Result<(), ProposalError> {
-    let (settings, providers) = (
-        after(&view.settings, transaction),
-        after(&view.identity_providers, transaction),
-    );
+    let settings = after(&view.settings, transaction);
+    let providers = after(&view.identity_providers, transaction);
     let rules = settings.values().flat_map(|settings| &settings.mfa.required_for);
     let mut named = rules.filter_map(|rule| Some(rule.provider.as_ref()?.name()));
     match named.find(|name| {

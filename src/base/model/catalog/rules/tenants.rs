@@ -88,14 +88,14 @@ pub(in crate::catalog) fn check(before: &View, next: &View, touched: &Touched) -
     if next.tenants.is_empty() {
         return Ok(());
     }
-    let (mut checker, mut affected) = (
-        Checker {
-            view: next,
-            shared: BTreeMap::new(),
-        },
-        BTreeSet::new(),
-    );
-    let (mut changed_tenants, mut grown, mut central_kinds) = (TenantSet::new(), TenantSet::new(), BTreeSet::new());
+    let mut checker = Checker {
+        view: next,
+        shared: BTreeMap::new(),
+    };
+    let mut affected = BTreeSet::new();
+    let mut changed_tenants = TenantSet::new();
+    let mut grown = TenantSet::new();
+    let mut central_kinds = BTreeSet::new();
     for (key, spec) in touched
         .iter()
         .filter_map(|(key, put)| Some((key, &put.as_ref()?.object.spec)))
@@ -254,7 +254,8 @@ fn check_folders(view: &View) -> Result<(), Violation> {
     }
     all.sort();
     if let Some([(_, first, folder), (_, second, _)]) = all.windows(2).find(|pair| pair[1].0.starts_with(&pair[0].0)) {
-        let (first, second) = (Name::clone(first), Name::clone(second));
+        let first = Name::clone(first);
+        let second = Name::clone(second);
         return Err(Violation::TenantsOverlap {
             first,
             second,

@@ -150,7 +150,8 @@ impl Person {
     ///
     /// The first owner has issued all credentials, so a common issuer counts only since approval is needed.
     pub fn is_independent_of(&self, other: &Self) -> bool {
-        let (own, theirs) = (&self.issuers.0, &other.issuers.0);
+        let own = &self.issuers.0;
+        let theirs = &other.issuers.0;
         let is_common = |(name, needed_approval): (&String, &bool)| {
             name != SOCKET_USER && theirs.get(name).is_some_and(|also| *also || *needed_approval)
         };

@@ -431,7 +431,8 @@ mod tests {
         let [alice, bob] = ["alice", "bob"].map(|name| name.parse::<AccountId>().unwrap());
         for session in 0..MAX_REVOKED_SESSIONS_PER_ACCOUNT as u128 {
             state.check_sign_out_limit(&alice).unwrap();
-            let (account, until) = (alice.clone(), UnixMillis(100));
+            let account = alice.clone();
+            let until = UnixMillis(100);
             let revoked = RevokedSession { account, until };
             state
                 .apply(&EphemeralOp::SignOut { session, revoked }, UnixMillis(1))

@@ -174,7 +174,8 @@ pub(crate) fn follow_storage(
     if !is_encrypted {
         return migrations.contains_key(name).then(|| migrations.delete(name));
     }
-    let (old, new) = (&before.storages.get(name)?.spec, &next.storages.get(name)?.spec);
+    let old = &before.storages.get(name)?.spec;
+    let new = &next.storages.get(name)?.spec;
     let mode = match migrations.running(name) {
         _ if !old.encryption.enabled => MigrationMode::Encrypt,
         Some(running) if old.location() != new.location() => running.mode,

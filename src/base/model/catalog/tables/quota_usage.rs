@@ -264,7 +264,10 @@ impl QuotaUsage {
             QuotaOp::Track(label) => usage.label = label.clone(),
             QuotaOp::Forget => return Some(self.folders.delete(folder)),
             QuotaOp::Report(report) => apply_report(&mut usage, report, revision, at),
-            QuotaOp::Rescan => (usage.scan, usage.changed_revision) = (ScanNeed::Now, revision),
+            QuotaOp::Rescan => {
+                usage.scan = ScanNeed::Now;
+                usage.changed_revision = revision;
+            }
             QuotaOp::Scanned {
                 found,
                 used_before,
@@ -278,7 +281,8 @@ impl QuotaUsage {
                 } else {
                     ScanNeed::Periodic
                 };
-                (usage.scanned_at, usage.scanned_revision) = (Some(at), revision);
+                usage.scanned_at = Some(at);
+                usage.scanned_revision = revision;
             }
         }
         Some(self.folders.put(folder.clone(), usage))
@@ -290,7 +294,8 @@ fn apply_report(usage: &mut FolderUsage, report: &UsageReport, revision: u64, at
     usage.active_at = at;
     // A node that has stopped reporting may have used its reservation.
     if usage.reclaim(at) || report.needs_scan {
-        (usage.scan, usage.changed_revision) = (ScanNeed::Now, revision);
+        usage.scan = ScanNeed::Now;
+        usage.changed_revision = revision;
     }
     if let Some(since) = report.changed_since {
         let used = usage.used + report.change;

@@ -117,7 +117,8 @@ impl RowKey for StoragePath {
 
     fn decode(bytes: &[u8]) -> Option<Self> {
         let (storage, path) = bytes.split_at(memchr::memchr(b'/', bytes)?);
-        let (storage, path) = (Name::decode(storage)?, VirtualPath::parse(path).ok()?);
+        let storage = Name::decode(storage)?;
+        let path = VirtualPath::parse(path).ok()?;
         Some(Self { storage, path })
     }
 }
@@ -140,7 +141,8 @@ mod tests {
             );
         }
         let name = || Name::parse("a").unwrap();
-        let (storage, path) = (name(), VirtualPath::parse(b"/b/\xff").unwrap());
+        let storage = name();
+        let path = VirtualPath::parse(b"/b/\xff").unwrap();
         check::<quota_usage::FolderUsage>(StoragePath { storage, path }, b"quota/a/b/\xff");
         check::<checkpoints::CommittedJournal>("j".to_owned(), b"journal/j");
         check::<handler_cursors::Position>(name(), b"delivery/a");

@@ -36,7 +36,8 @@ fn content(length: usize) -> Vec<u8> {
 }
 
 async fn download(client: &dyn Client, path: &[u8], offset: u64) -> Result<Vec<u8>, RemoteError> {
-    let (mut reader, mut data) = (client.read(path, offset).await?, Vec::new());
+    let mut reader = client.read(path, offset).await?;
+    let mut data = Vec::new();
     while let Some(chunk) = reader.next().await? {
         data.extend_from_slice(&chunk);
     }
@@ -50,7 +51,8 @@ async fn upload(client: &dyn Client, path: &[u8], mode: WriteMode, data: &[u8]) 
 }
 
 async fn list(client: &dyn Client, path: &[u8]) -> Result<Vec<crate::client::RemoteEntry>, RemoteError> {
-    let (mut listing, mut entries) = (client.list(path).await?, Vec::new());
+    let mut listing = client.list(path).await?;
+    let mut entries = Vec::new();
     loop {
         match listing.next().await? {
             batch if batch.is_empty() => return Ok(entries),

@@ -39,7 +39,8 @@ async fn finds_the_pinned_host_key_and_sends_nothing_to_another() {
         Step::LoggedIn("password"),
     ];
     // A public key tells its type. For a fingerprint, the type is searched once.
-    let (by_key, by_fingerprint) = (pinned(&server.host_key("ecdsa")), pinned(&server.fingerprint("ecdsa")));
+    let by_key = pinned(&server.host_key("ecdsa"));
+    let by_fingerprint = pinned(&server.fingerprint("ecdsa"));
     for (connector, connections) in [(&by_key, 1), (&by_fingerprint, 3), (&by_fingerprint, 4)] {
         assert_eq!(steps(connector).await, (Ok(()), expected.clone()));
         assert_eq!(server.connections(), connections);
@@ -97,7 +98,8 @@ async fn logs_in_with_each_method_and_tries_a_password_once() {
 async fn transfers_lists_and_renames() {
     let server = Sshd::start();
     server.configure("RekeyLimit 4M", &[]);
-    let (client, home) = (log_in(&server).await, server.home());
+    let client = log_in(&server).await;
+    let home = server.home();
     let client = &*client;
     let name = b"in/\xff\n.bin";
     client.create_folder(b"in").await.unwrap();
@@ -159,7 +161,8 @@ async fn transfers_lists_and_renames() {
 async fn works_with_denied_requests() {
     let server = Sshd::start();
     server.configure("", &["stat", "setstat", "realpath", "posix-rename", "fsync", "limits"]);
-    let (client, home) = (log_in(&server).await, server.home());
+    let client = log_in(&server).await;
+    let home = server.home();
     let data = content(100_000);
     upload(&*client, b"new", WriteMode::New, &data).await.unwrap();
     assert!(download(&*client, b"new", 0).await.unwrap() == data);

@@ -39,7 +39,8 @@ fn default_reply(kind: u8, id: u32) -> Vec<u8> {
 /// Answers a READ of `file` with at most `limit` bytes.
 fn read_reply(id: u32, mut fields: Fields, file: &[u8], limit: usize) -> Vec<u8> {
     assert_eq!(fields.string().unwrap(), HANDLE);
-    let (offset, length) = (fields.u64().unwrap() as usize, fields.u32().unwrap() as usize);
+    let offset = fields.u64().unwrap() as usize;
+    let length = fields.u32().unwrap() as usize;
     match file.get(offset..file.len().min(offset + length.min(limit))) {
         None | Some([]) => status(id, 1),
         Some(data) => packet(kind::DATA, id, &string(data)),
@@ -70,12 +71,14 @@ impl Handler for Server {
         _: &mut russh::server::Session,
     ) -> Result<(), Self::Error> {
         reply.accept().await;
-        let (script, mut stream) = (self.0.clone(), channel.into_stream());
+        let script = self.0.clone();
+        let mut stream = channel.into_stream();
         tokio::spawn(async move {
             while let Ok(length) = stream.read_u32().await {
                 let mut request = vec![0; length as usize];
                 stream.read_exact(&mut request).await?;
-                let (kind, mut fields) = (request[0], Fields(Bytes::from(request).slice(1..)));
+                let kind = request[0];
+                let mut fields = Fields(Bytes::from(request).slice(1..));
                 let id = fields.u32().unwrap();
                 let reply = (script.lock())(kind, id, fields);
                 stream

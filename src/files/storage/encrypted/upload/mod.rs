@@ -262,7 +262,8 @@ impl EncryptedBackend {
         file: Arc<dyn File>,
         stored: u64,
     ) -> Result<Arc<dyn File>, StorageError> {
-        let (mut info, is_hashed) = (file.open_result().clone(), request.caller.policy.hashes_uploads());
+        let mut info = file.open_result().clone();
+        let is_hashed = request.caller.policy.hashes_uploads();
         let mut request = Request {
             mounted: info.location.mounted.clone(),
             ..request.clone()
@@ -272,7 +273,8 @@ impl EncryptedBackend {
             0 => StagedFile::new(file, self.new_cipher().await?, is_hashed),
             _ => StagedFile::resume(self, file, stored, is_hashed).await?,
         };
-        (info.existing_size, info.resumed_size) = (info.existing_size.map(plain_size), staged.length());
+        info.existing_size = info.existing_size.map(plain_size);
+        info.resumed_size = staged.length();
         Ok(self.register(&request, staged, info, false))
     }
 

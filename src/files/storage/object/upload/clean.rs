@@ -15,13 +15,16 @@ const MAX_CLEANUP_OBJECTS: usize = 100_000;
 impl Uploads {
     /// Removes expired uploads, and whatever in the staging folder is older than `age` and has no record.
     pub async fn clean_expired(&self, age: Duration) -> Result<CleanupStats, StorageError> {
-        let (client, now) = (&self.client, self.environment.clock.now_lower_bound());
+        let client = &self.client;
+        let now = self.environment.clock.now_lower_bound();
         let ago = |age: Duration| now - age;
         let records = self
             .list(&client.staging_key(&format!("{RECORD_FOLDER}/")), MAX_CLEANUP_OBJECTS)
             .await?;
-        let (mut stats, mut is_complete) = (CleanupStats::default(), records.len() < MAX_CLEANUP_OBJECTS);
-        let (mut used_keys, mut used_multiparts) = (HashSet::new(), HashSet::new());
+        let mut stats = CleanupStats::default();
+        let mut is_complete = records.len() < MAX_CLEANUP_OBJECTS;
+        let mut used_keys = HashSet::new();
+        let mut used_multiparts = HashSet::new();
         for object in records {
             match RecordFile::load(client, &object.key).await? {
                 Some(file) if file.record.expires_at(age) <= now => match self.take_over(file).await {

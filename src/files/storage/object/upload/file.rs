@@ -43,9 +43,11 @@ pub(super) struct Upload {
 
 impl Upload {
     pub(super) fn start(mut writer: Writer) -> Arc<Self> {
-        let ((jobs, mut queue), (ended, has_ended)) = (mpsc::channel::<Job>(MAX_QUEUED_WRITES), watch::channel(false));
+        let (jobs, mut queue) = mpsc::channel::<Job>(MAX_QUEUED_WRITES);
+        let (ended, has_ended) = watch::channel(false);
         writer.report();
-        let (caller, status) = (writer.caller.clone(), writer.status.clone());
+        let caller = writer.caller.clone();
+        let status = writer.status.clone();
         let client = writer.uploads.client.clone();
         let is_resumed = matches!(writer.mode, super::Mode::Resumed);
         spawn(async move {

@@ -88,7 +88,8 @@ impl Uploads {
         request: &Request,
         options: &OpenOptions,
     ) -> Result<Arc<dyn File>, StorageError> {
-        let (caller, location) = (&request.caller, Location::from(request.mounted.clone()));
+        let caller = &request.caller;
+        let location = Location::from(request.mounted.clone());
         caller.check_not_mount(&location, StorageError::IsFolder)?;
         if let Some(file) = self.open_own(request, options)? {
             return Ok(file);
@@ -102,9 +103,10 @@ impl Uploads {
         }
         for _ in 0..MAX_ATTEMPTS {
             // The records are read first. An upload that is published in between is then seen as a file.
-            let records = match options.starts_new_file() {
-                true => Vec::new(),
-                false => self.records_of(caller, &key).await?,
+            let records = if options.starts_new_file() {
+                Vec::new()
+            } else {
+                self.records_of(caller, &key).await?
             };
             let existing = match self.client.cache.take_lookup(caller, &key) {
                 // This is the same as if the file had been opened at the time of the lookup.
@@ -364,7 +366,9 @@ impl Uploads {
     /// Becomes the writer of an upload, unless its record has changed since it was read.
     async fn take_over(&self, mut file: RecordFile) -> Result<RecordFile, StorageError> {
         let record = &mut file.record;
-        (record.writer, record.is_released, record.updated) = (random_name()?, false, self.environment.clock.now());
+        record.writer = random_name()?;
+        record.is_released = false;
+        record.updated = self.environment.clock.now();
         file.version = file.save(&self.client, Claiming::Always).await?;
         Ok(file)
     }
@@ -378,7 +382,8 @@ impl Uploads {
         existing: Option<ObjectVersion>,
         reservation: Option<Reservation>,
     ) -> (Arc<Upload>, OpenResult) {
-        let (clock, caller) = (self.environment.clock.clone(), request.caller.clone());
+        let clock = self.environment.clock.clone();
+        let caller = request.caller.clone();
         let info = OpenResult {
             existing_size: existing.map(|object| object.size),
             resumed_size: file.record.stored.length(),
@@ -500,7 +505,8 @@ impl Uploads {
 
     /// Lists the objects below `prefix`, until there are at least `max`.
     async fn list(&self, prefix: &str, max: usize) -> Result<Vec<ObjectVersion>, ObjectError> {
-        let (mut objects, mut token) = (Vec::new(), None);
+        let mut objects = Vec::new();
+        let mut token = None;
         loop {
             let query = ListQuery {
                 prefix,

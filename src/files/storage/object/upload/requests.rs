@@ -191,7 +191,8 @@ impl Client {
 
     /// Lists the multipart uploads below the storage's prefix that were started before `time`.
     pub(super) async fn multiparts_before(&self, time: UnixMillis) -> Result<Vec<Multipart>, ObjectError> {
-        let (prefix, mut uploads) = (folder_prefix(&self.prefix), Vec::new());
+        let prefix = folder_prefix(&self.prefix);
+        let mut uploads = Vec::new();
         if let Provider::Azure { .. } = self.provider {
             return Ok(uploads);
         }
@@ -203,7 +204,9 @@ impl Client {
             let page = self.send(request).await?;
             uploads.extend(wire::elements(&page.text(), "Upload").filter_map(|entry| {
                 let [key, id, started] = ["Key", "UploadId", "Initiated"].map(|name| wire::text(entry, name));
-                let (key, id, started) = (key?, id?, UnixMillis::from_rfc3339(&started?).ok()?);
+                let key = key?;
+                let id = id?;
+                let started = UnixMillis::from_rfc3339(&started?).ok()?;
                 (started < time && key.starts_with(&prefix)).then_some(Multipart { key, id })
             }));
             if page.element("IsTruncated")? != "true" {

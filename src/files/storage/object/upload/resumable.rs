@@ -16,7 +16,8 @@ use crate::{Caller, Location, LockedUpload, NewUpload, OpenOptions, Request, Sto
 
 impl Uploads {
     pub async fn create_resumable(&self, request: &Request, id: u128, new: &NewUpload) -> Result<(), StorageError> {
-        let (caller, location) = (&request.caller, Location::from(request.mounted.clone()));
+        let caller = &request.caller;
+        let location = Location::from(request.mounted.clone());
         caller.check_not_mount(&location, StorageError::IsFolder)?;
         let existing = self.existing_file(request).await?;
         caller.authorize_new_resumable(&location, new, existing.is_some())?;
@@ -32,7 +33,8 @@ impl Uploads {
         }
         let mut file = self.new_record(request, &self.client.key_of(&request.mounted)?, existing.as_ref())?;
         file.key = self.resumable_key(caller, id);
-        (file.record.is_kept, file.record.is_released) = (true, true);
+        file.record.is_kept = true;
+        file.record.is_released = true;
         file.record.resumable = Some(Resumable {
             path: new.path.clone(),
             length: new.length,
@@ -75,7 +77,8 @@ impl Uploads {
             mounted: mounted.ok_or_else(unmounted)?,
             caller,
         };
-        let (options, existing) = (write_options(resumable.overwrite), self.existing_file(&request).await?);
+        let options = write_options(resumable.overwrite);
+        let existing = self.existing_file(&request).await?;
         let granted = request
             .caller
             .authorize_reopen(&request.mounted.clone().into(), &options, false)?;

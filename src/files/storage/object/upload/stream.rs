@@ -78,7 +78,8 @@ pub(super) struct PartStream {
 impl PartStream {
     /// Continues after the data in `file`, which may be a new record.
     pub(super) fn new(client: Arc<Client>, clock: Clock, file: RecordFile, is_staged: bool, is_hashed: bool) -> Self {
-        let (stored, now) = (&file.record.stored, Instant::now());
+        let stored = &file.record.stored;
+        let now = Instant::now();
         Self {
             space: Buffered::new(client.coordinator.clone()),
             client,
@@ -130,9 +131,10 @@ impl PartStream {
 
     /// Fails unless a write at `offset` is possible.
     pub(super) fn check_offset(&self, offset: u64) -> Result<(), OrderError> {
-        match offset < self.buffer.start() {
-            true => Err(OrderError::Stored(self.length())),
-            false => Ok(()),
+        if offset < self.buffer.start() {
+            Err(OrderError::Stored(self.length()))
+        } else {
+            Ok(())
         }
     }
 
@@ -146,7 +148,8 @@ impl PartStream {
             let needed = (self.buffer.tail().len() + self.early_bytes() + length) as u64;
             self.client.admit_buffered(needed, &mut self.space).await?;
             self.buffer.write(offset, &data[..length], size);
-            (offset, data) = (offset + length as u64, &data[length..]);
+            offset = offset + length as u64;
+            data = &data[length..];
             while self.buffer.tail().len() == self.part_size()? {
                 self.send_buffer().await?;
                 // Early data must not get into a part before the rest of this write has replaced it.
@@ -169,7 +172,8 @@ impl PartStream {
         {
             let range = (self.length(), COPIED_PART_BYTES.min(end - self.length()));
             let (upload, index) = self.next_part(range.1).await?;
-            let (client, source) = (self.client.clone(), source.clone());
+            let client = self.client.clone();
+            let source = source.clone();
             let copy = async move { client.copy_part(&upload, index, &source, range).await };
             self.sending.push_back((range.1, spawn(copy)));
             self.buffer = PartBuffer::new(range.0 + range.1, Vec::new());
@@ -215,7 +219,9 @@ impl PartStream {
         if let Some(hash) = &mut self.hash {
             hash.discard_from(stored.part_bytes);
         }
-        (self.file.record.stored, self.memory, self.has_unsaved_parts) = (stored, None, true);
+        self.file.record.stored = stored;
+        self.memory = None;
+        self.has_unsaved_parts = true;
         Ok(())
     }
 
@@ -243,7 +249,8 @@ impl PartStream {
         drop(self.space.split_off(0));
         let stored = &self.file.record.stored;
         self.buffer = PartBuffer::new(stored.part_bytes, Vec::new());
-        (self.unloaded, self.memory) = (stored.tail.as_ref().map(|_| Vec::new()), None);
+        self.unloaded = stored.tail.as_ref().map(|_| Vec::new());
+        self.memory = None;
     }
 
     /// Stores what can be stored, and lets others continue the upload.
@@ -251,7 +258,8 @@ impl PartStream {
         let unloaded = self.unload().await;
         self.abandon();
         let record = &mut self.file.record;
-        (record.is_released, record.is_kept) = (true, true);
+        record.is_released = true;
+        record.is_kept = true;
         if let Some(verified) = self.verified.take() {
             record.stored = verified;
         }
@@ -323,7 +331,8 @@ impl PartStream {
     }
 
     fn start_save(&mut self) {
-        (self.saved_at, self.has_unsaved_parts) = (Instant::now(), false);
+        self.saved_at = Instant::now();
+        self.has_unsaved_parts = false;
         self.file.record.updated = self.now();
         let mut file = self.file.clone();
         let record = &mut file.record;
@@ -348,7 +357,8 @@ impl PartStream {
     async fn finish_save(&mut self) -> Result<(), StorageError> {
         if let Some(saving) = self.saving.take() {
             let RecordFile { version, record, .. } = saving.await.map_err(lost)??;
-            (self.file.version, self.file.record.reserved) = (version, record.reserved);
+            self.file.version = version;
+            self.file.record.reserved = record.reserved;
         }
         Ok(())
     }
@@ -400,7 +410,9 @@ impl PartStream {
         if let Some(hash) = self.hash.as_mut().filter(|hash| hash.length() == self.buffer.start()) {
             hash.extend(self.buffer.tail());
         }
-        let (client, data, mut memory) = (self.client.clone(), self.buffer.take_part(), self.memory.take());
+        let client = self.client.clone();
+        let data = self.buffer.take_part();
+        let mut memory = self.memory.take();
         let early = self.buffer.early.bytes() as u64;
         self.memory = memory.as_mut().filter(|_| early > 0).map(|memory| memory.split(early));
         let space = self.space.split_off(early);
@@ -436,7 +448,8 @@ impl PartStream {
         let part = part.inspect_err(|_| self.abandon())?;
         let stored = &mut self.file.record.stored;
         stored.parts.push(part);
-        (stored.part_bytes, stored.tail) = (stored.part_bytes + size, None);
+        stored.part_bytes = stored.part_bytes + size;
+        stored.tail = None;
         self.has_unsaved_parts = true;
         Ok(())
     }
@@ -469,7 +482,8 @@ impl PartStream {
         if contiguous.len() as u64 != tail.length || contiguous.len() > size || rest.len() != self.early_bytes() {
             return Err(data_error(ObjectError::NotFound));
         }
-        (self.buffer, self.unloaded) = (PartBuffer::new(self.buffer.start(), contiguous.into()), None);
+        self.buffer = PartBuffer::new(self.buffer.start(), contiguous.into());
+        self.unloaded = None;
         for (offset, length) in early {
             self.buffer.early.insert(offset, &rest.split_to(length));
         }
@@ -515,7 +529,8 @@ impl PartStream {
         if self.unloaded.is_some() {
             return Ok(());
         }
-        let (length, pieces) = (self.buffer.tail().len() as u64, self.buffer.take_all());
+        let length = self.buffer.tail().len() as u64;
+        let pieces = self.buffer.take_all();
         if pieces.iter().all(|(_, data)| data.is_empty()) {
             self.file.record.stored.tail = None;
             return Ok(());
@@ -531,7 +546,8 @@ impl PartStream {
         };
         let key = put.await.inspect_err(|_| self.abandon())?;
         self.tails.push(key.clone());
-        (self.file.record.stored.tail, self.unloaded) = (Some(Tail { key, length }), Some(early));
+        self.file.record.stored.tail = Some(Tail { key, length });
+        self.unloaded = Some(early);
         Ok(())
     }
 }

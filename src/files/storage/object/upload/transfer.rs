@@ -269,7 +269,8 @@ impl Writer {
         let upload = self.upload_for_parts().await?;
         let client = self.client.clone();
         let index = self.next_index;
-        let (data, memory) = (std::mem::take(&mut self.buffer), self.memory.take());
+        let data = std::mem::take(&mut self.buffer);
+        let memory = self.memory.take();
         self.next_index += 1;
         self.sending.spawn(async move {
             let _memory = memory;
@@ -317,7 +318,8 @@ impl FileWriter for Writer {
         }
         self.await_parts(0).await?;
         self.record.parts.sort();
-        let (client, record) = (&self.client, &self.record);
+        let client = &self.client;
+        let record = &self.record;
         if client.is_s3() {
             return Ok(client.save_transfer_record(&self.keys.record, record).await?);
         }
@@ -350,7 +352,8 @@ impl TransferBackend for ObjectBackend {
             how.version
                 .is_none_or(|version| version == FileVersion::of(&object.attributes()))
         });
-        let (object, target) = (object.ok_or(StorageError::NotFound)?, client.key_of(to)?);
+        let object = object.ok_or(StorageError::NotFound)?;
+        let target = client.key_of(to)?;
         client.rename_file(&object, &target, how.is_unused).await
     }
 
@@ -374,7 +377,8 @@ impl TransferBackend for ObjectBackend {
         let client = self.client().await?.clone();
         client.check_reserve(0).await?;
         client.check_conditions_available().await?;
-        let (target, keys) = (client.key_of(&request.mounted)?, client.temporary_keys(name));
+        let target = client.key_of(&request.mounted)?;
+        let keys = client.temporary_keys(name);
         let key = if client.is_s3() { target } else { keys.content.clone() };
         let mark = super::hash(name);
         let record = Record {
@@ -418,9 +422,10 @@ impl TransferBackend for ObjectBackend {
         let keys = client.temporary_keys(name);
         if !client.is_s3() {
             let is_present = client.head(&keys.guard).await?.is_none() && client.head(&keys.content).await?.is_some();
-            return Ok(match is_present {
-                true => TemporaryState::Present,
-                false => TemporaryState::Missing,
+            return Ok(if is_present {
+                TemporaryState::Present
+            } else {
+                TemporaryState::Missing
             });
         }
         let record = match client.load_transfer_record(&keys.record).await {
@@ -485,7 +490,9 @@ impl TransferBackend for ObjectBackend {
 
     async fn list_temporaries(&self, _request: &Request, part: &str) -> Result<Vec<String>, StorageError> {
         let client = self.client().await?;
-        let (prefix, mut token, mut names) = (client.temporary_keys("").record, None, Vec::new());
+        let prefix = client.temporary_keys("").record;
+        let mut token = None;
+        let mut names = Vec::new();
         for _ in 0..MAX_LISTED_TEMPORARIES / PAGE_KEYS {
             let query = ListQuery {
                 prefix: &prefix,

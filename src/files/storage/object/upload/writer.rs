@@ -70,7 +70,8 @@ impl Writer {
             _ => FileState::Staged,
         };
         if self.outcome.is_none() && status.size != self.size() {
-            (status.size, status.modified) = (self.size(), self.stream.now());
+            status.size = self.size();
+            status.modified = self.stream.now();
         }
     }
 
@@ -102,11 +103,12 @@ impl Writer {
 
     fn check_changeable(&self) -> Result<(), StorageError> {
         self.check_open()?;
-        match self.is_sealed || self.stream.record().is_closed {
-            true => Err(unsupported(
+        if self.is_sealed || self.stream.record().is_closed {
+            Err(unsupported(
                 "the upload is complete; close it, or upload the whole file again",
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 
@@ -285,7 +287,8 @@ impl Writer {
             return Ok(());
         }
         self.stream.close().await?;
-        let (client, record) = (&self.uploads.client, self.stream.record());
+        let client = &self.uploads.client;
+        let record = self.stream.record();
         if let Some(upload) = record.staged() {
             // The record is closed, so every writer of this upload assembles the same content.
             let mut staged = client.head(&upload.key).await?;
@@ -372,7 +375,8 @@ impl Writer {
     }
 
     fn authorize_publish(&self) -> Result<bool, StorageError> {
-        let (caller, location) = (&self.caller, &self.location);
+        let caller = &self.caller;
+        let location = &self.location;
         caller.policy.check_upload_size(self.size())?;
         Ok(caller.authorize_publish(location)? && !self.is_exclusive)
     }
@@ -383,8 +387,11 @@ impl Writer {
         data: Option<&Bytes>,
         precondition: Option<Precondition>,
     ) -> Result<Published, StorageError> {
-        let (client, size, record) = (&self.uploads.client, self.size(), self.stream.record());
-        let (target, is_old) = (&record.target, self.stream.file.is_saved());
+        let client = &self.uploads.client;
+        let size = self.size();
+        let record = self.stream.record();
+        let target = &record.target;
+        let is_old = self.stream.file.is_saved();
         if is_old && !client.first_keys(target, 1).await?.is_empty() {
             return Err(StorageError::IsFolder);
         }
@@ -402,7 +409,8 @@ impl Writer {
         } else {
             client.current(target).await?
         };
-        let (mut replaced_size, mut attempts) = (None, 0);
+        let mut replaced_size = None;
+        let mut attempts = 0;
         let etag = loop {
             if is_own(&current) {
                 break current.map(|current| current.object.etag).unwrap_or_default();
@@ -423,7 +431,8 @@ impl Writer {
                 None => Condition::Absent,
                 Some(current) => current.version.clone(),
             };
-            (replaced_size, attempts) = (existing.map(|existing| existing.size), attempts + 1);
+            replaced_size = existing.map(|existing| existing.size);
+            attempts = attempts + 1;
             let doubt = Doubt::default();
             let mut put = RawRequest::new(http::Method::PUT, target).only_if(&condition);
             put.doubt = Some(doubt.clone());
@@ -483,7 +492,8 @@ impl Writer {
         self.outcome = Some(false);
         self.reader = None;
         self.reservation = None;
-        let (record, failure) = (self.stream.record(), self.status.lock().failure.clone());
+        let record = self.stream.record();
+        let failure = self.status.lock().failure.clone();
         let is_resumable = record.resumable.is_some();
         let is_retained = match (&self.mode, &failure) {
             _ if !keep && !is_resumable => false,

@@ -126,11 +126,12 @@ pub(super) enum Stage {
 
 impl State {
     fn check_not_sealed(&self) -> Result<(), StorageError> {
-        match self.sealed {
-            true => Err(StorageError::Unsupported(
+        if self.sealed {
+            Err(StorageError::Unsupported(
                 "the file was closed through another handle and scanned; open it again to change it".to_owned(),
-            )),
-            false => Ok(()),
+            ))
+        } else {
+            Ok(())
         }
     }
 }
@@ -213,9 +214,10 @@ impl StagedUpload {
         // Inside a staged folder, names need no reservation, and a reservation would remain if the folder were
         // published first. Such an upload also cannot be resumed after a crash.
         let is_visible = context.caller.staged_folder_at(&resolved.mounted.path).is_none();
-        let target = match is_visible {
-            true => Target::new(FolderId::new(resolved.parent(), Some(&parent)), resolved.name()),
-            false => Target::TRANSIENT,
+        let target = if is_visible {
+            Target::new(FolderId::new(resolved.parent(), Some(&parent)), resolved.name())
+        } else {
+            Target::TRANSIENT
         };
         let mode = context.keep_group_access(&resolved.path, FileType::File, mode);
         let (folder, name, file) = create_file(context, &resolved, target, mode, rewrite.is_some())?;

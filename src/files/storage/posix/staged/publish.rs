@@ -77,21 +77,23 @@ impl StagedUpload {
         self.sync_file(context, state)?;
         let storage = state.location.mounted.storage.settings();
         let pool = context.posix.pool(&state.location.mounted.storage);
-        let replace_guard = match self.is_conditional() {
-            true => Some(replace_lock::acquire(
+        let replace_guard = if self.is_conditional() {
+            Some(replace_lock::acquire(
                 &pool,
                 &root,
                 storage,
                 &state.rel,
                 &context.posix.faults,
-            )?),
-            false => None,
+            )?)
+        } else {
+            None
         };
         // The fsync and the lock may have taken a long time. Permissions may have changed, and the target may be gone.
         let may_replace = context.caller.authorize_publish(&state.location)?;
-        let current = match own_reservation {
-            true => stat_uncached(&folder, name).ok(),
-            false => stat_at(&folder, name).ok(),
+        let current = if own_reservation {
+            stat_uncached(&folder, name).ok()
+        } else {
+            stat_at(&folder, name).ok()
         };
         let own_reservation = own_reservation && is_own_reservation(state, current.as_ref());
         let replaced = current.filter(|current| !own_reservation && current.attributes.file_type == FileType::File);

@@ -464,7 +464,8 @@ mod tests {
         std::fs::write(temp_dir.path().join(file_name(1)), &V1_RECORD.as_bytes()[..40]).unwrap();
         std::fs::write(temp_dir.path().join(file_name(2)), br#"{"version":2}"#).unwrap();
         let folder = OwnedFd::from(std::fs::File::open(temp_dir.path()).unwrap());
-        let (disk, now) = (Name::parse("disk").unwrap(), Clock::system().now());
+        let disk = Name::parse("disk").unwrap();
+        let now = Clock::system().now();
         let to_log = tracing_subscriber::fmt().with_writer(std::fs::File::create(&log).unwrap());
         let to_log = tracing::Dispatch::new(to_log.finish());
         // With only one dispatcher, a test on another thread that reaches the callsite first would disable it here too.

@@ -216,7 +216,8 @@ impl StagedUpload {
             let deferred = rewrite.deferred_change();
             attributes.size = deferred.size.unwrap_or(attributes.size).max(staged.size);
             attributes.mode = deferred.mode.map_or(attributes.mode, |_| staged.mode);
-            (attributes.accessed, attributes.modified) = (staged.accessed, staged.modified);
+            attributes.accessed = staged.accessed;
+            attributes.modified = staged.modified;
             attributes.version_tag = staged.version_tag;
         }
         Ok(Some(attributes))
@@ -268,7 +269,9 @@ impl StagedUpload {
             rewrite.follow_replacement(context, &state)?;
             rewrite.record_early_size(size)?;
         }
-        let (owner, mode, times) = (change.owner, change.mode, change.times);
+        let owner = change.owner;
+        let mode = change.mode;
+        let times = change.times;
         let nothing = AttributeChange::default;
         // The owner is only compared, never changed.
         sys::set_attributes(rewrite.original(), &AttributeChange { owner, ..nothing() })?;
@@ -359,7 +362,8 @@ impl StagedUpload {
             rustix::fs::ftruncate(original, size).map_err(|errno| map_errno("changing the size", errno))?;
             context.sync_resized_file(storage, original)?;
         }
-        let (pool, mut copier) = (context.posix.pool(storage), Copier::default());
+        let pool = context.posix.pool(storage);
+        let mut copier = Copier::default();
         let ranges = self.written_ranges().to_vec();
         for mut range in ranges {
             while !range.is_empty() {

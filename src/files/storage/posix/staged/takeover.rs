@@ -93,7 +93,9 @@ pub(crate) async fn copy_in_slices(
     let mut progress = (0, Instant::now());
     loop {
         let wait_for_others = progress.1.elapsed() < idle_timeout;
-        let (context, mounted, previous) = (context.clone(), mounted.clone(), copy_state.take());
+        let context = context.clone();
+        let mounted = mounted.clone();
+        let previous = copy_state.take();
         let job = move || run_slice(&context, &mounted, upload, previous, wait_for_others);
         let outcome = pool.run_bulk(job).await?;
         match outcome {
@@ -233,10 +235,8 @@ fn continue_copy(
         remove(folder, &name);
         return Ok(SliceOutcome::Done);
     };
-    let (node, nonce) = (
-        context.posix.env.node,
-        staged_name_nonce(context.posix.env.instance_id)?,
-    );
+    let node = context.posix.env.node;
+    let nonce = staged_name_nonce(context.posix.env.instance_id)?;
     let claimed = StagedName {
         retained: false,
         node,
@@ -376,7 +376,8 @@ fn kernel_copy(
     if let Some(errno) = context.posix.faults.errno(FaultPoint::CopyRange) {
         return Err(errno);
     }
-    let (mut read_offset, mut write_offset) = (offset, offset);
+    let mut read_offset = offset;
+    let mut write_offset = offset;
     rustix::fs::copy_file_range(old, Some(&mut read_offset), new, Some(&mut write_offset), step)
 }
 

@@ -193,7 +193,8 @@ impl QuotaAccounting {
     /// Sets the number of nodes, and whether reports currently reach the cluster.
     pub fn set_cluster(&self, nodes: usize, has_quorum: bool) {
         let mut state = self.state.lock();
-        (state.nodes, state.has_quorum) = (nodes, has_quorum);
+        state.nodes = nodes;
+        state.has_quorum = has_quorum;
     }
 
     /// Resolves when a report should be sent before the next regular one.
@@ -204,8 +205,10 @@ impl QuotaAccounting {
     /// Returns the reports that are due. Each must be sent until it is applied, and then [acknowledged](Self::acknowledge).
     /// With `is_last`, the reports return all reservations.
     pub fn take_reports(&self, is_last: bool) -> Vec<(StoragePath, UsageReport)> {
-        let (view, now) = ((self.view)(), self.clock.now());
-        let (mut state, mut reports) = (self.state.lock(), Vec::new());
+        let view = (self.view)();
+        let now = self.clock.now();
+        let mut state = self.state.lock();
+        let mut reports = Vec::new();
         let nodes = state.nodes;
         let is_shared = |folder: &StoragePath| {
             let known = view.operational.quotas.folders.get(folder);
@@ -224,9 +227,10 @@ impl QuotaAccounting {
             let is_writing = elapsed(local.active_at, now) < IDLE_AFTER;
             let demand = std::mem::take(&mut local.demand);
             let free = local.label.limit.amount() - local.used() - local.reserved_by_others(self.holder, now) - demand;
-            let spare = match is_writing && local.label.limit.is_set() {
-                true => free.share(nodes + 1).min(MAX_SPARE),
-                false => Amount::ZERO,
+            let spare = if is_writing && local.label.limit.is_set() {
+                free.share(nodes + 1).min(MAX_SPARE)
+            } else {
+                Amount::ZERO
             };
             let is_active = is_writing || local.in_use != Amount::ZERO;
             let wanted = (is_active && !is_last).then_some(local.in_use + demand + spare);
@@ -302,7 +306,8 @@ impl QuotaAccounting {
             let mut paths = paths.iter().filter(|own| own.storage == other.storage);
             paths.any(|own| own.path.is_within(&other.path) || other.path.is_within(&own.path))
         };
-        let (mut state, mut has_raced) = (self.state.lock(), false);
+        let mut state = self.state.lock();
+        let mut has_raced = false;
         for other in state.checked.iter().filter(|other| other.paths.iter().any(overlaps)) {
             other.has_raced.store(true, Ordering::Relaxed);
             has_raced = true;
@@ -327,7 +332,8 @@ impl QuotaAccounting {
     }
 
     fn record_locked(&self, state: &mut State, targets: &Targets, change: Option<Amount>) {
-        let (view, now) = ((self.view)(), self.clock.now());
+        let view = (self.view)();
+        let now = self.clock.now();
         for (folder, label) in targets {
             let local = state.folder(&view, folder, now);
             if label.limit.is_set() || !local.label.limit.is_set() {
@@ -345,7 +351,9 @@ impl QuotaAccounting {
     }
 
     fn decide(&self, state: &mut State, folder: &StoragePath, label: &QuotaLabel, need: Amount) -> Verdict {
-        let (nodes, has_quorum, now) = (state.nodes, state.has_quorum, self.clock.now());
+        let nodes = state.nodes;
+        let has_quorum = state.has_quorum;
+        let now = self.clock.now();
         let local = state.folder(&(self.view)(), folder, now);
         local.active_at = now;
         if !label.limit.is_set() {
@@ -405,7 +413,8 @@ pub(crate) struct RaceCheck {
 impl RaceCheck {
     /// Ends the check of an operation that has removed, moved or replaced something.
     pub fn finish(self) {
-        let (mut state, targets) = (self.accounting.state.lock(), &self.operation.targets);
+        let mut state = self.accounting.state.lock();
+        let targets = &self.operation.targets;
         let change = (!self.operation.has_raced.load(Ordering::Relaxed)).then_some(Amount::ZERO);
         self.accounting.record_locked(&mut state, targets, change);
         for folder in targets.keys() {

@@ -117,7 +117,8 @@ impl Simulation {
     }
 
     fn scan(&mut self, found: Amount) {
-        let (used_before, started_revision) = (self.usage().used, self.log.revision);
+        let used_before = self.usage().used;
+        let started_revision = self.log.revision;
         self.apply(&QuotaOp::Scanned {
             found,
             used_before,
@@ -135,7 +136,8 @@ impl Simulation {
     }
 
     fn hold(&mut self, index: usize, size: u64) -> Result<Charge, Refusal> {
-        let (charge, started) = (self.nodes[index].accounting.charge(self.targets.clone()), self.steps);
+        let charge = self.nodes[index].accounting.charge(self.targets.clone());
+        let started = self.steps;
         while !charge.try_hold(Amount::file(size), STEP * (self.steps - started))? {
             self.step();
         }
@@ -157,7 +159,8 @@ impl Simulation {
                 let Some((charge, started)) = writer else { continue };
                 if *charge.held.lock() != Amount::ZERO {
                     charge.settle(&self.targets, Some(Amount::file(size)));
-                    (*count, *started) = (*count + 1, self.steps);
+                    *count = *count + 1;
+                    *started = self.steps;
                 } else if charge
                     .try_hold(Amount::file(size), STEP * (self.steps - *started))
                     .is_err()
@@ -181,7 +184,8 @@ fn three_nodes_fill_a_quota_exactly_and_report_in_batches() {
         assert!((2998..=3000).contains(&count), "{counts:?}");
         assert_eq!(simulation.fill(&[1], 100), [3000 - count]);
         simulation.wait(5);
-        let (usage, writes) = (simulation.usage(), simulation.log.revision);
+        let usage = simulation.usage();
+        let writes = simulation.log.revision;
         assert_eq!((usage.used.bytes, usage.used.files), (300_000, 3000));
         assert!(usage.reservations.is_empty() && writes < 150, "{writes} {usage:?}");
         simulation.wait(100);

@@ -118,10 +118,8 @@ fn compare_provider(review: &mut AccessReview, views: [&Arc<View>; 2], name: &st
         .iter()
         .flatten()
         .flat_map(|provider| &provider.spec.group_mappings);
-    let (all, mut known) = (
-        Vec::from_iter(BTreeSet::from_iter(mappings.map(|mapping| mapping.external.clone()))),
-        BTreeSet::new(),
-    );
+    let all = Vec::from_iter(BTreeSet::from_iter(mappings.map(|mapping| mapping.external.clone())));
+    let mut known = BTreeSet::new();
     for groups in [&[][..]]
         .into_iter()
         .chain(all.chunks(1))
@@ -188,8 +186,10 @@ struct User {
 
 impl User {
     fn new(view: &Arc<View>, object: Arc<Object<Account>>, provider: Option<&Name>) -> Self {
-        let (account, groups) = (&object.spec, inherit::group_names(view, Some(object.clone())));
-        let (sharing, auth) = (SharePolicy::of(view, account), inherit::required_auth(view, account));
+        let account = &object.spec;
+        let groups = inherit::group_names(view, Some(object.clone()));
+        let sharing = SharePolicy::of(view, account);
+        let auth = inherit::required_auth(view, account);
         let has_password = provider.is_some() || account.password.is_some();
         let abilities = [
             (sharing.downloads, "share files with people who have no account"),

@@ -134,7 +134,8 @@ impl Extension for Account {
 
 /// Returns `/NAME`, within the first folder that the account's tenant has on the storage of its home.
 fn default_folder(request: &Request<'_>) -> String {
-    let (fields, view) = (&request.fields, request.context.view);
+    let fields = &request.fields;
+    let view = request.context.view;
     let tenant = fields["tenant"].as_str().and_then(|name| view.tenants.get(name));
     let mut folders = tenant.into_iter().flat_map(|tenant| &tenant.spec.folders);
     let parent = folders

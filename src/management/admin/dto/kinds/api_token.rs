@@ -34,9 +34,10 @@ impl Extension for ApiToken {
     }
 
     fn export(&self, export: &mut Export) {
-        match export.with_credentials {
-            true => export.set("secret_hash", hex::encode(self.secret_hash)),
-            false => export.omit_object("a token is a credential"),
+        if export.with_credentials {
+            export.set("secret_hash", hex::encode(self.secret_hash))
+        } else {
+            export.omit_object("a token is a credential")
         }
     }
 

@@ -54,7 +54,8 @@ impl Extension for Authority {
             next_update: metadata.next_update,
             revoked: metadata.serials.len(),
         };
-        let (certificates, crls) = (self.certificates.iter(), self.crls.iter());
+        let certificates = self.certificates.iter();
+        let crls = self.crls.iter();
         Output {
             certificate_summaries: certificates
                 .clone()

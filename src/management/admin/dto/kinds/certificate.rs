@@ -175,7 +175,9 @@ impl Extension for Certificate {
     }
 
     fn output(&self) -> Output {
-        let (issued, requested, metadata) = (self.issued.as_ref(), self.requested.as_ref(), self.metadata());
+        let issued = self.issued.as_ref();
+        let requested = self.requested.as_ref();
+        let metadata = self.metadata();
         let key = self.next_key().or(requested.map(|requested| &requested.key));
         Output {
             issued: issued.is_some(),
@@ -287,7 +289,8 @@ fn acme(
                     key: key.clone(),
                 });
             }
-            (certificate.pending_key, certificate.created_at) = (Some(key), request.context.now);
+            certificate.pending_key = Some(key);
+            certificate.created_at = request.context.now;
         }
     }
     Ok(Certificate {

@@ -14,7 +14,8 @@ const TOKEN_LIFETIME: TimeSpan = TimeSpan::days(7);
 
 impl Extension for Gateway {
     fn build(input: Input, request: &mut Request<'_>) -> Result<Self, Problem> {
-        let (spec, context): (Self, _) = (request.parse()?, request.context);
+        let spec: Self = request.parse()?;
+        let context = request.context;
         let current = context.view.gateways.get(&request.key.name);
         if let Some(current) = current.filter(|_| !input.rotate) {
             request.uses_current = true;

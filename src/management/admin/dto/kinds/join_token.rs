@@ -9,7 +9,8 @@ use crate::dto::{Extension, Request};
 
 impl Extension for JoinToken {
     fn build(_: NoFields, request: &mut Request<'_>) -> Result<Self, Problem> {
-        let (key, kind) = (request.key, request.key.kind);
+        let key = request.key;
+        let kind = request.key.kind;
         let detail = format!("{key} cannot be applied");
         Err(Problem::new(ProblemCode::Invalid, detail)
             .with_hint(format!("create a new one with `argosy {kind} create`")))

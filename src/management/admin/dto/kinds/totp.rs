@@ -19,7 +19,10 @@ impl Extension for Totp {
         let current = request.context.view.totps.get(&request.key.name);
         match current.filter(|current| secret.as_ref().is_none_or(|secret| secret.id() == current.spec.id)) {
             // Giving the same secret again is not a change.
-            Some(current) => (spec.id, spec.secret) = (current.spec.id, current.spec.secret.clone()),
+            Some(current) => {
+                spec.id = current.spec.id;
+                spec.secret = current.spec.secret.clone();
+            }
             None => spec.id = secret.as_ref().map(TotpSecret::id).unwrap_or_default(),
         }
         Ok(spec)

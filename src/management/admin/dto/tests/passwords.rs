@@ -15,7 +15,8 @@ fn key(name: &str) -> ObjectKey {
 
 #[test]
 fn rejects_password_that_contains_own_name() {
-    let (node, view) = (TestNode::new(), View::default());
+    let node = TestNode::new();
+    let view = View::default();
     for (kind, spec) in [
         (Kind::Account, json!({"password": "long enough for Alice"})),
         (

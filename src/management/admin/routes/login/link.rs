@@ -61,7 +61,8 @@ impl Link {
         if let Actor::Session(session) = &self.issuer {
             return Ok(AdminSession::clone(session));
         }
-        let (view, started_at) = (api.node.view(), api.node.clock.now());
+        let view = api.node.view();
+        let started_at = api.node.clock.now();
         let end = started_at + view.settings().admin_session_lifetime.0;
         let token_expiry = match &self.issuer {
             Actor::Administrator { token, .. } => view.api_tokens.get(token).and_then(|token| token.spec.expires_at),
@@ -126,7 +127,8 @@ pub(super) async fn sign_in(api: Arc<AdminApi>, origin: Origin, sealed: String) 
 
 /// Marks the link as used on all nodes. Returns `false` if it already was.
 async fn use_up(api: &AdminApi, origin: Origin, link: &Link, session: &AdminSession) -> Result<bool, Problem> {
-    let (id, account) = (u128::from_be_bytes(link.id), session.owner());
+    let id = u128::from_be_bytes(link.id);
+    let account = session.owner();
     if api.node.view().ephemeral.is_signed_out(id) {
         return Ok(false);
     }

@@ -83,7 +83,9 @@ fn record_failure(api: &AdminApi, origin: Origin, method: &'static str, actor: &
 }
 
 async fn login(call: Call<Origin>, Login { credentials: given }: Login) -> Result<NewSession, Problem> {
-    let (api, origin, method) = (call.api, call.caller, login_method(&given)?);
+    let api = call.api;
+    let origin = call.caller;
+    let method = login_method(&given)?;
     if let Some(link) = given.link {
         return link::sign_in(api, origin, link).await;
     }
@@ -119,7 +121,8 @@ async fn login(call: Call<Origin>, Login { credentials: given }: Login) -> Resul
             _ => rejected,
         }
     })?;
-    let (started_at, lifetime) = (api.node.clock.now(), api.node.view().settings().admin_session_lifetime);
+    let started_at = api.node.clock.now();
+    let lifetime = api.node.view().settings().admin_session_lifetime;
     let session = AdminSession {
         id,
         user,
@@ -149,7 +152,8 @@ fn start(api: &AdminApi, origin: Origin, session: AdminSession) -> Result<(Calle
 
 /// Revokes a session. This also works for one that is rejected at present but could become valid again.
 async fn logout(call: Call<Origin>, _: Logout) -> Result<SignedOut, Problem> {
-    let (api, origin) = (call.api, call.caller);
+    let api = call.api;
+    let origin = call.caller;
     let Credential::Session(token) = authn::parse_bearer(&call.head.headers) else {
         return Err(no_session());
     };

@@ -104,7 +104,10 @@ async fn list_providers(call: Call<Origin>, _: ListLoginProviders) -> Result<Log
 }
 
 async fn begin(call: Call<Origin>, BeginSignOn { sign_on }: BeginSignOn) -> Result<Response, Problem> {
-    let (api, origin, uri, headers) = (call.api, call.caller, call.head.uri, call.head.headers);
+    let api = call.api;
+    let origin = call.caller;
+    let uri = call.head.uri;
+    let headers = call.head.headers;
     let challenge = hex::FromHex::from_hex(sign_on.challenge);
     let request = SignOnRequest {
         provider: sign_on.provider,
@@ -137,7 +140,10 @@ async fn begin(call: Call<Origin>, BeginSignOn { sign_on }: BeginSignOn) -> Resu
 }
 
 async fn callback(call: Call<Origin>, _: CompleteSignOn) -> Result<Response, Problem> {
-    let (api, origin, uri, headers) = (call.api, call.caller, call.head.uri, call.head.headers);
+    let api = call.api;
+    let origin = call.caller;
+    let uri = call.head.uri;
+    let headers = call.head.headers;
     admit(&api, origin, METHOD).await?;
     let Some((request, pending)) = cookie(&api).get::<(SignOnRequest, PendingSignOn)>(&headers, api.node.clock.now())
     else {

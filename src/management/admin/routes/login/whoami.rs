@@ -33,7 +33,8 @@ pub(super) fn routes() -> Vec<Route> {
 }
 
 pub(super) fn describe(api: &AdminApi, caller: &Caller) -> CallerSummary {
-    let (view, session) = (api.node.view(), session_of(caller).ok());
+    let view = api.node.view();
+    let session = session_of(caller).ok();
     CallerSummary {
         actor: caller.to_string(),
         role: caller.rights.role,

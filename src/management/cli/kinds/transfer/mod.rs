@@ -141,7 +141,8 @@ pub fn customize(extension: &mut Extension) {
     extension.headings = flags::HEADINGS;
     extension.verbs = CustomVerbs::of::<TransferCommand>();
     extension.add_status = |context, transfers| Box::pin(status::add_status(context, transfers));
-    (extension.rows, extension.describe) = (status::rows, status::describe);
+    extension.rows = status::rows;
+    extension.describe = status::describe;
 }
 
 impl Run for TransferCommand {
@@ -158,7 +159,8 @@ impl Run for TransferCommand {
                 wait,
                 timeout,
             } => {
-                let (name, dry_run) = (target.name.clone(), DryRun { dry_run });
+                let name = target.name.clone();
+                let dry_run = DryRun { dry_run };
                 let run = context.call(RunTransfer { name, dry_run }).await?;
                 match run.value {
                     transfers::Run::Plan(plan) => print_plan(context, &target.name, &plan, &run.json),
@@ -220,7 +222,8 @@ fn print_plan(context: &Context, name: &Name, plan: &TransferPlan, document: &Va
     if context.format != Format::Table {
         return Ok(());
     }
-    let (total, waiting) = (plural(plan.total, "file"), plan.waiting);
+    let total = plural(plan.total, "file");
+    let waiting = plan.waiting;
     let mut text = format!("\n{total} would be taken, {waiting} not ready; nothing was changed");
     if plan.held > 0 {
         text += &format!("\n{}", held_error(plan.held, name));
@@ -242,7 +245,8 @@ async fn await_run(
     timeout: TimeSpan,
 ) -> Result<(), CliError> {
     let started = Instant::now();
-    let (mut node, mut error) = (None, None);
+    let mut node = None;
+    let mut error = None;
     loop {
         let status = context.call(GetTransferStatus { name: name.clone() }).await?.value;
         let report = status.report.unwrap_or_default();

@@ -38,9 +38,10 @@ pub fn rows(mut row: Value) -> Vec<Value> {
     };
     let spec = row["spec"].clone();
     row["from"] = folder(&spec["source"]).into();
-    row["to"] = match spec["mode"] == "retention" {
-        true => format!("({})", format_scalar(&spec["after"])).into(),
-        false => items(&spec["destinations"]).iter().map(folder).collect(),
+    row["to"] = if spec["mode"] == "retention" {
+        format!("({})", format_scalar(&spec["after"])).into()
+    } else {
+        items(&spec["destinations"]).iter().map(folder).collect()
     };
     vec![row]
 }

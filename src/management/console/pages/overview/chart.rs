@@ -159,7 +159,8 @@ impl Chart {
         let peak = points.iter().map(sum).max().unwrap_or_default();
         let bar = |(start, point): &(String, &T)| {
             let mut tooltip = start.clone();
-            let (mut top, mut segments) = (HEIGHT, Vec::new());
+            let mut top = HEIGHT;
+            let mut segments = Vec::new();
             for (field, label, class) in series {
                 let value = field(point);
                 tooltip.push_str(&format!("\n{label}: {}", format(value)));

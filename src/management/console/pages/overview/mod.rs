@@ -80,7 +80,8 @@ async fn overview(ctx: Context) -> Result {
     };
     let (status, counts, deadlines) =
         tokio::join!(ctx.call(GetStatus {}), ctx.call(GetFileCounts {}), ctx.call(due_today));
-    let (status, mut deadlines) = (status?, deadlines.unwrap_or_default().deadlines);
+    let status = status?;
+    let mut deadlines = deadlines.unwrap_or_default().deadlines;
     let late = deadlines.iter().filter(|due| due.state <= DeadlineState::Late).count();
     deadlines.sort_by_key(|due| due.state);
     deadlines.truncate(MAX_DUE_TIMES);
@@ -223,7 +224,8 @@ fn storage_warnings(nodes: &[NodeStatus]) -> Vec<Attention> {
     let mut affected = BTreeMap::<_, Vec<_>>::new();
     for node in nodes {
         for (name, storage) in &node.storages {
-            let (state, prefix) = (&storage.state, format!("storage/{name}: "));
+            let state = &storage.state;
+            let prefix = format!("storage/{name}: ");
             let mut failures = node.report.iter().flat_map(|report| &report.failures);
             let is_problem = failures.any(|failure| failure.starts_with(&prefix));
             if !is_problem && !matches!(state.as_str(), "healthy" | "pending" | "unknown") {

@@ -222,7 +222,8 @@ async fn list(ctx: Context, Path(plural): Path<String>) -> Result {
     } else {
         PAGE_SIZE
     };
-    let (list, text) = (objects::list(kind, ctx.paging(limit)), ctx.query.get("q").trim());
+    let list = objects::list(kind, ctx.paging(limit));
+    let text = ctx.query.get("q").trim();
     let ObjectPage { mut objects, next, .. } = ctx.search(list, text, MAX_SEARCH_REQUESTS).await?;
     objects.retain(|object| {
         kind != Kind::Storage || storages::is_remote(&object.spec) == (ctx.uri.path() == storages::SERVERS)
@@ -347,7 +348,8 @@ impl FormState {
         let current = ctx.object(self.kind, &self.name).await?;
         let theirs = unedited_draft(self.kind, &current.spec);
         self.draft = draft::merge(&base, &self.draft, &theirs);
-        (self.revision, self.base) = (current.revision, theirs.to_string());
+        self.revision = current.revision;
+        self.base = theirs.to_string();
         Ok(())
     }
 
@@ -554,7 +556,8 @@ async fn submit(ctx: Context, Path(plural): Path<String>) -> Result {
         draft: submission.apply(&schema, &shown),
     };
     state.uses = uses::load(&ctx, kind, state.exists().then_some(&state.name)).await?;
-    let (mut error, spec) = (None, submission.to_spec(&schema, &shown));
+    let mut error = None;
+    let spec = submission.to_spec(&schema, &shown);
     if ctx.query.has("rebase") {
         state.rebase(&ctx).await?;
     } else if ctx.query.0.is_empty() || ctx.query.has("test") {
@@ -576,7 +579,8 @@ async fn submit(ctx: Context, Path(plural): Path<String>) -> Result {
 
 /// Reviews or saves the object together with its uses.
 async fn save(ctx: &Context, state: &FormState, spec: Value) -> Result {
-    let (kind, name) = (state.kind, &state.name);
+    let kind = state.kind;
+    let name = &state.name;
     let title = format!(
         "{} {} {name}",
         if state.exists() { "Change" } else { "Create" },

@@ -40,7 +40,9 @@ pub async fn run<'a>(ctx: &'a Context, kind: Kind, name: &str, spec: Value) -> R
         is_key_refused: false,
         access: None,
     };
-    let (name, spec, form) = (name.parse()?, Some(trial.spec.clone()), &ctx.form);
+    let name = name.parse()?;
+    let spec = Some(trial.spec.clone());
+    let form = &ctx.form;
     trial.report = match kind {
         Kind::Storage => {
             // A test file on a partner's server could be processed there.
@@ -55,8 +57,8 @@ pub async fn run<'a>(ctx: &'a Context, kind: Kind, name: &str, spec: Value) -> R
                     },
                 })
                 .await?;
-            (trial.unpinned_host_key, trial.is_key_refused) =
-                (test.unpinned_host_key, test.refused_public_key.is_some());
+            trial.unpinned_host_key = test.unpinned_host_key;
+            trial.is_key_refused = test.refused_public_key.is_some();
             test.report
         }
         Kind::Scanner => {

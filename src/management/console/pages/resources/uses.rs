@@ -33,9 +33,8 @@ pub async fn load(ctx: &Context, kind: Kind, name: Option<&str>) -> Result<Vec<U
         _ => return Ok(Vec::new()),
     };
     let uses = users.into_iter().map(|user| {
-        let (current, is_in) = (user.spec.at(field).as_str(), |list| {
-            ctx.form.all(list).contains(&user.name.as_str())
-        });
+        let current = user.spec.at(field).as_str();
+        let is_in = |list| ctx.form.all(list).contains(&user.name.as_str());
         let is_wanted = if is_in("offered") {
             is_in("use")
         } else {

@@ -92,7 +92,8 @@ impl Folder {
 
     /// Returns the name and the query of the storage and of each folder down to this one.
     fn trail(&self) -> Vec<(&str, String)> {
-        let (mut trail, mut path) = (vec![(self.storage.as_str(), self.query_for("/"))], String::new());
+        let mut trail = vec![(self.storage.as_str(), self.query_for("/"))];
+        let mut path = String::new();
         for name in self.path.split('/').filter(|name| !name.is_empty()) {
             path = format!("{path}/{name}");
             trail.push((name, self.query_for(&path)));
@@ -157,7 +158,8 @@ async fn show(ctx: Context, Path(name): Path<String>) -> Result {
 }
 
 async fn change_encryption(ctx: Context, Path(name): Path<String>) -> Result {
-    let (page, name) = (object_url(Kind::Storage, &name), name.parse()?);
+    let page = object_url(Kind::Storage, &name);
+    let name = name.parse()?;
     let mode = match ctx.form.get("action") {
         "rotate" => {
             ctx.call(RotateStorageKey { name }).await?;

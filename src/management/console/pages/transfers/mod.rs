@@ -137,7 +137,8 @@ async fn show(ctx: Context, Path(name): Path<String>) -> Result {
 
 async fn list_files(ctx: &Context, name: Name) -> Result<FilePage> {
     let state = ctx.query.choice("state")?;
-    let (filter, page) = (FileFilter { state }, ctx.paging(PAGE_SIZE));
+    let filter = FileFilter { state };
+    let page = ctx.paging(PAGE_SIZE);
     ctx.call(ListTransferFiles { name, filter, page }).await
 }
 
@@ -148,7 +149,9 @@ struct PlanCard {
 }
 
 async fn act(ctx: Context, Path((name, action)): Path<(String, String)>) -> Result {
-    let (location, subject, name) = (href(&name), visible(&name), name.parse()?);
+    let location = href(&name);
+    let subject = visible(&name);
+    let name = name.parse()?;
     let outcome = match action.as_str() {
         "run" | "dry-run" => {
             let dry_run = DryRun {

@@ -45,7 +45,8 @@ struct WizardPage<'a> {
 
 /// Returns the inputs for the storage and the folder of the source, and then those of the destination.
 fn route_inputs(direction: &str) -> [[&'static str; 2]; 2] {
-    let (own, server) = (["storage", "folder"], ["server", "server_folder"]);
+    let own = ["storage", "folder"];
+    let server = ["server", "server_folder"];
     match direction {
         "pull" => [server, own],
         "local" => [own, ["target_storage", "target_folder"]],
@@ -58,7 +59,8 @@ fn values(spec: &Value, storages: &[Typed<Storage>]) -> Option<Fields> {
     let [destination] = spec.items("destinations") else {
         return None;
     };
-    let (places, trigger) = ([&spec["source"], destination], &spec["trigger"]);
+    let places = [&spec["source"], destination];
+    let trigger = &spec["trigger"];
     let is_remote = |place: &Value| {
         storages
             .iter()
@@ -154,7 +156,8 @@ pub async fn show(ctx: Context, name: Option<Path<String>>) -> Result {
 
 /// Reviews the form, and writes all objects in one change once it is confirmed.
 pub async fn submit(ctx: Context, name: Option<Path<String>>) -> Result {
-    let (form, existing) = (&ctx.form, edited(&ctx, name).await?);
+    let form = &ctx.form;
+    let existing = edited(&ctx, name).await?;
     let name = existing
         .as_ref()
         .map_or(form.get("name").trim(), |transfer| transfer.name.as_str());
@@ -200,7 +203,8 @@ pub async fn submit(ctx: Context, name: Option<Path<String>>) -> Result {
         let mut mail_server = form.get("mail_server").to_owned();
         if mail_server == NEW_MAIL_SERVER {
             let mut spec = connection(form, "mail_");
-            (spec["security"], spec["from"]) = (form.get("mail_security").into(), form.get("mail_from").trim().into());
+            spec["security"] = form.get("mail_security").into();
+            spec["from"] = form.get("mail_from").trim().into();
             mail_server = spec["host"].as_str().unwrap_or("mail").to_owned();
             change.put(Kind::SmtpServer, &mail_server, spec, 0);
         }

@@ -27,7 +27,8 @@ impl Directive {
 
     /// Returns whether the directive applies to a user, or `None` if that depends on the connection.
     pub fn applies_to(&self, name: &str, groups: &[&str]) -> Option<bool> {
-        let (mut words, mut is_certain) = (self.criteria.iter(), true);
+        let mut words = self.criteria.iter();
+        let mut is_certain = true;
         while let Some(criterion) = words.next() {
             let names = match criterion.to_lowercase().as_str() {
                 "all" => continue,

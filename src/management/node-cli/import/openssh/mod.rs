@@ -98,7 +98,9 @@ fn records(text: &str) -> impl Iterator<Item = Vec<&str>> {
 pub fn read(root: &Path, min_uid: u32) -> Result<Import, CliError> {
     let [passwd, shadow, group] =
         ["/etc/passwd", "/etc/shadow", "/etc/group"].map(|file| read_source(&under(root, file)));
-    let (passwd, shadow, group) = (passwd?, shadow?, group?);
+    let passwd = passwd?;
+    let shadow = shadow?;
+    let group = group?;
     let mut directives = Vec::new();
     config::parse(root, &under(root, "/etc/ssh/sshd_config"), &[], 0, &mut directives)?;
     directives.sort_by_key(Directive::is_global);
@@ -113,7 +115,8 @@ pub fn read(root: &Path, min_uid: u32) -> Result<Import, CliError> {
     let pam_modules: Vec<_> = RESTRICTING_PAM_MODULES.split_whitespace().filter(is_active).collect();
 
     let shadow: BTreeMap<_, _> = records(&shadow).map(|fields| (fields[0], fields)).collect();
-    let (mut group_names, mut memberships) = (BTreeMap::<u32, Vec<&str>>::new(), BTreeMap::<&str, Vec<u32>>::new());
+    let mut group_names = BTreeMap::<u32, Vec<&str>>::new();
+    let mut memberships = BTreeMap::<&str, Vec<u32>>::new();
     for fields in records(&group) {
         let [name, _, gid, members] = fields[..] else { continue };
         let Ok(gid) = gid.parse() else { continue };
@@ -302,9 +305,10 @@ fn check_lists(account: &mut Account, user: &User<'_>) -> Result<(), &'static st
             }
         }
     }
-    match user.flag("RefuseConnection", false) || user.value("MaxSessions") == Some("0") {
-        true => Err("RefuseConnection or MaxSessions"),
-        false => Ok(()),
+    if user.flag("RefuseConnection", false) || user.value("MaxSessions") == Some("0") {
+        Err("RefuseConnection or MaxSessions")
+    } else {
+        Ok(())
     }
 }
 
@@ -354,10 +358,8 @@ fn add_password(account: &mut Account, user: &User<'_>, fields: &[&str]) {
 }
 
 fn add_methods(account: &mut Account, user: &User<'_>) {
-    let (password, key) = (
-        user.flag("PasswordAuthentication", true),
-        user.flag("PubkeyAuthentication", true),
-    );
+    let password = user.flag("PasswordAuthentication", true);
+    let key = user.flag("PubkeyAuthentication", true);
     let lists = user
         .arguments("AuthenticationMethods")
         .filter(|lists| *lists != ["any"]);
@@ -392,7 +394,8 @@ fn add_methods(account: &mut Account, user: &User<'_>) {
 fn add_keys(account: &mut Account, user: &User<'_>, root: &Path) {
     const SETTING: &str = "authorized_keys";
     let defaults = [".ssh/authorized_keys".to_owned(), ".ssh/authorized_keys2".to_owned()];
-    let (home, mut restricted) = (under(root, user.home), Vec::new());
+    let home = under(root, user.home);
+    let mut restricted = Vec::new();
     for file in user
         .arguments("AuthorizedKeysFile")
         .unwrap_or(&defaults)
@@ -468,7 +471,9 @@ fn take_options(line: &str) -> (String, Option<String>, Option<UnixMillis>) {
     if !options.iter().any(|option| option.contains('=')) {
         return (line.to_owned(), None, None);
     }
-    let (mut remaining, mut from, mut expires_at) = (Vec::new(), None, None);
+    let mut remaining = Vec::new();
+    let mut from = None;
+    let mut expires_at = None;
     for option in options {
         let (name, value) = option.split_once('=').unwrap_or((option, ""));
         let value = value.trim_matches('"');
@@ -501,7 +506,8 @@ struct ServerOptions {
 }
 
 fn server_options(account: &mut Account, user: &User<'_>) -> ServerOptions {
-    let (mut operations, mut start) = (Operations::FULL_ACCESS, None);
+    let mut operations = Operations::FULL_ACCESS;
+    let mut start = None;
     let mut subsystems = user.directives.iter().filter(|directive| directive.is("Subsystem"));
     let subsystem =
         subsystems.find_map(|directive| directive.arguments.split_first().filter(|(name, _)| *name == "sftp"));

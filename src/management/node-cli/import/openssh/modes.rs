@@ -70,7 +70,8 @@ impl Scan<'_> {
     }
 
     fn operations(&self, folder: &Entry) -> Operations {
-        let (bits, is_owner) = (self.bits(folder), folder.metadata.uid() == self.uid);
+        let bits = self.bits(folder);
+        let is_owner = folder.metadata.uid() == self.uid;
         let is_sticky = folder.metadata.mode() & STICKY != 0 && !is_owner;
         let allows = |operation| match operation {
             Operation::List => bits & READ != 0,
@@ -93,7 +94,8 @@ impl Scan<'_> {
         (inherited, is_shared): (Operations, bool),
         rules: &mut Vec<Rule>,
     ) -> io::Result<()> {
-        let (operations, label) = (self.operations(folder), if path.is_empty() { "/" } else { path });
+        let operations = self.operations(folder);
+        let label = if path.is_empty() { "/" } else { path };
         let mut default = operations;
         if self.bits(folder) & SEARCH != 0 {
             let entries = self.list(directory)?;
@@ -130,9 +132,10 @@ impl Scan<'_> {
             rules.push(rule.deciding(|operation| operation == Operation::List));
         }
         if default != inherited {
-            rules.extend(match path.contains(char::REPLACEMENT_CHARACTER) {
-                true => vec![Rule::only(label, None, default)],
-                false => Rule::folder(label, default),
+            rules.extend(if path.contains(char::REPLACEMENT_CHARACTER) {
+                vec![Rule::only(label, None, default)]
+            } else {
+                Rule::folder(label, default)
             });
         }
         Ok(())

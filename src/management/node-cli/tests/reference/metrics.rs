@@ -33,10 +33,8 @@ pub fn page() -> String {
     let code = product_code(&repository_path("src"));
     let call = r#"\.(gauge|counter|histogram)(?:_vec)?\([ \n]*"#;
     let arguments = r#""((?:argosy|process)_[a-z_0-9]+)",[ \n]*"([^"]+)"(?:,[ \n]*&?\[([^\]]*)\])?"#;
-    let (definition, label) = (
-        Regex::new(&format!("{call}{arguments}")).unwrap(),
-        Regex::new(r#""([a-z_]+)"|\(([a-z_]+),"#).unwrap(),
-    );
+    let definition = Regex::new(&format!("{call}{arguments}")).unwrap();
+    let label = Regex::new(r#""([a-z_]+)"|\(([a-z_]+),"#).unwrap();
     let label_name = |found: regex::Captures<'_>| match found.get(1) {
         Some(name) => format!("`{}`", name.as_str()),
         None => format!("named after the object's {}", &found[2]),

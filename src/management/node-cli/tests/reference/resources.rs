@@ -30,7 +30,8 @@ pub fn page() -> String {
             metadata.plural,
             metadata.write_role.as_str(),
         );
-        let (mut input, mut output) = (Vec::new(), Vec::new());
+        let mut input = Vec::new();
+        let mut output = Vec::new();
         collect(input_schema(kind), "", &mut input);
         collect(output_schema(kind), "", &mut output);
         output.retain(|[path, ..]| input.iter().all(|[other, ..]| other != path));

@@ -83,7 +83,9 @@ impl Connection {
     }
 
     pub(super) fn start_password_login(&mut self, user: String, password: Zeroizing<String>) {
-        let (service, client, partial) = (self.service.clone(), self.login_client(), self.partial_auth.take());
+        let service = self.service.clone();
+        let client = self.login_client();
+        let partial = self.partial_auth.take();
         self.job = Some(Job::new(JobKind::Short, async move {
             let auth_result = login::authenticate_password(service, user.clone(), password, client, partial).await;
             JobOutcome::Login(user, auth_result)

@@ -285,8 +285,11 @@ impl Connection {
         };
         let can_read = !self.peer_closed && self.queued_lines.len() < MAX_QUEUED_LINES;
         let is_draining = self.drain_deadline.is_some();
-        let (idle_expired, is_idle) = (self.drain.idle_expired(self.last_activity), self.job.is_none());
-        let (job, control, drain) = (&mut self.job, &mut self.control, &mut self.drain);
+        let idle_expired = self.drain.idle_expired(self.last_activity);
+        let is_idle = self.job.is_none();
+        let job = &mut self.job;
+        let control = &mut self.control;
+        let drain = &mut self.drain;
         let data_endpoint = &mut self.data_endpoint;
         let job_event = async {
             match job {

@@ -126,7 +126,8 @@ async fn connect_active(target: SocketAddr, route: Route) -> io::Result<DataSock
         None => Socket::Direct(dial::connect_from(source, target).await?),
         // The node itself must never connect to an address that a gateway has stated.
         Some(gateway) => {
-            let (host, port) = (target.ip().to_string(), target.port());
+            let host = target.ip().to_string();
+            let port = target.port();
             gateway.connect(Target { host, port, source }).await?
         }
     };

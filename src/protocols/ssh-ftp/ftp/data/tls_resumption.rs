@@ -160,7 +160,8 @@ mod tests {
     #[test]
     fn evicts_least_recently_used_tag() {
         let tags = SessionTags::new().unwrap();
-        let (used, unused) = (generate_tag().unwrap(), generate_tag().unwrap());
+        let used = generate_tag().unwrap();
+        let unused = generate_tag().unwrap();
         tags.trust(used);
         tags.trust(unused);
         for _ in 0..2 * MAX_DATA_SESSION_TAGS {

@@ -271,13 +271,12 @@ async fn disconnect_during_download_frees_session_and_port() {
     for control_first in [true, false] {
         let mut client = fixture.alice().await;
         let stream = client.start_transfer("RETR f").await;
-        match control_first {
-            true => drop(client),
-            false => {
-                drop(stream);
-                assert_eq!(client.reply().await.0, 426);
-                continue;
-            }
+        if control_first {
+            drop(client)
+        } else {
+            drop(stream);
+            assert_eq!(client.reply().await.0, 426);
+            continue;
         }
         fixture
             .wait_until("the session ends", |fixture| fixture.registry.count() == 0)

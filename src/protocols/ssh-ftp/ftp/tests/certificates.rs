@@ -120,7 +120,8 @@ fn extract_alert(error: std::io::Error) -> std::io::Result<Result<(), AlertDescr
 }
 
 fn revalidate_sessions(fixture: &Fixture) -> Vec<Result<(), CloseReason>> {
-    let (view, now) = (fixture.view(), Clock::system().now());
+    let view = fixture.view();
+    let now = Clock::system().now();
     let sessions = fixture.registry.list();
     sessions
         .iter()
@@ -175,7 +176,9 @@ async fn rejects_missing_or_invalid_certificate_with_specific_alert() {
         (ServiceKind::Ftps, TlsVersion::V13),
         (ServiceKind::FtpsImplicit, TlsVersion::V13),
     ] {
-        let (trusted, same_name, untrusted) = (issuer(), issuer(), testing::issuer("Strangers"));
+        let trusted = issuer();
+        let same_name = issuer();
+        let untrusted = testing::issuer("Strangers");
         let fixture = client_auth_fixture(&trusted, ClientCertificates::Required, version);
         fixture.update_service(|service| service.kind = kind);
         trust(&fixture, &trusted, vec![crl_revoking(&trusted, 1, &[10])]);

@@ -91,7 +91,9 @@ impl Fixture {
             let view = view.clone();
             Arc::new(move || view.lock().clone())
         };
-        let (registry, journal, clock) = (Arc::new(Registry::default()), Journal::default(), Clock::system());
+        let registry = Arc::new(Registry::default());
+        let journal = Journal::default();
+        let clock = Clock::system();
         let disk_full = Arc::new(AtomicBool::new(false));
         let is_full = {
             let disk_full = disk_full.clone();

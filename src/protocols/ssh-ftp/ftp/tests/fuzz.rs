@@ -25,7 +25,8 @@ fn fuzz_ftp_commands() {
 }
 
 async fn send(fixture: &Fixture, input: &[u8]) {
-    let (mut client, mut data) = (fixture.alice().await, None);
+    let mut client = fixture.alice().await;
+    let mut data = None;
     for line in input.split_inclusive(|byte| *byte == b'\n') {
         let mut framer = LineFramer::default();
         framer.push(line);

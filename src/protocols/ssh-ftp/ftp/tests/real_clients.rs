@@ -49,7 +49,8 @@ async fn curl_transfers_resumes_and_lists_over_ftps() {
     for kind in KINDS {
         let fixture = Fixture::new(kind, |_| {});
         let local = tempfile::tempdir().unwrap();
-        let (data, local) = (content(3_000_001), local.path());
+        let data = content(3_000_001);
+        let local = local.path();
         std::fs::write(local.join("whole"), &data).unwrap();
         std::fs::write(local.join("part"), &data[..1_000_000]).unwrap();
         assert_success(&run(curl(&fixture, kind, "f", &["-T", &path(local, "whole")])).await);

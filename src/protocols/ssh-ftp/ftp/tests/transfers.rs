@@ -366,7 +366,8 @@ async fn drain_finishes_transfer_and_closes_idle_sessions() {
     let mut fixture = Fixture::plain();
     let content = content(20_000_000);
     fixture.write_file("f", &content);
-    let (mut idle, mut busy) = (fixture.alice().await, fixture.alice().await);
+    let mut idle = fixture.alice().await;
+    let mut busy = fixture.alice().await;
     let mut stream = busy.start_transfer("RETR f").await;
     let remaining = fixture.listener.take().unwrap().stop().await;
     remaining.drain(Duration::from_secs(60));

@@ -10,9 +10,10 @@ impl SessionState {
     /// permits. Repeating the login succeeds, because scripts do so after their client has logged in automatically.
     pub(in crate::ftp) fn user(&mut self, name: String) -> Action {
         if self.login == LoginState::LoggedIn {
-            return Action::Reply(match name == self.user {
-                true => Reply::new(230, "Already logged in."),
-                false => Reply::new(530, "Already logged in as another user; use REIN or QUIT first."),
+            return Action::Reply(if name == self.user {
+                Reply::new(230, "Already logged in.")
+            } else {
+                Reply::new(530, "Already logged in as another user; use REIN or QUIT first.")
             });
         }
         if self.policy.require_tls_control && !self.secure {

@@ -13,7 +13,8 @@ use crate::ftp::wire::{Reply, time};
 
 /// Runs a metadata query.
 pub(super) async fn run_task(context: &CommandContext, task: VfsTask) -> TaskResult {
-    let (vfs, session) = (&context.vfs, &context.session);
+    let vfs = &context.vfs;
+    let session = &context.session;
     match task {
         VfsTask::Size(path) => {
             let attributes = vfs.attributes(session, &path, true).await?;
@@ -32,9 +33,10 @@ pub(super) async fn run_task(context: &CommandContext, task: VfsTask) -> TaskRes
         },
         VfsTask::Mlst(path, facts) => {
             let attributes = vfs.attributes(session, &path, true).await?;
-            let perm = match facts.has_perm() {
-                true => listing::perm_fact(&vfs.permissions(session)?, &attributes, &path),
-                false => None,
+            let perm = if facts.has_perm() {
+                listing::perm_fact(&vfs.permissions(session)?, &attributes, &path)
+            } else {
+                None
             };
             let line = listing::format_facts(&attributes, session.account(), facts, perm.as_deref(), path.as_bytes());
             Ok(Reply::multiline(250, "File details:", [line], "End").into())

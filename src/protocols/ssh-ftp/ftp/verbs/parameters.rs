@@ -6,17 +6,19 @@ use crate::ftp::wire::command::Representation;
 
 /// Returns the reply to STRU. Only file structure is supported.
 pub(in crate::ftp) fn stru_reply(supported: bool) -> Reply {
-    match supported {
-        true => Reply::new(200, "Structure set to F."),
-        false => Reply::new(504, "Only STRU F is supported."),
+    if supported {
+        Reply::new(200, "Structure set to F.")
+    } else {
+        Reply::new(504, "Only STRU F is supported.")
     }
 }
 
 /// Returns the reply to MODE. Only stream mode is supported.
 pub(in crate::ftp) fn mode_reply(supported: bool) -> Reply {
-    match supported {
-        true => Reply::new(200, "Mode set to S."),
-        false => Reply::new(504, "Only MODE S is supported."),
+    if supported {
+        Reply::new(200, "Mode set to S.")
+    } else {
+        Reply::new(504, "Only MODE S is supported.")
     }
 }
 

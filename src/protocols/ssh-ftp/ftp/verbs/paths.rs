@@ -70,7 +70,8 @@ fn ok_reply(code: u16, text: &str) -> TaskResult {
 
 /// Runs a task that navigates or modifies the file tree.
 pub(super) async fn run_task(context: &CommandContext, task: VfsTask) -> TaskResult {
-    let (vfs, session) = (&context.vfs, &context.session);
+    let vfs = &context.vfs;
+    let session = &context.session;
     match task {
         VfsTask::ChangeFolder(path) => {
             if vfs.attributes(session, &path, true).await?.file_type != FileType::Folder {

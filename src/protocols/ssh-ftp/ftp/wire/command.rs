@@ -456,7 +456,9 @@ fn parse_site_utime(argument: &[u8]) -> Option<Command> {
     let mut args = argument.rsplitn(5, |byte| *byte == b' ');
     let zone = args.next()?;
     let mut next_time = || time::parse(&String::from_utf8_lossy(args.next()?));
-    let (_created, modified, accessed) = (next_time()?, next_time()?, next_time()?);
+    let _created = next_time()?;
+    let modified = next_time()?;
+    let accessed = next_time()?;
     let path = args.next().filter(|path| !path.is_empty())?;
     zone.eq_ignore_ascii_case(b"UTC")
         .then(|| Command::SiteUtime(accessed, modified, path.to_vec()))

@@ -80,7 +80,8 @@ fn clear_discards_input_sent_before_tls() {
 #[test]
 fn parses_verbs_and_arguments() {
     let path = |text: &str| text.as_bytes().to_vec();
-    let (cdup, hash) = (Command::Cdup, HashAlgorithm::Sha256);
+    let cdup = Command::Cdup;
+    let hash = HashAlgorithm::Sha256;
     let time = |text| super::time::parse(text).unwrap();
     for (line, expected) in [
         ("user alice", Ok(Command::User("alice".to_owned()))),

@@ -69,7 +69,8 @@ impl ShellState<'_> {
     /// Copies a folder recursively, or copies a file and preserves its times if the account may set attributes.
     async fn copy(&self, from: &ShellWord, to: &ShellWord) -> Result<(), FileError> {
         let ScpContext { vfs, session } = self.context;
-        let (from, to) = (self.resolve(from)?, self.resolve(to)?);
+        let from = self.resolve(from)?;
+        let to = self.resolve(to)?;
         let attributes = vfs.attributes(session, &from, true).await.map_err(with_path(&from))?;
         if attributes.file_type == FileType::Folder {
             return self.walker().copy(&from, &to).await.map_err(with_path(&to));

@@ -38,7 +38,8 @@ fn bytes(text: &'static [u8]) -> Bytes {
 #[test]
 fn parses_requests_and_rejects_truncated_ones() {
     let string = |text: &'static [u8]| move |out: &mut BytesMut| put_string(out, text);
-    let (path, handle) = (bytes(b"/a\xff"), bytes(b"h"));
+    let path = bytes(b"/a\xff");
+    let handle = bytes(b"h");
     let all_attributes = WireAttributes {
         size: Some(1 << 40),
         owner: Some((1, 2)),

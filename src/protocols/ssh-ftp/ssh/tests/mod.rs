@@ -105,7 +105,9 @@ impl Fixture {
         };
         let host_key = generate_host_key(HostKeyAlgorithm::Ed25519).unwrap().private;
         let host_keys = Arc::new(vec![Arc::new(HostIdentity::parse(&host_key, None).unwrap())]);
-        let (registry, journal, clock) = (Arc::new(Registry::default()), Journal::default(), Clock::system());
+        let registry = Arc::new(Registry::default());
+        let journal = Journal::default();
+        let clock = Clock::system();
         let locks = argosy_protocol_core::locks::testing::InMemory::new(clock.clone());
         let node = ServiceContext {
             gateway: None,
@@ -267,7 +269,8 @@ async fn rejects_unknown_command_and_shell_with_message() {
 fn inactivity_timeout_requires_timely_keepalives() {
     for (idle, keepalive, expected) in [(60, 15, Some(65)), (60, 0, None), (60, 300, None), (0, 15, None)] {
         let mut service = Service::sftp(22, Vec::new());
-        (service.idle_timeout, service.keepalive) = (TimeSpan::secs(idle), TimeSpan::secs(keepalive));
+        service.idle_timeout = TimeSpan::secs(idle);
+        service.keepalive = TimeSpan::secs(keepalive);
         let expected = expected.map(Duration::from_secs);
         assert_eq!(base_config(&service).inactivity_timeout, expected, "{idle} {keepalive}");
     }

@@ -388,7 +388,8 @@ mod tests {
         ];
         assert_fields(&archive.take(), &local_header);
         // Pretend that the file's data has been written and taken.
-        (file.remaining, file.entry.compressed_size) = (0, compressed_size);
+        file.remaining = 0;
+        file.entry.compressed_size = compressed_size;
         archive.taken += compressed_size;
         assert!(archive.finish_file(file));
         let second_offset = archive.taken + 24;

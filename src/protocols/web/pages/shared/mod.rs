@@ -272,7 +272,8 @@ async fn start_session(
     share: &Share,
     password: Option<String>,
 ) -> Result<Arc<SessionGuard>, Refusal> {
-    let (node, _busy) = (&connection.service.node, connection.mark_busy());
+    let node = &connection.service.node;
+    let _busy = connection.mark_busy();
     let _buffer_limit = connection.limit_buffering();
     admit(connection, share).await?;
     if !Pass::of(connection, head, share).is_some_and(|pass| pass.knows_password) {
@@ -304,7 +305,8 @@ async fn download(
 ) -> Result<Response, Refusal> {
     let password = form.get("password").map(|_| field(form, "password"));
     let guard = start_session(connection, head, share, password).await?;
-    let (vfs, _busy) = (&connection.vfs, connection.mark_busy());
+    let vfs = &connection.vfs;
+    let _busy = connection.mark_busy();
     if share.target != ShareTarget::Folder {
         return send_file(connection, head, guard, share, &share.path).await;
     }

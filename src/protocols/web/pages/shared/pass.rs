@@ -77,8 +77,10 @@ pub(super) fn confirm(
     token: &str,
     form: &Query,
 ) -> Result<Response, Refusal> {
-    let (node, purpose) = (&connection.service.node, format!("share code/{}", share.id));
-    let (email, ticket) = (field(form, "email"), field(form, "ticket"));
+    let node = &connection.service.node;
+    let purpose = format!("share code/{}", share.id);
+    let email = field(form, "email");
+    let ticket = field(form, "ticket");
     if !email.is_empty() {
         let challenge = node
             .authenticator

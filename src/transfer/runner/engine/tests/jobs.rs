@@ -14,7 +14,8 @@ async fn with_every_failover(fields: Value, sources: &[&str], check: impl Fn(&Fi
         sources
             .iter()
             .for_each(|name| fixture.write(&format!("files/in/{name}"), "1"));
-        let (mut commits, failure) = (0, [Commit::Fails, Commit::LosesReply][failing % 2]);
+        let mut commits = 0;
+        let failure = [Commit::Fails, Commit::LosesReply][failing % 2];
         let (first, work) = fixture.start_with(Box::new(move |_| {
             commits += 1;
             if commits == failing / 2 + 1 {

@@ -199,11 +199,14 @@ impl Fixture {
                 .insert(name(storage), object(storage, serde_json::from_value(spec).unwrap()));
             by_name.insert(name(storage), Server::clone(server));
         }
-        let (view, events) = (Arc::new(Mutex::new(Arc::new(view))), Arc::new(Mutex::new(Vec::new())));
-        let (current, recorded) = (view.clone(), events.clone());
+        let view = Arc::new(Mutex::new(Arc::new(view)));
+        let events = Arc::new(Mutex::new(Vec::new()));
+        let current = view.clone();
+        let recorded = events.clone();
         let views: ViewSource = Arc::new(move || current.lock().clone());
         let record: Arc<dyn Fn(Event) + Send + Sync> = Arc::new(move |event| recorded.lock().push(event.name()));
-        let (spool_dir, (revision, revisions)) = (folder.path().join("spool"), watch::channel(0));
+        let spool_dir = folder.path().join("spool");
+        let (revision, revisions) = watch::channel(0);
         let pipeline = Pipeline::new(PipelineParts {
             spool_dir: spool_dir.clone(),
             scanners: Scanners::new(ScriptPolicy::default(), &Metrics::default()),
@@ -372,7 +375,9 @@ async fn source_that_is_replaced_at_any_commit_is_not_lost() {
         let mut fixture = Fixture::new(json!({"destinations": destinations, "after": after}));
         fixture.write("files/in/a", "1");
         fixture.write("next", "22");
-        let (next, source, mut commits) = (fixture.path("next"), fixture.path("files/in/a"), 0);
+        let next = fixture.path("next");
+        let source = fixture.path("files/in/a");
+        let mut commits = 0;
         let (run, _work) = fixture.start_with(Box::new(move |changes| {
             commits += usize::from(changes.iter().any(|change| change.0.starts_with("file/")));
             if commits == replacing && next.exists() {
@@ -566,10 +571,8 @@ async fn file_that_a_former_owner_has_set_aside_is_delivered() {
 /// Moves the modification time of a file by `hours`.
 fn shift_time(file: PathBuf, hours: i64) {
     let file = fs::File::open(file).unwrap();
-    let (time, shift) = (
-        file.metadata().unwrap().modified().unwrap(),
-        Duration::from_secs(3600 * hours.unsigned_abs()),
-    );
+    let time = file.metadata().unwrap().modified().unwrap();
+    let shift = Duration::from_secs(3600 * hours.unsigned_abs());
     file.set_modified(if hours < 0 { time - shift } else { time + shift })
         .unwrap();
 }
@@ -633,7 +636,8 @@ async fn retention_spares_a_file_that_was_written_after_the_scan() {
     let (run, _work) = fixture.start();
     run_once(&run).await;
     let endpoint = run.endpoint(&(fixture.node.views)(), &name("files")).unwrap();
-    let (path, arrived) = (path("/in/a"), UnixMillis(1));
+    let path = path("/in/a");
+    let arrived = UnixMillis(1);
     let mut version = endpoint.version(&path).await.unwrap().unwrap();
     version.modified = arrived;
     run.push(

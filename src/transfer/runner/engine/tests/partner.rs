@@ -17,8 +17,10 @@ const END: &str = "end";
 
 /// Returns a fixture that moves files from `from:/in` to `to:/out`.
 fn between_servers(from: &Server, to: &Server, mut fields: Value) -> Fixture {
-    let (source, destination) = (&mut fields["source"], json!({"storage": "to", "path": "/out"}));
-    (source["storage"], source["path"]) = (json!("from"), json!("/in"));
+    let source = &mut fields["source"];
+    let destination = json!({"storage": "to", "path": "/out"});
+    source["storage"] = json!("from");
+    source["path"] = json!("/in");
     if source["stable_for"].is_null() {
         source["stable_for"] = "0".into();
     }
@@ -67,7 +69,8 @@ async fn source_that_is_its_own_destination_is_not_deleted() {
 
 #[tokio::test]
 async fn skipped_source_is_deleted_only_if_the_existing_file_is_the_same() {
-    let (from, to) = (Server::default(), Server::default());
+    let from = Server::default();
+    let to = Server::default();
     for (name, existing) in [("other", "2"), ("same", "1")] {
         from.create(&format!("in/{name}"), "1");
         to.create(&format!("out/{name}"), existing);
@@ -117,7 +120,8 @@ async fn download_is_kept_whatever_a_mailbox_does_afterwards() {
     let fields = json!({"trigger": {"manual": true}, "retry": {"max_attempts": 1}, "destination": {"name": "refused"}});
     // The next message has the same name; the file is longer than its size; the deletion comes after our lookup.
     for quirk in ["queue", "size", "late"] {
-        let (from, to) = (Server::default(), Server::default());
+        let from = Server::default();
+        let to = Server::default();
         from.create("in/a", "message");
         let server = from.clone();
         from.disk().on_download = Some(Arc::new(move || match quirk {
@@ -149,7 +153,8 @@ async fn download_is_kept_whatever_a_mailbox_does_afterwards() {
 
 #[tokio::test]
 async fn stale_marker_stays_stale_after_a_failover() {
-    let (from, to) = (Server::default(), Server::default());
+    let from = Server::default();
+    let to = Server::default();
     from.create("in/a", "1");
     // The sender's clock is ahead, and it preserves the marker's time.
     let ahead = Server {
@@ -172,7 +177,8 @@ async fn stale_marker_stays_stale_after_a_failover() {
 
 #[tokio::test]
 async fn file_that_never_matches_its_listing_fails() {
-    let (from, to) = (Server::default(), Server::default());
+    let from = Server::default();
+    let to = Server::default();
     from.create("in/a", "1");
     from.disk().has_unstable_sizes = true;
     let mut fixture = between_servers(&from, &to, json!({"trigger": {"interval": "10ms"}}));
@@ -359,15 +365,18 @@ impl Order {
 }
 
 async fn simulate(plan: Plan) {
-    let (clock, started) = (Clock::fixed(UnixMillis(0)), Instant::now());
-    let (from, to) = (Server::new(clock.clone()), Server::new(clock.clone()));
+    let clock = Clock::fixed(UnixMillis(0));
+    let started = Instant::now();
+    let from = Server::new(clock.clone());
+    let to = Server::new(clock.clone());
     let ticker = tokio::spawn(async move {
         loop {
             clock.set(UnixMillis(1_800_000_000_000 + started.elapsed().as_millis() as i64));
             sleep(Duration::from_millis(100)).await;
         }
     });
-    (from.disk().seed, to.disk().seed) = (plan.seed, !plan.seed);
+    from.disk().seed = plan.seed;
+    to.disk().seed = !plan.seed;
     from.disk().deletes_downloads = plan.quirk == Quirk::Mailbox;
     from.disk().denies_deletion = plan.quirk == Quirk::NoDeletions;
     to.disk().collects_uploads = plan.quirk == Quirk::Collector;
@@ -386,7 +395,8 @@ async fn simulate(plan: Plan) {
     }
     let order = Arc::new(Mutex::new(Order::default()));
     for server in [&from, &to] {
-        let (order, rows) = (order.clone(), fixture.rows.clone());
+        let order = order.clone();
+        let rows = fixture.rows.clone();
         server.disk().on_change = Some(Arc::new(move |from, to| order.lock().observe(&rows, from, to)));
     }
     let mut sender = Sender {
@@ -406,7 +416,8 @@ async fn simulate(plan: Plan) {
     // Without a storage of our own, these two cannot survive every failover.
     let may_crash = !matches!(plan.quirk, Quirk::Mailbox | Quirk::Collector);
     let start = |fixture: &mut Fixture, is_calm: bool| {
-        let (server, order) = (to.clone(), order.clone());
+        let server = to.clone();
+        let order = order.clone();
         fixture.start_with(Box::new(move |_| {
             order.lock().unconfirmed.clear();
             match server.disk().random(24) {
@@ -434,7 +445,8 @@ async fn simulate(plan: Plan) {
         sleep(Duration::from_secs(1)).await;
         collect(&to);
         if round % 40 == 20 && round < 200 {
-            let (action, paths) = (FileAction::Retry, Vec::new());
+            let action = FileAction::Retry;
+            let paths = Vec::new();
             run.execute(TransferCommand::Change { action, paths }).await.unwrap();
         }
     }
@@ -446,7 +458,8 @@ async fn simulate(plan: Plan) {
     check(plan, &sending.await.unwrap(), &to, &run).await;
     // An operator gives up the files whose names are refused, which discards their prepared copies.
     for file in files(&run, Some(FileState::Failed), None).await.0 {
-        let (action, paths) = (FileAction::Skip, vec![file.path]);
+        let action = FileAction::Skip;
+        let paths = vec![file.path];
         run.execute(TransferCommand::Change { action, paths }).await.unwrap();
     }
     assert_eq!(order.lock().violations, [""; 0], "{plan:?}");
@@ -457,7 +470,9 @@ async fn simulate(plan: Plan) {
 async fn check(plan: Plan, sender: &Sender, to: &Server, run: &TransferRun) {
     let mut recorded = files(run, None, None).await.0;
     recorded.extend(files(run, Some(FileState::Kept), None).await.0);
-    let (report, source, received) = (run.report(), sender.server.read("in"), to.disk().collected.clone());
+    let report = run.report();
+    let source = sender.server.read("in");
+    let received = to.disk().collected.clone();
     let context = format!("{plan:?}\nsource {source:?}\nreceived {received:?}\n{recorded:?}\n{report:?}");
     for content in &received {
         assert!(content.ends_with(END), "{content} was published incomplete: {context}");

@@ -21,7 +21,8 @@ fn put_partners(authority: &Authority) -> Transaction {
 
 #[test]
 fn crl_refreshes_neither_accumulate_nor_evict_history() {
-    let (one, other) = (issuer("One"), issuer("Other"));
+    let one = issuer("One");
+    let other = issuer("Other");
     let crls = [1, 2].map(|number| crl_revoking(&one, number, &[7]));
     let [odd, even] = crls.each_ref().map(|crl| partners([&one, &other], &[crl]));
     let mut fixture = Fixture::new();
@@ -48,7 +49,8 @@ fn crl_refreshes_neither_accumulate_nor_evict_history() {
 
 #[test]
 fn change_beyond_crl_refresh_is_regular_history() {
-    let (one, other) = (issuer("One"), issuer("Other"));
+    let one = issuer("One");
+    let other = issuer("Other");
     let [first, newer] = [1, 2].map(|number| crl_revoking(&one, number, &[7]));
     let other_crl = crl_revoking(&other, 1, &[7]);
     let with_crls = |crls: &[&RevocationList]| partners([&one, &other], crls);

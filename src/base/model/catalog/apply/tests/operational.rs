@@ -14,7 +14,8 @@ fn only(operation: OperationalOp) -> Transaction {
 }
 
 fn assign(token: Option<u64>, node: u64) -> Transaction {
-    let (job, node) = (job(), Some(NodeId(node)));
+    let job = job();
+    let node = Some(NodeId(node));
     only(OperationalOp::Assign { job, token, node })
 }
 
@@ -109,7 +110,8 @@ fn an_account_cannot_change_operational_state() {
 fn handler_state_is_stored_and_removed_with_the_handler() {
     use crate::catalog::tables::handler_cursors::{DeadLetter, DeliveryOp, Progress};
 
-    let (mut fixture, kind) = (Fixture::new(), Kind::EventHandler);
+    let mut fixture = Fixture::new();
+    let kind = Kind::EventHandler;
     let spec = serde_json::json!({ "action": { "type": "webhook", "url": "https://example.org" } });
     let create = || put("erp", kind.deserialize_spec(&spec).unwrap());
     fixture.apply_as_root(create());
@@ -121,7 +123,8 @@ fn handler_state_is_stored_and_removed_with_the_handler() {
         retry: false,
     };
     let dead_letters = [("j-4".to_owned(), Some(letter))].into();
-    let (handler, change) = (name("erp"), DeliveryOp::Advance(Progress { position, dead_letters }));
+    let handler = name("erp");
+    let change = DeliveryOp::Advance(Progress { position, dead_letters });
     let advance = only(OperationalOp::Delivery { handler, change });
     let stored = |fixture: &Fixture| {
         let mut rows = fixture.rows.iter().map(|(key, value)| (&key[..], value));

@@ -81,9 +81,12 @@ fn deleting_the_owner_or_recovering_removes_links() {
 fn account_overrides_groups_and_limits_existing_links() {
     let mut fixture = Fixture::new();
     let mut group = Group::default();
-    (group.sharing.allow, group.sharing.max_lifetime) = (Some(AllowedShares::All), Some(TimeSpan::mins(1)));
+    group.sharing.allow = Some(AllowedShares::All);
+    group.sharing.max_lifetime = Some(TimeSpan::mins(1));
     fixture.apply_as_root(put("staff", Spec::Group(group)));
-    let (view, share, mut owner) = (&fixture.catalog.view, share("a", 90_000), Account::default());
+    let view = &fixture.catalog.view;
+    let share = share("a", 90_000);
+    let mut owner = Account::default();
     assert_eq!(share.valid_until(view, &owner), None);
     owner.groups = vec![name("staff").into()];
     assert_eq!(share.valid_until(view, &owner), Some(UnixMillis(60_000)));

@@ -229,7 +229,8 @@ pub struct MatchState {
 fn matches_every_suffix(automaton: &DFA, cache: &mut Cache, start: LazyStateID) -> Option<bool> {
     /// Maximum number of states to visit. A pattern that needs more is assumed not to match everything.
     const MAX_STATES: usize = 16;
-    let (mut seen, mut pending) = (Vec::new(), vec![start]);
+    let mut seen = Vec::new();
+    let mut pending = vec![start];
     while let Some(state) = pending.pop() {
         for byte in 1..=u8::MAX {
             let next = automaton.next_state(cache, state, byte).ok()?;

@@ -115,9 +115,10 @@ impl fmt::Display for LdapServer {
         } else {
             "ldap"
         };
-        match self.host.contains(':') {
-            true => write!(f, "{scheme}://[{}]:{}", self.host, self.port),
-            false => write!(f, "{scheme}://{}:{}", self.host, self.port),
+        if self.host.contains(':') {
+            write!(f, "{scheme}://[{}]:{}", self.host, self.port)
+        } else {
+            write!(f, "{scheme}://{}:{}", self.host, self.port)
         }
     }
 }
@@ -139,7 +140,8 @@ impl LdapProvider {
         let violates =
             |value: &Option<String>, rule: fn(&str) -> bool| value.as_deref().is_some_and(|text| !rule(text));
         let is_attribute = |name: &str| is_word(name, "-");
-        let (has_account, has_template) = (self.bind_dn.is_some(), self.bind_template.is_some());
+        let has_account = self.bind_dn.is_some();
+        let has_template = self.bind_template.is_some();
         let lacks_domain = self.preset == LdapPreset::ActiveDirectory && !self.base_dn.to_lowercase().contains("dc=");
         let rules = [
             (

@@ -321,10 +321,12 @@ impl IdentityProvider {
 
     fn is_same_group(&self, left: &str, right: &str) -> bool {
         let ignores_case = matches!(self.source, ProviderSource::Ldap(_));
-        match ignores_case {
-            false => left == right,
-            true if left.is_ascii() && right.is_ascii() => left.eq_ignore_ascii_case(right),
-            true => left.to_lowercase() == right.to_lowercase(),
+        if !ignores_case {
+            left == right
+        } else if left.is_ascii() && right.is_ascii() {
+            left.eq_ignore_ascii_case(right)
+        } else {
+            left.to_lowercase() == right.to_lowercase()
         }
     }
 }

@@ -382,9 +382,10 @@ impl Storage {
     /// # Errors
     /// Fails if the folded path is too long.
     pub fn normalize_case(&self, path: VirtualPath) -> Result<VirtualPath, PathError> {
-        match self.ignores_case() {
-            true => VirtualPath::parse(path.fold_case().as_bytes()),
-            false => Ok(path),
+        if self.ignores_case() {
+            VirtualPath::parse(path.fold_case().as_bytes())
+        } else {
+            Ok(path)
         }
     }
 }

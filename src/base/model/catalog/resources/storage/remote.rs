@@ -246,7 +246,8 @@ fn pin_fingerprint(pin: &str) -> Option<String> {
         Some(hash) => STANDARD_NO_PAD.decode(hash.trim_end_matches('=')).ok()?,
         None => {
             let mut words = pin.split_whitespace();
-            let (algorithm, key) = (words.next()?, STANDARD.decode(words.next()?).ok()?);
+            let algorithm = words.next()?;
+            let key = STANDARD.decode(words.next()?).ok()?;
             // The encoded key begins with the length and the name of its algorithm (RFC 4253, section 6.6).
             key.get(4..).filter(|rest| rest.starts_with(algorithm.as_bytes()))?;
             sha256(&key).to_vec()

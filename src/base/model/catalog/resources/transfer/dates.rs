@@ -68,7 +68,8 @@ impl Transfer {
     /// # Errors
     /// Fails if a date is invalid, which validation prevents.
     pub fn at(&self, time: UnixMillis) -> Result<Self, FieldError> {
-        let (mut transfer, time) = (self.clone(), &self.local_time(time)?);
+        let mut transfer = self.clone();
+        let time = &self.local_time(time)?;
         transfer.source.path = expand_folder("source.path", &self.source.path, time)?;
         expand_globs("source.include", &mut transfer.source.include, time)?;
         expand_globs("source.exclude", &mut transfer.source.exclude, time)?;
@@ -93,7 +94,8 @@ impl Transfer {
 
     pub(super) fn validate_dates(&self) -> Result<(), FieldError> {
         // Noon UTC on 1 January 2000, and 61 seconds later.
-        let (time, later) = (UnixMillis(946_728_000_000), UnixMillis(946_728_061_000));
+        let time = UnixMillis(946_728_000_000);
+        let later = UnixMillis(946_728_061_000);
         if self.at(time)? != self.at(later)? {
             let reason = "selects files by the minute or the second; use dates that last for at least an hour";
             return Err(FieldError::new("source", reason));

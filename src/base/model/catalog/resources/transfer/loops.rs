@@ -89,10 +89,12 @@ pub(crate) fn check_transfers(view: &View, is_affected: impl Fn(&Name) -> bool) 
             .chain(emptied)
             .find(|name| storage(name).is_some_and(|spec| spec.read_only))
         {
-            let (transfer, storage) = (start.name.clone(), name.name().clone());
+            let transfer = start.name.clone();
+            let storage = name.name().clone();
             return Err(Violation::TransferReadOnly { transfer, storage });
         }
-        let (mut reached, mut pending) = (BTreeSet::new(), vec![start]);
+        let mut reached = BTreeSet::new();
+        let mut pending = vec![start];
         while let Some(writer) = pending.pop() {
             for (output, is_recursive) in outputs(&writer.spec) {
                 let Some(spec) = output.storage.as_deref().and_then(storage) else {

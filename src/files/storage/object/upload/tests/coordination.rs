@@ -10,7 +10,8 @@ use crate::object::{Coordinator, Notice};
 
 /// Holds back the next request that `selects` chooses, and all later ones. Returns its arrival, and what releases it on drop.
 fn hold(node: &Node, selects: fn(&RelayedRequest) -> bool) -> (oneshot::Receiver<()>, mpsc::Sender<()>) {
-    let ((arrived, arrival), (release, released)) = (oneshot::channel(), mpsc::channel());
+    let (arrived, arrival) = oneshot::channel();
+    let (release, released) = mpsc::channel();
     let mut arrived = Some(arrived);
     node.relay.inject(move |request| {
         let _ = arrived.take_if(|_| selects(request))?.send(());
@@ -34,7 +35,8 @@ async fn prepare(node: &Node, target: &str, name: &str, data: &'static [u8]) {
 #[ignore = "needs Garage"]
 async fn one_of_several_exclusive_changes_succeeds() {
     let nodes = nodes(Flavor::Garage);
-    let ([node, other], large) = (&nodes, content(100_000));
+    let [node, other] = &nodes;
+    let large = content(100_000);
     for round in 0..5 {
         let name = &format!("target-{round}");
         node.bucket.put("source", b"renamed");
@@ -46,7 +48,8 @@ async fn one_of_several_exclusive_changes_succeeds() {
             node.relay
                 .inject(|request| (request.method != "HEAD").then_some(Fault::Delay(Duration::from_millis(20))));
         }
-        let (source, target) = (node.at("source"), other.at(name));
+        let source = node.at("source");
+        let target = other.at(name);
         let new_name = node.at(name).mounted;
         let (first, second, renamed, delivered) = tokio::join!(
             first.commit(),
@@ -121,7 +124,8 @@ async fn store_refuses_the_request_of_a_paused_node_after_its_claim() {
 #[ignore = "needs Garage"]
 async fn an_aborted_delivery_is_not_taken_for_a_published_one() {
     let [node, _] = nodes(Flavor::Garage);
-    let (backend, request) = (&node.backend, node.at("file"));
+    let backend = &node.backend;
+    let request = node.at("file");
     for data in [&b""[..], b"data"] {
         let name = |case: &str| format!("{case}-{}", data.len());
         prepare(&node, "file", &name("aborted"), data).await;
@@ -212,7 +216,8 @@ async fn a_delete_spares_a_newer_object_even_with_the_same_content() {
         assert!(node.bucket.get("p").or(node.bucket.get("q")).is_some(), "{flavor:?}");
 
         // The response to a delete is lost, and the name is used again before the next request.
-        let (mut bucket, mut is_deleted) = (Some(node.bucket.clone()), false);
+        let mut bucket = Some(node.bucket.clone());
+        let mut is_deleted = false;
         node.relay.inject(move |request| {
             if !is_deleted {
                 is_deleted = request.method == "DELETE" && request.target.contains("/removed");

@@ -49,7 +49,8 @@ fn nodes_with(bucket: &Bucket, coordinator: &Arc<crate::object::Coordinator>) ->
             }
         }
         let storage = object("bucket", serde_json::from_value::<Storage>(spec).unwrap());
-        let (budget, clock) = (MemoryBudget::new(64 << 20), Clock::fixed(Clock::system().now()));
+        let budget = MemoryBudget::new(64 << 20);
+        let clock = Clock::fixed(Clock::system().now());
         let rules = TestPolicy::allow_all(&storage);
         let environment = Environment {
             node,
@@ -183,7 +184,8 @@ fn decides(flavor: Flavor, request: &RelayedRequest, name: &str) -> bool {
 
 async fn check_publishing(flavor: Flavor) {
     let [node, other] = nodes(flavor);
-    let (large, second) = (content(PART + 1000), content(PART + 7));
+    let large = content(PART + 1000);
+    let second = content(PART + 7);
 
     publish(node.start("empty", "ct", 0, b"").await).await.unwrap();
     node.assert_content("empty", b"");
@@ -217,11 +219,9 @@ async fn check_publishing(flavor: Flavor) {
     {
         // The response to the decisive request is lost, so its repetition fails.
         let name = format!("lost-{index}");
-        let (file, target, mut fault) = (
-            node.start(&name, flags, 0, data).await,
-            name.clone(),
-            Some(Fault::ErrorAfter),
-        );
+        let file = node.start(&name, flags, 0, data).await;
+        let target = name.clone();
+        let mut fault = Some(Fault::ErrorAfter);
         node.relay
             .inject(move |request| fault.take_if(|_| publishes(request, &target)));
         assert_eq!(publish(file).await.unwrap().replaced_size, None);
@@ -229,11 +229,9 @@ async fn check_publishing(flavor: Flavor) {
 
         // Another file appears just before that request.
         let name = format!("taken-{index}");
-        let (file, target, bucket) = (
-            node.start(&name, flags, 0, data).await,
-            name.clone(),
-            node.bucket.clone(),
-        );
+        let file = node.start(&name, flags, 0, data).await;
+        let target = name.clone();
+        let bucket = node.bucket.clone();
         node.relay.inject(move |request| {
             decides(flavor, request, &target).then(|| bucket.put(&target, b"first"));
             None
@@ -243,7 +241,8 @@ async fn check_publishing(flavor: Flavor) {
     }
 
     // A precondition is evaluated again if the file changes after it was accepted.
-    let (file, mut bucket) = (node.start("small", "ct", 0, b"mine").await, Some(node.bucket.clone()));
+    let file = node.start("small", "ct", 0, b"mine").await;
+    let mut bucket = Some(node.bucket.clone());
     file.set_precondition(Box::new(|found| found.is_some_and(|found| found.size == 3)))
         .unwrap();
     node.relay.inject(move |request| {
@@ -304,7 +303,8 @@ async fn check_existing_files(flavor: Flavor) {
 
 async fn check_resuming(flavor: Flavor) {
     let [node, other] = nodes(flavor);
-    let (data, name) = (content(2 * PART + 100), "<Error> 100%");
+    let data = content(2 * PART + 100);
+    let name = "<Error> 100%";
     node.start(name, "ct", 0, &data[..PART + 10]).await.release(true).await;
     assert_eq!(other.stat(name).await, Some((PART + 10, true)));
     let file = other.try_open(name, "").await.unwrap();
@@ -364,7 +364,8 @@ async fn check_resuming(flavor: Flavor) {
 
 async fn check_resuming_by_id_and_cleanup(flavor: Flavor) {
     let [node, other] = nodes(flavor);
-    let (data, hour) = (content(PART + 100), Duration::from_secs(3600));
+    let data = content(PART + 100);
+    let hour = Duration::from_secs(3600);
     let new = NewUpload {
         path: node.at("file").mounted.path,
         length: None,
@@ -505,7 +506,8 @@ async fn a_failed_part_fails_the_upload_and_keeps_the_parts_before_it() {
 #[ignore = "full: waits for stalled uploads to give up their memory"]
 async fn two_hundred_uploads_share_memory_for_forty_even_if_they_stall() {
     let [node, _] = &nodes(Flavor::Minio);
-    let (limit, data) = (40 * 6 * MIB as u64, &content(PART + 3000));
+    let limit = 40 * 6 * MIB as u64;
+    let data = &content(PART + 3000);
     node.budget.set_limit(limit);
     // Each stalls with a gap in its data until all have got that far.
     let stalled = (0..200).map(|index| async move {

@@ -41,7 +41,8 @@ async fn a_long_outage_fails_an_upload_once_and_keeps_its_parts() {
             is_down |= request.target.contains("partNumber");
             (is_down && !is_stored).then_some(fault)
         });
-        let (file, started_at) = (node.try_open("file", "ct").await.unwrap(), Instant::now());
+        let file = node.try_open("file", "ct").await.unwrap();
+        let started_at = Instant::now();
         let _ = write(&*file, 0, data).await;
         assert!(matches!(file.commit().await, Err(StorageError::Io(_))));
         assert!(

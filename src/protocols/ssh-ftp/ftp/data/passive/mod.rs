@@ -202,7 +202,8 @@ impl PassivePorts {
         expected: ExpectedPeer,
     ) -> io::Result<PortLease> {
         let random = random::<4>().map_err(io::Error::other)?;
-        let (first, last) = (u32::from(range.0), u32::from(range.1.max(range.0)));
+        let first = u32::from(range.0);
+        let last = u32::from(range.1.max(range.0));
         let count = last - first + 1;
         let start = u32::from_le_bytes(random) % count;
         let mut last_error = None;

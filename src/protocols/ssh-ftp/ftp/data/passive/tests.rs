@@ -81,7 +81,8 @@ fn sessions_conflict_if_connection_could_match_both() {
         (("10.0.0.1", SameNetwork), ("10.0.1.2", SameNetwork), false),
         (("10.0.0.1", Resumed), ("192.0.2.1", SameAddress), true),
     ] {
-        let (one, other) = (expected(one.0, one.1), expected(other.0, other.1));
+        let one = expected(one.0, one.1);
+        let other = expected(other.0, other.1);
         assert_eq!(
             (one.conflicts_with(&other), other.conflicts_with(&one)),
             (conflicts, conflicts),
@@ -97,7 +98,8 @@ fn sessions_conflict_if_connection_could_match_both() {
 
 #[tokio::test]
 async fn shared_port_routes_connections_by_address() {
-    let (ports, range) = (Arc::new(PassivePorts::default()), free_port_range());
+    let ports = Arc::new(PassivePorts::default());
+    let range = free_port_range();
     let mut one = ports
         .lease(LOCALHOST, range, expected("127.0.0.1", DataPeer::SameAddress))
         .unwrap();
@@ -121,7 +123,8 @@ async fn shared_port_routes_connections_by_address() {
 
 #[tokio::test]
 async fn closes_connection_from_unexpected_address() {
-    let (ports, range) = (Arc::new(PassivePorts::default()), free_port_range());
+    let ports = Arc::new(PassivePorts::default());
+    let range = free_port_range();
     let mut lease = ports
         .lease(LOCALHOST, range, expected("127.0.0.1", DataPeer::SameAddress))
         .unwrap();
@@ -136,7 +139,8 @@ async fn closes_connection_from_unexpected_address() {
 
 #[tokio::test]
 async fn dropping_lease_frees_port() {
-    let (ports, range) = (Arc::new(PassivePorts::default()), free_port_range());
+    let ports = Arc::new(PassivePorts::default());
+    let range = free_port_range();
     let lease = ports
         .lease(LOCALHOST, range, expected("127.0.0.1", DataPeer::SameAddress))
         .unwrap();
@@ -152,7 +156,8 @@ async fn dropping_lease_frees_port() {
 
 #[tokio::test]
 async fn reads_proxy_header_only_if_control_had_one() {
-    let (ports, range) = (Arc::new(PassivePorts::default()), free_port_range());
+    let ports = Arc::new(PassivePorts::default());
+    let range = free_port_range();
     let mut lease = ports.lease(LOCALHOST, range, behind_balancer("192.0.2.1")).unwrap();
     let port = lease.port;
     let mut foreign = connect("127.0.0.1", port).await;
@@ -191,7 +196,8 @@ async fn reads_proxy_header_only_if_control_had_one() {
 
 #[tokio::test]
 async fn client_behind_balancer_may_connect_directly() {
-    let (ports, range) = (Arc::new(PassivePorts::default()), free_port_range());
+    let ports = Arc::new(PassivePorts::default());
+    let range = free_port_range();
     let expected = ExpectedPeer {
         balancers: Some(vec!["127.0.0.9/32".parse().unwrap()].into()),
         ..expected("127.0.0.2", DataPeer::SameAddress)
@@ -210,7 +216,8 @@ async fn client_behind_balancer_may_connect_directly() {
 
 #[tokio::test]
 async fn resumed_policy_delivers_limited_candidates() {
-    let (ports, range) = (Arc::new(PassivePorts::default()), free_port_range());
+    let ports = Arc::new(PassivePorts::default());
+    let range = free_port_range();
     let mut lease = ports
         .lease(LOCALHOST, range, expected("127.0.0.1", DataPeer::Resumed))
         .unwrap();
@@ -237,7 +244,8 @@ async fn resumed_policy_delivers_limited_candidates() {
 
 #[tokio::test]
 async fn limits_concurrent_proxy_header_reads() {
-    let (ports, range) = (Arc::new(PassivePorts::default()), free_port_range());
+    let ports = Arc::new(PassivePorts::default());
+    let range = free_port_range();
     let mut lease = ports.lease(LOCALHOST, range, behind_balancer("192.0.2.1")).unwrap();
     // Connections that send no header eventually time out, on a busy machine possibly before the last one connects.
     // Retry in that case.
