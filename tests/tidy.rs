@@ -205,6 +205,32 @@ fn functions_have_at_most_150_lines() {
     assert_none(&violations, "functions with more than 150 lines");
 }
 
+/// Code that packs several steps into one, and what to write instead.
+const PACKED: &[(&str, &str)] = &[
+    // A tuple on both sides, unless the left one matches variants.
+    (
+        r"(?m)^ *(let )?\([^=;A-Z]+,[^=;A-Z]+\) =\s+\((?:[^();]|\((?:[^();]|\([^();]*\))*\))+,",
+        "one statement for each binding or assignment",
+    ),
+    (r"\.filter\((move )?\|_\|", "`if`"),
+];
+
+#[test]
+fn each_step_has_its_own_statement() {
+    let sources = sources(&["src", "cluster", "chaos", "tests"], &[".rs"]);
+    let mut violations = Vec::new();
+    for (pattern, replacement) in PACKED {
+        let pattern = regex::bytes::RegexBuilder::new(pattern).unicode(false).build().unwrap();
+        for source in &sources {
+            for found in pattern.find_iter(source.text.as_bytes()) {
+                let line = source.text[..found.start()].matches('\n').count() + 1;
+                violations.push(format!("{}:{line}: write {replacement}", source.path));
+            }
+        }
+    }
+    assert_none(&violations, "packed statements");
+}
+
 #[test]
 fn remote_commands_depend_on_no_server_code() {
     const ALLOWED: &[&str] = &[

@@ -205,7 +205,7 @@ impl NodeDrain {
         let connections = self.enforced.borrow().drained_connections;
         Ok(DrainProgress {
             drained: self.is_drained(),
-            connections: connections.filter(|_| !accepting),
+            connections: if accepting { None } else { connections },
         })
     }
 }

@@ -57,7 +57,10 @@ pub fn journal_problem(journal: &Journal) -> Option<String> {
 /// Returns the failure of the journal if it makes the node refuse file operations.
 pub fn journal_refusal(view: &View, journal: &Journal) -> Option<String> {
     let refuses = view.audit_settings().on_failure == AuditFailurePolicy::Refuse;
-    journal_problem(journal).filter(|_| refuses)
+    if !refuses {
+        return None;
+    }
+    journal_problem(journal)
 }
 
 #[cfg(test)]

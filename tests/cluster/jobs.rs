@@ -31,7 +31,9 @@ fn job_moves_on_drain_and_failure_and_can_be_paused() {
         let holder = eventually("a new holder", limits::START, || {
             let jobs = jobs(observer);
             let holder = cluster.nodes.iter().position(|node| jobs[0]["node"] == node.name);
-            holder.filter(|_| holder != previous).ok_or_else(|| jobs.to_string())
+            holder
+                .filter(|holder| Some(*holder) != previous)
+                .ok_or_else(|| jobs.to_string())
         });
         wait_for_backup(holder);
         holder

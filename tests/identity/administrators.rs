@@ -156,9 +156,10 @@ fn administrator_signs_on_with_a_browser() {
         let link = eventually("the URL is printed", limits::LINE, || {
             let text = std::fs::read_to_string(&log).unwrap();
             let link = text.split_whitespace().find(|word| word.starts_with("https://"));
-            link.filter(|_| text.ends_with('\n'))
-                .map(str::to_owned)
-                .ok_or(text.clone())
+            if !text.ends_with('\n') {
+                return Err(text.clone());
+            }
+            link.map(str::to_owned).ok_or(text.clone())
         });
         (login, link)
     };

@@ -50,9 +50,10 @@ const MIN_NODE_LOSSES: usize = 5;
 pub fn check_median_gap(gaps: &[Duration]) -> Option<Violation> {
     let mut sorted = gaps.to_vec();
     sorted.sort_unstable();
-    let median = sorted
-        .get(sorted.len() / 2)
-        .filter(|_| sorted.len() >= MIN_NODE_LOSSES)?;
+    let median = sorted.get(sorted.len() / 2)?;
+    if sorted.len() < MIN_NODE_LOSSES {
+        return None;
+    }
     let message = format!(
         "the median write gap was {median:?} over {} losses of a single node",
         sorted.len()

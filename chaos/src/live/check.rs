@@ -127,8 +127,15 @@ impl CheckContext<'_> {
     }
 
     fn check_deliveries(&self, observed: &FileResults, result: &mut RunResult) {
-        let names = observed.names.iter().filter(|_| !self.options.nemesis.breaks_journal());
-        let uploads = names.map(|(name, state)| (format!("/{name}"), state.uploads)).collect();
+        let uploads = if self.options.nemesis.breaks_journal() {
+            Default::default()
+        } else {
+            observed
+                .names
+                .iter()
+                .map(|(name, state)| (format!("/{name}"), state.uploads))
+                .collect()
+        };
         let (deliveries, violations) = self.cluster.events.check(self.cluster, &uploads);
         result.violations.extend(violations);
         for mut violation in deliveries.lost_tails.iter().filter_map(|tail| tail.check()) {

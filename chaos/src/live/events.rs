@@ -229,7 +229,11 @@ fn read_journal(folder: &Path) -> Vec<(Option<EventRecord>, bool)> {
         let text = std::fs::read(&file).unwrap_or_default();
         let mut lines = text.split_inclusive(|byte| *byte == b'\n').peekable();
         while let Some(line) = lines.next() {
-            let value = serde_json::from_slice(line).ok().filter(|_| line.ends_with(b"\n"));
+            let value = if line.ends_with(b"\n") {
+                serde_json::from_slice(line).ok()
+            } else {
+                None
+            };
             parsed.push((value.as_ref().and_then(EventRecord::from_json), lines.peek().is_none()));
         }
     }

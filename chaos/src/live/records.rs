@@ -46,7 +46,10 @@ pub fn check_histories(load: &LoadContext) -> Result<Vec<Violation>, HarnessErro
 /// writes older than its first row are then skipped.
 fn check_history(operations: &[Operation], node: &str, rows: &[HistoryRow], full_threshold: usize) -> Vec<Violation> {
     let oldest = rows.iter().map(|(revision, _)| *revision).min();
-    let oldest = oldest.filter(|_| rows.len() >= full_threshold).unwrap_or(0);
+    let oldest = match oldest {
+        Some(oldest) if rows.len() >= full_threshold => oldest,
+        _ => 0,
+    };
     let is_retained =
         |operation: &&Operation| !matches!(operation.outcome, Outcome::Written { revision } if revision < oldest);
     let operations: Vec<Operation> = operations.iter().filter(is_retained).cloned().collect();

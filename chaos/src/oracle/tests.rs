@@ -170,7 +170,10 @@ fn brute_force(calls: &[Call<Step>], linearized: &mut Vec<usize>, state: &<Regis
         let can_be_next = remaining
             .iter()
             .all(|other| calls[*other].to.is_none_or(|to| to >= calls[*index].from) || other == index);
-        let Some(after) = Register::step(state, &calls[*index].step).filter(|_| can_be_next) else {
+        if !can_be_next {
+            return false;
+        }
+        let Some(after) = Register::step(state, &calls[*index].step) else {
             return false;
         };
         linearized.push(*index);

@@ -448,7 +448,9 @@ impl Run {
                 }
                 let served = is_write || matches!(operation.outcome, Outcome::Read(_));
                 let node = nodes.iter().find(|id| operation.node == format!("node {id}"));
-                if let Some(node) = node.filter(|_| served) {
+                if let Some(node) = node
+                    && served
+                {
                     recovery_times.entry(*node).or_insert(operation.completed - healed_at);
                 }
             }

@@ -119,9 +119,11 @@ impl World {
             Decision::Join(token) => {
                 let member: usize = token.parse().unwrap();
                 let is_up = self.machines[member].stage == Stage::Running && self.reaches(machine, member);
-                self.machines[member]
-                    .cluster
-                    .filter(|_| is_up && self.has_quorum(member))
+                if is_up && self.has_quorum(member) {
+                    self.machines[member].cluster
+                } else {
+                    None
+                }
             }
         };
         if let Some(cluster) = cluster {
@@ -167,9 +169,11 @@ async fn run_node(world: Rc<RefCell<World>>, machine: usize) {
         let reply = world.borrow_mut().deliver(machine, &peer, &request);
         pause(world).await;
         let world = &mut *world.borrow_mut();
-        reply
-            .filter(|_| !world.is_lossy || world.random.below(10) > 0)
-            .ok_or_else(String::new)
+        let reply = reply.ok_or_else(String::new)?;
+        if world.is_lossy && world.random.below(10) == 0 {
+            return Err(String::new());
+        }
+        Ok(reply)
     };
     let decision = loop {
         if let Ok(decision) = applicant.decide(disk, ask).await {
@@ -255,7 +259,7 @@ impl Simulation {
             let slot = self.below(nodes);
             match self.below(rarity) {
                 0 => self.crash(self.below(self.processes.len())),
-                1 => self.world.borrow_mut().isolated = Some(slot).filter(|_| slot % 2 == self.processes.len() % 2),
+                1 => self.world.borrow_mut().isolated = (slot % 2 == self.processes.len() % 2).then_some(slot),
                 2 => self.world.borrow_mut().isolated = None,
                 3 if loses_disks => self.replace(slot, self.below(2) == 0),
                 _ => self.step(),
@@ -288,12 +292,14 @@ fn empty_nodes_form_one_cluster_and_a_lost_node_rejoins_it() {
         simulation.run_with_faults(false);
         simulation.isolate(None);
         assert_eq!(simulation.settle(), vec![Some(0); nodes], "seed {seed}");
-        for slot in (0..nodes).filter(|_| nodes > 1) {
-            simulation.replace(slot, false);
-            simulation.run_with_faults(false);
-            simulation.isolate(None);
-            assert_eq!(simulation.settle(), vec![Some(0); nodes], "seed {seed}");
-            assert_eq!(simulation.world.borrow().clusters[0].len(), nodes, "seed {seed}");
+        if nodes > 1 {
+            for slot in 0..nodes {
+                simulation.replace(slot, false);
+                simulation.run_with_faults(false);
+                simulation.isolate(None);
+                assert_eq!(simulation.settle(), vec![Some(0); nodes], "seed {seed}");
+                assert_eq!(simulation.world.borrow().clusters[0].len(), nodes, "seed {seed}");
+            }
         }
     }
 }

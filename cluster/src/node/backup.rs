@@ -193,7 +193,11 @@ impl<M: StateMachine> Cluster<M> {
         let has_diverged = metrics.repairing || matches!(metrics.verdict, StateVerdict::Minority(_));
         let rows = ClusterRows::new(state.rows.clone());
         let has_data_key = node.key_store.ring().secret(rows.data_key_id()).is_some();
-        let keys = ClusterKeys::of(&node.identity, &node.key_store).filter(|_| has_data_key && !has_diverged);
+        let keys = if has_data_key && !has_diverged {
+            ClusterKeys::of(&node.identity, &node.key_store)
+        } else {
+            None
+        };
         let manifest = ManifestV1 {
             keys: keys.ok_or(BackupError::Unsynchronized)?,
             summary: BackupSummary {

@@ -70,7 +70,9 @@ impl<M: StateMachine> Node<M> {
             // leader would take much longer to fail.
             let in_contact = metrics.quorum || metrics.role == Role::Leader;
             let leader = metrics.leader.filter(|leader| Some(*leader) != search.avoid);
-            if let Some(leader) = leader.filter(|_| in_contact) {
+            if let Some(leader) = leader
+                && in_contact
+            {
                 return Ok(leader);
             }
             if metrics.voters.is_empty() {
@@ -103,7 +105,10 @@ impl<M: StateMachine> Node<M> {
         loop {
             tokio::time::sleep(limits::LEADER_POLL_INTERVAL).await;
             let status = self.core.status();
-            if let Some(leader) = status.leader.filter(|_| status.quorum && status.leader != previous) {
+            if let Some(leader) = status.leader
+                && status.quorum
+                && status.leader != previous
+            {
                 return leader;
             }
         }

@@ -151,7 +151,7 @@ impl<M: StateMachine> Node<M> {
             cluster: self.identity.cluster.to_string(),
             node: self.id,
             role: metrics.role.as_str(),
-            leader: metrics.leader.filter(|_| has_leader),
+            leader: if has_leader { metrics.leader } else { None },
             term: metrics.term,
             committed: metrics.committed,
             applied: metrics.applied,

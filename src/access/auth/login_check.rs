@@ -46,7 +46,11 @@ impl Authenticator {
         let change = password_policy::required_change_reason(view, account, context.now);
         let password_refusal = lockout(AuthMethod::Password).or(change.map(AuthError::MustChangePassword));
         LoginCheck {
-            password_refusal: password_refusal.filter(|_| refusal.is_none() && account.spec.password.is_some()),
+            password_refusal: if refusal.is_none() && account.spec.password.is_some() {
+                password_refusal
+            } else {
+                None
+            },
             refusal,
         }
     }

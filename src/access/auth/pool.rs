@@ -261,7 +261,10 @@ mod tests {
     fn enforces_per_address_and_total_limits() {
         let mut queue = Queue::default();
         let flood: IpAddr = [10, 0, 0, 1].into();
-        let accepted = (0..MAX_QUEUED_JOBS).filter(|_| queue.push(flood, job("x"))).count();
+        let mut accepted = 0;
+        for _ in 0..MAX_QUEUED_JOBS {
+            accepted += usize::from(queue.push(flood, job("x")));
+        }
         assert_eq!(accepted, MAX_QUEUED_JOBS_PER_ADDRESS);
         for number in 0..MAX_QUEUED_JOBS {
             queue.push([10, 1, (number / 256) as u8, (number % 256) as u8].into(), job("x"));

@@ -228,8 +228,10 @@ impl Session {
     /// Returns the local account that the session counts as a use of.
     fn used_account(&self) -> Option<Name> {
         let name = self.account_id.local_name();
-        name.filter(|_| self.validated.load(Ordering::Relaxed) && !self.is_visitor())
-            .cloned()
+        if !self.validated.load(Ordering::Relaxed) || self.is_visitor() {
+            return None;
+        }
+        name.cloned()
     }
 
     /// Returns whether the client holds a share link, and so is not the account's user.

@@ -93,10 +93,12 @@ impl Retention {
             let committed = Some(self.committed());
             if committed != in_manifest {
                 let written = self.write_manifest().await;
-                in_manifest = committed.filter(|_| written.is_ok());
+                in_manifest = if written.is_ok() { committed } else { None };
                 result = result.and(written);
             }
-            if let Some(now) = now.filter(|_| round.is_multiple_of(INTERVALS_PER_CLOCK_UPDATE)) {
+            if let Some(now) = now
+                && round.is_multiple_of(INTERVALS_PER_CLOCK_UPDATE)
+            {
                 let store = move |this: &Replication| write_json(&this.audit_dir.join(CLOCK_FILE_NAME), &now);
                 result = result.and(on_disk(&self.replication, store).await);
             }
@@ -124,7 +126,9 @@ impl Retention {
                 let is_local = id == this.store.local();
                 let is_due = is_leader && head.sequence > state.end();
                 let mut is_wrong = false;
-                if let Some(last) = heads(&state).pop().filter(|_| is_due || is_local) {
+                if let Some(last) = heads(&state).pop()
+                    && (is_due || is_local)
+                {
                     is_wrong = head.sequence < last.sequence || this.contradicts(&id, last)?;
                 }
                 if is_local {

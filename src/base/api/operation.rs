@@ -131,7 +131,7 @@ impl Declaration {
             match part.place {
                 Place::Path => {
                     let text = to_text(&value);
-                    let kind = Kind::parse(&text).filter(|_| part.name == "kind");
+                    let kind = if part.name == "kind" { Kind::parse(&text) } else { None };
                     let segment = kind.map_or_else(|| encode(&text), |kind| kind.metadata().plural.to_owned());
                     target = target.replace(&format!("{{{}}}", part.name), &segment);
                 }

@@ -75,7 +75,10 @@ impl Token {
     pub fn parse(text: &str) -> Option<Self> {
         let bytes = Zeroizing::new(URL_SAFE_NO_PAD.decode(text.trim().strip_prefix(TOKEN_PREFIX)?).ok()?);
         let (keys, checksum) = bytes.split_last_chunk::<CHECKSUM_BYTES>()?;
-        let (seed, node_key) = keys.split_last_chunk().filter(|_| sha256(keys).starts_with(checksum))?;
+        let (seed, node_key) = keys.split_last_chunk()?;
+        if !sha256(keys).starts_with(checksum) {
+            return None;
+        }
         Some(Self {
             key: PrivateKey::from_bytes(seed)?,
             node_key: *node_key,

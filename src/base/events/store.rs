@@ -416,7 +416,7 @@ impl Reader {
                     break;
                 }
                 after = sequence;
-                bytes = bytes + record.line().len();
+                bytes += record.line().len();
                 records.push(record);
             }
         }

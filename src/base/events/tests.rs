@@ -997,7 +997,11 @@ fn failures_are_summarized_and_successes_delay_only_their_cause() {
     let now = std::time::Instant::now();
     budgets.daily_bytes = 1 << 20;
     let mut event = operation(FileVerb::Downloaded);
-    assert_eq!((0..2000).filter(|_| budgets.admit(&event, 1024, now)).count(), 256);
+    let mut admitted = 0;
+    for _ in 0..2000 {
+        admitted += usize::from(budgets.admit(&event, 1024, now));
+    }
+    assert_eq!(admitted, 256);
     assert!(matches!(
         budgets.take_summaries(now)[..],
         [Event::FailuresSummarized { count: 1744, .. }]

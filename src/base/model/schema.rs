@@ -152,7 +152,13 @@ pub fn variant<'s>(schema: &'s Value, value: &Value) -> &'s Value {
             None => variant.get("const").is_none_or(|constant| constant == value) && properties(variant).all(is_given),
         }
     };
-    let only = || same_type().next().filter(|_| same_type().count() == 1);
+    let only = || {
+        if same_type().count() == 1 {
+            same_type().next()
+        } else {
+            None
+        }
+    };
     same_type().find(fits).or_else(only).unwrap_or(schema)
 }
 

@@ -181,7 +181,9 @@ impl Drop for Tunnel {
             TlsStream::Server(stream) => write_all_tls(stream.get_mut().1, &mut rest),
         };
         rest.drain(..transport.socket.try_write(&rest).unwrap_or(0));
-        if let Some(runtime) = Handle::try_current().ok().filter(|_| !rest.is_empty()) {
+        if let Some(runtime) = Handle::try_current().ok()
+            && !rest.is_empty()
+        {
             runtime.spawn(async move { timeout(ORDERLY_CLOSE_TIMEOUT, transport.write_all(&rest)).await });
         }
     }

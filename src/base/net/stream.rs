@@ -185,7 +185,9 @@ impl Stream {
                 // A probe closes before the handshake, or resets the connection once the server has answered. A client
                 // that closes in the middle of the handshake has probably rejected the certificate.
                 let is_silent = transport.detector.as_ref().is_some_and(|detector| detector.length == 0);
-                if let Some(state) = self.state.filter(|_| is_silent || is_reset(&error)) {
+                if let Some(state) = self.state
+                    && (is_silent || is_reset(&error))
+                {
                     state.set_disconnected();
                 }
                 // rustls sends an alert for the errors that it detects.

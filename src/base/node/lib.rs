@@ -65,7 +65,10 @@ impl NodeHandle {
     /// Returns the leader, unless this node has no contact with a quorum.
     pub fn confirmed_leader(&self) -> Option<NodeId> {
         let status = self.status();
-        status.leader.filter(|_| status.quorum)
+        if !status.quorum {
+            return None;
+        }
+        status.leader
     }
 
     /// Returns the source of the latest view, for code that needs nothing else from the node.

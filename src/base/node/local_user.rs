@@ -33,13 +33,13 @@ pub fn offline_requester(node: &str) -> Requester {
 pub fn socket_actor(node: &str, uid: u32) -> Actor {
     Actor::Root {
         node: node.to_owned(),
-        user: PROCESS_USER.clone().filter(|_| uid != 0),
+        user: if uid != 0 { PROCESS_USER.clone() } else { None },
     }
 }
 
 /// Returns the name of a client of the local socket.
 pub fn socket_user(uid: u32) -> String {
-    let user = PROCESS_USER.as_deref().filter(|_| uid != 0);
+    let user = if uid != 0 { PROCESS_USER.as_deref() } else { None };
     user.unwrap_or("root").to_owned()
 }
 

@@ -80,7 +80,7 @@ pub async fn run(node: NodeHandle, mut stop: StopSignal) {
         let Ok(stale) = blocking(move || stale_objects(&view, newest)).await else {
             continue;
         };
-        checked = current.filter(|_| stale.is_empty());
+        checked = if stale.is_empty() { current } else { None };
         for object in stale {
             let kind = object.spec.kind();
             let name = &object.name;

@@ -113,7 +113,10 @@ pub fn compact_size(bytes: u64) -> String {
 /// Parses ASCII digits. Unlike `str::parse`, it rejects a sign.
 pub fn parse_decimal<T: std::str::FromStr>(digits: &[u8]) -> Option<T> {
     let text = str::from_utf8(digits).ok()?;
-    text.parse().ok().filter(|_| digits.iter().all(u8::is_ascii_digit))
+    if !digits.iter().all(u8::is_ascii_digit) {
+        return None;
+    }
+    text.parse().ok()
 }
 
 #[cfg(test)]

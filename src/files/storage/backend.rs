@@ -326,7 +326,7 @@ pub(crate) fn excess_uploads<T>(mut uploads: Vec<(Unfinished, T)>, max_bytes: u6
         let total = bytes.saturating_add(upload.size);
         if upload.is_open || (upload.size == 0 || total <= max_bytes) && count < crate::limits::MAX_TRIMMED_UPLOADS {
             bytes = total;
-            count = count + 1;
+            count += 1;
         } else {
             excess.push(file);
         }

@@ -27,13 +27,15 @@ impl Inner {
 
     /// Records an operation whose result others can see, and announces it if it is an arrival.
     pub(super) fn record_visible(&self, event: FileOperation) {
-        let details = Some(&event.details).filter(|_| event.verb == FileVerb::Arrived);
+        let details = (event.verb == FileVerb::Arrived).then_some(&event.details);
         let arrival = details.and_then(|details| details.storage.clone().zip(details.storage_path.clone()));
         let may_move = event.details.tracking.is_some()
             && event.verb != FileVerb::Downloaded
             && event.details.via != Some(ArrivalRoute::Upload);
         let event = Event::FileOperation(event);
-        if let Some(tracker) = self.hooks.tracker.as_ref().filter(|_| may_move) {
+        if let Some(tracker) = self.hooks.tracker.as_ref()
+            && may_move
+        {
             tracker.observe(&event);
         }
         self.journal.record(event);
@@ -148,7 +150,13 @@ impl OpContext {
         let file = attributes.filter(|file| file.file_type == FileType::File);
         context.tracking = match file {
             Some(file) => super::tracking::identify(placed, file).or_else(|| self.new_tracking()),
-            None => placed.map(|placed| placed.tracking).filter(|_| result.is_err()),
+            None => {
+                if result.is_err() {
+                    placed.map(|placed| placed.tracking)
+                } else {
+                    None
+                }
+            }
         };
         let mut event = context.describe(verb, from, Some(to), result.as_ref().err());
         event.details.size = file.map(|file| file.size);

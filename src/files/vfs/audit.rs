@@ -140,9 +140,9 @@ impl OpContext {
     /// published.
     pub(super) fn emit(&self, event: FileOperation) {
         let succeeded = event.outcome == EventOutcome::Success;
-        match self.staged_dir_at(&event.path).filter(|_| succeeded) {
-            Some(staged_dir) => staged_dir.record(event),
-            None => self.inner.record_visible(event),
+        match self.staged_dir_at(&event.path) {
+            Some(staged_dir) if succeeded => staged_dir.record(event),
+            _ => self.inner.record_visible(event),
         }
     }
 

@@ -426,14 +426,11 @@ pub(super) fn check_new_name(mounted: &MountedPath) -> Result<(), VfsError> {
 }
 
 fn check_names<'a>(storage: &Storage, mut names: impl Iterator<Item = &'a [u8]>) -> Result<(), VfsError> {
-    match names
-        .find_map(windows::ambiguity)
-        .filter(|_| !storage.allow_unsafe_names)
-    {
-        Some(reason) => Err(VfsError::InvalidName(format!(
+    match names.find_map(windows::ambiguity) {
+        Some(reason) if !storage.allow_unsafe_names => Err(VfsError::InvalidName(format!(
             "the name {reason}, which is unsafe on Windows; choose another name"
         ))),
-        None => Ok(()),
+        _ => Ok(()),
     }
 }
 

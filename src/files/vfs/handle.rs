@@ -167,7 +167,7 @@ impl OpenFile {
 
     /// Returns the file if this read is permitted and no rate limit applies.
     fn unthrottled(&self, offset: u64, length: usize) -> Option<&OpenFileInner> {
-        let file = Some(self.inner()).filter(|_| !self.is_superseded())?;
+        let file = (!self.is_superseded()).then_some(self.inner())?;
         file.check_read(offset, length).ok()?;
         let permission = file.read_permission.as_ref();
         permission.is_some_and(CachedPermission::is_unthrottled).then_some(file)

@@ -557,7 +557,12 @@ impl Vfs {
         let (backend, request) = context.request(context.locate_entry(Operation::Delete, path, VfsError::IsFolder)?);
         let spec = &request.mounted.storage.spec;
         let removal = async {
-            match expected.filter(|_| spec.posix().is_none() && spec.remote().is_none()) {
+            let expected = if spec.posix().is_none() && spec.remote().is_none() {
+                expected
+            } else {
+                None
+            };
+            match expected {
                 None => backend.remove(&request).await,
                 Some(version) if backend.remove_file(&request, expected).await? => Ok(Some(version.size)),
                 Some(_) => Err(tree::changed_error()),
@@ -565,7 +570,9 @@ impl Vfs {
         };
         let edit = context.own_edit(&request.mounted).await;
         let size = context.charge_removal(&request.mounted, removal.boxed()).await?;
-        if let Some(edit) = edit.filter(|_| size.is_some()) {
+        if let Some(edit) = edit
+            && size.is_some()
+        {
             edit.abandon().await;
         }
         Ok(size)

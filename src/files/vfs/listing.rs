@@ -134,7 +134,9 @@ impl Listing {
         let max = max.clamp(1, MAX_BATCH_ENTRIES);
         let mounts = std::iter::from_fn(|| self.mounts.pop_first()).take(max);
         let mut entries: Vec<_> = mounts.map(|(name, attributes)| Entry { name, attributes }).collect();
-        while let Some(stored) = self.stored.as_mut().filter(|_| entries.len() < max) {
+        while let Some(stored) = self.stored.as_mut()
+            && entries.len() < max
+        {
             let mut batch = stored.folder.next(max - entries.len()).await?;
             self.context.show_own_edits(&stored.mounted, &mut batch).await;
             let is_end = batch.is_empty();

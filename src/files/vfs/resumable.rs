@@ -119,7 +119,9 @@ impl ResumableUpload {
     /// # Errors
     /// Fails if the size exceeds the limit or the free space, or if the storage fails.
     pub async fn update_record(&mut self, length: Option<u64>, unchecked_from: Option<u64>) -> Result<(), VfsError> {
-        if let Some(length) = length.filter(|_| self.state.length.is_none()) {
+        if let Some(length) = length
+            && self.state.length.is_none()
+        {
             self.file.check_announced_size(length).await?;
         }
         let length = self.state.length.or(length);

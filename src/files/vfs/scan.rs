@@ -332,8 +332,8 @@ impl SealedUpload<'_> {
             for entry in entries.iter().filter(|entry| entry.name.ends_with(b".infected")) {
                 total += entry.attributes.size;
                 if entry.name.ends_with(suffix.as_bytes()) {
-                    own = own + entry.attributes.size;
-                    own_files = own_files + 1;
+                    own += entry.attributes.size;
+                    own_files += 1;
                 }
             }
         }

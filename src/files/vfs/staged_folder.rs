@@ -141,7 +141,9 @@ impl StagedFolder {
 impl Drop for StagedDir {
     /// Returns the quota of the files in a folder that was not published.
     fn drop(&mut self) {
-        if let Some(events) = self.events.get_mut().as_ref().filter(|_| self.folder.is_some()) {
+        if let Some(events) = self.events.get_mut().as_ref()
+            && self.folder.is_some()
+        {
             let uploads = events.iter().filter(|event| event.verb == FileVerb::Uploaded);
             let sizes = uploads.filter_map(|event| event.details.size);
             let change = sizes.fold(Amount::ZERO, |change, size| change - Amount::file(size));

@@ -87,10 +87,10 @@ impl OpContext {
 
     /// Records the new path of each tracked file in the folder that `renamed` is about.
     pub(super) async fn record_moved_files(&self, renamed: &FileOperation) -> Option<()> {
-        let to = renamed
-            .target
-            .as_ref()
-            .filter(|_| renamed.outcome == EventOutcome::Success)?;
+        let to = renamed.target.as_ref()?;
+        if renamed.outcome != EventOutcome::Success {
+            return None;
+        }
         let folder = self.storage_location(&renamed.path)?;
         let deadline = tokio::time::Instant::now() + MAX_MOVED_FILES_WAIT;
         for Placement { tracking, copy } in self

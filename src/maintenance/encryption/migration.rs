@@ -130,6 +130,9 @@ impl<'a> Run<'a> {
         let view = job.node.view();
         let storage = view.storages.get(name)?;
         let migration = view.operational.migrations.running(name)?;
+        if !view.keys_to_assign(storage).is_empty() {
+            return None;
+        }
         let progress = MigrationProgress {
             unsearched: Vec::new(),
             ..migration.progress.clone()
@@ -139,10 +142,7 @@ impl<'a> Run<'a> {
             lease,
             files: job.vfs.endpoint(Migration::JOB_KIND, storage),
             storage: storage.clone(),
-            key: view
-                .newest_key(name)
-                .filter(|_| view.keys_to_assign(storage).is_empty())?
-                .clone(),
+            key: view.newest_key(name)?.clone(),
             progress: Mutex::new(progress),
             migration: migration.clone(),
             has_work: AtomicBool::new(false),

@@ -410,7 +410,8 @@ impl Done {
                 && !reminders.is_empty()
                 && today.retry_at < Some(now)
                 && let Some(account) = account.as_deref().and_then(|name| view.account(name))
-                && let Some(email) = account.spec.email.clone().filter(|_| account.spec.enabled)
+                && let Some(email) = account.spec.email.clone()
+                && account.spec.enabled
             {
                 let keys = Vec::from_iter(reminders.iter().map(|reminder| reminder.key.clone()));
                 let outcome = match send_once(node.clone(), mail(&account.name, &email, &reminders)).await {

@@ -393,10 +393,10 @@ impl Builder {
         for account in self.accounts().iter().filter_map(|name| view.accounts.get(name)) {
             self.add_reach(&account.name.to_string(), account);
         }
-        let Some(anyone) = Name::parse(USERNAME_PLACEHOLDER)
-            .ok()
-            .filter(|_| self.request.filter.account.is_none())
-        else {
+        if self.request.filter.account.is_some() {
+            return;
+        }
+        let Some(anyone) = Name::parse(USERNAME_PLACEHOLDER).ok() else {
             return;
         };
         for provider in view.identity_providers.values() {

@@ -77,7 +77,9 @@ impl Job for ReportJob {
                 let past =
                     std::iter::successors(cron.before(UnixMillis(now.0 - now.0 % 1000)), |time| cron.before(*time));
                 let due = past.take_while(|time| *time > reported).take(MAX_OVERDUE).last();
-                if let Some(due) = due.filter(|_| stored.is_some()) {
+                if let Some(due) = due
+                    && stored.is_some()
+                {
                     let start = schedule.spec.period.map(|period| due - period.0).or(cron.before(due));
                     job.deliver(schedule, start.unwrap_or(reported)..due).await?;
                     reported = due;

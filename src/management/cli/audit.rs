@@ -58,7 +58,9 @@ pub async fn run(global: &GlobalArgs, command: &AuditCommand) -> Result<(), CliE
                     FolderError::Manifest(..) => CliError::other(error),
                 })?
             };
-            if let Some(journal) = journal.as_ref().filter(|_| report.journals == 0) {
+            if let Some(journal) = journal.as_ref()
+                && report.journals == 0
+            {
                 let message = format!("journal {journal} was not found");
                 return Err(CliError::failed(message).with_hint("run `argosy audit status` to see the IDs"));
             }

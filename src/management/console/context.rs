@@ -156,7 +156,10 @@ impl Context {
 
     /// Returns the message that the preceding redirect left.
     pub fn toast(&self) -> Option<String> {
-        cookie::TOAST.get(&self.headers).filter(|_| !self.is_script())
+        if self.is_script() {
+            return None;
+        }
+        cookie::TOAST.get(&self.headers)
     }
 }
 

@@ -73,10 +73,12 @@ impl Error {
     /// `objects[0].spec.mounts[1].path`, that is `spec.mounts.1.path`.
     pub fn field(&self) -> String {
         let field = self.members.field.as_deref().unwrap_or_default();
-        let relative = field
-            .split_once("].")
-            .filter(|_| !field.starts_with("spec"))
-            .map_or(field, |(_, relative)| relative);
+        let item = if field.starts_with("spec") {
+            None
+        } else {
+            field.split_once("].")
+        };
+        let relative = item.map_or(field, |(_, relative)| relative);
         relative.replace('[', ".").replace(']', "")
     }
 }

@@ -154,7 +154,10 @@ pub fn run(args: &DecryptArgs, format: Format) -> Result<(), CliError> {
     let keys = read_keys(args)?;
     let mut files = 0;
     let mut failed = 0;
-    let base = args.from.parent().filter(|_| !args.from.is_dir()).unwrap_or(&args.from);
+    let base = match args.from.parent() {
+        Some(parent) if !args.from.is_dir() => parent,
+        _ => &args.from,
+    };
     for (path, file) in walk(&args.from) {
         let target = args
             .to

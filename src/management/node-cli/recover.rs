@@ -197,12 +197,14 @@ async fn start_epoch(
         from: None,
         at: Clock::system().now(),
         transaction: Transaction {
-            puts: view
-                .mark_keys_backed_up(&view)
-                .into_iter()
-                .filter(|_| operation == "restore")
-                .flat_map(|change| change.puts)
-                .collect(),
+            puts: if operation == "restore" {
+                view.mark_keys_backed_up(&view)
+                    .into_iter()
+                    .flat_map(|change| change.puts)
+                    .collect()
+            } else {
+                Vec::new()
+            },
             deletes: node.view().join_tokens.keys().cloned().map(join_token).collect(),
             operational: checks
                 .take(MAX_OPERATIONAL_OPS - 1)

@@ -101,7 +101,9 @@ fn read_file(path: &Path) -> Result<Passphrase, CliError> {
         .and_then(|file| file.take(MAX_SECRET_BYTES + 1).read_to_end(&mut bytes))
         .map_err(|error| read_error(path).with_source(error))?;
     let has_mark = bytes.starts_with(b"\xef\xbb\xbf") || bytes.starts_with(b"\xff\xfe");
-    if let Some(text) = argosy_util::text::decode_text(&bytes).filter(|_| has_mark) {
+    if let Some(text) = argosy_util::text::decode_text(&bytes)
+        && has_mark
+    {
         bytes = Zeroizing::new(text.into_bytes());
     }
     if bytes.ends_with(b"\n") {

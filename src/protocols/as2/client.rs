@@ -158,10 +158,8 @@ impl As2 {
             .header(header::HOST, url.authority().map_or("", |authority| authority.as_str()))
             .header(header::USER_AGENT, concat!("argosy/", env!("CARGO_PKG_VERSION")))
             .header(header::CONNECTION, "close");
-        if let Some(user) = spec
-            .username
-            .as_ref()
-            .filter(|_| spec.url.iter().any(|own| has_origin_of(&url, own)))
+        if let Some(user) = spec.username.as_ref()
+            && spec.url.iter().any(|own| has_origin_of(&url, own))
             && let Some(password) = self
                 .unseal(Kind::As2Partner, &partner.name, spec.password.as_ref())
                 .await?

@@ -44,10 +44,10 @@ impl Job for ReceiptJob {
     }
 
     fn instances(&self, view: &View) -> Vec<Name> {
-        Name::parse("receipts")
-            .into_iter()
-            .filter(|_| !view.as2_partners.is_empty())
-            .collect()
+        if view.as2_partners.is_empty() {
+            return Vec::new();
+        }
+        Name::parse("receipts").into_iter().collect()
     }
 
     fn run(&self, _: Name, _: Lease) -> BoxFuture<'static, Result<(), JobError>> {

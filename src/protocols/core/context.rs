@@ -168,7 +168,11 @@ impl ServiceContext {
         admitted.map_err(|_| SessionStartError::TooManySessions(SessionLimitError::OverBudget))?;
         let view = (self.views)();
         let account = principal.effective_account(&view).ok();
-        let account = account.filter(|_| principal.credential.share().is_none());
+        let account = if principal.credential.share().is_none() {
+            account
+        } else {
+            None
+        };
         let start_folder = account.as_ref().map(|account| account.spec.start_folder.clone());
         let max_account_sessions = account.and_then(|account| account.spec.max_sessions);
         // Use the current limit, because a connection may predate it and can start many sessions.

@@ -114,7 +114,8 @@ pub fn other_account_message(current: &Name) -> String {
 /// validated a different one.
 fn single_authorization(headers: &HeaderMap) -> Option<&HeaderValue> {
     let mut values = headers.get_all(header::AUTHORIZATION).iter();
-    values.next().filter(|_| values.next().is_none())
+    let first = values.next()?;
+    values.next().is_none().then_some(first)
 }
 
 /// Authenticates a request by its `Authorization` header and returns its cached or new session.
@@ -268,7 +269,11 @@ pub fn record_failed_login(connection: &Connection, claimed_user: &str, method: 
         protocol: connection.protocol(),
         method,
         // A token is never combined with a certificate.
-        certificate: connection.certificate.as_ref().filter(|_| method == "password"),
+        certificate: if method == "password" {
+            connection.certificate.as_ref()
+        } else {
+            None
+        },
         key_fingerprint: None,
     };
     service

@@ -170,9 +170,11 @@ pub fn ranges(headers: &HeaderMap, size: u64, current: Validators<'_>) -> Ranges
             return Ranges::Full;
         };
         let number = |text: &str| {
-            text.parse::<u64>()
-                .ok()
-                .filter(|_| text.bytes().all(|b| b.is_ascii_digit()))
+            if text.bytes().all(|b| b.is_ascii_digit()) {
+                text.parse::<u64>().ok()
+            } else {
+                None
+            }
         };
         let range = match (first.is_empty(), number(first), last.is_empty(), number(last)) {
             (false, Some(first), true, _) => (first, u64::MAX),

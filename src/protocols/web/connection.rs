@@ -430,15 +430,15 @@ fn reject_invalid_head(head: &Parts) -> Option<Response> {
 /// The future is as large as the largest handler future and is copied whenever it is moved, so every handler except the
 /// frequently used file API is boxed.
 async fn route(connection: &Arc<Connection>, http: &HttpSettings, head: &Parts, body: &mut Incoming) -> Response {
-    if let Some(port) = http.redirect_port.filter(|_| !connection.secure) {
+    if let Some(port) = http.redirect_port
+        && !connection.secure
+    {
         return redirect(head, port);
     }
     let path = head.uri.path();
-    if let Some(endpoint) = connection
-        .service
-        .as2
-        .as_ref()
-        .filter(|_| http.as2 && as2::PATHS.contains(&path))
+    if let Some(endpoint) = connection.service.as2.as_ref()
+        && http.as2
+        && as2::PATHS.contains(&path)
     {
         return as2::handle(connection, endpoint, head, body).boxed().await;
     } else if path.strip_prefix(files::PREFIX).is_some_and(is_segment_boundary) {
@@ -456,7 +456,9 @@ async fn route(connection: &Arc<Connection>, http: &HttpSettings, head: &Parts, 
         return dav::options();
     } else if http.webdav && head.method.as_str() == "PROPFIND" && path == "/" {
         return dav::handle_server_root(connection, head, body).boxed().await;
-    } else if let Some(rest) = path.strip_prefix(pages::shared::PREFIX).filter(|_| http.web_client) {
+    } else if let Some(rest) = path.strip_prefix(pages::shared::PREFIX)
+        && http.web_client
+    {
         return pages::shared::handle(connection, head, body, rest).boxed().await;
     } else if http.web_client {
         return pages::handle(connection, head, body).boxed().await;

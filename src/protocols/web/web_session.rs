@@ -158,7 +158,7 @@ impl WebSession {
             None => password,
         });
         let is_credential = matches!(self.certificate, Some((CertificateRole::Credential, _)));
-        let certificate = presented.filter(|_| is_credential).cloned();
+        let certificate = if is_credential { presented.cloned() } else { None };
         let credential = match (certificate.map(Credential::ClientCertificate), password) {
             (Some(certificate), Some(password)) => Credential::Both(Box::new((certificate, password))),
             (Some(credential), None) | (None, Some(credential)) => credential,

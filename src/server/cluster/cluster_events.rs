@@ -86,7 +86,9 @@ impl StatusTracker {
         let mut events = self.update_members(&status.members);
         events.extend(self.update_outages(now, status));
         let leader = status.leader.map(|leader| (leader, status.term));
-        if let Some((id, term)) = leader.filter(|_| leader != self.leader) {
+        if let Some((id, term)) = leader
+            && leader != self.leader
+        {
             self.leader = leader;
             let member = status.members.get(&id);
             events.push(Event::LeaderChanged {

@@ -103,7 +103,9 @@ pub fn cluster(samples: &mut Samples, status: &ClusterStatus) {
             &[("peer", &name)],
             link.reachable,
         );
-        if let Some(round_trip) = link.round_trip.filter(|_| link.reachable) {
+        if let Some(round_trip) = link.round_trip
+            && link.reachable
+        {
             samples.gauge(
                 "argosy_peer_round_trip_seconds",
                 "Round trip from this node to each reachable member: the median of the last three probes.",

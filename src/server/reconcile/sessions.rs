@@ -64,8 +64,10 @@ impl SessionReconciler {
             *last_change = (newest, (last_change.0 > 0).then(Instant::now));
         }
         let changed = last_change.1.is_some_and(|at| at.elapsed().as_secs() < 2);
-        for session in self.registry.list().iter().filter(|_| changed) {
-            session.close(CloseReason::Administrator);
+        if changed {
+            for session in self.registry.list().iter() {
+                session.close(CloseReason::Administrator);
+            }
         }
     }
 

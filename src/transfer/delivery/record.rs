@@ -146,7 +146,7 @@ impl<H: Clone> Record<H> {
     /// Counts the current output of the destination `key` as complete.
     pub(crate) fn complete_output(&mut self, key: &str) {
         if let Some(progress) = self.destinations.get_mut(key) {
-            progress.done = progress.done + 1;
+            progress.done += 1;
             progress.step = None;
         }
     }

@@ -268,7 +268,10 @@ impl Reader {
                 self.hash.extend(&data);
                 self.chunks = Some(chunks);
                 let mut unpaid = data.len();
-                while let Some(file) = file.filter(|_| unpaid > 0 && self.content.is_remote()) {
+                while let Some(file) = file
+                    && unpaid > 0
+                    && self.content.is_remote()
+                {
                     unpaid -= file.run.throttle.admit(unpaid).await;
                 }
                 return Ok(Some(data));
@@ -302,7 +305,7 @@ pub(crate) async fn copy(
     progress: &AtomicU64,
 ) -> Result<String, CopyError> {
     // The reader of a remote file applies the limit itself.
-    let throttle = Some(throttle).filter(|_| !reader.content.is_remote());
+    let throttle = (!reader.content.is_remote()).then_some(throttle);
     let mut position = reader.hash.length();
     let start = writer.resumed_size();
     progress.store(start, Ordering::Relaxed);

@@ -155,7 +155,10 @@ fn safe_name(name: &str) -> Option<String> {
             .iter()
             .any(|component| windows::trim_end(component).is_empty())
         || name.contains(char::is_control);
-    String::from_utf8(components.join(&b'/')).ok().filter(|_| !is_unsafe)
+    if is_unsafe {
+        return None;
+    }
+    String::from_utf8(components.join(&b'/')).ok()
 }
 
 /// Looks for a ZIP64 end of central directory record with too many entries (APPNOTE.TXT, section 4.3.14).

@@ -154,7 +154,7 @@ pub fn convert(input: &mut dyn Read, output: &mut dyn Write, step: &ConvertStep)
             _ if drops_mark && character == BYTE_ORDER_MARK => {}
             _ => encode(character)?,
         }
-        line = line + u64::from(starts_break);
+        line += u64::from(starts_break);
         previous = character;
         drops_mark = false;
         if converted.len() >= CHUNK_BYTES {

@@ -625,9 +625,11 @@ fn message_is_published_once_if_the_receiving_node_dies() {
             _ => drop(exchange.peer.call("await_gate", json!({}))),
         }
         // Any node may be the one that sends receipts.
-        for node in [0, 2].into_iter().filter(|_| mode == "ASYNC") {
-            cluster.nodes[node].kill();
-            start_with_scripts(&cluster, node);
+        if mode == "ASYNC" {
+            for node in [0, 2] {
+                cluster.nodes[node].kill();
+                start_with_scripts(&cluster, node);
+            }
         }
         cluster.nodes[1].kill();
         exchange.peer.call("behave", json!({"behavior": ""}));

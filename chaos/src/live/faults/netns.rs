@@ -167,7 +167,9 @@ pub fn other_harnesses() -> Vec<u32> {
         let name = std::fs::read_to_string(entry.path().join("comm")).unwrap_or_default();
         let pid: Option<u32> = entry.file_name().to_str().and_then(|text| text.parse().ok());
         let pid = pid.filter(|pid| *pid != std::process::id());
-        others.extend(pid.filter(|_| name.starts_with("argosy-chaos") || name.starts_with("argosy_chaos")));
+        if name.starts_with("argosy-chaos") || name.starts_with("argosy_chaos") {
+            others.extend(pid);
+        }
     }
     others
 }

@@ -274,8 +274,13 @@ fn survivors<'a>(loss_mode: LossMode, writes: &[(u64, &'a [u8])], rng: &mut SimR
             all.into_iter().take(surviving).collect()
         }
         LossMode::PerWrite => {
-            let surviving = writes.iter().filter(|_| rng.below(2) == 0);
-            surviving.flat_map(sectors_of).collect()
+            let mut surviving = Vec::new();
+            for write in writes {
+                if rng.below(2) == 0 {
+                    surviving.extend(sectors_of(write));
+                }
+            }
+            surviving
         }
         LossMode::PerSector => {
             let mut contents: BTreeMap<u64, Vec<&[u8]>> = BTreeMap::new();

@@ -66,7 +66,7 @@ impl Request {
         let code = u16::from_be_bytes(header[6..8].try_into().ok()?);
         let length = u32::from_be_bytes(header[24..28].try_into().ok()?);
         let valid = magic == REQUEST_MAGIC && length <= MAX_REQUEST_BYTES;
-        Some(Self {
+        valid.then_some(Self {
             command: match code {
                 0 => NbdCommand::Read,
                 1 => NbdCommand::Write,
@@ -78,7 +78,6 @@ impl Request {
             offset: u64::from_be_bytes(header[16..24].try_into().ok()?),
             length,
         })
-        .filter(|_| valid)
     }
 }
 

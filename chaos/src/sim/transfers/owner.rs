@@ -232,7 +232,7 @@ impl PathWorker {
             if let Some(Step::InDoubt(handle)) = &progress.step {
                 let tally = state.storage.tally(handle.output);
                 tally.was_in_doubt = true;
-                tally.resends = tally.resends + resends;
+                tally.resends += resends;
             }
         }
     }

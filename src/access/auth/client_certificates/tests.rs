@@ -238,7 +238,7 @@ fn trust_depends_on_mode_ca_crls_and_validity() {
         let view = view(mode, authority);
         check(check_trusted(&view, &service, &alice, timestamp), expected, case);
         // A certificate that was only presented is ignored once the service stops requesting certificates.
-        let expected = expected.filter(|_| mode != Off);
+        let expected = if mode != Off { expected } else { None };
         check(check_presented(&view, &service, &alice, timestamp), expected, case);
     }
     let mut stripped = view(Required, with_crls(vec![]));

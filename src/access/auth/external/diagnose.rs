@@ -55,7 +55,11 @@ impl Authenticator {
                 }
                 identity = Some(provider.look_up(username, &trace).await.map_err(failed)?.identity);
             }
-            Ok(identity.filter(|_| provider.object.spec.second_factor().is_none()))
+            Ok(if provider.object.spec.second_factor().is_none() {
+                identity
+            } else {
+                None
+            })
         };
         let result = test.await;
         ProviderTest {

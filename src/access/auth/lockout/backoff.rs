@@ -181,7 +181,9 @@ impl FailureCounters {
         });
         let address = FailureKey::address(client_ip);
         let should_decrement = remaining.is_some() || credit_address;
-        if let Some(count) = table.get(&address).copied().filter(|_| should_decrement) {
+        if let Some(count) = table.get(&address).copied()
+            && should_decrement
+        {
             match count.failures {
                 0 | 1 => {
                     table.remove(&address);

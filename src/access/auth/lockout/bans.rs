@@ -105,8 +105,10 @@ impl BanIndex {
     fn find_network_ban(&self, address: IpAddr, now: UnixMillis, applies: fn(&BanEntry) -> bool) -> Option<&BanEntry> {
         let mut allowed = self.allow.iter();
         let is_exempt = allowed.any(|network| network.contains(&address.to_canonical()));
+        if is_exempt {
+            return None;
+        }
         self.find_despite_allowlist(address, now, applies)
-            .filter(|_| !is_exempt)
     }
 
     fn find_despite_allowlist(

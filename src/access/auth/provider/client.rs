@@ -95,8 +95,8 @@ impl Providers {
         };
         self.clients.lock().retain(|name, _| is_enabled(name));
         self.monitor.retain(is_enabled);
-        let mut checks = Vec::new();
         let trace = &Trace::default();
+        let mut checks = Vec::new();
         for provider in view.identity_providers.values() {
             if self.monitor.is_down(&provider.name) {
                 let client = self.client(provider);

@@ -195,10 +195,12 @@ impl<'a> AuthContext<'a> {
     fn check_inactivity(&self, account: &Object<Account>, timestamp: UnixMillis) -> Result<(), AuthError> {
         let view = self.view;
         let settings = view.settings.get(argosy_model::catalog::settings::SETTINGS_NAME);
-        let Some(max_inactivity) = settings
-            .and_then(|settings| settings.spec.max_inactivity)
-            .filter(|_| self.provider.is_none())
-        else {
+        let max_inactivity = if self.provider.is_none() {
+            settings.and_then(|settings| settings.spec.max_inactivity)
+        } else {
+            None
+        };
+        let Some(max_inactivity) = max_inactivity else {
             return Ok(());
         };
         // Round up, so that an account is never rejected too early.

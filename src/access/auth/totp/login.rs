@@ -121,7 +121,7 @@ impl AuthContext<'_> {
     /// Returns whether `rule` applies to the protocol and the network.
     fn is_covered(&self, rule: &MfaRule) -> bool {
         let kind = self.view.services.get(self.service).map(|service| service.spec.kind);
-        rule.covers(kind, Some(self.from).filter(|_| !self.through_gateway))
+        rule.covers(kind, (!self.through_gateway).then_some(self.from))
     }
 
     /// Returns whether `provider` expects a passcode.
@@ -219,9 +219,11 @@ impl Authenticator {
         peer: SocketAddr,
     ) -> (Zeroizing<String>, Option<Zeroizing<String>>) {
         let owned = |text: &str| Zeroizing::new(text.to_owned());
-        match split_suffix(password).filter(|_| self.appends_code(username, service, peer)) {
-            Some((password, code)) => (owned(password), Some(owned(code))),
-            None => (owned(password), None),
+        match split_suffix(password) {
+            Some((password, code)) if self.appends_code(username, service, peer) => {
+                (owned(password), Some(owned(code)))
+            }
+            _ => (owned(password), None),
         }
     }
 

@@ -98,10 +98,11 @@ impl Server {
     /// that clients try another gateway.
     pub(super) async fn update_ports(self: &Arc<Self>) -> BTreeMap<Name, String> {
         let mut open = self.ports.open.lock().await;
-        let config = self
-            .nodes
-            .config()
-            .filter(|_| !self.is_stopping.load(Ordering::Relaxed));
+        let config = if self.is_stopping.load(Ordering::Relaxed) {
+            None
+        } else {
+            self.nodes.config()
+        };
         let mut wanted = BTreeMap::new();
         if let Some(config) = &config {
             let services = config.services.iter();

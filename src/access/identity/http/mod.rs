@@ -296,7 +296,10 @@ fn parse_object<T: DeserializeOwned>(body: &[u8]) -> Result<T, ResponseError> {
 fn parse_path(text: &str) -> Result<VirtualPath, ResponseError> {
     let is_safe = text.starts_with('/') && !text.contains("/.") && !text.contains(['{', '}']);
     let path = VirtualPath::parse(text.as_bytes()).ok();
-    path.filter(|_| is_safe).ok_or(ResponseError::UnsafePath)
+    if !is_safe {
+        return Err(ResponseError::UnsafePath);
+    }
+    path.ok_or(ResponseError::UnsafePath)
 }
 
 fn to_pem(certificate: &ClientCertificate) -> String {

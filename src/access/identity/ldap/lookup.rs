@@ -66,7 +66,9 @@ impl<'a> Lookup<'a> {
         }
         // Active Directory says this only if the password is correct.
         let can_change = refusal == Some(account::MUST_CHANGE) && client.can_change_passwords(self.server);
-        if let Some(refusal) = refusal.filter(|_| !can_change) {
+        if let Some(refusal) = refusal
+            && !can_change
+        {
             return Err(user.deny(refusal));
         }
         if has_bound && account::is_true(&user.entry, "pwdReset") {

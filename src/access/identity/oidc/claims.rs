@@ -102,7 +102,10 @@ impl<'a> Claims<'a> {
         let is_verified = source
             .get("email_verified")
             .is_some_and(|flag| *flag == true || *flag == "true");
-        short_text(source.get("email")).filter(|_| is_verified)
+        if !is_verified {
+            return None;
+        }
+        short_text(source.get("email"))
     }
 
     fn uses_groups(&self) -> bool {

@@ -103,9 +103,11 @@ impl RadiusClient {
             }
             _ => (login.as_str(), login.clone()),
         };
-        let name = Name::parse(name)
-            .ok()
-            .filter(|_| sent.len() <= MAX_VALUE_BYTES && !sent.contains('\\'));
+        let name = if sent.len() <= MAX_VALUE_BYTES && !sent.contains('\\') {
+            Name::parse(name).ok()
+        } else {
+            None
+        };
         Ok((
             name.ok_or_else(|| invalid("the name is too long, or has the form `DOMAIN\\user`"))?,
             sent,

@@ -85,7 +85,7 @@ impl FileRow {
                 tenant: event.tenant.clone(),
                 storage: event.storage.clone(),
                 size: event.size.unwrap_or(event.bytes),
-                rejection: event.reason.clone().filter(|_| is_rejection),
+                rejection: if is_rejection { event.reason.clone() } else { None },
                 is_batch: !event.members.is_empty(),
                 key,
             };
@@ -238,7 +238,7 @@ impl Pass {
         if !event.resend && !event.destinations.is_empty() {
             keep_max(&mut self.wanted, (true, stamp, event.destinations.clone()));
         }
-        let target = event.target().filter(|_| !event.marker);
+        let target = if event.marker { None } else { event.target() };
         match (event.event.as_str(), &target) {
             ("transfer-completed", _) => keep_max(&mut self.completed, stamp),
             ("transfer-failed", Some(target)) => keep_max(&mut self.moved_to, (stamp, target.clone())),
@@ -340,7 +340,10 @@ impl Pass {
     /// Returns a number that is lower for the passes that must be shown if a file has too many.
     pub fn urgency(&self) -> u8 {
         let states = self.deliveries().into_iter().map(|delivery| delivery.state as u8);
-        states.min().filter(|_| self.has_started()).unwrap_or(u8::MAX)
+        match states.min() {
+            Some(state) if self.has_started() => state,
+            _ => u8::MAX,
+        }
     }
 
     /// Returns whether the pass says nothing about the file any more.

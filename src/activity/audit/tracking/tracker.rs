@@ -119,7 +119,10 @@ struct Found {
 
 impl Found {
     fn get(&self, version: u64, key: &[u8]) -> Option<Option<Placement>> {
-        self.by_location.get(key).filter(|_| version == self.version).cloned()
+        if version != self.version {
+            return None;
+        }
+        self.by_location.get(key).cloned()
     }
 
     fn add(&mut self, version: u64, key: Vec<u8>, placement: Option<Placement>) {

@@ -87,10 +87,11 @@ impl Email {
     async fn fields(&mut self, record: &Record, audience: Audience) -> Map<String, Value> {
         let mut event = record.to_json();
         let text = |name| {
-            event
-                .get(name)
-                .and_then(Value::as_str)
-                .filter(|_| audience == Audience::Account)
+            if audience == Audience::Account {
+                event.get(name).and_then(Value::as_str)
+            } else {
+                None
+            }
         };
         if let Some(id) = text("transfer").and(text("tracking_id")) {
             // The name that the file has by now is not for its sender to know.
@@ -180,12 +181,14 @@ impl Action for Email {
             let view = (self.views)();
             let mut messages = BTreeMap::<_, Vec<Record>>::new();
             for event in events {
-                let fields = event
-                    .fields()
-                    .ok()
-                    .filter(|fields| self.spec.to_account && fields.provider.is_none())
-                    // The result of a resend does not change the first delivery, which was reported to the sender.
-                    .filter(|_| event.to_json().get("resend") != Some(&Value::Bool(true)));
+                let fields = if event.to_json().get("resend") != Some(&Value::Bool(true)) {
+                    event
+                        .fields()
+                        .ok()
+                        .filter(|fields| self.spec.to_account && fields.provider.is_none())
+                } else {
+                    None
+                };
                 let account = fields
                     .and_then(|fields| view.account(&fields.account?))
                     .filter(|account| account.spec.email.is_some());

@@ -43,8 +43,10 @@ pub(super) fn failed_login(account: &str, fields: &[(&str, Value)]) -> Record {
 
 /// Returns a context in which the handler's folder is `output/test` in `data_dir`.
 pub(super) fn local_context(data_dir: &Path) -> ActionContext {
-    let mut local = LocalPolicy::default();
-    local.data_dir = data_dir.to_owned();
-    local.output_dir = data_dir.join("output");
+    let local = LocalPolicy {
+        data_dir: data_dir.to_owned(),
+        output_dir: data_dir.join("output"),
+        ..LocalPolicy::default()
+    };
     ActionContext::for_test(View::default(), local)
 }

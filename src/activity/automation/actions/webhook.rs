@@ -315,7 +315,11 @@ fn full_url(url: &str, secret_path: &str) -> Result<Uri, FieldError> {
         url
     };
     let is_suffix = secret_path.is_empty() || secret_path.starts_with(['/', '?']);
-    let full = format!("{base}{secret_path}").parse().ok().filter(|_| is_suffix);
+    let full = if is_suffix {
+        format!("{base}{secret_path}").parse().ok()
+    } else {
+        None
+    };
     full.ok_or_else(|| FieldError::new("secret_path", "must be the rest of a URL, beginning with `/` or `?`"))
 }
 

@@ -118,10 +118,8 @@ impl Queue {
     pub fn pop(&mut self) -> Option<Entry> {
         let entry = self.entries.pop_front()?;
         self.bytes -= entry.record.line().len();
-        if let Some(source) = self
-            .sources
-            .get_mut(&entry.record.journal())
-            .filter(|_| !entry.is_retry)
+        if let Some(source) = self.sources.get_mut(&entry.record.journal())
+            && !entry.is_retry
         {
             source.waiting.pop_front();
         }

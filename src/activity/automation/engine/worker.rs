@@ -136,10 +136,10 @@ impl Worker {
         let view = self.host.view();
         let created = self.state.lock().progress.position.created;
         let position = view.operational.handlers.positions.get(&self.name)?;
-        let handler = view
-            .event_handlers
-            .get(&self.name)
-            .filter(|_| position.created == created)?;
+        let handler = view.event_handlers.get(&self.name)?;
+        if position.created != created {
+            return None;
+        }
         let kind = Kind::EventHandler;
         let name = self.name.clone();
         let mut dependencies = BTreeMap::new();
@@ -313,7 +313,10 @@ impl Worker {
             self.state.lock().has_delivered = true;
             return None;
         }
-        let Some(first) = run.queue.entries().front().filter(|_| run.action.is_some()) else {
+        if run.action.is_none() {
+            return Some(latest);
+        }
+        let Some(first) = run.queue.entries().front() else {
             return Some(latest);
         };
         let is_complete = run.queue.is_full(policy.max_events) || run.singles > 0 || first.is_retry;
@@ -416,10 +419,11 @@ impl Worker {
             code,
             since_success: None,
         });
-        attempts.since_success = attempts
-            .since_success
-            .filter(|_| attempts.code == code)
-            .map(|count| count + 1);
+        attempts.since_success = if attempts.code == code {
+            attempts.since_success.map(|count| count + 1)
+        } else {
+            None
+        };
         attempts.count = attempts.count.saturating_add(1);
         attempts.events = batch.len();
         attempts.code = code;
@@ -442,8 +446,9 @@ impl Worker {
             || is_suspect && !self.overtakers.is_empty()
             || is_retry && code.is_some();
         if is_bad {
-            run.suspects
-                .extend(suspect.filter(|_| !is_retry).zip(Some(Instant::now())));
+            if !is_retry {
+                run.suspects.extend(suspect.zip(Some(Instant::now())));
+            }
             if batch.len() > 1 {
                 run.singles = batch.len();
                 return false;

@@ -78,11 +78,8 @@ impl Mail {
         if let Some(organization) = &settings.organization {
             self.subject = format!("[{organization}] {}", self.subject);
         }
-        if let Some(name) = settings
-            .organization
-            .as_ref()
-            .or(settings.public_host.as_ref())
-            .filter(|_| !self.is_html)
+        if let Some(name) = settings.organization.as_ref().or(settings.public_host.as_ref())
+            && !self.is_html
         {
             self.body = format!(
                 "{}\n\n-- \nSent automatically by the file transfer service of {name}\n",
@@ -431,7 +428,7 @@ impl<S: Stream> Session<S> {
             let mut line = Vec::new();
             reader.read_until(b'\n', &mut line).await?;
             let line = String::from_utf8_lossy(&line);
-            let code = line.get(..3).filter(|_| line.ends_with('\n'));
+            let code = if line.ends_with('\n') { line.get(..3) } else { None };
             let code: u16 = code.and_then(|code| code.parse().ok()).ok_or(MailError::InvalidReply)?;
             lines.push(excerpt(line.get(4..).unwrap_or_default(), line.len()));
             if line.get(3..4) != Some("-") {

@@ -99,15 +99,10 @@ impl ScriptError {
 
 /// Returns the root folder of a storage, or `None` if its files are encrypted or have no local path.
 pub(crate) fn storage_root(view: &View, name: &Name) -> Option<PathBuf> {
-    Some(PathBuf::from(
-        &view
-            .storages
-            .get(name)
-            .filter(|_| !view.is_encrypted(name))?
-            .spec
-            .posix()?
-            .root,
-    ))
+    if view.is_encrypted(name) {
+        return None;
+    }
+    Some(PathBuf::from(&view.storages.get(name)?.spec.posix()?.root))
 }
 
 /// Returns the root folders of the script's `writable_storages`.

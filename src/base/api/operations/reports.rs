@@ -91,7 +91,11 @@ impl Report {
     /// Formats a cell for display.
     pub fn cell(row: &Map<String, Value>, column: &str) -> String {
         let value = row.get(column).unwrap_or(&Value::Null);
-        let size = value.as_u64().filter(|_| column.ends_with("_bytes")).map(format_size);
+        let size = if column.ends_with("_bytes") {
+            value.as_u64().map(format_size)
+        } else {
+            None
+        };
         let time = value.as_str().and_then(|text| UnixMillis::from_rfc3339(text).ok());
         size.or(time.map(format_time)).unwrap_or_else(|| plain(value))
     }

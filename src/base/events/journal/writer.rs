@@ -259,12 +259,15 @@ pub(super) fn sync_until_stopped(shared: &Shared) {
     let mut not_before = Instant::now();
     loop {
         let is_due = !state.must_rewind && state.synced.head != state.written.head;
-        let Some((file, first)) = state.segment.clone().filter(|_| is_due) else {
-            if state.has_writer_finished {
-                return;
+        let (file, first) = match state.segment.clone() {
+            Some((file, first)) if is_due => (file, first),
+            _ => {
+                if state.has_writer_finished {
+                    return;
+                }
+                shared.wake_syncer.wait(&mut state);
+                continue;
             }
-            shared.wake_syncer.wait(&mut state);
-            continue;
         };
         shared
             .wake_syncer

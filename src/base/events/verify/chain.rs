@@ -227,5 +227,8 @@ impl ChainCheck {
 fn declared_start(record: &Record) -> Option<u64> {
     let fields = record.line().contains("\"events-lost\"").then(|| record.to_json())?;
     let is_declaration = fields.get("event")? == "events-lost";
-    fields.get("first_skipped").filter(|_| is_declaration)?.as_u64()
+    if !is_declaration {
+        return None;
+    }
+    fields.get("first_skipped")?.as_u64()
 }

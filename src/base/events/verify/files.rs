@@ -195,9 +195,9 @@ fn find_journals(folder: &Path, audit_dir: &Path) -> Result<BTreeMap<JournalId, 
         let read_error = |error| FolderError::Read(dir.clone(), error);
         let segments = list_segments(&dir).map_err(read_error)?;
         let named = dir.file_name().and_then(|name| name.to_str()?.parse().ok());
-        let id = match named.filter(|_| dir != folder) {
-            Some(id) => Some(id),
-            None => probe_id(segments.clone()).map_err(read_error)?,
+        let id = match named {
+            Some(id) if dir != folder => Some(id),
+            _ => probe_id(segments.clone()).map_err(read_error)?,
         };
         found.extend(id.map(|id| (id, segments)));
     }

@@ -69,13 +69,15 @@ pub fn may_move_folder(access: &Access, from: &VirtualPath, to: &VirtualPath) ->
     let same_mount = super::is_same_mount(source.mount, target.mount) && source.origin == target.origin;
     let mount_denial_bypassed = [source, target].into_iter().any(|effective| {
         let is_account_mount = effective.origin != MountOrigin::Group;
-        let account_grants = effective.mount.grants.iter().filter(|_| is_account_mount);
+        let account_grants = if is_account_mount {
+            &effective.mount.grants[..]
+        } else {
+            &[]
+        };
         let group_mounts = access.groups.iter().flat_map(|group| &group.spec.mounts);
         let group_mounts = group_mounts.filter(|mount| super::is_same_mount(mount, effective.mount));
         let group_grants = group_mounts.flat_map(|mount| &mount.grants);
-        account_grants
-            .into_iter()
-            .any(|grant| is_bypassed(true, same_mount, grant))
+        account_grants.iter().any(|grant| is_bypassed(true, same_mount, grant))
             || group_grants
                 .into_iter()
                 .any(|grant| is_bypassed(false, same_mount, grant))

@@ -15,8 +15,12 @@ impl Access {
     /// set from the first group that does.
     pub fn quotas(&self) -> impl Iterator<Item = (&Mount, Quota)> {
         let quotas = self.effective_mounts().map(|effective| {
-            let groups = self.groups.iter().filter(|_| effective.origin == MountOrigin::Home);
-            let quota = groups.fold(effective.mount.quota, |quota, group| quota.or(group.spec.quota()));
+            let mut quota = effective.mount.quota;
+            if effective.origin == MountOrigin::Home {
+                for group in &self.groups {
+                    quota = quota.or(group.spec.quota());
+                }
+            }
             (effective.mount, quota)
         });
         quotas.filter(|(_, quota)| quota.is_set())

@@ -151,10 +151,11 @@ pub(crate) fn restricted_target(view: &View, name: &Name, spec: &Spec, is_for_te
         Spec::Account(_) => mount.for_user(name),
         _ => Some(mount.clone()),
     });
-    let tenant = spec
-        .tenant()
-        .filter(|_| is_for_tenants)
-        .and_then(|name| Some(&view.tenants.get(name)?.spec));
+    let tenant = if is_for_tenants {
+        spec.tenant().and_then(|name| Some(&view.tenants.get(name)?.spec))
+    } else {
+        None
+    };
     own_mounts(spec).cloned().chain(inherited).find_map(|mount| {
         let reaches = |name: &Name, storage: &Storage| {
             // An owner has given this folder to the tenant.

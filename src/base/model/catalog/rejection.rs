@@ -226,9 +226,10 @@ pub enum Violation {
     ConfusableName { key: ObjectKey, other: Name },
     #[error("scanner `{scanner}` cannot keep its quarantine on storage `{storage}`, which is read-only")]
     QuarantineReadOnly { scanner: Name, storage: Name },
-    #[error("transfer `{transfer}` would {}; use folders that do not overlap", match transfer == through {
-        true => format!("take its own files again from `{folder}`"),
-        false => format!("get its own files back, because transfer `{through}` writes them to `{folder}`"),
+    #[error("transfer `{transfer}` would {}; use folders that do not overlap", if transfer == through {
+         format!("take its own files again from `{folder}`")
+    } else {
+         format!("get its own files back, because transfer `{through}` writes them to `{folder}`")
     })]
     TransferLoop {
         transfer: Name,

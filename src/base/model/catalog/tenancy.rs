@@ -111,7 +111,10 @@ impl View {
             }
         }
         while let Some(key) = pending.pop() {
-            let Some(object) = self.object(&key).filter(|_| !view.contains(key.kind, &key.name)) else {
+            if view.contains(key.kind, &key.name) {
+                continue;
+            }
+            let Some(object) = self.object(&key) else {
                 continue;
             };
             view.copy(&object);

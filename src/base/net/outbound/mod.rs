@@ -162,7 +162,11 @@ impl HttpClient {
             Err(source) => return Err(RequestError::Resolve { server, source }),
         };
         let first = addresses.first().copied();
-        let proxy = proxy.filter(|_| !first.is_some_and(|address| address.ip().is_loopback()));
+        let proxy = if first.is_some_and(|address| address.ip().is_loopback()) {
+            None
+        } else {
+            proxy
+        };
         let is_proxied = proxy.is_some();
         let client = self.build_client(addresses, proxy).map_err(RequestError::Client)?;
         let response = start(&client, request, server).await?;

@@ -91,7 +91,8 @@ pub async fn resolve(server: &str, origin: Option<IpAddr>) -> Result<Vec<SocketA
     let found = lookup_host(server).await?;
     let (allowed, denied): (Vec<SocketAddr>, Vec<SocketAddr>) =
         found.partition(|target| may_connect(target.ip(), is_name, origin));
-    match denied.first().filter(|_| allowed.is_empty()) {
+    let refused = if allowed.is_empty() { denied.first() } else { None };
+    match refused {
         Some(denied) if origin.is_some() => Err(ResolveError::InternalRedirect(denied.ip())),
         Some(denied) => Err(ResolveError::MetadataName(denied.ip())),
         None => Ok(allowed),

@@ -61,6 +61,10 @@ fn parse_address(family: &str, field: &str) -> Result<IpAddr, ProxyError> {
 
 /// Parses a port. The specification allows only digits, without leading zeros.
 fn parse_port(field: &str) -> Result<u16, ProxyError> {
-    let number = parse_decimal(field.as_bytes()).filter(|_| field == "0" || !field.starts_with('0'));
+    let number = if field == "0" || !field.starts_with('0') {
+        parse_decimal(field.as_bytes())
+    } else {
+        None
+    };
     number.ok_or(ProxyError::Malformed("port is not a number from 0 to 65535"))
 }

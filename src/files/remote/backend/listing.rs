@@ -49,7 +49,7 @@ impl Entries {
                 "a listing has more than {MAX_ENTRIES} entries"
             )));
         }
-        self.stream = Some(stream).filter(|_| !batch.is_empty());
+        self.stream = (!batch.is_empty()).then_some(stream);
         let invalid = batch.extract_if(.., |entry| !is_valid(&entry.name));
         self.unusable.extend(
             invalid
@@ -57,8 +57,10 @@ impl Entries {
                 .filter(|name| !matches!(&**name, b"" | b"." | b"..")),
         );
         self.unusable.truncate(MAX_UNUSABLE_NAMES);
-        for entry in batch.iter_mut().filter(|_| self.ignores_times) {
-            entry.attributes.modified = None;
+        if self.ignores_times {
+            for entry in batch.iter_mut() {
+                entry.attributes.modified = None;
+            }
         }
         Ok(Some(batch))
     }

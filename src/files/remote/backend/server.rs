@@ -314,9 +314,12 @@ impl Server {
 
     /// Sets the times if the server allows it. Many clients set them after each upload and would report a failure.
     pub(super) async fn try_set_times(&self, path: &[u8], times: Option<(UnixMillis, UnixMillis)>) {
-        let Some((accessed, modified)) = times.filter(|_| self.settings.setstat) else {
+        let Some((accessed, modified)) = times else {
             return;
         };
+        if !self.settings.setstat {
+            return;
+        }
         let set = self.run_repeatable(path, move |client, path| client.set_times(path, accessed, modified));
         if let Err(error) = set.await {
             tracing::debug!(%error, "the remote server did not set the times of a file");

@@ -353,7 +353,7 @@ impl Upload {
             return Err(StorageError::Exists);
         }
         let granted = caller.authorize_open(&location, options, existing.is_some())?;
-        let original = existing.filter(|_| !options.truncate);
+        let original = if options.truncate { None } else { existing };
         match original {
             _ if options.inspect && (is_direct || server.settings.read_once) => return Err(no_scanning()),
             // Without a temporary file, the first write would destroy what an edit is meant to keep.

@@ -315,7 +315,8 @@ fn changes() -> Vec<Row> {
         "Backend::create_folder in a staged folder", POSIX,
             [need(Mounted), at("new/inner", MakeFolder), resolved("new/inner", NotMount)]
             {
-                let (staged, mut request) = (t.backend.create_staged_folder(&t.at("new")).await?, t.at("new/inner"));
+                let staged = t.backend.create_staged_folder(&t.at("new")).await?;
+                let mut request = t.at("new/inner");
                 request.caller.staged_folder = Some(staged.location());
             }
             => t.backend.create_folder(&request, None).await;

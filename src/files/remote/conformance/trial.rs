@@ -98,13 +98,16 @@ impl Sandbox {
 
     /// Returns the sets of questions of which each, if refused, must stop the call.
     pub(super) fn questions(&self, need: &Need) -> Vec<Vec<Question>> {
+        if need.setups & self.setup == 0 {
+            return Vec::new();
+        }
         let mut paths = vec![need.name.map(|name| self.resolved(name))];
         if !need.is_resolved_only {
             paths.push(need.name.map(|name| self.requested(name)));
         }
         paths.dedup();
-        let paths = paths.iter().filter(|_| need.setups & self.setup != 0);
         paths
+            .iter()
             .map(|path| need.any_of.iter().map(|check| Question(*check, path.clone())).collect())
             .collect()
     }

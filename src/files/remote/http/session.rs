@@ -147,7 +147,10 @@ impl Session {
 
     /// Takes the idle connection, if it suits `request` and is still open.
     async fn reuse(&self, request: &Request) -> Option<Connection> {
-        let (mut connection, since) = self.idle.lock().take().filter(|_| self.is_own_origin(&request.url))?;
+        let (mut connection, since) = self.idle.lock().take()?;
+        if !self.is_own_origin(&request.url) {
+            return None;
+        }
         if !request.is_read() && since.elapsed() > MAX_IDLE_BEFORE_CHANGE {
             return None;
         }
@@ -320,10 +323,10 @@ impl Response {
 
     fn redirect_target(&self) -> Option<Url> {
         let is_redirect = matches!(self.status.as_u16(), 301..=303 | 307 | 308);
-        self.request
-            .url
-            .join(self.header(LOCATION).filter(|_| is_redirect)?)
-            .ok()
+        if !is_redirect {
+            return None;
+        }
+        self.request.url.join(self.header(LOCATION)?).ok()
     }
 
     /// Returns at least one more byte of the body, or `None` at its end. Fails if it is shorter than announced.

@@ -76,7 +76,9 @@ impl Background<'_> {
     pub(super) async fn read(self, range: Range<u64>) -> Result<Vec<u8>, StorageError> {
         self.policy.check_active()?;
         let mut data = vec![0; (range.end - range.start) as usize];
-        if let Some(original) = self.original.filter(|_| range.start < self.length) {
+        if let Some(original) = self.original
+            && range.start < self.length
+        {
             let chunk = original
                 .read_bulk(range.start, (range.end.min(self.length) - range.start) as usize)
                 .await?;

@@ -130,7 +130,9 @@ impl Backend for ObjectBackend {
         }
         self.uploads().await?.wait_for_closing(caller, &key).await;
         // OpenSSH follows its `lstat` with a `stat` or a removal. A client that repeats a call always gets a new result.
-        if let Some(Lookup::File(object)) = client.cache.take_lookup(caller, &key).filter(|_| follow) {
+        if let Some(Lookup::File(object)) = client.cache.take_lookup(caller, &key)
+            && follow
+        {
             return Ok(object.attributes());
         }
         let (node, partial) = if follow && client.cache.expects_miss(caller) {

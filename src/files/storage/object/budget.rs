@@ -187,7 +187,8 @@ mod tests {
     proptest! {
         #[test]
         fn permits_add_up_to_the_bytes_in_use(actions in prop::collection::vec((0..4, 0..60_u64), 0..50)) {
-            let (budget, mut permits) = (MemoryBudget::new(100), Vec::<MemoryPermit>::new());
+            let budget = MemoryBudget::new(100);
+            let mut permits = Vec::<MemoryPermit>::new();
             for (action, bytes) in actions {
                 match (action, permits.pop()) {
                     (0, Some(mut permit)) => permits.extend([permit.split(bytes), permit]),

@@ -397,7 +397,7 @@ impl Client {
 
     /// Deletes `object` unless its key holds another version by now. Returns whether the key is free.
     pub async fn delete_if_unchanged(&self, object: &ObjectVersion, claiming: Claiming) -> Result<bool, ObjectError> {
-        let modified = Some(object.modified).filter(|_| !object.key.ends_with('/'));
+        let modified = (!object.key.ends_with('/')).then_some(object.modified);
         let version = match self.coordination(RETRY_TIMEOUT).await? {
             Coordination::Cluster => Condition::Version(object.etag.clone()),
             Coordination::Store => match self.head_with_headers(&object.key).await? {

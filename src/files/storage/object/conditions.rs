@@ -281,7 +281,11 @@ impl Change<'_, '_> {
     /// Checks the condition. Returns a response if an earlier attempt turns out to have succeeded.
     async fn check(&self) -> Result<Option<RawResponse>, ObjectError> {
         let request = self.request;
-        let result = request.result_header.as_ref().filter(|_| self.was_sent);
+        let result = if self.was_sent {
+            request.result_header.as_ref()
+        } else {
+            None
+        };
         if request.condition == Condition::Any && result.is_none() && self.before.is_none() {
             return Ok(None);
         }

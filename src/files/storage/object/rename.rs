@@ -56,9 +56,11 @@ impl Client {
                     return Ok(None);
                 }
                 // Some services cannot copy markers.
-                let copied = match key.strip_suffix('/').filter(|_| object.size == 0) {
-                    Some(folder) => self.create_marker(folder, Claiming::Never).await.map(|()| None),
-                    None => self.copy(object, &key, false).await.map(Some),
+                let copied = match key.strip_suffix('/') {
+                    Some(folder) if object.size == 0 => {
+                        self.create_marker(folder, Claiming::Never).await.map(|()| None)
+                    }
+                    _ => self.copy(object, &key, false).await.map(Some),
                 };
                 failed.fetch_or(copied.is_err(), Ordering::Relaxed);
                 copied.map(|etag| Some((key, etag)))

@@ -286,7 +286,7 @@ impl PosixFile {
             None => {}
         }
         self.write_with(chunk.len() as u64, || {
-            let appended = self.staged.as_ref().filter(|_| self.append);
+            let appended = if self.append { self.staged.as_ref() } else { None };
             let _appending = appended.map(|staged| staged.appending.lock());
             // For an in-place append the kernel finds the end of the file, but it still rejects an out-of-range offset.
             let offset = if self.append { self.attributes()?.size } else { offset };
@@ -620,7 +620,10 @@ impl PosixFile {
     /// was published. Runs on the pool.
     pub(super) fn release(&self, keep: bool) -> bool {
         let was_closed = self.io_state.closed.swap(true, Ordering::SeqCst);
-        let Some(staged) = self.staged.as_ref().filter(|_| self.is_writable() && !was_closed) else {
+        if !self.is_writable() || was_closed {
+            return false;
+        }
+        let Some(staged) = self.staged.as_ref() else {
             return false;
         };
         if !staged.drop_writer() {

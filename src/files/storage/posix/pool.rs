@@ -156,7 +156,7 @@ impl Pool {
     /// responding.
     pub(super) fn is_hung(&self, now: Instant) -> bool {
         let state = self.shared.lock();
-        let last_progress = state.last_progress.filter(|_| state.busy > 0);
+        let last_progress = if state.busy > 0 { state.last_progress } else { None };
         last_progress.is_some_and(|last_progress| now.saturating_duration_since(last_progress) >= HANG_THRESHOLD)
     }
 

@@ -90,7 +90,7 @@ pub(super) fn rename(
             return Err(StorageError::IsFolder);
         }
         to.parent_fd()?;
-        let old = from.stat.as_ref().filter(|_| !is_folder(&from));
+        let old = if is_folder(&from) { None } else { from.stat.as_ref() };
         let old = old.map(|stat| stat.metadata.identity);
         let old = old.filter(|old| staged.read().replaced == Some(*old));
         if old.is_some() {

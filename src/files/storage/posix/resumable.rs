@@ -283,7 +283,9 @@ fn lock_and_open(context: &OpContext, location: &UploadLocation) -> Result<Optio
         contiguous_len,
         record.expires_at(context.posix.env.clock.now()),
     )?;
-    if let Some(staged) = file.staged.as_ref().filter(|_| state.offset < contiguous_len) {
+    if let Some(staged) = file.staged.as_ref()
+        && state.offset < contiguous_len
+    {
         staged.truncate(context, state.offset)?;
     }
     Ok(Some(LockedUpload {

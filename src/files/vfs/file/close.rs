@@ -108,8 +108,8 @@ impl OpenFileInner {
         }
         // Record the download too. Otherwise writing a single byte would hide that the whole file was read.
         if needs_event && (!is_upload || self.bytes_transferred().0 > 0) {
-            self.record_download(&closing, result.as_ref().err().filter(|_| !is_upload))
-                .await;
+            let download_error = if is_upload { None } else { result.as_ref().err() };
+            self.record_download(&closing, download_error).await;
         }
         result.map(|committed| match committed {
             Committed::Published(published) => Some(published.attributes),
@@ -194,11 +194,11 @@ impl OpenFileInner {
             Some(expected) if read < expected => FileVerb::DownloadAborted,
             _ => FileVerb::Downloaded,
         };
+        let download_error = if is_upload { None } else { error.as_ref() };
         let mut aborted = Aborted {
             file: self.clone(),
             upload: is_upload.then(|| self.upload_event(FileVerb::UploadAborted, &closing, error.as_ref())),
-            download: (!is_upload || read > 0)
-                .then(|| self.download_event(verb, &closing, error.as_ref().filter(|_| !is_upload))),
+            download: (!is_upload || read > 0).then(|| self.download_event(verb, &closing, download_error)),
         };
         if self.is_unused_successor() {
             aborted.upload = None;

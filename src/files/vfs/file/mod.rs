@@ -130,11 +130,13 @@ impl OpenFileInner {
         let info = file.open_result();
         slot.add_descriptors(info.extra_descriptors);
         let is_download = info.granted.write().is_none() && info.attributes.is_some();
-        let receipt = info
-            .attributes
-            .as_ref()
-            .filter(|_| is_download)
-            .and_then(|file| Receipt::new(context, &info.location, file));
+        let receipt = if is_download {
+            info.attributes
+                .as_ref()
+                .and_then(|file| Receipt::new(context, &info.location, file))
+        } else {
+            None
+        };
         let file = Self {
             context: context.clone(),
             quota: match kind {

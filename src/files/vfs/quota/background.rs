@@ -139,7 +139,10 @@ impl Job for QuotaJob {
             || view.accounts.with_quotas().next().is_some()
             || view.tenants.values().any(|tenant| tenant.spec.max_size.is_some())
             || has_inherited_quotas(view);
-        Name::parse("rescan").into_iter().filter(|_| is_needed).collect()
+        if !is_needed {
+            return Vec::new();
+        }
+        Name::parse("rescan").into_iter().collect()
     }
 
     fn objects(&self, _: &Name, view: &View) -> Vec<ObjectKey> {

@@ -54,7 +54,11 @@ impl FileQuota {
         };
         let credit = context.credit(&targets, info.existing_size);
         Some(Box::new(Self {
-            replaced: info.existing_size.filter(|_| credit != Amount::ZERO),
+            replaced: if credit != Amount::ZERO {
+                info.existing_size
+            } else {
+                None
+            },
             charge: context.inner.quotas.charge(targets),
             progress: Mutex::new(Progress {
                 size,
@@ -146,7 +150,9 @@ impl OpenFileInner {
         let result = self.file.commit().await;
         match &result {
             Ok(Committed::Published(published)) => {
-                if let Some(races) = races.filter(|_| published.replaced_size.is_some()) {
+                if let Some(races) = races
+                    && published.replaced_size.is_some()
+                {
                     races.finish();
                 }
                 self.context.count_orphans(published.replaced_size).await;

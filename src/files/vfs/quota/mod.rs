@@ -270,7 +270,7 @@ impl OpContext {
     /// that a client cannot exceed it again and again by moving the file away just before it is replaced.
     fn credit(&self, targets: &Targets, size: Option<u64>) -> Amount {
         let is_within = |(folder, label): (_, &QuotaLabel)| self.inner.quotas.used(folder).fits(label.limit.amount());
-        let size = size.filter(|_| targets.iter().all(is_within));
+        let size = if targets.iter().all(is_within) { size } else { None };
         size.map_or(Amount::ZERO, Amount::file)
     }
 

@@ -86,7 +86,7 @@ async fn interrupted_upload_is_discarded_on_disk_error() {
 async fn unfinished_upload_is_recorded_as_aborted_or_error() {
     for errno in [None, Some(Errno::NOSPC)] {
         let fixture = Fixture::new();
-        let faults = Faults::from_hook(move |point| errno.filter(|_| point == FaultPoint::Write));
+        let faults = Faults::from_hook(move |point| if point == FaultPoint::Write { errno } else { None });
         let alice = User::new(&fixture, &fixture.node_with_faults(1, faults), "alice");
         let file = alice.open("/a", &writing()).await.unwrap();
         let written = file.write_at(0, Bytes::from_static(b"x")).await;

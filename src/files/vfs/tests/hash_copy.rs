@@ -432,7 +432,9 @@ async fn copy_is_not_published_after_source_fails() {
     let reader = Arc::new(OnceLock::<Arc<Session>>::new());
     let closing = reader.clone();
     let faults = Faults::from_hook(move |point| {
-        if let Some(session) = closing.get().filter(|_| point == FaultPoint::Write) {
+        if let Some(session) = closing.get()
+            && point == FaultPoint::Write
+        {
             session.close(CloseReason::Administrator);
         }
         // Fail the kernel copy so that the copy takes a second step.

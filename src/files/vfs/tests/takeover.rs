@@ -200,7 +200,7 @@ async fn kernel_and_buffered_takeover_preserve_content_and_mode() {
         let before = fixture.staged_files().remove(0);
         std::fs::set_permissions(&before, std::fs::Permissions::from_mode(0o640)).unwrap();
         let inode = std::fs::metadata(&before).unwrap().ino();
-        let faults = Faults::from_hook(move |reached| fault.filter(|_| reached == FaultPoint::CopyRange));
+        let faults = Faults::from_hook(move |reached| if reached == FaultPoint::CopyRange { fault } else { None });
         let new = User::new(&fixture, &fixture.node_with_faults(2, faults), "alice");
         let resumed = new.open("/big", &resuming()).await.unwrap();
         assert_eq!(fixture.staged_files().len(), 1);

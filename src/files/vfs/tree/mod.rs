@@ -129,7 +129,11 @@ fn is_server_error(error: &VfsError) -> bool {
 /// that the copy stopped early.
 fn check_partial_copy(failures: Vec<EntryFailure>) -> Result<Vec<EntryFailure>, VfsError> {
     let server_error = failures.iter().find(|failure| is_server_error(&failure.error));
-    let last = failures.last().filter(|_| failures.len() >= MAX_FAILURES);
+    let last = if failures.len() >= MAX_FAILURES {
+        failures.last()
+    } else {
+        None
+    };
     let fatal = server_error.or(last).map(|failure| failure.error.clone());
     fatal.map_or(Ok(failures), Err)
 }

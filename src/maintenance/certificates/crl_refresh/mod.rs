@@ -80,10 +80,14 @@ impl CrlRefresher {
         let is_leader = self.node.is_leader();
         let view = self.node.view();
         // A follower passes no sources, which clears the schedule. It starts over if it becomes the leader again.
-        let authorities = view.authorities.iter().filter(|_| is_leader);
-        let sources = authorities
-            .filter_map(|(name, authority)| Some((name.clone(), authority.spec.revocation_source.clone()?)))
-            .collect();
+        let sources = if is_leader {
+            view.authorities
+                .iter()
+                .filter_map(|(name, authority)| Some((name.clone(), authority.spec.revocation_source.clone()?)))
+                .collect()
+        } else {
+            Default::default()
+        };
         self.lock_schedule().due(sources, Instant::now())
     }
 

@@ -126,11 +126,11 @@ pub(super) async fn announce_decision(api: &Arc<AdminApi>, caller: &Caller, id: 
         reason,
         tenant: only_tenant(&request),
     });
-    let requester = request
-        .requester
-        .administrator
-        .as_ref()
-        .filter(|_| summary.state != approval::RequestState::Withdrawn);
+    let requester = if summary.state != approval::RequestState::Withdrawn {
+        request.requester.administrator.as_ref()
+    } else {
+        None
+    };
     let recipients = addresses(&view, &|administrator| Some(&administrator.name) == requester).collect();
     send(
         api,

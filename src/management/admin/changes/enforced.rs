@@ -118,33 +118,31 @@ fn evaluate(report: &EnforcementReport, target: &EnforcementTarget) -> Enforceme
             .iter()
             .any(|kind| object.starts_with(kind))
     };
-    for (name, gateway) in report
-        .gateways
-        .iter()
-        .filter(|_| target.objects.iter().any(concerns_gateways))
-    {
-        let is_changed = target.objects.contains(&format!("gateway/{name}"));
-        // The token of a new gateway is in the response, so it cannot be running yet.
-        let is_needed = if is_changed {
-            gateway.enrolled
-        } else {
-            gateway.services.iter().any(is_affected)
-        };
-        match &gateway.error {
-            Some(error) if is_needed && failures.is_empty() => {
-                return Enforcement::Pending(format!("gateway/{name}: {error}"));
+    if target.objects.iter().any(concerns_gateways) {
+        for (name, gateway) in &report.gateways {
+            let is_changed = target.objects.contains(&format!("gateway/{name}"));
+            // The token of a new gateway is in the response, so it cannot be running yet.
+            let is_needed = if is_changed {
+                gateway.enrolled
+            } else {
+                gateway.services.iter().any(is_affected)
+            };
+            match &gateway.error {
+                Some(error) if is_needed && failures.is_empty() => {
+                    return Enforcement::Pending(format!("gateway/{name}: {error}"));
+                }
+                None if gateway.claims.revision < target.revision => {
+                    return Enforcement::Pending(format!("gateway/{name} has not applied the change yet"));
+                }
+                _ => {}
             }
-            None if gateway.claims.revision < target.revision => {
-                return Enforcement::Pending(format!("gateway/{name} has not applied the change yet"));
-            }
-            _ => {}
+            let failed = gateway
+                .claims
+                .failures
+                .iter()
+                .filter(|(service, _)| is_changed || is_affected(service));
+            failures.extend(failed.map(|(_, reason)| format!("gateway/{name}: {reason}")));
         }
-        let failed = gateway
-            .claims
-            .failures
-            .iter()
-            .filter(|(service, _)| is_changed || is_affected(service));
-        failures.extend(failed.map(|(_, reason)| format!("gateway/{name}: {reason}")));
     }
     if failures.is_empty() {
         Enforcement::Enforced

@@ -38,9 +38,8 @@ pub(super) async fn record_outcome(
                 None => catalog_changed(api, caller, transaction, *revision).await,
                 Some(decision) => {
                     let request = before.change_requests.all.get(&decision.request);
-                    if let Some(approved) = request
-                        .and_then(|request| request.command())
-                        .filter(|_| decision.approves)
+                    if let Some(approved) = request.and_then(|request| request.command())
+                        && decision.approves
                     {
                         api.node
                             .journal
@@ -85,11 +84,11 @@ async fn catalog_changed(api: &Arc<AdminApi>, caller: &Caller, transaction: &Tra
         spec => spec.tenant().cloned(),
     }));
     let is_complete = object_count == objects.len() || caller.tenants().is_some_and(|own| own.len() == 1);
-    let tenant = tenants
-        .first()
-        .filter(|_| tenants.len() == 1 && is_complete)
-        .cloned()
-        .flatten();
+    let tenant = if tenants.len() == 1 && is_complete {
+        tenants.first().cloned().flatten()
+    } else {
+        None
+    };
     let mut space = limits::MAX_EVENT_CHANGES_BYTES;
     let changes = records.map(|(_, record)| describe(record)).filter(|change| {
         let remaining = space.checked_sub(change.to_string().len());
@@ -98,9 +97,11 @@ async fn catalog_changed(api: &Arc<AdminApi>, caller: &Caller, transaction: &Tra
     });
     Event::CatalogChanged {
         requester: caller.requester(),
-        requested_by: first
-            .filter(|_| justification.approved_by.is_some())
-            .map(|record| record.actor.clone()),
+        requested_by: if justification.approved_by.is_some() {
+            first.map(|record| record.actor.clone())
+        } else {
+            None
+        },
         justification,
         tenant,
         revision,

@@ -107,7 +107,10 @@ fn homes(before: &View, after: &View, key: &ObjectKey) -> Vec<String> {
 
 /// Warns of settings under which no owner could approve the request of another.
 pub fn lone_approver(view: &View, key: &ObjectKey) -> Option<String> {
-    view.approval_settings().filter(|_| key.kind == Kind::Settings)?;
+    if key.kind != Kind::Settings {
+        return None;
+    }
+    view.approval_settings()?;
     let owners = view
         .administrators
         .values()
@@ -268,23 +271,28 @@ async fn source(api: &AdminApi, before: &View, after: &View, key: &ObjectKey) ->
 /// Warns of each script that a `changed` object needs and that some node will not run.
 pub async fn scripts(api: &AdminApi, view: &View, changed: &[ObjectKey]) -> Vec<Hazard> {
     let mut needs = BTreeSet::new();
-    for key in changed.iter().filter(|_| !view.scripts.is_empty()) {
-        let mut pending = vec![(key.clone(), false)];
-        let mut seen = BTreeSet::new();
-        while let Some((next, is_for_scans)) = pending.pop() {
-            let Some(object) = view.object(&next).filter(|_| seen.insert(next.clone())) else {
-                continue;
-            };
-            if next.kind == Kind::Script {
-                needs.insert((key, next.name, is_for_scans));
-                continue;
+    if !view.scripts.is_empty() {
+        for key in changed.iter() {
+            let mut pending = vec![(key.clone(), false)];
+            let mut seen = BTreeSet::new();
+            while let Some((next, is_for_scans)) = pending.pop() {
+                if !seen.insert(next.clone()) {
+                    continue;
+                }
+                let Some(object) = view.object(&next) else {
+                    continue;
+                };
+                if next.kind == Kind::Script {
+                    needs.insert((key, next.name, is_for_scans));
+                    continue;
+                }
+                let references = object
+                    .spec
+                    .references()
+                    .into_iter()
+                    .filter(|to| matches!(to.kind, Kind::Script | Kind::Scanner | Kind::Storage | Kind::Group));
+                pending.extend(references.map(|to| (to, next.kind == Kind::Scanner)));
             }
-            let references = object
-                .spec
-                .references()
-                .into_iter()
-                .filter(|to| matches!(to.kind, Kind::Script | Kind::Scanner | Kind::Storage | Kind::Group));
-            pending.extend(references.map(|to| (to, next.kind == Kind::Scanner)));
         }
     }
     if needs.is_empty() {
@@ -295,7 +303,10 @@ pub async fn scripts(api: &AdminApi, view: &View, changed: &[ObjectKey]) -> Vec<
         .iter()
         .filter(|response| response.result.as_ref().is_ok_and(|report| !report.runs_scripts));
     let nodes = enumerate(refusing.map(|response| response.member.name.as_str()));
-    let hazards = needs.into_iter().filter(|_| !nodes.is_empty()).map(|(key, script, is_for_scans)| {
+    if nodes.is_empty() {
+        return Vec::new();
+    }
+    let hazards = needs.into_iter().map(|(key, script, is_for_scans)| {
 let consequence = if is_for_scans { ", so every scan of an upload fails there" } else { "" };
 (key.clone(), format!("{nodes} will not run the script `{script}`{consequence}; set `enable_scripts = true` in argosy.toml there and restart"))
 });

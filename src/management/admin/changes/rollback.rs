@@ -121,11 +121,11 @@ fn copy_secrets(current: &Value, old: &mut Value, pointers: &BTreeSet<String>) -
         let item = ancestors.find(is_item);
         let unchanged = item.is_none_or(|item| bare_current.pointer(item) == bare_old.pointer(item));
         if let Some(field) = old.pointer_mut(pointer) {
-            *field = current
-                .pointer(pointer)
-                .filter(|_| unchanged)
-                .cloned()
-                .unwrap_or_default();
+            *field = if unchanged {
+                current.pointer(pointer).cloned().unwrap_or_default()
+            } else {
+                Value::Null
+            };
             replaced.push(field_name(pointer));
         }
     }

@@ -381,11 +381,14 @@ pub fn build(key: &ObjectKey, mut spec: Value, path: &str, context: &ParseContex
     validate::check(input_schema(key.kind), &mut spec, path)?;
     let defaults = key.kind.dependent_defaults(&spec);
     fill_defaults(&mut spec, defaults);
-    if let Some(tenants) = context
-        .tenants
-        .filter(|_| key.kind.schema()["properties"]["tenant"].is_object())
+    if let Some(tenants) = context.tenants
+        && key.kind.schema()["properties"]["tenant"].is_object()
     {
-        let only = tenants.first().filter(|_| tenants.len() == 1).cloned();
+        let only = if tenants.len() == 1 {
+            tenants.first().cloned()
+        } else {
+            None
+        };
         fill_defaults(&mut spec, json!({ "tenant": context.view.tenant_of(key).or(only) }));
         // The catalog would reject it too, but only after checks that trust an object without a tenant.
         if spec["tenant"].is_null() {

@@ -34,7 +34,9 @@ fn check_value(declared: &Value, value: &mut Value, path: &str, verbatim: bool) 
     let verbatim = verbatim || declared["x-verbatim"] == true || schema["x-secret"] == true;
     if let Some(variants) = schema["anyOf"].as_array() {
         let tags: Option<Vec<_>> = variants.iter().map(tag).collect();
-        if let Some(tags @ [(name, _), ..]) = tags.as_deref().filter(|_| value.is_object()) {
+        if let Some(tags @ [(name, _), ..]) = tags.as_deref()
+            && value.is_object()
+        {
             let reason = format!("must be one of {}", quoted(tags.iter().map(|(_, tag)| *tag)));
             return Err(Problem::invalid(&join(path, name), reason));
         }

@@ -127,13 +127,12 @@ fn check_parameters(schema: &Value, mut value: Value, path: &str) -> Result<Valu
 
 /// Rejects a patch of another format than a merge patch.
 fn check_media_type(head: &Parts) -> Result<(), Problem> {
-    let Some(value) = head
-        .headers
-        .get(header::CONTENT_TYPE)
-        .filter(|_| head.method == "PATCH")
-    else {
+    let Some(value) = head.headers.get(header::CONTENT_TYPE) else {
         return Ok(());
     };
+    if head.method != "PATCH" {
+        return Ok(());
+    }
     let media_type = value.to_str().unwrap_or_default().split(';').next().unwrap_or_default();
     if merge::MEDIA_TYPES
         .iter()

@@ -52,7 +52,10 @@ pub fn cursor<T>(page: &Paging, parse: fn(&str) -> Option<T>) -> Result<Option<T
 pub fn cut_page<T>(entries: &mut Vec<T>, limit: usize) -> Option<&T> {
     let has_more = entries.len() > limit;
     entries.truncate(limit);
-    entries.last().filter(|_| has_more)
+    if !has_more {
+        return None;
+    }
+    entries.last()
 }
 
 /// Returns a view that includes every change committed before the call.

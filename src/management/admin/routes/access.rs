@@ -269,7 +269,7 @@ async fn last_login(call: Call, GetLastLogin { name }: GetLastLogin) -> Result<L
     Ok(LastLogin {
         name,
         provider: None,
-        time: login.filter(|_| login > deletion),
+        time: if login > deletion { login } else { None },
     })
 }
 

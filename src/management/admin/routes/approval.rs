@@ -64,7 +64,10 @@ async fn find(call: &Call, id: u64, read: &ReadOptions) -> Result<Arc<ChangeRequ
 /// Returns what the request would change, unless it is no longer pending.
 fn pending_transaction(call: &Call, request: &ChangeRequest) -> Option<Transaction> {
     let is_pending = request.state(&call.node.view(), call.node.clock.now()) == RequestState::Pending;
-    Some(request.command().filter(|_| is_pending)?.transaction.clone())
+    if !is_pending {
+        return None;
+    }
+    Some(request.command()?.transaction.clone())
 }
 
 /// Plans `transaction` as far as the caller sees its effects, whether or not the caller could make it.
@@ -177,7 +180,8 @@ async fn approve(
         let usable = super::rollback::check_secrets(&call, &ObjectKey::new(spec.kind(), name), spec).await;
         usable.map_err(|problem| problem.with_hint("request the change again"))?;
     }
-    if let Some(reviewed) = approval.digest.filter(|_| transaction.keys().next().is_some())
+    if let Some(reviewed) = approval.digest
+        && transaction.keys().next().is_some()
         && reviewed != digest(&review(&call, transaction.clone()).await?)
     {
         let detail = "the change would now have other effects than those that you reviewed; nothing was changed";

@@ -67,10 +67,8 @@ fn describe(view: &View, name: &Name) -> EncryptionStatus {
 async fn read(call: Call, GetEncryption { name }: GetEncryption) -> Result<EncryptionStatus, Problem> {
     let view = call.node.view();
     let mut status = describe(&view, &find_encrypted(&view, &name)?.name);
-    if let Some(migration) = status
-        .migration
-        .as_mut()
-        .filter(|_| call.caller.rights.role < AdminRole::Operator)
+    if let Some(migration) = status.migration.as_mut()
+        && call.caller.rights.role < AdminRole::Operator
     {
         migration.progress.unreadable.clear();
     }

@@ -82,13 +82,11 @@ async fn search(call: Call, SearchEvents { filter, order, page }: SearchEvents) 
 pub(super) fn record<T>(call: &Call, operation: &'static str, result: &Result<T, Problem>) {
     let pairs = query_pairs(&call.head).unwrap_or_default();
     let pairs: Vec<_> = pairs.iter().map(|(name, value)| format!("{name}={value}")).collect();
-    let subject = call
-        .head
-        .uri
-        .path()
-        .rsplit('/')
-        .next()
-        .filter(|_| matches!(operation, "file" | "report"));
+    let subject = if matches!(operation, "file" | "report") {
+        call.head.uri.path().rsplit('/').next()
+    } else {
+        None
+    };
     call.node.journal.record(Event::AuditRead {
         request: call.caller.audit(result),
         operation,

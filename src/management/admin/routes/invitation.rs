@@ -78,7 +78,10 @@ async fn create(call: Call, request: CreateInvitation) -> Result<Changed<NewInvi
             mail_error: None,
         });
     let can_send = options.send != Some(false) && view.settings().mail.smtp_server.is_some();
-    let Some(email) = account.spec.email.clone().filter(|_| can_send) else {
+    if !can_send {
+        return Ok(response);
+    }
+    let Some(email) = account.spec.email.clone() else {
         return Ok(response);
     };
 

@@ -316,6 +316,10 @@ fn service_state(service: &Object<Service>, node: &str, report: Option<&Enforcem
     ServiceStatus {
         state,
         address: address.map(ToString::to_string),
-        reason: failure.filter(|_| state == ServiceState::Failed).cloned(),
+        reason: if state == ServiceState::Failed {
+            failure.cloned()
+        } else {
+            None
+        },
     }
 }

@@ -60,7 +60,9 @@ fn describe(
         None => lease.and_then(|lease| lease.error.clone()),
     };
     // Like the audit log, the names of files require the role `auditor`.
-    if let Some(report) = report.as_mut().filter(|_| role < AdminRole::Auditor) {
+    if let Some(report) = report.as_mut()
+        && role < AdminRole::Auditor
+    {
         (report.active, report.waiting_files, report.ignored_files) = Default::default();
     }
     TransferStatus {
@@ -166,7 +168,11 @@ pub(super) async fn warnings(api: &AdminApi) -> Vec<Finding> {
             continue;
         };
         let finding = |message| Finding::about(Kind::Transfer, &name, message);
-        let error = status.error.filter(|_| status.state == TransferState::Blocked);
+        let error = if status.state == TransferState::Blocked {
+            status.error
+        } else {
+            None
+        };
         if let Some(error) = error {
             let blocked = finding(format!("transfer {name} is blocked: {error}"));
             warnings.push(with_files(api, blocked, name.clone(), &[TrackingState::Waiting], u64::MAX).boxed());

@@ -277,7 +277,11 @@ impl Watcher {
                 // Only the last event of a revision carries the ID, so that a client that resumes from it misses
                 // nothing.
                 let id = is_last_of_revision.then_some(*revision);
-                let object = view.object(key).filter(|_| rights.covers(view.tenant_of(key).as_ref()));
+                let object = if rights.covers(view.tenant_of(key).as_ref()) {
+                    view.object(key)
+                } else {
+                    None
+                };
                 let object = object.as_ref().map(dto::describe);
                 let name = if object.is_some() { "put" } else { "delete" };
                 let change = WatchedChange {

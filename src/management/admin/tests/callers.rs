@@ -37,12 +37,14 @@ async fn rejects_missing_or_invalid_credentials() {
         let open = path.starts_with("/health/") || path == "/metrics";
         let open = open || path.starts_with("/api/v1/login") || path == "/api/v1/logout";
         let path = path.replace("{name}", "anna").replace("{id}", ID);
-        for headers in header_sets.iter().filter(|_| !open) {
-            let headers: Vec<_> = headers.iter().map(String::as_str).collect();
-            let response = remote_request(&node, method, &path, &headers).await;
-            assert_eq!(response.status, 401, "{} {path} {headers:?}", method);
-            assert_eq!(response.body, reference.body, "{} {path} {headers:?}", method);
-            assert_eq!(response.headers["www-authenticate"], "Bearer realm=\"argosy\"");
+        if !open {
+            for headers in header_sets.iter() {
+                let headers: Vec<_> = headers.iter().map(String::as_str).collect();
+                let response = remote_request(&node, method, &path, &headers).await;
+                assert_eq!(response.status, 401, "{} {path} {headers:?}", method);
+                assert_eq!(response.body, reference.body, "{} {path} {headers:?}", method);
+                assert_eq!(response.headers["www-authenticate"], "Bearer realm=\"argosy\"");
+            }
         }
     }
     for path in ["/", "/api/v1", "/api/v1/nothing", "/api/v1/accounts/..;/x", "/health"] {

@@ -125,8 +125,9 @@ pub fn render(command: &Command, width: usize) -> String {
 /// Returns the subcommands, arguments and flags of a command as names and descriptions under headings.
 fn sections(command: &Command, is_root: bool) -> Vec<(&str, Vec<(String, String)>)> {
     let mut rows = Vec::new();
-    let listed = SUBJECTS.iter().filter(|_| is_root);
-    let listed: Vec<_> = listed
+    let subjects = if is_root { SUBJECTS } else { &[] };
+    let listed: Vec<_> = subjects
+        .iter()
         .flat_map(|(heading, names)| names.split(' ').map(move |name| (*heading, name)))
         .collect();
     let other = listed.last().map_or("Commands", |(heading, _)| *heading);

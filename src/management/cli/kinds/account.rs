@@ -103,10 +103,13 @@ impl Run for InviteArgs {
         let changed = changed.map_err(|error| error.rename("`lifetime`", "--lifetime"))?;
         let invitation = &changed.details;
         let expires_at = format_time(changed.details.expires_at);
-        let Some(url) = invitation.url.as_ref().filter(|_| context.format == Format::Table) else {
-            let sent_to = invitation.sent_to.as_deref().unwrap_or_default();
-            let message = format!("invitation sent to {sent_to}, valid until {expires_at}");
-            return edit::print_result(context, &message, &changed);
+        let url = match invitation.url.as_ref() {
+            Some(url) if context.format == Format::Table => url,
+            _ => {
+                let sent_to = invitation.sent_to.as_deref().unwrap_or_default();
+                let message = format!("invitation sent to {sent_to}, valid until {expires_at}");
+                return edit::print_result(context, &message, &changed);
+            }
         };
         invitation.mail_error.iter().for_each(output::warn);
         eprintln!("Give this link to the partner. It works once, until {expires_at}, and will not be shown again.");

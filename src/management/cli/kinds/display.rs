@@ -256,7 +256,9 @@ fn storage_rows(mut row: Value) -> Vec<Value> {
     let parts = ["host", "url", "bucket", "container", "root", "prefix"].map(|field| row["spec"][field].as_str());
     let port = row["spec"]["port"].as_u64().map(|port| port.to_string());
     let mut parts: Vec<_> = parts.into_iter().flatten().filter(|part| !part.is_empty()).collect();
-    if let Some(port) = port.as_deref().filter(|_| !parts.is_empty()) {
+    if let Some(port) = port.as_deref()
+        && !parts.is_empty()
+    {
         parts.insert(1, port);
     }
     row["location"] = parts

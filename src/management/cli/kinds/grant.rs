@@ -111,10 +111,11 @@ impl GrantCommand {
                 grant["deny"] = json!(deny);
                 // The grants of the account's own mounts do not reach into a group's mount, and a denial alone must not
                 // replace the home's default. Both kinds of grant are stored on the account itself.
-                let mut own_path = scope
-                    .path
-                    .as_ref()
-                    .filter(|_| kind == Kind::Account && !allow.is_empty());
+                let mut own_path = if kind == Kind::Account && !allow.is_empty() {
+                    scope.path.as_ref()
+                } else {
+                    None
+                };
                 if let Some(path) = own_path
                     && is_in_group_mount(context, &target.name, path).await?
                 {

@@ -353,17 +353,19 @@ pub fn print_result<T>(context: &Context, message: &str, changed: &Reply<Changed
     }
     let is_table = context.format == Format::Table;
     // Print secrets first, before anything else can fail.
-    for NewSecret { kind, name, secret } in changed.secrets.iter().filter(|_| is_table) {
-        match secret {
-            Some(secret) if changed.secrets.len() > 1 => output::emit(&format!("{name}  {secret}\n"))?,
-            Some(secret) => output::emit(&format!("{secret}\n"))?,
-            None => output::emit("(the secret was shown only when it was created)\n")?,
-        }
-        eprintln!("Save the secret above; it will not be shown again.");
-        if *kind == Kind::Gateway {
-            eprintln!(
-                "Within 7 days, run `argosy gateway enroll --token-stdin` on the machine of {name}, and paste it."
-            );
+    if is_table {
+        for NewSecret { kind, name, secret } in &changed.secrets {
+            match secret {
+                Some(secret) if changed.secrets.len() > 1 => output::emit(&format!("{name}  {secret}\n"))?,
+                Some(secret) => output::emit(&format!("{secret}\n"))?,
+                None => output::emit("(the secret was shown only when it was created)\n")?,
+            }
+            eprintln!("Save the secret above; it will not be shown again.");
+            if *kind == Kind::Gateway {
+                eprintln!(
+                    "Within 7 days, run `argosy gateway enroll --token-stdin` on the machine of {name}, and paste it."
+                );
+            }
         }
     }
     changed.warnings.iter().for_each(output::warn);

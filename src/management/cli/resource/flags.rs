@@ -352,7 +352,7 @@ impl Flag {
             if is_boolean {
                 names = vec!["true", "false"];
             }
-            let none = none.filter(|_| !names.contains(&NONE));
+            let none = if names.contains(&NONE) { None } else { none };
             let choices = names
                 .into_iter()
                 .map(|name| match &schema["x-enum-descriptions"][name] {
@@ -454,7 +454,11 @@ fn parse_integer(schema: &Value, text: &str) -> Result<Value, ValueError> {
         Some("uint64") => (0, u64::MAX.into()),
         _ => (i64::MIN.into(), i64::MAX.into()),
     };
-    let number = Number::from_i128(value).filter(|_| (min..=max).contains(&value));
+    let number = if (min..=max).contains(&value) {
+        Number::from_i128(value)
+    } else {
+        None
+    };
     number
         .map(Value::Number)
         .ok_or(ValueError::OutOfRange { value, min, max })

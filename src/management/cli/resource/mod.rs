@@ -207,10 +207,8 @@ impl Run for ResourceCommand {
             matches = inner;
         }
         let is_dry_run = matches!(matches.try_get_one("dry_run"), Ok(Some(true)));
-        if let Some(action) = verbs
-            .last()
-            .and_then(|verb| destructive_action(verb))
-            .filter(|_| !is_dry_run)
+        if let Some(action) = verbs.last().and_then(|verb| destructive_action(verb))
+            && !is_dry_run
         {
             let label = label(self.kind, &extract_args::<NameArg>(matches)?.name);
             extract_args::<ConfirmArgs>(matches)?.confirm(&match verbs[..] {
@@ -269,9 +267,12 @@ impl ResourceCommand {
             "set" => {
                 let target = target()?;
                 let fields = extension.set.read(matches, kind, &label(kind, &target.name))?;
-                let Some(update) = extension.update.filter(|_| !fields.is_empty()) else {
+                let Some(update) = extension.update else {
                     return target.patch(context, kind, fields.into(), "updated").await;
                 };
+                if fields.is_empty() {
+                    return target.patch(context, kind, fields.into(), "updated").await;
+                }
                 let change = &mut |spec: &mut Value| update(spec, fields.clone());
                 target.modify(context, kind, "updated", change).await
             }

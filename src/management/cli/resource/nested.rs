@@ -114,5 +114,6 @@ pub fn edit_items<T>(list: &mut Value, change: impl FnOnce(&mut Vec<Value>) -> T
 /// Makes `list` contain all of `values` if `present` is set, and otherwise none of them.
 pub fn set_items(list: &mut Value, values: &[Value], present: bool) {
     let others = items(list).iter().filter(|item| !values.contains(item));
-    *list = others.chain(values.iter().filter(|_| present)).cloned().collect();
+    let added = if present { values } else { &[] };
+    *list = others.chain(added).cloned().collect();
 }

@@ -353,9 +353,11 @@ async fn follow(ctx: Context) -> Result {
 fn render_frame(frame: &str) -> String {
     let messages: Vec<_> = frame.split_inclusive("\n\n").collect();
     let render = |message: &&str| {
-        let record = message
-            .split_once("\ndata: ")
-            .filter(|_| message.starts_with("event: record\n"));
+        let record = if message.starts_with("event: record\n") {
+            message.split_once("\ndata: ")
+        } else {
+            None
+        };
         let Some((head, data)) = record else {
             return (*message).to_owned();
         };

@@ -127,9 +127,13 @@ async fn finish_sign_on(ctx: Context) -> Result {
 
 async fn redeem(ctx: &Context, grant: &str) -> Result {
     let state = cookie::SIGN_ON.get(&ctx.headers).unwrap_or_default();
-    let Some((verifier, next)) = state.split_once(' ').filter(|_| !grant.is_empty()) else {
-        let message = "The single sign-on failed. An administrator finds the reason in the event admin-login-failed.";
-        return Ok((StatusCode::UNAUTHORIZED, form(ctx, Step::Password, message).await).into_response());
+    let (verifier, next) = match state.split_once(' ') {
+        Some((verifier, next)) if !grant.is_empty() => (verifier, next),
+        _ => {
+            let message =
+                "The single sign-on failed. An administrator finds the reason in the event admin-login-failed.";
+            return Ok((StatusCode::UNAUTHORIZED, form(ctx, Step::Password, message).await).into_response());
+        }
     };
     let credentials = LoginCredentials {
         grant: Some(grant.to_owned()),

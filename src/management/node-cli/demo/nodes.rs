@@ -172,7 +172,10 @@ async fn terminate_listener(socket: &Path) -> Option<()> {
 /// Returns the PID of the process that listens on `socket`, if it belongs to the current user.
 async fn listener_pid(socket: &Path) -> Option<Pid> {
     let peer = UnixStream::connect(socket).await.ok()?.peer_cred().ok()?;
-    Pid::from_raw(peer.pid()?).filter(|_| peer.uid() == rustix::process::geteuid().as_raw())
+    if peer.uid() != rustix::process::geteuid().as_raw() {
+        return None;
+    }
+    Pid::from_raw(peer.pid()?)
 }
 
 /// Sends SIGTERM and waits for the process to exit. Sends SIGKILL after [`STOP_TIMEOUT`].

@@ -141,7 +141,11 @@ pub fn run(command: &ImportCommand, format: Format) -> Result<(), CliError> {
     let count = accounts().count();
     let batched = if objects.len() > BATCH_SIZE { " --batched" } else { "" };
     let absent = |object: &Value| json!({ "kind": object["kind"], "name": object["name"], "absent": true });
-    let expected: Vec<_> = objects.iter().filter(|_| !options.replace).map(absent).collect();
+    let expected: Vec<_> = if options.replace {
+        Vec::new()
+    } else {
+        objects.iter().map(absent).collect()
+    };
     let mut manifest = json!({ "objects": objects, "expected": expected });
     if !folders.is_empty() {
         manifest["folders"] = json!(folders);

@@ -327,9 +327,10 @@ fn decrypt(secret: &Secret) -> Option<String> {
     let expected = poly1305::Poly1305::new_from_slice(&stream[..32])
         .ok()?
         .compute_unpadded(ciphertext);
-    String::from_utf8(stream.split_off(32))
-        .ok()
-        .filter(|_| expected[..] == *tag)
+    if expected[..] != *tag {
+        return None;
+    }
+    String::from_utf8(stream.split_off(32)).ok()
 }
 
 /// Adds the lists, to which every layer contributes.

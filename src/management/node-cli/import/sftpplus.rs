@@ -50,7 +50,10 @@ impl Section {
     }
 
     fn own(&self, option: &str) -> Option<&str> {
-        self.get(option).filter(|_| !self.inherits(option))
+        if self.inherits(option) {
+            return None;
+        }
+        self.get(option)
     }
 
     fn is_enabled(&self) -> bool {
@@ -71,10 +74,8 @@ fn parse_ini(path: &Path, sections: &mut BTreeMap<String, Section>) -> Result<()
             continue;
         }
         let is_continuation = line.starts_with([' ', '\t']) && option.is_some();
-        if let Some(name) = content
-            .strip_prefix('[')
-            .and_then(|rest| rest.strip_suffix(']'))
-            .filter(|_| !is_continuation)
+        if let Some(name) = content.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'))
+            && !is_continuation
         {
             section = Some(name);
             option = None;
@@ -89,11 +90,8 @@ fn parse_ini(path: &Path, sections: &mut BTreeMap<String, Section>) -> Result<()
             ))
         };
         let options = &mut section.and_then(|name| sections.get_mut(name)).ok_or_else(invalid)?.0;
-        if let Some(value) = option
-            .as_ref()
-            .filter(|_| is_continuation)
-            .and_then(|name| options.get_mut(name))
-        {
+        let continued = if is_continuation { option.as_ref() } else { None };
+        if let Some(value) = continued.and_then(|name| options.get_mut(name)) {
             *value += &format!("\n{content}");
             continue;
         }
@@ -207,9 +205,10 @@ fn add_external_vaults(
 /// Returns the PEM text or the path of the private SSH key in the vault item `id`.
 fn vault_key<'a>(sections: &'a BTreeMap<String, Section>, id: &str) -> Option<&'a str> {
     let item = sections.get(&format!("vault-items/{id}"))?;
-    let content = item
-        .get("content")
-        .filter(|_| item.get("type") == Some("ssh-private"))?;
+    let content = item.get("content")?;
+    if item.get("type") != Some("ssh-private") {
+        return None;
+    }
     // Other content must not be taken for a path, which the report would show.
     content
         .strip_prefix("external-file:")
@@ -474,7 +473,9 @@ fn add_permissions(account: &mut Account, section: &Section, groups: &[&Section]
     let mut fallback = Operations::NONE;
     for (index, source) in sources.iter().enumerate() {
         let mut lines = items(source.get(OPTION).unwrap_or("allow-full-control"), &['\n']).peekable();
-        if let Some(line) = lines.next_if(|line| !line.contains(['/', '*'])).filter(|_| index == 0) {
+        if let Some(line) = lines.next_if(|line| !line.contains(['/', '*']))
+            && index == 0
+        {
             fallback = operations(account, line);
         }
         lines.for_each(|line| add_path_rules(account, line, true));
@@ -504,7 +505,11 @@ fn add_path_rules(account: &mut Account, line: &str, may_allow: bool) {
     };
     for glob in globs {
         let (prefix, suffix) = literal_ends(glob);
-        let regex = glob_to_regex(glob, Dialect::Python, true).filter(|_| glob.starts_with(['/', '*']));
+        let regex = if glob.starts_with(['/', '*']) {
+            glob_to_regex(glob, Dialect::Python, true)
+        } else {
+            None
+        };
         let rule = Rule::only(
             glob,
             regex.and_then(|regex| Paths::matching(&regex, prefix, suffix)),

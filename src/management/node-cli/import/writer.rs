@@ -317,7 +317,10 @@ fn new_storages(accounts: &[Account], given: &[StorageRoot]) -> Vec<StorageRoot>
     let mut roots: BTreeMap<Vec<&str>, Vec<&str>> = BTreeMap::new();
     for directory in accounts.iter().flat_map(|account| account.folders.values()).flatten() {
         let is_needed = directory.starts_with('/') && locate(given, directory).is_none();
-        let Some(parts) = components(directory).filter(|_| is_needed) else {
+        if !is_needed {
+            continue;
+        }
+        let Some(parts) = components(directory) else {
             continue;
         };
         let shared = shared_length(&parts, &data_dir);

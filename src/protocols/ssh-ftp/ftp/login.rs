@@ -46,7 +46,10 @@ pub(super) async fn authenticate_password(
     }
     let (password, code) = authenticator.split_code(&user, &password, &service.name, client.peer);
     // After a certificate, the code can take the place of the password.
-    if let Some(certified) = partial.clone().filter(|_| password.is_empty() && code.is_some()) {
+    if let Some(certified) = partial.clone()
+        && password.is_empty()
+        && code.is_some()
+    {
         return authenticator.verify_appended_code(certified, code, client.peer).await;
     }
     let principal = match authenticator

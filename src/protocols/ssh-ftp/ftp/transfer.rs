@@ -348,7 +348,8 @@ async fn receive(
         bytes: received,
         got_close_notify,
     } = received.map_err(|error| make_permanent(task.error_reply(&error)))?;
-    if let Some(announced) = task.transfer.announced_size.filter(|_| !got_close_notify)
+    if let Some(announced) = task.transfer.announced_size
+        && !got_close_notify
         && announced != received
         && announced != offset + received
     {
@@ -473,7 +474,11 @@ async fn send_without_copying(
 ) -> Result<u64, TransferError> {
     let mut offset = task.transfer.offset;
     let is_eligible = size - offset > MIN_COPIED_TAIL_BYTES && !task.transfer.ascii && stream.tls().is_none();
-    let socket = (*stream.transport_mut()).as_ref().direct().filter(|_| is_eligible);
+    let socket = if is_eligible {
+        (*stream.transport_mut()).as_ref().direct()
+    } else {
+        None
+    };
     // The storage's thread may outlive a cancelled transfer, so it needs a descriptor of its own.
     let Some(socket) = socket.and_then(|socket| socket.as_fd().try_clone_to_owned().ok().map(Arc::new)) else {
         return Ok(offset);

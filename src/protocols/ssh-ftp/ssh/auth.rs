@@ -105,7 +105,11 @@ impl ConnectionHandler {
             protocol: PROTOCOL,
             method,
             certificate: None,
-            key_fingerprint: self.offered_key.as_deref().filter(|_| method == "publickey"),
+            key_fingerprint: if method == "publickey" {
+                self.offered_key.as_deref()
+            } else {
+                None
+            },
         };
         self.service
             .node

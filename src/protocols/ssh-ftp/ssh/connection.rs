@@ -227,7 +227,7 @@ impl Supervisor {
                     if !self.flow.is_busy() && !has_open_files && self.control.last_active() == last_active {
                         return Termination::by_server(ReasonCode::Shutdown, "the node is drained; please reconnect");
                     }
-                    last_busy = Some(Instant::now()).filter(|_| self.control.last_active() == last_active);
+                    last_busy = (self.control.last_active() == last_active).then(Instant::now);
                 }
                 Some(notification) = self.notifications.recv() => match notification {
                     Notification::LoggedIn(registered) => {

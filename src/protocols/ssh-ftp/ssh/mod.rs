@@ -275,9 +275,11 @@ fn base_config(settings: &Service) -> Config {
     config.max_auth_attempts = settings.max_login_attempts as usize + 1 + limits::MAX_KEY_OFFERS;
     // `connection` enforces the exact idle timeout. This timeout also ends a write that the peer never reads. It is set
     // only if keepalives are sent in time, because without their replies it would also end a long-running request.
-    config.inactivity_timeout = idle
-        .filter(|_| keepalive_precedes_idle)
-        .map(|idle| idle + Duration::from_secs(5));
+    config.inactivity_timeout = if keepalive_precedes_idle {
+        idle.map(|idle| idle + Duration::from_secs(5))
+    } else {
+        None
+    };
     config.keepalive_interval = keepalive;
     // Missing replies never close the connection, because a single-threaded client reads nothing while it is idle. The
     // idle timeout and TCP detect a peer that is gone.

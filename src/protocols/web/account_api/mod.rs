@@ -72,7 +72,11 @@ pub fn parse_new_token(
     };
     let has_dot_segment = folder.split('/').any(|part| matches!(part, "." | ".."));
     let path = VirtualPath::parse(folder.as_bytes()).ok();
-    let path = path.filter(|_| folder.starts_with('/') && !has_dot_segment && !folder.contains(char::is_control));
+    let path = if folder.starts_with('/') && !has_dot_segment && !folder.contains(char::is_control) {
+        path
+    } else {
+        None
+    };
     let path = path.ok_or_else(|| {
         let text =
             "The folder must be a path that starts with /, such as /in, and must not use `.` or `..` as a folder name";

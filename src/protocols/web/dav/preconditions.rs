@@ -245,7 +245,11 @@ async fn check_http_preconditions(ctx: &RequestContext<'_>) -> Result<(), ErrorR
 ///
 /// If several locks cover the same path, they are shared locks, and the token of any one is sufficient.
 async fn check_locks(ctx: &RequestContext<'_>, change: &Change<'_>, if_header: &IfHeader) -> Result<(), ErrorResponse> {
-    let parent = change.path.parent().filter(|_| change.modifies_parent);
+    let parent = if change.modifies_parent {
+        change.path.parent()
+    } else {
+        None
+    };
     let affected = [(Some(change.path), change.recursive), (parent.as_ref(), false)];
     for (path, recursive) in affected {
         let Some(path) = path else { continue };
@@ -322,9 +326,12 @@ pub fn lock_root(lock: &Lock, location: &StoragePath, path: &VirtualPath) -> Str
 ///
 /// Does nothing for a symlink, because the locks belong to its target, which still exists.
 pub async fn release_all(locks: &dyn Locks, removed: &Attributes, location: Option<&StoragePath>) {
-    let Some(location) = location.filter(|_| removed.file_type != FileType::Link) else {
+    let Some(location) = location else {
         return;
     };
+    if removed.file_type == FileType::Link {
+        return;
+    }
     for lock in locks.locks_on(location, true) {
         if lock.location.path.is_within(&location.path) {
             release(locks, &lock).await;

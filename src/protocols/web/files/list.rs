@@ -62,7 +62,8 @@ pub(super) async fn get_folder(
     };
     let entries: Vec<Entry> = batch.entries.drain(..limit.min(batch.entries.len())).collect();
     let has_more = batch.has_more || !batch.entries.is_empty();
-    if let Some(last) = entries.last().filter(|_| is_large)
+    if let Some(last) = entries.last()
+        && is_large
         && let Ok(permissions) = context.vfs().permissions(context.session())
         && !permissions.has_mounts_in(context.path())
     {
@@ -149,7 +150,7 @@ impl Ord for ByName {
 
 fn page_response(context: &RequestContext<'_>, page: Page, limit: usize) -> Response {
     let path = href(context.path(), true);
-    let last = page.entries.last().filter(|_| page.has_more);
+    let last = if page.has_more { page.entries.last() } else { None };
     let next = last.map(|last| format!("{path}?limit={limit}&after={}", percent::encode_bytes(&last.name)));
     // The entries are streamed into the empty list. URLs are percent-encoded, so there is no other bracket.
     let mut prefix = response::to_json(&Folder {

@@ -147,9 +147,15 @@ pub fn file_response(
                 Method::GET => conditions::ranges(&head.headers, attributes.size, current),
                 _ => Ranges::Full,
             };
-            let receipt = file.receipt().filter(|_| head.method == Method::GET);
+            let receipt = if head.method == Method::GET {
+                file.receipt()
+            } else {
+                None
+            };
             let mut response = content_response(file, guard, attributes.size, ranges, head);
-            if let Some(receipt) = receipt.filter(|_| response.status().is_success()) {
+            if let Some(receipt) = receipt
+                && response.status().is_success()
+            {
                 response.extensions_mut().insert(receipt);
             }
             response
@@ -279,7 +285,7 @@ fn multipart_response(file: Arc<OpenFile>, guard: &Arc<SessionGuard>, size: u64,
 /// An HTTP/2 client can send many requests without reading any response, so there the file is always read on demand.
 fn full_body(file: OpenFile, guard: Arc<SessionGuard>, size: u64, version: Version) -> Body {
     let small = usize::try_from(size).ok().filter(|size| *size <= SMALL_FILE_BYTES);
-    let small = small.filter(|_| version < Version::HTTP_2);
+    let small = if version < Version::HTTP_2 { small } else { None };
     let Some(data) = small.and_then(|size| file.try_read_at(0, size)) else {
         return range_body(Arc::new(file), guard, 0, size);
     };

@@ -61,7 +61,11 @@ fn icon(name: &[u8]) -> &'static str {
 
 /// Returns `next`, or instead of the root, the page of the user's working folder.
 pub(super) fn landing(connection: &Connection, principal: &Principal, next: &str) -> String {
-    let folder = connection.vfs.working_folder(principal).filter(|_| next == "/files/");
+    let folder = if next == "/files/" {
+        connection.vfs.working_folder(principal)
+    } else {
+        None
+    };
     folder.map_or_else(|| next.to_owned(), |folder| folder_url(&folder) + "?start")
 }
 
@@ -382,7 +386,7 @@ impl FolderPage<'_> {
             kind,
             icon: if kind == "file" { icon(&entry.name) } else { "" },
             is_read_only: kind == "folder" && !self.may_change_within(&path) && self.may_change_within(self.path),
-            href: href.filter(|_| can_open),
+            href: if can_open { href } else { None },
             actions: letters.into_iter().flatten().collect(),
             bytes: attributes.size,
             size,

@@ -231,7 +231,10 @@ fn ask(
 /// Returns the second factor that the user `name` verified before being asked for a new password.
 pub(super) fn verified_in(connection: &Connection, ticket: &str, name: &str) -> Option<TotpId> {
     let (principal, _) = Ticket::redeem(connection, ticket)?;
-    principal.second_factor.filter(|_| principal.account.as_str() == name)
+    if principal.account.as_str() != name {
+        return None;
+    }
+    principal.second_factor
 }
 
 /// Handles `POST /sign-in/code`.

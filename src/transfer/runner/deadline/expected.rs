@@ -84,9 +84,9 @@ impl Arrivals {
             && is_inside
             && (include.is_empty() || include.iter().any(|pattern| pattern.matches(name)));
         // An upload counts once, however often it is renamed. The outputs of a transfer share their ID.
-        let path = match event["tracking_id"].as_str().filter(|_| event["transfer"].is_null()) {
-            Some(id) => VirtualPath::default().join(id.as_bytes()).ok()?,
-            None => path,
+        let path = match event["tracking_id"].as_str() {
+            Some(id) if event["transfer"].is_null() => VirtualPath::default().join(id.as_bytes()).ok()?,
+            _ => path,
         };
         counts.then(|| {
             SourceFile::with_version(

@@ -296,7 +296,11 @@ impl Tracker {
 
     /// Returns the time of the next warning or verdict.
     fn next_check(&self) -> UnixMillis {
-        let lead = self.spec.warn_before.filter(|_| !self.state.is_warning_done);
+        let lead = if self.state.is_warning_done {
+            None
+        } else {
+            self.spec.warn_before
+        };
         UnixMillis(self.state.current.due.0 - lead.map_or(0, |lead| lead.signed_millis()))
     }
 
@@ -356,7 +360,7 @@ impl Tracker {
         if due <= now {
             let next = period_after(&self.spec, &self.cron, if skips_overdue { now } else { due });
             let ended = std::mem::replace(&mut self.state.current, next);
-            self.state.missed = Some(ended).filter(|_| !is_met);
+            self.state.missed = (!is_met).then_some(ended);
         }
     }
 

@@ -193,11 +193,10 @@ impl<'a> Destination<'a> {
             _ => return Ok(()),
         }
         let id = self.run.new_id()?;
-        let name = self
-            .spec
-            .temporary_name_for(&id)
-            .filter(|_| self.is_remote())
-            .unwrap_or(format!(".argosy-{id}.tmp"));
+        let name = match self.spec.temporary_name_for(&id) {
+            Some(name) if self.is_remote() => name,
+            _ => format!(".argosy-{id}.tmp"),
+        };
         let probe = folder
             .join(name.as_bytes())
             .map_err(|error| Fault::new(FaultKind::Permanent, error))?;
@@ -294,7 +293,11 @@ impl<'a> Destination<'a> {
         };
         let id = self.run.new_id()?;
         let temporary = if self.is_remote() {
-            self.spec.temporary_name_for(&id).filter(|_| self.endpoint.can_rename())
+            if self.endpoint.can_rename() {
+                self.spec.temporary_name_for(&id)
+            } else {
+                None
+            }
         } else {
             Some(id)
         };
@@ -361,7 +364,9 @@ impl<'a> Destination<'a> {
         let sha256 = written.inspect_err(|_| {
             self.run.ftp_folders.lock().remove(&folder);
         })?;
-        if let Some(name) = handle.temporary.as_ref().filter(|_| self.is_remote()) {
+        if let Some(name) = handle.temporary.as_ref()
+            && self.is_remote()
+        {
             self.check_separate(&handle.path, name).await?;
         }
         Ok(Handle {

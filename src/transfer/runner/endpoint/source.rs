@@ -402,7 +402,11 @@ impl Source for SourcePath {
         let id = self.run.new_id()?;
         // The tag is followed by random digits and the signature. The name may leave no room for the prefix.
         let start = [&self.run.tag, &id[id.len() - (ID_DIGITS - SIGNATURE_DIGITS)..]].concat();
-        let id = self.run.sign_claim(&start, &self.path).filter(|_| self.can_set_aside());
+        let id = if self.can_set_aside() {
+            self.run.sign_claim(&start, &self.path)
+        } else {
+            None
+        };
         let Some((aside, id)) = id.and_then(|id| Some((self.locate(Some(&id)).ok()?, id))) else {
             return Ok(SetAside::Unsupported);
         };

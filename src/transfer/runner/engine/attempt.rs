@@ -107,7 +107,7 @@ impl<'a> Attempt<'a> {
             (None, Some(template)) => config.rename(template, &file, now),
             (None, None) => Ok(Disposal::Delete),
         };
-        let error_folder = spec.error_destination().filter(|_| !is_kept);
+        let error_folder = if is_kept { None } else { spec.error_destination() };
         let rejection = error_folder.and_then(|folder| config.move_to(&folder, &file, now).ok());
         let rejection = rejection.unwrap_or(Disposal::Keep);
         let action = disposal.clone().unwrap_or(Disposal::Keep);
@@ -318,10 +318,12 @@ impl<'a> Attempt<'a> {
             .as_ref()
             .is_some_and(|record| record.hold == Some(Hold::Skipped));
         let needs_members = batch.is_archive && !is_skipped && self.stage().is_none_or(|stage| stage == Stage::Sending);
-        for member in batch.members.iter().filter(|_| needs_members) {
-            let attempt = Attempt::for_member(self.run, self.config, self.source.location().0, member);
-            if !attempt.is_unchanged().await? {
-                return Ok(None);
+        if needs_members {
+            for member in &batch.members {
+                let attempt = Attempt::for_member(self.run, self.config, self.source.location().0, member);
+                if !attempt.is_unchanged().await? {
+                    return Ok(None);
+                }
             }
         }
         Ok(Some(encode_version(self.file.version)))
@@ -338,7 +340,11 @@ impl Records<Handle> for Attempt<'_> {
         let may_be_retimed = self.source.storage().posix().is_some()
             || matches!(stage, Some(Stage::Delivered | Stage::Rejected))
             || file.is_announced && stage == Some(Stage::Sending);
-        file.sha256 = self.source.sha256().filter(|_| may_be_retimed).map(str::to_owned);
+        file.sha256 = if may_be_retimed {
+            self.source.sha256().map(str::to_owned)
+        } else {
+            None
+        };
         if stage == Some(Stage::Kept) {
             (file.backup, file.sequences) = Default::default();
         }
@@ -396,7 +402,9 @@ impl Source for Attempt<'_> {
             return Ok(());
         }
         let has_run_script = self.info.lock().has_run_script;
-        if let Some(script) = self.config.spec.after_script.as_ref().filter(|_| !has_run_script) {
+        if let Some(script) = self.config.spec.after_script.as_ref()
+            && !has_run_script
+        {
             match self.run_script(script.name()).boxed().await {
                 Err(fault) if fault.kind == FaultKind::Changed => {
                     self.record_failure("the source changed or was removed before `after_script` could run", 0);

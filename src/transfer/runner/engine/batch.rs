@@ -209,8 +209,10 @@ impl TransferRun {
         {
             return Ok(());
         }
-        for member in members.iter_mut().filter(|_| config.spec.batch.zip.is_some()) {
-            member.tracking = self.identify(config, &member.file).await;
+        if config.spec.batch.zip.is_some() {
+            for member in members.iter_mut() {
+                member.tracking = self.identify(config, &member.file).await;
+            }
         }
         let now = self.node.clock.now();
         let name = archive_name(config, now)?.unwrap_or_else(|| "marker".to_owned());
@@ -253,10 +255,12 @@ impl TransferRun {
         let (batch, is_abandoned) = {
             let state = &mut *self.state.lock();
             let queue = &mut state.queue;
-            let open = state.batch.as_mut();
-            let Some(open) = open.filter(|_| queue.working() == 0 && queue.queued() == 0) else {
+            let Some(open) = state.batch.as_mut() else {
                 return Ok(false);
             };
+            if queue.working() != 0 || queue.queued() != 0 {
+                return Ok(false);
+            }
             let batch = open.batch.clone();
             let members = batch
                 .members
@@ -272,10 +276,11 @@ impl TransferRun {
                 _ if batch.storage != *config.source_storage() => Vec::new(),
                 Some(outcome @ (FileState::Kept | FileState::Skipped)) => {
                     let settles = batch.is_archive && !std::mem::replace(&mut open.has_queued_members, true);
-                    members
-                        .filter(|_| settles)
-                        .map(|(key, member)| (key, settle(member, outcome)))
-                        .collect()
+                    if settles {
+                        members.map(|(key, member)| (key, settle(member, outcome))).collect()
+                    } else {
+                        Vec::new()
+                    }
                 }
                 Some(_) => return Ok(false),
                 None if !batch.is_archive && !std::mem::replace(&mut open.has_queued_members, true) => members
@@ -364,14 +369,16 @@ async fn look_up_members(config: &Config, members: &mut [Member], scan: &mut Sca
     let endpoint = config.source_endpoint()?;
     let spec = &endpoint.storage().spec;
     let mut culprit = None;
-    for chunk in members.chunks_mut(ARRIVAL_BATCH).filter(|_| spec.remote().is_some()) {
-        let versions = join_all(chunk.iter().map(|member| endpoint.version(&member.file.path))).await;
-        for (member, version) in chunk.iter_mut().zip(versions) {
-            match version {
-                Ok(Some(version)) if spec.ignores_sizes() || version.size == member.file.version.size => {
-                    member.file.version = version
+    if spec.remote().is_some() {
+        for chunk in members.chunks_mut(ARRIVAL_BATCH) {
+            let versions = join_all(chunk.iter().map(|member| endpoint.version(&member.file.path))).await;
+            for (member, version) in chunk.iter_mut().zip(versions) {
+                match version {
+                    Ok(Some(version)) if spec.ignores_sizes() || version.size == member.file.version.size => {
+                        member.file.version = version
+                    }
+                    _ => culprit = Some(member.file.path.clone()),
                 }
-                _ => culprit = Some(member.file.path.clone()),
             }
         }
     }

@@ -59,10 +59,11 @@ impl TransferRun {
             arrived: deadline.arrived,
             missed: deadline.missed,
         });
-        let held_up = queue
-            .hold_reason(config)
-            .filter(|_| queue.queued() > 0)
-            .map(str::to_owned);
+        let held_up = if queue.queued() > 0 {
+            queue.hold_reason(config).map(str::to_owned)
+        } else {
+            None
+        };
         TransferReport {
             busy: state.is_scanning || state.wants_run || !queue.active.is_empty(),
             error: queue
@@ -134,7 +135,11 @@ impl TransferRun {
         }
         let archive = config.spec.archive_destination();
         let now = self.node.clock.now();
-        let archive = archive.filter(|_| config.spec.destinations.is_empty());
+        let archive = if config.spec.destinations.is_empty() {
+            archive
+        } else {
+            None
+        };
         let zip = archive_name(config, now).map_err(failed)?;
         let files = scan.files.iter().take(MAX_FILES).map(|file| {
             let name = zip.as_ref().map_or(file.name(), String::as_bytes);
@@ -191,11 +196,11 @@ impl TransferRun {
                 keys.pop_last();
             }
         }
-        let next = keys
-            .iter()
-            .nth(limit - 1)
-            .filter(|_| keys.len() > limit)
-            .map(|key| key.to_hex());
+        let next = if keys.len() > limit {
+            keys.iter().nth(limit - 1).map(|key| key.to_hex())
+        } else {
+            None
+        };
         let mut files = Vec::new();
         for key in keys.into_iter().take(limit) {
             let Some(row) = self.ledger.file(key).await.map_err(failed)? else {

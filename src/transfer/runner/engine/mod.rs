@@ -538,7 +538,9 @@ impl TransferRun {
 
     /// Removes the temporary objects of earlier runs that no record refers to. A failure leaves them to the next run.
     async fn remove_orphans(&self, config: &Config, needed: &mut Option<Vec<Handle>>) -> Infallible {
-        if let Some(handles) = needed.as_ref().filter(|_| !config.spec.paused) {
+        if let Some(handles) = needed.as_ref()
+            && !config.spec.paused
+        {
             for spec in config
                 .spec
                 .destinations

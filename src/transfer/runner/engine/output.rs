@@ -114,7 +114,7 @@ impl Attempt<'_> {
         }
         let modified = self.file.version.modified;
         Ok(Destination {
-            source: Some(&self.source).filter(|_| !self.is_batch()),
+            source: (!self.is_batch()).then_some(&self.source),
             deletes_source: self.config.spec.after == AfterDelivery::Delete && self.resend.is_none(),
             modified: (route.spec.preserve_time && modified.0 != 0).then_some(modified),
             ..Destination::new(&self.run.endpoints, endpoint, &route.spec)
@@ -278,14 +278,11 @@ impl Attempt<'_> {
             .and_then(|tracking| tracking.sender.as_ref()?.rsplit('/').next());
         context.sender = sender.unwrap_or(self.config.source_storage().as_str());
         // An archive is named as if it were in the source folder.
-        let path = self
-            .config
-            .spec
-            .source
-            .path
-            .join(self.file.name())
-            .ok()
-            .filter(|_| self.is_batch());
+        let path = if self.is_batch() {
+            self.config.spec.source.path.join(self.file.name()).ok()
+        } else {
+            None
+        };
         let file = SourceFile {
             path: path.unwrap_or_else(|| self.file.path.clone()),
             ..self.file.clone()
@@ -397,7 +394,7 @@ impl Attempt<'_> {
             .or_fault(endpoint)
             .await?;
         let written = destination.write(handle, &content, &self.progress.copied).await?;
-        *self.quota.lock() = Some(quota).filter(|_| !handle.is_direct());
+        *self.quota.lock() = (!handle.is_direct()).then_some(quota);
         Ok(written)
     }
 }

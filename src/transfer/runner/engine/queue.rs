@@ -233,7 +233,7 @@ impl Queue {
             until: Instant::now(),
             seen: self.scan_number,
         });
-        unstable.attempts = unstable.attempts + 1;
+        unstable.attempts += 1;
         unstable.listed = listed;
         Some(unstable)
     }

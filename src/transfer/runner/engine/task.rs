@@ -159,7 +159,11 @@ impl<'a> Task<'a> {
         let mut info = FileDetails::new(self.config.source_storage(), &file, listed);
         info.tracking = tracking;
         let may_be_consumed = self.run.endpoints.may_consume(endpoint, file.version.size);
-        info.backup = self.config.backup_storage.clone().filter(|_| may_be_consumed);
+        info.backup = if may_be_consumed {
+            self.config.backup_storage.clone()
+        } else {
+            None
+        };
         Ok(Attempt::new(self.run, self.config, endpoint.clone(), file, info, None))
     }
 
@@ -360,7 +364,9 @@ impl<'a> Task<'a> {
             return Ok(delay);
         }
         attempt.save(Some(&record)).await?;
-        if let Some(batch) = self.run.open_batch().filter(|_| record.hold.is_none()) {
+        if let Some(batch) = self.run.open_batch()
+            && record.hold.is_none()
+        {
             (self.run.node.record)(Event::TransferStep {
                 origin: FileOrigin::new(member.tracking.as_ref(), &(self.run.node.views)()),
                 transfer: self.run.name.clone(),
@@ -430,9 +436,12 @@ impl<'a> Task<'a> {
             state => state,
         };
         let record = attempt.saved.lock().clone();
-        let Some(mut record) = record.filter(|_| state.is_some_and(|state| action.applies_to(state))) else {
+        let Some(mut record) = record else {
             return Ok(false);
         };
+        if !state.is_some_and(|state| action.applies_to(state)) {
+            return Ok(false);
+        }
         match action {
             FileAction::Retry => {
                 record.release();
@@ -461,11 +470,12 @@ impl Attempt<'_> {
     /// Returns whether the source is the recorded version with another time, and then records its fingerprint `listed`.
     async fn accept_new_time(&self, listed: u64) -> Result<bool, Fenced> {
         let record = self.saved.lock().clone();
-        let Some(record) =
-            record.filter(|_| self.source.sha256().is_some() || self.source.storage().encryption.enabled)
-        else {
+        let Some(record) = record else {
             return Ok(false);
         };
+        if !(self.source.sha256().is_some() || self.source.storage().encryption.enabled) {
+            return Ok(false);
+        }
         if self.source.version(None).await != Ok(Some(record.version.clone())) {
             return Ok(false);
         }
@@ -560,7 +570,9 @@ impl Attempt<'_> {
             }
             Outcome::Held(hold) => {
                 run.state.lock().totals.failed += 1;
-                if let Some(record) = record.filter(|_| hold == Hold::Failed) {
+                if let Some(record) = record
+                    && hold == Hold::Failed
+                {
                     self.record_failure(record.error.as_deref().unwrap_or_default(), record.attempts);
                 }
             }

@@ -171,7 +171,8 @@ impl TransferRun {
     async fn check_target(&self, config: &Config, id: &str, delivery: &Delivery) -> Result<(), TransferError> {
         let replaces =
             |route: &Route| route.label() == delivery.destination && route.spec.overwrite == OverwriteRule::Replace;
-        if let Some(target) = delivery.target.as_ref().filter(|_| config.routes.iter().any(replaces))
+        if let Some(target) = delivery.target.as_ref()
+            && config.routes.iter().any(replaces)
             && let Some(later) = self
                 .node
                 .tracker
@@ -218,10 +219,14 @@ impl TransferRun {
         let resends = copies
             .iter()
             .map(|copy| FileKey::of_resend(&copy.location.storage, &copy.location.path));
-        for key in resends
-            .chain([FileKey::new(&source.location.storage, &source.location.path)])
-            .filter(|_| deliveries.iter().any(is_unfinished))
-        {
+        let keys = if deliveries.iter().any(is_unfinished) {
+            resends
+                .chain([FileKey::new(&source.location.storage, &source.location.path)])
+                .collect()
+        } else {
+            Vec::new()
+        };
+        for key in keys {
             let row = self.ledger.file(key).await.map_err(failed)?;
             let Some(row) = row.filter(|row| {
                 row.file.tracking.as_ref() == Some(&tracking) && FileAction::Retry.applies_to(row.state())

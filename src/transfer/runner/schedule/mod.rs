@@ -155,7 +155,11 @@ impl Timetable {
             may_wait: true,
         };
         // The holidays may have been edited.
-        let recorded = timetable.saved.next.filter(|_| timetable.saved.cron == source);
+        let recorded = if timetable.saved.cron == source {
+            timetable.saved.next
+        } else {
+            None
+        };
         let start = recorded.map_or(now, |next| UnixMillis(next.0 - 1).min(now));
         let next = timetable.cron.as_ref().and_then(|cron| cron.after(start));
         if (&timetable.saved.cron, timetable.saved.next) != (&source, next) {
@@ -186,9 +190,11 @@ impl Timetable {
                 self.save().await?;
             }
             let scan_at = self.requested.into_iter().chain(self.periodic).min();
-            let scan_at = scan_at
-                .filter(|_| self.scan_started.is_none())
-                .map(|time| time.max(self.earliest));
+            let scan_at = if self.scan_started.is_none() {
+                scan_at.map(|time| time.max(self.earliest))
+            } else {
+                None
+            };
             if scan_at.is_some_and(|time| time <= now) {
                 self.scan_started = Some(now);
                 self.requested = None;

@@ -314,7 +314,10 @@ impl Selector {
 
     /// Returns whether a WebDAV client has reserved the name, and may be sending the content.
     fn is_placeholder(&self, file: &SourceFile) -> bool {
-        let Some(views) = self.views.as_ref().filter(|_| file.version.size == 0) else {
+        if file.version.size != 0 {
+            return false;
+        }
+        let Some(views) = self.views.as_ref() else {
             return false;
         };
         let storage = self.source.storage.name().clone();

@@ -66,10 +66,10 @@ impl Namer<'_> {
     pub fn relative_path<'a>(&self, file: &'a SourceFile) -> &'a [u8] {
         let depth = self.transfer.source.path.components().count();
         let mut parts = file.path.as_bytes().splitn(depth + 2, |byte| *byte == b'/');
-        parts
-            .nth(depth + 1)
-            .filter(|_| self.transfer.source.recursive)
-            .unwrap_or(file.name())
+        match parts.nth(depth + 1) {
+            Some(part) if self.transfer.source.recursive => part,
+            _ => file.name(),
+        }
     }
 
     /// Renders `template` for the output `name` of `file`.

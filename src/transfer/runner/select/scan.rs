@@ -217,7 +217,9 @@ impl Selector {
         }
         scan.needs_follow_up = !scan.files.is_empty() && scan.is_truncated;
         scan.recheck_at = scan.recheck_at.into_iter().chain(scan.stable_at).min();
-        sightings.complete_at = sightings.complete_at.filter(|_| scan.is_complete());
+        if !scan.is_complete() {
+            sightings.complete_at = None;
+        }
         sightings.files.sort_unstable_by_key(|seen| seen.fingerprint);
         *self.sightings.lock() = Arc::new(sightings);
         Ok(scan)
@@ -254,7 +256,10 @@ impl Collector<'_> {
         }
         let changed = file.arrived;
         let sighting = self.observe(&mut file, is_known, now);
-        let mut quiet_time = Some(selector.source.stable_for.signed_millis()).filter(|_| selector.marker.is_none());
+        let mut quiet_time = selector
+            .marker
+            .is_none()
+            .then_some(selector.source.stable_for.signed_millis());
         if let Some(marker) = marker {
             let seen = self.previous.look_up(marker.fingerprint, marker.arrived, now);
             // The times of a remote server are coarse, and clients set them.
@@ -317,7 +322,8 @@ impl Collector<'_> {
         }
         self.scan.stable_at = self.scan.stable_at.max(stable_at.filter(|time| *time > now));
         // A file that is known to be complete does not wait for those that keep changing.
-        let due_at = old_enough_at.or(stable_at.filter(|_| file.is_announced));
+        let announced_at = if file.is_announced { stable_at } else { None };
+        let due_at = old_enough_at.or(announced_at);
         self.scan.recheck_at = self.scan.recheck_at.into_iter().chain(due_at).min();
         if selector.source.strict_order {
             self.cut_off(rank);

@@ -255,7 +255,9 @@ impl Walk<'_> {
                 )));
             }
             for entry in batch {
-                if let Some(path) = child(folder, &entry.name).filter(|_| !entry.attributes.is_reservation()) {
+                if let Some(path) = child(folder, &entry.name)
+                    && !entry.attributes.is_reservation()
+                {
                     each(self, path, &entry.attributes);
                 }
             }
@@ -296,5 +298,8 @@ fn queued_size(folder: &VirtualPath) -> usize {
 /// Returns the path of the entry `name`, unless that is not a single valid name.
 fn child(folder: &VirtualPath, name: &[u8]) -> Option<VirtualPath> {
     let is_valid = !matches!(name, b"" | b"." | b"..") && !name.contains(&b'/') && !is_staging(name);
-    folder.join(name).ok().filter(|_| is_valid)
+    if !is_valid {
+        return None;
+    }
+    folder.join(name).ok()
 }

@@ -410,7 +410,7 @@ impl<'a> Run<'a> {
             let name = name.name();
             let key = self.source.view.pgp_keys.get(name);
             let key = &key.ok_or_else(|| missing(Kind::PgpKey, name))?.spec;
-            let private = key.private.as_ref().filter(|_| with_private);
+            let private = if with_private { key.private.as_ref() } else { None };
             keys.push(StoredKey {
                 name: name.clone(),
                 public: key.public.clone(),

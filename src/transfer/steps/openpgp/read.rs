@@ -236,7 +236,10 @@ fn decrypt_session_key(packet: &PublicKeyEncryptedSessionKey, key: &dyn Decrypti
         }
         PkeskVersion::Other(_) => return None,
     };
-    let values = packet.values().ok().filter(|_| is_recipient)?;
+    let values = packet.values().ok()?;
+    if !is_recipient {
+        return None;
+    }
     key.decrypt(&Password::empty(), values, version).ok()?.ok()
 }
 

@@ -469,9 +469,12 @@ impl Throttle {
     pub(crate) fn record_success(&self, username: &str, client_ip: IpAddr) {
         let credit_address = self.record_recent_login(username, client_ip, Instant::now());
         let remaining = self.failures.record_success(username, client_ip, credit_address);
-        let Some(failures) = remaining.filter(|_| self.leader.leader_status().has_leader) else {
+        let Some(failures) = remaining else {
             return;
         };
+        if !self.leader.leader_status().has_leader {
+            return;
+        }
         let report = FailureReport {
             started_at: self.started_at,
             address: None,

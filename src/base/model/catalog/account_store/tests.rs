@@ -238,7 +238,8 @@ proptest! {
 
     #[test]
     fn store_matches_reference_model(sequence in vec(steps(), 1..60)) {
-        let (mut catalog, mut model) = (Catalog::default(), ReferenceModel::default());
+        let mut catalog = Catalog::default();
+        let mut model = ReferenceModel::default();
         let mut rows: BTreeMap<Vec<u8>, Arc<[u8]>> = BTreeMap::new();
         for (step, revision) in sequence.iter().zip(1..) {
             let before = catalog.view(revision - 1);

@@ -39,8 +39,8 @@ impl Catalog {
                 let state = request.state(view, command.at);
                 closed += usize::from(state != RequestState::Pending);
                 if state == RequestState::Pending {
-                    pending = pending + 1;
-                    bytes = bytes + request.command.len();
+                    pending += 1;
+                    bytes += request.command.len();
                 } else if closed > MAX_CLOSED_REQUESTS {
                     changes.push(requests.delete(id));
                 } else if state != request.stored_state {
@@ -94,7 +94,11 @@ impl Catalog {
             .filter(|request| request.is_visible_to(&rights));
         let request = request.ok_or(Violation::UnknownChangeRequest { id })?.clone();
         let state = request.state(view, command.at);
-        let requested = request.command().filter(|_| state == RequestState::Pending);
+        let requested = if state == RequestState::Pending {
+            request.command()
+        } else {
+            None
+        };
         let requested = requested.ok_or(Violation::ChangeRequestClosed { id, state })?;
         let person = Person::of(view, &command.actor);
         let from = requested.from;
@@ -218,11 +222,9 @@ pub(super) fn record_issuers(
         };
         // The users of one provider must be able to approve each other's requests.
         let needed_approval = before.approval_settings().is_some() && key.kind != Kind::IdentityProvider;
-        changes.extend(
-            person
-                .filter(|_| is_issued)
-                .map(|person| next.change_requests.add_issuer(key, person, needed_approval)),
-        );
+        if is_issued {
+            changes.extend(person.map(|person| next.change_requests.add_issuer(key, person, needed_approval)));
+        }
     }
     changes
 }

@@ -383,22 +383,24 @@ fn delete_invalid_join_tokens(before: &View, next: &mut View, at: UnixMillis, to
 fn delete_orphaned_totps(next: &mut View, touched: &mut Touched) {
     let deleted = touched.iter().filter(|(_, put)| put.is_none());
     let mut orphans = Vec::new();
-    for (key, _) in deleted.filter(|_| !next.totps.is_empty()) {
-        match key.kind {
-            Kind::Account | Kind::Administrator => {
-                let owner = TotpOwner {
-                    is_administrator: key.kind == Kind::Administrator,
-                    provider: None,
-                    name: key.name.clone(),
-                };
-                orphans.extend(owner.object_name());
+    if !next.totps.is_empty() {
+        for (key, _) in deleted {
+            match key.kind {
+                Kind::Account | Kind::Administrator => {
+                    let owner = TotpOwner {
+                        is_administrator: key.kind == Kind::Administrator,
+                        provider: None,
+                        name: key.name.clone(),
+                    };
+                    orphans.extend(owner.object_name());
+                }
+                Kind::IdentityProvider => {
+                    let is_child =
+                        |name: &&Name| TotpOwner::parse(name.as_str()).is_some_and(|owner| owner.parent() == *key);
+                    orphans.extend(next.totps.keys().filter(is_child).cloned());
+                }
+                _ => {}
             }
-            Kind::IdentityProvider => {
-                let is_child =
-                    |name: &&Name| TotpOwner::parse(name.as_str()).is_some_and(|owner| owner.parent() == *key);
-                orphans.extend(next.totps.keys().filter(is_child).cloned());
-            }
-            _ => {}
         }
     }
     for name in orphans {

@@ -41,10 +41,10 @@ impl DateFormat {
         };
         // `YYYYMMDD` and `-1m` are valid, but do not mean what their author expects.
         let is_plausible = format.contains('%') && parsed.offset.get_minutes() == 0;
-        parsed
-            .render(&ZonedDateTime::UNIX_EPOCH)
-            .filter(|_| is_plausible)
-            .map(|_| parsed)
+        if !is_plausible {
+            return None;
+        }
+        parsed.render(&ZonedDateTime::UNIX_EPOCH).map(|_| parsed)
     }
 
     fn render(&self, time: &ZonedDateTime) -> Option<String> {

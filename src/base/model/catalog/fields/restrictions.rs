@@ -184,7 +184,7 @@ fn serialize_time<S: Serializer>(minutes: &u16, serializer: S) -> Result<S::Ok, 
 fn deserialize_time<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u16, D::Error> {
     let two_digits = |part: &str| {
         let valid = part.len() == 2 && part.bytes().all(|byte| byte.is_ascii_digit());
-        part.parse::<u16>().ok().filter(|_| valid)
+        if valid { part.parse::<u16>().ok() } else { None }
     };
     String::deserialize(deserializer)?
         .split_once(':')

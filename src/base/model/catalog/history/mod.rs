@@ -291,7 +291,7 @@ impl HistoryRetention {
     /// Returns the revision after which no automatic-ban row has been dropped because of their limit.
     pub(super) fn bans_complete_after(&self) -> u64 {
         let is_full = self.ban_rows.len() >= self.max_ban_rows;
-        let first = self.ban_rows.first().filter(|_| is_full);
+        let first = if is_full { self.ban_rows.first() } else { None };
         first.map_or(0, |(revision, _)| *revision)
     }
 }

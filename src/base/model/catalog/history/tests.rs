@@ -68,7 +68,8 @@ proptest! {
     ) {
         let mut retention = HistoryRetention::new(MAX_REVISIONS, MAX_BAN_ROWS);
         let mut stored = BTreeSet::new();
-        let (mut regular, mut ban_rows) = (Vec::new(), Vec::new());
+        let mut regular = Vec::new();
+        let mut ban_rows = Vec::new();
         for (revision, (changed, banned)) in (1..).zip(steps) {
             let mut changes: Vec<_> = (0..changed).map(|_| add(&mut retention, &record(revision), RetentionClass::Regular)).collect();
             changes.extend((0..banned).map(|_| add(&mut retention, &record(revision), RetentionClass::AutomaticBan)));

@@ -194,7 +194,11 @@ Examples:
         self.certificates = current.certificates;
         self.principals = current.principals;
         self.tokens = current.tokens;
-        self.invitation = current.invitation.filter(|_| self.email == current.email);
+        self.invitation = if self.email == current.email {
+            current.invitation
+        } else {
+            None
+        };
         self.temporary_credentials = current.temporary_credentials;
         vec![
             "enabled",

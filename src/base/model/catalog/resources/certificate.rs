@@ -219,7 +219,10 @@ impl Certificate {
     /// but no earlier than [`MAX_RENEWAL_MARGIN_MILLIS`] before it expires.
     pub fn renews_at(&self) -> Option<UnixMillis> {
         let is_automatic = self.acme.is_some() || self.self_signed.as_ref().is_some_and(|settings| settings.auto_renew);
-        let leaf = self.metadata().filter(|_| is_automatic)?;
+        let leaf = self.metadata()?;
+        if !is_automatic {
+            return None;
+        }
         let margin = (leaf.not_after.0.saturating_sub(leaf.not_before.0) / 3).min(MAX_RENEWAL_MARGIN_MILLIS);
         Some(UnixMillis(leaf.not_after.0.saturating_sub(margin)))
     }

@@ -179,8 +179,10 @@ impl View {
     /// Returns the key for new files on the storage `name`, if that exists, is encrypted and has one.
     pub fn newest_key(&self, name: &Name) -> Option<&Arc<Object<StorageKey>>> {
         let mut keys = self.keys_of(name).into_iter();
+        if !self.is_encrypted(name) {
+            return None;
+        }
         keys.find(|key| key.spec.state == StorageKeyState::InUse)
-            .filter(|_| self.is_encrypted(name))
     }
 
     /// Returns the keys that must be [assigned](StorageKey::assign) to the encrypted `storage`: its own if it has moved,

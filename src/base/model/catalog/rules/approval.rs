@@ -205,11 +205,13 @@ fn shared_with(view: &View, tenant: &Tenant) -> Vec<ObjectKey> {
     let mut next = 0;
     while let Some(key) = found.get(next) {
         let inherits = matches!(key.kind, Kind::Group | Kind::GrantSet);
-        let mut parents = view
-            .object(key)
-            .filter(|_| inherits)
-            .map(|object| object.spec.references())
-            .unwrap_or_default();
+        let mut parents = if inherits {
+            view.object(key)
+                .map(|object| object.spec.references())
+                .unwrap_or_default()
+        } else {
+            Vec::new()
+        };
         parents.retain(|parent| !found.contains(parent));
         found.extend(parents);
         next += 1;

@@ -108,14 +108,16 @@ pub(in crate::catalog) fn check(before: &View, next: &View, touched: &Touched) -
         central_kinds.extend(spec.tenant().is_none().then_some(key.kind));
         changed_tenants.extend((key.kind == Kind::Tenant).then(|| key.name.clone()));
     }
-    for kind in member_kinds().filter(|_| !changed_tenants.is_empty()) {
-        let names = next.objects(kind).names_in(&changed_tenants).into_iter();
-        affected.extend(names.filter_map(|name| {
-            Some(ObjectKey {
-                kind,
-                name: Name::parse(name).ok()?,
-            })
-        }));
+    if !changed_tenants.is_empty() {
+        for kind in member_kinds() {
+            let names = next.objects(kind).names_in(&changed_tenants).into_iter();
+            affected.extend(names.filter_map(|name| {
+                Some(ObjectKey {
+                    kind,
+                    name: Name::parse(name).ok()?,
+                })
+            }));
+        }
     }
     for key in affected {
         next.object(&key)
@@ -212,9 +214,9 @@ fn outside_folders(key: ObjectKey, folder: &StoragePath, name: &Name, tenant: &T
 /// Checks the fields with which an object could reach the node, its network or the readiness of the cluster.
 fn check_fields(key: &ObjectKey, spec: &Spec, name: &Name, tenant: &Tenant) -> Result<(), Violation> {
     let is_private = match spec {
-        Spec::Storage(storage) => match storage.remote().filter(|_| !storage.required && !storage.restricted) {
-            Some(remote) => remote.allow_private_network,
-            None => {
+        Spec::Storage(storage) => match storage.remote() {
+            Some(remote) if !storage.required && !storage.restricted => remote.allow_private_network,
+            _ => {
                 return Err(Violation::TenantStorage {
                     storage: key.name.clone(),
                 });

@@ -184,14 +184,18 @@ mod tests {
             writes in prop::collection::vec((0..40_usize, prop::collection::vec(any::<u8>(), 1..30)), 1..60),
             part_size in 1..25_usize,
         ) {
-            let (mut buffer, mut parts, mut file) = (PartBuffer::default(), Vec::new(), BTreeMap::new());
+            let mut buffer = PartBuffer::default();
+            let mut parts = Vec::new();
+            let mut file = BTreeMap::new();
             for (distance, data) in writes {
-                let (mut offset, mut data) = (buffer.start() + distance.saturating_sub(10) as u64, &data[..]);
+                let mut offset = buffer.start() + distance.saturating_sub(10) as u64;
+                let mut data = &data[..];
                 file.extend((offset..).zip(data.iter().copied()));
                 while !data.is_empty() {
                     let length = buffer.accepts(offset, data.len(), part_size).unwrap();
                     buffer.write(offset, &data[..length], part_size);
-                    (offset, data) = (offset + length as u64, &data[length..]);
+                    offset += length as u64;
+                    data = &data[length..];
                     while buffer.tail().len() == part_size {
                         parts.extend(buffer.take_part());
                         if data.is_empty() {
@@ -200,7 +204,8 @@ mod tests {
                     }
                 }
             }
-            let (end, early_bytes) = (buffer.end(), buffer.early.bytes());
+            let end = buffer.end();
+            let early_bytes = buffer.early.bytes();
             prop_assert!(!file.contains_key(&end));
             prop_assert_eq!(early_bytes, file.range(end..).count());
             let pieces = [(0, Bytes::from(parts))].into_iter().chain(buffer.take_all());

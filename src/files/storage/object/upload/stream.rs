@@ -148,7 +148,7 @@ impl PartStream {
             let needed = (self.buffer.tail().len() + self.early_bytes() + length) as u64;
             self.client.admit_buffered(needed, &mut self.space).await?;
             self.buffer.write(offset, &data[..length], size);
-            offset = offset + length as u64;
+            offset += length as u64;
             data = &data[length..];
             while self.buffer.tail().len() == self.part_size()? {
                 self.send_buffer().await?;
@@ -414,7 +414,9 @@ impl PartStream {
         let data = self.buffer.take_part();
         let mut memory = self.memory.take();
         let early = self.buffer.early.bytes() as u64;
-        self.memory = memory.as_mut().filter(|_| early > 0).map(|memory| memory.split(early));
+        if early > 0 {
+            self.memory = memory.as_mut().map(|memory| memory.split(early));
+        }
         let space = self.space.split_off(early);
         // The task frees the memory, so that this does not depend on the client.
         let send = async move {
@@ -448,7 +450,7 @@ impl PartStream {
         let part = part.inspect_err(|_| self.abandon())?;
         let stored = &mut self.file.record.stored;
         stored.parts.push(part);
-        stored.part_bytes = stored.part_bytes + size;
+        stored.part_bytes += size;
         stored.tail = None;
         self.has_unsaved_parts = true;
         Ok(())

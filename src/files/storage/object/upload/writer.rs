@@ -432,7 +432,7 @@ impl Writer {
                 Some(current) => current.version.clone(),
             };
             replaced_size = existing.map(|existing| existing.size);
-            attempts = attempts + 1;
+            attempts += 1;
             let doubt = Doubt::default();
             let mut put = RawRequest::new(http::Method::PUT, target).only_if(&condition);
             put.doubt = Some(doubt.clone());

@@ -255,7 +255,11 @@ impl StagedUpload {
         (reserved, resumable, rewrite): (Option<(u64, u64)>, Option<ResumableState>, Option<OpenRewrite>),
     ) -> Arc<Self> {
         let staged = Arc::new(Self {
-            holder: context.caller.client.filter(|_| resumable.is_none()),
+            holder: if resumable.is_none() {
+                context.caller.client
+            } else {
+                None
+            },
             storage: resolved.mounted.storage.name.clone(),
             folder,
             file: Arc::new(file),

@@ -21,7 +21,10 @@ pub(crate) fn retarget_uploads(context: &OpContext, from: &ResolvedPath, to: &Re
 impl StagedUpload {
     fn retarget(self: &Arc<Self>, context: &OpContext, from: &[u8], to: &[u8]) {
         let mut state = self.write();
-        let Some((rel, path)) = renamed_target(&state, from, to).filter(|_| state.stage == Stage::Active) else {
+        if state.stage != Stage::Active {
+            return;
+        }
+        let Some((rel, path)) = renamed_target(&state, from, to) else {
             return;
         };
         let mut name = state.name.clone();

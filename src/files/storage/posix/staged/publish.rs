@@ -65,7 +65,9 @@ impl StagedUpload {
             Err(errno) => return Err(map_errno("reading the target's metadata", errno)),
         };
         let own_reservation = is_own_reservation(state, replaced.as_ref());
-        if let Some(replaced) = replaced.filter(|_| !own_reservation) {
+        if let Some(replaced) = replaced
+            && !own_reservation
+        {
             if replaced.attributes.file_type == FileType::Folder {
                 return Err(StorageError::IsFolder);
             }

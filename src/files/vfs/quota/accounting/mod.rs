@@ -568,10 +568,12 @@ impl Drop for Charge {
     fn drop(&mut self) {
         self.settle(&Targets::new(), None);
         let credit = *self.credit.get_mut();
-        for folder in self.targets.keys().filter(|_| credit > 0) {
-            let credits = &mut self.accounting.state.lock().credits;
-            let rest = credits.remove(folder).unwrap_or(0) - credit;
-            credits.extend((rest > 0).then(|| (folder.clone(), rest)));
+        if credit > 0 {
+            for folder in self.targets.keys() {
+                let credits = &mut self.accounting.state.lock().credits;
+                let rest = credits.remove(folder).unwrap_or(0) - credit;
+                credits.extend((rest > 0).then(|| (folder.clone(), rest)));
+            }
         }
     }
 }

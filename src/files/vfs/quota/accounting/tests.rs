@@ -159,7 +159,7 @@ impl Simulation {
                 let Some((charge, started)) = writer else { continue };
                 if *charge.held.lock() != Amount::ZERO {
                     charge.settle(&self.targets, Some(Amount::file(size)));
-                    *count = *count + 1;
+                    *count += 1;
                     *started = self.steps;
                 } else if charge
                     .try_hold(Amount::file(size), STEP * (self.steps - *started))

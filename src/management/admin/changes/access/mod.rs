@@ -533,7 +533,8 @@ impl Difference<'_> {
     fn folder(&mut self, users: [Option<&User>; 2], folder: &VirtualPath, patterns: &[Pattern]) {
         let [old, new] = users.map(|user| user?.location(folder));
         // The earlier permissions say nothing about files that were out of reach.
-        let compared = [users[0].filter(|_| old == new || new.is_none()), users[1]];
+        let first = if old == new || new.is_none() { users[0] } else { None };
+        let compared = [first, users[1]];
         let granted = |matches: &dyn Fn(&Pattern, bool) -> bool| {
             compared.map(|user| user.map_or(Operations::NONE, |user| user.access.granted_in(folder, matches)))
         };
@@ -541,7 +542,10 @@ impl Difference<'_> {
         let usual = granted(&|_, _| false);
         let mounts = users.map(|user| user?.access.mount_of(folder));
         let is_mount_point = mounts.iter().flatten().any(|mount| mount.path == *folder);
-        if let Some([place, root]) = new.as_ref().filter(|_| is_mount_point && old != new) {
+        if let Some([place, root]) = new.as_ref()
+            && is_mount_point
+            && old != new
+        {
             let place = if old.is_some_and(|[same, _]| same == *place) {
                 root
             } else {

@@ -69,7 +69,9 @@ impl Extension for Account {
                 inherit::password_rules(context.view, &account).history_count,
             );
             state.restored_at = is_import.then_some(context.now);
-            state.changed_at = state.changed_at.filter(|_| account.password.is_some());
+            if account.password.is_none() {
+                state.changed_at = None;
+            }
         }
         if let Some(history) = input.password_state {
             import_history(history, &mut state, request)?;
@@ -166,14 +168,18 @@ fn check_default_folder(account: &Account, current: Option<&Account>, request: &
         Some((home.storage.clone(), folder.ok()?))
     };
     let own = location(account);
-    if let Some(reason) =
-        argosy_model::path::windows::ambiguity(request.key.name.as_str().as_bytes()).filter(|_| current.is_none())
+    if let Some(reason) = argosy_model::path::windows::ambiguity(request.key.name.as_str().as_bytes())
+        && current.is_none()
     {
         let reason = format!("is missing, and the account's name {reason}, which is unsafe on Windows; name a folder");
         return Err(request.invalid("home.folder", reason));
     }
-    let home = account.home.iter().filter(|_| current.and_then(location) != own);
-    let mut others = home
+    if current.and_then(location) == own {
+        return Ok(());
+    }
+    let mut others = account
+        .home
+        .iter()
         .flat_map(|home| view.accounts.with_home(home))
         .filter_map(|name| view.accounts.get(name));
     let Some(other) = others.find(|other| location(&other.spec) == own) else {

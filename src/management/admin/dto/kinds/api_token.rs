@@ -13,7 +13,8 @@ impl Extension for ApiToken {
     fn build(input: Input, request: &mut Request<'_>) -> Result<Self, Problem> {
         let spec: Self = request.parse()?;
         let current = request.context.view.api_tokens.get(&request.key.name);
-        let secret_hash = match (input.secret_hash, current.filter(|_| !input.rotate)) {
+        let kept = if input.rotate { None } else { current };
+        let secret_hash = match (input.secret_hash, kept) {
             (Some(TokenHash(hash)), _) => hash,
             (None, Some(current)) => {
                 request.uses_current = true;

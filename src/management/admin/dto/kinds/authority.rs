@@ -127,7 +127,11 @@ fn parse_crls(
     current: Option<&Authority>,
     request: &Request<'_>,
 ) -> Result<Vec<RevocationList>, Problem> {
-    let fresh_at = request.context.valid_at.filter(|_| !authority.allow_stale_crl);
+    let fresh_at = if authority.allow_stale_crl {
+        None
+    } else {
+        request.context.valid_at
+    };
     let mut crls: Vec<RevocationList> = Vec::new();
     for (index, text) in texts.iter().enumerate() {
         let field = format!("crls[{index}]");

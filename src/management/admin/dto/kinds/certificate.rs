@@ -47,7 +47,10 @@ impl Renewal<'_> {
             self.algorithm
                 .is_none_or(|name| name == KeyKind::from_spki(&key.public).name())
         };
-        current.next_key().filter(has_algorithm).filter(|_| !self.new_key)
+        if self.new_key {
+            return None;
+        }
+        current.next_key().filter(has_algorithm)
     }
 }
 
@@ -271,7 +274,12 @@ fn acme(
     if same_ca.is_none_or(|old| old.eab_key_id != settings.eab_key_id) {
         certificate.acme_account = None;
     }
-    match renewal.kept_key(&certificate).filter(|_| old.is_some()).cloned() {
+    let kept_key = if old.is_some() {
+        renewal.kept_key(&certificate)
+    } else {
+        None
+    };
+    match kept_key.cloned() {
         Some(key) if renewal.renew || same_ca.is_none_or(|old| old.names != settings.names) => {
             certificate.pending_key = Some(key)
         }

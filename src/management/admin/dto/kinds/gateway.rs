@@ -17,7 +17,9 @@ impl Extension for Gateway {
         let spec: Self = request.parse()?;
         let context = request.context;
         let current = context.view.gateways.get(&request.key.name);
-        if let Some(current) = current.filter(|_| !input.rotate) {
+        if let Some(current) = current
+            && !input.rotate
+        {
             request.uses_current = true;
             let keys = current.spec.keys.clone();
             return Ok(Self { keys, ..spec });

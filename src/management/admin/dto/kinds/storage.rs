@@ -23,7 +23,11 @@ impl Extension for Storage {
         let current = request.context.view.storages.get(&request.key.name);
         let current = current.and_then(|current| current.spec.sftp()?.public_key.clone());
         // An omitted secret is kept, and null removes it.
-        let kept = current.filter(|_| request.fields.get("private_key").is_none());
+        let kept = if request.fields.get("private_key").is_none() {
+            current
+        } else {
+            None
+        };
         let pair = new_key_pair(&input, request, kept.is_some())?;
         if let Some(pair) = &pair {
             request.fields["private_key"] = pair.private.as_str().into();

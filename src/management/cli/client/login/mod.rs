@@ -57,7 +57,9 @@ struct SessionProfile {
 impl SessionProfile {
     fn select(global: &GlobalArgs) -> Result<Self, CliError> {
         let has_flags = !global.server.is_empty() || global.ca.is_some() || global.token_file.is_some();
-        let Some((store, name)) = global.selected_profile()?.filter(|_| !has_flags) else {
+        let selected = global.selected_profile()?;
+        let profile = if has_flags { None } else { selected };
+        let Some((store, name)) = profile else {
             if global.data.is_some() || (!has_flags && env_var("ARGOSY_DATA").is_some()) {
                 return Err(
                     CliError::usage("ARGOSY_DATA or --data selects the local socket, which has no sessions")
@@ -164,7 +166,7 @@ async fn enroll(
     let confirmation = TotpConfirmation {
         enrollment: offer.enrollment,
         code: read_code("Code from the app")?,
-        password: password.filter(|_| caller.has_password),
+        password: if caller.has_password { password } else { None },
         current_code: caller.has_totp.then(read_current).transpose()?,
     };
     let session = target.start_session(token, ConfirmTotp { confirmation }).await?;

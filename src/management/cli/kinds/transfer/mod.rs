@@ -259,7 +259,9 @@ async fn await_run(
                 held => Err(held_error(held, name)),
             };
         }
-        if let Some(new) = status.error.as_ref().filter(|_| status.error != error) {
+        if let Some(new) = status.error.as_ref()
+            && status.error != error
+        {
             output::warn(format!("the transfer is blocked, and keeps trying: {new}"));
         }
         error = status.error;

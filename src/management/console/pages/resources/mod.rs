@@ -176,22 +176,24 @@ impl ListPage<'_> {
     fn notes(&self, object: &Object) -> BTreeSet<String> {
         let mut notes = BTreeSet::new();
         let mut free_spaces = Vec::new();
-        for node in self.nodes.iter().filter(|_| self.kind == Kind::Storage) {
-            if let Some(store) = node
-                .storages
-                .get(&object.name)
-                .and_then(|storage| storage.object_store.as_ref())
-            {
-                notes.extend(
-                    store
-                        .failed_over
-                        .then(|| format!("{} has failed over to {}", node.member.name, store.endpoint)),
-                );
-                notes.extend(
-                    (store.coordination == Some(Coordination::Cluster))
-                        .then(|| "Coordinated by the cluster".to_owned()),
-                );
-                free_spaces.extend(store.free_space.map(|free| free.0));
+        if self.kind == Kind::Storage {
+            for node in &self.nodes {
+                if let Some(store) = node
+                    .storages
+                    .get(&object.name)
+                    .and_then(|storage| storage.object_store.as_ref())
+                {
+                    notes.extend(
+                        store
+                            .failed_over
+                            .then(|| format!("{} has failed over to {}", node.member.name, store.endpoint)),
+                    );
+                    notes.extend(
+                        (store.coordination == Some(Coordination::Cluster))
+                            .then(|| "Coordinated by the cluster".to_owned()),
+                    );
+                    free_spaces.extend(store.free_space.map(|free| free.0));
+                }
             }
         }
         if let Some(free) = free_spaces.into_iter().min() {
@@ -240,7 +242,9 @@ async fn list(ctx: Context, Path(plural): Path<String>) -> Result {
     let field = ["spec.tenant", "spec.tenants"]
         .into_iter()
         .find(|path| kind.schema()["properties"][&path["spec.".len()..]].is_object());
-    columns.extend(field.filter(|_| ctx.chooses_tenant()).map(|path| ("TENANT", path)));
+    if ctx.chooses_tenant() {
+        columns.extend(field.map(|path| ("TENANT", path)));
+    }
     let heading = |(heading, path): (&str, _)| (label(heading.to_lowercase().replace(' ', "_")), path);
     let columns = columns.into_iter().map(heading).collect();
     let nodes = match kind {

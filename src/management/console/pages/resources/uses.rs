@@ -44,11 +44,9 @@ pub async fn load(ctx: &Context, kind: Kind, name: Option<&str>) -> Result<Vec<U
             Kind::Scanner => format!("Scan the uploads to the storage {}", user.name),
             _ => "Also use it for invitations, links, reminders and reports".to_owned(),
         };
-        label.extend(
-            current
-                .filter(|_| current != name)
-                .map(|other| format!(", instead of {other}")),
-        );
+        if current != name {
+            label.extend(current.map(|other| format!(", instead of {other}")));
+        }
         Use {
             user,
             label,

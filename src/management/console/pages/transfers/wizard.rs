@@ -293,10 +293,12 @@ fn transfer(mut spec: Value, form: &Fields, server: &str) -> Value {
     set("source.include", list(form.get("include")).into());
     set("source.recursive", form.has("recursive").into());
     set("trigger.manual", form.is("when", "manual").into());
-    set(
-        "trigger.cron",
-        form.trimmed("cron").filter(|_| form.is("when", "schedule")).into(),
-    );
+    let cron = if form.is("when", "schedule") {
+        form.trimmed("cron")
+    } else {
+        None
+    };
+    set("trigger.cron", cron.into());
     set("archive.storage", form.trimmed("archive_storage").into());
     set("archive.path", folder_path(form.get("archive")).into());
     for unused in ["archive", "rename"]

@@ -192,23 +192,19 @@ pub fn read(root: &Path, min_uid: u32) -> Result<Import, CliError> {
             .groups
             .extend(account.groups.iter().map(|group| (group.clone(), String::new())));
         account.locked_credentials = vec![CredentialKind::Keys, CredentialKind::Tokens];
-        add_password(
-            &mut account,
-            &user,
-            shadow
-                .get(name)
-                .filter(|_| hash == "x")
-                .map_or(&[name, hash][..], Vec::as_slice),
-        );
+        let shadowed = if hash == "x" { shadow.get(name) } else { None };
+        add_password(&mut account, &user, shadowed.map_or(&[name, hash][..], Vec::as_slice));
         add_methods(&mut account, &user);
         add_keys(&mut account, &user, root);
         add_folder(&mut account, &user, root, &mut shared);
-        for module in pam_modules.iter().filter(|_| user.flag("UsePAM", false)) {
-            account.report(
-                Effect::Disabled,
-                module,
-                "this PAM module may restrict logins; check /etc/pam.d/sshd",
-            );
+        if user.flag("UsePAM", false) {
+            for module in pam_modules.iter() {
+                account.report(
+                    Effect::Disabled,
+                    module,
+                    "this PAM module may restrict logins; check /etc/pam.d/sshd",
+                );
+            }
         }
         import.accounts.push(account);
     }
@@ -246,7 +242,7 @@ fn select_directives<'a>(account: &mut Account, directives: &'a [Directive], gro
             Some(true) => selected.push(directive),
             Some(false) => {}
             None if directive.is("PasswordAuthentication") || directive.is("PubkeyAuthentication") => {
-                selected.extend(Some(directive).filter(|_| directive.arguments != ["yes"]));
+                selected.extend((directive.arguments != ["yes"]).then_some(directive));
                 let advice =
                     format!("{keyword} depends on the connection, and the stricter value is used; see --required-auth");
                 account.report(Effect::Narrowed, "Match", advice);
@@ -444,10 +440,11 @@ fn add_keys(account: &mut Account, user: &User<'_>, root: &Path) {
     }
     let password_suffices =
         account.password.is_some() && [RequiredAuth::Any, RequiredAuth::Password].contains(&account.required_auth);
-    let common = restricted
-        .first()
-        .filter(|_| account.keys.is_empty() && !password_suffices)
-        .map(|(_, from, _)| from);
+    let common = if account.keys.is_empty() && !password_suffices {
+        restricted.first().map(|(_, from, _)| from)
+    } else {
+        None
+    };
     if let Some(from) = common {
         let filter = host_filter(account, "from", from, true);
         account.restrict_networks(&filter);
@@ -562,9 +559,11 @@ fn add_start_folder(account: &mut Account, user: &User<'_>, top: &Path, start: O
         let inner = Path::new(std::str::from_utf8(path.as_bytes()).ok()?)
             .strip_prefix(prefix)
             .ok()?;
-        VirtualPath::parse(inner.to_str()?.as_bytes())
-            .ok()
-            .filter(|_| top.join(inner).is_dir())
+        if top.join(inner).is_dir() {
+            VirtualPath::parse(inner.to_str()?.as_bytes()).ok()
+        } else {
+            None
+        }
     };
     let home = find("/", user.home);
     let base = if home.is_some() { user.home } else { "/" };

@@ -118,7 +118,11 @@ impl Scan<'_> {
                 } else if is_readable != default.contains(Operation::Read) {
                     let allowed = if is_readable { operations } else { Operations::NONE };
                     // A name that is not UTF-8 cannot be written in a grant.
-                    let paths = Paths::below(&child()).filter(|_| !entry.name.contains(char::REPLACEMENT_CHARACTER));
+                    let paths = if entry.name.contains(char::REPLACEMENT_CHARACTER) {
+                        None
+                    } else {
+                        Paths::below(&child())
+                    };
                     rules.push(Rule::only(&child(), paths, allowed));
                 }
             }

@@ -207,9 +207,11 @@ impl Connection {
             }
             Reply::new(425, "No passive port available; try again later.")
         })?;
-        Ok(match self.data_tls().filter(|_| self.state.is_private()) {
-            Some(data_tls) => DataEndpoint::PassiveTls(Box::new(TlsCandidates::new(lease, data_tls))),
-            None => DataEndpoint::Passive(lease),
+        Ok(match self.data_tls() {
+            Some(data_tls) if self.state.is_private() => {
+                DataEndpoint::PassiveTls(Box::new(TlsCandidates::new(lease, data_tls)))
+            }
+            _ => DataEndpoint::Passive(lease),
         })
     }
 
@@ -302,7 +304,7 @@ impl Connection {
         if self.drain_deadline.is_some() {
             return self.close_if_draining().await;
         }
-        let data_tls = self.data_tls().filter(|_| transfer.private);
+        let data_tls = if transfer.private { self.data_tls() } else { None };
         if transfer.private && data_tls.is_none() {
             return self
                 .send_reply(&Reply::new(425, "TLS is not available for the data connection."))

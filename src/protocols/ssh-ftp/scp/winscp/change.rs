@@ -116,9 +116,9 @@ impl ShellState<'_> {
     /// Returns the destination of a move: a path inside `to` if that is a folder, otherwise `to` itself.
     async fn move_destination(&self, from: &VirtualPath, to: VirtualPath) -> VirtualPath {
         let is_folder = self.context.is_folder(&to).await;
-        match from.file_name().filter(|_| is_folder) {
-            Some(name) => to.join(name).unwrap_or(to),
-            None => to,
+        match from.file_name() {
+            Some(name) if is_folder => to.join(name).unwrap_or(to),
+            _ => to,
         }
     }
 }

@@ -421,7 +421,9 @@ proptest! {
             stream.extend_from_slice(&(packet.len() as u32).to_be_bytes());
             stream.extend_from_slice(packet);
         }
-        let (mut framer, mut found, mut rest) = (Framer::default(), Vec::new(), &stream[..]);
+        let mut framer = Framer::default();
+        let mut found = Vec::new();
+        let mut rest = &stream[..];
         for cut in cuts.iter().cycle() {
             if rest.is_empty() {
                 break;
@@ -438,7 +440,8 @@ proptest! {
     #[test]
     fn arbitrary_input_never_panics_or_overallocates(bytes in vec(any::<u8>(), 0..2000)) {
         parse(Bytes::from(bytes.clone()));
-        let (mut framer, mut input) = (Framer::default(), &bytes[..]);
+        let mut framer = Framer::default();
+        let mut input = &bytes[..];
         while let Ok(Some(packet)) = framer.next(&mut input) {
             parse(packet);
         }

@@ -371,7 +371,11 @@ async fn send_file(
     share: &Share,
     path: &VirtualPath,
 ) -> Result<Response, Refusal> {
-    let range = head.headers.get(header::RANGE).filter(|_| share.max_uses.is_none());
+    let range = if share.max_uses.is_none() {
+        head.headers.get(header::RANGE)
+    } else {
+        None
+    };
     let changed = || {
         Refusal::new(
             ReasonCode::Conflict,

@@ -56,11 +56,13 @@ impl StateStore for MapStore {
 
     async fn store(&self, changes: Changes) -> Result<(), StateError> {
         let commit = (*self.1.lock())(&changes);
-        for (key, value) in changes.into_iter().filter(|_| commit != Commit::Fails) {
-            match value {
-                Some(value) => self.0.lock().insert(key, value),
-                None => self.0.lock().remove(&key),
-            };
+        if commit != Commit::Fails {
+            for (key, value) in changes {
+                match value {
+                    Some(value) => self.0.lock().insert(key, value),
+                    None => self.0.lock().remove(&key),
+                };
+            }
         }
         if commit == Commit::Succeeds {
             Ok(())

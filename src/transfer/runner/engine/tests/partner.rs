@@ -281,7 +281,9 @@ impl Sender {
             .as_ref()
             .is_some_and(|marker| self.server.disk().files.contains_key(marker));
         let is_early = self.plan.marker == Some("{name}.done") && !is_stale && self.random(3) == 0;
-        if let Some(marker) = marker.as_ref().filter(|_| is_early) {
+        if let Some(marker) = marker.as_ref()
+            && is_early
+        {
             self.server.create(marker, "");
             self.early.insert(name);
         }
@@ -299,7 +301,8 @@ impl Sender {
         sleep(Duration::from_secs(self.random(max_pause))).await;
         self.server.append(&file, END);
         self.owed.insert(file.content());
-        match marker.filter(|_| !is_early) {
+        let marker = if is_early { None } else { marker };
+        match marker {
             Some(_) if self.random(8) == 0 => drop(self.unmarked.insert(file.content())),
             Some(marker) => {
                 self.server.create(&marker, "");

@@ -88,9 +88,11 @@ pub enum LdapTransport {
 impl LdapServer {
     fn parse(url: &str, start_tls: Option<bool>) -> Option<Self> {
         let (scheme, authority) = url.strip_suffix('/').unwrap_or(url).split_once("://")?;
-        let (host, port) = match authority.rsplit_once(':').filter(|_| !authority.ends_with(']')) {
-            Some((host, port)) => (host, Some(port.parse().ok().filter(|port| *port != 0)?)),
-            None => (authority, None),
+        let (host, port) = match authority.rsplit_once(':') {
+            Some((host, port)) if !authority.ends_with(']') => {
+                (host, Some(port.parse().ok().filter(|port| *port != 0)?))
+            }
+            _ => (authority, None),
         };
         let host = match host.strip_prefix('[').and_then(|host| host.strip_suffix(']')) {
             Some(address) => address.parse::<Ipv6Addr>().ok()?.to_string(),

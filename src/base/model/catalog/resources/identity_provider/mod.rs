@@ -288,7 +288,10 @@ impl IdentityProvider {
             .mappings_of(identity)
             .filter_map(|mapping| mapping.admin_role)
             .max();
-        let role = role.filter(|_| self.enabled && self.admits(identity))?;
+        let role = role?;
+        if !self.enabled || !self.admits(identity) {
+            return None;
+        }
         let mappings = self
             .mappings_of(identity)
             .filter(|mapping| mapping.admin_role == Some(role));

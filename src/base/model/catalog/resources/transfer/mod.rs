@@ -183,7 +183,10 @@ impl Transfer {
 
     /// Returns the archive as a destination that never replaces a file, if source files are archived.
     pub fn archive_destination(&self) -> Option<TransferDestination> {
-        let archive = self.archive.as_ref().filter(|_| self.after == AfterDelivery::Archive)?;
+        let archive = self.archive.as_ref()?;
+        if self.after != AfterDelivery::Archive {
+            return None;
+        }
         Some(self.as_destination(archive))
     }
 
