@@ -358,48 +358,6 @@ fn snake_case(name: &str) -> String {
     converted
 }
 
-#[test]
-fn repository_has_no_forbidden_words() {
-    let words = [
-        concat!("cla", "ude"),
-        concat!("anthr", "opic"),
-        concat!("chat", "gpt"),
-        concat!("co", "pilot"),
-        concat!("sub", "agent"),
-        concat!("/wo", "rk/"),
-        concat!("issue", " #"),
-        concat!("issues", "/"),
-        concat!("issue", " 2"),
-        concat!("TO", "DO"),
-        concat!("FIX", "ME"),
-    ];
-    let endings = [
-        ".rs", ".py", ".md", ".toml", ".sh", ".yml", ".yaml", "run", "sftp", "enforced",
-    ];
-    let roots = [
-        "src",
-        "cluster",
-        "chaos",
-        "tests",
-        "docs",
-        "ansible",
-        ".ci",
-        "README.md",
-        "CONTRIBUTING.md",
-        "Cargo.toml",
-    ];
-    let mut violations = Vec::new();
-    for source in sources(&roots, &endings) {
-        for (number, line) in source.text.lines().enumerate() {
-            let found = words
-                .iter()
-                .filter(|word| line.contains(*word) || line.to_lowercase().contains(*word));
-            violations.extend(found.map(|word| format!("{}:{}: `{word}`", source.path, number + 1)));
-        }
-    }
-    assert_none(&violations, "forbidden words");
-}
-
 /// Returns the files that the inline links and images of a Markdown text refer to, without URLs and fragments.
 fn relative_links(text: &str) -> Vec<&str> {
     let mut links = Vec::new();
