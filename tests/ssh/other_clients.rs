@@ -306,35 +306,3 @@ fn winscp_requests_work_and_uploads_resume_on_other_node() {
         other.python("winscp.py", json!({"phase": "resume"})).assert_ok();
     }
 }
-
-#[test]
-fn winscp_scp_mode_works_without_shell_on_every_node() {
-    let shared = shared_cluster();
-    let account = Account::create_with_links(&shared);
-    for node in 0..shared.nodes.len() {
-        let folder = format!("by node {node}");
-        let login = Login::new(&shared, &account, node);
-        login.python("winscp_scp.py", json!({"folder": folder})).assert_ok();
-        let sent = std::fs::metadata(account.home.join(folder).join("large")).unwrap();
-        assert_eq!(sent.len(), 3_000_000);
-    }
-    shared.assert_no_panics();
-}
-
-#[test]
-fn grants_apply_to_winscp_scp_mode() {
-    let shared = shared_cluster();
-    let mut account = Account::new(&shared);
-    account.spec["home"]["grants"] = json!([{"path": "/", "allow": ["read", "list", "write"]}]);
-    account.put(&shared, 0);
-    account.write_file("file", b"content");
-    std::fs::create_dir_all(account.home.join("folder")).unwrap();
-    Login::new(&shared, &account, 1)
-        .python("winscp_scp.py", json!({}))
-        .assert_ok();
-    assert_eq!(std::fs::read(account.home.join("file")).unwrap(), b"content");
-    assert!(account.home.join("folder").is_dir());
-    for name in ["other", "link"] {
-        assert!(!account.home.join(name).exists(), "{name}");
-    }
-}

@@ -177,7 +177,7 @@ fn fuzz_sftp() {
     });
 }
 
-/// The input is a command, which is empty for WinSCP's shell, and the chunks of its standard input.
+/// The input is a command and the chunks of its standard input.
 #[test]
 fn fuzz_scp() {
     let runtime = argosy_fuzz::runtime();
@@ -185,11 +185,9 @@ fn fuzz_scp() {
     let output = Output::default();
     argosy_fuzz::run("scp", |input| {
         let parts = argosy_fuzz::parts(input);
-        let program = match parts[0] {
-            [] => Ok(scp::Program::WinScp),
-            command => scp::command::parse(command),
+        let Ok(program) = scp::command::parse(parts[0]) else {
+            return;
         };
-        let Ok(program) = program else { return };
         let chunks = parts[1..].iter().filter(|chunk| !chunk.is_empty());
         let channel = ScriptedChannel {
             input: Mutex::new(chunks.map(|chunk| Bytes::copy_from_slice(chunk)).collect()),

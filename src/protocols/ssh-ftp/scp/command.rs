@@ -39,49 +39,6 @@ pub enum Program {
         /// The files to hash. An empty list or `-` means standard input.
         paths: Vec<ShellWord>,
     },
-    /// WinSCP's SCP mode, which sends one command per line. Started by a shell request, never by [`parse`].
-    WinScp,
-}
-
-impl Program {
-    /// Makes all relative paths absolute by resolving them against `folder`.
-    pub fn resolve_paths(self, folder: &VirtualPath) -> Self {
-        let resolve_all = |paths: Vec<ShellWord>| paths.into_iter().map(|path| path.into_absolute(folder)).collect();
-        match self {
-            Self::Sink {
-                recursive,
-                preserve,
-                require_folder,
-                target,
-            } => Self::Sink {
-                recursive,
-                preserve,
-                require_folder,
-                target: target.into_absolute(folder),
-            },
-            Self::Source {
-                recursive,
-                preserve,
-                paths,
-            } => Self::Source {
-                recursive,
-                preserve,
-                paths: resolve_all(paths),
-            },
-            Self::Hash {
-                name,
-                hash,
-                binary,
-                paths,
-            } => Self::Hash {
-                name,
-                hash,
-                binary,
-                paths: resolve_all(paths),
-            },
-            Self::WinScp => Self::WinScp,
-        }
-    }
 }
 
 /// A command line that cannot be run.

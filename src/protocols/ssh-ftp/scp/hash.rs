@@ -56,7 +56,7 @@ pub(super) async fn run<C: Channel>(
         for name in names {
             match hash_path(context, channel, command, &name).await {
                 Ok(hash) => {
-                    let line = input.mask_markers(format_line(command, &hash, &name));
+                    let line = format_line(command, &hash, &name);
                     channel.send(line.into()).await?;
                 }
                 Err(error) => {

@@ -10,8 +10,6 @@ use super::{Channel, ScpError};
 pub(super) struct InputReader<'a, C> {
     channel: &'a C,
     buffer: Bytes,
-    /// In WinSCP mode, the text that the client treats as the end of a response, wherever it appears in a line.
-    pub(super) end_marker: Option<&'static [u8]>,
 }
 
 /// The client's acknowledgement of a record or of a file's data.
@@ -30,43 +28,12 @@ impl<'a, C: Channel> InputReader<'a, C> {
         Self {
             channel,
             buffer: Bytes::new(),
-            end_marker: None,
         }
     }
 
     /// Returns the underlying channel.
     pub(super) fn channel(&self) -> &'a C {
         self.channel
-    }
-
-    /// Returns `true` if the channel stays open after a program exits (WinSCP mode). The client then ends an upload
-    /// with an extra `E` record instead of EOF.
-    pub(super) fn is_persistent(&self) -> bool {
-        self.end_marker.is_some()
-    }
-
-    /// Returns `true` if `name` contains the end marker, so the client would mistake its record for the end of the
-    /// response.
-    pub(super) fn contains_marker(&self, name: &[u8]) -> bool {
-        let end_marker = self.end_marker;
-        end_marker.is_some_and(|end_marker| name.windows(end_marker.len()).any(|window| window == end_marker))
-    }
-
-    /// Replaces the first byte of each end marker in `lines` with `?`, so that a file name cannot end the response
-    /// early.
-    pub(super) fn mask_markers(&self, mut lines: Vec<u8>) -> Vec<u8> {
-        let Some(end_marker) = self.end_marker else {
-            return lines;
-        };
-        let mut start = 0;
-        while let Some(index) = lines[start..]
-            .windows(end_marker.len())
-            .position(|window| window == end_marker)
-        {
-            lines[start + index] = b'?';
-            start += index + 1;
-        }
-        lines
     }
 
     /// Waits until the buffer is not empty. Returns `false` at EOF.
@@ -96,26 +63,16 @@ impl<'a, C: Channel> InputReader<'a, C> {
         Some(self.buffer.split_to(length))
     }
 
-    /// Reads a record line without its newline. Returns `None` at EOF.
-    pub(super) async fn read_line(&mut self) -> Result<Option<Vec<u8>>, ScpError> {
-        self.read_line_limited(MAX_LINE_BYTES, RecordError::TooLong).await
-    }
-
     /// Reads a line without its newline. Returns `None` at EOF.
     ///
-    /// A line of `max` bytes or more fails with the message `too_long`. EOF in the middle of a line counts as a
-    /// disconnect.
-    pub(super) async fn read_line_limited(
-        &mut self,
-        max: usize,
-        too_long: impl ToString,
-    ) -> Result<Option<Vec<u8>>, ScpError> {
+    /// A line of [`MAX_LINE_BYTES`] or more fails. EOF in the middle of a line counts as a disconnect.
+    pub(super) async fn read_line(&mut self) -> Result<Option<Vec<u8>>, ScpError> {
         let mut line = Vec::new();
         while self.fill().await {
             let end = self.buffer.iter().position(|byte| *byte == b'\n');
             let length = end.unwrap_or(self.buffer.len());
-            if line.len() + length >= max {
-                return Err(ScpError::Fatal(too_long.to_string()));
+            if line.len() + length >= MAX_LINE_BYTES {
+                return Err(ScpError::Fatal(RecordError::TooLong.to_string()));
             }
             line.extend_from_slice(&self.buffer[..length]);
             self.buffer.advance(length + usize::from(end.is_some()));
@@ -243,19 +200,6 @@ mod tests {
                 Err(ScpError::Disconnected)
             ));
         });
-    }
-
-    #[test]
-    fn detects_and_masks_end_marker() {
-        let channel = FakeChannel::new([]);
-        let mut input = InputReader::new(&channel);
-        let lines = b"an end\n-the end- the end".to_vec();
-        assert!(!input.contains_marker(&lines));
-        assert_eq!(input.mask_markers(lines.clone()), lines);
-        input.end_marker = Some(b"the end");
-        assert!(input.contains_marker(&lines) && !input.contains_marker(b"an end") && !input.contains_marker(b""));
-        assert_eq!(input.mask_markers(lines), b"an end\n-?he end- ?he end");
-        assert_eq!(input.mask_markers(Vec::new()), b"");
     }
 
     #[test]

@@ -2,8 +2,6 @@
 
 /// Maximum length of a command line, in bytes.
 pub const MAX_COMMAND_BYTES: usize = 32 * 1024;
-/// Maximum length of a line in WinSCP's SCP mode (a command and its markers), in bytes.
-pub const MAX_WINSCP_LINE_BYTES: usize = MAX_COMMAND_BYTES + 256;
 /// Maximum number of arguments in a command line, including the program name.
 pub const MAX_ARGS: usize = 1_000;
 /// Maximum length of a record or an error message from the client, in bytes, including the newline.

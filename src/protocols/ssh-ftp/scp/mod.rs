@@ -1,8 +1,7 @@
 //! Built-in programs for SSH exec requests: legacy SCP (`scp -O`, `scp -t`, `scp -f`) and the hash commands that
 //! transfer clients use to verify files.
 //!
-//! No other program and no shell is ever run. The shell commands of WinSCP's SCP mode are emulated from a fixed table.
-//! A channel runs one command at a time.
+//! No other program and no shell is ever run.
 
 pub mod command;
 mod glob;
@@ -14,7 +13,6 @@ mod sink;
 mod source;
 pub mod state;
 pub mod status;
-mod winscp;
 pub mod wire;
 
 use std::future::Future;
@@ -27,7 +25,6 @@ use argosy_vfs::{FileType, Vfs, VfsError};
 use bytes::Bytes;
 pub use command::{CommandError, Program};
 use input::InputReader;
-pub use winscp::is_winscp;
 
 /// Protocol name of SCP transfers in sessions and events.
 const PROTOCOL_SCP: &str = "scp";
@@ -88,18 +85,8 @@ enum ScpError {
     Disconnected,
     /// The client aborted the transfer.
     Aborted,
-    /// The transfer was rejected before it started. The message is sent to the client.
-    Rejected(String),
-    /// The transfer failed midway, so further input may still belong to it. The message is sent to the client.
+    /// The transfer failed. The message is sent to the client.
     Fatal(String),
-}
-
-/// The outcome of a program.
-struct ProgramExit {
-    /// The exit status.
-    status: u32,
-    /// Whether all of the program's input was consumed, so that further input belongs to the next program.
-    in_sync: bool,
 }
 
 /// Exit status of a program that failed fully or in part.
@@ -107,18 +94,16 @@ const EXIT_FAILURE: u32 = 1;
 
 /// Finishes an SCP transfer. Sends the fatal error to the client, if there is one to report, and derives the exit
 /// status from `result` and the number of per-file `errors`.
-async fn finish<C: Channel>(channel: &C, result: Result<(), ScpError>, errors: u64) -> ProgramExit {
-    let in_sync = matches!(result, Ok(()) | Err(ScpError::Aborted | ScpError::Rejected(_)));
-    let status = match result {
+async fn finish<C: Channel>(channel: &C, result: Result<(), ScpError>, errors: u64) -> u32 {
+    match result {
         Ok(()) if errors == 0 => 0,
-        Err(ScpError::Rejected(reason) | ScpError::Fatal(reason)) => {
+        Err(ScpError::Fatal(reason)) => {
             let line = status::error_line("scp", b"", &reason);
             let _ = channel.send(wire::encode_error(wire::FATAL, &line).into()).await;
             EXIT_FAILURE
         }
         Ok(()) | Err(ScpError::Disconnected | ScpError::Aborted) => EXIT_FAILURE,
-    };
-    ProgramExit { status, in_sync }
+    }
 }
 
 impl From<DisconnectedError> for ScpError {
@@ -131,7 +116,7 @@ impl Program {
     /// Returns the protocol name recorded in sessions and events.
     pub fn protocol(&self) -> &'static str {
         match self {
-            Self::Sink { .. } | Self::Source { .. } | Self::WinScp => PROTOCOL_SCP,
+            Self::Sink { .. } | Self::Source { .. } => PROTOCOL_SCP,
             Self::Hash { .. } => PROTOCOL_EXEC,
         }
     }
@@ -141,19 +126,11 @@ impl Program {
 ///
 /// Dropping the future drops all open files, which interrupts any upload.
 pub async fn run<C: Channel>(program: Program, context: ScpContext, channel: &C) -> u32 {
-    let context = ScpContext {
+    let context = &ScpContext {
         vfs: context.vfs.with_protocol(program.protocol()),
         ..context
     };
-    let mut input = InputReader::new(channel);
-    match program {
-        Program::WinScp => winscp::run(&context, &mut input).await,
-        program => run_one(program, &context, &mut input).await.status,
-    }
-}
-
-/// Runs a single program, which has exclusive use of `input` until it exits.
-async fn run_one<C: Channel>(program: Program, context: &ScpContext, input: &mut InputReader<'_, C>) -> ProgramExit {
+    let input = &mut InputReader::new(channel);
     match program {
         Program::Sink {
             recursive,
@@ -181,15 +158,7 @@ async fn run_one<C: Channel>(program: Program, context: &ScpContext, input: &mut
         } => {
             let command = hash::HashCommand { name, hash, binary };
             let status = hash::run(context, input, &command, &paths).await;
-            ProgramExit {
-                status: status.unwrap_or(EXIT_FAILURE),
-                in_sync: status.is_ok(),
-            }
+            status.unwrap_or(EXIT_FAILURE)
         }
-        // WinSCP mode calls this function and cannot be nested.
-        Program::WinScp => ProgramExit {
-            status: EXIT_FAILURE,
-            in_sync: false,
-        },
     }
 }

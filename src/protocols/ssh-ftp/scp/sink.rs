@@ -14,7 +14,7 @@ use super::limits::{MAX_PENDING_WRITES, MAX_SKIPPED_BYTES};
 use super::shell_words::ShellWord;
 use super::state::{IncomingFile, IncomingFolder, SinkAction, SinkState, SinkTarget};
 use super::wire::{self, ERROR};
-use super::{Channel, ProgramExit, ScpContext, ScpError, finish, status};
+use super::{Channel, ScpContext, ScpError, finish, status};
 
 /// The options of `scp -t`.
 #[derive(Debug, Clone, Copy)]
@@ -30,7 +30,7 @@ pub(super) async fn run<C: Channel>(
     input: &mut InputReader<'_, C>,
     options: SinkOptions,
     target: &ShellWord,
-) -> ProgramExit {
+) -> u32 {
     let channel = input.channel();
     let mut receiver = Receiver {
         context,
@@ -74,11 +74,6 @@ impl<C: Channel> Receiver<'_, '_, C> {
                     Ok(()) => self.send_ok().await?,
                     Err(error) => self.send_vfs_error(&folder.path, &error).await?,
                 },
-                SinkAction::Done if self.input.is_persistent() => return self.send_ok().await,
-                SinkAction::Done => {
-                    let reason = "protocol error: unexpected end-of-folder record";
-                    return Err(ScpError::Fatal(reason.to_owned()));
-                }
                 SinkAction::Abort(None) => return Err(ScpError::Aborted),
                 SinkAction::Abort(Some(reason)) => return Err(ScpError::Fatal(format!("protocol error: {reason}"))),
             }
@@ -92,7 +87,7 @@ impl<C: Channel> Receiver<'_, '_, C> {
         let reject = |name: &[u8], text: &str| {
             let line = status::error_line("scp", name, text);
             // Strip the `scp: ` prefix and the newline, which `finish` adds again.
-            ScpError::Rejected(String::from_utf8_lossy(&line[5..line.len() - 1]).into_owned())
+            ScpError::Fatal(String::from_utf8_lossy(&line[5..line.len() - 1]).into_owned())
         };
         let _busy = self.channel.mark_busy(0);
         let mut budget = GlobBudget::default();

@@ -9,7 +9,7 @@ use super::input::{Ack, InputReader};
 use super::limits::{ENTRIES_PER_BATCH, MAX_DEPTH, MAX_SKIPPED_BYTES, OVERLOADED_READ_BYTES, READ_BYTES};
 use super::shell_words::ShellWord;
 use super::wire::{self, ERROR, Record, Times};
-use super::{Channel, ProgramExit, ScpContext, ScpError, finish, status};
+use super::{Channel, ScpContext, ScpError, finish, status};
 
 /// Runs `scp -f` to completion. `recursive` and `preserve` are the options `-r` and `-p`.
 pub(super) async fn run<C: Channel>(
@@ -17,7 +17,7 @@ pub(super) async fn run<C: Channel>(
     input: &mut InputReader<'_, C>,
     (recursive, preserve): (bool, bool),
     paths: &[ShellWord],
-) -> ProgramExit {
+) -> u32 {
     let channel = input.channel();
     let mut sender = Sender {
         context,
@@ -175,11 +175,6 @@ impl<C: Channel> Sender<'_, '_, C> {
         via_link: bool,
         depth: usize,
     ) -> Result<Option<OpenFolder>, ScpError> {
-        if self.input.contains_marker(path.file_name().unwrap_or_default()) {
-            let text = "the client would mistake this name for the end of the copy";
-            self.send_error(path.as_bytes(), text).await?;
-            return Ok(None);
-        }
         let attributes = match self.stat(&path).await {
             Ok(attributes) => attributes,
             Err(error) => {

@@ -81,8 +81,6 @@ pub enum SinkAction {
         /// The error message.
         reason: String,
     },
-    /// An `E` record arrived outside any folder. It ends the transfer in WinSCP mode and is a protocol error otherwise.
-    Done,
     /// Abort the transfer, because the client aborted (`None`) or violated the protocol (`Some`).
     Abort(Option<String>),
 }
@@ -139,7 +137,7 @@ impl SinkState {
             Record::Folder { mode, name } => self.handle_folder(mode, name),
             Record::EndFolder => match self.folders.pop() {
                 Some(folder) => SinkAction::LeaveFolder(folder),
-                None => SinkAction::Done,
+                None => SinkAction::Abort(Some("unexpected end-of-folder record".to_owned())),
             },
             Record::Error => {
                 // The entry that the times belonged to will not be sent.
@@ -285,7 +283,10 @@ mod tests {
         assert_eq!(expect_file(sink.handle_record(file("a"))).path, path("/t/d/a"));
         assert_eq!(sink.handle_record(Record::EndFolder), SinkAction::LeaveFolder(outer));
         assert!(!sink.is_inside_folder());
-        assert_eq!(sink.handle_record(Record::EndFolder), SinkAction::Done);
+        assert!(matches!(
+            sink.handle_record(Record::EndFolder),
+            SinkAction::Abort(Some(_))
+        ));
     }
 
     #[test]

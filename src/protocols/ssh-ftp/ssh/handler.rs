@@ -382,12 +382,15 @@ impl russh::server::Handler for ConnectionHandler {
     }
 
     async fn shell_request(&mut self, channel: ChannelId, russh: &mut Session) -> Result<(), Self::Error> {
-        if scp::is_winscp(russh.remote_sshid()) {
-            return self.start(channel, Some(scp::Program::WinScp), russh);
-        }
+        // WinSCP's SCP mode needs a shell.
+        let message = if russh.remote_sshid().starts_with(b"SSH-2.0-WinSCP") {
+            "no shell is available; set the file protocol of this site to SFTP in WinSCP"
+        } else {
+            SUPPORTED_COMMANDS
+        };
         let rejection = CommandError {
             status: 1,
-            message: SUPPORTED_COMMANDS.to_owned(),
+            message: message.to_owned(),
         };
         self.reject_program(channel, &rejection, russh)
     }
