@@ -29,12 +29,10 @@ fn only_a_complete_download_removes_the_file() {
         Service::create_with_tls(&cluster, "https", &json!({})),
     ];
     let clients = [
+        (2, "http", "-s"),
+        (3, "https", "--http2"),
         (0, "ftp", "-s"),
         (1, "ftp", "--ssl-reqd"),
-        (2, "http", "-s"),
-        (3, "https", "--http1.1"),
-        (3, "https", "--http2"),
-        (3, "https", "--http1.1 -H connection:close"),
     ];
     for (service, scheme, options) in clients {
         let curl = |name: &str, more: &str| {
@@ -49,6 +47,11 @@ fn only_a_complete_download_removes_the_file() {
         curl("stays", "--head").assert_ok();
         curl("stays", "--range 1-").assert_ok();
         curl("stays", "-o /dev/full").assert_failed();
+        if scheme != "ftp" {
+            // HTTP does not tell whether the client has received the file.
+            curl("stays", "-s").assert_ok();
+            continue;
+        }
         let file = account.write_file("out/file", &content);
         curl("file", "-s").assert_ok();
         await_removal(&file, &format!("{scheme} {options}"));
@@ -58,10 +61,7 @@ fn only_a_complete_download_removes_the_file() {
     login
         .sftp(&format!("get out/done/file {}", local.display()))
         .assert_ok();
-    assert_eq!(
-        std::fs::read_dir(account.home.join("out/done")).unwrap().count(),
-        clients.len()
-    );
+    assert_eq!(std::fs::read_dir(account.home.join("out/done")).unwrap().count(), 2);
 
     home["after_download"] = json!({"action": "delete", "path": "/out"});
     account.update(&cluster, 0, json!({"home": home})).assert_enforced();

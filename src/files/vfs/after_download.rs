@@ -3,8 +3,8 @@
 //! That needs two things: one handle has read every byte, and the protocol has seen the client finish in good order.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant};
+use std::sync::Arc;
+use std::time::Duration;
 
 use argosy_events::FileVerb;
 use argosy_model::catalog::{AfterDownload, DownloadAction, StoragePath};
@@ -34,7 +34,6 @@ struct Download {
     rule: AfterDownload,
     version: FileVersion,
     read: Mutex<WrittenRanges>,
-    completed_at: OnceLock<Instant>,
     /// Has a clone in each handle that has opened the file during the grace period.
     readers: Arc<()>,
 }
@@ -51,17 +50,14 @@ fn rule(context: &OpContext, location: &Location) -> Option<AfterDownload> {
 
 impl Receipt {
     pub(super) fn new(context: &OpContext, location: &Location, attributes: &Attributes) -> Option<Self> {
-        let receipt = Self(Arc::new(Download {
+        Some(Self(Arc::new(Download {
             rule: rule(context, location)?,
             context: context.clone(),
             location: location.clone(),
             version: FileVersion::of(attributes),
             read: Mutex::default(),
-            completed_at: OnceLock::new(),
             readers: Arc::default(),
-        }));
-        receipt.note_read(0, 0);
-        Some(receipt)
+        })))
     }
 
     /// Returns a value that extends the grace period of an earlier download of the file, for as long as it exists.
@@ -71,29 +67,18 @@ impl Receipt {
     }
 
     pub(super) fn note_read(&self, offset: u64, length: usize) {
-        let mut read = self.0.read.lock();
         if length > 0 {
-            read.insert(offset, offset + length as u64);
+            self.0.read.lock().insert(offset, offset + length as u64);
         }
-        if read.contiguous_len() == self.size() {
-            self.0.completed_at.get_or_init(Instant::now);
-        }
-    }
-
-    /// Returns the size of the file.
-    pub fn size(&self) -> u64 {
-        self.0.version.size
-    }
-
-    /// Returns when the last missing byte was read, if it has been.
-    pub fn completed_at(&self) -> Option<Instant> {
-        self.0.completed_at.get().copied()
     }
 
     /// States that the client has received what was read. If that is the whole file, the rule is applied after a grace
     /// period, unless the file has changed by then. An event reports the result.
     pub fn confirm(self) {
-        let Some(key) = self.completed_at().and(stored_at(&self.0.location)) else {
+        if self.0.read.lock().contiguous_len() < self.0.version.size {
+            return;
+        }
+        let Some(key) = stored_at(&self.0.location) else {
             return;
         };
         {

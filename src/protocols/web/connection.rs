@@ -32,7 +32,6 @@ use super::limits::{
     CONNECTION_BUFFER_BYTES, CONNECTION_WINDOW_BYTES, DISCARD_TIMEOUT, MAX_DISCARD_BYTES, MAX_HEAD_BYTES, MAX_STREAMS,
     STREAM_WINDOW_BYTES, WATCHDOG_INTERVAL,
 };
-use super::receipts::{Receipts, WatchedStream};
 use super::repoll::Repoller;
 use super::response::{self, Response};
 use super::{HttpService, account_api, as2, dav, files, pages, web_session};
@@ -56,7 +55,6 @@ pub struct Connection {
     /// Whether the connection uses TLS.
     secure: bool,
     activity: Arc<Activity>,
-    receipts: Arc<Receipts>,
     limiter: Arc<RequestLimiter>,
     /// The cache key of the latest request's `Authorization` header, if that header was accepted.
     pub(super) accepted_credentials: Mutex<Option<crate::session_cache::CacheKey>>,
@@ -147,17 +145,6 @@ impl std::ops::Deref for SharedHttpSettings {
 
 /// Serves one connection.
 pub async fn serve(service: Arc<HttpService>, settings: Arc<Object<Service>>, accepted: AcceptedConnection) {
-    let receipts = Arc::<Receipts>::default();
-    serve_requests(service, settings, accepted, receipts.clone()).await;
-    receipts.finish().boxed().await;
-}
-
-async fn serve_requests(
-    service: Arc<HttpService>,
-    settings: Arc<Object<Service>>,
-    accepted: AcceptedConnection,
-    receipts: Arc<Receipts>,
-) {
     let AcceptedConnection {
         mut stream,
         peer,
@@ -199,7 +186,6 @@ async fn serve_requests(
         peer,
         certificate,
         activity: activity.clone(),
-        receipts: receipts.clone(),
         limiter: RequestLimiter::new(&REQUEST_POOL, Some(permit)),
         accepted_credentials: Mutex::new(None),
         failures: AtomicU32::new(0),
@@ -231,10 +217,7 @@ async fn serve_requests(
             })
         })
     });
-    let stream = CountingStream::new(
-        LingeringStream::new(WatchedStream::new(stream, receipts)),
-        activity.clone(),
-    );
+    let stream = CountingStream::new(LingeringStream::new(stream), activity.clone());
     let serving = builder.serve_connection(
         TokioIo::new(as2::UnfoldingStream::new(stream, spec.http.as2)),
         http_service,
@@ -327,15 +310,11 @@ async fn handle(connection: Arc<Connection>, request: Request<Incoming>) -> Resp
     let request_guard = connection.activity.start_request();
     let http = connection.http_settings();
     let (head, mut body) = request.into_parts();
-    connection.receipts.note_request(head.version);
     let mut response = match reject_invalid_head(&head) {
         Some(response) => response,
         None => route(&connection, &http, &head, &mut body).await,
     };
     as2::record_if_misdirected(&connection, &head, &response);
-    if let Some(receipt) = response.extensions_mut().remove() {
-        connection.receipts.add(receipt);
-    }
     let must_drain = !response.status().is_success() && !response.headers().contains_key(header::CONNECTION);
     if must_drain && !discard_small_body(&head, &mut body).await {
         let asks_for_credentials = response.headers().contains_key(header::WWW_AUTHENTICATE)

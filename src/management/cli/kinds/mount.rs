@@ -44,7 +44,7 @@ pub enum MountCommand {
         /// Scanner that checks the files that are uploaded to the mount
         #[arg(long, value_name = "SCANNER", value_parser = parse::name)]
         scanner: Option<String>,
-        /// What happens to a file once it has been downloaded completely
+        /// What happens to a file after a complete SFTP, SCP or FTP download
         #[arg(long, value_name = "ACTION", value_parser = ["keep", "delete", "archive"])]
         after_download_action: Option<String>,
         /// Virtual path of the folder in the mount to which `archive` moves files

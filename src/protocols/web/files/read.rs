@@ -147,18 +147,7 @@ pub fn file_response(
                 Method::GET => conditions::ranges(&head.headers, attributes.size, current),
                 _ => Ranges::Full,
             };
-            let receipt = if head.method == Method::GET {
-                file.receipt()
-            } else {
-                None
-            };
-            let mut response = content_response(file, guard, attributes.size, ranges, head);
-            if let Some(receipt) = receipt
-                && response.status().is_success()
-            {
-                response.extensions_mut().insert(receipt);
-            }
-            response
+            content_response(file, guard, attributes.size, ranges, head)
         }
     };
     response::set_header(&mut response, header::ETAG, &etag);

@@ -241,7 +241,7 @@ pub struct Home {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(extend("x-flag" = "quota-files"))]
     quota_files: Option<u64>,
-    /// What happens to a file once the account has downloaded all of it.
+    /// What happens to a file once the account has downloaded all of it with SFTP, SCP or FTP.
     #[serde(default, skip_serializing_if = "AfterDownload::is_default")]
     #[schemars(title = "After a download", extend("x-flag-prefix" = "after-download"))]
     after_download: AfterDownload,
@@ -269,7 +269,7 @@ struct MountFields {
     /// Maximum number of files in the folder.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     quota_files: Option<u64>,
-    /// What happens to a file once the account has downloaded all of it.
+    /// What happens to a file once the account has downloaded all of it with SFTP, SCP or FTP.
     #[serde(default, skip_serializing_if = "AfterDownload::is_default")]
     #[schemars(title = "After a download", extend("x-flag-prefix" = "after-download"))]
     after_download: AfterDownload,
