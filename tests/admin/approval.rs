@@ -209,7 +209,7 @@ fn one_person_cannot_get_around_approval() {
 }
 
 #[test]
-fn approval_of_a_tenant_covers_every_way_into_its_folders() {
+fn administrators_of_a_tenant_decide_only_its_requests() {
     let _guard = concurrent_guard();
     let cluster = super::tenants::start();
     let [fiona, frank] =
@@ -219,29 +219,11 @@ fn approval_of_a_tenant_covers_every_way_into_its_folders() {
         &cluster,
         &[
             "account create acme --tenant finance",
-            "group create central",
-            "grant-set create extra",
-            "group create readers --grant-set extra",
-            "account create erp --home-storage files --home-folder /finance/erp --group readers",
-            "settings set --approval-tenant finance",
+            "settings set --approval-kind account",
         ],
     );
-    vera.run("account create other --home-storage files");
-    anna.run("account create central --home-storage files --group central");
-    for line in [
-        "account create spy --home-storage files --home-folder /finance/in",
-        "account create spy --home-storage files --home-folder / --allow-nested-homes true",
-        "group mount add central --path /f --storage files --folder /finance --allow read",
-        "account set acme --tenant none",
-        "tenant set finance --max-accounts 5",
-        "storage set files --read-only true",
-        "storage create alias --root /srv/link",
-        "service set sftp --max-sessions 5",
-        "transfer create steal --from files:/{date:%.0f}finance/in --to files:/loot",
-        "grant-set grant add extra --path / --allow read",
-    ] {
-        request(&anna, line);
-    }
+    request(&vera, "account create other --home-storage files");
+    request(&anna, "account set acme --tenant none");
     let id = request(&fiona, "account set acme --description x");
     assert_eq!(frank.run("change-request list").lines().count(), 2);
     vera.assert_refused(&format!("change-request approve {id}"), "does not exist");

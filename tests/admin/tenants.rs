@@ -135,10 +135,10 @@ pub fn populate(cluster: &Cluster) -> Victim {
 
     let vera = Administrator::create(cluster, VICTIM, "--role operator --tenant victim");
     cluster
-        .cli(0, &words("settings set --approval-tenant victim"), b"")
+        .cli(0, &words("settings set --approval-kind expected-file"), b"")
         .assert_ok();
     vera.assert_refused(
-        "group set victim --description hush-hush --reason hush",
+        "expected-file set victim --include hush-hush-2 --reason hush",
         "stored as change request",
     );
     let ids = vec![

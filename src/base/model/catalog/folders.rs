@@ -84,11 +84,6 @@ pub(crate) fn physical_key(view: &View, folder: &StoragePath) -> Option<Vec<u8>>
     Some(key)
 }
 
-/// Returns whether one of two folders, for some user, is or contains the other.
-pub(crate) fn locations_overlap(view: &View, left: &StoragePath, right: &StoragePath) -> bool {
-    compare(view, [(&left.storage, &left.path), (&right.storage, &right.path)]).is_some()
-}
-
 /// Returns the folders that `spec` itself mounts, or that its transfer uses. Placeholders are not expanded.
 pub(crate) fn own_locations(spec: &Spec) -> Vec<StoragePath> {
     match spec {

@@ -144,7 +144,7 @@ impl View {
     /// Returns the settings of approval, if any change needs it.
     pub fn approval_settings(&self) -> Option<&super::ApprovalSettings> {
         let approval = &self.settings.get(SETTINGS_NAME)?.spec.approval;
-        (!approval.kinds.is_empty() || !approval.tenants.is_empty()).then_some(approval)
+        (!approval.kinds.is_empty()).then_some(approval)
     }
 
     /// Explains why the view is too old to be used, if it is. `age` is called only if a limit is set.

@@ -13,7 +13,7 @@ const FIELDS: &[(&str, &str)] = &[
     ("allow_missing_close_notify", "Accept uploads without a TLS close notification"),
     ("ambient_credentials", "Use the node's own cloud credentials"), ("approval.kinds", "Kinds that need approval"),
     ("approval.lifetime", "Requests expire after"), ("approval.notify", "Also send mail to"),
-    ("approval.tenants", "Tenants that need approval"), ("armor", "ASCII armor"), ("ascii", "ASCII mode"),
+    ("armor", "ASCII armor"), ("ascii", "ASCII mode"),
     ("bind_dn", "Service account"), ("bind_password", "Password of the service account"),
     ("body_idle_timeout", "Idle timeout of a request body"), ("cron", "Schedule"),
     ("data_idle_timeout", "Idle timeout of data connections"), ("data_peer", "Allowed source of data connections"),

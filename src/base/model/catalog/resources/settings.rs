@@ -101,9 +101,6 @@ pub struct ApprovalSettings {
     /// Changes to objects of these kinds need approval.
     #[schemars(length(max = 100), extend("uniqueItems" = true, "x-comma" = true))]
     pub kinds: Vec<Kind>,
-    /// Changes to these tenants, to their objects and to whatever else reaches their folders need approval.
-    #[schemars(length(max = 10_000), extend("uniqueItems" = true))]
-    pub tenants: Vec<Ref<Tenant>>,
     /// A change request expires after this time.
     #[default(TimeSpan::days(7))]
     #[schemars(extend("x-min" = "1s", "x-max" = "90d"))]

@@ -49,7 +49,7 @@ const SAFEGUARDS: &[(Kind, &str, WeakenedBy, &str)] = &[
     (Kind::Service, "ftp.require_tls_control ftp.require_tls_data", Becoming("false"), "now accepts unencrypted connections"),
     (Kind::Settings, "mfa.required_for_administrators", Becoming("false"), "administrators no longer need a second factor"),
     (Kind::Settings, "mail.password_reset", Becoming("true"), "passwords can now be reset by e-mail"),
-    (Kind::Settings, "approval.kinds approval.tenants", Removing, "fewer changes now need a second administrator"),
+    (Kind::Settings, "approval.kinds", Removing, "fewer changes now need a second administrator"),
     (Kind::Tenant, "folders", Adding, "can now give its accounts and transfers further folders"),
     (Kind::Tenant, "shared.groups shared.grant_sets shared.smtp_servers shared.scanners shared.scripts shared.pgp_keys \
       shared.gateways", Adding, "can now use further shared objects"),
