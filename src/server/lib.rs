@@ -169,7 +169,7 @@ impl Node {
         let admin_tls = Arc::new(AdminTls::new(cluster.clone(), &config, admin_identity));
         let scraped = admin_tls.clone();
         metrics.on_scrape("admin_tls", move |samples| scraped.report_metrics(samples));
-        let api = admin::start(&cx, until_dropped);
+        let api = admin::start(&cx);
         let admin_ports = admin::open(&api, admin_tls, &config, listeners, &cx.supervisor, &stopped)?;
         let mut tasks = workers::start_handlers(&cx, handlers_stopped);
         tasks.extend(admin_ports);

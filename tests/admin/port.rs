@@ -97,24 +97,24 @@ fn proxy_header_identifies_client_for_history_and_bans() {
 }
 
 #[test]
-fn flood_spares_health_checks_and_watch_which_ends_on_stop() {
+fn flood_spares_health_checks_and_follower_which_ends_on_stop() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
     let server = cluster.nodes[0].socket_addr(ADMIN_PORT);
     let flooders = [(); 8].map(|()| address::allocate_client());
     let other = address::allocate_client();
-    // The watch is the oldest connection from an address that then floods the port.
-    let mut watch = process::command("curl");
-    watch
+    // The follower is the oldest connection from an address that then floods the port.
+    let mut follower = process::command("curl");
+    follower
         .args(["--interface", &flooders[0].to_string()])
         .args(["--silent", "--no-buffer", "--cacert"])
         .arg(cluster.nodes[0].data_dir.join("cluster/ca.crt"))
         .args(["--header", &format!("Authorization: Bearer {}", cluster.token)])
-        .arg(format!("https://{server}/api/v1/watch"));
-    let log_path = cluster.path("watch.log");
-    let mut watch = Process::start("the watch", watch, &log_path);
+        .arg(format!("https://{server}/api/v1/events/follow"));
+    let log_path = cluster.path("follower.log");
+    let mut follower = Process::start("the follower", follower, &log_path);
     let text = || std::fs::read_to_string(&log_path).unwrap_or_default();
-    eventually("the watch has started", limits::LINE, || {
+    eventually("the follower has started", limits::LINE, || {
         text().contains("event: begin").then_some(()).ok_or_else(text)
     });
     let flood = idle_connections(&flooders, MAX_UNAUTHENTICATED_PER_ADDRESS, server);
@@ -131,7 +131,11 @@ fn flood_spares_health_checks_and_watch_which_ends_on_stop() {
     });
     drop(flood);
     cluster.nodes[0].stop();
-    assert!(watch.wait(limits::LINE).success(), "the watch was cut off: {}", text());
+    assert!(
+        follower.wait(limits::LINE).success(),
+        "the follower was cut off: {}",
+        text()
+    );
     assert!(text().contains("event: end"), "{}", text());
 }
 

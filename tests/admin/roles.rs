@@ -62,7 +62,6 @@ const OTHER_ROUTES: &[(&str, &str, &str)] = &[
     ("GET", "/api/v1/openapi.json", "viewer"),
     ("GET", "/api/v1/status", "viewer"),
     ("GET", "/api/v1/traffic", "viewer"),
-    ("GET", "/api/v1/watch", "viewer"),
     ("GET", "/api/v1/files", "auditor"),
     ("GET", "/api/v1/files/{id}", "auditor"),
     ("POST", "/api/v1/resends", "operator"),
@@ -222,7 +221,7 @@ fn every_route_requires_expected_role() {
             .replace("{id}", &"0".repeat(32))
             .replace("{revision}", "1");
         // A valid request for a stream would never finish.
-        let uri = if path.ends_with("/watch") || path.ends_with("/follow") {
+        let uri = if path.ends_with("/follow") {
             format!("{uri}?kinds=robot")
         } else {
             uri

@@ -351,18 +351,9 @@ fn no_operation_reaches_or_reveals_another_tenant() {
         "the owner finds the secret only in {revealing:?}"
     );
 
-    assert_eq!(streams, ["/api/v1/events/follow", "/api/v1/watch"]);
-    let watch = read_stream(
-        &cluster,
-        &fiona,
-        &format!("/api/v1/watch?from={}", victim.revision - 1),
-        "watched",
-    );
+    assert_eq!(streams, ["/api/v1/events/follow"]);
     let events = read_stream(&cluster, &fiona, "/api/v1/events/follow?since=1d", "followed");
-    assert!(
-        !watch.contains(VICTIM) && !watch.contains(SECRET) && !events.contains(SECRET),
-        "{watch}{events}"
-    );
+    assert!(!events.contains(SECRET), "{events}");
     let counts = fiona.api.get("/api/v1/file-counts").json();
     assert!(
         counts["days"]

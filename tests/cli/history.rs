@@ -1,4 +1,4 @@
-//! Tests of the `history`, `diff`, `rollback`, `export`, `apply --dry-run` and `watch` commands against real nodes.
+//! Tests of the `history`, `diff`, `rollback`, `export` and `apply --dry-run` commands against real nodes.
 
 use serde_json::Value;
 
@@ -197,80 +197,5 @@ fn list_filters_and_openapi_output_work() {
             .split('.')
             .next(),
         Some("3")
-    );
-}
-
-#[test]
-fn watch_replays_changes_from_revision() {
-    let shared = shared_cluster();
-    let account = Account::create(&shared);
-    let name = account.name.as_str();
-    let from = run_for_revision(&shared, &["account", "set", name, "--max-sessions", "7"]);
-    run(&shared, &["account", "disable", name]).assert_ok();
-    run(&shared, &["account", "delete", name]).assert_ok();
-    let mut command = crate::support::cluster::argosy();
-    command.args(["watch", "--kind", "account", "--output", "json", "--from", &from]);
-    command.arg("--data").arg(&shared.nodes[1].data_dir);
-    let mut watch = BackgroundClient::start(command);
-    let line = loop {
-        let line = watch.expect("event");
-        if line["event"] == "delete" && line["name"] == name {
-            break line;
-        }
-    };
-    assert_eq!(line["kind"], "account");
-}
-
-#[test]
-fn watch_fails_over_without_gaps_or_duplicates() {
-    let cluster = Cluster::start(3);
-    let url = |index: usize| {
-        format!(
-            "https://{}",
-            cluster.nodes[index].socket_addr(crate::support::cluster::ADMIN_PORT)
-        )
-    };
-    let mut command = crate::support::cluster::argosy();
-    command.args(["watch", "--kind", "account", "--output", "json"]);
-    command.args(["--server", &url(2), "--server", &url(0), "--server", &url(1)]);
-    command
-        .arg("--ca")
-        .arg(cluster.nodes[0].data_dir.join("cluster/ca.crt"));
-    command.env("ARGOSY_TOKEN", &cluster.token);
-    // Start from a known revision, so that changes made before the watch connects are not missed.
-    command.args(["--from", &run_for_revision(&cluster, &["account", "create", "before"])]);
-    let mut watch = BackgroundClient::start(command);
-    let mut revisions = Vec::new();
-    let mut expect = |watch: &mut BackgroundClient, name: &str| {
-        let line = watch.expect("event");
-        assert_eq!(line["name"], name, "{line}");
-        revisions.push(line["revision"].as_u64().unwrap());
-    };
-    run(&cluster, &["account", "create", "one"]).assert_ok();
-    expect(&mut watch, "one");
-    cluster.nodes[2].kill();
-    for name in ["two", "three"] {
-        let create = ["account", "create", name];
-        crate::support::eventually("the account is created", crate::support::limits::START, || {
-            let result = run(&cluster, &create);
-            let created = result.status.success() || result.stderr.contains("exists");
-            created.then_some(()).ok_or(result.stderr)
-        });
-    }
-    expect(&mut watch, "two");
-    expect(&mut watch, "three");
-    // A node that stops gracefully notifies the client, and the watch fails over in that case too.
-    cluster.nodes[2].start();
-    cluster.wait_ready(2);
-    cluster.nodes[0].stop();
-    let api = cluster.api(2);
-    crate::support::eventually("the account is created", crate::support::limits::START, || {
-        let response = api.put("/api/v1/accounts/four", &serde_json::json!({}));
-        (response.status < 300).then_some(()).ok_or_else(|| response.text())
-    });
-    expect(&mut watch, "four");
-    assert!(
-        revisions.is_sorted_by(|previous, next| previous < next),
-        "{revisions:?}"
     );
 }

@@ -125,9 +125,6 @@ pub struct StreamEnd {
     pub reason: String,
     /// What the client should do.
     pub advice: String,
-    /// The revision up to which a watch is complete.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub revision: Option<u64>,
 }
 
 /// Why a stream of events ends.
@@ -138,8 +135,6 @@ pub enum EndCode {
     Revoked,
     /// The client has stopped reading.
     SlowReader,
-    /// The changes that the client lacks are no longer available.
-    Lagged,
     /// The node is stopping.
     ShuttingDown,
     /// The node could not read the events.

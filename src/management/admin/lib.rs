@@ -38,7 +38,6 @@ use argosy_session::Registry;
 use futures_util::future::BoxFuture;
 use tokio::sync::Semaphore;
 
-use self::changes::watch::{ChangeLog, ChangeRecorder};
 use self::metrics_cache::MetricsCache;
 use self::routes::access::AccountFiles;
 use self::routes::diagnostics::{As2Tester, StorageTester};
@@ -111,17 +110,12 @@ pub struct AdminApi {
     access_log: security::access_log::AccessLog,
     pub(crate) hash_permits: Arc<Semaphore>,
     pub(crate) review_permits: Arc<Semaphore>,
-    pub(crate) watch_permits: Arc<Semaphore>,
-    pub(crate) watch_timing: changes::watch::WatchTiming,
-    /// Must be run by the owner of the API, or watches report no changes.
-    pub change_recorder: Arc<ChangeRecorder>,
 }
 
 impl AdminApi {
     /// Creates the API. It serves no requests until its [`router`](Self::router) is attached to a listener.
     pub fn new(deps: AdminApiDeps) -> Arc<Self> {
         Arc::new(Self {
-            change_recorder: Arc::new(ChangeRecorder::new(deps.node.clone())),
             node: deps.node,
             registry: deps.registry,
             audit: deps.audit,
@@ -140,8 +134,6 @@ impl AdminApi {
             access_log: security::access_log::AccessLog::default(),
             hash_permits: Arc::new(Semaphore::new(limits::MAX_CONCURRENT_HASHES)),
             review_permits: Arc::new(Semaphore::new(limits::MAX_CONCURRENT_REVIEWS)),
-            watch_permits: Arc::new(Semaphore::new(limits::MAX_WATCHERS)),
-            watch_timing: changes::watch::WatchTiming::default(),
         })
     }
 
@@ -171,9 +163,5 @@ impl AdminApi {
             .await
             .ok()?
             .ok()
-    }
-
-    pub(crate) fn changes(&self) -> Arc<ChangeLog> {
-        self.change_recorder.changes.clone()
     }
 }

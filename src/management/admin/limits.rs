@@ -113,20 +113,12 @@ pub const DEFAULT_HISTORY_PAGE_SIZE: usize = 500;
 /// Maximum number of sessions that one node lists.
 pub const MAX_LISTED_SESSIONS: usize = 10_000;
 
-/// Maximum concurrent watches on one node.
-pub const MAX_WATCHERS: usize = 128;
-/// Pause after recording a batch of changes. It delays the notification of watchers by at most this long.
-pub const WATCH_BATCH_INTERVAL: Duration = Duration::from_millis(10);
-/// Maximum number of changed objects retained for watchers. More than twice the largest transaction.
-pub const MAX_WATCH_CHANGES: usize = 25_000;
-/// Maximum number of frames queued for one watcher, including the final frame.
-pub const MAX_WATCH_FRAMES: usize = 16;
-/// Size at which a frame is considered full, in bytes. The last event of a frame may exceed it.
-pub const WATCH_FRAME_BYTES: usize = 32 * 1024;
-/// Time limit for a watcher to read a frame while its queue is full.
-pub const WATCH_SEND_DEADLINE: Duration = Duration::from_secs(20);
-/// Interval at which a watcher is sent a heartbeat and its authorization is checked again.
-pub const WATCH_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
+/// Maximum number of frames queued for one follower, including the final frame.
+pub const MAX_STREAM_FRAMES: usize = 16;
+/// Time limit for a follower to read a frame while its queue is full.
+pub const STREAM_SEND_DEADLINE: Duration = Duration::from_secs(20);
+/// Interval at which a follower is sent a heartbeat and its authorization is checked again.
+pub const STREAM_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Minimum interval between two renderings of the metrics, which need no token and cover the whole node.
 pub const MIN_SCRAPE_INTERVAL: Duration = Duration::from_millis(100);

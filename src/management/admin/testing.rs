@@ -120,9 +120,6 @@ impl TestNode {
                 ban.map(|ban| format!("{address} is {ban}"))
             }),
         });
-        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            runtime.spawn(api.change_recorder.clone().run());
-        }
         Self {
             cluster,
             registry,

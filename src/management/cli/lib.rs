@@ -50,7 +50,7 @@ use clap::{CommandFactory, Parser, Subcommand};
 use futures_util::FutureExt;
 use serde_json::{Value, json};
 
-use self::catalog::{apply, export, get, history, rollback, watch};
+use self::catalog::{apply, export, get, history, rollback};
 use self::client::target::GlobalArgs;
 use self::client::{Client, Reply, login, profile};
 use self::cluster::{job, node, quota, session, share};
@@ -162,10 +162,6 @@ pub enum Command {
     /// belongs to one account. To rename an account, keep `folder` unchanged, apply the copy and delete the old
     /// account. Its files are not deleted.
     Get(get::GetArgs),
-    /// Stream changes to objects until interrupted
-    ///
-    /// With `-o json`, each change is one line. If the connection is lost, the watch resumes on the next server.
-    Watch(watch::WatchArgs),
     /// Export the configuration as a file for `argosy apply`
     ///
     /// Without --with-credentials, the importing cluster generates its own host keys, so host certificates are omitted
@@ -325,7 +321,6 @@ impl Command {
             Self::Diff(command) => block_on(command.run(&context()?)),
             Self::Rollback(command) => block_on(command.run(&context()?)),
             Self::ChangeRequest(command) => block_on(command.run(&context()?)),
-            Self::Watch(command) => block_on(command.run(&context()?)),
             Self::Get(command) => block_on(command.run(&context()?)),
         }
     }

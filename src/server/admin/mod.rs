@@ -45,14 +45,14 @@ pub fn peer_routes(cx: &Components, stop: StopSignal) -> PeerRouter {
     router
 }
 
-/// Creates the API, and records changes for its watches until `stop` is set.
-pub fn start(cx: &Components, stop: StopSignal) -> Arc<AdminApi> {
+/// Creates the API.
+pub fn start(cx: &Components) -> Arc<AdminApi> {
     let probed = cx.clone();
     let warning = cx.clone();
     let as2 = cx.as2.clone();
     let metrics = cx.node.metrics.clone();
     let supervisor = cx.supervisor.clone();
-    let api = AdminApi::new(AdminApiDeps {
+    AdminApi::new(AdminApiDeps {
         node: cx.node.clone(),
         audit: Some(AuditDeps {
             index: cx.index.clone(),
@@ -82,9 +82,5 @@ pub fn start(cx: &Components, stop: StopSignal) -> Arc<AdminApi> {
             warnings: Arc::new(move || warning.warnings()),
         },
         banned: services::ban_check(&cx.node, BanIndex::administrator_ban),
-    });
-    let recorder = api.change_recorder.clone();
-    cx.workers(stop)
-        .spawn("watch-follower", move |_| recorder.clone().run());
-    api
+    })
 }

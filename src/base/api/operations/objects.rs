@@ -43,8 +43,6 @@ operations! {
         Query dry_run: DryRun, Headers idempotency: Idempotency,
         Headers preconditions: Preconditions,
     } -> Changed<Planned>;
-    /// Watch changes as server-sent events.
-    Watch: GET "/api/v1/watch", Viewer + Tenants { Query query: WatchQuery, Headers resume: Resume } -> EventStream;
 }
 
 /// Selects entries by name.
@@ -131,31 +129,4 @@ pub struct ObjectPut {
     pub name: Option<String>,
     /// The fields of the kind.
     pub spec: Value,
-}
-
-/// Selects the changes to watch.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-pub struct WatchQuery {
-    /// A comma-separated list of kinds. The default is all kinds.
-    pub kinds: Option<String>,
-    /// Start after this revision, unless `Last-Event-ID` is given. The default is the current revision.
-    pub from: Option<u64>,
-}
-
-/// The data of the events `put` and `delete` of a watch. That of `begin` and `heartbeat` is a revision.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
-pub struct WatchedChange {
-    /// The revision of the change.
-    pub revision: u64,
-    /// The kind of the object.
-    pub kind: Kind,
-    /// The name of the object.
-    pub name: Name,
-    /// Whether a `put` has created the object.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub created: Option<bool>,
-    /// The object after a `put`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub object: Option<Object>,
 }

@@ -106,8 +106,7 @@ pub const MAX_USAGE_REPORT_ACCOUNTS: usize = 10_000;
 pub const ACCOUNT_CACHE_CAPACITY: usize = 8_192;
 /// Associativity of the account cache: the number of slots in which a given account can be stored.
 pub const ACCOUNT_CACHE_WAYS: usize = 4;
-/// Maximum number of deletions that a node retains for readers that poll the catalog. Fits two transactions of maximum
-/// size.
+/// Maximum number of deletions that a node retains for events. Fits two transactions of maximum size.
 pub const MAX_TOMBSTONES: usize = 20_000;
 /// Maximum number of revisions retained in the history.
 pub const MAX_HISTORY_REVISIONS: usize = 10_000;

@@ -1,4 +1,4 @@
-//! A record of recently deleted objects, which `admin::watch` reports to clients.
+//! A record of recently deleted objects, from which the event of a change learns what was deleted with it.
 //!
 //! A reader that polls views would otherwise miss an object that was created and deleted between two polls, although
 //! its clients may have learned of that object elsewhere.

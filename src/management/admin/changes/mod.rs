@@ -1,4 +1,4 @@
-//! Proposes, plans, compares, reverts and watches changes to the catalog.
+//! Proposes, plans, compares and reverts changes to the catalog.
 
 pub mod access;
 pub mod approval;
@@ -14,4 +14,3 @@ pub mod propose;
 pub mod retry;
 pub mod rollback;
 mod storage_roots;
-pub mod watch;

@@ -18,7 +18,7 @@ use crate::{AdminApi, limits};
 
 /// Returns a response, the sender of its frames, and a slot that is reserved for the last frame.
 pub(crate) fn open() -> Result<(Response, mpsc::Sender<Bytes>, mpsc::OwnedPermit<Bytes>), Problem> {
-    let (frames, receiver) = mpsc::channel(limits::MAX_WATCH_FRAMES);
+    let (frames, receiver) = mpsc::channel(limits::MAX_STREAM_FRAMES);
     let end_slot = frames.clone().try_reserve_owned();
     let end_slot = end_slot.map_err(|_| Problem::internal("failed to start the stream"))?;
     let body = futures_util::stream::unfold(receiver, async |mut receiver| {

@@ -117,7 +117,6 @@ async fn start_follow(call: Call, FollowEvents { filter, resume }: FollowEvents)
             code,
             reason,
             advice: advice.to_owned(),
-            revision: None,
         };
         end_slot.send(format_event("end", None::<u64>, &json!(end)).into());
     });
@@ -136,7 +135,7 @@ async fn stream_events(
         let expired = if name == "begin" { follower.expired() } else { 0 };
         format_event(name, Some(follower.cursor()), &json!(FollowStatus { missing, expired }))
     };
-    let mut heartbeat = tokio::time::interval(api.watch_timing.heartbeat);
+    let mut heartbeat = tokio::time::interval(crate::limits::STREAM_HEARTBEAT_INTERVAL);
     heartbeat.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     heartbeat.reset();
     let mut text = status("begin", &follower);
@@ -144,7 +143,7 @@ async fn stream_events(
         if let Some(reason) = event_stream::denial(api, caller, AdminRole::Auditor).await {
             return (EndCode::Revoked, reason, "use a valid token");
         }
-        let deadline = api.watch_timing.send_deadline;
+        let deadline = crate::limits::STREAM_SEND_DEADLINE;
         if frames.send_timeout(text.into(), deadline).await.is_err() {
             let reason = format!("the client read nothing for {deadline:?}");
             return (EndCode::SlowReader, reason, "use a narrower filter, or read faster");

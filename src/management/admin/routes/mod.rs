@@ -32,7 +32,6 @@ mod storage;
 mod temporary_credential;
 mod totp;
 mod transfer;
-mod watch;
 
 use crate::request::dispatch::Route;
 
@@ -70,7 +69,6 @@ pub fn all() -> Vec<Route> {
         temporary_credential::routes,
         totp::routes,
         transfer::routes,
-        watch::routes,
     ];
     subjects.iter().flat_map(|routes| routes()).collect()
 }

@@ -80,8 +80,6 @@ async fn roles_are_enforced_per_route_table() {
         for (method, path, requirement) in route_authz::table() {
             // Use a nonexistent name, so that an allowed request fails later or is harmless.
             let path = path.replace("{name}", "nobody").replace("{id}", ID);
-            // An accepted watch would never end, so make it invalid.
-            let path = path.replace("/watch", "/watch?kinds=robot");
             let response = remote_request(&node, method, &path, &[&header]).await;
             let rejected = matches!(requirement, Requirement::Role(needed) if *needed > role);
             assert_eq!(

@@ -14,7 +14,6 @@ mod rollbacks;
 mod safe_changes;
 mod sign_in;
 mod transfers;
-mod watches;
 
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;

@@ -1,8 +1,7 @@
-//! Commands that work on objects of any kind: `apply`, `get`, `export`, `watch`, `history`, `diff` and `rollback`.
+//! Commands that work on objects of any kind: `apply`, `get`, `export`, `history`, `diff` and `rollback`.
 
 pub mod apply;
 pub mod export;
 pub mod get;
 pub mod history;
 pub mod rollback;
-pub mod watch;

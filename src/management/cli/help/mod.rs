@@ -28,7 +28,7 @@ pub const SUBJECTS: &[(&str, &str)] = &[
     ),
     (
         "Configuration commands",
-        "apply get export import history diff rollback change-request watch",
+        "apply get export import history diff rollback change-request",
     ),
     ("File commands", "file expected-file report report-schedule"),
     ("Transfer commands", "transfer as2-partner calendar pgp-key"),

@@ -38,9 +38,9 @@ async fn node_removal_is_unavailable_only_if_nothing_was_changed() {
 }
 
 #[test]
-fn watch_fails_fast_if_first_connection_fails() {
+fn follow_fails_fast_if_first_connection_fails() {
     let dir = tempfile::tempdir().unwrap();
     let started = std::time::Instant::now();
-    execute_line(&format!("argosy --data {} watch --from 7", dir.path().display()), 5);
+    execute_line(&format!("argosy --data {} events follow", dir.path().display()), 5);
     assert!(started.elapsed() < limits::RETRY_TIMEOUT);
 }

@@ -109,8 +109,6 @@ fn validates_arguments_before_sending() {
     check("argosy authority create ca", Err("--key-file"));
     check("argosy authority revoke ca", Err("required"));
     check("argosy authority revoke ca --serial 7 --id laptop", Ok(()));
-    check("argosy watch --kind account,group --from 7", Ok(()));
-    check("argosy watch --kind robots", Err("valid kinds"));
     check("argosy administrator create anna --role owner", Ok(()));
     check(
         "argosy administrator create anna --role god",
