@@ -164,7 +164,7 @@ impl Node {
         let reconciler = services::reconciler(&cx, &config, listeners.clone(), sweeper, enforced_tx);
         let admin_identity = reconciler.tls_configs.admin_identity();
         let reconciler = services::start(&cx, reconciler, stopped.clone());
-        workers::start_audit(&cx, until_dropped.clone());
+        workers::start_audit(&cx, until_dropped);
 
         let admin_tls = Arc::new(AdminTls::new(cluster.clone(), &config, admin_identity));
         let scraped = admin_tls.clone();

@@ -2,7 +2,6 @@
 
 use serde_json::Value;
 
-use crate::support::background::BackgroundClient;
 use crate::support::process::{self, CommandOutput};
 use crate::support::{Account, Cluster, Login, shared_cluster};
 

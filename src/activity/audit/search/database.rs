@@ -240,7 +240,7 @@ impl Writer {
                     // Only a broken clock uses up a millisecond.
                     Some(_) => {
                         first = last + 1;
-                        last += (1 << COUNTER_BITS);
+                        last += 1 << COUNTER_BITS;
                     }
                 }
             };

@@ -11,7 +11,7 @@ use serde_json::Value;
 
 use crate::changes::{Changed, Planned};
 use crate::limits::MAX_FILTER_BYTES;
-use crate::options::{DryRun, EventStream, Idempotency, Paging, ReadOptions, Resume, WriteOptions};
+use crate::options::{DryRun, Idempotency, Paging, ReadOptions, WriteOptions};
 
 operations! {
     /// List every {kind}.

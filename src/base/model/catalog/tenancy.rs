@@ -177,9 +177,6 @@ impl View {
 
     /// Returns the settings that concern the tenants in this view, and the defaults of the others.
     fn visible_settings(&self, mut all: Settings) -> Settings {
-        all.approval
-            .tenants
-            .retain(|name| self.tenants.contains_key(name.name()));
         all.approval.notify.clear();
         all.mfa.required_for.retain_mut(|rule| {
             let is_for_everyone = rule.groups.is_empty();

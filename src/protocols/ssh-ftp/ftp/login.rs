@@ -38,8 +38,8 @@ pub(super) async fn authenticate_password(
             authenticator.combine_credentials(None, certified, &service.name, client.peer.ip())
         && authenticator.awaited_provider(&certified, &client).is_some()
     {
-        let code = Some(password);
-        let password = Some(password.clone());
+        let code = Some(password.clone());
+        let password = Some(password);
         return authenticator
             .verify_second_factor(certified, password, code, &client)
             .await;

@@ -1,6 +1,5 @@
 //! Parses the command line of an exec request. Only server-side `scp` and the hash commands are supported.
 
-use argosy_model::path::VirtualPath;
 use argosy_vfs::HashAlgorithm;
 
 use super::shell_words::{self, ShellWord};

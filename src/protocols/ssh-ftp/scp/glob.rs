@@ -141,8 +141,8 @@ fn matches(pattern: &[Token], name: &[u8]) -> bool {
             None => false,
         };
         if matched {
-            token = token + 1;
-            byte = byte + 1;
+            token += 1;
+            byte += 1;
         } else if let Some((star, star_end)) = backtrack {
             backtrack = Some((star, star_end + 1));
             token = star + 1;

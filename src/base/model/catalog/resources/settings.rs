@@ -11,7 +11,7 @@ use smart_default::SmartDefault;
 use crate::catalog::limits::{MAX_FILE_PATTERNS, MAX_NETWORKS, MAX_PASSWORD_HISTORY};
 use crate::catalog::{
     Certificate, FieldError, FilePattern, Kind, KindMetadata, MfaSettings, Network, Ref, Resource, SmtpServer,
-    TemporaryNames, Tenant,
+    TemporaryNames,
 };
 use crate::units::{ByteSize, TimeSpan};
 
