@@ -340,6 +340,9 @@ impl Kind {
         static ORDER: LazyLock<Vec<Kind>> = LazyLock::new(|| {
             let mut visited = BTreeSet::new();
             let mut order = Vec::new();
+            // Tenants, services and identity providers refer to each other in a cycle. Entering it here puts providers
+            // before services.
+            add(Kind::Tenant, &mut visited, &mut order);
             for kind in Kind::ALL {
                 add(kind, &mut visited, &mut order);
             }
