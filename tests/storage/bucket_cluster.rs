@@ -124,7 +124,10 @@ fn garage_keeps_its_reserve_and_can_still_delete() {
         .concat();
         cluster.cli(0, &arguments, input.as_bytes())
     };
-    assert!(status().contains("seems to be on Garage"), "{}", status());
+    eventually("the warning", limits::START, || {
+        let text = status();
+        text.contains("seems to be on Garage").then_some(()).ok_or(text)
+    });
     site.login(0).sftp("mkdir in\nput /etc/hostname in/file").assert_ok();
 
     let endpoint = server.admin_endpoint();
@@ -145,7 +148,10 @@ fn garage_keeps_its_reserve_and_can_still_delete() {
     site.login(0).sftp("put /etc/hostname unknown").assert_failed();
 
     set(&protect, &server.admin_token("GetClusterStatus")).assert_ok();
-    assert!(!status().contains("Garage"), "{}", status());
+    eventually("the warning to end", limits::START, || {
+        let text = status();
+        if text.contains("Garage") { Err(text) } else { Ok(()) }
+    });
     assert!(metric(&cluster, 0, "argosy_object_store_free_bytes{storage=\"bucket\"}") > 0.0);
     site.login(0).sftp("put /etc/hostname known").assert_ok();
 
