@@ -1,6 +1,6 @@
 //! Admin API client for tests. Uses one connection per request, and a timeout for every step.
 
-#[path = "../../chaos/src/live/http_client.rs"]
+#[path = "../../chaos/live/src/http_client.rs"]
 mod http_client;
 
 use std::net::SocketAddr;

@@ -20,8 +20,8 @@ use self::storage::{Destination, Handle, PATHS, Storage};
 use super::faults;
 use super::limits::{ATTEMPT_TIMEOUT, HEARTBEAT_INTERVAL, SYNC_LATENCY, TRAILING_LOGS};
 use super::machine::{Registers, RegistersView};
+use crate::OwnerFault;
 use crate::invariants::{Violation, exactly_once};
-use crate::nemeses::OwnerFault;
 
 /// Number of nodes.
 const NODES: u64 = 3;
