@@ -91,7 +91,7 @@ struct PowerArgs {
     /// Bug to inject; the run is then expected to report a violation
     #[arg(long, value_enum)]
     injected_bug: Option<power::PowerCutBug>,
-    /// Guest kernel image [default: the newest in /boot]
+    /// Guest kernel image, installed or in an extracted package [default: the newest in /boot]
     #[arg(long)]
     kernel: Option<PathBuf>,
     /// QEMU accelerator: `tcg` works everywhere, `kvm` where available

@@ -151,6 +151,8 @@ fn build_binary() -> PathBuf {
         .args(["--features", "argosy-chaos-live/injected-bugs,argosy/injected-bugs"])
         .args(["--test", "injected_bugs", "--bin", "argosy-injected-bugs"])
         .current_dir(workspace)
+        // `tests/runner` sets this variable for libtest. It would make Cargo build dependencies again.
+        .env_remove("RUSTC_BOOTSTRAP")
         .status();
     assert!(
         built.unwrap().success(),

@@ -123,6 +123,9 @@ fn newest_kernel() -> Result<PathBuf, HarnessError> {
 /// Fails if a required file or tool is missing.
 pub fn build_image(program: &Path, kernel: Option<&Path>, folder: &Path) -> Result<BootImage, HarnessError> {
     let kernel = kernel.map_or_else(newest_kernel, |kernel| Ok(kernel.to_owned()))?;
+    let kernel = std::fs::canonicalize(&kernel).map_err(|error| harness_error!("{}: {error}", kernel.display()))?;
+    // The modules of `ROOT/boot/vmlinuz-VERSION` are in `ROOT/lib/modules/VERSION`.
+    let root = path_str(kernel.ancestors().nth(2).unwrap_or(Path::new("/")))?;
     let version = file_name(&kernel);
     let version = version.strip_prefix("vmlinuz-").unwrap_or_default();
     let mut archive = CpioArchive::default();
@@ -149,7 +152,7 @@ pub fn build_image(program: &Path, kernel: Option<&Path>, folder: &Path) -> Resu
     }
     let mut output = String::new();
     for module in MODULES {
-        output += &run_command(&["modprobe", "-S", version, "--show-depends", module])?;
+        output += &run_command(&["modprobe", "-d", root, "-S", version, "--show-depends", module])?;
     }
     let mut order = String::new();
     for module in parse_modules(&output) {
