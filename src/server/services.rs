@@ -62,6 +62,7 @@ pub fn reconciler(
         locks: cx.locks.clone(),
         sign_outs: cx.locks.clone(),
         account_sessions: Arc::new(node.clone()),
+        timeouts: Default::default(),
     };
     let opener = PortOpener::new(cx, context, listeners, sweeper);
     Reconciler {

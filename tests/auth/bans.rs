@@ -198,7 +198,7 @@ fn http2_burst_does_not_find_password_of_signed_in_account() {
     set_throttle(&cluster, json!({"max_failures_per_address": MAX_FAILURES}));
     let account = Account::create(&cluster);
     account.write_file("f", b"x");
-    let service = Service::create_with_tls(&cluster, "https", &json!({"max_login_attempts": 100}));
+    let service = Service::create_with_tls(&cluster, "https", &json!({}));
     let login = service.login(&account, 0);
     let statuses = |passwords: &[String]| {
         let mut curl = process::command("curl");

@@ -128,10 +128,14 @@ fn limits_unauthenticated_connections_per_address() {
 fn offered_key_does_not_use_up_an_attempt() {
     let shared = shared_cluster();
     let account = Account::create(&shared);
-    let service = Service::create(&shared, &json!({"max_login_attempts": 1}));
-    // This key is offered before the account's own key.
-    let wrong = format!("IdentityFile={}", test_key(1).display());
-    process::run(service.login(&account, 0).sftp_with(&[&wrong], None), b"pwd\n").assert_ok();
+    // These keys, which are more than the attempts that a connection has, are offered before the account's own key.
+    let wrong = Vec::from_iter((0..7).map(|number| {
+        let copy = shared.path(&format!("{}-wrong-{number}", account.name));
+        std::fs::copy(test_key(1), &copy).unwrap();
+        format!("IdentityFile={}", copy.display())
+    }));
+    let options = Vec::from_iter(wrong.iter().map(String::as_str));
+    process::run(Login::new(&shared, &account, 0).sftp_with(&options, None), b"pwd\n").assert_ok();
 }
 
 #[test]
@@ -175,34 +179,21 @@ fn put_service(cluster: &Cluster, name: &str, port: u16, limits: Value) {
 }
 
 #[test]
-fn login_grace_closes_trickling_connection() {
+#[ignore = "full: waits 60 s for the login timeout"]
+fn login_timeout_closes_trickling_connection_but_no_session() {
     let shared = shared_cluster();
-    let port = SFTP_PORT + 120;
-    put_service(&shared, "grace", port, json!({"login_grace": "2s"}));
     let account = Account::create(&shared);
-    for stage in ["before-version", "after-keys"] {
-        let mut login = Login::new(&shared, &account, 1);
-        login.server.set_port(port);
-        let output = login
-            .python("login_trickle.py", json!({"stage": stage, "seconds": 40}))
-            .assert_ok();
-        let report: Value = serde_json::from_str(output.stdout.lines().last().unwrap()).unwrap();
-        let after = report["after"].as_f64().unwrap();
-        assert!(after < 30.0, "{stage}: closed after {after} s");
-    }
-    // The grace time limits the login, not the session. This value is long enough for a login on a busy machine.
-    put_service(&shared, "grace", port, json!({"login_grace": "8s"}));
-    let mut login = Login::new(&shared, &account, 1);
-    login.server.set_port(port);
-    let mut idle: BackgroundClient = login.spawn_python("idle.py", json!({}));
+    let mut idle: BackgroundClient = Login::new(&shared, &account, 1).spawn_python("idle.py", json!({}));
     idle.expect("started");
-    std::thread::sleep(Duration::from_secs(9));
+    let trickling = ["before-version", "after-keys"].map(|stage| {
+        Login::new(&shared, &account, 1).spawn_python("login_trickle.py", json!({"stage": stage, "seconds": 100}))
+    });
+    for mut client in trickling {
+        let report = client.expect_within("after", Duration::from_secs(120));
+        assert!(report["after"].as_f64().unwrap() < 90.0, "{report}");
+    }
     idle.send("list /");
     assert!(idle.expect("command")["error"].is_null());
-    shared
-        .api(0)
-        .delete("/api/v1/services/grace?wait=enforced")
-        .assert_enforced();
 }
 
 #[test]

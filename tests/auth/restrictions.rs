@@ -300,11 +300,7 @@ fn account_rate_limit_holds_across_nodes() {
 fn service_enforces_session_and_connection_limits() {
     let shared = shared_cluster();
     let [first, second] = [(), ()].map(|()| Account::create(&shared));
-    for (field, accepts_other_addresses) in [
-        ("max_sessions", false),
-        ("max_connections", false),
-        ("max_connections_per_address", true),
-    ] {
+    for (field, accepts_other_addresses) in [("max_sessions", false), ("max_connections_per_address", true)] {
         let service = Service::create(&shared, &json!({field: 1}));
         let holder = service.login(&first, 0);
         let mut client = holder.spawn_python("idle.py", json!({}));

@@ -91,8 +91,8 @@ class Argosy(Server):
         wait_until("the node to start", lambda: run(ARGOSY, "node", "list", "--data", data))
         objects = [{"kind": "certificate", "name": "bench", "spec": {
             "chain": certificate[0].read_text(), "private": certificate[1].read_text()}}]
-        limits = {"max_sessions": connections, "max_unauthenticated": connections,
-                  "max_unauthenticated_per_address": connections, "max_connections_per_address": connections}
+        # The limits on concurrent logins are a tenth and a fiftieth of these.
+        limits = {"max_sessions": 10 * connections, "max_connections_per_address": min(50 * connections, 1_000_000)}
         kinds = [("ftps", FTPS_PORT, "40000-40999"), ("ftp", FTP_PORT, "41000-41999"),
                  ("ftps-implicit", IMPLICIT_PORT, "42000-42999")]
         for kind, port, ports in kinds:

@@ -36,8 +36,8 @@ argosy serve --data /files/node &
 node=$!
 until argosy node list --data /files/node >/dev/null 2>&1; do sleep 1; done
 argosy apply -f /objects.json --wait --data /files/node
-argosy service set sftp --max-sessions 10000 --max-connections-per-address 10000 --max-unauthenticated 1000 \\
-    --max-unauthenticated-per-address 1000 --login-grace 1h --idle-timeout 0s --keepalive 0s --wait --data /files/node
+argosy service set sftp --max-sessions 10000 --max-connections-per-address 50000 \\
+    --idle-timeout 0s --keepalive 0s --wait --data /files/node
 echo "GUEST ready"
 while sleep 2; do
     echo "GUEST usage $(cut -f 1 /proc/sys/fs/file-nr) $(grep ^Pss: /proc/$node/smaps_rollup | tr -dc 0-9)"

@@ -136,8 +136,9 @@ class ArgosyServer:
         if max_unauthenticated:
             service = json.loads(run(ARGOSY, "get", "service", "sftp", "--output", "json", "--data", data).stdout)
             spec = service["spec"]
-            spec["max_sessions"] = spec["max_connections_per_address"] = 10_000
-            spec["max_unauthenticated"] = spec["max_unauthenticated_per_address"] = max_unauthenticated
+            # The limits on concurrent logins are a tenth and a fiftieth of these.
+            spec["max_sessions"] = max(10 * max_unauthenticated, 10_000)
+            spec["max_connections_per_address"] = min(max(50 * max_unauthenticated, 10_000), 1_000_000)
             objects.append({"kind": "service", "name": "sftp", "spec": spec})
         run(ARGOSY, "apply", "-f", "-", "--wait", "--data", data, input=json.dumps({"objects": objects}))
 

@@ -80,8 +80,8 @@ fn upload_can_be_paused_resumed_and_retried() {
         "the folder chosen in the file picker",
     );
 
-    let body_limit = |bytes: u64| json!({"http": {"max_body_size": bytes}});
-    fixture.service.update(&body_limit(1_000));
+    let size_limit = |bytes: Option<u64>| json!({"restrictions": {"max_upload_size": bytes}});
+    fixture.service.update(&size_limit(Some(1_000)));
     let paths = write_files(
         local.path(),
         &[("small.txt", b"small"), ("too large.txt", &large[..5_000])],
@@ -104,7 +104,7 @@ fn upload_can_be_paused_resumed_and_retried() {
         json!(true),
         "the upload list must keep the focus to be scrollable by keyboard"
     );
-    fixture.service.update(&body_limit(0));
+    fixture.service.update(&size_limit(None));
     fixture.browser.click(".uploads li.failed button");
     fixture.wait_for_upload_status("Uploaded: 2 of 2");
     assert!(std::fs::read(fixture.account.home.join("too large.txt")).unwrap() == large[..5_000]);

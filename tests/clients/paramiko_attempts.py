@@ -22,7 +22,7 @@ else:
     attempts = 0
     while connection.is_active():
         attempts += 1
-        check(attempts <= 70, "repeating the service request resets the count of attempts")
+        check(attempts <= 73, "repeating the service request resets the count of attempts")
         error = expect_error(lambda: connection.auth_publickey(ARGS["account"], key), "an unknown key")
         check("timeout" not in str(error), "no response to attempt %d" % attempts)
     check(attempts > 64, "disconnected after only %d attempts" % attempts)

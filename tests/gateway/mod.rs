@@ -427,12 +427,12 @@ fn failure_never_looks_like_the_end_of_a_file() {
 }
 
 #[test]
-#[ignore = "full: reads slowly for 25 s"]
-fn slow_client_holds_little_data_and_stalled_client_gives_way() {
+#[ignore = "full: reads slowly for 10 s"]
+fn slow_client_holds_little_data() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
     let mut gateway = Gateway::start(&cluster, "dmz-1");
-    let mut service = publish(&cluster, "http");
+    let service = publish(&cluster, "http");
     let account = Account::create(&cluster);
     account.write_sparse_file("large", 1 << 30);
     let server = gateway.port(service.port);
@@ -472,14 +472,6 @@ fn slow_client_holds_little_data_and_stalled_client_gives_way() {
     println!("{queued} bytes are queued");
     // On a busy machine the node may count as distant, and its buffer shrinks only after a first burst.
     assert!((1..4 << 20).contains(&queued), "{sockets}");
-
-    service.update(&json!({"max_connections": 1}));
-    eventually("the stalled client gives way", limits::START, || {
-        let mut client = connect_from(Ipv4Addr::LOCALHOST, server).map_err(|error| error.to_string())?;
-        let _ = client.write_all(b"HEAD / HTTP/1.0\r\n\r\n");
-        client.read_to_end(&mut Vec::new()).map_err(|error| error.to_string())
-    });
-    service.update(&json!({"max_connections": 10}));
 
     let mut client = download();
     client.read_exact(&mut [0]).unwrap();

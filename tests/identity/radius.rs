@@ -368,12 +368,12 @@ fn challenges_that_are_never_completed_lead_to_a_ban() {
 }
 
 /// Keeps a push of each protocol pending for `duration`, while another user logs in from the same address.
-fn pushes_wait(duration: Duration, login_grace: &str) {
+fn pushes_wait(duration: Duration) {
     let _guard = concurrent_guard();
     let cluster = start_cluster(1, &[]);
     let server = FreeRadius::start(&cluster);
     put_provider(&cluster, "radius", &server.spec(json!({"home": home()})));
-    let settings = json!({"login_grace": login_grace});
+    let settings = json!({});
     let [ftp, http] = ["ftp", "http"].map(|kind| Service::create_as(&cluster, kind, &settings));
     let sftp = Service::create(&cluster, &settings);
     let mut user = credentials(&cluster, "ssh");
@@ -415,12 +415,12 @@ fn pushes_wait(duration: Duration, login_grace: &str) {
 }
 
 #[test]
-fn pending_push_outlasts_the_time_for_a_login_and_blocks_no_other() {
-    pushes_wait(Duration::from_secs(12), "8s");
+fn pending_push_blocks_no_other_login() {
+    pushes_wait(Duration::ZERO);
 }
 
 #[test]
 #[ignore = "full: waits 70 s"]
-fn push_may_take_more_than_a_minute_by_default() {
-    pushes_wait(Duration::from_secs(70), "1m");
+fn pending_push_outlasts_the_time_for_a_login() {
+    pushes_wait(Duration::from_secs(70));
 }

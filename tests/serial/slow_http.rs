@@ -51,8 +51,8 @@ fn slow_http_clients_use_bounded_memory_and_block_no_others() {
     let cluster = shared_cluster().cluster();
     let _exclusive = exclusive_guard();
     let account = Account::create(cluster);
-    // Every connection is briefly unauthenticated, so raise that limit.
-    let fields = json!({"max_unauthenticated": 600, "http": {"header_timeout": "15s"}});
+    // Every connection is briefly unauthenticated, and that limit is a tenth of `max_sessions`.
+    let fields = json!({"max_sessions": 6_000, "http": {"header_timeout": "15s"}});
     let service = Service::create_as(cluster, "http", &fields);
     let server = cluster.nodes[1].socket_addr(service.port);
     let large = random_bytes(91, 8 << 20);

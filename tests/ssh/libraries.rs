@@ -149,12 +149,10 @@ fn single_threaded_libraries_survive_unanswered_keepalives() {
 #[test]
 fn paramiko_logs_in_with_several_attempts_up_to_the_limit() {
     let shared = shared_cluster();
-    let service = Service::create(&shared, &json!({"max_login_attempts": 3}));
     let mut account = Account::create(&shared);
     let run = |account: &Account, case: &str, key: &std::path::Path| {
         let extra = json!({"case": case, "key": key, "password": account.password});
-        service
-            .login(account, 0)
+        Login::new(&shared, account, 0)
             .python("paramiko_attempts.py", extra)
             .assert_ok();
     };

@@ -422,7 +422,7 @@ fn count_key_exchanges(login: &Login, commands: &str, option: &str) -> usize {
 
 #[test]
 #[ignore = "full: takes 20 s"]
-fn rekeying_by_server_or_client_loses_no_data() {
+fn rekeying_by_client_loses_no_data() {
     let shared = shared_cluster();
     let account = Account::create(&shared);
     let content = random_bytes(9, 24 << 20);
@@ -433,18 +433,7 @@ fn rekeying_by_server_or_client_loses_no_data() {
         upload.display(),
         download.display()
     );
-    let mut service = Service::create(&shared, &json!({"ssh": {"rekey_size": 1 << 20}}));
-    let by_service = count_key_exchanges(&service.login(&account, 0), &commands, "RekeyLimit=default");
-    assert!(by_service > 20, "{by_service}");
-    assert!(std::fs::read(&download).unwrap() == content);
-    service.update(&json!({"ssh": {}}));
-    let once = count_key_exchanges(&service.login(&account, 1), &commands, "RekeyLimit=default");
-    assert_eq!(once, 1);
-    service.update(&json!({"ssh": {"rekey_interval": "10s"}}));
-    let by_time = count_key_exchanges(&service.login(&account, 0), "!sleep 12\npwd\n", "RekeyLimit=default");
-    assert_eq!(by_time, 2);
-    service.update(&json!({"ssh": {}}));
-    let by_client = count_key_exchanges(&service.login(&account, 2), &commands, "RekeyLimit=1M");
+    let by_client = count_key_exchanges(&Login::new(&shared, &account, 2), &commands, "RekeyLimit=1M");
     assert!(by_client > 20, "{by_client}");
     assert!(std::fs::read(&download).unwrap() == content);
 }

@@ -315,8 +315,7 @@ fn slow_script_outlasts_idle_timeouts() {
     site.sftp.update(&json!({"idle_timeout": "3s"}));
     site.ftp
         .update(&json!({"idle_timeout": "3s", "ftp": {"passive_ports": "23000-23999", "data_idle_timeout": "3s"}}));
-    site.http
-        .update(&json!({"idle_timeout": "3s", "http": {"body_idle_timeout": "3s"}}));
+    site.http.update(&json!({"idle_timeout": "3s"}));
     let site = &site;
     std::thread::scope(|scope| {
         for client in CLIENTS {

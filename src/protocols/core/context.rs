@@ -21,6 +21,7 @@ use argosy_util::span;
 use argosy_vfs::Vfs;
 
 use super::account_sessions::AccountSessions;
+use super::limits::Timeouts;
 use super::locks::{Locks, SignOuts};
 
 /// The parts of a node that its services use.
@@ -50,6 +51,8 @@ pub struct ServiceContext {
     pub sign_outs: Arc<dyn SignOuts>,
     /// Cluster-wide access to an account's own sessions.
     pub account_sessions: Arc<dyn AccountSessions>,
+    /// The timeouts that a service does not configure.
+    pub timeouts: Timeouts,
 }
 
 /// A request to start a session for an authenticated client.
@@ -126,18 +129,18 @@ impl ServiceContext {
         (self.views)().services.get(service).cloned()
     }
 
-    /// Returns the admission policy on this node for a service with these settings.
+    /// Returns the admission policy for a service with these settings.
     pub fn admission_policy(&self, settings: &Service) -> AdmissionPolicy {
         AdmissionPolicy {
             unauthenticated: PermitLimits {
-                total: settings.max_unauthenticated,
-                per_address: settings.max_unauthenticated_per_address,
+                total: settings.max_unauthenticated(),
+                per_address: settings.max_unauthenticated_per_address(),
             },
             connections: PermitLimits {
-                total: settings.max_connections,
+                total: settings.max_connections(),
                 per_address: settings.max_connections_per_address,
             },
-            proxy_networks: Network::to_ip_nets(settings.proxy_networks_on(&self.name)),
+            proxy_networks: Network::to_ip_nets(&settings.proxy_networks),
             allowed_networks: Network::to_ip_nets(&settings.allowed_networks),
         }
     }

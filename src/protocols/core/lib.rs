@@ -6,6 +6,7 @@
 pub mod account_sessions;
 pub mod context;
 pub mod error_log;
+pub mod limits;
 pub mod lock_service;
 pub mod locks;
 pub mod space;

@@ -13,6 +13,7 @@ use argosy_model::x509::ClientCertificate;
 use argosy_net::http::{LingeringStream, RequestLimiter, RequestPool};
 use argosy_net::limits::{DISCARD_IDLE_TIMEOUT, DRAINED_IDLE_TIMEOUT, MAX_DISCARD_TIME};
 use argosy_net::{AcceptedConnection, BulkTransfers};
+use argosy_protocol_core::limits::MAX_LOGIN_ATTEMPTS;
 use argosy_util::task::spawn;
 use argosy_vfs::Vfs;
 use futures_util::FutureExt;
@@ -99,7 +100,7 @@ impl Connection {
     /// Counts a failed login and triggers a shutdown once the limit is reached.
     pub(super) fn count_failed_login(&self) {
         let failures = self.failures.fetch_add(1, Ordering::Relaxed) + 1;
-        if failures >= self.settings.spec.max_login_attempts {
+        if failures >= MAX_LOGIN_ATTEMPTS {
             self.too_many_failures.notify_one();
         }
     }
@@ -170,7 +171,7 @@ pub async fn serve(service: Arc<HttpService>, settings: Arc<Object<Service>>, ac
         }
     };
     let activity = Arc::new(Activity::default());
-    let login_deadline = Mutex::new(accepted_at + settings.spec.login_grace.0);
+    let login_deadline = Mutex::new(accepted_at + service.node.timeouts.login);
     let connection = Arc::new(Connection {
         login_client: argosy_auth::LoginClient {
             service: service.name.clone(),
@@ -194,7 +195,8 @@ pub async fn serve(service: Arc<HttpService>, settings: Arc<Object<Service>>, ac
         too_many_failures: Notify::new(),
     });
     let spec = &connection.settings.spec;
-    let builder = builder(spec);
+    let stall = connection.service.node.timeouts.body_idle;
+    let builder = builder(spec, stall);
     let handler = connection.clone();
     let handler_drain = drain.clone();
     let http_service = service_fn(move |request: Request<Incoming>| {
@@ -224,7 +226,6 @@ pub async fn serve(service: Arc<HttpService>, settings: Arc<Object<Service>>, ac
     );
     let mut serving = std::pin::pin!(serving);
     let idle = spec.idle_timeout.non_zero();
-    let stall = spec.http.body_idle_timeout.0;
     let mut watchdog = Watchdog::new(Instant::now());
     let login_deadline = || state.extend_login(*connection.login_deadline.lock());
     let mut shutting_down = false;
@@ -282,12 +283,12 @@ pub async fn serve(service: Arc<HttpService>, settings: Arc<Object<Service>>, ac
     }
 }
 
-fn builder(spec: &Service) -> auto::Builder<TokioExecutor> {
+fn builder(spec: &Service, stall: Duration) -> auto::Builder<TokioExecutor> {
     let mut builder = auto::Builder::new(TokioExecutor::new());
     let header_timeout = spec.http.header_timeout.0;
     // Ping replies count as traffic, so with a shorter interval no peer would ever appear idle or stalled. The timeout
     // is equally long because a slow peer replies only after reading everything sent before the ping.
-    let keep_alive = spec.idle_timeout.max(spec.http.body_idle_timeout).0 * 2;
+    let keep_alive = spec.idle_timeout.0.max(stall) * 2;
     // Do not enable `pipeline_flush`: it makes hyper buffer an entire response body, however slowly the peer reads.
     builder
         .http1()

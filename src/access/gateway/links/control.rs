@@ -151,7 +151,7 @@ fn config(view: &View, gateway: &Object<Gateway>, now: UnixMillis) -> Config {
     let services = view.services.values().filter_map(|service| {
         let port = Port {
             number: service.spec.port_on_gateway(&gateway.name)?,
-            max_connections: service.spec.max_connections,
+            max_connections: service.spec.max_connections(),
             max_connections_per_address: service.spec.max_connections_per_address,
         };
         Some((service.name.clone(), port))

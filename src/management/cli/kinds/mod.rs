@@ -60,12 +60,8 @@ const SERVICE_HEADINGS: &[(&str, &str)] = &[
         "Access",
         "account group identity-provider allowed-network proxy-network gateway publish-unencrypted hours",
     ),
-    (
-        "Connection limits",
-        "max-sessions max-connections max-connections-per-address max-unauthenticated \
-         max-unauthenticated-per-address max-login-attempts",
-    ),
-    ("Timeouts", "login-grace idle-timeout keepalive drain"),
+    ("Connection limits", "max-sessions max-connections-per-address"),
+    ("Timeouts", "idle-timeout keepalive drain"),
     ("SSH", "host-key user-authority ssh-policy"),
 ];
 

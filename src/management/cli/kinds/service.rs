@@ -41,9 +41,6 @@ pub struct OverrideArgs {
     /// Enable the service on this node
     #[arg(long, value_name = "true|false", hide_possible_values = true)]
     enabled: Option<bool>,
-    /// Network of a trusted load balancer (PROXY protocol); can be repeated; `none` trusts no network
-    #[arg(long, value_name = "NETWORK")]
-    proxy_network: Vec<String>,
     /// Address advertised to FTP clients for passive data connections
     #[arg(long, value_name = "ADDRESS")]
     passive_address: Option<String>,
@@ -51,7 +48,7 @@ pub struct OverrideArgs {
     #[arg(long, value_name = "RANGE")]
     passive_ports: Option<String>,
     /// Remove all overrides for this node
-    #[arg(long, conflicts_with_all = ["address", "port", "enabled", "proxy_network", "passive_address", "passive_ports"])]
+    #[arg(long, conflicts_with_all = ["address", "port", "enabled", "passive_address", "passive_ports"])]
     clear: bool,
 }
 
@@ -61,7 +58,6 @@ impl OverrideArgs {
         put(&mut overrides, "address", self.address.map(|address| json!(address)));
         put(&mut overrides, "port", self.port);
         put(&mut overrides, "enabled", self.enabled);
-        put(&mut overrides, "proxy_networks", parse::list(self.proxy_network));
         put(&mut overrides, "passive_address", self.passive_address);
         put(&mut overrides, "passive_ports", self.passive_ports);
         let overrides = if self.clear { Value::Null } else { overrides.into() };

@@ -70,14 +70,14 @@ fn published_flags_keep_their_names() {
                         upload-rate download-rate";
     let account = "home-storage home-folder password password-stdin key-file allowed-network max-sessions expires-at \
                    expires required-auth password-must-change group grant-set principal locked-credential";
-    let service = "kind port host-key address reset-address banner max-sessions max-unauthenticated \
-                   max-unauthenticated-per-address login-grace max-login-attempts idle-timeout keepalive max-connections \
+    let service = "kind port host-key address reset-address banner max-sessions \
+                   idle-timeout keepalive \
                    max-connections-per-address drain allowed-network proxy-network account group user-authority \
-                   ssh-policy key-exchange cipher mac host-key-algorithm signature-algorithm legacy-dsa rekey-size \
-                   rekey-interval certificate tls-min-version tls-min tls-max-version tls-max cipher-suite tls-group \
+                   ssh-policy key-exchange cipher mac host-key-algorithm signature-algorithm legacy-dsa \
+                   certificate tls-min-version tls-min tls-max-version tls-max cipher-suite tls-group \
                    client-certificates tls-authority trust passive-ports passive-address passive-network active epsv \
-                   data-peer require-tls-control require-tls-data allow-missing-close-notify data-idle-timeout min-rate \
-                   web-client file-api webdav redirect-port hsts header-timeout body-idle-timeout max-body-size web-session-lifetime \
+                   data-peer require-tls-control require-tls-data allow-missing-close-notify data-idle-timeout \
+                   web-client file-api webdav redirect-port hsts header-timeout web-session-lifetime \
                    brand-name";
     let settings = "login-delay max-login-delay failure-window max-staged-age max-staleness max-inactivity \
                     password-min-length password-min-entropy password-max-age password-history-count \

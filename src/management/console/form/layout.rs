@@ -133,7 +133,7 @@ pub fn tabs(kind: Kind) -> &'static [(&'static str, &'static str)] {
             ),
             (
                 "Limits",
-                "max_sessions max_connections max_connections_per_address max_login_attempts idle_timeout restrictions",
+                "max_sessions max_connections_per_address idle_timeout restrictions",
             ),
         ],
         Kind::Settings => &[

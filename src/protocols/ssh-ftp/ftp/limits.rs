@@ -63,8 +63,6 @@ pub const ENTRIES_PER_BATCH: usize = 256;
 pub const MAX_SORTED_ENTRIES: usize = 10_000;
 /// Maximum size of a listing in a STAT reply. A longer listing is truncated, and the reply says so.
 pub const MAX_STAT_LISTING_BYTES: usize = 64 * 1024;
-/// Length of the window over which the transfer rate is measured, in seconds.
-pub const RATE_WINDOW_SECONDS: u32 = 30;
 /// Interval between progress checks of a transfer.
 pub const PROGRESS_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of data connections from load balancers whose PROXY header is being read concurrently.

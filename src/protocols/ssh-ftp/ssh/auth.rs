@@ -13,6 +13,7 @@ use argosy_auth::{
 };
 use argosy_crypto::keys;
 use argosy_protocol_core::context::{FailedLogin, LoginRequest, SessionStartError};
+use argosy_protocol_core::limits::MAX_LOGIN_ATTEMPTS;
 use argosy_session::Principal;
 use russh::keys::{Algorithm, Certificate, HashAlg, PublicKey};
 use russh::server::{Auth, PublicKeyOffer, VerifiedPublicKey};
@@ -65,7 +66,7 @@ impl ConnectionHandler {
 
     /// Returns whether the client may make an attempt as `user`. After too many failures, disconnects it instead.
     fn start_attempt(&mut self, user: &str) -> bool {
-        if self.failed_attempts >= self.prepared.service().max_login_attempts {
+        if self.failed_attempts >= MAX_LOGIN_ATTEMPTS {
             let _ = self.notifications.try_send(Notification::TooManyAttempts);
             return false;
         }

@@ -63,7 +63,7 @@ impl Termination {
 /// Serves one connection.
 pub(super) async fn serve(service: Arc<SshService>, prepared: Arc<PreparedConfig>, accepted: AcceptedConnection) {
     let settings = prepared.service();
-    let login_deadline = accepted.accepted_at + settings.login_grace.0;
+    let login_deadline = accepted.accepted_at + service.node.timeouts.login;
     let (notifications, receiver) = mpsc::channel(MAX_QUEUED_NOTIFICATIONS);
     let control = SocketControl::new();
     let flow = FlowControl::new(service.flow.clone());

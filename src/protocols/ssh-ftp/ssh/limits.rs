@@ -84,8 +84,15 @@ pub const MAX_ERROR_TEXT_BYTES: usize = 512;
 /// Period of inactivity after which a session is assumed to have nothing in flight. Such a session is closed as soon as
 /// its service drains.
 pub const DRAIN_QUIET_PERIOD: Duration = Duration::from_secs(2);
-/// Maximum number of bytes between key exchanges (RFC 4253, section 9). russh asserts this limit.
-pub const MAX_REKEY_BYTES: u64 = 1 << 30;
+/// Maximum number of bytes between key exchanges, which keeps the number of packets per key safe for every supported
+/// cipher. russh asserts this limit.
+const MAX_REKEY_BYTES: usize = 1 << 30;
+/// The amount of data and the time after which the server starts a key exchange (RFC 4253, section 9).
+pub const REKEY: russh::Limits = russh::Limits {
+    rekey_write_limit: MAX_REKEY_BYTES,
+    rekey_read_limit: MAX_REKEY_BYTES,
+    rekey_time_limit: Duration::from_secs(3600),
+};
 /// Size of the buffers that collect a program's input.
 pub const INPUT_BUFFER_BYTES: usize = 256 * 1024;
 /// Size of an input buffer whose first data is shorter than this.

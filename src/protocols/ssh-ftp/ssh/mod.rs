@@ -34,6 +34,7 @@ use argosy_net::{
     AcceptedConnection, AdmissionPolicy, BUSY_MESSAGE, BusyReply, LogLimiter, Security, Serve, ServeError, ServeFuture,
 };
 use argosy_protocol_core::ServiceContext;
+use argosy_protocol_core::limits::MAX_LOGIN_ATTEMPTS;
 use russh::keys::{Algorithm, Certificate, PrivateKey};
 use russh::server::Config;
 use russh::{Limits, MethodKind, MethodSet, SshId};
@@ -57,6 +58,8 @@ pub struct SshService {
     closed_channels_soft_limit: usize,
     /// [`limits::MAX_CLOSED_CHANNELS`], except in tests.
     max_closed_channels: usize,
+    /// [`limits::REKEY`], except in tests.
+    rekey: Limits,
 }
 
 /// The configuration for new connections, rebuilt when the settings or the host keys change. Established connections
@@ -74,7 +77,12 @@ struct PreparedConfig {
 }
 
 impl PreparedConfig {
-    fn new(settings: Arc<Object<Service>>, host_keys: Arc<Vec<Arc<HostIdentity>>>, now: UnixMillis) -> Self {
+    fn new(
+        settings: Arc<Object<Service>>,
+        host_keys: Arc<Vec<Arc<HostIdentity>>>,
+        rekey: Limits,
+        now: UnixMillis,
+    ) -> Self {
         // Omit host keys that have no enabled signature algorithm. Otherwise russh would exclude their algorithm for
         // user keys too.
         let is_allowed =
@@ -91,6 +99,7 @@ impl PreparedConfig {
         }
         let certificates = allowed_keys.iter().filter(is_unexpired);
         let mut config = base_config(&settings.spec);
+        config.limits = rekey;
         config.keys = allowed_keys.iter().map(|identity| identity.key.clone()).collect();
         config.certificates = certificates
             .filter_map(|identity| identity.certificate.clone())
@@ -144,6 +153,7 @@ impl SshService {
             failed_login_log: LogLimiter::default(),
             closed_channels_soft_limit: limits::CLOSED_CHANNELS_SOFT_LIMIT,
             max_closed_channels: limits::MAX_CLOSED_CHANNELS,
+            rekey: limits::REKEY,
         })
     }
 
@@ -159,7 +169,7 @@ impl SshService {
         {
             return Some(prepared.clone());
         }
-        let prepared = Arc::new(PreparedConfig::new(settings, host_keys, now));
+        let prepared = Arc::new(PreparedConfig::new(settings, host_keys, self.rekey.clone(), now));
         self.prepared.store(Some(prepared.clone()));
         Some(prepared)
     }
@@ -252,8 +262,6 @@ fn min_window(version: &[u8]) -> u32 {
 
 /// Builds the part of the russh configuration that does not depend on the host keys.
 fn base_config(settings: &Service) -> Config {
-    // At most 1 GiB, which keeps the number of packets per key safe for every supported cipher.
-    let rekey_size = settings.ssh.rekey_size.0.min(limits::MAX_REKEY_BYTES) as usize;
     let idle = settings.idle_timeout.non_zero();
     let keepalive = settings.keepalive.non_zero();
     let keepalive_precedes_idle = keepalive.is_some_and(|keepalive| idle.is_some_and(|idle| keepalive < idle));
@@ -263,16 +271,11 @@ fn base_config(settings: &Service) -> Config {
     // Argosy applies its own delay after failed attempts, per address and account.
     config.auth_rejection_time = Duration::ZERO;
     config.auth_rejection_time_initial = Some(Duration::ZERO);
-    config.limits = Limits {
-        rekey_write_limit: rekey_size,
-        rekey_read_limit: rekey_size,
-        rekey_time_limit: settings.ssh.rekey_interval.0,
-    };
     config.window_size = INITIAL_WINDOW;
     config.maximum_packet_size = limits::MAX_PACKET_BYTES;
     config.event_buffer_size = limits::MAX_QUEUED_MESSAGES;
     // russh also counts the initial `none` request and offered keys. The handler limits the real attempts.
-    config.max_auth_attempts = settings.max_login_attempts as usize + 1 + limits::MAX_KEY_OFFERS;
+    config.max_auth_attempts = MAX_LOGIN_ATTEMPTS as usize + 1 + limits::MAX_KEY_OFFERS;
     // `connection` enforces the exact idle timeout. This timeout also ends a write that the peer never reads. It is set
     // only if keepalives are sent in time, because without their replies it would also end a long-running request.
     config.inactivity_timeout = if keepalive_precedes_idle {

@@ -88,7 +88,7 @@ async fn receive(connection: &Arc<Connection>, as2: &Arc<As2>, head: &Parts, bod
     let credit = |data: &bytes::Bytes| {
         connection.postpone_login(
             TIME_PER_BYTE * data.len() as u32,
-            connection.settings.spec.login_grace.0,
+            connection.service.node.timeouts.login,
         )
     };
     let chunks = body

@@ -61,12 +61,6 @@ impl RequestContext<'_> {
         Box::new(status::error_response(error, self.session()))
     }
 
-    /// Returns the service's upload size limit in bytes, or `None` if it has none.
-    fn max_upload_size(&self) -> Option<u64> {
-        let max = self.connection.http_settings().max_body_size.0;
-        (max > 0).then_some(max)
-    }
-
     fn numeric_header(&self, name: &str) -> Result<Option<u64>, ErrorResponse> {
         let Some(text) = self.head.headers.get(name) else {
             return Ok(None);
@@ -140,9 +134,8 @@ fn options(connection: &Connection, subpath: &str) -> Response {
     let extensions = "creation,creation-with-upload,creation-defer-length,expiration,checksum,termination";
     set_header(&mut response, "tus-extension", extensions);
     set_header(&mut response, "tus-checksum-algorithm", "sha256,sha512,sha1,md5");
-    let max = connection.http_settings().max_body_size.0;
-    if max > 0 {
-        set_header(&mut response, "tus-max-size", &max.to_string());
+    if let Some(max) = connection.settings.spec.restrictions.max_upload_size {
+        set_header(&mut response, "tus-max-size", &max.0.to_string());
     }
     response
 }
@@ -235,7 +228,6 @@ async fn create(context: &RequestContext<'_>, body: &mut Incoming) -> Result<Res
         }
         _ => {}
     }
-    check_length(context, length)?;
     let UploadMetadata { path, overwrite, raw } = parse_metadata(&context.head.headers)?;
     let has_data = context
         .head
@@ -286,16 +278,6 @@ fn set_expires_header(response: &mut Response, now: i64, ttl: std::time::Duratio
         "upload-expires",
         &conditions::format_date(argosy_model::clock::UnixMillis(expires_at)),
     );
-}
-
-/// Rejects a length that exceeds the service's limit.
-fn check_length(context: &RequestContext<'_>, length: Option<u64>) -> Result<(), ErrorResponse> {
-    match (length, context.max_upload_size()) {
-        (Some(length), Some(max)) if length > max => Err(too_large(&format!(
-            "the upload exceeds this service's limit of {max} bytes"
-        ))),
-        _ => Ok(()),
-    }
 }
 
 fn too_large(detail: &str) -> ErrorResponse {
@@ -413,7 +395,6 @@ async fn append(
     } else {
         None
     };
-    check_length(context, declared_length)?;
     let upload = context.vfs().lock_resumable(context.session(), id).await;
     let mut upload = upload.map_err(to_response)?.ok_or_else(locked)?;
     let start = upload.state().offset;
@@ -434,7 +415,6 @@ async fn append(
     }
     let max_bytes = declared_length
         .or(upload.state().length)
-        .or(context.max_upload_size())
         .map(|limit| limit.saturating_sub(start));
     if let (Some(body_size), Some(max_bytes)) = (body.size_hint().exact(), max_bytes)
         && body_size > max_bytes

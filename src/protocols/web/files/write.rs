@@ -144,7 +144,7 @@ fn parse_digest(headers: &HeaderMap) -> Result<Option<(IncrementalHash, Vec<u8>)
     Ok(None)
 }
 
-/// Writes the body to `file` from offset 0, enforcing the size limit and verifying the digest, if any. Returns the
+/// Writes the body to `file` from offset 0, verifying the digest, if any. Returns the
 /// number of bytes written. Does not publish the file.
 pub async fn receive_body(
     file: &OpenFile,
@@ -154,15 +154,7 @@ pub async fn receive_body(
     session: &Session,
 ) -> Result<u64, UploadError> {
     let mut digest = parse_digest(&head.headers)?;
-    let limit = connection.http_settings().max_body_size.0;
-    let too_large = || {
-        let detail = format!("the request body exceeds this service's limit of {limit} bytes");
-        UploadError::Body(StatusCode::PAYLOAD_TOO_LARGE, "too-large", detail)
-    };
     if let Some(length) = body.size_hint().exact() {
-        if limit > 0 && length > limit {
-            return Err(too_large());
-        }
         file.check_announced_size(length).await?;
     }
     let interrupted = |reason: &str| {
@@ -190,9 +182,6 @@ pub async fn receive_body(
             hash.update(&data);
         }
         writer.push(data).await?;
-        if limit > 0 && writer.offset > limit {
-            return Err(too_large());
-        }
     }
     writer.finish().await?;
     if let Some((hash, expected)) = digest {

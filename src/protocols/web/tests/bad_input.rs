@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use argosy_model::units::{ByteSize, TimeSpan};
+use argosy_protocol_core::limits::Timeouts;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::fixture::{Fixture, TREE, basic_auth};
@@ -121,7 +122,7 @@ async fn invalid_methods_paths_and_parameters_get_client_errors() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn aborted_or_oversized_upload_leaves_nothing() {
-    let fixture = Fixture::with_service(|service| service.http.max_body_size = ByteSize(100_000));
+    let fixture = Fixture::with_service(|service| service.restrictions.max_upload_size = Some(ByteSize(100_000)));
     let authorization = basic_auth("alice", "secret");
     let head = format!("PUT {TREE}/f HTTP/1.1\r\nHost: h\r\nAuthorization: {authorization}\r\n");
     let mut stream = fixture.connect().await;
@@ -227,11 +228,11 @@ fn walk(folder: &std::path::Path) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn closes_connections_that_stop_sending_or_reading() {
-    let fixture = Fixture::with_service(|service| {
-        service.login_grace = TimeSpan::secs(1);
-        service.http.header_timeout = TimeSpan::secs(1);
-        service.http.body_idle_timeout = TimeSpan::secs(2);
-    });
+    let timeouts = Timeouts {
+        login: Duration::from_secs(1),
+        body_idle: Duration::from_secs(2),
+    };
+    let fixture = Fixture::with_timeouts(timeouts, |service| service.http.header_timeout = TimeSpan::secs(1));
     for sent in ["", "GET / HTTP/1.1\r\n", "PRI * HTTP/2.0\r\n\r\n"] {
         let mut stream = fixture.connect().await;
         stream.write_all(sent.as_bytes()).await.unwrap();
@@ -239,12 +240,9 @@ async fn closes_connections_that_stop_sending_or_reading() {
         let closed = tokio::time::timeout(Duration::from_secs(60), stream.read_to_end(&mut received)).await;
         assert!(closed.is_ok(), "the connection stayed open after sending {sent:?}");
     }
+    // Only the body idle timeout can close the next connection.
+    let fixture = Fixture::with_body_idle_timeout(2, |service| service.http.header_timeout = TimeSpan::secs(60));
     std::fs::write(fixture.file("big"), vec![0; 64 << 20]).unwrap();
-    // Raise these timeouts so that only the body idle timeout can close the next connection.
-    fixture.change_service(|service| {
-        service.login_grace = TimeSpan::secs(60);
-        service.http.header_timeout = TimeSpan::secs(60);
-    });
     let mut stream = fixture.connect().await;
     let authorization = basic_auth("alice", "secret");
     let request = format!("GET {TREE}/big HTTP/1.1\r\nHost: h\r\nAuthorization: {authorization}\r\n\r\n");
@@ -260,8 +258,7 @@ async fn closes_connections_that_stop_sending_or_reading() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rate_limit_delay_does_not_count_as_idle() {
-    let fixture = Fixture::with_service(|service| {
-        service.http.body_idle_timeout = TimeSpan::secs(2);
+    let fixture = Fixture::with_body_idle_timeout(2, |service| {
         service.restrictions.session_upload_rate = Some(ByteSize(60_000));
         service.restrictions.session_download_rate = Some(ByteSize(60_000));
     });

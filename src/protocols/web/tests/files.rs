@@ -542,10 +542,7 @@ async fn serves_many_requests_on_one_connection() {
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_logins_with_same_credentials_share_session() {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    let fixture = Fixture::with_service(|service| {
-        service.max_unauthenticated = 100;
-        service.max_unauthenticated_per_address = 100;
-    });
+    let fixture = Fixture::with_service(|service| service.max_connections_per_address = 5_000);
     std::fs::write(fixture.file("f"), b"0123456789").unwrap();
     let authorization = basic_auth("alice", "secret");
     let request = format!(

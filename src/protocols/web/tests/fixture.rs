@@ -20,6 +20,7 @@ use argosy_model::path::VirtualPath;
 use argosy_model::units::ByteSize;
 use argosy_net::{Listener, ListenerContext, TlsSource};
 use argosy_protocol_core::ServiceContext;
+use argosy_protocol_core::limits::Timeouts;
 use argosy_session::Registry;
 use argosy_vfs::{Vfs, VfsHooks};
 use base64::Engine;
@@ -128,6 +129,19 @@ impl Fixture {
     }
 
     pub(super) fn with_service(change: impl FnOnce(&mut Service)) -> Self {
+        Self::with_timeouts(Timeouts::default(), change)
+    }
+
+    /// Like `with_service`, and aborts a body after `seconds` without progress.
+    pub(super) fn with_body_idle_timeout(seconds: u64, change: impl FnOnce(&mut Service)) -> Self {
+        let timeouts = Timeouts {
+            body_idle: Duration::from_secs(seconds),
+            ..Timeouts::default()
+        };
+        Self::with_timeouts(timeouts, change)
+    }
+
+    pub(super) fn with_timeouts(timeouts: Timeouts, change: impl FnOnce(&mut Service)) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let mut view = View::default();
         let mut service = Service::http(ServiceKind::Http, 80);
@@ -169,6 +183,7 @@ impl Fixture {
             account_sessions: Arc::new(argosy_protocol_core::account_sessions::testing::LocalSessions(
                 registry.clone(),
             )),
+            timeouts,
         };
         let tls: TlsSource = Arc::new(|| Err(argosy_net::tls::TlsConfigError::NoCertificate));
         let sweeper = Arc::new(crate::Sweeper::default());

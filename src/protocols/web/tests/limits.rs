@@ -344,7 +344,7 @@ async fn session_limit_applies_to_existing_connections() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn connection_limit_rejects_until_one_closes() {
-    let fixture = Fixture::with_service(|service| service.max_connections = 1);
+    let fixture = Fixture::with_service(|service| service.max_connections_per_address = 1);
     let mut client = connect_http2(&fixture).await;
     let signed_in = client.send_request(get("/")).await.unwrap();
     assert_eq!(signed_in.status(), StatusCode::OK);
@@ -365,10 +365,7 @@ async fn connection_limit_rejects_until_one_closes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn closes_stalled_reader_that_still_acknowledges_pings() {
-    let fixture = Fixture::with_service(|service| {
-        service.http.header_timeout = TimeSpan::secs(1);
-        service.http.body_idle_timeout = TimeSpan::secs(3);
-    });
+    let fixture = Fixture::with_body_idle_timeout(3, |service| service.http.header_timeout = TimeSpan::secs(1));
     std::fs::write(fixture.file("big"), vec![0; 64 << 20]).unwrap();
     let mut client = connect_http2(&fixture).await;
     let response = client.send_request(get("/big")).await.unwrap();

@@ -112,7 +112,7 @@ async fn scripts_get_no_basic_challenge_after_sign_out() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rejects_invalid_requests_without_advancing_offset() {
-    let fixture = Fixture::with_service(|service| service.http.max_body_size = ByteSize(1000));
+    let fixture = Fixture::with_service(|service| service.restrictions.max_upload_size = Some(ByteSize(1000)));
     let url = create_upload(&fixture, "/f", 10).await;
     assert_eq!(patch(&fixture, &url, 0, &[], b"0123").await.status, 204);
     for (offset, extra_headers, body, status) in [

@@ -111,13 +111,11 @@ pub fn one_of_each() -> Vec<Object<Spec>> {
         }],
         active: false,
         data_peer: DataPeer::Resumed,
-        min_rate: ByteSize(1_000),
         ..FtpSettings::default()
     };
     service.http = HttpSettings {
         webdav: false,
         redirect_port: Some(443),
-        max_body_size: ByteSize(1 << 40),
         ..HttpSettings::default()
     };
     service.tls = TlsSettings {
@@ -135,7 +133,6 @@ pub fn one_of_each() -> Vec<Object<Spec>> {
             address: Some("127.0.0.2".parse().unwrap()),
             port: Some(22),
             enabled: Some(false),
-            proxy_networks: Some(vec!["10.1.0.0/16".parse().unwrap()]),
             passive_address: Some(PassiveAddress::Name("ftp.example.org".to_owned())),
             passive_ports: None,
         },

@@ -19,7 +19,7 @@ use crate::catalog::{
     Restrictions,
 };
 use crate::ids::Name;
-use crate::units::{ByteSize, TimeSpan};
+use crate::units::TimeSpan;
 
 /// A protocol that every node serves on a port.
 #[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
@@ -54,34 +54,16 @@ pub struct Service {
     /// Text to show before login.
     #[schemars(length(max = MAX_TEXT_BYTES), extend("x-multiline" = true))]
     pub banner: String,
-    /// Maximum concurrent sessions per node.
+    /// Maximum concurrent sessions per node. Above the default, the limits on all connections and on concurrent logins
+    /// grow with it.
     #[default(2_000)]
     #[schemars(range(min = 1, max = MAX_CONNECTION_LIMIT))]
     pub max_sessions: u32,
-    /// Maximum unauthenticated connections per node.
-    #[default(200)]
-    #[schemars(range(min = 1, max = MAX_CONNECTION_LIMIT))]
-    pub max_unauthenticated: u32,
-    /// Maximum unauthenticated connections per node from one address.
-    #[default(20)]
-    #[schemars(range(min = 1, max = MAX_CONNECTION_LIMIT))]
-    pub max_unauthenticated_per_address: u32,
-    /// Maximum connections per node and per gateway, authenticated or not.
-    #[default(20_000)]
-    #[schemars(range(min = 1, max = MAX_CONNECTION_LIMIT))]
-    pub max_connections: u32,
-    /// Maximum connections per node and per gateway from one address.
+    /// Maximum connections per node and per gateway from one address. Above the default, the limit on concurrent logins
+    /// from one address grows with it.
     #[default(1_000)]
     #[schemars(range(min = 1, max = MAX_CONNECTION_LIMIT))]
     pub max_connections_per_address: u32,
-    /// Time allowed for logging in.
-    #[default(TimeSpan::mins(1))]
-    #[schemars(extend("x-min" = "1s", "x-max" = "1h"))]
-    pub login_grace: TimeSpan,
-    /// Failed login attempts before the connection is closed.
-    #[default(6)]
-    #[schemars(range(min = 1, max = 100))]
-    pub max_login_attempts: u32,
     /// Close a session after this time without traffic; 0 disables the timeout.
     #[default(TimeSpan::mins(15))]
     #[schemars(extend("x-min" = "1s", "x-max" = "7d", "x-allow-zero" = true))]
@@ -117,7 +99,7 @@ pub struct Service {
     /// CAs whose SSH user certificates are accepted.
     #[schemars(length(max = MAX_MEMBERSHIPS), extend("uniqueItems" = true))]
     pub user_authorities: Vec<Ref<Authority>>,
-    /// SSH algorithms and rekeying.
+    /// SSH algorithms.
     #[schemars(title = "SSH")]
     pub ssh: SshSettings,
     /// TLS certificates, versions and algorithms.
@@ -238,6 +220,22 @@ impl Service {
         }
     }
 
+    /// Returns the maximum number of connections per node and per gateway, authenticated or not. A browser opens several
+    /// for one session.
+    pub fn max_connections(&self) -> u32 {
+        self.max_sessions.saturating_mul(10).max(20_000)
+    }
+
+    /// Returns the maximum number of unauthenticated connections per node.
+    pub fn max_unauthenticated(&self) -> u32 {
+        (self.max_sessions / 10).max(200)
+    }
+
+    /// Returns the maximum number of unauthenticated connections per node from one address.
+    pub fn max_unauthenticated_per_address(&self) -> u32 {
+        (self.max_connections_per_address / 50).max(20)
+    }
+
     fn accepts_unencrypted(&self) -> bool {
         match self.kind {
             ServiceKind::Sftp | ServiceKind::Https => false,
@@ -276,14 +274,6 @@ impl Service {
     pub fn is_enabled_on(&self, node: &str) -> bool {
         let overridden = self.nodes.get(node).and_then(|overrides| overrides.enabled);
         overridden.unwrap_or(self.enabled)
-    }
-
-    /// Returns the load balancers whose PROXY header `node` accepts.
-    pub fn proxy_networks_on(&self, node: &str) -> &[Network] {
-        self.nodes
-            .get(node)
-            .and_then(|overrides| overrides.proxy_networks.as_deref())
-            .unwrap_or(&self.proxy_networks)
     }
 
     /// Returns the listen address on `node`, or `None` if the service is disabled there.
@@ -338,9 +328,6 @@ pub struct ServiceOverride {
     pub port: Option<u16>,
     /// Whether the service is enabled on the node.
     pub enabled: Option<bool>,
-    /// Networks of the node's load balancers.
-    #[schemars(length(max = MAX_NETWORKS))]
-    pub proxy_networks: Option<Vec<Network>>,
     /// The address to announce for passive FTP data connections.
     pub passive_address: Option<PassiveAddress>,
     /// First and last port for passive FTP data connections, by which a load balancer can tell the nodes apart.
@@ -355,7 +342,7 @@ pub struct PortRange(
     #[serde(serialize_with = "serialize_ports", deserialize_with = "deserialize_ports")] pub (u16, u16),
 );
 
-/// SSH algorithms and rekeying. An empty list means the algorithms of the policy.
+/// SSH algorithms. An empty list means the algorithms of the policy.
 #[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct SshSettings {
@@ -379,14 +366,6 @@ pub struct SshSettings {
     pub signature_algorithms: Vec<String>,
     /// Accept DSA user keys, for partners that support nothing else.
     pub legacy_dsa: bool,
-    /// Rekey after this much data (RFC 4253, section 9).
-    #[default(ByteSize(1 << 30))]
-    #[schemars(extend("x-min" = "1MiB", "x-max" = "1GiB"))]
-    pub rekey_size: ByteSize,
-    /// Rekey after this time.
-    #[default(TimeSpan::hours(1))]
-    #[schemars(extend("x-min" = "10s", "x-max" = "1d"))]
-    pub rekey_interval: TimeSpan,
     /// Publish uploads that an SFTP client has not closed when it logs out. A client that is cancelled can then leave a
     /// truncated file.
     pub publish_unclosed_uploads: bool,
@@ -497,9 +476,6 @@ pub struct FtpSettings {
     #[default(TimeSpan::mins(2))]
     #[schemars(extend("x-min" = "1s", "x-max" = "7d"))]
     pub data_idle_timeout: TimeSpan,
-    /// Abort an upload or download whose average rate per second is below this; 0 accepts any rate.
-    #[schemars(extend("x-max" = "1GiB"))]
-    pub min_rate: ByteSize,
 }
 
 fn serialize_ports<S: serde::Serializer>((first, last): &(u16, u16), serializer: S) -> Result<S::Ok, S::Error> {
@@ -626,12 +602,6 @@ pub struct HttpSettings {
     #[default(TimeSpan::secs(20))]
     #[schemars(extend("x-min" = "1s", "x-max" = "7d"))]
     pub header_timeout: TimeSpan,
-    /// Abort a request or response body after this time without progress.
-    #[default(TimeSpan::mins(2))]
-    #[schemars(extend("x-min" = "1s", "x-max" = "7d"))]
-    pub body_idle_timeout: TimeSpan,
-    /// Maximum size of an uploaded body; with 0 only the account's limit applies.
-    pub max_body_size: ByteSize,
     /// Lifetime of a web session.
     #[default(TimeSpan::hours(12))]
     #[schemars(extend("x-min" = "1m", "x-max" = "30d"))]
@@ -663,5 +633,31 @@ impl HttpSettings {
     /// Returns the red, green and blue components of `brand_color`, if it is valid.
     pub fn color(&self) -> Option<[u8; 3]> {
         hex::FromHex::from_hex(self.brand_color.as_deref()?.strip_prefix('#')?).ok()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn connection_limits_grow_with_the_configured_ones() {
+        for (max_sessions, max_connections_per_address, expected) in [
+            (1, 1, [20_000, 200, 20]),
+            (2_000, 1_000, [20_000, 200, 20]),
+            (10_000, 5_000, [100_000, 1_000, 100]),
+        ] {
+            let service = Service {
+                max_sessions,
+                max_connections_per_address,
+                ..Service::default()
+            };
+            let derived = [
+                service.max_connections(),
+                service.max_unauthenticated(),
+                service.max_unauthenticated_per_address(),
+            ];
+            assert_eq!(derived, expected);
+        }
     }
 }

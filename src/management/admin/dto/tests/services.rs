@@ -15,8 +15,7 @@ fn service(kind: &str, section: &str, value: &Value) -> Result<Service, Problem>
 
 #[test]
 fn service_sections_round_trip() {
-    let compatible =
-        json!({"policy": "compatible", "ciphers": ["aes256-ctr"], "legacy_dsa": true, "rekey_size": "2MB"});
+    let compatible = json!({"policy": "compatible", "ciphers": ["aes256-ctr"], "legacy_dsa": true});
     for (kind, section, value) in [
         ("sftp", "ssh", json!({})),
         ("sftp", "ssh", json!({"policy": "modern"})),
@@ -30,7 +29,7 @@ fn service_sections_round_trip() {
         (
             "ftps",
             "ftp",
-            json!({"passive_address": "ftp.example.org", "data_peer": "resumed", "min_rate": "1KB"}),
+            json!({"passive_address": "ftp.example.org", "data_peer": "resumed"}),
         ),
         (
             "ftps",
@@ -38,11 +37,7 @@ fn service_sections_round_trip() {
             json!({"passive_networks": [{"clients": "10.0.0.0/8", "address": "10.0.0.5"}]}),
         ),
         ("http", "http", json!({})),
-        (
-            "http",
-            "http",
-            json!({"web_client": false, "webdav": false, "max_body_size": "1TiB"}),
-        ),
+        ("http", "http", json!({"web_client": false, "webdav": false})),
         (
             "http",
             "http",
@@ -107,13 +102,6 @@ fn invalid_section_reports_field_and_reason() {
         ".signature_algorithms",
         "legacy_dsa",
     );
-    ssh(json!({"rekey_size": 5}), ".rekey_size", "must be from 1MiB to 1GiB");
-    ssh(
-        json!({"rekey_interval": 0}),
-        ".rekey_interval",
-        "must be from 10s to 1d",
-    );
-    ssh(json!({"rekey_interval": 600}), ".rekey_interval", "with a unit");
 
     let ftp = |value, field, reason| check("ftps", "ftp", value, field, reason);
     ftp(json!([]), "", "object");
@@ -139,6 +127,7 @@ fn invalid_section_reports_field_and_reason() {
     );
     ftp(json!({"data_peer": "any"}), ".data_peer", "same-address");
     ftp(json!({"data_idle_timeout": 0}), ".data_idle_timeout", "from 1s");
+    ftp(json!({"data_idle_timeout": 600}), ".data_idle_timeout", "with a unit");
     ftp(json!({"ports": 1}), ".ports", "passive_ports");
 
     check(

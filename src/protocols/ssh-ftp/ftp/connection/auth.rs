@@ -8,6 +8,7 @@ use argosy_auth::{AuthError, AuthProgress, LoginClient};
 use argosy_model::catalog::DataPeer;
 use argosy_net::tls::TlsConfigError;
 use argosy_protocol_core::context::{FailedLogin, LoginRequest, SessionStartError};
+use argosy_protocol_core::limits::MAX_LOGIN_ATTEMPTS;
 use argosy_session::Principal;
 use tokio::time::Instant;
 use zeroize::Zeroizing;
@@ -197,7 +198,7 @@ impl Connection {
                 self.record_failed_login(&self.failed_login(user, method), Reason::from(&reason));
                 self.state.on_login_failed();
                 self.failed_logins += 1;
-                if self.failed_logins >= self.settings.spec.max_login_attempts {
+                if self.failed_logins >= MAX_LOGIN_ATTEMPTS {
                     return Err(self
                         .disconnect(ReasonCode::Limit, "too many failed login attempts")
                         .await);
@@ -236,7 +237,7 @@ impl Connection {
             self.service
                 .node
                 .record_session_end(&registered, Reason::new(ReasonCode::Success, "client sent REIN"));
-            self.login_deadline = Instant::now() + self.settings.spec.login_grace.0;
+            self.login_deadline = Instant::now() + self.service.node.timeouts.login;
         }
         // A connection keeps the settings that it started with. If they have changed (for example, to require TLS), the
         // next login must not use the old ones.

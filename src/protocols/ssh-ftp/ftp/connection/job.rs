@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::ConnectionEvent;
 use crate::ftp::data::stream::TransferProgress;
-use crate::ftp::limits::{PROGRESS_CHECK_INTERVAL, RATE_WINDOW_SECONDS};
+use crate::ftp::limits::PROGRESS_CHECK_INTERVAL;
 use crate::ftp::transfer::TransferOutcome;
 use crate::ftp::verbs::TaskOutput;
 use crate::ftp::wire::Reply;
@@ -53,15 +53,13 @@ pub(super) struct Job {
     monitor: Option<StallMonitor>,
 }
 
-/// Progress tracking for detecting a stalled or slow transfer.
+/// Progress tracking for detecting a stalled transfer.
 struct StallMonitor {
     progress: Arc<TransferProgress>,
     last_check: Instant,
     /// The last check at which bytes had moved or the transfer was not waiting for the client.
     last_progress: Instant,
     bytes: u64,
-    /// Bytes and seconds in the current rate window. Seconds spent waiting for the server itself are excluded.
-    rate_window: (u64, u32),
 }
 
 impl Job {
@@ -83,7 +81,6 @@ impl Job {
                 last_check: now,
                 last_progress: now,
                 bytes: 0,
-                rate_window: (0, 0),
             }),
             ..self
         }
@@ -145,7 +142,7 @@ impl Job {
         self.reply_rx.as_mut().and_then(|reply_rx| reply_rx.try_recv().ok())
     }
 
-    /// Updates the progress statistics. Returns the reason to abort if the transfer is idle or too slow.
+    /// Updates the progress statistics. Returns the reason to abort if the transfer is idle.
     pub(super) fn check_stalled(&mut self, settings: &FtpSettings, now: Instant) -> Option<String> {
         let monitor = self.monitor.as_mut()?;
         monitor.last_check = now;
@@ -159,27 +156,13 @@ impl Job {
         if !idle.is_zero() && monitor.last_progress + idle <= now {
             return Some(format!("no data transferred for {} seconds", idle.as_secs()));
         }
-        if settings.min_rate.0 == 0 {
-            return None;
-        }
-        if monitor.progress.is_waiting() || moved > 0 {
-            monitor.rate_window = (monitor.rate_window.0 + moved, monitor.rate_window.1 + 1);
-        }
-        if monitor.rate_window.1 < RATE_WINDOW_SECONDS {
-            return None;
-        }
-        let rate = monitor.rate_window.0 / u64::from(monitor.rate_window.1);
-        monitor.rate_window = (0, 0);
-        (rate < settings.min_rate.0).then(|| {
-            let min_rate = settings.min_rate.0;
-            format!("transfer rate of {rate} bytes/s is below the minimum of {min_rate} bytes/s")
-        })
+        None
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use argosy_model::units::{ByteSize, TimeSpan};
+    use argosy_model::units::TimeSpan;
 
     use super::*;
 
@@ -205,22 +188,15 @@ mod tests {
     }
 
     #[test]
-    fn aborts_idle_or_slow_transfer_unless_server_is_slow() {
+    fn aborts_idle_transfer_unless_server_is_slow() {
         let settings = FtpSettings {
             data_idle_timeout: TimeSpan::secs(10),
-            min_rate: ByteSize(1_000),
             ..FtpSettings::default()
-        };
-        let any_rate = FtpSettings {
-            min_rate: ByteSize(0),
-            ..settings.clone()
         };
         assert_eq!(aborted_at(&settings, &[Some(0); 60]), Some(9));
         assert_eq!(aborted_at(&settings, &[None; 60]), None);
-        assert_eq!(aborted_at(&settings, &[Some(2_000); 60]), None);
-        assert_eq!(aborted_at(&settings, &[Some(10); 60]), Some(29));
-        assert_eq!(aborted_at(&any_rate, &[Some(1); 60]), None);
+        assert_eq!(aborted_at(&settings, &[Some(1); 60]), None);
         let pauses = [[Some(1), Some(0), Some(0), None].as_slice(); 20].concat();
-        assert_eq!(aborted_at(&any_rate, &pauses), None);
+        assert_eq!(aborted_at(&settings, &pauses), None);
     }
 }

@@ -168,7 +168,7 @@ pub(super) async fn serve(service: Arc<FtpService>, settings: Arc<Object<Service
 impl Connection {
     fn new(service: &Arc<FtpService>, settings: Arc<Object<Service>>, accepted: AcceptedConnection) -> Option<Self> {
         let spec = &settings.spec;
-        let networks = Network::to_ip_nets(spec.proxy_networks_on(&service.node.name));
+        let networks = Network::to_ip_nets(&spec.proxy_networks);
         let socket_peer = accepted.balancer.unwrap_or(accepted.peer);
         let is_direct = service.node.gateway.is_none();
         let balancers = (is_direct && contains(&networks, socket_peer.ip())).then(|| networks.into());
@@ -203,7 +203,7 @@ impl Connection {
             admission: accepted.state,
             drain: accepted.drain,
             drain_deadline: None,
-            login_deadline: accepted.accepted_at + spec.login_grace.0,
+            login_deadline: accepted.accepted_at + service.node.timeouts.login,
             last_activity: Instant::now(),
             certificate: None,
             partial_auth: None,

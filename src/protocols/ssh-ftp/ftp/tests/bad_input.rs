@@ -1,8 +1,10 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use argosy_model::catalog::ServiceKind;
+use argosy_model::catalog::testing::object;
+use argosy_model::catalog::{ServiceKind, Settings};
 use argosy_model::units::{ByteSize, TimeSpan};
+use argosy_protocol_core::limits::MAX_LOGIN_ATTEMPTS;
 use argosy_session::CloseReason;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
@@ -10,8 +12,7 @@ use tokio::time::{sleep, timeout};
 
 use super::fixture::{Fixture, content};
 use crate::ftp::limits::{
-    MAX_LINE_DISCARD_BYTES, MAX_QUEUED_LINES, MAX_STAT_LISTING_BYTES, PORT_IDLE_TIMEOUT, RATE_WINDOW_SECONDS,
-    REPLY_TIMEOUT,
+    MAX_LINE_DISCARD_BYTES, MAX_QUEUED_LINES, MAX_STAT_LISTING_BYTES, PORT_IDLE_TIMEOUT, REPLY_TIMEOUT,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -56,16 +57,25 @@ async fn disconnects_after_too_many_invalid_lines() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failed_logins_are_indistinguishable_and_limited() {
-    let fixture = Fixture::new(ServiceKind::Ftp, |service| service.max_login_attempts = 3);
+    let fixture = Fixture::plain();
+    fixture.update_view(|view| {
+        let settings = Settings {
+            login_delay: TimeSpan::millis(0),
+            ..Settings::default()
+        };
+        let settings = object("cluster", settings);
+        view.settings.insert(settings.name.clone(), settings);
+    });
     let mut client = fixture.client().await;
     let mut texts = Vec::new();
-    for (user, password) in [("alice", "wrong"), ("bob", "secret"), ("../alice", "secret")] {
+    let logins = [("alice", "wrong"), ("bob", "secret"), ("../alice", "secret")];
+    for (user, password) in logins.into_iter().cycle().take(MAX_LOGIN_ATTEMPTS as usize) {
         assert_eq!(client.code(&format!("USER {user}")).await, 331);
         texts.push(client.command(&format!("PASS {password}")).await);
     }
+    assert_eq!(texts.pop().unwrap().0, 421, "the attempt limit was not enforced");
     assert_eq!(texts[0].0, 530);
-    assert_eq!(texts[0], texts[1]);
-    assert_eq!(texts[2].0, 421, "the attempt limit was not enforced");
+    assert!(texts.iter().all(|text| *text == texts[0]), "{texts:?}");
     assert_eq!((client.reply().await.0, fixture.registry.count()), (0, 0));
 }
 
@@ -159,7 +169,7 @@ async fn upload_to_full_disk_fails_cleanly() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn login_and_idle_timeouts_send_421() {
-    let short_grace = Fixture::new(ServiceKind::Ftp, |service| service.login_grace = TimeSpan::secs(1));
+    let short_grace = Fixture::with_short_login(ServiceKind::Ftp);
     let (code, text) = short_grace.client().await.reply().await;
     assert!(code == 421 && text.contains("Login timeout"), "{text}");
     let fixture = Fixture::new(ServiceKind::Ftp, |service| service.idle_timeout = TimeSpan::secs(2));
@@ -172,7 +182,7 @@ async fn login_and_idle_timeouts_send_421() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn command_flood_does_not_extend_login_deadline() {
-    let fixture = Fixture::new(ServiceKind::Ftp, |service| service.login_grace = TimeSpan::secs(1));
+    let fixture = Fixture::with_short_login(ServiceKind::Ftp);
     let (mut replies, mut commands) = fixture.connect().await.into_split();
     tokio::spawn(async move {
         let lines = b"NOOP\r\n".repeat(1_000);
@@ -414,10 +424,10 @@ async fn truncates_long_stat_listing() {
     assert_eq!(client.download("LIST d").await.0, 226);
 }
 
-/// The three cases take about 30 seconds each, so they run concurrently.
+/// The two cases take about 30 seconds each, so they run concurrently.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "full: waits 35 s for timeouts"]
-async fn enforces_reply_timeout_minimum_rate_and_port_idle_timeout() {
+async fn enforces_reply_timeout_and_port_idle_timeout() {
     let never_reads = async {
         let fixture = Fixture::plain();
         let mut client = fixture.alice().await;
@@ -427,18 +437,6 @@ async fn enforces_reply_timeout_minimum_rate_and_port_idle_timeout() {
         fixture
             .wait_until("the client is disconnected", |fixture| fixture.registry.count() == 0)
             .await;
-    };
-    let slow_upload = async {
-        let fixture = Fixture::new(ServiceKind::Ftp, |service| service.ftp.min_rate = ByteSize(1_000));
-        let mut client = fixture.alice().await;
-        let mut data = client.start_transfer("STOR f").await;
-        for _ in 0..RATE_WINDOW_SECONDS + 5 {
-            let _ = data.write_all(b"drop").await;
-            sleep(Duration::from_secs(1)).await;
-        }
-        let (code, text) = client.reply().await;
-        assert!(code == 426 && text.contains("below the minimum of 1000"), "{text}");
-        assert_eq!((client.code("NOOP").await, fixture.read_file("f")), (200, None));
     };
     let idle_port = async {
         // No other test uses this port.
@@ -451,5 +449,5 @@ async fn enforces_reply_timeout_minimum_rate_and_port_idle_timeout() {
         let is_closed = |_: &Fixture| std::net::TcpListener::bind(("127.0.0.1", port)).is_ok();
         fixture.wait_until("the passive port is closed", is_closed).await;
     };
-    tokio::join!(never_reads, slow_upload, idle_port);
+    tokio::join!(never_reads, idle_port);
 }

@@ -15,6 +15,7 @@ use argosy_model::path::VirtualPath;
 use argosy_net::tls::{Identity, ServiceTlsConfig, TlsConfigParams};
 use argosy_net::{Listener, ListenerContext, TlsSource};
 use argosy_protocol_core::ServiceContext;
+use argosy_protocol_core::limits::Timeouts;
 use argosy_session::Registry;
 use argosy_vfs::Vfs;
 use parking_lot::Mutex;
@@ -75,6 +76,19 @@ impl Fixture {
 
     /// Starts a service that listens on `address`.
     pub(super) fn bind(address: &str, kind: ServiceKind, change: impl FnOnce(&mut Service)) -> Self {
+        Self::start(address, kind, Timeouts::default(), change)
+    }
+
+    /// Starts a service that allows one second for logging in.
+    pub(super) fn with_short_login(kind: ServiceKind) -> Self {
+        let timeouts = Timeouts {
+            login: Duration::from_secs(1),
+            ..Timeouts::default()
+        };
+        Self::start("127.0.0.1:0", kind, timeouts, |_| {})
+    }
+
+    fn start(address: &str, kind: ServiceKind, timeouts: Timeouts, change: impl FnOnce(&mut Service)) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let mut view = View::default();
         let storage = Storage::in_folder(folder.path());
@@ -128,6 +142,7 @@ impl Fixture {
             account_sessions: Arc::new(argosy_protocol_core::account_sessions::testing::LocalSessions(
                 registry.clone(),
             )),
+            timeouts,
         };
         let (certificate, identity, config) = certificate();
         let config = Arc::new(Mutex::new(config));

@@ -149,10 +149,7 @@ async fn failed_control_handshake_closes_connection() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn handshake_timeout_closes_connection_and_frees_slot() {
     for kind in [ServiceKind::Ftps, ServiceKind::FtpsImplicit] {
-        let fixture = Fixture::new(kind, |service| {
-            service.login_grace = TimeSpan::secs(1);
-            service.max_unauthenticated_per_address = 1;
-        });
+        let fixture = Fixture::with_short_login(kind);
         for first_bytes in [&b""[..], b"\x16\x03\x01\x02\x00\x01", b"USER alice\r\nPASS secret\r\n"] {
             let mut silent = fixture.connect().await;
             if kind == ServiceKind::Ftps {
@@ -169,17 +166,6 @@ async fn handshake_timeout_closes_connection_and_frees_slot() {
             let is_free = |fixture: &Fixture| fixture.listener.as_ref().unwrap().unauthenticated() == 0;
             fixture.wait_until("the connection slot is free", is_free).await;
         }
-        // The only slot for unauthenticated connections is available to a new client, which gets a longer deadline.
-        fixture.update_service(|service| service.login_grace = TimeSpan::secs(60));
-        let mut client = Client::new(fixture.connect().await, fixture.connector());
-        if kind == ServiceKind::Ftps {
-            assert_eq!(client.reply().await.0, 220);
-            client.auth_tls().await;
-        } else {
-            client.start_tls().await;
-            assert_eq!(client.reply().await.0, 220);
-        }
-        client.log_in().await;
     }
 }
 

@@ -4,18 +4,23 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use argosy_model::units::{ByteSize, TimeSpan};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
-use super::{Fixture, log_in, name, object, run};
+use super::{Fixture, log_in, run};
 use crate::sftp::flow::{INITIAL_WINDOW, NodeFlowControl};
+use crate::ssh::SshService;
 
 const LATENCY: Duration = Duration::from_millis(100);
 /// Number of bytes that the client sends, several times as many as can be in flight.
 const UPLOAD_BYTES: usize = 32 * 1024 * 1024;
+
+fn rekey_after(service: &mut SshService, bytes: usize) {
+    service.rekey.rekey_read_limit = bytes;
+    service.rekey.rekey_write_limit = bytes;
+}
 
 /// Starts a proxy to `port` for one client and returns the proxy's port. Data from the server is delayed by
 /// `latency`, or dropped once `drop_replies` is set.
@@ -50,12 +55,7 @@ async fn start_delaying_proxy(port: u16, latency: Duration, drop_replies: Arc<At
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn data_in_flight_during_rekey_keeps_connection_open() {
-    let mut fixture = Fixture::new();
-    fixture.update_view(|view| {
-        let mut spec = view.services.get("sftp").unwrap().spec.clone();
-        spec.ssh.rekey_size = ByteSize(UPLOAD_BYTES as u64 / 2);
-        view.services.insert(name("sftp"), object("sftp", spec));
-    });
+    let mut fixture = Fixture::with(|service| rekey_after(service, UPLOAD_BYTES / 2));
     fixture.port = start_delaying_proxy(fixture.port, LATENCY, Arc::default()).await;
     let client = log_in(&fixture).await;
     // Nothing runs on this channel, so the server reads its data at full speed.
@@ -67,11 +67,9 @@ async fn data_in_flight_during_rekey_keeps_connection_open() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn window_grows_survives_rekey_and_is_released() {
     let node = Arc::new(NodeFlowControl::default());
-    let mut fixture = Fixture::with(|service| service.flow = node.clone());
-    fixture.update_view(|view| {
-        let mut spec = view.services.get("sftp").unwrap().spec.clone();
-        spec.ssh.rekey_size = ByteSize(UPLOAD_BYTES as u64);
-        view.services.insert(name("sftp"), object("sftp", spec));
+    let mut fixture = Fixture::with(|service| {
+        service.flow = node.clone();
+        rekey_after(service, UPLOAD_BYTES);
     });
     // With this latency, the window limits even a slow machine.
     fixture.port = start_delaying_proxy(fixture.port, 3 * LATENCY, Arc::default()).await;
@@ -93,12 +91,7 @@ async fn window_grows_survives_rekey_and_is_released() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn disconnects_channel_flood_during_stalled_rekey() {
-    let mut fixture = Fixture::new();
-    fixture.update_view(|view| {
-        let mut spec = view.services.get("sftp").unwrap().spec.clone();
-        spec.ssh.rekey_interval = TimeSpan::secs(2);
-        view.services.insert(name("sftp"), object("sftp", spec));
-    });
+    let mut fixture = Fixture::with(|service| service.rekey.rekey_time_limit = Duration::from_secs(2));
     let drop_replies = Arc::new(AtomicBool::new(false));
     fixture.port = start_delaying_proxy(fixture.port, LATENCY, drop_replies.clone()).await;
     let client = log_in(&fixture).await;

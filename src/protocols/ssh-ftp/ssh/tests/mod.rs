@@ -124,6 +124,7 @@ impl Fixture {
             account_sessions: Arc::new(argosy_protocol_core::account_sessions::testing::LocalSessions(
                 registry.clone(),
             )),
+            timeouts: Default::default(),
         };
         let mut service = SshService::new(name("sftp"), node, Arc::default(), Arc::new(move || host_keys.clone()));
         configure(Arc::get_mut(&mut service).unwrap());
@@ -262,6 +263,18 @@ async fn rejects_unknown_command_and_shell_with_message() {
             "{}",
             output_text(&output)
         );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn closes_connection_that_does_not_log_in() {
+    let fixture = Fixture::with(|service| service.node.timeouts.login = Duration::from_millis(200));
+    for sent in ["", "SSH-2.0-silent\r\n"] {
+        let mut stream = TcpStream::connect(("127.0.0.1", fixture.port)).await.unwrap();
+        // On a busy machine the login deadline may already have passed.
+        let _ = stream.write_all(sent.as_bytes()).await;
+        let ended = tokio::time::timeout(Duration::from_secs(50), stream.read_to_end(&mut Vec::new())).await;
+        assert!(ended.is_ok(), "the connection stayed open after sending {sent:?}");
     }
 }
 
