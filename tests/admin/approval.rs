@@ -118,9 +118,10 @@ fn applies_exactly_what_a_second_person_has_reviewed() {
     assert_eq!(crate::support::process::run(grep, b"").stdout, "");
     bert.run(&format!("change-request approve {id}"));
 
-    let id = request(&anna, "settings set --approval-lifetime 1s");
-    bert.run(&format!("change-request approve {id}"));
     let id = request(&anna, "account delete acme");
+    cluster.nodes[0].stop();
+    cluster.nodes[0].start_days_ahead(8);
+    cluster.wait_ready(0);
     eventually("the expiry", limits::LINE, || {
         (state(&bert, &id) == "expired")
             .then_some(())

@@ -23,7 +23,7 @@ fn start_cluster() -> Cluster {
 
 /// Sets the throttle and disables login delays, which would only slow down these tests.
 fn set_throttle(cluster: &Cluster, throttle: Value) {
-    let spec = json!({"login_delay": "0s", "max_login_delay": "0s", "throttle": throttle});
+    let spec = json!({"login_delay": "0s", "throttle": throttle});
     let path = "/api/v1/settings/cluster?wait=enforced";
     cluster.api(0).put(path, &spec).assert_enforced();
 }

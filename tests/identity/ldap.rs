@@ -15,10 +15,7 @@ pub(super) fn start_cluster(nodes: usize, groups: &[&str]) -> Cluster {
         let path = format!("/api/v1/{path}?wait=enforced");
         cluster.api(0).put(&path, &spec).assert_enforced();
     };
-    put(
-        "settings/cluster",
-        json!({"login_delay": "0s", "max_login_delay": "0s"}),
-    );
+    put("settings/cluster", json!({"login_delay": "0s"}));
     for name in groups {
         let path = format!("/{name}");
         let mount = json!({"path": path, "storage": "files", "folder": path, "grants": [{"allow": ["list"]}]});

@@ -11,7 +11,7 @@ fn outage_is_reported_and_lockout_covers_directory_users() {
     let _guard = concurrent_guard();
     let cluster = start_cluster(1, &["staff"]);
     let mut slapd = Slapd::start();
-    let settings = json!({"login_delay": "0s", "max_login_delay": "0s", "throttle": {"max_failures_per_account": 2}});
+    let settings = json!({"login_delay": "0s", "throttle": {"max_failures_per_account": 2}});
     let api = cluster.api(0);
     api.put("/api/v1/settings/cluster?wait=enforced", &settings)
         .assert_enforced();

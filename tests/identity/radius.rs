@@ -84,7 +84,7 @@ fn home() -> Value {
 }
 
 pub(super) fn require(cluster: &Cluster, rule: Value) {
-    let spec = json!({"login_delay": "0s", "max_login_delay": "0s", "mfa": {"required_for": [rule]}});
+    let spec = json!({"login_delay": "0s", "mfa": {"required_for": [rule]}});
     cluster
         .api(0)
         .put("/api/v1/settings/cluster?wait=enforced", &spec)

@@ -396,7 +396,7 @@ fn throttling_quotas_and_scanning_apply() {
         cluster.api(0).put(&path, &spec).assert_enforced();
     };
     put("scanners/av", json!({"type": "clamd", "address": clamd.socket()}));
-    let settings = json!({"login_delay": "0s", "max_login_delay": "0s", "throttle": {"max_failures_per_account": 2}});
+    let settings = json!({"login_delay": "0s", "throttle": {"max_failures_per_account": 2}});
     put("settings/cluster", settings);
     let mut site = Site::new(&cluster);
     let mut home = site.account.spec["home"].clone();

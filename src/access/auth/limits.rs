@@ -197,3 +197,8 @@ pub const USAGE_REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 pub const FINAL_USAGE_REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for a self-service credential change.
 pub const SELF_SERVICE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Failed logins are forgotten after this time without another failure.
+pub const FAILURE_WINDOW: Duration = Duration::from_secs(15 * 60);
+/// Upper limit of the delay after failed logins, unless `login_delay` itself is longer.
+pub const MAX_LOGIN_DELAY: Duration = Duration::from_secs(10);

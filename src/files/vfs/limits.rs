@@ -57,6 +57,8 @@ pub const START_FOLDER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Interval between scans for staged uploads of nodes that have left the cluster.
 pub const STAGING_GC_INTERVAL: Duration = Duration::from_secs(3600);
+/// Partial uploads, and unfinished uploads of a node that has left the cluster, are removed after this time.
+pub const MAX_STAGED_AGE: Duration = Duration::from_secs(7 * 24 * 3600);
 /// Interval between probes of a healthy storage.
 pub const STORAGE_PROBE_INTERVAL: Duration = Duration::from_secs(5);
 /// Interval between probes of a storage that has failed.

@@ -44,8 +44,7 @@ pub async fn run(
             continue;
         }
         let members: Vec<u64> = node.status().members.keys().map(|node| node.0).collect();
-        let age = node.view().settings().max_staged_age.0;
-        vfs.clean_departed(&members, age).await;
+        vfs.clean_departed(&members, limits::MAX_STAGED_AGE).await;
     }
 }
 

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::throttle::PrefixWindow;
 use crate::bounded_map::BoundedMap;
-use crate::limits::{MAX_FAILURE_COUNTERS, MAX_USERNAME_CHARS};
+use crate::limits::{FAILURE_WINDOW, MAX_FAILURE_COUNTERS, MAX_LOGIN_DELAY, MAX_USERNAME_CHARS};
 
 /// The key of a failed login counter.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -98,9 +98,9 @@ impl FailureCounters {
     }
 
     /// Records a failure for `key` and returns this node's new count.
-    pub(crate) fn record(&self, key: FailureKey, settings: &Settings, now: Instant) -> u32 {
+    pub(crate) fn record(&self, key: FailureKey, now: Instant) -> u32 {
         let mut table = self.lock();
-        let previous = table.get(&key).filter(|count| is_within_window(**count, settings, now));
+        let previous = table.get(&key).filter(|count| is_within_window(**count, now));
         let count = Counter {
             failures: previous.map_or(0, |count| count.failures).saturating_add(1),
             settled: previous.map_or(0, |count| count.settled),
@@ -112,9 +112,9 @@ impl FailureCounters {
     }
 
     /// Returns the number of failures for `key` on this node that have not caused a ban yet.
-    pub(crate) fn unsettled(&self, key: &FailureKey, settings: &Settings, now: Instant) -> u32 {
+    pub(crate) fn unsettled(&self, key: &FailureKey, now: Instant) -> u32 {
         let table = self.lock();
-        let count = table.get(key).filter(|count| is_within_window(**count, settings, now));
+        let count = table.get(key).filter(|count| is_within_window(**count, now));
         count.map_or(0, |count| count.failures.saturating_sub(count.settled))
     }
 
@@ -133,9 +133,9 @@ impl FailureCounters {
     }
 
     /// Returns the number of failures for `key` on all nodes, as far as this node knows.
-    pub(crate) fn cluster_total(&self, key: &FailureKey, settings: &Settings, now: Instant) -> u32 {
+    pub(crate) fn cluster_total(&self, key: &FailureKey, now: Instant) -> u32 {
         let table = self.lock();
-        let count = table.get(key).filter(|count| is_within_window(**count, settings, now));
+        let count = table.get(key).filter(|count| is_within_window(**count, now));
         count.map_or(0, |count| count.failures.saturating_add(count.remote))
     }
 
@@ -206,17 +206,21 @@ pub(crate) fn truncate_username(username: &str) -> String {
     truncate(username, MAX_USERNAME_CHARS)
 }
 
-fn is_within_window(count: Counter, settings: &Settings, now: Instant) -> bool {
-    now.duration_since(count.last_failure) < settings.failure_window.0
+fn is_within_window(count: Counter, now: Instant) -> bool {
+    now.duration_since(count.last_failure) < FAILURE_WINDOW
 }
 
 /// Returns a delay that doubles with each failure up to the maximum, and is zero once the failure window has passed.
 fn backoff_delay(count: Counter, settings: &Settings, now: Instant) -> Duration {
-    if !is_within_window(count, settings, now) {
+    if !is_within_window(count, now) {
         return Duration::ZERO;
     }
     let failures = count.failures.saturating_add(count.remote);
-    backoff::delay(settings.login_delay.0, settings.max_login_delay.0, failures)
+    backoff::delay(
+        settings.login_delay.0,
+        MAX_LOGIN_DELAY.max(settings.login_delay.0),
+        failures,
+    )
 }
 
 #[cfg(test)]
@@ -232,10 +236,10 @@ mod tests {
             )
         }
 
-        fn record_all(&self, username: &str, client_ip: IpAddr, settings: &Settings, now: Instant) {
-            self.record(FailureKey::address(client_ip), settings, now);
-            self.record(FailureKey::account(username), settings, now);
-            self.record(FailureKey::account_and_address(username, client_ip), settings, now);
+        fn record_all(&self, username: &str, client_ip: IpAddr, now: Instant) {
+            self.record(FailureKey::address(client_ip), now);
+            self.record(FailureKey::account(username), now);
+            self.record(FailureKey::account_and_address(username, client_ip), now);
         }
     }
 
@@ -250,7 +254,7 @@ mod tests {
         let mut delays = Vec::new();
         for _ in 0..8 {
             delays.push(failures.delay("alice", CLIENT_IP, &settings, now).as_millis());
-            failures.record_all("alice", CLIENT_IP, &settings, now);
+            failures.record_all("alice", CLIENT_IP, now);
         }
         assert_eq!(delays, [0, 500, 1000, 2000, 4000, 8000, 10_000, 10_000]);
     }
@@ -260,7 +264,7 @@ mod tests {
         let failures = FailureCounters::default();
         let settings = Settings::default();
         let now = Instant::now();
-        failures.record_all("alice", CLIENT_IP, &settings, now);
+        failures.record_all("alice", CLIENT_IP, now);
         for (username, client_ip, millis) in [
             ("alice", OTHER_IP, 500),
             ("bob", CLIENT_IP, 500),
@@ -278,7 +282,7 @@ mod tests {
         let settings = Settings::default();
         let now = Instant::now();
         for _ in 0..3 {
-            failures.record_all("alice", CLIENT_IP, &settings, now);
+            failures.record_all("alice", CLIENT_IP, now);
         }
         failures.record_success("alice", CLIENT_IP, false);
         assert_eq!(failures.delay("alice", OTHER_IP, &settings, now), Duration::ZERO);
@@ -291,11 +295,10 @@ mod tests {
     #[test]
     fn success_decrements_address_only_after_typo_or_with_credit() {
         let failures = FailureCounters::default();
-        let settings = Settings::default();
         let now = Instant::now();
-        let address_count = || failures.unsettled(&FailureKey::address(CLIENT_IP), &settings, now);
+        let address_count = || failures.unsettled(&FailureKey::address(CLIENT_IP), now);
         for _ in 0..3 {
-            failures.record_all("alice", CLIENT_IP, &settings, now);
+            failures.record_all("alice", CLIENT_IP, now);
         }
         failures.record_success("mallory", CLIENT_IP, false);
         assert_eq!(address_count(), 3);
@@ -310,10 +313,10 @@ mod tests {
         let failures = FailureCounters::default();
         let settings = Settings::default();
         let now = Instant::now();
-        failures.record_all("alice", CLIENT_IP, &settings, now);
+        failures.record_all("alice", CLIENT_IP, now);
         let later = now + Duration::from_secs(900);
         assert_eq!(failures.delay("alice", CLIENT_IP, &settings, later), Duration::ZERO);
-        failures.record_all("alice", CLIENT_IP, &settings, later);
+        failures.record_all("alice", CLIENT_IP, later);
         assert_eq!(
             failures.delay("alice", CLIENT_IP, &settings, later),
             Duration::from_millis(500)
@@ -325,8 +328,8 @@ mod tests {
         let failures = FailureCounters::default();
         let settings = Settings::default();
         let now = Instant::now();
-        failures.record_all("a", "2001:db8::1".parse().unwrap(), &settings, now);
-        failures.record_all("b", "::ffff:192.0.2.1".parse().unwrap(), &settings, now);
+        failures.record_all("a", "2001:db8::1".parse().unwrap(), now);
+        failures.record_all("b", "::ffff:192.0.2.1".parse().unwrap(), now);
         for client_ip in ["2001:db8::ffff:1", "192.0.2.1"] {
             let delay = failures.delay("c", client_ip.parse().unwrap(), &settings, now);
             assert_eq!(delay, Duration::from_millis(500), "{client_ip}");
@@ -339,10 +342,10 @@ mod tests {
         let settings = Settings::default();
         let now = Instant::now();
         let key = FailureKey::address(CLIENT_IP);
-        assert_eq!(failures.record(key.clone(), &settings, now), 1);
+        assert_eq!(failures.record(key.clone(), now), 1);
         failures.set_cluster_total(key.clone(), 4);
         assert_eq!(failures.delay("x", CLIENT_IP, &settings, now), Duration::from_secs(4));
-        assert_eq!(failures.unsettled(&key, &settings, now), 1);
+        assert_eq!(failures.unsettled(&key, now), 1);
         failures.reset(&key);
         failures.set_cluster_total(key.clone(), 4);
         assert_eq!(failures.delay("x", CLIENT_IP, &settings, now), Duration::ZERO);

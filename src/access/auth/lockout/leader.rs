@@ -46,7 +46,7 @@ async fn handle_report(
         return Err(LeaderError::NotLeader.into());
     }
     let view = node.view();
-    let mut totals = aggregator.record(from.0, report, &view.settings(), Instant::now());
+    let mut totals = aggregator.record(from.0, report, Instant::now());
     let new_bans = aggregator.required_bans(&view, report, &totals, node.clock.now());
     if new_bans.is_empty() {
         return Ok(totals);

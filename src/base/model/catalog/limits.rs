@@ -139,6 +139,8 @@ pub const MAX_PENDING_REQUESTS: usize = 100;
 pub const MAX_PENDING_REQUEST_BYTES: usize = 8 << 20;
 /// Maximum number of closed change requests that are retained for one administrator.
 pub const MAX_CLOSED_REQUESTS: usize = 100;
+/// Time after which a change request expires.
+pub const REQUEST_LIFETIME: crate::units::TimeSpan = crate::units::TimeSpan::days(7);
 /// How long a change request is retained after its expiry time.
 pub const REQUEST_RETENTION: crate::units::TimeSpan = crate::units::TimeSpan::days(30);
 /// Maximum number of objects that the summary of a change request names.

@@ -80,7 +80,7 @@ async fn patches_each_kind_and_rejects_read_only_fields() {
         ("host-keys/main", json!({}), "fingerprint"),
         ("services/sftp", json!({ "nodes": { "n1": { "port": 2222 } } }), ""),
         ("storages/files", json!({ "durability": "relaxed" }), ""),
-        ("settings/cluster", json!({ "failure_window": "60s" }), ""),
+        ("settings/cluster", json!({ "login_delay": "60s" }), ""),
         ("accounts/alice", json!({ "enabled": false }), "password_set"),
     ] {
         let patched = patch(&node, path, &[], &good).await;

@@ -65,8 +65,6 @@ const SERVICE_HEADINGS: &[(&str, &str)] = &[
     ("SSH", "host-key user-authority ssh-policy"),
 ];
 
-const SETTINGS_HEADINGS: &[(&str, &str)] = &[("Failed logins", "login-delay max-login-delay failure-window")];
-
 /// Returns the additions to the derived commands of `kind`.
 pub fn extension(kind: Kind) -> Extension {
     let mut extension = Extension::default();
@@ -134,7 +132,6 @@ pub fn extension(kind: Kind) -> Extension {
         Kind::Tenant => tenant::customize(&mut extension),
         Kind::Totp => extension.verbs = CustomVerbs::of::<totp::TotpCommand>(),
         Kind::Transfer => transfer::customize(&mut extension),
-        Kind::Settings => extension.headings = SETTINGS_HEADINGS,
         _ => {}
     }
     if matches!(kind, Kind::Account | Kind::IdentityProvider) {

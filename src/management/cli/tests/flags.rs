@@ -79,7 +79,7 @@ fn published_flags_keep_their_names() {
                    data-peer require-tls-control require-tls-data allow-missing-close-notify data-idle-timeout \
                    web-client file-api webdav redirect-port hsts header-timeout web-session-lifetime \
                    brand-name";
-    let settings = "login-delay max-login-delay failure-window max-staged-age max-staleness max-inactivity \
+    let settings = "login-delay max-staleness max-inactivity \
                     password-min-length password-min-entropy password-max-age password-history-count \
                     max-failures-per-address max-failures-per-account ban-duration throttle-allow";
     let authority = "kind key-file certificate-file crl-file revocation-url revocation-interval allow-stale-crl";

@@ -150,7 +150,7 @@ async fn basic_commands_update_catalog() {
     server.run("service set sftp --port 22 --banner hello", 0);
     server.run("service disable sftp", 0);
     server.run("service create web --kind http --port 8080 --brand-name Smith", 0);
-    server.run("settings set --login-delay 100ms --failure-window 1m", 0);
+    server.run("settings set --login-delay 100ms --ban-duration 1m", 0);
     server.run("settings set --login-delay 200ms", 0);
     let view = server.node.cluster.view();
     let service = &view.services.get("sftp").unwrap().spec;
@@ -161,7 +161,7 @@ async fn basic_commands_update_catalog() {
     assert_eq!(service.host_keys[0].as_str(), "main");
     assert_eq!(view.services.get("web").unwrap().spec.http.brand_name, "Smith");
     assert_eq!(view.settings().login_delay.0.as_millis(), 200);
-    assert_eq!(view.settings().failure_window.0.as_secs(), 60);
+    assert_eq!(view.settings().throttle.ban_duration.0.as_secs(), 60);
     for list in [
         "account list",
         "service list",

@@ -140,10 +140,10 @@ pub fn tabs(kind: Kind) -> &'static [(&'static str, &'static str)] {
             ("General", ""),
             ("Passwords", "passwords max_inactivity"),
             ("Second factor", "mfa"),
-            ("Failed logins", "login_delay max_login_delay failure_window throttle"),
+            ("Failed logins", "login_delay throttle"),
             ("Audit log", "audit"),
             ("Approval", "approval"),
-            ("Uploads", "temporary_names max_staged_age object_store_memory"),
+            ("Uploads", "temporary_names object_store_memory"),
         ],
         Kind::Storage => &[("Connection", "")],
         Kind::Tenant => &[

@@ -10,7 +10,7 @@ use argosy_util::address::is_nat64;
 use ipnet::Ipv6Net;
 use serde::{Deserialize, Serialize};
 
-use crate::limits::WIDE_PREFIXES;
+use crate::limits::{FAILURE_WINDOW, WIDE_PREFIXES};
 
 /// An IPv6 prefix during one fixed time window.
 ///
@@ -63,8 +63,8 @@ impl PrefixWindow {
 /// Returns the window length in seconds. It never exceeds the ban duration, so a banned address cannot return and
 /// contribute again in the same window.
 pub(super) fn window_seconds(settings: &Settings) -> u32 {
-    let window = settings.throttle.ban_duration.min(settings.failure_window);
-    u32::try_from(window.0.as_secs()).unwrap_or(u32::MAX).max(1)
+    let window = settings.throttle.ban_duration.0.min(FAILURE_WINDOW);
+    u32::try_from(window.as_secs()).unwrap_or(u32::MAX).max(1)
 }
 
 #[cfg(test)]
@@ -99,13 +99,10 @@ mod tests {
 
     #[test]
     fn window_is_capped_by_ban_duration_and_failure_window() {
-        for (ban, window, expected) in [(900, 900, 900), (60, 900, 60), (900, 30, 30), (0, 900, 1)] {
-            let mut settings = Settings {
-                failure_window: TimeSpan::secs(window),
-                ..Settings::default()
-            };
+        for (ban, expected) in [(3_600, 900), (60, 60), (0, 1)] {
+            let mut settings = Settings::default();
             settings.throttle.ban_duration = TimeSpan::secs(ban);
-            assert_eq!(window_seconds(&settings), expected, "{ban} s, {window} s");
+            assert_eq!(window_seconds(&settings), expected, "{ban} s");
         }
     }
 }

@@ -30,7 +30,9 @@ use super::bans::{BanEntry, BanIndex, BanIndexCache};
 use super::slots::{AttemptSlot, AttemptSlots};
 use crate::AuthError;
 use crate::bounded_map::BoundedMap;
-use crate::limits::{FAILURE_REPORT_TIMEOUT, MAX_RECENT_LOGINS, MAX_REMEMBERED_ATTEMPTS, RECENT_LOGIN_TTL_SECONDS};
+use crate::limits::{
+    FAILURE_REPORT_TIMEOUT, FAILURE_WINDOW, MAX_RECENT_LOGINS, MAX_REMEMBERED_ATTEMPTS, RECENT_LOGIN_TTL_SECONDS,
+};
 use crate::provider::ProviderClient;
 
 /// This node's view of the cluster's leadership.
@@ -248,7 +250,7 @@ impl Throttle {
         }
         let failures = self
             .failures
-            .cluster_total(&FailureKey::account(username), settings, Instant::now());
+            .cluster_total(&FailureKey::account(username), Instant::now());
         let is_exempt = self.is_allowlisted(settings, client_ip) || self.has_recent_login(username, client_ip);
         let error = || AuthError::Throttled(format!("{failures} failed sign-ins with this name"));
         (failures >= limit && !is_exempt).then(|| Lockout::AfterVerification(error()))
@@ -277,15 +279,10 @@ impl Throttle {
         }
         let throttle = &settings.throttle;
         let now = Instant::now();
-        let address_failures = self.failures.unsettled(&FailureKey::address(client_ip), settings, now);
-        let account_failures = self.failures.unsettled(&FailureKey::account(username), settings, now);
+        let address_failures = self.failures.unsettled(&FailureKey::address(client_ip), now);
+        let account_failures = self.failures.unsettled(&FailureKey::account(username), now);
         let prefixes = PrefixWindow::enclosing(client_ip, settings, self.clock.now()).into_iter();
-        let entry = prefixes.map(|entry| {
-            (
-                entry,
-                self.failures.unsettled(&FailureKey::Prefix(entry), settings, now),
-            )
-        });
+        let entry = prefixes.map(|entry| (entry, self.failures.unsettled(&FailureKey::Prefix(entry), now)));
         let failed_prefixes: Vec<_> = entry.filter(|(_, failures)| *failures > 0).collect();
         let has_failed = address_failures > 0 || account_failures > 0 || !failed_prefixes.is_empty();
         let status = has_failed.then(|| self.leader.leader_status())?;
@@ -295,9 +292,7 @@ impl Throttle {
         };
         let exceeds_share = |failures: u32, limit: u32| limit > 0 && failures >= leaderless.share(limit);
         if status.has_leader {
-            let failures = self
-                .failures
-                .unsettled(&FailureKey::unreported(client_ip), settings, now);
+            let failures = self.failures.unsettled(&FailureKey::unreported(client_ip), now);
             return exceeds_share(failures, throttle.max_failures_per_address).then(|| {
                 Lockout::Immediate(AuthError::Throttled(format!(
                     "{failures} failed logins from {client_ip}: this node's limit while the leader does not respond"
@@ -340,7 +335,7 @@ impl Throttle {
         let delay = self
             .failures
             .max_delay(std::slice::from_ref(&key), &settings, Instant::now());
-        self.failures.record(key, &settings, Instant::now());
+        self.failures.record(key, Instant::now());
         delay
     }
 
@@ -357,13 +352,13 @@ impl Throttle {
         let account = account_key(&view, username, client_ip);
         let account_count = FailureCount {
             key: truncate_username(username),
-            failures: self.failures.record(account.clone(), &settings, now),
+            failures: self.failures.record(account.clone(), now),
         };
         let (inside, outside) = match account {
             FailureKey::OutsideNetworks(_) => (None, Some(account_count)),
             _ => {
                 let pair_key = FailureKey::account_and_address(username, client_ip);
-                self.failures.record(pair_key, &settings, now);
+                self.failures.record(pair_key, now);
                 (Some(account_count), None)
             }
         };
@@ -371,7 +366,7 @@ impl Throttle {
             started_at: self.started_at,
             address: Some(FailureCount {
                 key: client_ip,
-                failures: self.failures.record(address.clone(), &settings, now),
+                failures: self.failures.record(address.clone(), now),
             }),
             account: inside,
             outside,
@@ -383,7 +378,7 @@ impl Throttle {
         let unreported = FailureKey::unreported(client_ip);
         let Some(totals) = self.report(report).await else {
             if self.leader.leader_status().has_leader {
-                self.failures.record(unreported, &settings, now);
+                self.failures.record(unreported, now);
             }
             return;
         };
@@ -441,17 +436,13 @@ impl Throttle {
             .leader
             .leader_status()
             .share(settings.throttle.max_failures_per_address);
-        if self
-            .failures
-            .cluster_total(&FailureKey::Prefix(own_network), &settings, now)
-            >= limit
-        {
+        if self.failures.cluster_total(&FailureKey::Prefix(own_network), now) >= limit {
             return Vec::new();
         }
         let prefixes = std::iter::once(own_network).chain(PrefixWindow::enclosing(client_ip, &settings, timestamp));
         let counts = prefixes.map(|prefix| FailureCount {
             key: prefix,
-            failures: self.failures.record(FailureKey::Prefix(prefix), &settings, now),
+            failures: self.failures.record(FailureKey::Prefix(prefix), now),
         });
         counts.collect()
     }
@@ -501,11 +492,10 @@ impl Throttle {
         let FailureKey::Address(network) = FailureKey::address(client_ip) else {
             return false;
         };
-        let window = (self.views)().settings().failure_window.0;
         let key = (username.to_owned(), network);
         let mut recent_logins = self.recent_logins.lock();
         let credited_at = recent_logins.get(&key).map(|login| login.credited_at);
-        let credited_at = credited_at.filter(|credited_at| now.duration_since(*credited_at) < window);
+        let credited_at = credited_at.filter(|credited_at| now.duration_since(*credited_at) < FAILURE_WINDOW);
         let latest = RecentLogin {
             last_login: now,
             credited_at: credited_at.unwrap_or(now),

@@ -33,7 +33,7 @@ impl FailureReporter for Member {
             let aggregator = cluster.aggregator.lock();
             let mut latest = cluster.view.lock();
             let mut view = View::clone(&latest);
-            let mut totals = aggregator.record(node, &report, &view.settings(), Instant::now());
+            let mut totals = aggregator.record(node, &report, Instant::now());
             let new_bans = aggregator.required_bans(&latest, &report, &totals, UnixMillis(0));
             for (name, ban) in &new_bans {
                 view.bans.insert(name.clone(), object(name.as_str(), ban.clone()));
@@ -582,7 +582,6 @@ async fn success_clears_account_count_on_leader() {
 #[test]
 fn aggregator_handles_reordering_restarts_and_expiry() {
     let aggregator = FailureAggregator::default();
-    let settings = Settings::default();
     let start = Instant::now();
     let report = |started_at, failures, login_succeeded| FailureReport {
         started_at: UnixMillis(started_at),
@@ -597,7 +596,7 @@ fn aggregator_handles_reordering_restarts_and_expiry() {
         login_succeeded,
         attempt: None,
     };
-    let window = settings.failure_window.0;
+    let window = crate::limits::FAILURE_WINDOW;
     for (node, started_at, failures, login_succeeded, after, expected) in [
         (1, 7, 3, false, 0, 3),
         (2, 7, 2, false, 0, 5),
@@ -611,7 +610,7 @@ fn aggregator_handles_reordering_restarts_and_expiry() {
         (3, 7, 1, false, 1, 1),
     ] {
         let now = start + window * after;
-        let totals = aggregator.record(node, &report(started_at, failures, login_succeeded), &settings, now);
+        let totals = aggregator.record(node, &report(started_at, failures, login_succeeded), now);
         assert_eq!(totals.address, expected, "node {node}: {failures}");
     }
 }

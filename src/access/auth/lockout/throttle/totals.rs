@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use super::ipv6_prefix::{PrefixWindow, window_seconds};
 use super::repeats::AttemptId;
 use crate::bounded_map::BoundedMap;
-use crate::limits::{MAX_FAILURE_COUNTERS, MAX_REMEMBERED_ATTEMPTS};
+use crate::limits::{FAILURE_WINDOW, MAX_FAILURE_COUNTERS, MAX_REMEMBERED_ATTEMPTS};
 use crate::lockout::backoff::FailureKey;
 use crate::lockout::bans::{BanIndexCache, is_wide_prefix};
 
@@ -181,12 +181,11 @@ impl Default for FailureAggregator {
 
 impl FailureAggregator {
     /// Records a report from the node `node_id` and returns the totals.
-    pub fn record(&self, node_id: u64, report: &FailureReport, settings: &Settings, now: Instant) -> FailureTotals {
-        let window = settings.failure_window.0;
+    pub fn record(&self, node_id: u64, report: &FailureReport, now: Instant) -> FailureTotals {
         let mut table = self.table.lock();
         let mut sum = |key: FailureKey, failures: u32, settled: u32| {
             let mut by_node = table.remove(&key).unwrap_or_default();
-            by_node.retain(|_, count| now.duration_since(count.reported_at) < window);
+            by_node.retain(|_, count| now.duration_since(count.reported_at) < FAILURE_WINDOW);
             let reported = NodeCount::new(report.started_at, (failures, settled), now);
             let next = match by_node.get(&node_id) {
                 Some(previous) if report.login_succeeded => previous.merge_success(reported),
@@ -305,11 +304,7 @@ impl FailureAggregator {
             && index.account_ban(&count.key, now).is_none()
             && let Some(name) = account_ban_name(&account)
         {
-            let reason = format!(
-                "{} failed logins within {} s",
-                totals.account,
-                settings.failure_window.0.as_secs()
-            );
+            let reason = format!("{} failed logins within {} s", totals.account, FAILURE_WINDOW.as_secs());
             bans.push((name, ban(BanTarget::Account(account), reason)));
         }
         bans
@@ -327,7 +322,7 @@ fn network_over_limit(client_ip: IpAddr, totals: &FailureTotals, settings: &Sett
         let address = network.addr();
         let name = Name::parse(&format!("auto-address-{address}")).ok()?;
         let failures = totals.address;
-        let seconds = settings.failure_window.0.as_secs();
+        let seconds = FAILURE_WINDOW.as_secs();
         return Some((
             name,
             network,

@@ -7,7 +7,7 @@ use argosy_state_machine::Change;
 use super::{Author, Catalog, Touched, actor_rights, authorize, prepare};
 use crate::catalog::limits::{
     MAX_CLOSED_REQUESTS, MAX_PENDING_REQUEST_BYTES, MAX_PENDING_REQUESTS, MAX_REQUEST_SUMMARY_OBJECTS,
-    REQUEST_RETENTION,
+    REQUEST_LIFETIME, REQUEST_RETENTION,
 };
 use crate::catalog::tables::change_requests::{ChangeRequest, Person, RequestState, Verdict};
 use crate::catalog::{
@@ -62,7 +62,7 @@ impl Catalog {
             requested_by: command.actor.to_string(),
             requester,
             requested_at: command.at,
-            expires_at: command.at + view.settings().approval.lifetime.0,
+            expires_at: command.at + REQUEST_LIFETIME.0,
             reason,
             objects: keys.iter().take(MAX_REQUEST_SUMMARY_OBJECTS).cloned().collect(),
             object_count: keys.len(),

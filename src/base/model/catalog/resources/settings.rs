@@ -5,7 +5,6 @@ use std::net::IpAddr;
 use rustls_pki_types::DnsName;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 use smart_default::SmartDefault;
 
 use crate::catalog::limits::{MAX_FILE_PATTERNS, MAX_NETWORKS, MAX_PASSWORD_HISTORY};
@@ -33,22 +32,10 @@ pub struct Settings {
     #[default("UTC")]
     #[schemars(length(max = 64), extend("format" = "time-zone"))]
     pub time_zone: String,
-    /// Delay after the first failed login. It doubles with each further failure.
+    /// Delay after the first failed login. It doubles with each further failure, until it reaches 10 seconds.
     #[default(TimeSpan::millis(500))]
     #[schemars(extend("x-max" = "10m"))]
     pub login_delay: TimeSpan,
-    /// Upper limit of the delay after failed logins.
-    #[default(TimeSpan::secs(10))]
-    #[schemars(extend("x-max" = "10m"))]
-    pub max_login_delay: TimeSpan,
-    /// Failed logins are forgotten after this time without another failure.
-    #[default(TimeSpan::mins(15))]
-    #[schemars(extend("x-min" = "1s", "x-max" = "7d"))]
-    pub failure_window: TimeSpan,
-    /// Partial uploads, and unfinished uploads of a node that has left the cluster, are removed after this time.
-    #[default(TimeSpan::days(7))]
-    #[schemars(extend("x-min" = "1h", "x-max" = "3650d"))]
-    pub max_staged_age: TimeSpan,
     /// The memory that each node may use to buffer uploads to and downloads from object stores, including what SFTP
     /// and SCP clients send ahead. They slow down when it is used up.
     #[default(ByteSize(1 << 30))]
@@ -95,16 +82,12 @@ pub struct Settings {
 
 /// Which changes need the approval of a second administrator. While any does, so do changes to these settings, to
 /// administrators and their tokens, to join tokens and to backup schedules.
-#[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct ApprovalSettings {
     /// Changes to objects of these kinds need approval.
     #[schemars(length(max = 100), extend("uniqueItems" = true, "x-comma" = true))]
     pub kinds: Vec<Kind>,
-    /// A change request expires after this time.
-    #[default(TimeSpan::days(7))]
-    #[schemars(extend("x-min" = "1s", "x-max" = "90d"))]
-    pub lifetime: TimeSpan,
     /// Addresses that get mail about every request, in addition to the administrators who can approve it.
     #[schemars(length(max = 20), inner(email, length(max = 254)), extend("uniqueItems" = true, "x-flag" = "approval-notify"))]
     pub notify: Vec<String>,
@@ -189,11 +172,11 @@ pub struct PasswordRules {
 #[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Throttle {
-    /// Failed logins from one address within the failure window before it is banned; 0 never bans.
+    /// Failed logins from one address before it is banned; 0 never bans. They are forgotten after 15 minutes without one.
     #[default(20)]
     #[schemars(range(max = 1_000_000))]
     pub max_failures_per_address: u32,
-    /// Failed logins to one account within the failure window before it is banned; 0 never bans.
+    /// Failed logins to one account before it is banned; 0 never bans.
     #[schemars(range(max = 1_000_000))]
     pub max_failures_per_account: u32,
     /// Duration of an automatic ban.
@@ -232,16 +215,7 @@ impl Resource for Settings {
         ..KindMetadata::new("settings", "settings", "Show and change cluster-wide settings")
     };
 
-    fn dependent_defaults(spec: &Value) -> Value {
-        let delay = TimeSpan::deserialize(&spec["login_delay"]).unwrap_or_default();
-        json!({ "max_login_delay": delay.max(Self::default().max_login_delay) })
-    }
-
     fn validate(&mut self) -> Result<(), FieldError> {
-        if self.max_login_delay < self.login_delay {
-            let reason = format!("must be at least `login_delay`, which is {}", self.login_delay);
-            return Err(FieldError::new("max_login_delay", reason));
-        }
         let is_host = |host: &str| host.parse::<IpAddr>().is_ok() || DnsName::try_from(host).is_ok();
         if !self.public_host.as_deref().is_none_or(is_host) {
             let reason = "must be a DNS name or an IP address, without a scheme or port";

@@ -125,8 +125,7 @@ fn specs_round_trip() {
         (
             Kind::Settings,
             "cluster",
-            json!({ "login_delay": "0s", "max_login_delay": "0s", "failure_window": "1s",
-                    "max_staged_age": "1h", "max_staleness": "1m", "max_inactivity": "90d",
+            json!({ "login_delay": "0s", "max_staleness": "1m", "max_inactivity": "90d",
                     "passwords": { "min_length": 12, "min_entropy": 50, "max_age": "365d", "history_count": 3 },
                     "throttle": { "max_failures_per_address": 5, "max_failures_per_account": 50, "ban_duration": "1m",
                                   "allow": ["10.0.0.0/8"] } }),
@@ -470,14 +469,6 @@ fn invalid_spec_reports_field_and_reason() {
         "spec.login_delay",
         "from 0s to 10m",
     );
-    let shorter = json!({ "login_delay": "1s", "max_login_delay": "999ms" });
-    check(Kind::Settings, shorter, "spec.max_login_delay", "which is 1s");
-    check(
-        Kind::Settings,
-        json!({ "max_staged_age": "1s" }),
-        "spec.max_staged_age",
-        "from 1h",
-    );
 }
 
 #[test]
@@ -585,7 +576,6 @@ fn export_omits_static_and_derived_defaults() {
             json!({ "kind": "ftp", "port": 21, "ftp": { "require_tls_data": true } }),
         ),
         (Kind::Settings, json!({ "login_delay": "1m" })),
-        (Kind::Settings, json!({ "login_delay": "1m", "max_login_delay": "2m" })),
     ] {
         let built = build_one(&node, kind, "cluster", minimal.clone()).unwrap();
         assert_eq!(export(&built.spec, false).spec, Some(minimal));

@@ -2,7 +2,6 @@ use std::time::{Duration, Instant};
 
 use argosy_model::catalog::{DataPeer, Service, ServiceKind, TlsVersion};
 use argosy_model::ids::Name;
-use argosy_model::units::TimeSpan;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 
