@@ -14,7 +14,7 @@ use futures_util::future::BoxFuture;
 use serde_json::{Map, Value};
 
 use super::{Action, ActionContext, BatchPolicy, DeliveryError, batch_id};
-use crate::mail::{Mail, MailError, Mailer};
+use crate::mail::{Mail, MailError, Mailer, SEND_TIMEOUT};
 use crate::template::{Escaping, Template};
 
 /// Maximum number of events in one message.
@@ -44,7 +44,7 @@ pub(super) async fn build(spec: &EmailAction, context: &ActionContext) -> Result
     if let Some(secret) = &server.tls.client_key {
         key = Some(context.unseal_from(Kind::SmtpServer, name, secret).await?);
     }
-    let mailer = Mailer::new(server, password, key.as_ref().map(|key| key.as_slice()));
+    let mailer = Mailer::new(server, password, key.as_ref().map(|key| key.as_slice()), SEND_TIMEOUT);
     Ok(Box::new(Email {
         mailer: mailer.map_err(|error| failure(name, &error))?,
         content: Content::new(spec).map_err(DeliveryError::temporary)?,

@@ -23,6 +23,8 @@ const MAX_BODY_BYTES: usize = 16 * 1024 * 1024;
 const MAX_RESPONSE_BYTES: usize = 64 * 1024;
 /// The longest `Retry-After` that is obeyed.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(3600);
+/// How long to wait for a batch to fill. It limits a node to one request a second, unless it has a backlog.
+const BATCH_WAIT: Duration = Duration::from_secs(1);
 /// Minimum size of a signing key.
 const MIN_SIGNING_KEY_BYTES: usize = 16;
 /// Headers that the client sets itself.
@@ -92,7 +94,11 @@ pub(super) async fn build(spec: &WebhookAction, context: &ActionContext) -> Resu
         content: Content::new(spec).map_err(DeliveryError::temporary)?,
         policy: BatchPolicy {
             max_events: spec.batch_size as usize,
-            max_wait: spec.batch_wait.0,
+            max_wait: if spec.batch_size > 1 {
+                BATCH_WAIT
+            } else {
+                Duration::ZERO
+            },
         },
         clock: context.clock.clone(),
     }))

@@ -12,7 +12,6 @@ use std::time::Duration;
 
 use argosy_model::catalog::{Kind, Object, Secret, Settings, SmtpSecurity, SmtpServer};
 use argosy_model::ids::Name;
-use argosy_model::units::TimeSpan;
 use argosy_net::dial::{self, Stream};
 use argosy_net::outbound::{RequestError, client_config};
 use argosy_node::NodeHandle;
@@ -38,8 +37,10 @@ const MAX_SUBJECT_CHARS: usize = 250;
 /// How long to wait for the reply to `QUIT`.
 const QUIT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Upper limit of the server's `timeout` in [`send_once`], because an administrator's request may wait for the result.
-const MAX_SEND_TIME: TimeSpan = TimeSpan::secs(20);
+/// Time allowed for sending one message of an event handler.
+pub const SEND_TIMEOUT: Duration = Duration::from_secs(60);
+/// Time allowed in [`send_once`] and in a test. It is shorter because an administrator's request may wait for the result.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A message to send.
 #[derive(Debug, Clone, Default)]
@@ -130,8 +131,7 @@ fn new_id() -> io::Result<String> {
 
 async fn unsealed(node: &NodeHandle, server: &Object<SmtpServer>) -> Result<Mailer, MailError> {
     let context = Secret::context(Kind::SmtpServer, &server.name);
-    let mut spec = server.spec.clone();
-    spec.timeout = spec.timeout.min(MAX_SEND_TIME);
+    let spec = &server.spec;
     let mut password = None;
     let mut key = None;
     for (secret, plaintext) in [
@@ -142,7 +142,7 @@ async fn unsealed(node: &NodeHandle, server: &Object<SmtpServer>) -> Result<Mail
             *plaintext = Some(node.unseal(&context, &secret.sealed).await.map_err(io::Error::other)?);
         }
     }
-    Mailer::new(&spec, password, key.as_ref().map(|key| key.as_slice()))
+    Mailer::new(spec, password, key.as_ref().map(|key| key.as_slice()), REQUEST_TIMEOUT)
 }
 
 /// Logs in to `server`, and sends a message if there is a recipient. Adds what has succeeded to `steps`.
@@ -157,7 +157,7 @@ pub fn test<'a>(
         if let Some(tokens) = &mailer.tokens {
             tokens.forget().await;
         }
-        let timeout = mailer.server.timeout.0;
+        let timeout = mailer.timeout;
         let mut session = tokio::time::timeout(timeout, mailer.begin(steps))
             .await
             .map_err(|_| MailError::Timeout(timeout))??;
@@ -220,6 +220,8 @@ pub struct Mailer {
     tokens: Option<TokenSource>,
     /// `None` if the connection is not encrypted.
     tls: Option<TlsConnector>,
+    /// Time allowed for sending one message.
+    timeout: Duration,
 }
 
 impl Mailer {
@@ -229,6 +231,7 @@ impl Mailer {
         server: &SmtpServer,
         mut credential: Option<Zeroizing<Vec<u8>>>,
         client_key: Option<&[u8]>,
+        timeout: Duration,
     ) -> Result<Self, MailError> {
         let tls = match server.security {
             SmtpSecurity::None => None,
@@ -241,6 +244,8 @@ impl Mailer {
                 server,
                 secret,
                 client_config(&server.tls, client_key)?,
+                // Ends before the timeout of the message, whose error would blame the mail server.
+                timeout / 2,
             )?),
             None => None,
         };
@@ -249,13 +254,14 @@ impl Mailer {
             password: credential,
             tokens,
             tls,
+            timeout,
         })
     }
 
     /// Sends `mail` to the recipients that the server accepts, and fails with [`MailError::Partial`] if it refused others.
     pub async fn send(&self, mail: &Mail) -> Result<(), MailError> {
         let message = self.format(mail)?;
-        let timeout = self.server.timeout.0;
+        let timeout = self.timeout;
         let result = tokio::time::timeout(timeout, self.submit(mail, &message)).await;
         let (mut session, refusal) = result.map_err(|_| MailError::Timeout(timeout))??;
         let _ = tokio::time::timeout(QUIT_TIMEOUT, session.command("QUIT", 2, "QUIT")).await;
@@ -511,6 +517,7 @@ mod tests {
             password: None,
             tokens: None,
             tls: None,
+            timeout: SEND_TIMEOUT,
         }
     }
 

@@ -73,10 +73,14 @@ struct ServiceAccountKey {
 }
 
 impl TokenSource {
-    pub fn new(server: &SmtpServer, secret: Zeroizing<Vec<u8>>, tls: rustls::ClientConfig) -> Result<Self, TokenError> {
+    pub fn new(
+        server: &SmtpServer,
+        secret: Zeroizing<Vec<u8>>,
+        tls: rustls::ClientConfig,
+        timeout: Duration,
+    ) -> Result<Self, TokenError> {
         let limits = RequestLimits {
-            // Ends before the timeout of the message, whose error would blame the mail server.
-            timeout: server.timeout.0 / 2,
+            timeout,
             max_response_bytes: MAX_RESPONSE_BYTES,
         };
         let fields = [

@@ -25,6 +25,8 @@ const BATCH: BatchPolicy = BatchPolicy {
     max_events: 1_000,
     max_wait: Duration::from_millis(100),
 };
+/// Time allowed for one attempt.
+const TIMEOUT: Duration = Duration::from_secs(30);
 const SQLITE_FILE: &str = "events.sqlite";
 
 pub(super) async fn build(spec: &DatabaseAction, context: &ActionContext) -> Result<Box<dyn Action>, DeliveryError> {
@@ -38,7 +40,6 @@ pub(super) async fn build(spec: &DatabaseAction, context: &ActionContext) -> Res
     Ok(Box::new(Sqlite {
         table,
         folder: OutputFolder::new(context),
-        timeout: spec.timeout.0,
         writer: Arc::default(),
     }))
 }
@@ -46,7 +47,6 @@ pub(super) async fn build(spec: &DatabaseAction, context: &ActionContext) -> Res
 struct Sqlite {
     table: Table,
     folder: OutputFolder,
-    timeout: Duration,
     writer: Arc<Mutex<()>>,
 }
 
@@ -70,7 +70,7 @@ impl Action for Sqlite {
                 .map_err(io::Error::other)
         };
         Box::pin(async move {
-            let result = write_blocking(&self.writer, self.timeout, write).await;
+            let result = write_blocking(&self.writer, TIMEOUT, write).await;
             result.map_err(|error| self.folder.error(error))
         })
     }

@@ -10,6 +10,7 @@ use sqlx::postgres::{PgConnectOptions, PgSslMode};
 use sqlx::query::Query;
 use sqlx::{AssertSqlSafe, ConnectOptions, Executor, MySqlConnection, PgConnection};
 
+use super::TIMEOUT;
 use super::sql::Table;
 use crate::actions::{Action, ActionContext, BatchPolicy, DeliveryError};
 
@@ -34,7 +35,6 @@ pub(super) struct Server {
     host: String,
     options: Options,
     table: Table,
-    timeout: Duration,
     /// Present only between two deliveries, so that a failed or cancelled one closes it.
     idle: Option<Connection>,
 }
@@ -113,7 +113,6 @@ impl Server {
             host: host.to_owned(),
             options,
             table,
-            timeout: spec.timeout.0,
             idle: None,
         })
     }
@@ -121,7 +120,7 @@ impl Server {
     async fn store(&mut self, events: &[Record]) -> sqlx::Result<()> {
         // An idle connection may be closed or silently dropped, so only a failure of a new one counts.
         if let Some(mut connection) = self.idle.take()
-            && connection.answers_within(self.timeout / 4).await
+            && connection.answers_within(TIMEOUT / 4).await
             && connection.insert(&self.table, events).await.is_ok()
         {
             self.idle = Some(connection);
@@ -156,7 +155,7 @@ impl Action for Server {
 
     fn deliver<'a>(&'a mut self, events: &'a [Record]) -> BoxFuture<'a, Result<(), DeliveryError>> {
         Box::pin(async move {
-            let result = tokio::time::timeout(self.timeout, self.store(events)).await;
+            let result = tokio::time::timeout(TIMEOUT, self.store(events)).await;
             let timed_out = Err(sqlx::Error::Io(std::io::ErrorKind::TimedOut.into()));
             result.unwrap_or(timed_out).map_err(|error| {
                 let message = format!("cannot insert into {} on {}: {error}", self.table.name, self.host);

@@ -34,6 +34,8 @@ const DATAGRAM_BATCH: BatchPolicy = BatchPolicy {
     max_events: 64,
     max_wait: Duration::ZERO,
 };
+/// Time allowed for one attempt.
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// Time for an error to come back from the network. For UDP, it also lets the server empty its receive buffer.
 const ERROR_DELAY: Duration = Duration::from_millis(10);
 /// How long a connection stays open after the last message without `confirm_close`.
@@ -73,7 +75,7 @@ impl Action for Syslog {
                 messages.push(message::format(&self.spec, event).map_err(DeliveryError::rejected)?);
                 tokio::task::coop::consume_budget().await;
             }
-            let result = timeout(self.spec.timeout.0, self.send(&messages)).await;
+            let result = timeout(TIMEOUT, self.send(&messages)).await;
             result.unwrap_or(Err(ErrorKind::TimedOut.into())).map_err(|error| {
                 let host = &self.spec.host;
                 let port = self.spec.port();

@@ -100,6 +100,6 @@ async fn batch_is_delivered_only_if_the_server_reads_it_and_closes() {
     action.spec.confirm_close = false;
     action.deliver(&events).await.unwrap();
     action.spec.confirm_close = true;
-    action.spec.timeout.0 = Duration::from_millis(50);
+    tokio::time::pause();
     action.deliver(&events).await.unwrap_err();
 }

@@ -6,7 +6,6 @@ use smart_default::SmartDefault;
 
 use super::syslog::validate_host;
 use crate::catalog::{ClientTls, FieldError, Secret};
-use crate::units::TimeSpan;
 
 /// Inserts each event into a table, which is created if it does not exist.
 #[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
@@ -36,10 +35,6 @@ pub struct DatabaseAction {
     pub tls_mode: DatabaseTlsMode,
     /// Certificates for TLS. The CAs of the operating system are always trusted as well.
     pub tls: ClientTls,
-    /// Time allowed for one attempt.
-    #[default(TimeSpan::secs(30))]
-    #[schemars(extend("x-min" = "1s", "x-max" = "10m"))]
-    pub timeout: TimeSpan,
 }
 
 /// A kind of database.

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
 use crate::catalog::{ClientTls, FieldError};
-use crate::units::{ByteSize, TimeSpan};
+use crate::units::ByteSize;
 
 /// Sends each event to a syslog server as an RFC 5424 message.
 #[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
@@ -36,10 +36,6 @@ pub struct SyslogAction {
     pub confirm_close: bool,
     /// Settings for the transport `tls`.
     pub tls: ClientTls,
-    /// Time allowed for one attempt.
-    #[default(TimeSpan::secs(30))]
-    #[schemars(extend("x-min" = "1s", "x-max" = "10m"))]
-    pub timeout: TimeSpan,
 }
 
 /// A transport for syslog messages.

@@ -32,13 +32,11 @@ pub struct WebhookAction {
     pub secret_headers: Option<Secret>,
     /// Sign requests as Standard Webhooks specifies, with this key (`whsec_...`). One per line during a rotation.
     pub signing_secret: Option<Secret>,
-    /// The maximum number of events in one request. Above 1, a JSON body is always an array.
+    /// The maximum number of events in one request. Above 1, a JSON body is always an array, and an event waits up to a
+    /// second for others.
     #[default(1)]
     #[schemars(range(min = 1, max = 1000))]
     pub batch_size: u32,
-    /// How long to wait for a batch to fill.
-    #[schemars(extend("x-max" = "1h"))]
-    pub batch_wait: TimeSpan,
     /// Time allowed for one request.
     #[default(TimeSpan::secs(30))]
     #[schemars(extend("x-min" = "1s", "x-max" = "10m"))]

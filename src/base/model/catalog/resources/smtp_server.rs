@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
 use crate::catalog::{ClientTls, FieldError, KindMetadata, Resource, Secret};
-use crate::units::TimeSpan;
 
 /// A mail server through which the cluster sends e-mail.
 #[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
@@ -47,10 +46,6 @@ pub struct SmtpServer {
     /// The scope of the token. The default is the one that Microsoft 365 needs or, with a key, Google Workspace.
     #[schemars(length(min = 1, max = 1024))]
     pub oauth_scope: Option<String>,
-    /// Time allowed for sending one message.
-    #[default(TimeSpan::mins(1))]
-    #[schemars(extend("x-min" = "1s", "x-max" = "10m"))]
-    pub timeout: TimeSpan,
     /// The CAs that verify the server and the token endpoint, and a client certificate.
     #[schemars(title = "TLS")]
     pub tls: ClientTls,
