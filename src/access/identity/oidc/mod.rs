@@ -12,7 +12,7 @@ use argosy_auth::provider::{
     ExternalIdentity, PendingSignOn, Provider, ProviderError, ProviderFuture, ReasonCode, Trace,
 };
 use argosy_model::catalog::OidcProvider;
-use argosy_net::outbound::{PooledClient, RequestLimits, plain_config};
+use argosy_net::outbound::{PooledClient, RequestLimits, plain_config, trust_config};
 use argosy_util::crypto::{random, sha256};
 use argosy_util::percent;
 use argosy_util::text::truncate;
@@ -66,7 +66,7 @@ impl OidcClient {
     /// Creates a client without contacting the provider.
     pub(crate) fn new(context: &ProviderContext, spec: &OidcProvider) -> Result<Self, ProviderError> {
         let tls = if spec.is_https() {
-            context.tls_config(&spec.tls)?
+            trust_config(&spec.tls).map_err(ProviderError::unavailable)?
         } else {
             plain_config().map_err(ProviderError::unavailable)?
         };

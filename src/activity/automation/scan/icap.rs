@@ -6,7 +6,7 @@
 use std::io;
 use std::sync::Arc;
 
-use argosy_model::catalog::{IcapScanner, Kind};
+use argosy_model::catalog::IcapScanner;
 use argosy_model::path::windows;
 use argosy_net::{dial, outbound};
 use argosy_util::percent;
@@ -16,24 +16,17 @@ use tokio::io::{
 };
 use tokio_rustls::TlsConnector;
 
-use super::{MAX_RESPONSE_BYTES, ScanContext, ScanError, ScanFile, Verdict, connect, exchange, found, quote};
+use super::{MAX_RESPONSE_BYTES, ScanError, ScanFile, Verdict, connect, exchange, found, quote};
 use crate::DeliveryError;
 
-pub(super) async fn scan(
-    spec: &IcapScanner,
-    context: &ScanContext<'_>,
-    file: ScanFile<'_>,
-) -> Result<Verdict, ScanError> {
+pub(super) async fn scan(spec: &IcapScanner, file: ScanFile<'_>) -> Result<Verdict, ScanError> {
     let server = spec.server().map_err(DeliveryError::temporary)?;
     let head = request_head(&spec.url, server.authority, &file);
     let stream = connect(server.authority, dial::connect((server.host, server.port))).await?;
     if !server.is_tls {
         return exchange(stream, |writer| send(writer, head, file), receive).await;
     }
-    let name = &context.scanner.name;
-    let key = spec.tls.client_key.as_ref();
-    let key = context.unseal(Kind::Scanner, name, key).await?;
-    let config = outbound::client_config(&spec.tls, key.as_ref().map(|key| key.as_slice()));
+    let config = outbound::trust_config(&spec.tls);
     let connector = TlsConnector::from(Arc::new(config.map_err(DeliveryError::temporary)?));
     let stream = connect(server.authority, dial::start_tls(&connector, server.host, stream)).await;
     // The conversion adds advice to TLS errors.

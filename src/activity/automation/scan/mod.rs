@@ -223,7 +223,7 @@ impl Scanners {
             let _running = queue.running.acquire().await;
             match &spec.engine {
                 ScanEngine::Clamd(clamd) => clamd::scan(clamd, file).await,
-                ScanEngine::Icap(icap) => icap::scan(icap, context, file).await,
+                ScanEngine::Icap(icap) => icap::scan(icap, file).await,
                 ScanEngine::Script(script) => self.run_script(script, context, file).await,
             }
         };

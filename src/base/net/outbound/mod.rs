@@ -9,7 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::Duration;
 
-use argosy_model::catalog::{ClientTls, FieldError};
+use argosy_model::catalog::{ClientTls, FieldError, TlsTrust};
 use argosy_model::x509::Certificate;
 use argosy_util::error::root_cause;
 use argosy_util::percent;
@@ -252,15 +252,29 @@ fn server_of(url: &Url) -> Result<String, RequestError> {
 /// # Errors
 /// Fails if there is no usable CA certificate to trust, or if the key does not belong to the client certificate.
 pub fn client_config(tls: &ClientTls, client_key: Option<&[u8]>) -> Result<ClientConfig, RequestError> {
-    let mut config = match tls.authorities()? {
-        authorities if authorities.is_empty() => tls_config(&ServerTrust::System)?,
-        authorities => tls_config(&ServerTrust::Authorities(authorities))?,
-    };
+    let mut config = trusting(tls.authorities()?)?;
     if let Some(key) = client_key {
         let identity = Identity::load(&tls.client_chain()?, key)?;
         config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(identity.certified_key()));
     }
     Ok(config)
+}
+
+/// Builds the TLS configuration for a destination that needs no client certificate.
+///
+/// # Errors
+/// Fails if there is no usable CA certificate to trust.
+pub fn trust_config(tls: &TlsTrust) -> Result<ClientConfig, RequestError> {
+    trusting(tls.authorities()?)
+}
+
+/// Trusts `authorities`, or the CAs of the operating system if there are none.
+fn trusting(authorities: Vec<argosy_model::x509::Certificate>) -> Result<ClientConfig, RequestError> {
+    if authorities.is_empty() {
+        tls_config(&ServerTrust::System)
+    } else {
+        tls_config(&ServerTrust::Authorities(authorities))
+    }
 }
 
 /// Returns a configuration that trusts no server. It serves `http://` URLs on a node without CA certificates.

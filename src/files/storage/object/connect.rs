@@ -3,9 +3,9 @@
 use std::sync::{Arc, OnceLock};
 
 use argosy_model::catalog::{
-    AzureStorage, ClientTls, GcsStorage, Kind, Object, S3Encryption, S3Storage, Secret, Spec, Storage, StorageBackend,
+    AzureStorage, GcsStorage, Kind, Object, S3Encryption, S3Storage, Secret, Spec, Storage, StorageBackend, TlsTrust,
 };
-use argosy_net::outbound::{PooledClient, RequestLimits, client_config, plain_config};
+use argosy_net::outbound::{PooledClient, RequestLimits, plain_config, trust_config};
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use object_store::aws::AmazonS3Builder;
@@ -239,7 +239,7 @@ impl Builder<'_> {
         }
     }
 
-    fn transport(&self, url: &str, tls: &ClientTls) -> Result<Transport, ObjectError> {
+    fn transport(&self, url: &str, tls: &TlsTrust) -> Result<Transport, ObjectError> {
         Ok(Transport {
             preferred: self.endpoint(url, tls)?,
             fallbacks: Vec::new(),
@@ -250,12 +250,11 @@ impl Builder<'_> {
         })
     }
 
-    fn endpoint(&self, url: &str, tls: &ClientTls) -> Result<Endpoint, ObjectError> {
+    fn endpoint(&self, url: &str, tls: &TlsTrust) -> Result<Endpoint, ObjectError> {
         let url = reqwest::Url::parse(url).map_err(|_| invalid("`endpoint` is not a valid URL"))?;
-        let key = tls.client_key.as_ref().map(|key| self.bytes(key)).transpose()?;
         let config = match url.scheme() {
             "http" => plain_config(),
-            _ => client_config(tls, key),
+            _ => trust_config(tls),
         };
         let limits = RequestLimits {
             timeout: RESPONSE_TIMEOUT,

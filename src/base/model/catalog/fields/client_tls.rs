@@ -48,11 +48,33 @@ impl ClientTls {
     }
 }
 
+/// How a server that needs no client certificate is verified.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, deny_unknown_fields)]
+pub struct TlsTrust {
+    /// CA certificates (PEM, DER or PKCS #7) that verify the server, instead of those of the operating system.
+    #[schemars(length(max = 65_536), extend("x-verbatim" = true, "x-file" = true, "x-certificates" = true, "x-flag" = "ca-file"))]
+    pub ca_certificates: Option<String>,
+}
+
+impl TlsTrust {
+    /// Checks that the certificates can be parsed.
+    pub fn validate(&self) -> Result<(), FieldError> {
+        self.authorities().map(drop)
+    }
+
+    /// Returns the CAs to trust. Empty if those of the operating system apply.
+    pub fn authorities(&self) -> Result<Vec<Certificate>, FieldError> {
+        parse_pem("ca_certificates", self.ca_certificates.as_deref())
+    }
+}
+
 /// Parses the certificates in the `text` of `field`. There are none only without a text.
 pub(crate) fn parse_pem(field: &str, text: Option<&str>) -> Result<Vec<Certificate>, FieldError> {
     let Some(text) = text else { return Ok(Vec::new()) };
     if text.contains("PRIVATE KEY-----") {
-        let reason = "contains a private key, which every viewer could read; give the key as `client_key`";
+        let reason = "contains a private key, which every viewer could read; remove it, and give the key of a client \
+                      certificate as `client_key`";
         return Err(FieldError::new(field, reason));
     }
     let parsed = bundle::from_text(text)

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
 use crate::catalog::limits::MAX_TEXT_BYTES;
-use crate::catalog::{ClientTls, FieldError, KindMetadata, Ref, Resource, Script, Storage};
+use crate::catalog::{FieldError, KindMetadata, Ref, Resource, Script, Storage, TlsTrust};
 use crate::path::VirtualPath;
 use crate::units::{ByteSize, TimeSpan};
 
@@ -110,7 +110,7 @@ pub struct IcapScanner {
     #[schemars(length(max = 2048))]
     pub url: String,
     /// Settings for `icaps://`.
-    pub tls: ClientTls,
+    pub tls: TlsTrust,
 }
 
 /// The server in the URL of an ICAP service.
@@ -203,7 +203,7 @@ impl Resource for Scanner {
                 Ok(())
             }
             ScanEngine::Icap(icap) => {
-                if !icap.server()?.is_tls && icap.tls != ClientTls::default() {
+                if !icap.server()?.is_tls && icap.tls != TlsTrust::default() {
                     return Err(FieldError::new(
                         "tls",
                         "has no effect unless `url` starts with icaps://",

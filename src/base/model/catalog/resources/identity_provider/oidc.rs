@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
-use crate::catalog::{ClientTls, FieldError, Secret};
+use crate::catalog::{FieldError, Secret, TlsTrust};
 
 /// An OpenID Connect provider, for single sign-on.
 #[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
@@ -38,8 +38,8 @@ pub struct OidcProvider {
     pub groups_claim: String,
     /// Allow private and loopback addresses. Link-local and cloud metadata addresses are never allowed.
     pub allow_private_network: bool,
-    /// The CAs that verify the server, and a client certificate.
-    pub tls: ClientTls,
+    /// The CAs that verify the server.
+    pub tls: TlsTrust,
 }
 
 impl OidcProvider {
@@ -58,7 +58,7 @@ impl OidcProvider {
             let reason = "must not have a query, a fragment or the path `/.well-known/openid-configuration`";
             return Err(FieldError::new("issuer", reason));
         }
-        if !self.is_https() && self.tls != ClientTls::default() {
+        if !self.is_https() && self.tls != TlsTrust::default() {
             return Err(FieldError::new("tls", "requires an `https://` issuer"));
         }
         self.tls.validate().map_err(|error| error.within("tls"))

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
 use super::DEFAULT_RESERVE;
-use crate::catalog::{ClientTls, FieldError, Secret};
+use crate::catalog::{FieldError, Secret, TlsTrust};
 use crate::ids::Name;
 use crate::units::ByteSize;
 
@@ -48,8 +48,8 @@ pub struct S3Storage {
     pub node_endpoints: BTreeMap<String, String>,
     /// Instead of a key, use the credentials that each node gets from its environment variables or its cloud platform.
     pub ambient_credentials: bool,
-    /// The CAs that verify the server, and a client certificate.
-    pub tls: ClientTls,
+    /// The CAs that verify the server.
+    pub tls: TlsTrust,
     /// Reject uploads when a disk of Garage has less free space than this. Has no effect without `garage`.
     #[default(DEFAULT_RESERVE)]
     pub reserve: ByteSize,
@@ -78,7 +78,7 @@ pub struct GarageAdmin {
 impl GarageAdmin {
     fn validate(&mut self) -> Result<(), FieldError> {
         for url in &mut self.admin_endpoints {
-            normalize_url("admin_endpoints", url, &ClientTls::default())?;
+            normalize_url("admin_endpoints", url, &TlsTrust::default())?;
         }
         match (self.admin_endpoints.first(), &self.admin_token) {
             (Some(_), None) => Err(FieldError::new(
@@ -125,8 +125,8 @@ pub struct AzureStorage {
     pub endpoint: Option<String>,
     /// Instead of a key, use the credentials that each node gets from its environment variables or its cloud platform.
     pub ambient_credentials: bool,
-    /// The CAs that verify the server, and a client certificate.
-    pub tls: ClientTls,
+    /// The CAs that verify the server.
+    pub tls: TlsTrust,
 }
 
 /// A bucket of Google Cloud Storage.
@@ -147,8 +147,8 @@ pub struct GcsStorage {
     pub endpoint: Option<String>,
     /// Instead of a key, use the credentials that each node gets from its environment variables or its cloud platform.
     pub ambient_credentials: bool,
-    /// The CAs that verify the server, and a client certificate.
-    pub tls: ClientTls,
+    /// The CAs that verify the server.
+    pub tls: TlsTrust,
 }
 
 impl S3Storage {
@@ -236,19 +236,19 @@ fn normalize_prefix(prefix: &mut String) -> Result<(), FieldError> {
     Ok(())
 }
 
-fn normalize_endpoint(endpoint: &mut Option<String>, tls: &ClientTls) -> Result<(), FieldError> {
+fn normalize_endpoint(endpoint: &mut Option<String>, tls: &TlsTrust) -> Result<(), FieldError> {
     if let Some(url) = endpoint {
         normalize_url("endpoint", url, tls)?;
     }
     tls.validate().map_err(|error| error.within("tls"))
 }
 
-fn normalize_url(field: &str, url: &mut String, tls: &ClientTls) -> Result<(), FieldError> {
+fn normalize_url(field: &str, url: &mut String, tls: &TlsTrust) -> Result<(), FieldError> {
     if url.contains(['?', '#']) {
         return Err(FieldError::new(field, "must not have a query or a fragment"));
     }
     url.truncate(url.trim_end_matches('/').len());
-    if url.to_ascii_lowercase().starts_with("http:") && *tls != ClientTls::default() {
+    if url.to_ascii_lowercase().starts_with("http:") && *tls != TlsTrust::default() {
         return Err(FieldError::new("tls", "requires an `https://` endpoint"));
     }
     Ok(())
