@@ -2,7 +2,6 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpListener};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -11,9 +10,6 @@ use crate::auth::auth_methods::sftp_on_terminal;
 use crate::support::tls::TestCa;
 use crate::support::{Account, Cluster, Login, concurrent_guard, eventually, limits, shared_cluster};
 use crate::tls::cert_expiry::find_event;
-
-/// CRL fetch interval in these tests, which is the shortest that a cluster allows.
-const FETCH_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Restarts the only node with its clock `days` days ahead of real time.
 fn restart_days_ahead(cluster: &Cluster, days: u32) {
@@ -112,9 +108,9 @@ fn enforces_password_policy_and_inactivity_limit() {
     assert!(edited_login.succeeds(), "updating the account did not reactivate it");
 }
 
-/// Starts an HTTP server that serves the current value of `list` at `/ca.crl` and 404 elsewhere. It runs until the test
+/// Starts an HTTP server that serves `list` at `/ca.crl` and 404 elsewhere. It runs until the test
 /// process exits.
-fn serve_crl(list: Arc<Mutex<String>>) -> SocketAddr {
+fn serve_crl(list: String) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     std::thread::spawn(move || {
@@ -125,7 +121,7 @@ fn serve_crl(list: Arc<Mutex<String>>) -> SocketAddr {
             let header = lines.take_while(|line| line.as_ref().is_ok_and(|line| !line.is_empty()));
             assert!(header.count() > 0);
             let (status, body) = match request_line.split(' ').nth(1) {
-                Some("/ca.crl") => ("200 OK", list.lock().unwrap().clone()),
+                Some("/ca.crl") => ("200 OK", list.clone()),
                 _ => ("404 Not Found", String::new()),
             };
             let response = format!(
@@ -140,18 +136,15 @@ fn serve_crl(list: Arc<Mutex<String>>) -> SocketAddr {
 }
 
 #[test]
-#[ignore = "full: waits 60 s for the next fetch"]
-fn fetches_crl_periodically_from_url() {
+fn fetches_crl_from_url() {
     let shared = shared_cluster();
     let cluster = shared.cluster();
     let ca = TestCa::new("Publishers");
     let left = ca.issue("left", 31);
-    let lost = ca.issue("lost", 32);
-    let published = Arc::new(Mutex::new(ca.crl(7, &[&left])));
-    let address = serve_crl(published.clone());
+    let address = serve_crl(ca.crl(7, &[&left]));
     let put_authority = |name: &str, file: &str| {
         let spec = json!({"kind": "tls-client", "certificates": [ca.pem()],
-            "revocation_source": {"url": format!("http://{address}/{file}"), "interval": format!("{}s", FETCH_INTERVAL.as_secs())}});
+            "crl_url": format!("http://{address}/{file}")});
         cluster
             .api(0)
             .put(&format!("/api/v1/authorities/{name}"), &spec)
@@ -185,15 +178,6 @@ fn fetches_crl_periodically_from_url() {
         let all = (0..cluster.nodes.len()).map(|node| find_event(cluster, node, 58, &fields));
         all.fold(Err("no node".to_owned()), Result::or)
     });
-    // The next CRL is fetched automatically after the interval. Release the guard while sleeping, so that exclusive
-    // tests need not wait for this one.
-    *published.lock().unwrap() = ca.crl(8, &[&left, &lost]);
-    drop(shared);
-    std::thread::sleep(FETCH_INTERVAL);
-    let _guard = concurrent_guard();
-    for node in 0..cluster.nodes.len() {
-        await_crl(node, 2, limits::START);
-    }
     for name in ["publishers", "silent"] {
         cluster
             .api(0)

@@ -10,7 +10,9 @@ pub const MAX_CONCURRENT_CRL_FETCHES: usize = 4;
 pub const CRL_FETCH_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum size of a response body: a CRL of the maximum size, PEM-encoded.
 pub const MAX_CRL_RESPONSE_BYTES: usize = argosy_model::x509::limits::MAX_CRL_BYTES * 3 / 2;
-/// Delay before a failed fetch is retried. The CA's own fetch interval applies if it is shorter.
+/// Time between two fetches of a CRL.
+pub const CRL_FETCH_INTERVAL: Duration = Duration::from_secs(3600);
+/// Delay before a failed fetch is retried.
 pub const CRL_RETRY_DELAY: Duration = Duration::from_secs(300);
 /// Timeout for the proposal that installs a CRL.
 pub const CRL_PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);

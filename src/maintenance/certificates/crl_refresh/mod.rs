@@ -11,7 +11,7 @@ mod schedule;
 use argosy_crypto::certificates::limits::MAX_TOTAL_CRL_BYTES;
 use argosy_crypto::certificates::pem;
 use argosy_events::Event;
-use argosy_model::catalog::{Authority, RevocationSource, Transaction};
+use argosy_model::catalog::{Authority, Transaction};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::x509::RevocationList;
@@ -76,14 +76,14 @@ impl CrlRefresher {
         self.schedule.lock()
     }
 
-    fn due_sources(&self) -> Vec<(Name, RevocationSource)> {
+    fn due_sources(&self) -> Vec<(Name, String)> {
         let is_leader = self.node.is_leader();
         let view = self.node.view();
         // A follower passes no sources, which clears the schedule. It starts over if it becomes the leader again.
         let sources = if is_leader {
             view.authorities
                 .iter()
-                .filter_map(|(name, authority)| Some((name.clone(), authority.spec.revocation_source.clone()?)))
+                .filter_map(|(name, authority)| Some((name.clone(), authority.spec.crl_url.clone()?)))
                 .collect()
         } else {
             Default::default()
@@ -92,34 +92,34 @@ impl CrlRefresher {
     }
 
     /// Refreshes one CRL. Only the first of consecutive failures is logged and journaled.
-    async fn refresh(&self, name: Name, source: RevocationSource) {
-        let outcome = self.fetch_and_install(&name, &source).await;
+    async fn refresh(&self, name: Name, url: String) {
+        let outcome = self.fetch_and_install(&name, &url).await;
         let was_failing = self
             .lock_schedule()
-            .record_fetch(&name, &source, outcome.is_err(), Instant::now());
+            .record_fetch(&name, &url, outcome.is_err(), Instant::now());
         match outcome {
             Ok(result) if was_failing => tracing::info!(authority = %name, result, "CRL refresh recovered"),
             Ok(result) => tracing::debug!(authority = %name, result, "fetched CRL"),
             Err(_) if was_failing => {}
             Err(error) => {
                 let reason = error.to_string();
-                tracing::warn!(authority = %name, url = %source.url, reason, "failed to refresh CRL");
+                tracing::warn!(authority = %name, %url, reason, "failed to refresh CRL");
                 self.node.journal.record(Event::RevocationFetchFailed {
                     authority: name,
-                    url: source.url,
+                    url,
                     reason,
                 });
             }
         }
     }
 
-    async fn fetch_and_install(&self, name: &Name, source: &RevocationSource) -> Result<&'static str, CrlRefreshError> {
+    async fn fetch_and_install(&self, name: &Name, url: &str) -> Result<&'static str, CrlRefreshError> {
         let request_limits = RequestLimits {
             timeout: limits::CRL_FETCH_TIMEOUT,
             max_response_bytes: limits::MAX_CRL_RESPONSE_BYTES,
         };
         let client = HttpClient::new(&ServerTrust::Unverified, request_limits)?;
-        let body = client.download(&source.url).await?;
+        let body = client.download(url).await?;
         let crl = parse_response(&body)?;
         // Validate against the latest view, because the CA may have changed during the fetch.
         let view = self.node.view();

@@ -2,28 +2,27 @@
 
 use std::collections::BTreeMap;
 
-use argosy_model::catalog::RevocationSource;
 use argosy_model::ids::Name;
 use tokio::time::Instant;
 
-use crate::limits::CRL_RETRY_DELAY;
+use crate::limits::{CRL_FETCH_INTERVAL, CRL_RETRY_DELAY};
 
 /// The fetch schedule, with the last attempt for each CA.
 #[derive(Default)]
 pub struct FetchSchedule(BTreeMap<Name, LastFetch>);
 
 struct LastFetch {
-    source: RevocationSource,
+    source: String,
     next_at: Instant,
     failed: bool,
 }
 
 impl FetchSchedule {
-    /// Returns the entries of `sources` that are due. A new or changed source is due immediately. CAs that are not in
+    /// Returns the URLs in `sources` that are due. A new or changed source is due immediately. CAs that are not in
     /// `sources` are removed from the schedule.
-    pub fn due(&mut self, sources: BTreeMap<Name, RevocationSource>, now: Instant) -> Vec<(Name, RevocationSource)> {
+    pub fn due(&mut self, sources: BTreeMap<Name, String>, now: Instant) -> Vec<(Name, String)> {
         self.0.retain(|name, _| sources.contains_key(name));
-        let is_due = |(name, source): &(Name, RevocationSource)| {
+        let is_due = |(name, source): &(Name, String)| {
             let last = self.0.get(name);
             last.is_none_or(|last| last.source != *source || last.next_at <= now)
         };
@@ -31,15 +30,10 @@ impl FetchSchedule {
     }
 
     /// Records a finished fetch and returns whether the previous one had failed.
-    pub fn record_fetch(&mut self, name: &Name, source: &RevocationSource, failed: bool, now: Instant) -> bool {
-        let interval = source.interval.0;
-        let delay = if failed {
-            interval.min(CRL_RETRY_DELAY)
-        } else {
-            interval
-        };
+    pub fn record_fetch(&mut self, name: &Name, source: &str, failed: bool, now: Instant) -> bool {
+        let delay = if failed { CRL_RETRY_DELAY } else { CRL_FETCH_INTERVAL };
         let last = LastFetch {
-            source: source.clone(),
+            source: source.to_owned(),
             next_at: now + delay,
             failed,
         };
@@ -53,16 +47,13 @@ impl FetchSchedule {
 mod tests {
     use std::time::Duration;
 
-    use argosy_model::units::TimeSpan;
-
     use super::*;
 
-    /// A CRL URL and its fetch interval in seconds. `None` means that the CA was deleted or the node is not the leader.
-    type Source = Option<(&'static str, u32)>;
+    /// A CRL URL. `None` means that the CA was deleted or the node is not the leader.
+    type Source = Option<&'static str>;
 
-    const HOURLY: Source = Some(("http://one.example/ca.crl", 3_600));
-    const EVERY_MINUTE: Source = Some(("http://one.example/ca.crl", 60));
-    const OTHER_URL: Source = Some(("http://other.example/ca.crl", 3_600));
+    const URL: Source = Some("http://one.example/ca.crl");
+    const OTHER_URL: Source = Some("http://other.example/ca.crl");
     const NO_SOURCE: Source = None;
 
     /// Outcome of one round: no fetch is due, or a due fetch succeeds or fails.
@@ -83,11 +74,7 @@ mod tests {
             let mut failed = false;
             for (second, source, outcome) in rounds {
                 let now = started + Duration::from_secs(*second);
-                let source = source.map(|(url, interval)| RevocationSource {
-                    url: url.to_owned(),
-                    interval: TimeSpan::secs(interval.into()),
-                });
-                let sources = source.iter().map(|source| (name.clone(), source.clone()));
+                let sources = source.iter().map(|source| (name.clone(), (*source).to_owned()));
                 let due = schedule.due(sources.collect(), now);
                 assert_eq!(due.is_empty(), *outcome == Waits, "{case}, after {second} s");
                 failed &= source.is_some();
@@ -104,49 +91,41 @@ mod tests {
         check(
             "success",
             &[
-                (0, HOURLY, Succeeds),
-                (3_599, HOURLY, Waits),
-                (3_600, HOURLY, Succeeds),
-                (7_199, HOURLY, Waits),
-                (7_200, HOURLY, Succeeds),
+                (0, URL, Succeeds),
+                (3_599, URL, Waits),
+                (3_600, URL, Succeeds),
+                (7_199, URL, Waits),
+                (7_200, URL, Succeeds),
             ],
         );
         check(
             "failure",
             &[
-                (0, HOURLY, Fails),
-                (299, HOURLY, Waits),
-                (300, HOURLY, Fails),
-                (600, HOURLY, Succeeds),
-                (4_199, HOURLY, Waits),
-                (4_200, HOURLY, Succeeds),
-            ],
-        );
-        check(
-            "failure with an interval shorter than the retry delay",
-            &[
-                (0, EVERY_MINUTE, Fails),
-                (59, EVERY_MINUTE, Waits),
-                (60, EVERY_MINUTE, Succeeds),
+                (0, URL, Fails),
+                (299, URL, Waits),
+                (300, URL, Fails),
+                (600, URL, Succeeds),
+                (4_199, URL, Waits),
+                (4_200, URL, Succeeds),
             ],
         );
         check(
             "changed source",
             &[
-                (0, HOURLY, Succeeds),
+                (0, URL, Succeeds),
                 (1, OTHER_URL, Fails),
                 (2, OTHER_URL, Waits),
-                (3, EVERY_MINUTE, Succeeds),
-                (4, EVERY_MINUTE, Waits),
+                (3, URL, Succeeds),
+                (4, URL, Waits),
             ],
         );
         check(
             "CA recreated or leadership regained",
             &[
-                (0, HOURLY, Fails),
+                (0, URL, Fails),
                 (1, NO_SOURCE, Waits),
-                (2, HOURLY, Succeeds),
-                (3, HOURLY, Waits),
+                (2, URL, Succeeds),
+                (3, URL, Waits),
             ],
         );
     }

@@ -379,7 +379,7 @@ async fn history_and_rollback_keep_only_latest_crl() {
             "kind": "tls-client",
             "certificates": [pem::encode("CERTIFICATE", testing::anchor(&ca).der())],
             "crls": [pem::encode("X509 CRL", testing::crl_revoking(&ca, number, &[7]).der())],
-            "revocation_source": { "url": "http://crl.example.org/ca.crl" },
+            "crl_url": "http://crl.example.org/ca.crl",
         });
         node.put("authorities/partners", authority).await;
     }

@@ -4,7 +4,6 @@ use std::path::PathBuf;
 
 use argosy_crypto::certificates::pem;
 use argosy_model::catalog::Kind;
-use argosy_model::units::TimeSpan;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
@@ -40,12 +39,9 @@ pub struct AuthorityArgs {
     /// File with a certificate revocation list (CRL), in PEM or DER; can be repeated (TLS)
     #[arg(long, value_name = "FILE", conflicts_with = "key_file")]
     crl_file: Vec<PathBuf>,
-    /// The http:// or https:// URL to fetch CRL updates from; `none` clears it (TLS)
+    /// The http:// or https:// URL to fetch the CRL from every hour; `none` clears it (TLS)
     #[arg(long, value_name = "URL", conflicts_with = "key_file")]
-    revocation_url: Option<String>,
-    /// Interval between CRL fetches [default: 1h]
-    #[arg(long, value_name = "DURATION", requires = "revocation_url")]
-    revocation_interval: Option<TimeSpan>,
+    crl_url: Option<String>,
 }
 
 impl ToPatch for NewAuthorityArgs {
@@ -65,7 +61,7 @@ impl ToPatch for AuthorityArgs {
         "keys",
         "certificates",
         "crls",
-        "revocation_source",
+        "crl_url",
         "revoked_serials",
         "revoked_ids",
         "revoked_keys",
@@ -86,12 +82,10 @@ impl ToPatch for AuthorityArgs {
             let texts = texts.collect::<Result<Vec<_>, _>>()?;
             put(&mut fields, field, (!texts.is_empty()).then_some(texts));
         }
-        let source = self.revocation_url.map(|url| match self.revocation_interval {
-            _ if url == "none" => Value::Null,
-            Some(interval) => json!({ "url": url, "interval": interval }),
-            None => json!({ "url": url }),
-        });
-        put(&mut fields, "revocation_source", source);
+        let url = self
+            .crl_url
+            .map(|url| if url == "none" { Value::Null } else { url.into() });
+        put(&mut fields, "crl_url", url);
         Ok(fields)
     }
 }

@@ -82,7 +82,7 @@ fn published_flags_keep_their_names() {
     let settings = "login-delay max-staleness max-inactivity \
                     password-min-length password-min-entropy password-max-age password-history-count \
                     max-failures-per-address max-failures-per-account ban-duration throttle-allow";
-    let authority = "kind key-file certificate-file crl-file revocation-url revocation-interval allow-stale-crl";
+    let authority = "kind key-file certificate-file crl-file crl-url allow-stale-crl";
     let storage = "root durability keep-partial-uploads list-partial-uploads reserve case-insensitive";
     for (kind, expected) in [
         (Kind::Account, account),

@@ -80,11 +80,7 @@ fn validates_tls_arguments_before_sending() {
         "authority create a --certificate-file ca.pem --key-file k",
         Err("cannot be used with"),
     );
-    check(
-        "authority set a --revocation-url https://a/b --revocation-interval 1m",
-        Ok(()),
-    );
-    check("authority set a --revocation-interval 1m", Err("--revocation-url"));
+    check("authority set a --crl-url https://a/b", Ok(()));
     check("authority revocation-list a ca.crl", Ok(()));
     check("authority revocation-list a", Err("<FILE>"));
     check(
@@ -216,7 +212,7 @@ async fn manages_client_cas_and_account_certificate_rules() {
     server.run(&format!("authority revocation-list partners {foreign}"), 0);
     server.run(&format!("authority revocation-list partners {both}"), 1);
     server.run(
-        "authority set partners --revocation-url http://crl.example/ca.crl --allow-stale-crl true",
+        "authority set partners --crl-url http://crl.example/ca.crl --allow-stale-crl true",
         0,
     );
     server.run("authority list", 0);
@@ -228,7 +224,7 @@ async fn manages_client_cas_and_account_certificate_rules() {
             .as_str(),
         0,
     );
-    server.run("authority set partners --revocation-url none", 0);
+    server.run("authority set partners --crl-url none", 0);
     server.run("account create alice", 0);
     server.run("account certificate add alice --subject cn=alice,o=Example", 0);
     server.run("account certificate add alice --subject CN=alice,O=Example", 1);
@@ -252,7 +248,7 @@ async fn manages_client_cas_and_account_certificate_rules() {
     let authority = &view.authorities.get("partners").unwrap().spec;
     assert_eq!((authority.certificates.len(), authority.crls.len()), (2, 2));
     assert!(authority.allow_stale_crl);
-    assert_eq!(authority.revocation_source, None);
+    assert_eq!(authority.crl_url, None);
     let tls = &view.services.get("ftps").unwrap().spec.tls;
     assert_eq!(tls.client_certificates, ClientCertificates::Optional);
     assert_eq!(tls.authorities[0].as_str(), "partners");

@@ -73,7 +73,7 @@ fn main_fields(kind: Kind, spec: &Value) -> &'static str {
         (Kind::Certificate, _) => {
             "acme acme.names acme.contacts acme.agree_to_terms self_signed self_signed.names request.names chain private"
         }
-        (Kind::Authority, "tls-client") => "kind certificates crls revocation_source",
+        (Kind::Authority, "tls-client") => "kind certificates crls crl_url",
         (Kind::Authority, _) => "kind keys",
         (Kind::Settings, _) => "organization public_host time_zone mail",
         (Kind::Administrator, _) => "role password email enabled",

@@ -212,10 +212,7 @@ pub fn one_of_each() -> Vec<Object<Spec>> {
             "clients",
             Spec::Authority(Authority {
                 allow_stale_crl: true,
-                revocation_source: Some(RevocationSource {
-                    url: "http://crl.example.org/ca.crl".to_owned(),
-                    interval: TimeSpan::hours(2),
-                }),
+                crl_url: Some("http://crl.example.org/ca.crl".to_owned()),
                 ..Authority::tls_client(
                     vec![x509::Certificate::from_stored(b"ca")],
                     vec![x509::RevocationList::from_stored(b"crl")],

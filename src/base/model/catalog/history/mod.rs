@@ -93,7 +93,7 @@ impl Record {
         };
         by_node
             && is_single_put
-            && after.revocation_source.is_some()
+            && after.crl_url.is_some()
             && with_old_crls == *before
             && before.crls.iter().all(has_successor)
     }

@@ -2,12 +2,10 @@
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use smart_default::SmartDefault;
 
 use crate::catalog::limits::{MAX_AUTHORITY_KEYS, MAX_REVOKED, MAX_TEXT_BYTES};
 use crate::catalog::{FieldError, KindMetadata, Resource};
 use crate::clock::UnixMillis;
-use crate::units::TimeSpan;
 use crate::x509::{Certificate, RevocationList};
 
 /// A trusted certificate authority (CA) for SSH user certificates or TLS client certificates.
@@ -38,23 +36,9 @@ pub struct Authority {
     pub crls: Vec<RevocationList>,
     /// TLS: accept client certificates even when a CRL is past its next update time.
     pub allow_stale_crl: bool,
-    /// TLS: where to fetch newer CRLs.
-    #[schemars(extend("x-flag-prefix" = "revocation"))]
-    pub revocation_source: Option<RevocationSource>,
-}
-
-/// A location from which CRLs are fetched periodically.
-#[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
-#[serde(default, deny_unknown_fields)]
-#[schemars(extend("required" = ["url"]))]
-pub struct RevocationSource {
-    /// An `http://` or `https://` URL. CRLs are signed, so plain HTTP is safe.
+    /// TLS: an `http://` or `https://` URL from which the CRL is fetched every hour. CRLs are signed, so plain HTTP is safe.
     #[schemars(length(max = MAX_TEXT_BYTES), extend("format" = "http-url", "pattern" = "^https?://"))]
-    pub url: String,
-    /// Time between two fetches.
-    #[default(TimeSpan::hours(1))]
-    #[schemars(extend("x-min" = "1m", "x-max" = "7d"))]
-    pub interval: TimeSpan,
+    pub crl_url: Option<String>,
 }
 
 /// The type of certificate that a CA signs.
@@ -103,7 +87,7 @@ Examples:
         let inapplicable: &[(&str, bool)] = match self.kind {
             AuthorityKind::SshUser => &[
                 ("allow_stale_crl", self.allow_stale_crl),
-                ("revocation_source", self.revocation_source.is_some()),
+                ("crl_url", self.crl_url.is_some()),
             ],
             AuthorityKind::TlsClient => &[
                 ("keys", !self.keys.is_empty()),

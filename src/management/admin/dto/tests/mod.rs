@@ -593,7 +593,7 @@ fn normalizes_storage_root() {
 #[test]
 fn crl_url_must_be_http_or_https() {
     let check = |url: &str| {
-        let mut spec = json!({ "revocation_source": { "url": url } });
+        let mut spec = json!({ "crl_url": url });
         validate::check(input_schema(Kind::Authority), &mut spec, "spec")
     };
     for url in [
@@ -612,10 +612,6 @@ fn crl_url_must_be_http_or_https() {
         "https://user:password@crl.example.org/ca.crl",
         &format!("https://crl.example.org/{}", "x".repeat(4096)),
     ] {
-        assert_eq!(
-            check(url).unwrap_err().to_json()["field"],
-            "spec.revocation_source.url",
-            "{url}"
-        );
+        assert_eq!(check(url).unwrap_err().to_json()["field"], "spec.crl_url", "{url}");
     }
 }

@@ -1,5 +1,4 @@
 use super::*;
-use crate::units::TimeSpan;
 use crate::x509::RevocationList;
 use crate::x509::testing::{Issuer, anchor, crl_revoking, issuer};
 
@@ -7,10 +6,7 @@ use crate::x509::testing::{Issuer, anchor, crl_revoking, issuer};
 fn partners(issuers: [&Issuer; 2], crls: &[&RevocationList]) -> Authority {
     let crls = crls.iter().copied().cloned().collect();
     Authority {
-        revocation_source: Some(RevocationSource {
-            url: "http://crl.example.org/ca.crl".to_owned(),
-            interval: TimeSpan::secs(3_600),
-        }),
+        crl_url: Some("http://crl.example.org/ca.crl".to_owned()),
         ..Authority::tls_client(issuers.map(anchor).to_vec(), crls)
     }
 }
@@ -57,7 +53,7 @@ fn change_beyond_crl_refresh_is_regular_history() {
     let present = with_crls(&[&first, &other_crl]);
     let fetched = with_crls(&[&other_crl, &newer]);
     let without_source = |authority: &Authority| Authority {
-        revocation_source: None,
+        crl_url: None,
         ..authority.clone()
     };
     let administrator = Actor::Administrator {
