@@ -158,7 +158,7 @@ fn prometheus_raises_the_right_alert_for_each_fault() {
     prometheus.await_result("count(count_over_time(argosy_ready[1m]) >= 5) == 3");
     prometheus.await_alerts(&cluster, &[]);
 
-    let certificate = json!({"self_signed": {"names": ["soon.example"], "days": 5}});
+    let certificate = json!({"self_signed": {"names": ["soon.example"], "valid_for": "5d"}});
     cluster
         .api(0)
         .put("/api/v1/certificates/soon", &certificate)

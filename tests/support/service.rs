@@ -62,7 +62,7 @@ impl<'a> Service<'a> {
         if !matches!(kind, "sftp" | "ftp" | "http") {
             let path = format!("/api/v1/certificates/{CERTIFICATE}");
             if cluster.api(0).get(&path).status != 200 {
-                let spec = json!({"self_signed": {"names": ["ftp.example.org"], "days": 30}});
+                let spec = json!({"self_signed": {"names": ["ftp.example.org"], "valid_for": "30d"}});
                 let path = format!("{path}?wait=enforced&timeout=10s");
                 cluster.api(0).put(&path, &spec).assert_enforced();
             }

@@ -63,7 +63,7 @@ fn expiring_host_certificate_appears_in_journal_and_metrics() {
 fn expiring_certificate_appears_in_journal_and_metrics() {
     let shared = shared_cluster();
     let cluster = &*shared;
-    let spec = json!({"self_signed": {"names": ["soon.example"], "days": 5, "auto_renew": false}});
+    let spec = json!({"self_signed": {"names": ["soon.example"], "valid_for": "5d", "auto_renew": false}});
     cluster.api(0).put("/api/v1/certificates/soon", &spec).assert_ok();
     assert_expiry_reported(cluster, "certificate", "certificate");
     let listed = cluster.cli(1, &["certificate", "list"], b"").assert_ok().stdout;

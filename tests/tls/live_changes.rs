@@ -19,10 +19,14 @@ use crate::web::file_api::{curl_response, sign_in_cookie};
 /// fingerprint.
 pub fn renew(cluster: &Cluster, node: usize, name: &str) -> String {
     let path = format!("/api/v1/certificates/{name}");
-    let spec = json!({"self_signed": {"names": [SERVER_NAME], "days": 30}, "new_key": true});
+    let spec = json!({"self_signed": {"names": [SERVER_NAME], "valid_for": "30d"}});
+    cluster.api(node).put(&path, &spec).assert_ok();
     cluster
         .api(node)
-        .put(&format!("{path}?wait=enforced&timeout=10s"), &spec)
+        .post(
+            &format!("{path}/renew?wait=enforced&timeout=10s"),
+            &json!({"new_key": true}),
+        )
         .assert_enforced();
     let object = cluster.api(node).get(&path).assert_ok().json();
     let text = object["spec"]["fingerprint"].as_str().unwrap().to_owned();

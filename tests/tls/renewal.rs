@@ -347,7 +347,7 @@ fn acme_keeps_backoff_and_account_after_losing_the_lease_holder() {
 fn self_signed_certificate_renews_with_the_same_key() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
-    let subject = "--self-signed --name files.example.org --organization Example --days 90";
+    let subject = "--self-signed --name files.example.org --organization Example --valid-for 90d";
     run(&cluster, 0, &format!("certificate create main {subject}"));
     run(
         &cluster,

@@ -31,7 +31,7 @@ fn curl_transfers_and_resumes_over_http1_and_http2() {
     let shared = shared_cluster();
     let cluster = &*shared;
     let account = Account::create(cluster);
-    let certificate = json!({"self_signed": {"names": ["files.example.org"], "days": 30}});
+    let certificate = json!({"self_signed": {"names": ["files.example.org"], "valid_for": "30d"}});
     let path = "/api/v1/certificates/http-test?wait=enforced&timeout=10s";
     cluster.api(0).put(path, &certificate).assert_enforced();
     let plain = Service::create_as(cluster, "http", &json!({}));

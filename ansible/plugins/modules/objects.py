@@ -45,15 +45,6 @@ def stored(kind, field, objects):
             yield wanted[item["name"]], item["spec"]
 
 
-def keep_requested_keys(objects):
-    """Omits a certificate signing request that is pending or fulfilled, because each one generates a key."""
-    for spec, current in stored("certificate", "request", objects):
-        names = {name.partition(":")[2] for name in current["names"]}
-        if current["csr"] or names == {name.lower() for name in spec["request"].get("names", [])}:
-            del spec["request"]
-            spec.pop("algorithm", None)
-
-
 def keep_passwords(objects):
     for kind in ("account", "administrator"):
         for spec, current in stored(kind, "password", objects):
@@ -95,7 +86,6 @@ def apply(module):
         if not (isinstance(item, dict) and {"kind", "name"} <= item.keys() and isinstance(item.get("spec"), dict)):
             raise node.NodeError(f"object {index + 1} needs `kind`, `name` and `spec`")
     keeps_secrets = not module.params["update_secrets"]
-    keep_requested_keys(objects)
     if keeps_secrets:
         keep_passwords(objects)
     changes = plan(objects)

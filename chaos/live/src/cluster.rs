@@ -513,7 +513,7 @@ impl Cluster {
     /// # Errors
     /// See [`Self::change`].
     pub fn replace_certificate(&self, index: usize) -> Result<(), HarnessError> {
-        let spec = json!({"self_signed": {"names": ["files.example.org"], "days": 30}});
+        let spec = json!({"self_signed": {"names": ["files.example.org"], "valid_for": "30d"}});
         let path = format!("/api/v1/certificates/{CERTIFICATE}?wait=enforced");
         self.change(index, "PUT", &path, Some(&json!({ "spec": spec })))
             .map(drop)

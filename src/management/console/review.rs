@@ -125,6 +125,18 @@ impl Review {
         Self::of_first(MAX_SHOWN_OBJECTS, plan, objects)
     }
 
+    /// Describes the dry run of an operation on one object. `change` has the texts.
+    pub fn of_action(change: &Change, confirmation: &str, planned: Planned) -> Self {
+        Self {
+            title: change.title.clone(),
+            notice: change.notice,
+            verb: change.verb,
+            confirmation: confirmation.to_owned(),
+            needs_approval: planned.needs_approval,
+            ..Self::new(&planned.plan.unwrap_or_default(), &[])
+        }
+    }
+
     /// Like [`new`](Self::new), with the diffs of `limit` objects.
     pub fn of_first(limit: usize, plan: &Plan, objects: &[DesiredObject]) -> Self {
         let mut review = Self {

@@ -1,7 +1,6 @@
 //! The fields that the API adds to the `certificate` resource.
 
 use argosy_crypto::certificates::limits::MAX_PKCS12_BASE64_BYTES;
-use argosy_model::catalog::CertificateSubject;
 use argosy_model::clock::UnixMillis;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -24,15 +23,6 @@ pub struct Input {
     pub pkcs12_password: Option<Plaintext>,
     /// The type of key to generate: `ecdsa-p256` (the default), `ecdsa-p384`, `ed25519`, `rsa-3072` or `rsa-4096`.
     pub algorithm: Option<String>,
-    /// Generate a key and a certificate signing request.
-    #[schemars(extend("writeOnly" = true))]
-    pub request: Option<CertificateSubject>,
-    /// Renew a self-signed or ACME certificate now, in the background.
-    #[schemars(extend("writeOnly" = true))]
-    pub renew: Option<bool>,
-    /// Replace the key of a self-signed or ACME certificate.
-    #[schemars(extend("writeOnly" = true))]
-    pub new_key: Option<bool>,
 }
 
 /// The additional fields of a response.
@@ -71,5 +61,5 @@ pub const AS2_HOST: &str = "as2.invalid";
 
 /// Returns the spec of a new certificate for AS2. It is not renewed automatically, because partners must install each one.
 pub fn for_as2(host: &str) -> serde_json::Value {
-    serde_json::json!({ "algorithm": "rsa-3072", "self_signed": { "names": [host], "days": 3 * 365, "auto_renew": false } })
+    serde_json::json!({ "algorithm": "rsa-3072", "self_signed": { "names": [host], "valid_for": "1095d", "auto_renew": false } })
 }

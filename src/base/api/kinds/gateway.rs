@@ -4,15 +4,6 @@ use argosy_model::clock::UnixMillis;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The additional fields of a request.
-#[derive(Default, Deserialize, JsonSchema)]
-#[serde(default)]
-pub struct Input {
-    /// Generate a new token. The gateway is cut off until it is enrolled again.
-    #[schemars(extend("writeOnly" = true, "x-flag" = false))]
-    pub rotate: bool,
-}
-
 /// The additional fields of a response.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct Output {

@@ -66,7 +66,7 @@ extended! {
     Ban: NoFields, NoFields;
     Certificate: certificate::Input, certificate::Output;
     EventHandler: NoFields, NoFields;
-    Gateway: gateway::Input, gateway::Output;
+    Gateway: NoFields, gateway::Output;
     Group: NoFields, NoFields;
     HostKey: host_key::Input, host_key::Output;
     JoinToken: NoFields, join_token::Output;

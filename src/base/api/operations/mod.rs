@@ -7,6 +7,7 @@ pub mod approval;
 pub mod audit;
 pub mod changes;
 pub mod cluster;
+pub mod credentials;
 pub mod diagnostics;
 pub mod encryption;
 pub mod files;
@@ -26,6 +27,7 @@ pub fn declarations() -> impl Iterator<Item = &'static Declaration> {
         audit::DECLARATIONS,
         changes::DECLARATIONS,
         cluster::DECLARATIONS,
+        credentials::DECLARATIONS,
         diagnostics::DECLARATIONS,
         encryption::DECLARATIONS,
         files::DECLARATIONS,

@@ -116,8 +116,6 @@ pub const MAX_HISTORY_SELF_SERVICE: usize = 10;
 pub const MAX_HISTORY_BANS: usize = 2_000;
 /// Maximum number of names in a generated or ordered certificate, or in a signing request.
 pub const MAX_CERTIFICATE_NAMES: usize = 50;
-/// Maximum validity of a self-signed certificate, in days.
-pub const MAX_SELF_SIGNED_DAYS: u32 = 3_650;
 /// Longest time before its expiry at which a certificate is renewed, in milliseconds.
 pub const MAX_RENEWAL_MARGIN_MILLIS: i64 = 30 * 24 * 3600 * 1000;
 

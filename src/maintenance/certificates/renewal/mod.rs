@@ -215,7 +215,7 @@ impl Attempt<'_> {
         let chain = match (self.spec.acme.clone(), self.spec.self_signed.clone()) {
             (Some(settings), _) => acme::obtain(self, &settings, &pair).await?,
             (None, Some(settings)) => {
-                vec![pair.self_signed(&settings.subject, settings.days, self.job.node.clock.now())?]
+                vec![pair.self_signed(&settings.subject(), settings.days(), self.job.node.clock.now())?]
             }
             (None, None) => return Err(RenewalError::NotRenewable),
         };

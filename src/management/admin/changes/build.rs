@@ -64,8 +64,7 @@ pub fn build_from_local_view(
         quick: true,
         ..ParseContext::new(&view, &api.node, api.node.clock.now())
     };
-    let spec = desired.resolve(&view, key).ok()?;
-    let built = dto::build(key, spec, "spec", &context).ok()?;
+    let built = desired.build(key, "spec", &context).ok()?;
     built.secret.is_none().then_some((built.spec, expected_state))
 }
 
@@ -95,6 +94,8 @@ pub enum DesiredSpec {
     Full(Value),
     /// A merge patch of the current spec.
     Patch(Map<String, Value>),
+    /// The result of an action.
+    Action(dto::Action),
 }
 
 impl DesiredSpec {
@@ -102,24 +103,23 @@ impl DesiredSpec {
     fn accepts_dsa(&self, kind: Kind) -> bool {
         match self {
             Self::Full(spec) => kind == Kind::Service && spec["ssh"]["legacy_dsa"] == true,
-            Self::Patch(_) => false,
+            Self::Patch(_) | Self::Action(_) => false,
         }
     }
 
-    fn resolve(self, view: &View, key: &ObjectKey) -> Result<Value, Problem> {
+    /// Builds the object `key`. `path` is the location of its spec in the request body.
+    fn build(self, key: &ObjectKey, path: &str, context: &ParseContext<'_>) -> Result<ParsedSpec, Problem> {
         match self {
-            Self::Full(spec) => Ok(spec),
+            Self::Full(spec) => dto::build(key, spec, path, context),
             Self::Patch(patch) => {
-                let current = current_object(view, key)?;
+                let current = current_object(context.view, key)?;
                 if let Some(home) = patch.get("home") {
                     check_home_patch(&current.spec["home"], home)?;
                 }
-                Ok(merge::apply(
-                    &current.spec,
-                    patch,
-                    argosy_api::kinds::input_schema(key.kind),
-                ))
+                let spec = merge::apply(&current.spec, patch, argosy_api::kinds::input_schema(key.kind));
+                dto::build(key, spec, path, context)
             }
+            Self::Action(action) => action.build(key, context),
         }
     }
 }
@@ -174,8 +174,7 @@ pub async fn build(
         objects
             .into_iter()
             .map(|(key, desired, path)| {
-                let spec = desired.resolve(&view, &key)?;
-                let built = dto::build(&key, spec, &path, &context)?;
+                let built = desired.build(&key, &path, &context)?;
                 let current_revision = view.revision_of(&key);
                 Ok((key, built, current_revision))
             })

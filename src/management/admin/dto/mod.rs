@@ -3,6 +3,7 @@
 //! The conversion is driven by each kind's schema, so most kinds need no code here. A kind whose input needs
 //! cryptography (hashing a password, generating a key) or whose output has computed fields adds an [`Extension`].
 
+mod action;
 mod credentials;
 mod kinds;
 mod secrets;
@@ -23,6 +24,7 @@ use serde::Serialize;
 use serde_json::{Map, Value, json};
 use zeroize::Zeroizing;
 
+pub use self::action::Action;
 pub use self::secrets::{MovedSecret, moved_secret};
 use super::limits;
 use super::request::list_query::{FilterType, ListQuery, Page};
@@ -128,6 +130,10 @@ impl Request<'_> {
     /// Reports an invalid field. `reason` is a clause that follows the field's path.
     fn invalid(&self, field: &str, reason: impl std::fmt::Display) -> Problem {
         Problem::invalid(&join(self.path, field), reason)
+    }
+
+    fn not_found(&self) -> Problem {
+        Problem::not_found(self.key.kind, &self.key.name)
     }
 
     /// Seals the secrets in the remaining fields, deserializes them and validates the result.

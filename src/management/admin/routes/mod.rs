@@ -6,6 +6,7 @@ mod approval;
 mod audit;
 mod backup;
 mod cluster_keys;
+mod credentials;
 pub mod diagnostics;
 mod drain;
 mod encryption;
@@ -44,6 +45,7 @@ pub fn all() -> Vec<Route> {
         audit::routes,
         backup::routes,
         cluster_keys::routes,
+        credentials::routes,
         diagnostics::routes,
         drain::routes,
         event_handler::routes,

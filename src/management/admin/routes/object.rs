@@ -96,7 +96,7 @@ async fn patch(call: Call, request: PatchObject) -> Result<Changed<Planned>, Pro
 }
 
 /// Writes an object, and retries a few times after a concurrent change.
-async fn write(
+pub(super) async fn write(
     call: &Call,
     key: ObjectKey,
     desired: DesiredSpec,
@@ -105,9 +105,10 @@ async fn write(
 ) -> Result<Changed<Planned>, Problem> {
     let wait = options::wait(options)?;
     let precondition = etag::parse_precondition(&call.head.headers)?;
-    let (method, max_attempts) = match desired {
+    let (method, max_attempts) = match &desired {
         DesiredSpec::Full(_) => ("put", limits::MAX_PUT_ATTEMPTS),
         DesiredSpec::Patch(_) => ("patch", limits::MAX_PATCH_ATTEMPTS),
+        DesiredSpec::Action(action) => (action.verb(), limits::MAX_PATCH_ATTEMPTS),
     };
     let request = call.fingerprint(&format!("{method} {key}")).await?;
     let mut retries = Retries::new(request, wait, precondition, max_attempts);

@@ -255,9 +255,16 @@ async fn token_secret_changes_only_on_rotation() {
     let unchanged = node.put("api-tokens/anna", json!({ "administrator": "anna" })).await;
     assert_eq!(unchanged.body["secrets"], Value::Null);
     assert_eq!(hash(), before);
-    let rotated = node
-        .put("api-tokens/anna", json!({ "administrator": "anna", "rotate": true }))
-        .await;
+    let rotate = async |path: &str| {
+        node.request("POST", &format!("/api/v1/api-tokens/{path}"), &[], "")
+            .await
+    };
+    assert_eq!(rotate("nobody/rotate").await.status, 404);
+    let planned = rotate("anna/rotate?dry_run=true").await;
+    assert_eq!(planned.status, 200, "{}", planned.text);
+    assert_eq!(planned.body["secrets"], Value::Null);
+    assert_eq!(hash(), before);
+    let rotated = rotate("anna/rotate").await;
     assert!(
         rotated.body["secrets"][0]["secret"]
             .as_str()

@@ -2,7 +2,7 @@
 
 use argosy_crypto::certificates::issue::{self, CertificateSubject};
 use argosy_crypto::certificates::pem;
-use argosy_model::x509::{Certificate, RevocationList, testing};
+use argosy_model::x509::{Certificate, KeyKind, RevocationList, testing};
 use rcgen::{BasicConstraints, IsCa, date_time_ymd};
 use serde_json::json;
 
@@ -31,6 +31,12 @@ fn stored(node: &TestNode) -> argosy_model::catalog::Certificate {
     node.cluster.view().certificates.get("main").unwrap().spec.clone()
 }
 
+async fn request_signature(node: &TestNode, name: &str) {
+    let options = json!({ "subject": { "names": ["files.example.org"] } });
+    let response = post(node, &format!("certificates/{name}/request"), &options).await;
+    assert_eq!(response.status, 200, "{}", response.text);
+}
+
 async fn patch(node: &TestNode, fields: Value) -> TestResponse {
     node.request("PATCH", "/api/v1/certificates/main", &[], &spec(&fields))
         .await
@@ -39,7 +45,7 @@ async fn patch(node: &TestNode, fields: Value) -> TestResponse {
 #[tokio::test]
 async fn renewing_certificate_survives_apply_and_export() {
     for source in [
-        json!({ "self_signed": { "names": ["files.example.org"], "days": 9 }, "algorithm": "ecdsa-p384" }),
+        json!({ "self_signed": { "names": ["files.example.org"], "valid_for": "9d" }, "algorithm": "ecdsa-p384" }),
         acme("contacts", json!(["it@example.org"])),
     ] {
         let node = TestNode::new();
@@ -64,11 +70,20 @@ async fn renewing_certificate_survives_apply_and_export() {
             );
         }
 
-        assert_eq!(patch(&node, json!({ "renew": true })).await.status, 200);
+        assert_eq!(post(&node, "certificates/main/renew", &json!({})).await.status, 200);
         assert_eq!(stored(&node).issued, before.issued);
         assert_eq!(stored(&node).pending_key.as_ref(), before.next_key());
-        assert_eq!(patch(&node, json!({ "new_key": true })).await.status, 200);
+        assert_eq!(
+            post(&node, "certificates/main/renew", &json!({ "new_key": true }))
+                .await
+                .status,
+            200
+        );
         assert_ne!(stored(&node).next_key(), before.next_key());
+        let algorithm = |certificate: &argosy_model::catalog::Certificate| {
+            KeyKind::from_spki(&certificate.next_key().unwrap().public).name()
+        };
+        assert_eq!(algorithm(&stored(&node)), algorithm(&before));
 
         let mut imported = import_spec(&node);
         assert_problem(
@@ -81,6 +96,8 @@ async fn renewing_certificate_survives_apply_and_export() {
         imported["acme"] = Value::Null;
         assert_eq!(patch(&node, imported).await.status, 200);
         assert_eq!((stored(&node).renews_at(), stored(&node).pending_key), (None, None));
+        let refused = post(&node, "certificates/main/renew", &json!({})).await;
+        assert_problem(&refused, 422, "invalid", "self-signed or ACME");
     }
 }
 
@@ -126,11 +143,7 @@ async fn export_omits_keys_and_applies_after_import() {
     let other = TestNode::new();
     let main = import_spec(&node);
     node.put("certificates/main", main.clone()).await;
-    node.put(
-        "certificates/asked",
-        json!({ "request": { "names": ["files.example.org"] } }),
-    )
-    .await;
+    request_signature(&node, "asked").await;
     node.put(
         "services/ftps",
         json!({ "kind": "ftps", "port": 21, "tls": { "certificates": ["main"] } }),
@@ -189,12 +202,13 @@ async fn export_omits_keys_and_applies_after_import() {
 
 #[tokio::test]
 async fn rollback_fails_if_key_cannot_be_decrypted() {
-    for initial_spec in [
-        |node: &TestNode| import_spec(node),
-        |_: &TestNode| json!({ "request": { "names": ["files.example.org"] } }),
-    ] {
+    for is_issued in [true, false] {
         let node = TestNode::new();
-        node.put("certificates/main", initial_spec(&node)).await;
+        if is_issued {
+            node.put("certificates/main", import_spec(&node)).await;
+        } else {
+            request_signature(&node, "main").await;
+        }
         node.cluster.data_key.store(2, Ordering::SeqCst);
         node.put("certificates/main", import_spec(&node)).await;
         let rollback = json!({ "revision": 1, "with_credentials": true });
@@ -302,7 +316,6 @@ async fn rejects_invalid_certificate_with_field() {
         ),
         (acme("eab_key_id", json!("id")), "spec.acme.eab_key_id", "together"),
         (acme("eab_key", json!("?")), "spec.acme.eab_key", "base64url"),
-        (json!({ "renew": true }), "spec", "self-signed or ACME"),
         (json!({}), "spec", "is empty: give `chain`"),
     ] {
         let body = super::spec(&spec);

@@ -1,8 +1,8 @@
 //! Additional verbs of `argosy api-token`.
 
+use argosy_api::credentials::RotateApiToken;
 use argosy_model::catalog::Kind;
 use clap::Subcommand;
-use serde_json::json;
 
 use crate::error::CliError;
 use crate::resource::edit::Target;
@@ -20,7 +20,14 @@ pub enum ApiTokenCommand {
 impl Run for ApiTokenCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
         let Self::Rotate(target) = self;
-        let fields = json!({ "rotate": true });
-        target.patch(context, Kind::ApiToken, fields, "rotated").await
+        let change = target.options()?;
+        let operation = RotateApiToken {
+            name: target.name.clone(),
+            write: change.write,
+            dry_run: change.dry_run,
+            idempotency: change.idempotency,
+            preconditions: change.preconditions,
+        };
+        target.print(context, Kind::ApiToken, "rotated", &context.call(operation).await?)
     }
 }

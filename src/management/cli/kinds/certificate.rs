@@ -2,12 +2,13 @@
 
 use std::path::PathBuf;
 
+use argosy_api::credentials::{RenewCertificate, RenewalOptions, RequestCertificate, SigningOptions};
 use argosy_api::kinds::certificate::Output;
 use argosy_crypto::certificates::issue::ALGORITHMS;
-use argosy_model::catalog::Kind;
-use argosy_model::catalog::limits::MAX_SELF_SIGNED_DAYS;
+use argosy_model::catalog::{CertificateSubject, Kind};
 use argosy_model::clock::{Clock, UnixMillis};
 use argosy_model::ids::Name;
+use argosy_model::units::TimeSpan;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::{ArgGroup, Args, Subcommand};
@@ -50,14 +51,14 @@ impl ToPatch for NewCertificateArgs {
 /// Flags for a self-signed or ACME certificate.
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("subject").multiple(true).requires("self_signed").conflicts_with("acme").args([
-    "common_name", "organization", "organizational_unit", "locality", "state", "country", "days",
+    "common_name", "organization", "valid_for",
 ])))]
 #[command(group(ArgGroup::new("acme_settings").multiple(true).conflicts_with("self_signed").args([
     "agree_to_terms", "ca_certificates", "spec.acme.directory", "spec.acme.contacts", "spec.acme.challenge",
     "spec.acme.eab_key_id", "spec.acme.eab_key",
 ])))]
 pub struct SourceArgs {
-    /// Generate a new key and a self-signed certificate; clients must be configured to trust it
+    /// Generate a key and a self-signed certificate; clients must be configured to trust it
     #[arg(long, group = "source", requires = "names")]
     self_signed: bool,
     /// Obtain the certificate from an ACME CA, by default Let's Encrypt
@@ -68,9 +69,9 @@ pub struct SourceArgs {
     names: Vec<String>,
     #[command(flatten)]
     params: CertificateParamsArgs,
-    /// Validity period of a self-signed certificate in days [default: one year]
-    #[arg(long, value_name = "DAYS", value_parser = clap::value_parser!(u32).range(1..=i64::from(MAX_SELF_SIGNED_DAYS)))]
-    days: Option<u32>,
+    /// Validity period of a self-signed certificate, such as 90d [default: 365d]
+    #[arg(long, value_name = "DURATION")]
+    valid_for: Option<TimeSpan>,
     /// Agree to the CA's terms of service; those of Let's Encrypt are at letsencrypt.org/repository
     #[arg(long, help_heading = "ACME")]
     agree_to_terms: bool,
@@ -80,23 +81,20 @@ pub struct SourceArgs {
 }
 
 impl ToPatch for SourceArgs {
-    const REPLACES: &'static [&'static str] = &[
-        "chain",
-        "private",
-        "pkcs12",
-        "pkcs12_password",
-        "request",
-        "renew",
-        "new_key",
-    ];
+    const REPLACES: &'static [&'static str] = &["chain", "private", "pkcs12", "pkcs12_password"];
 
     fn to_patch(self, _label: &str) -> Result<Fields, CliError> {
         let mut fields = Fields::new();
-        put(&mut fields, "algorithm", self.params.algorithm.clone());
+        put(&mut fields, "algorithm", self.params.algorithm);
         if self.self_signed {
-            put(&mut fields, "self_signed", Some(self.params.into_fields(self.names)));
-            put(&mut fields, "self_signed.days", self.days);
-            put(&mut fields, "new_key", Some(true));
+            put(&mut fields, "self_signed.names", Some(self.names));
+            put(&mut fields, "self_signed.common_name", self.params.common_name);
+            put(&mut fields, "self_signed.organization", self.params.organization);
+            put(
+                &mut fields,
+                "self_signed.valid_for",
+                self.valid_for.map(|time| json!(time)),
+            );
             put(&mut fields, "acme", Some(Value::Null));
         } else if self.acme {
             put(&mut fields, "acme.names", Some(self.names));
@@ -126,6 +124,13 @@ pub struct CertificateParamsArgs {
     /// Subject organization (O)
     #[arg(long, value_name = "TEXT")]
     organization: Option<String>,
+}
+
+/// Flags for the subject and key algorithm of a signing request.
+#[derive(Debug, Args)]
+pub struct RequestArgs {
+    #[command(flatten)]
+    params: CertificateParamsArgs,
     /// Subject organizational unit (OU)
     #[arg(long, value_name = "TEXT")]
     organizational_unit: Option<String>,
@@ -140,17 +145,21 @@ pub struct CertificateParamsArgs {
     country: Option<String>,
 }
 
-impl CertificateParamsArgs {
-    fn into_fields(self, names: Vec<String>) -> Fields {
-        let mut params = Fields::new();
-        put(&mut params, "names", Some(names));
-        put(&mut params, "common_name", self.common_name);
-        put(&mut params, "organization", self.organization);
-        put(&mut params, "organizational_unit", self.organizational_unit);
-        put(&mut params, "locality", self.locality);
-        put(&mut params, "state", self.state);
-        put(&mut params, "country", self.country);
-        params
+impl RequestArgs {
+    fn into_options(self, names: Vec<String>) -> SigningOptions {
+        let subject = CertificateSubject {
+            names,
+            common_name: self.params.common_name,
+            organization: self.params.organization,
+            organizational_unit: self.organizational_unit,
+            locality: self.locality,
+            state: self.state,
+            country: self.country,
+        };
+        SigningOptions {
+            subject,
+            algorithm: self.params.algorithm,
+        }
     }
 }
 
@@ -176,7 +185,7 @@ pub enum CertificateCommand {
         #[arg(long = "name", value_name = "NAME", required = true)]
         names: Vec<String>,
         #[command(flatten)]
-        params: CertificateParamsArgs,
+        params: RequestArgs,
     },
     /// Renew a self-signed or ACME certificate now
     ///
@@ -249,10 +258,16 @@ impl Run for CertificateCommand {
                 edit::print_result(context, &format!("{label} imported"), &changed)
             }
             Self::Request { target, names, params } => {
-                let mut spec = Fields::new();
-                put(&mut spec, "algorithm", params.algorithm.clone());
-                put(&mut spec, "request", Some(params.into_fields(names)));
-                let changed = target.replace(context, kind, spec).await?;
+                let change = target.options()?;
+                let operation = RequestCertificate {
+                    name: target.name.clone(),
+                    write: change.write,
+                    dry_run: change.dry_run,
+                    idempotency: change.idempotency,
+                    preconditions: change.preconditions,
+                    options: params.into_options(names),
+                };
+                let changed = context.call(operation).await?;
                 if changed.details.dry_run {
                     return edit::print_plan(context, &changed);
                 }
@@ -269,8 +284,16 @@ impl Run for CertificateCommand {
                 edit::check_enforced(&changed.enforced)
             }
             Self::Renew { target, new_key } => {
-                let fields = json!({ "renew": true, "new_key": new_key });
-                target.patch(context, kind, fields, "will be renewed now").await
+                let change = target.options()?;
+                let operation = RenewCertificate {
+                    name: target.name.clone(),
+                    write: change.write,
+                    dry_run: change.dry_run,
+                    idempotency: change.idempotency,
+                    preconditions: change.preconditions,
+                    options: RenewalOptions { new_key },
+                };
+                target.print(context, kind, "will be renewed now", &context.call(operation).await?)
             }
             Self::Chain { target, chain } => {
                 let chain = input::read_certificates(&chain)?;

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use argosy_api::credentials::RotateGateway;
 use argosy_api::status::GetStatus;
 use argosy_model::catalog::Kind;
 use clap::{Args, Subcommand};
@@ -58,9 +59,20 @@ impl Run for GatewayCommand {
         let Self::Rotate(target) = self else {
             return Err(CliError::usage("this command runs only on the gateway's machine"));
         };
-        target
-            .patch(context, Kind::Gateway, json!({ "rotate": true }), "has a new token")
-            .await
+        let change = target.options()?;
+        let operation = RotateGateway {
+            name: target.name.clone(),
+            write: change.write,
+            dry_run: change.dry_run,
+            idempotency: change.idempotency,
+            preconditions: change.preconditions,
+        };
+        target.print(
+            context,
+            Kind::Gateway,
+            "has a new token",
+            &context.call(operation).await?,
+        )
     }
 }
 

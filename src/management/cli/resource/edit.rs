@@ -109,6 +109,18 @@ pub struct Target {
     pub write: WriteArgs,
 }
 
+/// The parts that every request to change one object has.
+pub struct ChangeOptions {
+    /// Whether to wait for the nodes.
+    pub write: WriteOptions,
+    /// Whether to only show the change.
+    pub dry_run: DryRun,
+    /// The request ID.
+    pub idempotency: Idempotency,
+    /// The revision that the object must have.
+    pub preconditions: Preconditions,
+}
+
 impl Target {
     /// Creates the object, or replaces it.
     pub async fn replace(
@@ -152,6 +164,16 @@ impl Target {
         self.print(context, kind, outcome, &changed)
     }
 
+    /// Returns the options of a request that changes the object.
+    pub fn options(&self) -> Result<ChangeOptions, CliError> {
+        Ok(ChangeOptions {
+            write: self.write.change.options(),
+            dry_run: self.write.change.mode(),
+            idempotency: self.write.change.idempotency()?,
+            preconditions: if_match(self.write.if_revision),
+        })
+    }
+
     /// Deletes the object, then prints its label and `outcome`.
     pub async fn delete(&self, context: &Context, kind: Kind, outcome: &str) -> Result<(), CliError> {
         let operation = DeleteObject {
@@ -165,7 +187,8 @@ impl Target {
         self.print(context, kind, outcome, &context.call(operation).await?)
     }
 
-    fn print(
+    /// Prints the result of a change, with the object's label and `outcome`.
+    pub fn print(
         &self,
         context: &Context,
         kind: Kind,

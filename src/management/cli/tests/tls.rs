@@ -20,14 +20,14 @@ fn validates_tls_arguments_before_sending() {
         }
     };
     check(
-        "certificate create c --self-signed --name a.example --name 192.0.2.7 --days 9 --algorithm ed25519",
+        "certificate create c --self-signed --name a.example --name 192.0.2.7 --valid-for 9d --algorithm ed25519",
         Ok(()),
     );
     check("certificate create c --name a.example", Err("--self-signed"));
     check("certificate create c --self-signed", Err("--name"));
     check(
-        "certificate create c --self-signed --name a --days 0",
-        Err("0 is not in"),
+        "certificate create c --self-signed --name a --valid-for soon",
+        Err("--valid-for"),
     );
     check(
         "certificate create c --self-signed --name a --algorithm dsa",
@@ -37,11 +37,11 @@ fn validates_tls_arguments_before_sending() {
     check("certificate set c --auto-renew false", Ok(()));
     check("certificate set c --acme-challenge http-01", Ok(()));
     check("certificate set c --name a.example", Err("--acme"));
-    check("certificate set c --days 9", Err("--self-signed"));
+    check("certificate set c --valid-for 9d", Err("--self-signed"));
     check("certificate create c --acme --name a --agree-to-terms", Ok(()));
     check("certificate create c --acme --name a", Err("--agree-to-terms"));
     check(
-        "certificate create c --acme --name a --agree-to-terms --days 9",
+        "certificate create c --acme --name a --agree-to-terms --valid-for 9d",
         Err("cannot be used with"),
     );
     check(
@@ -115,7 +115,10 @@ async fn creates_imports_requests_and_assigns_certificates() {
     let chain = server.write("a.pem", &first.cert.pem());
     let private = server.write("a.key", &first.signing_key.serialize_pem());
     let other = server.write("b.key", &second.signing_key.serialize_pem());
-    server.run("certificate create main --self-signed --name ftp.example --days 90", 0);
+    server.run(
+        "certificate create main --self-signed --name ftp.example --valid-for 90d",
+        0,
+    );
     server.run("certificate create main --self-signed --name ftp.example", 3);
     server.run(
         &format!("certificate import imported --chain {chain} --private {other}"),

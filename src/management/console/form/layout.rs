@@ -71,7 +71,7 @@ fn main_fields(kind: Kind, spec: &Value) -> &'static str {
              groups group_mappings group_mappings.external group_mappings.groups group_mappings.admin_role enabled"
         }
         (Kind::Certificate, _) => {
-            "acme acme.names acme.contacts acme.agree_to_terms self_signed self_signed.names request.names chain private"
+            "acme acme.names acme.contacts acme.agree_to_terms self_signed self_signed.names chain private"
         }
         (Kind::Authority, "tls-client") => "kind certificates crls crl_url",
         (Kind::Authority, _) => "kind keys",

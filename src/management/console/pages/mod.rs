@@ -25,6 +25,7 @@ mod sessions;
 // Resources.
 pub mod approvals;
 mod changes;
+mod credentials;
 pub mod resources;
 pub mod schedule;
 mod services;
@@ -62,6 +63,7 @@ pub fn routes() -> Router {
         // Resources.
         approvals::routes(),
         changes::routes(),
+        credentials::routes(),
         resources::routes(),
         schedule::routes(),
         services::routes(),

@@ -2,7 +2,6 @@
 //!
 //! A kill or power loss can interrupt this at any point. The next start detects the existing state and continues.
 
-use argosy_api::changes::Changed;
 use argosy_api::cluster::NewJoinToken;
 use argosy_cli::sys;
 use argosy_crypto::host_key::{HostKeyAlgorithm, KeyPair, generate_host_key};
@@ -20,8 +19,6 @@ pub const PASSWORD_FILE: &str = "demo-password";
 const TOKEN_FILE: &str = "admin-token";
 /// The input of `argosy apply`.
 const OBJECTS: &str = include_str!("objects.yaml");
-/// Replaces the token that `init` printed, if the demo was interrupted before saving it.
-const ROTATE_TOKEN: &str = "- { kind: api-token, name: first, spec: { administrator: admin, rotate: true } }\n";
 
 macro_rules! samples {
     ($($path:literal),* $(,)?) => { &[$(($path, include_bytes!(concat!("samples/", $path)))),*] };
@@ -144,13 +141,24 @@ impl Demo {
             ("host-keys", json!(host_keys).to_string()),
             ("gateway-address", self.address(GATEWAY, PEER_PORT).to_string()),
         ]);
-        let has_token = self.dir.join(TOKEN_FILE).exists();
-        let objects = render(OBJECTS, &variables) + if has_token { "" } else { ROTATE_TOKEN };
-        let response = self.run_client(1, &["apply", "--file", "-", "--wait"], Some(&objects))?;
-        if !has_token {
-            let secrets = <Changed>::deserialize(&response)?.secrets;
-            let token = secrets.iter().find(|new| new.name.as_str() == "first");
-            self.save_token(token.and_then(|new| new.secret.as_deref()))?;
+        let gateway = node_name(GATEWAY);
+        if self
+            .objects(1, "gateway")?
+            .iter()
+            .any(|object| object.name.as_str() == gateway)
+        {
+            // With a new token, a repeated setup does not wait for the gateway, which starts later.
+            self.run_client(1, &["gateway", "rotate", &gateway, "--yes"], None)?;
+        }
+        self.run_client(
+            1,
+            &["apply", "--file", "-", "--wait"],
+            Some(&render(OBJECTS, &variables)),
+        )?;
+        if !self.dir.join(TOKEN_FILE).exists() {
+            // The demo was interrupted before it saved the token that `init` printed.
+            let response = self.run_client(1, &["api-token", "rotate", "first", "--yes"], None)?;
+            self.save_token(response["secrets"][0]["secret"].as_str())?;
         }
         self.write_private_file(PASSWORD_FILE, &format!("{}\n", *password))
     }

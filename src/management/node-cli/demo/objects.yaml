@@ -27,8 +27,6 @@
   spec:
     address: {{gateway-address}}
     service_address: 127.0.0.9
-    # With a new token, a repeated setup does not wait for the gateway, which starts later.
-    rotate: true
 - kind: service
   name: sftp
   spec:

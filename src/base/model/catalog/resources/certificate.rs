@@ -5,9 +5,10 @@ use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
 use crate::catalog::fields::base64_bytes;
-use crate::catalog::limits::{MAX_CERTIFICATE_NAMES, MAX_RENEWAL_MARGIN_MILLIS, MAX_SELF_SIGNED_DAYS};
+use crate::catalog::limits::{MAX_CERTIFICATE_NAMES, MAX_RENEWAL_MARGIN_MILLIS};
 use crate::catalog::{FieldError, KindMetadata, Resource, Secret};
 use crate::clock::UnixMillis;
+use crate::units::TimeSpan;
 use crate::x509::{self, CertificateMetadata};
 
 /// A TLS certificate with its key, a signing request, or both during a renewal.
@@ -74,21 +75,44 @@ impl CertificateSubject {
 
 /// How a self-signed certificate is issued.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
 pub struct SelfSigned {
-    /// The subject, which is also the issuer.
-    #[serde(flatten)]
-    pub subject: CertificateSubject,
-    /// Days of validity.
+    /// The DNS names and IP addresses by which clients reach the service. The first label of a DNS name may be `*`.
+    #[schemars(length(min = 1, max = MAX_CERTIFICATE_NAMES))]
+    pub names: Vec<String>,
+    /// Common name (`CN`). The default is the first of `names` that is short enough.
+    #[schemars(length(min = 1, max = 64))]
+    pub common_name: Option<String>,
+    /// Organization (`O`).
+    #[schemars(length(min = 1, max = 64))]
+    pub organization: Option<String>,
+    /// The validity period, which is rounded up to whole days.
     #[serde(default = "one_year")]
-    #[schemars(range(min = 1, max = MAX_SELF_SIGNED_DAYS))]
-    pub days: u32,
+    #[schemars(extend("x-min" = "1d", "x-max" = "3650d"))]
+    pub valid_for: TimeSpan,
     /// Renew a self-signed certificate before it expires. The key stays the same, but the fingerprint changes.
     #[serde(default = "crate::catalog::resource::enabled")]
     pub auto_renew: bool,
 }
 
-fn one_year() -> u32 {
-    365
+fn one_year() -> TimeSpan {
+    TimeSpan::days(365)
+}
+
+impl SelfSigned {
+    /// Returns the subject, which is also the issuer.
+    pub fn subject(&self) -> CertificateSubject {
+        CertificateSubject {
+            common_name: self.common_name.clone(),
+            organization: self.organization.clone(),
+            ..CertificateSubject::with_names(self.names.clone())
+        }
+    }
+
+    /// Returns the validity period in days.
+    pub fn days(&self) -> u32 {
+        u32::try_from(self.valid_for.0.as_secs().div_ceil(24 * 3600)).unwrap_or(u32::MAX)
+    }
 }
 
 /// How a certificate is obtained from an ACME CA (RFC 8555).
@@ -181,7 +205,7 @@ For a CA without ACME, use `import`, or `request` and then `chain`.
 
 Examples:
   argosy certificate create main --acme --name files.example.org --acme-contact it@example.org --agree-to-terms
-  argosy certificate create main --self-signed --name ftp.example.org --name 192.0.2.7 --days 90",
+  argosy certificate create main --self-signed --name ftp.example.org --name 192.0.2.7 --valid-for 90d",
         ..KindMetadata::new("certificate", "certificates", "Manage TLS server certificates")
     };
 

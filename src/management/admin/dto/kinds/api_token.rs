@@ -13,19 +13,13 @@ impl Extension for ApiToken {
     fn build(input: Input, request: &mut Request<'_>) -> Result<Self, Problem> {
         let spec: Self = request.parse()?;
         let current = request.context.view.api_tokens.get(&request.key.name);
-        let kept = if input.rotate { None } else { current };
-        let secret_hash = match (input.secret_hash, kept) {
+        let secret_hash = match (input.secret_hash, current) {
             (Some(TokenHash(hash)), _) => hash,
             (None, Some(current)) => {
                 request.uses_current = true;
                 current.spec.secret_hash
             }
-            (None, None) => sha256(
-                request
-                    .secret
-                    .insert(new_token().map_err(Problem::internal)?)
-                    .as_bytes(),
-            ),
+            (None, None) => generate_secret(request)?,
         };
         Ok(Self { secret_hash, ..spec })
     }
@@ -45,4 +39,20 @@ impl Extension for ApiToken {
     fn credentials(&self) -> Option<Vec<Credential<'_>>> {
         Some(vec![("secret", Some(&self.secret_hash))])
     }
+}
+
+/// Returns the token of the request with a new secret.
+pub(in crate::dto) fn rotate(request: &mut Request<'_>) -> Result<ApiToken, Problem> {
+    let current = request.context.view.api_tokens.get(&request.key.name);
+    let current = current.ok_or_else(|| request.not_found())?;
+    Ok(ApiToken {
+        secret_hash: generate_secret(request)?,
+        ..current.spec.clone()
+    })
+}
+
+/// Generates the secret for the response, and returns its hash.
+fn generate_secret(request: &mut Request<'_>) -> Result<[u8; 32], Problem> {
+    let secret = request.secret.insert(new_token().map_err(Problem::internal)?);
+    Ok(sha256(secret.as_bytes()))
 }

@@ -4,21 +4,20 @@
 //! {"chain": "PEM", "private": "PEM"}
 //! {"chain": "PEM with the key"}
 //! {"pkcs12": "base64", "pkcs12_password": "..."}
-//! {"self_signed": {"names": ["ftp.example.org", "192.0.2.7"], "days": 365}, "algorithm": "ecdsa-p256"}
+//! {"self_signed": {"names": ["ftp.example.org", "192.0.2.7"], "valid_for": "365d"}, "algorithm": "ecdsa-p256"}
 //! {"acme": {"names": ["ftp.example.org"], "agree_to_terms": true}}
-//! {"request": {"names": ["ftp.example.org"], "organization": "Example"}, "algorithm": "rsa-3072"}
 //! ```
 //!
-//! After `request`, responses contain the `csr`. Once a CA has signed it, `{"chain": "PEM"}` alone completes the
+//! After [`request_signature`], responses contain the `csr`. Once a CA has signed it, `{"chain": "PEM"}` alone completes the
 //! certificate; services present the previous one until then. A chain alone can also renew the certificate for the
 //! current key.
 //!
-//! `self_signed` and `acme` are stored, because a job renews these certificates. Repeating them changes nothing, unless
-//! the request also has `renew` or `new_key`.
+//! `self_signed` and `acme` are stored, because a job renews these certificates. Repeating them changes nothing.
 
-use argosy_api::Problem;
+use argosy_api::credentials::{RenewalOptions, SigningOptions};
 use argosy_api::kinds::Plaintext;
 use argosy_api::kinds::certificate::{Input, Output};
+use argosy_api::{Problem, ProblemCode};
 use argosy_crypto::certificates;
 use argosy_crypto::certificates::issue::{CertificateSubject, GeneratedKey};
 use argosy_crypto::certificates::limits::PLACEHOLDER_DAYS;
@@ -96,7 +95,6 @@ impl Extension for Certificate {
         let forms = [
             ("chain", chain.is_some() || private.is_some()),
             ("pkcs12", input.pkcs12.is_some()),
-            ("request", input.request.is_some()),
             ("self_signed", request.fields["self_signed"].is_object()),
             ("acme", request.fields["acme"].is_object()),
         ];
@@ -108,11 +106,10 @@ impl Extension for Certificate {
                 return Err(request.invalid(second, reason));
             }
         }
-        let algorithm = input.algorithm.as_deref();
         let renewal = Renewal {
-            renew: input.renew == Some(true),
-            new_key: input.new_key == Some(true),
-            algorithm,
+            renew: false,
+            new_key: false,
+            algorithm: input.algorithm.as_deref(),
         };
         let eab_key = request.fields["acme"]["eab_key"].as_str();
         if eab_key.is_some_and(|text| certificates::decode_eab_key(text.as_bytes()).is_none()) {
@@ -125,10 +122,6 @@ impl Extension for Certificate {
         }
         if let Some(settings) = wanted.acme {
             return acme(settings, &renewal, current, request);
-        }
-        if renewal.renew || renewal.new_key {
-            let reason = "must be a self-signed or ACME certificate to be renewed; otherwise use `argosy certificate request` or `import`";
-            return Err(Problem::invalid(request.path, reason));
         }
         // The key and chain stay, but are no longer renewed.
         let current = current.map(|current| Self {
@@ -148,21 +141,6 @@ impl Extension for Certificate {
             let (chain, pair) = opened.map_err(|error| request.invalid("pkcs12", error))?;
             return with_new_key(chain, &pair, "pkcs12", request);
         }
-        if let Some(subject) = input.request {
-            let (key, pair) = generate_key(&subject, "request", algorithm, current, request)?;
-            let requested = SigningRequest {
-                request: key
-                    .signing_request(&subject)
-                    .map_err(|error| request.invalid("request", error))?,
-                key: seal(&pair, request)?,
-            };
-            return Ok(Self {
-                issued: issued.cloned(),
-                requested: Some(requested),
-                created_at: context.now,
-                ..Self::default()
-            });
-        }
         match (chain, private) {
             (Some(chain), Some(pair)) => with_new_key(chain, &pair, "chain", request),
             (Some(chain), None) => with_stored_key(chain, current, request),
@@ -171,7 +149,7 @@ impl Extension for Certificate {
                 None => Err(request.invalid("private", "requires a certificate chain; provide it as `chain`")),
             },
             (None, None) => current.cloned().ok_or_else(|| {
-                let reason = "is empty: give `chain` and `private`, `pkcs12`, `self_signed`, `acme` or `request`";
+                let reason = "is empty: give `chain` and `private`, `pkcs12`, `self_signed` or `acme`";
                 Problem::invalid(request.path, reason)
             }),
         }
@@ -227,6 +205,52 @@ impl Extension for Certificate {
     }
 }
 
+/// Returns the certificate of the request, marked for renewal.
+pub(in crate::dto) fn renew(options: &RenewalOptions, request: &Request<'_>) -> Result<Certificate, Problem> {
+    let current = request.context.view.certificates.get(&request.key.name);
+    let current = &current.ok_or_else(|| request.not_found())?.spec;
+    let algorithm = current.next_key().map(|key| KeyKind::from_spki(&key.public).name());
+    let renewal = Renewal {
+        renew: true,
+        new_key: options.new_key,
+        algorithm: algorithm.as_deref(),
+    };
+    if let Some(settings) = current.self_signed.clone() {
+        return self_signed(settings, &renewal, Some(current), request);
+    }
+    if let Some(settings) = current.acme.clone() {
+        return acme(settings, &renewal, Some(current), request);
+    }
+    let detail = format!(
+        "{} cannot be renewed, because it is not a self-signed or ACME certificate",
+        request.key
+    );
+    Err(Problem::new(ProblemCode::Invalid, detail).with_hint("use `argosy certificate request` or `import`"))
+}
+
+/// Returns the certificate of the request with a new key and signing request. It is not renewed automatically.
+pub(in crate::dto) fn request_signature(
+    options: &SigningOptions,
+    request: &Request<'_>,
+) -> Result<Certificate, Problem> {
+    let context = request.context;
+    context.count_expensive()?;
+    let (key, pair) = generate_key(&options.subject, "subject", options.algorithm.as_deref(), None, request)?;
+    let requested = SigningRequest {
+        request: key
+            .signing_request(&options.subject)
+            .map_err(|error| request.invalid("subject", error))?,
+        key: seal(&pair, request)?,
+    };
+    let current = context.view.certificates.get(&request.key.name);
+    Ok(Certificate {
+        issued: current.and_then(|current| current.spec.issued.clone()),
+        requested: Some(requested),
+        created_at: context.now,
+        ..Certificate::default()
+    })
+}
+
 /// Keeps the current self-signed certificate if it matches `settings`, and otherwise generates one with a new key.
 fn self_signed(
     settings: SelfSigned,
@@ -234,7 +258,7 @@ fn self_signed(
     current: Option<&Certificate>,
     request: &Request<'_>,
 ) -> Result<Certificate, Problem> {
-    let is_same = |old: &SelfSigned| old.subject == settings.subject && old.days == settings.days;
+    let is_same = |old: &SelfSigned| old.subject() == settings.subject() && old.days() == settings.days();
     let mut certificate = if let Some(current) = current
         && current.self_signed.as_ref().is_some_and(is_same)
         && let Some(key) = renewal.kept_key(current)
@@ -245,8 +269,8 @@ fn self_signed(
         }
     } else {
         request.context.count_expensive()?;
-        let (key, pair) = generate_key(&settings.subject, "self_signed", renewal.algorithm, current, request)?;
-        let leaf = key.self_signed(&settings.subject, settings.days, request.context.now);
+        let (key, pair) = generate_key(&settings.subject(), "self_signed", renewal.algorithm, current, request)?;
+        let leaf = key.self_signed(&settings.subject(), settings.days(), request.context.now);
         let leaf = leaf.map_err(|error| request.invalid("self_signed", error))?;
         with_new_key(vec![leaf], &pair, "self_signed", request)?
     };

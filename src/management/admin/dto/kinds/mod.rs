@@ -2,12 +2,12 @@
 
 mod account;
 mod administrator;
-mod api_token;
+pub(super) mod api_token;
 mod authority;
 mod ban;
-mod certificate;
+pub(super) mod certificate;
 mod event_handler;
-mod gateway;
+pub(super) mod gateway;
 mod host_key;
 mod join_token;
 mod pgp_key;

@@ -431,6 +431,14 @@ struct FormPage<'a> {
     gateway: Option<GatewayStatus>,
 }
 
+impl FormPage<'_> {
+    /// Returns whether the object is a certificate that the cluster can renew.
+    fn is_renewable(&self) -> bool {
+        let has_source = |object: &Object| object.spec["self_signed"].is_object() || object.spec["acme"].is_object();
+        self.kind == Kind::Certificate && self.object.is_some_and(has_source)
+    }
+}
+
 async fn create(ctx: Context, Path(plural): Path<String>) -> Result {
     let kind = parse_kind(&plural)?;
     if !kind.metadata().is_declarative || kind.metadata().singleton.is_some() {
