@@ -81,7 +81,7 @@ fn secrets_are_set_kept_and_removed_but_never_shown() {
 }
 
 #[test]
-fn new_token_is_shown_once() {
+fn new_or_rotated_token_is_shown_once() {
     let cluster = shared_cluster();
     let client = Client::sign_in(&cluster, "owner");
     let path = "/console/resources/api-tokens";
@@ -101,6 +101,39 @@ fn new_token_is_shown_once() {
     let token = saved.split_once("<code>").unwrap().1.split('<').next().unwrap();
     cluster.api(0).with_token(Some(token)).get("/api/v1/whoami").assert_ok();
     assert!(!client.get(&format!("{path}/forms-token")).text().contains(token));
+
+    let (_, rotated) = review_and_confirm(&client, "/console/api-tokens/forms-token/rotate", &[]);
+    let next = rotated.split_once("<code>").unwrap().1.split('<').next().unwrap();
+    cluster.api(0).with_token(Some(next)).get("/api/v1/whoami").assert_ok();
+    assert_ne!(next, token);
+}
+
+#[test]
+fn certificate_is_renewed_and_requested() {
+    let cluster = shared_cluster();
+    let client = Client::sign_in(&cluster, "owner");
+    let path = "/api/v1/certificates/forms-renewed";
+    let api = cluster.api(0);
+    api.put(path, &json!({ "self_signed": { "names": ["a.example"] } }))
+        .assert_ok();
+    let field = |name: &str| api.get(path).json()["spec"][name].take();
+    let before = field("fingerprint");
+    review_and_confirm(
+        &client,
+        "/console/certificates/forms-renewed/renew",
+        &[("new_key", "true")],
+    );
+    assert_ne!(field("fingerprint"), before);
+
+    assert!(client.get("/console/signing-request").text().contains("DNS names"));
+    let fields = [
+        ("name", "forms-renewed"),
+        ("names", "a.example, b.example"),
+        ("country", "DE"),
+    ];
+    review_and_confirm(&client, "/console/signing-request", &fields);
+    assert!(field("csr").is_string());
+    api.delete(path).assert_ok();
 }
 
 #[test]
