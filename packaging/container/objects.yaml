@@ -14,14 +14,14 @@
 - kind: service
   name: https
   spec:
-    kind: https
+    type: https
     port: 8444
     tls: { certificates: [self-signed] }
     proxy_networks: [172.29.74.10/32]
 - kind: service
   name: ftps
   spec:
-    kind: ftps
+    type: ftps
     port: 2121
     tls: { certificates: [self-signed] }
     proxy_networks: [172.29.74.10/32]

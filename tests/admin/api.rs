@@ -305,12 +305,12 @@ fn rejects_invalid_values() {
             ),
             put("session limit of zero", json!({"max_sessions": 0})),
             put("negative session limit", json!({"max_sessions": -1})),
-            service("port 0", json!({"kind": "sftp", "port": 0})),
-            service("port 65536", json!({"kind": "sftp", "port": 65_536})),
-            service("unknown protocol", json!({"kind": "telnet", "port": 2323})),
+            service("port 0", json!({"type": "sftp", "port": 0})),
+            service("port 65536", json!({"type": "sftp", "port": 65_536})),
+            service("unknown protocol", json!({"type": "telnet", "port": 2323})),
             service(
                 "unknown host key",
-                json!({"kind": "sftp", "port": 2323, "host_keys": ["no"]}),
+                json!({"type": "sftp", "port": 2323, "host_keys": ["no"]}),
             ),
             case(
                 "relative root",

@@ -143,7 +143,7 @@ fn fetches_crl_from_url() {
     let left = ca.issue("left", 31);
     let address = serve_crl(ca.crl(7, &[&left]));
     let put_authority = |name: &str, file: &str| {
-        let spec = json!({"kind": "tls-client", "certificates": [ca.pem()],
+        let spec = json!({"type": "tls-client", "certificates": [ca.pem()],
             "crl_url": format!("http://{address}/{file}")});
         cluster
             .api(0)

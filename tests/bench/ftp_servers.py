@@ -96,7 +96,7 @@ class Argosy(Server):
         kinds = [("ftps", FTPS_PORT, "40000-40999"), ("ftp", FTP_PORT, "41000-41999"),
                  ("ftps-implicit", IMPLICIT_PORT, "42000-42999")]
         for kind, port, ports in kinds:
-            spec = {"kind": kind, "port": port, "ftp": {"passive_ports": ports}, **limits}
+            spec = {"type": kind, "port": port, "ftp": {"passive_ports": ports}, **limits}
             if kind != "ftp":
                 spec["tls"] = {"certificates": ["bench"]}
             objects.append({"kind": "service", "name": "bench-" + kind, "spec": spec})

@@ -66,7 +66,7 @@ fn node_runs_as_an_ordinary_user() {
         &format!("storage create files --root {} --reserve 0", files.display()),
     )
     .assert_ok();
-    run(UID, &format!("service create web --kind http --port {HTTP_PORT}")).assert_ok();
+    run(UID, &format!("service create web --type http --port {HTTP_PORT}")).assert_ok();
     let account = Account {
         name: "carl".to_owned(),
         password: "correct horse battery".to_owned(),

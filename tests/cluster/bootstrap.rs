@@ -57,7 +57,7 @@ fn first_node_serves_only_sftp_and_issues_owner_token() {
         .as_array()
         .unwrap()
         .iter()
-        .map(|service| &service["spec"]["kind"])
+        .map(|service| &service["spec"]["type"])
         .collect();
     assert_eq!(
         kinds,

@@ -33,7 +33,7 @@ PAUSE = 1
 OBJECTS = """
 argosy_objects:
   - {kind: certificate, name: files, spec: {self_signed: {names: [10.0.0.1, 10.0.0.2, 10.0.0.3, 10.0.0.4]}}}
-  - {kind: service, name: https, spec: {kind: https, port: 443, tls: {certificates: [files]}}}
+  - {kind: service, name: https, spec: {type: https, port: 443, tls: {certificates: [files]}}}
   - kind: account
     name: alice
     spec: {home: {storage: replicated, folder: /alice, grants: [{allow: [all]}]}, password: "{{ vault_alice_password }}"}

@@ -176,7 +176,7 @@ class FullDisks:
         objects = [
             {"kind": "storage", "name": "replicated", "spec": {**bucket, "access_key_id": self.key, "secret_access_key": self.secret}},
             {"kind": "certificate", "name": "files", "spec": {"self_signed": {"names": ["127.0.0.1"]}}},
-            {"kind": "service", "name": "https", "spec": {"kind": "https", "port": 443, "tls": {"certificates": ["files"]}}},
+            {"kind": "service", "name": "https", "spec": {"type": "https", "port": 443, "tls": {"certificates": ["files"]}}},
             {"kind": "account", "name": "alice", "spec": {"home": home, "password": PASSWORD}},
         ]
         run("argosy", "apply", "--file", "-", input=json.dumps(objects))

@@ -31,8 +31,8 @@ class Gateways(Scenario):
             ("storage", "files", {"root": "/srv/files/argosy"}),
             ("certificate", "files", {"self_signed": {"names": [VIRTUAL_ADDRESS]}}),
             ("service", "sftp", {"port": 2022, "host_keys": ["ed25519"], **published}),
-            ("service", "https", {"kind": "https", "port": 443, **published, **tls}),
-            ("service", "ftps", {"kind": "ftps", "port": 21, **published, **tls}),
+            ("service", "https", {"type": "https", "port": 443, **published, **tls}),
+            ("service", "ftps", {"type": "ftps", "port": 21, **published, **tls}),
             ("account", "alice", {"home": home, "password": "{{ vault_alice_password }}"}),
         ]
         return super().playbook(

@@ -150,7 +150,7 @@ fn gateway_reaches_only_published_services_and_earns_no_trust() {
     let inside = Service::create_as(&cluster, "ftp", &json!({}));
     let flags =
         format!("--gateway dmz-1 --publish-unencrypted true --proxy-network 127.0.0.0/8 --proxy-network {TRUSTED}");
-    cli(&cluster, &format!("service create ftp --kind ftp --port 7021 {flags}")).assert_ok();
+    cli(&cluster, &format!("service create ftp --type ftp --port 7021 {flags}")).assert_ok();
     let change_settings = |spec| {
         let objects = json!({"objects": [{"kind": "settings", "name": "cluster", "spec": spec}]});
         cluster

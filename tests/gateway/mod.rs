@@ -195,7 +195,7 @@ fn clients_of_every_protocol_keep_their_addresses() {
     assert!(fs::read(&copy).unwrap() == content);
 
     assert_refused(
-        cli(&cluster, "service create plain --kind ftp --port 7021 --gateway dmz-1"),
+        cli(&cluster, "service create plain --type ftp --port 7021 --gateway dmz-1"),
         "--publish-unencrypted",
     );
     let client = login.source_ip.to_string();

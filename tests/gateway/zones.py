@@ -118,11 +118,11 @@ def create_cluster():
             "destinations": [{"storage": "partner"}]}),
         ("certificate", "files", {"self_signed": {"names": [PUBLIC]}}),
         ("service", "sftp", {"port": 2022, "public_port": 22, "host_keys": ["known"], **published}),
-        ("service", "ftps", {"kind": "ftps", "port": 21, **published, **tls}),
-        ("service", "ftps-implicit", {"kind": "ftps-implicit", "port": 990, **published, **tls}),
-        ("service", "https", {"kind": "https", "port": 443, **published, **tls}),
-        ("service", "ftp", {"kind": "ftp", "port": 2121, **plain}),
-        ("service", "http", {"kind": "http", "port": 80, **plain}),
+        ("service", "ftps", {"type": "ftps", "port": 21, **published, **tls}),
+        ("service", "ftps-implicit", {"type": "ftps-implicit", "port": 990, **published, **tls}),
+        ("service", "https", {"type": "https", "port": 443, **published, **tls}),
+        ("service", "ftp", {"type": "ftp", "port": 2121, **plain}),
+        ("service", "http", {"type": "http", "port": 80, **plain}),
         *(("account", name, {"password": password, "home": {"storage": "files", "folder": "/alice", "grants": [{"allow": ["all"], "deny": ["links"]}]}})
           for name, password in [("alice", PASSWORD), ("plain", PLAIN_PASSWORD)]),
     ]

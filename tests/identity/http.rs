@@ -83,7 +83,7 @@ fn http_service_decides_logins() {
     assert_eq!(curl_response(&["-u", "ann:wrong", &tree]).0, 401);
 
     // The service would accept a key or a certificate, but receives neither until the spec says so.
-    let authority = json!({"kind": "tls-client", "certificates": [ca.pem()]});
+    let authority = json!({"type": "tls-client", "certificates": [ca.pem()]});
     cluster.api(0).put("/api/v1/authorities/portal", &authority).assert_ok();
     https.update(
         &json!({"tls": {"certificates": ["ftp-test"], "client_certificates": "optional", "authorities": ["portal"]}}),

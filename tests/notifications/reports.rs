@@ -100,7 +100,7 @@ fn client_certificates_and_openpgp_keys_are_reminded_of() {
     let api = fixture.cluster.api(0);
     api.put(
         "/api/v1/authorities/own",
-        &json!({"kind": "tls-client", "certificates": [fixture.read("own-ca.crt")]}),
+        &json!({"type": "tls-client", "certificates": [fixture.read("own-ca.crt")]}),
     )
     .assert_ok();
     fixture.account.update(

@@ -27,7 +27,7 @@ OBJECTS = [
     ("settings", "cluster", {"organization": "Example Ltd", "audit": {"hash_files": True}}),
     ("storage", "files", {"root": str(FILES), "reserve": 0, "encryption": {"enabled": True}}),
     ("certificate", "web", {"self_signed": {"names": ["localhost"]}}),
-    ("service", "https", {"kind": "https", "port": 7643, "tls": {"certificates": ["web"]}}),
+    ("service", "https", {"type": "https", "port": 7643, "tls": {"certificates": ["web"]}}),
     ("group", "partners", {"description": "All partners", "passwords": {"min_length": 14}}),
     ("account", "alice", {"password": PASSWORD, "groups": ["partners"], "home": {"storage": "files", "folder": "/alice", "grants": EVERYTHING}}),
     ("calendar", "holidays", {"dates": ["12-25"]}),

@@ -49,7 +49,7 @@ impl<'a> Service<'a> {
             cluster,
             name: format!("service-{port}"),
             port,
-            spec: json!({"kind": kind, "port": port}),
+            spec: json!({"type": kind, "port": port}),
         };
         service.update(fields);
         service

@@ -127,7 +127,7 @@ fn certificate_keys_are_resealed_after_member_removal() {
         let now = revision();
         (now != before).then_some(()).ok_or(format!("still at revision {now}"))
     });
-    let spec = json!({"kind": "ftps-implicit", "port": 25_990, "tls": {"certificates": ["main"]}});
+    let spec = json!({"type": "ftps-implicit", "port": 25_990, "tls": {"certificates": ["main"]}});
     let path = "/api/v1/services/after?wait=enforced&timeout=10s";
     cluster.api(0).put(path, &spec).assert_enforced();
     for node in &cluster.nodes[..2] {

@@ -66,7 +66,7 @@ fn check_revocation(cluster: &Cluster, kind: &str, greeting: &str) {
     let good = ca.issue("good", 11);
     let bad = ca.issue("bad", 12);
     let path = "/api/v1/authorities/partners-revoking?wait=enforced&timeout=10s";
-    let authority = |crls: Value| json!({"kind": "tls-client", "certificates": [ca.pem()], "crls": crls});
+    let authority = |crls: Value| json!({"type": "tls-client", "certificates": [ca.pem()], "crls": crls});
     cluster.api(0).put(path, &authority(json!([]))).assert_enforced();
     let tls = json!({"certificates": ["revoking"], "client_certificates": "required",
         "authorities": ["partners-revoking"]});
@@ -127,7 +127,7 @@ fn revocation_closes_only_that_clients_https_sessions() {
     let good = ca.issue("good", 51);
     let bad = ca.issue("bad", 52);
     let path = "/api/v1/authorities/partners-keeping?wait=enforced&timeout=10s";
-    let authority = |crls: Value| json!({"kind": "tls-client", "certificates": [ca.pem()], "crls": crls});
+    let authority = |crls: Value| json!({"type": "tls-client", "certificates": [ca.pem()], "crls": crls});
     cluster.api(0).put(path, &authority(json!([]))).assert_enforced();
     let tls =
         json!({"certificates": ["keeping"], "client_certificates": "required", "authorities": ["partners-keeping"]});
@@ -183,7 +183,7 @@ fn requiring_certificates_blocks_logins_on_old_connections() {
     let cluster = &*shared;
     renew(cluster, 0, "demanding");
     let ca = TestCa::new("Partners");
-    let spec = json!({"kind": "tls-client", "certificates": [ca.pem()], "crls": []});
+    let spec = json!({"type": "tls-client", "certificates": [ca.pem()], "crls": []});
     let path = "/api/v1/authorities/partners-demanding?wait=enforced&timeout=10s";
     cluster.api(0).put(path, &spec).assert_enforced();
     let mut service = create_tls_service(cluster, "https", &json!({"certificates": ["demanding"]}));
@@ -250,7 +250,7 @@ fn enabling_client_certificates_allows_passwordless_login() {
 fn check_certificate_login(cluster: &Cluster, kind: &str, scheme: &str, url_prefix: &str) {
     let ca = TestCa::new("Partners");
     let client_cert = ca.issue("partner", 21);
-    let spec = json!({"kind": "tls-client", "certificates": [ca.pem()], "crls": []});
+    let spec = json!({"type": "tls-client", "certificates": [ca.pem()], "crls": []});
     let path = "/api/v1/authorities/partners-asking?wait=enforced&timeout=10s";
     cluster.api(1).put(path, &spec).assert_enforced();
     let mut service = create_tls_service(cluster, kind, &json!({"certificates": ["asking"]}));
@@ -288,7 +288,7 @@ fn check_certificate_login(cluster: &Cluster, kind: &str, scheme: &str, url_pref
         assert_eq!(fetch(*address, true).assert_ok().stdout, "for the partner");
         fetch(*address, false).assert_failed();
     }
-    let spec_with_crl = json!({"kind": "tls-client", "certificates": [ca.pem()],
+    let spec_with_crl = json!({"type": "tls-client", "certificates": [ca.pem()],
         "crls": [ca.crl(1, &[&client_cert])]});
     cluster.api(2).put(path, &spec_with_crl).assert_enforced();
     for address in &nodes {
@@ -328,7 +328,7 @@ fn cookie_is_bound_to_client_certificate() {
     let own = ca.issue("own", 41);
     let foreign = ca.issue("foreign", 42);
     let path = "/api/v1/authorities/partners-baking?wait=enforced&timeout=10s";
-    let authority = |crls: Value| json!({"kind": "tls-client", "certificates": [ca.pem()], "crls": crls});
+    let authority = |crls: Value| json!({"type": "tls-client", "certificates": [ca.pem()], "crls": crls});
     cluster.api(0).put(path, &authority(json!([]))).assert_enforced();
     let tls =
         json!({"certificates": ["baking"], "client_certificates": "optional", "authorities": ["partners-baking"]});

@@ -165,7 +165,7 @@ fn create_ftps(cluster: &Cluster) {
     run(
         cluster,
         0,
-        &format!("service create ftps --kind ftps-implicit --port {FTPS_PORT} --certificate main"),
+        &format!("service create ftps --type ftps-implicit --port {FTPS_PORT} --certificate main"),
     );
 }
 
@@ -174,7 +174,7 @@ fn create_http(cluster: &Cluster) {
     run(
         cluster,
         0,
-        &format!("service create http --kind http --port {HTTP_PORT} {restrictions}"),
+        &format!("service create http --type http --port {HTTP_PORT} {restrictions}"),
     );
 }
 
@@ -223,7 +223,7 @@ fn every_node_answers_both_acme_challenges() {
     let applied = cluster.api(0).get("/api/v1/certificates/main").json();
     assert_eq!(applied["spec"], first);
 
-    let authority = json!({"kind": "tls-client", "certificates": [TestCa::new("Partners").pem()]});
+    let authority = json!({"type": "tls-client", "certificates": [TestCa::new("Partners").pem()]});
     cluster
         .api(0)
         .put("/api/v1/authorities/partners", &authority)
@@ -232,7 +232,7 @@ fn every_node_answers_both_acme_challenges() {
     run(
         &cluster,
         0,
-        &format!("service create https --kind https --port {HTTPS_PORT} --certificate main {restrictions}"),
+        &format!("service create https --type https --port {HTTPS_PORT} --certificate main {restrictions}"),
     );
     run(&cluster, 0, "service disable http");
     // A changed name cannot reuse an earlier validation.
@@ -279,7 +279,7 @@ fn both_acme_challenges_pass_through_a_gateway() {
     let is_issued = |object: &Value| object["spec"]["issuer"].to_string().contains("Pebble");
     let first = wait_for(&cluster, 0, "a certificate", is_issued)["spec"].clone();
 
-    let https = format!("--kind https --port 7445 --public-port {HTTPS_PORT} --certificate main");
+    let https = format!("--type https --port 7445 --public-port {HTTPS_PORT} --certificate main");
     run(
         &cluster,
         0,

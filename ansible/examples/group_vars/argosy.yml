@@ -32,7 +32,7 @@ argosy_objects:
   - kind: service
     name: https
     spec:
-      kind: https
+      type: https
       port: 443
       tls: { certificates: [files] }
       proxy_networks: "{{ load_balancers }}"
@@ -40,7 +40,7 @@ argosy_objects:
   - kind: service
     name: ftps
     spec:
-      kind: ftps
+      type: ftps
       port: 21
       tls: { certificates: [files] }
       proxy_networks: "{{ load_balancers }}"

@@ -238,17 +238,17 @@ impl Cluster {
         self.replace_certificate(0)?;
         self.put(
             "/api/v1/services/ftp",
-            &json!({"kind": "ftp", "port": FTP_PORT, "ftp": {"passive_ports": "50000-50005"}}),
+            &json!({"type": "ftp", "port": FTP_PORT, "ftp": {"passive_ports": "50000-50005"}}),
         )?;
         let tls = json!({"certificates": [CERTIFICATE]});
         let ftp = json!({"passive_ports": "50010-50015"});
-        let ftps = json!({"kind": "ftps", "port": FTPS_PORT, "tls": tls, "ftp": ftp});
+        let ftps = json!({"type": "ftps", "port": FTPS_PORT, "tls": tls, "ftp": ftp});
         self.put("/api/v1/services/ftps", &ftps)?;
         let ftp = json!({"passive_ports": "50020-50025"});
-        let implicit = json!({"kind": "ftps-implicit", "port": FTPS_IMPLICIT_PORT, "tls": tls, "ftp": ftp});
+        let implicit = json!({"type": "ftps-implicit", "port": FTPS_IMPLICIT_PORT, "tls": tls, "ftp": ftp});
         self.put("/api/v1/services/ftps-implicit", &implicit)?;
-        self.put("/api/v1/services/http", &json!({"kind": "http", "port": HTTP_PORT}))?;
-        let https = json!({"kind": "https", "port": HTTPS_PORT, "tls": tls});
+        self.put("/api/v1/services/http", &json!({"type": "http", "port": HTTP_PORT}))?;
+        let https = json!({"type": "https", "port": HTTPS_PORT, "tls": tls});
         self.put("/api/v1/services/https?wait=enforced", &https)?;
         self.events.create_handler(self)
     }

@@ -48,7 +48,7 @@ ftp:
   passiveAddresses: []
   # Further fields of the Argosy service `ftp`, such as `tls: {certificates: [NAME]}`.
   spec:
-    kind: ftps
+    type: ftps
 
 # Seconds for which a stopping node waits for transfers to finish.
 drainSeconds: 300

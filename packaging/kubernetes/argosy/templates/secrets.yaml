@@ -12,7 +12,7 @@ data:
 {{- end }}
 {{- $objects := .Values.objects }}
 {{- if .Values.ftp.enabled }}
-{{- if and (ne .Values.ftp.spec.kind "ftp") (not .Values.ftp.spec.tls) }}
+{{- if and (ne .Values.ftp.spec.type "ftp") (not .Values.ftp.spec.tls) }}
 {{- fail "FTPS needs a certificate: add one to objects, and name it in ftp.spec.tls.certificates" }}
 {{- end }}
 {{- $ports := .Values.ftp.passivePorts }}

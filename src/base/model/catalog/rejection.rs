@@ -199,7 +199,7 @@ pub enum Violation {
     NoCertificate { service: Name },
     #[error("service `{service}` would use certificate `{certificate}`, which is not signed yet; add its chain first")]
     UnsignedCertificate { service: Name, certificate: Name },
-    #[error("service `{service}` cannot trust authority `{authority}` here; an authority of kind `{}` is required", needed.as_str())]
+    #[error("service `{service}` cannot trust authority `{authority}` here; an authority of type `{}` is required", needed.as_str())]
     WrongAuthorityKind {
         service: Name,
         authority: Name,

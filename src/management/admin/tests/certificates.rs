@@ -53,7 +53,7 @@ async fn renewing_certificate_survives_apply_and_export() {
         node.put("certificates/main", source.clone()).await;
         node.put(
             "services/web",
-            json!({ "kind": "https", "port": 443, "tls": { "certificates": ["main"] } }),
+            json!({ "type": "https", "port": 443, "tls": { "certificates": ["main"] } }),
         )
         .await;
         let before = stored(&node);
@@ -146,7 +146,7 @@ async fn export_omits_keys_and_applies_after_import() {
     request_signature(&node, "asked").await;
     node.put(
         "services/ftps",
-        json!({ "kind": "ftps", "port": 21, "tls": { "certificates": ["main"] } }),
+        json!({ "type": "ftps", "port": 21, "tls": { "certificates": ["main"] } }),
     )
     .await;
     for with_credentials in [false, true] {
@@ -349,7 +349,7 @@ async fn rejects_invalid_authority_with_field() {
             .map(|certificate| pem::encode("CERTIFICATE", certificate.der()));
         let lists = lists.iter().map(|list| pem::encode("X509 CRL", list.der()));
         json!({
-            "kind": "tls-client",
+            "type": "tls-client",
             "certificates": certificates.collect::<Vec<_>>(),
             "crls": lists.collect::<Vec<_>>(),
         })
@@ -389,7 +389,7 @@ async fn history_and_rollback_keep_only_latest_crl() {
     let ca = testing::issuer("Partners");
     for number in 1..=4 {
         let authority = json!({
-            "kind": "tls-client",
+            "type": "tls-client",
             "certificates": [pem::encode("CERTIFICATE", testing::anchor(&ca).der())],
             "crls": [pem::encode("X509 CRL", testing::crl_revoking(&ca, number, &[7]).der())],
             "crl_url": "http://crl.example.org/ca.crl",

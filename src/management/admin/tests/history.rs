@@ -497,7 +497,7 @@ async fn apply_accepts_expired_objects_that_put_rejects() {
     create_certified_host_key(&node).await;
     let partners = testing::issuer("partners");
     let authority = json!({
-        "kind": "tls-client",
+        "type": "tls-client",
         "certificates": [pem::encode("CERTIFICATE", testing::anchor(&partners).der())],
         "crls": [pem::encode("X509 CRL", testing::crl_revoking(&partners, 1, &[7]).der())],
     });

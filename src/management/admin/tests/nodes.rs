@@ -272,7 +272,7 @@ async fn removal_is_journaled_after_client_disconnects() {
 async fn status_reports_cluster_state_and_services_per_node() {
     let node = TestNode::new();
     for (name, port) in [("open", 80), ("broken", 81), ("off", 82), ("new", 83)] {
-        let service = json!({ "kind": "http", "port": port, "enabled": name != "off" });
+        let service = json!({ "type": "http", "port": port, "enabled": name != "off" });
         node.put(&format!("services/{name}"), service).await;
     }
     *node.enforced.lock() = EnforcementReport {

@@ -17,12 +17,12 @@ use crate::{Context, Run, input};
 #[derive(Debug, Args)]
 #[command(
     mut_arg("key_file", |arg| arg.required_unless_present("certificate_file")),
-    mut_arg("certificate_file", |arg| arg.required_if_eq("kind", "tls-client"))
+    mut_arg("certificate_file", |arg| arg.required_if_eq("authority_type", "tls-client"))
 )]
 pub struct NewAuthorityArgs {
     /// Whether the CA signs OpenSSH user certificates or TLS client certificates [default: inferred from the files]
-    #[arg(long, value_parser = ["ssh-user", "tls-client"])]
-    kind: Option<String>,
+    #[arg(long = "type", value_name = "TYPE", value_parser = ["ssh-user", "tls-client"])]
+    authority_type: Option<String>,
     #[command(flatten)]
     files: AuthorityArgs,
 }
@@ -50,14 +50,14 @@ impl ToPatch for NewAuthorityArgs {
     fn to_patch(self, label: &str) -> Result<Fields, CliError> {
         let inferred = (!self.files.certificate_file.is_empty()).then_some("tls-client");
         let mut fields = self.files.to_patch(label)?;
-        put(&mut fields, "kind", self.kind.as_deref().or(inferred));
+        put(&mut fields, "type", self.authority_type.as_deref().or(inferred));
         Ok(fields)
     }
 }
 
 impl ToPatch for AuthorityArgs {
     const REPLACES: &'static [&'static str] = &[
-        "kind",
+        "type",
         "keys",
         "certificates",
         "crls",

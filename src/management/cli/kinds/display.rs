@@ -161,7 +161,7 @@ fn describe_authority(fields: &mut Value) {
         let lines: Vec<_> = items(&fields[field]).iter().map(format_scalar).collect();
         fields[field] = lines.join("\n").into();
     }
-    if fields["kind"] != "tls" {
+    if fields["type"] != "tls-client" {
         remove(fields, &["allow_stale_crl"]);
     }
 }
@@ -301,7 +301,7 @@ fn describe_service(fields: &mut Value) {
     fields["overrides"] = overrides.collect();
     fields["nodes"] = fields["status"]["nodes"].take();
 
-    let kind = format_scalar(&fields["kind"]);
+    let kind = format_scalar(&fields["type"]);
     let has_certificate = !items(&fields["tls"]["certificates"]).is_empty();
     if kind != "sftp" {
         remove(fields, &["ssh", "host_keys", "user_authorities", "keepalive"]);
@@ -329,7 +329,7 @@ mod tests {
         let service = json!({
             "name": "web", "revision": 4,
             "spec": {
-                "kind": "http", "port": 80, "keepalive": "1m", "nodes": { "n2": { "port": 81, "address": null } },
+                "type": "http", "port": 80, "keepalive": "1m", "nodes": { "n2": { "port": 81, "address": null } },
                 "ssh": { "policy": "standard" }, "ftp": { "active": true }, "tls": { "min_version": "1.2" },
                 "http": { "webdav": true, "hsts": "365d" },
             },

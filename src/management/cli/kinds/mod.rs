@@ -55,7 +55,7 @@ const ACCOUNT_HEADINGS: &[(&str, &str)] = &[
 ];
 
 const SERVICE_HEADINGS: &[(&str, &str)] = &[
-    ("Options", "kind port address reset-address enabled banner"),
+    ("Options", "type port address reset-address enabled banner"),
     (
         "Access",
         "account group identity-provider allowed-network proxy-network gateway publish-unencrypted hours",

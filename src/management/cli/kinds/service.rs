@@ -111,7 +111,7 @@ fn parse_passive_network(text: &str) -> Result<Value, ValueError> {
 
 /// Chooses the host keys of a new SFTP service unless `--host-key` was given.
 pub async fn add_defaults(context: &Context, spec: &mut Fields) -> Result<(), CliError> {
-    let is_sftp = spec.get("kind").is_none_or(|kind| kind == "sftp");
+    let is_sftp = spec.get("type").is_none_or(|kind| kind == "sftp");
     if is_sftp && !spec.contains_key("host_keys") {
         put(spec, "host_keys", Some(default_host_keys(context).await?));
     }

@@ -70,7 +70,7 @@ fn published_flags_keep_their_names() {
                         upload-rate download-rate";
     let account = "home-storage home-folder password password-stdin key-file allowed-network max-sessions expires-at \
                    expires required-auth password-must-change group grant-set principal locked-credential";
-    let service = "kind port host-key address reset-address banner max-sessions \
+    let service = "type port host-key address reset-address banner max-sessions \
                    idle-timeout keepalive \
                    max-connections-per-address drain allowed-network proxy-network account group user-authority \
                    ssh-policy key-exchange cipher mac host-key-algorithm signature-algorithm legacy-dsa \
@@ -82,7 +82,7 @@ fn published_flags_keep_their_names() {
     let settings = "login-delay max-staleness max-inactivity \
                     password-min-length password-min-entropy password-max-age password-history-count \
                     max-failures-per-address max-failures-per-account ban-duration throttle-allow";
-    let authority = "kind key-file certificate-file crl-file crl-url allow-stale-crl";
+    let authority = "type key-file certificate-file crl-file crl-url allow-stale-crl";
     let storage = "root durability keep-partial-uploads list-partial-uploads reserve case-insensitive";
     for (kind, expected) in [
         (Kind::Account, account),

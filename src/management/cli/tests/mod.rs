@@ -149,7 +149,7 @@ async fn basic_commands_update_catalog() {
     server.run("service create sftp --port 2022", 0);
     server.run("service set sftp --port 22 --banner hello", 0);
     server.run("service disable sftp", 0);
-    server.run("service create web --kind http --port 8080 --brand-name Smith", 0);
+    server.run("service create web --type http --port 8080 --brand-name Smith", 0);
     server.run("settings set --login-delay 100ms --ban-duration 1m", 0);
     server.run("settings set --login-delay 200ms", 0);
     let view = server.node.cluster.view();

@@ -70,9 +70,9 @@ fn validates_tls_arguments_before_sending() {
     check("certificate chain c", Err("--chain"));
     check("certificate list", Ok(()));
     check("certificate delete c", Ok(()));
-    check("authority create a --kind tls-client", Err("--certificate-file"));
+    check("authority create a --type tls-client", Err("--certificate-file"));
     check(
-        "authority create a --kind tls-client --certificate-file ca.pem --crl-file ca.crl",
+        "authority create a --type tls-client --certificate-file ca.pem --crl-file ca.crl",
         Ok(()),
     );
     check("authority create a --certificate-file ca.pem", Ok(()));
@@ -132,9 +132,9 @@ async fn creates_imports_requests_and_assigns_certificates() {
     for output in ["table", "json"] {
         server.run(&format!("certificate list --output {output}"), 0);
     }
-    server.run("service create ftps --kind ftps --port 21", 1);
+    server.run("service create ftps --type ftps --port 21", 1);
     server.run(
-        "service create ftps --kind ftps --port 21 --certificate main --certificate imported",
+        "service create ftps --type ftps --port 21 --certificate main --certificate imported",
         0,
     );
     server.run("service set ftps --certificate pending", 1);
@@ -207,7 +207,7 @@ async fn manages_client_cas_and_account_certificate_rules() {
     let newer_crl = file("2.crl", &crl(&partners, 2));
     let foreign = file("3.crl", &crl(&others, 1));
     server.run(
-        &format!("authority create partners --kind tls-client --certificate-file {both} --crl-file {older_crl}"),
+        &format!("authority create partners --type tls-client --certificate-file {both} --crl-file {older_crl}"),
         0,
     );
     server.run(&format!("authority revocation-list partners {newer_crl}"), 0);
@@ -221,7 +221,7 @@ async fn manages_client_cas_and_account_certificate_rules() {
     server.run("authority list", 0);
     server.run("certificate create main --self-signed --name ftp.example", 0);
     server.run(
-        "service create ftps --kind ftps-implicit --port 990 --certificate main --trust partners \
+        "service create ftps --type ftps-implicit --port 990 --certificate main --trust partners \
          --client-certificates optional"
             .replace("  ", " ")
             .as_str(),

@@ -26,7 +26,7 @@ const SSH_KEY_TYPES: [&str; 5] = [
 /// Returns the paths of the main fields of a kind, in order and without list indexes. The other fields of their objects
 /// are folded away unless they are required. An object without a main field shows all its fields.
 fn main_fields(kind: Kind, spec: &Value) -> &'static str {
-    let variant = spec["type"].as_str().or(spec["kind"].as_str()).unwrap_or_default();
+    let variant = spec["type"].as_str().unwrap_or_default();
     match (kind, variant) {
         (Kind::Storage, "" | "posix") => "root scanner encryption encryption.enabled",
         (Kind::Storage, "sftp") => "host port username password generate_key private_key root host_keys",
@@ -57,15 +57,15 @@ fn main_fields(kind: Kind, spec: &Value) -> &'static str {
         (Kind::Account, _) => "description email groups expires_at enabled keys.key",
         (Kind::Group, _) => "description mounts",
         (Kind::GrantSet, _) => "description grants grant_sets",
-        (Kind::Service, "" | "sftp") => "kind port host_keys enabled",
-        (Kind::Service, "ftp") => "kind port ftp ftp.passive_address ftp.passive_ports enabled",
+        (Kind::Service, "" | "sftp") => "type port host_keys enabled",
+        (Kind::Service, "ftp") => "type port ftp ftp.passive_address ftp.passive_ports enabled",
         (Kind::Service, "ftps" | "ftps-implicit") => {
-            "kind port tls tls.certificates ftp ftp.passive_address ftp.passive_ports enabled"
+            "type port tls tls.certificates ftp ftp.passive_address ftp.passive_ports enabled"
         }
         (Kind::Service, "https") => {
-            "kind port tls tls.certificates enabled http.brand_name http.brand_color http.brand_logo http.web_client http.webdav http.as2"
+            "type port tls tls.certificates enabled http.brand_name http.brand_color http.brand_logo http.web_client http.webdav http.as2"
         }
-        (Kind::Service, _) => "kind port enabled",
+        (Kind::Service, _) => "type port enabled",
         (Kind::IdentityProvider, _) => {
             "preset servers shared_secret second_factor domain base_dn bind_dn bind_password url issuer client_id client_secret display_name allow_private_network home \
              groups group_mappings group_mappings.external group_mappings.groups group_mappings.admin_role enabled"
@@ -73,8 +73,8 @@ fn main_fields(kind: Kind, spec: &Value) -> &'static str {
         (Kind::Certificate, _) => {
             "acme acme.names acme.contacts acme.agree_to_terms self_signed self_signed.names chain private"
         }
-        (Kind::Authority, "tls-client") => "kind certificates crls crl_url",
-        (Kind::Authority, _) => "kind keys",
+        (Kind::Authority, "tls-client") => "type certificates crls crl_url",
+        (Kind::Authority, _) => "type keys",
         (Kind::Settings, _) => "organization public_host time_zone mail",
         (Kind::Administrator, _) => "role password email enabled",
         (Kind::ApiToken, _) => "administrator expires_at",
@@ -188,7 +188,7 @@ pub fn schema(kind: Kind, input: &Value, spec: &Value) -> Value {
         });
     }
     if kind == Kind::Service {
-        for name in unused_service_fields(spec["kind"].as_str().unwrap_or("sftp")) {
+        for name in unused_service_fields(spec["type"].as_str().unwrap_or("sftp")) {
             schema["properties"][name]["x-unused"] = true.into();
         }
     }

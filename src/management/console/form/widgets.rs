@@ -243,7 +243,7 @@ impl<'a> Builder<'a> {
                 && (name == "folder" || schema["properties"]["folder"].is_null());
             widget.storage_input =
                 (is_folder && schema["properties"]["storage"].is_object()).then(|| format!("{}.storage", group.path));
-            widget.redraws = widget.path == "spec.kind";
+            widget.redraws = widget.path == "spec.type";
             widget.is_multiline |= name == "key" && widget.picker.is_none();
             if widget.control == Control::Secret {
                 let is_stored = value[format!("{name}_set")] == true || (self.exists && widget.is_required);

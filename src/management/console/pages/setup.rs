@@ -95,7 +95,7 @@ async fn create_services(ctx: Context) -> Result {
             json!({ "self_signed": { "names": [host] } }),
             0,
         );
-        let spec = json!({ "kind": kind, "port": port, "tls": { "certificates": [kind] } });
+        let spec = json!({ "type": kind, "port": port, "tls": { "certificates": [kind] } });
         change.put(Kind::Service, kind, spec, 0);
     }
     let response = review::respond(&ctx, &change).await;

@@ -36,28 +36,28 @@
 - kind: service
   name: ftps
   spec:
-    kind: ftps
+    type: ftps
     port: {{ftps}}
     gateways: [gateway]
     tls: { certificates: [demo] }
 - kind: service
   name: ftps-implicit
   spec:
-    kind: ftps-implicit
+    type: ftps-implicit
     port: {{ftps-implicit}}
     gateways: [gateway]
     tls: { certificates: [demo] }
 - kind: service
   name: http
   spec:
-    kind: http
+    type: http
     port: {{http}}
     gateways: [gateway]
     publish_unencrypted: true
 - kind: service
   name: https
   spec:
-    kind: https
+    type: https
     port: {{https}}
     gateways: [gateway]
     tls: { certificates: [demo] }

@@ -36,7 +36,7 @@ pub struct SharedResources {
     pub buffers: Arc<BufferPool>,
 }
 
-/// A service of kind `ftp`, `ftps` or `ftps-implicit`.
+/// A service of type `ftp`, `ftps` or `ftps-implicit`.
 pub struct FtpService {
     name: Name,
     node: ServiceContext,

@@ -44,7 +44,7 @@ use super::sftp::flow::{INITIAL_WINDOW, NodeFlowControl};
 /// Returns the current host keys, at most one per algorithm. Called for each accepted connection.
 pub type HostKeySource = Arc<dyn Fn() -> Arc<Vec<Arc<HostIdentity>>> + Send + Sync>;
 
-/// A service of kind `sftp`.
+/// A service of type `sftp`.
 pub struct SshService {
     name: Name,
     node: ServiceContext,

@@ -13,6 +13,7 @@ use crate::x509::{Certificate, RevocationList};
 #[serde(default, deny_unknown_fields)]
 pub struct Authority {
     /// The type of certificate that the CA signs.
+    #[serde(rename = "type")]
     pub kind: AuthorityKind,
     /// SSH: the CA's public keys as `algorithm base64`; several during a key rotation.
     #[schemars(length(max = MAX_AUTHORITY_KEYS), extend("x-verbatim" = true))]
@@ -67,7 +68,7 @@ impl Resource for Authority {
         is_credential: true,
         columns: &[
             ("NAME", "name"),
-            ("KIND", "spec.kind"),
+            ("TYPE", "spec.type"),
             ("KEYS", "keys"),
             ("CERTIFICATES", "spec.certificate_summaries"),
             ("CRLS", "spec.crl_summaries"),
@@ -78,7 +79,7 @@ Examples:
   argosy authority create staff --key-file user_ca.pub
   argosy service set sftp --user-authority staff
 
-  argosy authority create partners --kind tls-client --certificate-file ca.pem --crl-file ca.crl
+  argosy authority create partners --type tls-client --certificate-file ca.pem --crl-file ca.crl
   argosy service set ftps --client-certificates required --tls-authority partners",
         ..KindMetadata::new("authority", "authorities", "Manage trusted certificate authorities")
     };
@@ -97,7 +98,7 @@ Examples:
             ],
         };
         if let Some((field, _)) = inapplicable.iter().find(|(_, is_set)| *is_set) {
-            let reason = format!("does not apply to the kind `{}`", self.kind.as_str());
+            let reason = format!("does not apply to the type `{}`", self.kind.as_str());
             return Err(FieldError::new(field, reason));
         }
         if let Some(index) = self.revoked_keys.iter().position(|key| !key.starts_with("SHA256:")) {

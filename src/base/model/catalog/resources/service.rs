@@ -31,6 +31,7 @@ pub struct Service {
     #[schemars(extend("x-filter" = true))]
     pub enabled: bool,
     /// The protocol.
+    #[serde(rename = "type")]
     pub kind: ServiceKind,
     /// The TCP port.
     #[schemars(range(min = 1))]
@@ -120,7 +121,7 @@ impl Resource for Service {
     const METADATA: KindMetadata = KindMetadata {
         columns: &[
             ("NAME", "name"),
-            ("KIND", "spec.kind"),
+            ("TYPE", "spec.type"),
             ("PORT", "port"),
             ("NODE", "node.name"),
             ("STATE", "node.state"),
@@ -130,12 +131,12 @@ impl Resource for Service {
         example: "\
 Examples:
   argosy service create partners --port 2222 --host-key ed25519 --wait
-  argosy service create ftps --kind ftps --port 21 --certificate main --passive-ports 50000-50100",
+  argosy service create ftps --type ftps --port 21 --certificate main --passive-ports 50000-50100",
         ..KindMetadata::new("service", "services", "Manage the SFTP, FTP and HTTP services")
     };
 
     fn dependent_defaults(spec: &Value) -> Value {
-        match spec["kind"].as_str() {
+        match spec["type"].as_str() {
             Some("ftp") => json!({ "ftp": { "require_tls_control": false, "require_tls_data": false } }),
             _ => Value::Null,
         }
@@ -148,7 +149,7 @@ Examples:
             return Err(FieldError::new("nodes", format!("has an invalid node name: {error}")));
         }
         let (field, reason) = if self.http.redirect_port.is_some() && self.kind != ServiceKind::Http {
-            ("http.redirect_port", "only applies to services of the kind `http`")
+            ("http.redirect_port", "only applies to services of the type `http`")
         } else if self.http.brand_logo.is_some() && self.http.logo().is_none() {
             let reason = "must be an SVG document, or a PNG or JPEG image as a `data:image/png;base64,...` URL";
             ("http.brand_logo", reason)
@@ -464,10 +465,10 @@ pub struct FtpSettings {
     pub epsv: bool,
     /// Which peers may open a session's passive data connections.
     pub data_peer: DataPeer,
-    /// Require AUTH TLS before login. The default is false for the kind `ftp`.
+    /// Require AUTH TLS before login. The default is false for the type `ftp`.
     #[default(true)]
     pub require_tls_control: bool,
-    /// Require TLS on data connections. The default is false for the kind `ftp`.
+    /// Require TLS on data connections. The default is false for the type `ftp`.
     #[default(true)]
     pub require_tls_data: bool,
     /// Publish uploads whose TLS stream ends without close_notify, for clients that never send it.
@@ -591,10 +592,10 @@ pub struct HttpSettings {
     /// Serve WebDAV under `/dav`.
     #[default(true)]
     pub webdav: bool,
-    /// Redirect every request to HTTPS on this port (kind `http` only).
+    /// Redirect every request to HTTPS on this port (type `http` only).
     #[schemars(range(min = 1))]
     pub redirect_port: Option<u16>,
-    /// The max-age of Strict-Transport-Security (kind `https` only); 0 omits the header.
+    /// The max-age of Strict-Transport-Security (type `https` only); 0 omits the header.
     #[default(TimeSpan::days(365))]
     #[schemars(extend("x-min" = "1s", "x-max" = "730d", "x-allow-zero" = true))]
     pub hsts: TimeSpan,

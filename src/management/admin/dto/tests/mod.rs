@@ -147,7 +147,7 @@ fn specs_round_trip() {
         (
             Kind::Authority,
             "ca",
-            json!({ "kind": "ssh-user", "keys": [key_line], "revoked_serials": [7, 18446744073709551615_u64],
+            json!({ "type": "ssh-user", "keys": [key_line], "revoked_serials": [7, 18446744073709551615_u64],
                     "revoked_ids": ["laptop"], "revoked_keys": ["SHA256:abc"] }),
         ),
         (
@@ -389,8 +389,8 @@ fn invalid_spec_reports_field_and_reason() {
     );
     service(json!({ "port": 22 }), "spec.host_keys", "needs a host key");
     service(
-        json!({ "port": 22, "host_keys": ["k"], "kind": "telnet" }),
-        "spec.kind",
+        json!({ "port": 22, "host_keys": ["k"], "type": "telnet" }),
+        "spec.type",
         "must be one of `sftp`",
     );
     service(
@@ -570,10 +570,10 @@ fn export_omits_static_and_derived_defaults() {
             json!({ "home": { "storage": "s", "folder": "/" }, "keys": [{ "key": public_key() }] }),
         ),
         (Kind::Storage, json!({ "root": "/srv", "reserve": "5GiB" })),
-        (Kind::Service, json!({ "kind": "ftp", "port": 21 })),
+        (Kind::Service, json!({ "type": "ftp", "port": 21 })),
         (
             Kind::Service,
-            json!({ "kind": "ftp", "port": 21, "ftp": { "require_tls_data": true } }),
+            json!({ "type": "ftp", "port": 21, "ftp": { "require_tls_data": true } }),
         ),
         (Kind::Settings, json!({ "login_delay": "1m" })),
     ] {

@@ -277,9 +277,7 @@ fn cell(spec: &Value, paths: &str) -> String {
         Value::Bool(flag) => if *flag { "Yes" } else { "No" }.to_owned(),
         Value::Array(items) if items.iter().any(Value::is_object) => items.len().to_string(),
         Value::String(cron) if paths == "spec.cron" => super::schedule::describe(cron),
-        Value::String(name)
-            if ["spec.type", "spec.kind", "spec.role", "spec.report", "spec.on_failure"].contains(&paths) =>
-        {
+        Value::String(name) if ["spec.type", "spec.role", "spec.report", "spec.on_failure"].contains(&paths) => {
             choice_label(name)
         }
         value => crate::html::time(value.text("")),
