@@ -330,7 +330,7 @@ fn rejects_invalid_values() {
                 "invalid private key",
                 "PUT",
                 "/api/v1/host-keys/new",
-                r#"{"spec":{"private":"x"}}"#,
+                r#"{"spec":{"private_key":"x"}}"#,
                 &[400, 422],
             ),
             case(

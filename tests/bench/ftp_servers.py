@@ -90,7 +90,7 @@ class Argosy(Server):
         self.start(ARGOSY, "serve", "--data", data)
         wait_until("the node to start", lambda: run(ARGOSY, "node", "list", "--data", data))
         objects = [{"kind": "certificate", "name": "bench", "spec": {
-            "chain": certificate[0].read_text(), "private": certificate[1].read_text()}}]
+            "chain": certificate[0].read_text(), "private_key": certificate[1].read_text()}}]
         # The limits on concurrent logins are a tenth and a fiftieth of these.
         limits = {"max_sessions": 10 * connections, "max_connections_per_address": min(50 * connections, 1_000_000)}
         kinds = [("ftps", FTPS_PORT, "40000-40999"), ("ftp", FTP_PORT, "41000-41999"),

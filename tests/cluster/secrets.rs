@@ -98,7 +98,7 @@ fn add_canaries(cluster: &Cluster) -> (Canaries, Account) {
     let pem = generate_ssh_key(cluster);
     cluster
         .api(0)
-        .put("/api/v1/host-keys/canary?wait=enforced", &json!({"private": pem}))
+        .put("/api/v1/host-keys/canary?wait=enforced", &json!({"private_key": pem}))
         .assert_enforced();
     for line in pem.lines().filter(|line| !line.starts_with("-----")).skip(1) {
         canaries.add("a line of a private host key", line);
@@ -132,7 +132,7 @@ fn add_certificate_canaries(cluster: &Cluster, canaries: &mut Canaries) {
     let generated = rcgen::generate_simple_self_signed(names).unwrap();
     let chain = generated.cert.pem();
     let private = generated.signing_key.serialize_pem();
-    import("canary-pem", &json!({"chain": chain, "private": private}));
+    import("canary-pem", &json!({"chain": chain, "private_key": private}));
     let password = "canary-PASSWORD-pkcs12";
     let files = ["chain.pem", "private.pem"].map(|name| cluster.path(name));
     std::fs::write(&files[0], &chain).unwrap();

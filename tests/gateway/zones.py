@@ -105,7 +105,7 @@ def create_cluster():
     for name in ("files/alice", "files/out"):
         (FOLDER / name).mkdir(parents=True)
     run("ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", FOLDER / "host-key")
-    argosy("n1", "host-key", "create", "known", "--private-file", FOLDER / "host-key")
+    argosy("n1", "host-key", "create", "known", "--private-key-file", FOLDER / "host-key")
     published, tls = {"gateways": ["dmz-1"]}, {"tls": {"certificates": ["files"]}}
     plain = {**published, "publish_unencrypted": True}
     objects = [

@@ -327,7 +327,7 @@ fn host_certificate_satisfies_strict_host_key_checking() {
     put(&sign(&["-h"], &login.server.ip().to_string())).assert_enforced();
     connect_strictly().assert_ok();
     let object = shared.api(0).get("/api/v1/host-keys/certified").assert_ok().json();
-    assert_eq!(object["spec"]["public"], public.as_str(), "the host key changed");
+    assert_eq!(object["spec"]["public_key"], public.as_str(), "the host key changed");
     put(&sign(&["-h"], "elsewhere.example.org")).assert_enforced();
     connect_strictly().assert_failed();
 }

@@ -134,7 +134,7 @@ pub fn create_host_key(cluster: &Cluster, name: &str, algorithm: &str) -> String
         .get(&format!("/api/v1/host-keys/{name}"))
         .assert_ok()
         .json();
-    host_key["spec"]["public"].as_str().unwrap().to_owned()
+    host_key["spec"]["public_key"].as_str().unwrap().to_owned()
 }
 
 /// Runs `ssh-keygen` and asserts that it succeeds.

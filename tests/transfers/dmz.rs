@@ -45,7 +45,7 @@ fn upload_is_dispatched_scanned_encrypted_pushed_and_reported_although_a_node_fa
     put_object(
         &cluster,
         "pgp-keys/bank",
-        &json!({"public": gpg(&["--armor", "--export"])}),
+        &json!({"public_key": gpg(&["--armor", "--export"])}),
     );
     put_object(
         &cluster,

@@ -67,7 +67,7 @@ fn files_are_exchanged_with_gnupg() {
          gpg --export partner > partner.gpg",
     );
     cli(
-        format!("pgp-key create {theirs} --public-file -"),
+        format!("pgp-key create {theirs} --public-key-file -"),
         &partner.read("partner.gpg"),
     )
     .assert_ok();
@@ -115,7 +115,7 @@ fn files_are_exchanged_with_gnupg() {
 
     // A private key cannot be lost by accident, and a step that needs one must have it.
     let replaced = cli(
-        format!("pgp-key set {ours} --public-file -"),
+        format!("pgp-key set {ours} --public-key-file -"),
         &partner.read("partner.gpg"),
     );
     assert!(
@@ -129,14 +129,14 @@ fn files_are_exchanged_with_gnupg() {
     assert!(refused.text().contains("has no private key"), "{}", refused.text());
     partner.run("gpg --export-secret-keys --armor partner > secret.asc");
     cli(
-        format!("pgp-key set {theirs} --private-file -"),
+        format!("pgp-key set {theirs} --private-key-file -"),
         &partner.read("secret.asc"),
     )
     .assert_ok();
     cluster.api(0).put(&incoming.api_path(), &spec).assert_ok();
     let shown = cli(format!("pgp-key show {theirs} -o json"), b"").stdout;
     assert!(
-        shown.contains("\"private_set\": true") && !shown.contains("PRIVATE KEY"),
+        shown.contains("\"private_key_set\": true") && !shown.contains("PRIVATE KEY"),
         "{shown}"
     );
 

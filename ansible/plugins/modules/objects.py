@@ -70,8 +70,9 @@ def keep_other_secrets(objects, changes):
     for item in objects:
         change = changes.get((item["kind"], item["name"]), {})
         if change.get("action") == "update":
-            # The server does compare private keys and hashes.
-            for field in set(change.get("secrets_changed", [])) - {"password", "private", "secret_hash"}:
+            # The server does compare hashes, and private keys other than that of a storage.
+            compared = {"password", "secret_hash"} | (set() if item["kind"] == "storage" else {"private_key"})
+            for field in set(change.get("secrets_changed", [])) - compared:
                 parent, _, name = field.rpartition(".")
                 fields = (item["spec"].get(parent) or {}) if parent else item["spec"]
                 if fields.get(name):

@@ -27,7 +27,7 @@ pub enum HostIdentityError {
     UserCertificate,
     #[error("belongs to a host key that cannot be parsed: {0}")]
     InvalidPublicKey(#[source] russh::keys::ssh_key::Error),
-    #[error("was issued for a different key; sign the key in this host key's `public` field")]
+    #[error("was issued for a different key; sign the key in this host key's `public_key` field")]
     KeyMismatch,
     #[error("has expired; sign the host key again")]
     Expired,

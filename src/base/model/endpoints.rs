@@ -133,7 +133,7 @@ pub fn origin(service: &Service, host: &str) -> String {
 
 fn fingerprints(view: &View, service: &Service) -> Vec<Fingerprint> {
     let host_keys = service.host_keys.iter().filter_map(|key| {
-        let mut fields = view.host_keys.get(key.name())?.spec.public.split(' ');
+        let mut fields = view.host_keys.get(key.name())?.spec.public_key.split(' ');
         let label = fields.next()?.to_owned();
         let digest = argosy_util::crypto::sha256(&STANDARD.decode(fields.next()?).ok()?);
         let value = format!("SHA256:{}", STANDARD_NO_PAD.encode(digest));

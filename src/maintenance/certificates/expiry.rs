@@ -239,8 +239,8 @@ mod tests {
         builder.valid_principal("ftp.example.org").unwrap();
         HostKey {
             algorithm: key.algorithm().to_string(),
-            public: public.to_openssh().unwrap(),
-            private: Default::default(),
+            public_key: public.to_openssh().unwrap(),
+            private_key: Default::default(),
             certificate: Some(builder.sign(&random()).unwrap().to_openssh().unwrap()),
             created_at: UnixMillis(0),
         }

@@ -156,7 +156,7 @@ pub fn of_administrators(view: &View) -> Vec<Credential> {
             .has(
                 "pgp-key",
                 &key.spec.fingerprint,
-                &argosy_steps::openpgp::algorithms(&key.spec.public),
+                &argosy_steps::openpgp::algorithms(&key.spec.public_key),
             )
             .valid(Some(key.spec.created_at), key.spec.expires_at)
     });
@@ -181,7 +181,7 @@ pub fn of_cluster(view: &View) -> Vec<Credential> {
     let mut all = Vec::new();
     for (name, key) in view.host_keys.iter() {
         let key_only = Owner(Kind::HostKey, name)
-            .ssh_key("host-key", &key.spec.public)
+            .ssh_key("host-key", &key.spec.public_key)
             .valid(Some(key.spec.created_at), None);
         let certificate = key
             .spec

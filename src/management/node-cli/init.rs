@@ -290,8 +290,8 @@ async fn propose_initial_objects(
         let host_key = HostKey {
             certificate: None,
             algorithm,
-            public,
-            private: Secret::new(sealed),
+            public_key: public,
+            private_key: Secret::new(sealed),
             created_at: now,
         };
         puts.push((key_name.clone(), Spec::HostKey(host_key)));

@@ -113,7 +113,7 @@ impl HostKeyCache {
     }
 
     async fn load(&self, name: &Name, key: &HostKey, deadline: Instant) -> Result<HostIdentity, LoadKeyError> {
-        let unsealing = (self.unseal)(Secret::context(Kind::HostKey, name), key.private.sealed.clone());
+        let unsealing = (self.unseal)(Secret::context(Kind::HostKey, name), key.private_key.sealed.clone());
         let secret = match tokio::time::timeout_at(deadline, unsealing).await {
             Ok(result) => result?,
             Err(_) => return Err(LoadKeyError::Timeout),
@@ -145,8 +145,8 @@ mod tests {
                 generate_host_key(HostKeyAlgorithm::from_name(algorithm).unwrap()).unwrap();
             let key = HostKey {
                 algorithm: algorithm.to_owned(),
-                public,
-                private: Default::default(),
+                public_key: public,
+                private_key: Default::default(),
                 certificate: None,
                 created_at: UnixMillis(0),
             };

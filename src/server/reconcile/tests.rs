@@ -65,8 +65,8 @@ fn view(revision: u64, enabled: bool) -> View {
         .insert(name("sftp"), object("sftp", Service::sftp(22, vec![name("main")])));
     let key = argosy_model::catalog::HostKey {
         algorithm: "ssh-ed25519".to_owned(),
-        public: String::new(),
-        private: Default::default(),
+        public_key: String::new(),
+        private_key: Default::default(),
         certificate: None,
         created_at: UnixMillis(0),
     };

@@ -88,7 +88,7 @@ impl HostKeyRotation {
         let algorithm = *rng.pick(&["ed25519", "ecdsa-nistp256"]).unwrap_or(&"ed25519");
         cluster.change(node, "PUT", &path, Some(&json!({"spec": {"algorithm": algorithm}})))?;
         let created = cluster.api(node)?.get(&path, CHANGE_TIMEOUT)?;
-        let public = created["spec"]["public"]
+        let public = created["spec"]["public_key"]
             .as_str()
             .ok_or("the host key has no public key")?;
         let certificate = sign_host_certificate(&cluster.folder, &new, public)?;

@@ -15,7 +15,7 @@ pub struct Input {
     #[schemars(extend("x-verbatim" = true))]
     pub chain: Option<String>,
     /// The private key in PEM format.
-    pub private: Option<Plaintext>,
+    pub private_key: Option<Plaintext>,
     /// A PKCS#12 file in base64.
     #[schemars(length(max = MAX_PKCS12_BASE64_BYTES))]
     pub pkcs12: Option<Plaintext>,

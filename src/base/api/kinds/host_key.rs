@@ -13,7 +13,7 @@ pub struct Input {
     /// `ecdsa-nistp521`.
     pub algorithm: Option<String>,
     /// A private key to import, in PEM format and without a passphrase.
-    pub private: Option<Plaintext>,
+    pub private_key: Option<Plaintext>,
     /// A host certificate for the key. Omit it to keep the current one while the key pair is unchanged.
     #[schemars(extend("x-verbatim" = true, "x-flag" = false))]
     pub certificate: Update<String>,

@@ -20,10 +20,10 @@ pub struct Input {
     pub valid_for: Option<TimeSpan>,
     /// A public key to import, in ASCII armor.
     #[schemars(extend("x-verbatim" = true, "x-flag" = false))]
-    pub public: Option<String>,
+    pub public_key: Option<String>,
     /// A private key to import, in ASCII armor.
-    pub private: Option<Plaintext>,
-    /// The passphrase of `private`. It is not stored.
+    pub private_key: Option<Plaintext>,
+    /// The passphrase of `private_key`. It is not stored.
     pub passphrase: Option<Plaintext>,
 }
 

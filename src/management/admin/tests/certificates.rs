@@ -17,7 +17,7 @@ fn import_spec(node: &TestNode) -> Value {
     };
     let certificate = key.self_signed(&subject, 90, node.clock.now()).unwrap();
     let private = String::from_utf8(key.pair().unwrap().private.to_vec()).unwrap();
-    json!({ "chain": pem::encode_chain(&[certificate]), "private": private })
+    json!({ "chain": pem::encode_chain(&[certificate]), "private_key": private })
 }
 
 /// Returns the spec of an ACME certificate in which `field` has `value`.
@@ -240,7 +240,7 @@ async fn imports_key_and_chain_from_one_pem_in_any_order() {
     for spec in [
         json!({ "chain": format!("\u{feff}{key}{issuer}{leaf}") }),
         json!({ "chain": format!("{issuer}{key}{leaf}").replace('\n', "\r\n") }),
-        json!({ "chain": format!("{leaf}{issuer}{key}"), "private": format!("{leaf}{issuer}{key}") }),
+        json!({ "chain": format!("{leaf}{issuer}{key}"), "private_key": format!("{leaf}{issuer}{key}") }),
         json!({ "chain": format!("{issuer}{leaf}") }),
     ] {
         node.put("certificates/main", spec).await;
@@ -258,7 +258,7 @@ async fn rejects_invalid_certificate_with_field() {
     let weak = include_str!("../../../base/model/x509/fixtures/weak.key");
     for (spec, field, fragment) in [
         (
-            json!({ "chain": first["chain"], "private": other["private"] }),
+            json!({ "chain": first["chain"], "private_key": other["private_key"] }),
             "spec.chain",
             "does not belong to the key",
         ),
@@ -268,17 +268,17 @@ async fn rejects_invalid_certificate_with_field() {
             "has no key on this cluster",
         ),
         (
-            json!({ "private": first["private"] }),
-            "spec.private",
+            json!({ "private_key": first["private_key"] }),
+            "spec.private_key",
             "requires a certificate chain",
         ),
         (
-            json!({ "chain": first["chain"], "private": weak }),
-            "spec.private",
+            json!({ "chain": first["chain"], "private_key": weak }),
+            "spec.private_key",
             "RSA with at least 2048 bits",
         ),
         (
-            json!({ "chain": "x", "private": first["private"] }),
+            json!({ "chain": "x", "private_key": first["private_key"] }),
             "spec.chain",
             "contains no certificate",
         ),

@@ -293,7 +293,7 @@ async fn export_and_apply_reproduce_catalog() {
     assert!(imported.password_state.restored_at.take().is_some());
     assert_eq!(carol(&source), imported);
     assert_eq!(carol(&target).password_state.previous_hashes.len(), 1);
-    let public = |view: &argosy_model::catalog::View| view.host_keys.get("main").unwrap().spec.public.clone();
+    let public = |view: &argosy_model::catalog::View| view.host_keys.get("main").unwrap().spec.public_key.clone();
     assert_eq!(public(&source), public(&target));
     assert_eq!(
         get(&other, "export?with_credentials=true").await["objects"],
@@ -401,7 +401,15 @@ async fn existing_dsa_key_does_not_block_apply_or_patch() {
 /// certificate.
 async fn create_certified_host_key(node: &TestNode) -> Value {
     node.put("host-keys/main", json!({})).await;
-    let public = node.cluster.view().host_keys.get("main").unwrap().spec.public.clone();
+    let public = node
+        .cluster
+        .view()
+        .host_keys
+        .get("main")
+        .unwrap()
+        .spec
+        .public_key
+        .clone();
     let public = PublicKey::from_openssh(&public).unwrap().key_data().clone();
     let seconds = node.clock.now().0 as u64 / 1000;
     let mut builder = Builder::new_with_random_nonce(&mut safe_rng(), public, seconds - 60, seconds + 60).unwrap();
@@ -457,7 +465,7 @@ async fn plain_export_preserves_existing_host_certificates() {
         "a key pair or certificate was replaced"
     );
     let generated = main(&empty).unwrap();
-    assert!(generated.certificate.is_none() && generated.public != before[0].as_ref().unwrap().public);
+    assert!(generated.certificate.is_none() && generated.public_key != before[0].as_ref().unwrap().public_key);
 
     let none = spec(&json!({ "certificate": null }));
     for (target, method) in [(&node, "PUT"), (&other, "PATCH")] {
@@ -485,7 +493,7 @@ async fn reimporting_host_key_keeps_certificate() {
     let full = get(&node, "export?with_credentials=true").await;
     let mut objects = full["objects"].as_array().unwrap().iter();
     let main = objects.find(|object| object["kind"] == "host-key").unwrap();
-    node.put("host-keys/main", json!({ "private": main["spec"]["private"] }))
+    node.put("host-keys/main", json!({ "private_key": main["spec"]["private_key"] }))
         .await;
     assert!(before.is_some());
     assert_eq!(certificate(), before);

@@ -160,7 +160,7 @@ async fn lists_and_removes_nodes_and_reseals_secrets() {
             .get("main")
             .unwrap()
             .spec
-            .private
+            .private_key
             .sealed
             .clone()
     };

@@ -81,7 +81,7 @@ pub struct SourceArgs {
 }
 
 impl ToPatch for SourceArgs {
-    const REPLACES: &'static [&'static str] = &["chain", "private", "pkcs12", "pkcs12_password"];
+    const REPLACES: &'static [&'static str] = &["chain", "private_key", "pkcs12", "pkcs12_password"];
 
     fn to_patch(self, _label: &str) -> Result<Fields, CliError> {
         let mut fields = Fields::new();
@@ -216,9 +216,9 @@ pub struct ImportArgs {
     chain: Option<PathBuf>,
     /// PEM file with the unencrypted private key, unless it is in the --chain file; `-` for standard input
     #[arg(long, value_name = "FILE", requires = "chain")]
-    private: Option<PathBuf>,
+    private_key_file: Option<PathBuf>,
     /// PKCS#12 file (.p12, .pfx) with the chain and the private key
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["chain", "private"])]
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["chain", "private_key_file"])]
     pkcs12: Option<PathBuf>,
     /// Prompt for the PKCS#12 password (the default)
     #[arg(long, requires = "pkcs12", conflicts_with = "password_stdin")]
@@ -241,8 +241,8 @@ impl ToPatch for ImportArgs {
         if let Some(file) = &self.chain {
             put(&mut fields, "chain", Some(input::read_certificates(file)?));
         }
-        if let Some(file) = &self.private {
-            put(&mut fields, "private", Some(input::read_text(file)?));
+        if let Some(file) = &self.private_key_file {
+            put(&mut fields, "private_key", Some(input::read_text(file)?));
         }
         Ok(fields)
     }

@@ -34,7 +34,7 @@ pub fn customize(kind: Kind, extension: &mut Extension) {
             extension.describe = describe_certificate;
         }
         Kind::Group => extension.describe = describe_mounts,
-        Kind::HostKey => extension.describe = |fields| remove(fields, &["private_set"]),
+        Kind::HostKey => extension.describe = |fields| remove(fields, &["private_key_set"]),
         Kind::Service => {
             extension.rows = service_rows;
             extension.describe = describe_service;

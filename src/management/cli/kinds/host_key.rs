@@ -34,11 +34,11 @@ impl ToPatch for CertificateArgs {
 #[derive(Debug, Args)]
 pub struct HostKeyArgs {
     /// Algorithm of the generated key
-    #[arg(long, default_value = "ed25519", value_parser = HostKeyAlgorithm::NAMES, conflicts_with = "private_file")]
+    #[arg(long, default_value = "ed25519", value_parser = HostKeyAlgorithm::NAMES, conflicts_with = "private_key_file")]
     algorithm: String,
     /// Import this private key (unencrypted PEM) so that clients keep seeing the same host key
     #[arg(long, value_name = "FILE")]
-    private_file: Option<PathBuf>,
+    private_key_file: Option<PathBuf>,
 }
 
 impl ToPatch for HostKeyArgs {
@@ -46,8 +46,8 @@ impl ToPatch for HostKeyArgs {
 
     fn to_patch(self, _label: &str) -> Result<Fields, CliError> {
         let mut fields = Fields::new();
-        match self.private_file {
-            Some(file) => put(&mut fields, "private", Some(input::read_text(&file)?)),
+        match self.private_key_file {
+            Some(file) => put(&mut fields, "private_key", Some(input::read_text(&file)?)),
             None => put(&mut fields, "algorithm", Some(self.algorithm)),
         }
         Ok(fields)

@@ -15,7 +15,7 @@ pub fn customize(extension: &mut Extension) {
     extension.create = CustomFlags::of::<ImportArgs<true>>();
     extension.set = CustomFlags::of::<ImportArgs<false>>();
     extension.verbs = CustomVerbs::of::<PgpKeyCommand>();
-    extension.describe = |fields| fields["public"] = Value::from("(see `argosy pgp-key export`)");
+    extension.describe = |fields| fields["public_key"] = Value::from("(see `argosy pgp-key export`)");
 }
 
 /// Flags of `argosy pgp-key create` (`IS_NEW`) and `set`.
@@ -23,12 +23,12 @@ pub fn customize(extension: &mut Extension) {
 pub struct ImportArgs<const IS_NEW: bool> {
     /// Import this public key, as written by `gpg --export`
     #[arg(long, value_name = "FILE")]
-    public_file: Option<PathBuf>,
+    public_key_file: Option<PathBuf>,
     /// Import this private key, as written by `gpg --export-secret-keys`
     #[arg(long, value_name = "FILE")]
-    private_file: Option<PathBuf>,
+    private_key_file: Option<PathBuf>,
     /// File containing the passphrase of the private key; `-` reads standard input
-    #[arg(long, value_name = "FILE", requires = "private_file")]
+    #[arg(long, value_name = "FILE", requires = "private_key_file")]
     passphrase_file: Option<PathBuf>,
 }
 
@@ -37,8 +37,11 @@ impl<const IS_NEW: bool> ToPatch for ImportArgs<IS_NEW> {
 
     fn to_patch(self, _label: &str) -> Result<Fields, CliError> {
         let mut fields = Fields::new();
-        for (field, file) in [("public", self.public_file), ("private", self.private_file)] {
-            put(&mut fields, field, file.map(|file| read_key(&file, field)).transpose()?);
+        for (field, part, file) in [
+            ("public_key", "public", self.public_key_file),
+            ("private_key", "private", self.private_key_file),
+        ] {
+            put(&mut fields, field, file.map(|file| read_key(&file, part)).transpose()?);
         }
         let passphrase = self.passphrase_file.as_deref().map(input::read_secret_file);
         put(&mut fields, "passphrase", passphrase.transpose()?);
@@ -68,7 +71,7 @@ impl Run for PgpKeyCommand {
     async fn run(self, context: &Context) -> Result<(), CliError> {
         let Self::Export(target) = self;
         let key = read::get(context, Kind::PgpKey, &target.name).await?;
-        let public = key.spec[field!(PgpKey, public)].as_str().unwrap_or_default();
+        let public = key.spec[field!(PgpKey, public_key)].as_str().unwrap_or_default();
         context.print(public.trim_end(), &key.json)
     }
 }

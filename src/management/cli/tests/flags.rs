@@ -92,7 +92,7 @@ fn published_flags_keep_their_names() {
         (Kind::Authority, authority),
         (Kind::Ban, "network account until reason"),
         (Kind::Group, "description grant-set group"),
-        (Kind::HostKey, "algorithm private-file"),
+        (Kind::HostKey, "algorithm private-key-file"),
         (Kind::GrantSet, "description grant-set"),
         (Kind::Service, service),
         (Kind::Service, restrictions),

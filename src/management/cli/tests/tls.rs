@@ -49,10 +49,10 @@ fn validates_tls_arguments_before_sending() {
         Err("cannot be used with"),
     );
     check("certificate renew c --new-key", Ok(()));
-    check("certificate import c --chain c.pem --private k.pem", Ok(()));
-    check("certificate import c --chain c.pem --private -", Ok(()));
+    check("certificate import c --chain c.pem --private-key-file k.pem", Ok(()));
+    check("certificate import c --chain c.pem --private-key-file -", Ok(()));
     check("certificate import c --chain c.pem", Ok(()));
-    check("certificate import c --private k.pem", Err("--chain"));
+    check("certificate import c --private-key-file k.pem", Err("--chain"));
     check("certificate import c", Err("--chain"));
     check("certificate import c --pkcs12 c.p12 --password-stdin", Ok(()));
     check("certificate import c --pkcs12 c.p12", Ok(()));
@@ -61,7 +61,7 @@ fn validates_tls_arguments_before_sending() {
         Err("unexpected argument"),
     );
     check(
-        "certificate import c --pkcs12 c.p12 --chain c.pem --private k.pem",
+        "certificate import c --pkcs12 c.p12 --chain c.pem --private-key-file k.pem",
         Err("cannot be used with"),
     );
     check("certificate request c --name a.example --organization Example", Ok(()));
@@ -121,11 +121,11 @@ async fn creates_imports_requests_and_assigns_certificates() {
     );
     server.run("certificate create main --self-signed --name ftp.example", 3);
     server.run(
-        &format!("certificate import imported --chain {chain} --private {other}"),
+        &format!("certificate import imported --chain {chain} --private-key-file {other}"),
         1,
     );
     server.run(
-        &format!("certificate import imported --chain {chain} --private {private}"),
+        &format!("certificate import imported --chain {chain} --private-key-file {private}"),
         0,
     );
     server.run("certificate request pending --name c.example --organization Example", 0);

@@ -34,7 +34,7 @@ const FIELDS: &[(&str, &str)] = &[
     ("mounts", "Additional folders"), ("on_arrival", "Start when a file arrives"), ("on_failure", "If it fails"),
     ("overwrite", "If the name exists"), ("parallel", "Files at a time"), ("path", "Folder"),
     ("path_regex", "Files by regular expression"), ("preset", "Directory"),
-    ("principals", "SSH certificate principals"), ("private", "Private key"), ("public", "Public key"),
+    ("principals", "SSH certificate principals"),
     ("public_host", "Public host name"), ("quota_files", "Quota (files)"), ("quota_size", "Quota (size)"),
     ("recursive", "Include subfolders"), ("regex", "Regular expression"), ("report-schedule.to", "Send to"),
     ("required", "Required for a node to be ready"),

@@ -71,7 +71,7 @@ fn main_fields(kind: Kind, spec: &Value) -> &'static str {
              groups group_mappings group_mappings.external group_mappings.groups group_mappings.admin_role enabled"
         }
         (Kind::Certificate, _) => {
-            "acme acme.names acme.contacts acme.agree_to_terms self_signed self_signed.names chain private"
+            "acme acme.names acme.contacts acme.agree_to_terms self_signed self_signed.names chain private_key"
         }
         (Kind::Authority, "tls-client") => "type certificates crls crl_url",
         (Kind::Authority, _) => "type keys",
@@ -81,7 +81,7 @@ fn main_fields(kind: Kind, spec: &Value) -> &'static str {
         (Kind::Gateway, _) => "address service_address passive_address weights enabled",
         (Kind::Tenant, _) => "description folders folders.storage folders.path",
         (Kind::HostKey, _) => "algorithm",
-        (Kind::PgpKey, _) => "user_id algorithm valid_for public private passphrase",
+        (Kind::PgpKey, _) => "user_id algorithm valid_for public_key private_key passphrase",
         (Kind::BackupSchedule, _) => "storage folder passphrase interval retention enabled",
         (Kind::Calendar, _) => "dates",
         (Kind::Script, _) => "source timeout",

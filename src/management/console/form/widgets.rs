@@ -10,10 +10,9 @@ use crate::html::{ValueExt, capitalize};
 use crate::prelude::*;
 
 /// The secrets that span several lines.
-const MULTILINE_SECRETS: [&str; 7] = [
+const MULTILINE_SECRETS: [&str; 6] = [
     "client_key",
     "pkcs12",
-    "private",
     "private_key",
     "secret_headers",
     "service_account_key",

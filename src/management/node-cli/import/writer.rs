@@ -55,7 +55,7 @@ pub fn convert(mut import: Import, source: &str, options: &Options) -> Converted
     for (index, key) in import.host_keys.iter().enumerate() {
         let name = format!("{source}-{}", index + 1);
         flags += &format!(" --host-key {name}");
-        add(Kind::HostKey, &name, json!({ "private": key.private.as_str() }));
+        add(Kind::HostKey, &name, json!({ "private_key": key.private.as_str() }));
     }
     if !flags.is_empty() {
         let advice = format!("present the old keys with `argosy service set sftp{flags}`");

@@ -410,10 +410,10 @@ impl<'a> Run<'a> {
             let name = name.name();
             let key = self.source.view.pgp_keys.get(name);
             let key = &key.ok_or_else(|| missing(Kind::PgpKey, name))?.spec;
-            let private = if with_private { key.private.as_ref() } else { None };
+            let private = if with_private { key.private_key.as_ref() } else { None };
             keys.push(StoredKey {
                 name: name.clone(),
-                public: key.public.clone(),
+                public: key.public_key.clone(),
                 private: self.unseal(Kind::PgpKey, name, private).await?,
             });
         }

@@ -27,8 +27,8 @@ impl Fixture {
             let key = Key::generate(name, KeyAlgorithm::Ed25519, None).unwrap();
             let spec = PgpKey {
                 tenant: None,
-                public: key.armored_public().unwrap(),
-                private: Some(Secret::new(key.armored_private().unwrap().unwrap().as_bytes().into())),
+                public_key: key.armored_public().unwrap(),
+                private_key: Some(Secret::new(key.armored_private().unwrap().unwrap().as_bytes().into())),
                 fingerprint: key.fingerprint(),
                 user_id: key.user_id(),
                 created_at: UnixMillis(0),

@@ -60,7 +60,7 @@ pub enum KeyError {
     Revoked,
     #[error("has no subkey for this purpose that uses elliptic curves, or RSA with at least 2048 bits")]
     NoSuitableSubkey,
-    #[error("has no private key for this purpose; import it with `argosy pgp-key set --private-file`")]
+    #[error("has no private key for this purpose; import it with `argosy pgp-key set --private-key-file`")]
     NoPrivateKey,
 }
 

@@ -163,8 +163,8 @@ pub fn one_of_each() -> Vec<Object<Spec>> {
             "main",
             Spec::HostKey(HostKey {
                 algorithm: "ssh-ed25519".to_owned(),
-                public: "ssh-ed25519 AAAA".to_owned(),
-                private: Secret::new(vec![1, 2, 3]),
+                public_key: "ssh-ed25519 AAAA".to_owned(),
+                private_key: Secret::new(vec![1, 2, 3]),
                 certificate: Some("ssh-ed25519-cert-v01@openssh.com AAAA".to_owned()),
                 created_at: UnixMillis(3),
             }),
@@ -457,7 +457,11 @@ fn finds_and_replaces_all_secrets() {
     }
     assert_eq!(
         found,
-        ["main/private", "web/issued/key/private", "web/requested/key/private"]
+        [
+            "main/private_key",
+            "web/issued/key/private",
+            "web/requested/key/private"
+        ]
     );
 }
 

@@ -15,9 +15,9 @@ pub struct HostKey {
     pub algorithm: String,
     /// The public key as `algorithm base64`, as in a `.pub` file.
     #[schemars(extend("readOnly" = true))]
-    pub public: String,
+    pub public_key: String,
     /// The private key in OpenSSH PEM format.
-    pub private: Secret,
+    pub private_key: Secret,
     /// A host certificate as `algorithm base64`, which is presented in addition to the key.
     pub certificate: Option<String>,
     /// When the key was generated or imported.
@@ -39,11 +39,11 @@ The private key is encrypted before it is stored, and is never shown.
 
 Examples:
   argosy host-key create main
-  argosy host-key create old-server --private-file /etc/ssh/ssh_host_ed25519_key
+  argosy host-key create old-server --private-key-file /etc/ssh/ssh_host_ed25519_key
 
 To announce a new key to partners before a service presents it:
   argosy host-key create next
-  argosy host-key show next                       send `public` and `fingerprint` to partners
+  argosy host-key show next                       send `public_key` and `fingerprint` to partners
   argosy service set sftp --host-key next         on the agreed day; list every key to present",
         ..KindMetadata::new("host-key", "host-keys", "Manage SSH host keys")
     };

@@ -15,9 +15,9 @@ pub struct PgpKey {
     #[serde(default)]
     pub tenant: Option<Ref<Tenant>>,
     /// The public key with its subkeys, in ASCII armor.
-    pub public: String,
+    pub public_key: String,
     /// The private key in ASCII armor, without a passphrase.
-    pub private: Option<Secret>,
+    pub private_key: Option<Secret>,
     /// The fingerprint of the primary key in hexadecimal.
     #[schemars(extend("readOnly" = true))]
     pub fingerprint: String,
@@ -42,7 +42,7 @@ impl Resource for PgpKey {
             ("NAME", "name"),
             ("USER ID", "spec.user_id"),
             ("FINGERPRINT", "spec.fingerprint"),
-            ("PRIVATE", "spec.private_set"),
+            ("PRIVATE KEY", "spec.private_key_set"),
             ("EXPIRES", "spec.expires_at"),
             ("REVOKED", "spec.revoked"),
         ],
@@ -51,8 +51,8 @@ The private key is encrypted before it is stored, and is never shown.
 
 Examples:
   argosy pgp-key create ours --user-id 'Example Ltd <mft@example.com>'
-  argosy pgp-key create acme --public-file acme.asc
-  argosy pgp-key create old-server --private-file secret.asc --passphrase-file passphrase.txt",
+  argosy pgp-key create acme --public-key-file acme.asc
+  argosy pgp-key create old-server --private-key-file secret.asc --passphrase-file passphrase.txt",
         ..KindMetadata::new("pgp-key", "pgp-keys", "Manage the OpenPGP keys of transfers")
     };
 

@@ -215,7 +215,7 @@ fn check_private_pgp_keys(view: &View) -> Result<(), Violation> {
             if view
                 .pgp_keys
                 .get(key.name())
-                .is_some_and(|key| key.spec.private.is_none())
+                .is_some_and(|key| key.spec.private_key.is_none())
             {
                 let transfer = transfer.name.clone();
                 let key = key.name().clone();

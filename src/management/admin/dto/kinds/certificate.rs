@@ -1,7 +1,7 @@
 //! Imports, generates or requests a TLS certificate. A request has one of these forms:
 //!
 //! ```json
-//! {"chain": "PEM", "private": "PEM"}
+//! {"chain": "PEM", "private_key": "PEM"}
 //! {"chain": "PEM with the key"}
 //! {"pkcs12": "base64", "pkcs12_password": "..."}
 //! {"self_signed": {"names": ["ftp.example.org", "192.0.2.7"], "valid_for": "365d"}, "algorithm": "ecdsa-p256"}
@@ -76,8 +76,8 @@ impl Extension for Certificate {
         let issued = current.and_then(|current| current.issued.as_ref());
         let chain = input.chain.as_deref().map(pem::parse_bundle).transpose();
         let mut chain = chain.map_err(|error| request.invalid("chain", error))?;
-        let (key_field, key_text) = match input.private {
-            Some(Plaintext(text)) => ("private", Some(text)),
+        let (key_field, key_text) = match input.private_key {
+            Some(Plaintext(text)) => ("private_key", Some(text)),
             None => (
                 "chain",
                 input
@@ -145,11 +145,11 @@ impl Extension for Certificate {
             (Some(chain), Some(pair)) => with_new_key(chain, &pair, "chain", request),
             (Some(chain), None) => with_stored_key(chain, current, request),
             (None, Some(pair)) => match issued {
-                Some(issued) => with_new_key(issued.chain.clone(), &pair, "private", request),
-                None => Err(request.invalid("private", "requires a certificate chain; provide it as `chain`")),
+                Some(issued) => with_new_key(issued.chain.clone(), &pair, "private_key", request),
+                None => Err(request.invalid("private_key", "requires a certificate chain; provide it as `chain`")),
             },
             (None, None) => current.cloned().ok_or_else(|| {
-                let reason = "is empty: give `chain` and `private`, `pkcs12`, `self_signed` or `acme`";
+                let reason = "is empty: give `chain` and `private_key`, `pkcs12`, `self_signed` or `acme`";
                 Problem::invalid(request.path, reason)
             }),
         }
@@ -198,7 +198,7 @@ impl Extension for Certificate {
         let requested = self.requested.as_ref().map(|requested| &*requested.key.public);
         let eab_key = self.acme.as_ref().and_then(|acme| acme.eab_key.as_ref());
         Some(vec![
-            ("private", issued),
+            ("private_key", issued),
             ("acme.eab_key", eab_key.map(|key| &*key.sealed)),
             ("private key of the signing request", requested),
         ])
@@ -389,8 +389,8 @@ fn with_stored_key(
 ) -> Result<Certificate, Problem> {
     let no_key = || {
         let reason = format!(
-            "has no key on this cluster, and an export never contains one; provide the key as `private`, or \
-                 import both first (argosy certificate import {} --chain FILE --private FILE)",
+            "has no key on this cluster, and an export never contains one; provide the key as `private_key`, or \
+                 import both first (argosy certificate import {} --chain FILE --private-key-file FILE)",
             request.key.name
         );
         request.invalid("chain", reason)

@@ -17,7 +17,7 @@ impl Extension for HostKey {
         let current = context.view.host_keys.get(&request.key.name).map(|object| &object.spec);
         let algorithm = HostKeyAlgorithm::from_name(input.algorithm.as_deref().unwrap_or("ed25519"));
         let is_unchanged = |current: &&Self| match &input.algorithm {
-            _ if input.private.is_some() => false,
+            _ if input.private_key.is_some() => false,
             Some(name) if *name != current.algorithm => {
                 algorithm.is_some() && algorithm == HostKeyAlgorithm::from_name(&current.algorithm)
             }
@@ -28,9 +28,9 @@ impl Extension for HostKey {
             current.clone()
         } else {
             context.count_expensive()?;
-            let pair = match (&input.private, algorithm) {
+            let pair = match (&input.private_key, algorithm) {
                 (Some(pem), _) => argosy_crypto::host_key::import_host_key(&pem.0)
-                    .map_err(|error| request.invalid("private", error))?,
+                    .map_err(|error| request.invalid("private_key", error))?,
                 (None, Some(algorithm)) => {
                     argosy_crypto::host_key::generate_host_key(algorithm).map_err(Problem::internal)?
                 }
@@ -39,12 +39,12 @@ impl Extension for HostKey {
                     return Err(request.invalid("algorithm", format!("must be one of `{known}`")));
                 }
             };
-            let same_pair = current.filter(|current| current.public == pair.public);
+            let same_pair = current.filter(|current| current.public_key == pair.public);
             Self {
-                private: context.seal(request.key, pair.private.as_bytes())?,
+                private_key: context.seal(request.key, pair.private.as_bytes())?,
                 certificate: same_pair.and_then(|current| current.certificate.clone()),
                 algorithm: pair.algorithm,
-                public: pair.public,
+                public_key: pair.public,
                 created_at: context.now,
             }
         };
@@ -54,8 +54,12 @@ impl Extension for HostKey {
             // The current certificate is accepted again even if it has expired.
             Update::Set(line) if key.certificate.as_ref() == Some(&line) => {}
             Update::Set(line) => {
-                let parsed =
-                    argosy_auth::parse_host_certificate(&line, &key.public, context.now, context.valid_at.is_none());
+                let parsed = argosy_auth::parse_host_certificate(
+                    &line,
+                    &key.public_key,
+                    context.now,
+                    context.valid_at.is_none(),
+                );
                 key.certificate = Some(parsed.map_err(|error| request.invalid("certificate", error))?);
             }
         }
@@ -63,7 +67,7 @@ impl Extension for HostKey {
     }
 
     fn output(&self) -> Output {
-        let fingerprint = line_fingerprint(&self.public);
+        let fingerprint = line_fingerprint(&self.public_key);
         Output { fingerprint }
     }
 
@@ -72,7 +76,8 @@ impl Extension for HostKey {
             // Explicit, or a certificate on the target cluster would be kept.
             return export.set("certificate", &self.certificate);
         }
-        export.omitted = vec!["private: a new key pair of the same type is generated where this is applied".to_owned()];
+        export.omitted =
+            vec!["private_key: a new key pair of the same type is generated where this is applied".to_owned()];
         if self.certificate.is_some() {
             export.remove("certificate");
             let note = "certificate: it is valid only for this key pair; sign the new one";
@@ -85,6 +90,6 @@ impl Extension for HostKey {
 
     /// The public key identifies the private one, so importing the same key again is not a change of credentials.
     fn credentials(&self) -> Option<Vec<Credential<'_>>> {
-        Some(vec![("private", Some(self.public.as_bytes()))])
+        Some(vec![("private_key", Some(self.public_key.as_bytes()))])
     }
 }

@@ -23,9 +23,10 @@ impl Extension for PgpKey {
         let tenant = request.fields.get("tenant").cloned().unwrap_or_default();
         let tenant = serde_json::from_value(tenant).map_err(|error| request.invalid("tenant", error))?;
         // A patch repeats the current public key.
-        let public = (input.public.as_ref()).filter(|public| current.is_none_or(|current| current.public != **public));
-        if let (Some(current), None, None) = (current, public, &input.private) {
-            if input.public.is_none() && input.user_id.is_some_and(|user_id| user_id != current.user_id) {
+        let public =
+            (input.public_key.as_ref()).filter(|public| current.is_none_or(|current| current.public_key != **public));
+        if let (Some(current), None, None) = (current, public, &input.private_key) {
+            if input.public_key.is_none() && input.user_id.is_some_and(|user_id| user_id != current.user_id) {
                 let reason = "cannot be changed; create a new key under another name";
                 return Err(request.invalid("user_id", reason));
             }
@@ -36,44 +37,46 @@ impl Extension for PgpKey {
         }
         context.count_expensive()?;
         let public = match public {
-            Some(armored) if armored.len() > MAX_KEY_BYTES => return Err(request.invalid("public", TOO_LARGE)),
-            Some(armored) => Some(Key::from_public(armored).map_err(|error| request.invalid("public", error))?),
+            Some(armored) if armored.len() > MAX_KEY_BYTES => return Err(request.invalid("public_key", TOO_LARGE)),
+            Some(armored) => Some(Key::from_public(armored).map_err(|error| request.invalid("public_key", error))?),
             None => None,
         };
-        let mut key = match (&input.private, public) {
-            (Some(private), _) if private.0.len() > MAX_KEY_BYTES => return Err(request.invalid("private", TOO_LARGE)),
+        let mut key = match (&input.private_key, public) {
+            (Some(private), _) if private.0.len() > MAX_KEY_BYTES => {
+                return Err(request.invalid("private_key", TOO_LARGE));
+            }
             (Some(private), public) => {
                 let key = Key::from_private(&private.0, &input.passphrase.unwrap_or_default().0);
-                let mut key = key.map_err(|error| request.invalid("private", error))?;
+                let mut key = key.map_err(|error| request.invalid("private_key", error))?;
                 if public.is_some_and(|public| !key.merge(&public)) {
-                    return Err(request.invalid("public", "does not belong to `private`"));
+                    return Err(request.invalid("public_key", "does not belong to `private_key`"));
                 }
                 key
             }
             (None, Some(public)) => public,
             (None, None) => generate(&input, request)?,
         };
-        let previous = current.and_then(|current| Key::from_public(&current.public).ok());
+        let previous = current.and_then(|current| Key::from_public(&current.public_key).ok());
         let is_same_key = previous.is_some_and(|previous| key.merge(&previous));
         let private = match (
             key.armored_private().map_err(Problem::internal)?,
-            current.and_then(|key| key.private.clone()),
+            current.and_then(|key| key.private_key.clone()),
         ) {
             (Some(armored), _) => Some(context.seal(request.key, armored.as_bytes())?),
             (None, Some(_)) if !is_same_key => {
                 let reason = "is a different key, and the current private key would be lost; use another name";
-                return Err(request.invalid("public", reason));
+                return Err(request.invalid("public_key", reason));
             }
             (None, kept) => kept,
         };
         let public = key.armored_public().map_err(Problem::internal)?;
         if public.len() > MAX_KEY_BYTES {
-            return Err(request.invalid("public", TOO_LARGE));
+            return Err(request.invalid("public_key", TOO_LARGE));
         }
         Ok(Self {
             tenant,
-            public,
-            private,
+            public_key: public,
+            private_key: private,
             fingerprint: key.fingerprint(),
             user_id: key.user_id(),
             created_at: UnixMillis(key.created_at() * 1000),
@@ -87,21 +90,24 @@ impl Extension for PgpKey {
     }
 
     fn export(&self, export: &mut Export) {
-        if self.private.is_some() && !export.with_credentials {
-            export.remove("public");
-            export.omitted = vec!["private: a new key pair is generated where this key does not exist".to_owned()];
+        if self.private_key.is_some() && !export.with_credentials {
+            export.remove("public_key");
+            export.omitted = vec!["private_key: a new key pair is generated where this key does not exist".to_owned()];
         }
     }
 
     /// The public key identifies the private one, so importing the same key again is not a change of credentials.
     fn credentials(&self) -> Option<Vec<Credential<'_>>> {
-        Some(vec![("private", self.private.as_ref().map(|_| self.public.as_bytes()))])
+        Some(vec![(
+            "private_key",
+            self.private_key.as_ref().map(|_| self.public_key.as_bytes()),
+        )])
     }
 }
 
 fn generate(input: &Input, request: &Request<'_>) -> Result<Key, Problem> {
     let Some(user_id) = input.user_id.as_ref().filter(|user_id| !user_id.is_empty()) else {
-        let reason = "is required to generate a key; to import one, give `public` or `private`";
+        let reason = "is required to generate a key; to import one, give `public_key` or `private_key`";
         return Err(request.invalid("user_id", reason));
     };
     let algorithm = match input.algorithm {

@@ -432,14 +432,14 @@ fn invalid_spec_reports_field_and_reason() {
     );
     check(
         Kind::HostKey,
-        json!({ "private": "hunter2" }),
-        "spec.private",
+        json!({ "private_key": "hunter2" }),
+        "spec.private_key",
         "not a private key",
     );
     check(
         Kind::HostKey,
-        json!({ "private": 1 }),
-        "spec.private",
+        json!({ "private_key": 1 }),
+        "spec.private_key",
         "must be a string",
     );
 
