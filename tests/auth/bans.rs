@@ -342,7 +342,7 @@ fn without_quorum_node_enforces_share_and_allow_list() {
     let account = Account::create(&cluster);
     let allowed = Login::new(&cluster, &account, 0).with_password();
     let throttle = json!({
-        "max_failures_per_address": MAX_FAILURES, "ban_duration": "10m", "allow": [format!("{}/32", allowed.source_ip)],
+        "max_failures_per_address": MAX_FAILURES, "ban_duration": "10m", "exempt_networks": [format!("{}/32", allowed.source_ip)],
     });
     set_throttle(&cluster, throttle);
     let guess_past_the_limit = || {

@@ -169,7 +169,7 @@ fn disabled_service_drains_transfers_and_closes_idle() {
     let shared = shared_cluster();
     let account = Account::create(&shared);
     let port = SFTP_PORT + 142;
-    put_service(&shared, "leaving", port, json!({"drain": "15s"}));
+    put_service(&shared, "leaving", port, json!({"drain_timeout": "15s"}));
     account.write_sparse_file("long", 64 << 20);
     let mut login = Login::new(&shared, &account, 1);
     login.server.set_port(port);
@@ -177,7 +177,12 @@ fn disabled_service_drains_transfers_and_closes_idle() {
     reader.expect("bytes");
     let mut idle = login.spawn_python("idle.py", json!({}));
     idle.expect("started");
-    put_service(&shared, "leaving", port, json!({"drain": "15s", "enabled": false}));
+    put_service(
+        &shared,
+        "leaving",
+        port,
+        json!({"drain_timeout": "15s", "enabled": false}),
+    );
     let start = std::time::Instant::now();
     assert!(TcpStream::connect(login.server).is_err(), "the port is still open");
     idle.expect_within("ended", Duration::from_secs(12));

@@ -148,7 +148,7 @@ fn schedule_retains_own_backups_and_does_not_follow_links() {
     let outside = cluster.path("outside");
     std::fs::create_dir(&outside).unwrap();
     std::os::unix::fs::symlink(&outside, &folder).unwrap();
-    let create = "backup-schedule create often --storage files --folder /backups --interval 1s --retention 2 \
+    let create = "backup-schedule create often --storage files --folder /backups --interval 1s --max-backups 2 \
                   --backup-passphrase-file -";
     let create: Vec<_> = create.split_whitespace().collect();
     assert_error(cluster.cli(0, &create, b"short\n"), "needs at least 8");

@@ -39,7 +39,7 @@ fn job_moves_on_drain_and_failure_and_can_be_paused() {
         holder
     };
 
-    let create = "backup-schedule create often --storage files --folder /backups --interval 1s --retention 2";
+    let create = "backup-schedule create often --storage files --folder /backups --interval 1s --max-backups 2";
     cli(0, &format!("{create} --backup-passphrase-file -")).assert_ok();
     let first = new_holder(0, None);
     let by_others: usize = (0..3).filter(|node| *node != first).map(backups_by).sum();

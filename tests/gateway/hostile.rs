@@ -205,7 +205,9 @@ fn gateway_reaches_only_published_services_and_earns_no_trust() {
         let (_, reply) = log_in(connect(TRUSTED).await.unwrap(), &account.name, &account.password).await;
         assert!(reply.starts_with("530"), "{reply}");
 
-        change_settings(json!({"login_delay": "0s", "throttle": {"max_failures_per_address": 2, "allow": [TRUSTED]}}));
+        change_settings(
+            json!({"login_delay": "0s", "throttle": {"max_failures_per_address": 2, "exempt_networks": [TRUSTED]}}),
+        );
         for password in ["first", "second", "third"] {
             log_in(connect(TRUSTED).await.unwrap(), "nobody", password).await;
         }

@@ -234,7 +234,7 @@ fn clients_of_every_protocol_keep_their_addresses() {
     // Banned and excess connections reach no node, even if the address is exempt when it connects directly.
     let server = gateway.port(SFTP_PORT);
     let banned = address::allocate_client();
-    cli(&cluster, &format!("settings set --throttle-allow {banned}")).assert_ok();
+    cli(&cluster, &format!("settings set --exempt-network {banned}")).assert_ok();
     cli(&cluster, &format!("ban create scanner --network {banned} --wait")).assert_ok();
     assert!(greeted(banned, server).is_err());
     greeted(banned, cluster.nodes[0].socket_addr(SFTP_PORT)).unwrap();

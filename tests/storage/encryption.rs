@@ -381,7 +381,7 @@ fn earlier_backups_are_retained_and_serve_no_ciphertext() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(1);
     cluster.create_storage("backups", "relaxed");
-    let schedule = "backup-schedule create daily --storage backups --retention 1 --backup-passphrase-file -";
+    let schedule = "backup-schedule create daily --storage backups --max-backups 1 --backup-passphrase-file -";
     cli(&cluster, schedule).assert_ok();
     let backups = || {
         let paths = fs::read_dir(cluster.path("backups"))

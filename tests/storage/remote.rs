@@ -135,7 +135,7 @@ fn home_on_ftp_and_webdav_serves_every_protocol() {
     let ftp = Service::create_as(&inside, "ftp", &json!({"ftp": {"passive_ports": "23000-23999"}}));
     let http = Service::create_as(&inside, "http", &json!({}));
     for mut spec in [
-        json!({"type": "ftp", "host": host, "port": ftp.port, "security": "plain"}),
+        json!({"type": "ftp", "host": host, "port": ftp.port, "security": "none"}),
         json!({"type": "webdav", "url": format!("http://{host}:{}/dav", http.port)}),
     ] {
         spec["username"] = json!(user.name);

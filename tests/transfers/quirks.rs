@@ -32,7 +32,7 @@ fn create_storage(cluster: &Cluster, quirk: &Quirk) {
         quirk
             .host_key
             .as_ref()
-            .map_or(json!({"security": "plain"}), |key| json!({"host_keys": [key]})),
+            .map_or(json!({"security": "none"}), |key| json!({"host_keys": [key]})),
     );
     let test = |spec: &Value| {
         cluster

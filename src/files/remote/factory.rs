@@ -105,11 +105,11 @@ impl LazyConnector {
                 host: ftp.host.clone(),
                 port: ftp.port(),
                 tls12: match ftp.security {
-                    catalog::FtpSecurity::Plain => None,
+                    catalog::FtpSecurity::None => None,
                     _ => crate::ftp::tls12_config(&*self.tls(&ftp.tls).await?, &ftp.tls),
                 },
                 security: match ftp.security {
-                    catalog::FtpSecurity::Plain => FtpSecurity::Plain,
+                    catalog::FtpSecurity::None => FtpSecurity::Plain,
                     catalog::FtpSecurity::Explicit => FtpSecurity::Explicit(self.tls(&ftp.tls).await?),
                     catalog::FtpSecurity::Implicit => FtpSecurity::Implicit(self.tls(&ftp.tls).await?),
                 },

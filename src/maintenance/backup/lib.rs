@@ -32,7 +32,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(60);
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time limit for one backup, including the deletion of old ones.
 const BACKUP_TIMEOUT: Duration = Duration::from_secs(15 * 60);
-/// Maximum number of backups that a schedule tracks. Beyond its retention, these are backups that it failed to delete.
+/// Maximum number of backups that a schedule tracks. Beyond `max_backups`, these are backups that it failed to delete.
 const MAX_TRACKED_BACKUPS: usize = 2_000;
 
 #[derive(Debug, thiserror::Error)]
@@ -157,7 +157,7 @@ impl Job for BackupJob {
 }
 
 impl BackupJob {
-    /// Writes a backup and records it. Only then are the backups beyond the retention deleted.
+    /// Writes a backup and records it. Only then are the backups beyond `max_backups` deleted.
     async fn back_up(
         &self,
         schedule: &Object<BackupSchedule>,
@@ -188,7 +188,7 @@ impl BackupJob {
             .times
             .split_off(written.times.len().saturating_sub(MAX_TRACKED_BACKUPS));
         lease.store(STATE_KEY, &written).await?;
-        let expired = written.times.len().saturating_sub(spec.retention.max(1) as usize);
+        let expired = written.times.len().saturating_sub(spec.max_backups.max(1) as usize);
         if expired > 0 {
             let retained = written.times.split_off(expired);
             for time in std::mem::replace(&mut written.times, retained) {

@@ -353,7 +353,7 @@ impl Port {
 /// Returns how long the connections of a service may take to finish, or zero if the service was deleted.
 fn drain_time(view: &View, name: &Name) -> Duration {
     let service = view.services.get(name);
-    service.map_or(Duration::ZERO, |service| service.spec.drain.0)
+    service.map_or(Duration::ZERO, |service| service.spec.drain_timeout.0)
 }
 
 #[cfg(test)]

@@ -71,7 +71,7 @@ impl BanIndex {
     /// Indexes all bans in `view`.
     pub fn new(view: &View) -> Self {
         let mut index = Self {
-            allow: view.settings().throttle.allow,
+            allow: view.settings().throttle.exempt_networks,
             ..Self::default()
         };
         for object in view.bans.values() {
@@ -211,7 +211,7 @@ mod tests {
         ban(&mut view, "site", network("2001:db8:5::/48"), None, false);
         ban(&mut view, "host", network("2001:db8:5::9/128"), None, false);
         let mut settings = Settings::default();
-        settings.throttle.allow = vec!["198.51.100.7/32".parse().unwrap()];
+        settings.throttle.exempt_networks = vec!["198.51.100.7/32".parse().unwrap()];
         let name = Name::parse("cluster").unwrap();
         let object = Object {
             name: name.clone(),

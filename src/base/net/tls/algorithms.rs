@@ -101,14 +101,16 @@ pub fn provider(settings: &TlsSettings, keys: &[KeyKind]) -> Result<Arc<CryptoPr
             ));
         }
     }
-    if !settings.groups.is_empty() {
-        provider.kx_groups = select_by_name("groups", &settings.groups, groups(), |group| group_name(*group))?;
+    if !settings.key_exchanges.is_empty() {
+        provider.kx_groups = select_by_name("key_exchanges", &settings.key_exchanges, groups(), |group| {
+            group_name(*group)
+        })?;
     }
     let supports_tls12 =
         |group: &&'static dyn SupportedKxGroup| group.usable_for_version(rustls::ProtocolVersion::TLSv1_2);
     if settings.min_version == TlsVersion::V12 && !provider.kx_groups.iter().any(supports_tls12) {
         return Err(invalid(
-            "groups",
+            "key_exchanges",
             "contains no group for TLS 1.2, which does not support post-quantum groups; add `X25519` or set \
                  `min_version` to 1.3",
         ));

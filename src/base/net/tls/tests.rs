@@ -150,7 +150,7 @@ fn settings(versions: (TlsVersion, TlsVersion), suites: &[&str], groups: &[&str]
         min_version: versions.0,
         max_version: versions.1,
         cipher_suites: owned(suites),
-        groups: owned(groups),
+        key_exchanges: owned(groups),
         ..TlsSettings::default()
     }
 }
@@ -203,9 +203,24 @@ fn rejects_unusable_settings_with_field_and_hint() {
             "cipher_suites",
             "keys of the certificates",
         ),
-        (settings(BOTH, &[], &["X25519MLKEM768"]), &[], "groups", "add `X25519`"),
-        (settings(ONLY_13, &[], &["X25519", "X25519"]), &[], "groups", "twice"),
-        (settings(ONLY_13, &[], &["ffdhe2048"]), &[], "groups", "not offered"),
+        (
+            settings(BOTH, &[], &["X25519MLKEM768"]),
+            &[],
+            "key_exchanges",
+            "add `X25519`",
+        ),
+        (
+            settings(ONLY_13, &[], &["X25519", "X25519"]),
+            &[],
+            "key_exchanges",
+            "twice",
+        ),
+        (
+            settings(ONLY_13, &[], &["ffdhe2048"]),
+            &[],
+            "key_exchanges",
+            "not offered",
+        ),
     ] {
         let error = provider(&settings, keys).unwrap_err();
         assert!(error.field == field && error.reason.contains(expected), "{error:?}");

@@ -136,7 +136,7 @@ fn exposure(before: &View, after: &View, key: &ObjectKey) -> Option<Vec<String>>
             .get(&key.name)
             .is_some_and(|storage| match &storage.spec.backend {
                 _ if storage.spec.remote().is_none_or(|remote| remote.gateways.is_empty()) => false,
-                StorageBackend::Ftp(ftp) => ftp.security == FtpSecurity::Plain,
+                StorageBackend::Ftp(ftp) => ftp.security == FtpSecurity::None,
                 StorageBackend::Webdav(http) | StorageBackend::Http(http) => {
                     http.url.to_ascii_lowercase().starts_with("http:")
                 }

@@ -140,7 +140,7 @@ async fn rejects_ban_of_callers_own_address() {
     let expired = json!({ "network": "0.0.0.0/0", "until": "2027-01-15T07:59:59Z" });
     assert_eq!(put(expired).await.status, 200);
     assert_eq!(put(json!({ "network": "198.51.100.0/24" })).await.status, 200);
-    let allow = json!({ "throttle": { "allow": ["192.0.2.0/24"] } });
+    let allow = json!({ "throttle": { "exempt_networks": ["192.0.2.0/24"] } });
     node.put("settings/cluster", allow).await;
     assert_eq!(put(json!({ "network": "0.0.0.0/0" })).await.status, 200);
 }

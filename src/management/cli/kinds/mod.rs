@@ -61,7 +61,7 @@ const SERVICE_HEADINGS: &[(&str, &str)] = &[
         "account group identity-provider allowed-network proxy-network gateway publish-unencrypted hours",
     ),
     ("Connection limits", "max-sessions max-connections-per-address"),
-    ("Timeouts", "idle-timeout keepalive drain"),
+    ("Timeouts", "idle-timeout keepalive drain-timeout"),
     ("SSH", "host-key user-authority ssh-policy"),
 ];
 

@@ -72,16 +72,16 @@ fn published_flags_keep_their_names() {
                    expires required-auth password-must-change group grant-set principal locked-credential";
     let service = "type port host-key address reset-address banner max-sessions \
                    idle-timeout keepalive \
-                   max-connections-per-address drain allowed-network proxy-network account group user-authority \
+                   max-connections-per-address drain-timeout allowed-network proxy-network account group user-authority \
                    ssh-policy key-exchange cipher mac host-key-algorithm signature-algorithm legacy-dsa \
-                   certificate tls-min-version tls-min tls-max-version tls-max cipher-suite tls-group \
+                   certificate tls-min-version tls-min tls-max-version tls-max cipher-suite tls-key-exchange \
                    client-certificates tls-authority trust passive-ports passive-address passive-network active epsv \
                    data-peer require-tls-control require-tls-data allow-missing-close-notify data-idle-timeout \
                    web-client file-api webdav redirect-port hsts header-timeout web-session-lifetime \
                    brand-name";
     let settings = "login-delay max-staleness max-inactivity \
                     password-min-length password-min-entropy password-max-age password-history-count \
-                    max-failures-per-address max-failures-per-account ban-duration throttle-allow";
+                    max-failures-per-address max-failures-per-account ban-duration exempt-network";
     let authority = "type key-file certificate-file crl-file crl-url allow-stale-crl";
     let storage = "root durability keep-partial-uploads list-partial-uploads reserve case-insensitive";
     for (kind, expected) in [

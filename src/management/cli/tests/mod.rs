@@ -222,7 +222,7 @@ async fn manages_groups_grant_sets_bans_and_authorities() {
         "group member add partners bob",
         "ban create scanner --network 192.0.2.7 --until 1d --reason scans",
         "ban create gone --account bob",
-        "settings set --password-min-length 12 --ban-duration 1m --throttle-allow 10.0.0.0/8",
+        "settings set --password-min-length 12 --ban-duration 1m --exempt-network 10.0.0.0/8",
     ] {
         server.run(line, 0);
     }

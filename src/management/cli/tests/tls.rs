@@ -84,7 +84,7 @@ fn validates_tls_arguments_before_sending() {
     check("authority revocation-list a ca.crl", Ok(()));
     check("authority revocation-list a", Err("<FILE>"));
     check(
-        "service set s --certificate a --certificate b --tls-min 1.2 --tls-max 1.3 --cipher-suite A,B --tls-group x",
+        "service set s --certificate a --certificate b --tls-min 1.2 --tls-max 1.3 --cipher-suite A,B --tls-key-exchange x",
         Ok(()),
     );
     check("service set s --tls-min 1.1", Err("1.2, 1.3"));
@@ -138,7 +138,7 @@ async fn creates_imports_requests_and_assigns_certificates() {
         0,
     );
     server.run("service set ftps --certificate pending", 1);
-    server.run("service set ftps --tls-min 1.3 --tls-group X25519MLKEM768", 0);
+    server.run("service set ftps --tls-min 1.3 --tls-key-exchange X25519MLKEM768", 0);
     server.run("service set ftps --client-certificates required", 1);
     server.run("certificate delete main", 3);
 

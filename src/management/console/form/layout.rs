@@ -82,7 +82,7 @@ fn main_fields(kind: Kind, spec: &Value) -> &'static str {
         (Kind::Tenant, _) => "description folders folders.storage folders.path",
         (Kind::HostKey, _) => "algorithm",
         (Kind::PgpKey, _) => "user_id algorithm valid_for public_key private_key passphrase",
-        (Kind::BackupSchedule, _) => "storage folder passphrase interval retention enabled",
+        (Kind::BackupSchedule, _) => "storage folder passphrase interval max_backups enabled",
         (Kind::Calendar, _) => "dates",
         (Kind::Script, _) => "source timeout",
         (Kind::Scanner, _) => "address url script on_failure max_size quarantine",
@@ -248,9 +248,7 @@ fn annotate(kind: Kind, schema: &mut Value, path: &str, main: &[&str], defaults:
             (Kind::IdentityProvider, "folder") if path == ".home.folder" => {
                 field["description"] = "`{username}` stands for the name of each user.".into()
             }
-            (_, "home" | "allow" | "deny" | "action" | "filter")
-                if !path.contains("sharing") && !path.contains("throttle") =>
-            {
+            (_, "home" | "allow" | "deny" | "action" | "filter") if !path.contains("sharing") => {
                 field["description"] = "".into()
             }
             (Kind::EventHandler, "transfers") => field["items"]["x-ref"] = "transfer".into(),

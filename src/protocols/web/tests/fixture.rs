@@ -243,7 +243,7 @@ impl Fixture {
     /// Exempts loopback clients from login delays and bans.
     pub(super) fn disable_throttle(&self) {
         self.set_throttle(Throttle {
-            allow: vec!["127.0.0.0/8".parse().unwrap()],
+            exempt_networks: vec!["127.0.0.0/8".parse().unwrap()],
             ..Throttle::default()
         });
     }

@@ -451,7 +451,7 @@ async fn sftp_publishes_once_and_verifies() {
 }
 
 fn ftp(server: &FtpServer) -> Value {
-    json!({"type": "ftp", "host": "127.0.0.1", "port": server.port, "security": "plain", "root": "/files"})
+    json!({"type": "ftp", "host": "127.0.0.1", "port": server.port, "security": "none", "root": "/files"})
 }
 
 #[tokio::test]

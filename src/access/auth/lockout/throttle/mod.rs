@@ -145,7 +145,7 @@ impl Throttle {
 
     /// Returns whether `client_ip` is exempt from delays and bans.
     pub(crate) fn is_allowlisted(&self, settings: &Settings, client_ip: IpAddr) -> bool {
-        let mut networks = settings.throttle.allow.iter();
+        let mut networks = settings.throttle.exempt_networks.iter();
         !self.is_for_gateways && networks.any(|network| network.contains(&client_ip.to_canonical()))
     }
 

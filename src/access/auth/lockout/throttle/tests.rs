@@ -51,7 +51,7 @@ fn cluster(per_address: u32, per_account: u32) -> (Arc<Cluster>, Vec<Throttle>) 
     let mut settings = Settings::default();
     settings.throttle.max_failures_per_address = per_address;
     settings.throttle.max_failures_per_account = per_account;
-    settings.throttle.allow = vec!["203.0.113.0/24".parse().unwrap(), "2001:db8:1:ee::/64".parse().unwrap()];
+    settings.throttle.exempt_networks = vec!["203.0.113.0/24".parse().unwrap(), "2001:db8:1:ee::/64".parse().unwrap()];
     let add_account = |view: &mut View, name: &str, networks: Vec<ipnet::IpNet>| {
         let account = Account {
             enabled: true,

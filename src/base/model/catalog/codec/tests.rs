@@ -122,7 +122,7 @@ pub fn one_of_each() -> Vec<Object<Spec>> {
         certificates: vec![name("web").into()],
         min_version: TlsVersion::V13,
         cipher_suites: vec!["TLS_AES_256_GCM_SHA384".to_owned()],
-        groups: vec!["X25519MLKEM768".to_owned()],
+        key_exchanges: vec!["X25519MLKEM768".to_owned()],
         client_certificates: ClientCertificates::Required,
         authorities: vec![name("clients").into()],
         ..TlsSettings::default()

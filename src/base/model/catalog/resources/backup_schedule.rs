@@ -28,9 +28,9 @@ pub struct BackupSchedule {
     #[schemars(extend("x-min" = "1s", "x-max" = "365d"))]
     pub interval: TimeSpan,
     /// Number of backups to retain. Older ones that this schedule wrote are deleted after each new backup.
-    #[serde(default = "default_retention")]
+    #[serde(default = "default_max_backups")]
     #[schemars(range(min = 1, max = 1000))]
-    pub retention: u32,
+    pub max_backups: u32,
     /// The passphrase that encrypts the backups. Keep a copy outside the cluster, because a restore needs it.
     #[schemars(length(min = MIN_BACKUP_PASSPHRASE_CHARS), extend("x-flag" = "backup-passphrase-file"))]
     pub passphrase: Secret,
@@ -40,7 +40,7 @@ fn default_interval() -> TimeSpan {
     TimeSpan::days(1)
 }
 
-fn default_retention() -> u32 {
+fn default_max_backups() -> u32 {
     14
 }
 
@@ -51,7 +51,7 @@ impl Resource for BackupSchedule {
             ("STORAGE", "spec.storage"),
             ("FOLDER", "spec.folder"),
             ("INTERVAL", "spec.interval"),
-            ("RETENTION", "spec.retention"),
+            ("MAX BACKUPS", "spec.max_backups"),
             ("ENABLED", "spec.enabled"),
         ],
         example: "Example:\n  argosy backup-schedule create daily --storage backups --backup-passphrase-file passphrase.txt",

@@ -76,7 +76,7 @@ pub struct Service {
     /// Time that running sessions get to finish when the service is disabled or the node stops.
     #[default(TimeSpan::secs(30))]
     #[schemars(extend("x-max" = "7d"))]
-    pub drain: TimeSpan,
+    pub drain_timeout: TimeSpan,
     /// If not empty, only these networks may connect.
     #[schemars(length(max = MAX_NETWORKS))]
     pub allowed_networks: Vec<Network>,
@@ -408,8 +408,8 @@ pub struct TlsSettings {
     #[schemars(length(max = MAX_ALGORITHMS), extend("x-comma" = true))]
     pub cipher_suites: Vec<String>,
     /// Key exchange groups by IANA name.
-    #[schemars(length(max = MAX_ALGORITHMS), extend("x-comma" = true, "x-flag" = "tls-group"))]
-    pub groups: Vec<String>,
+    #[schemars(length(max = MAX_ALGORITHMS), extend("x-comma" = true, "x-flag" = "tls-key-exchange"))]
+    pub key_exchanges: Vec<String>,
     /// Whether to request client certificates.
     pub client_certificates: ClientCertificates,
     /// CAs whose client certificates are trusted.

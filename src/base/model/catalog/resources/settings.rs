@@ -184,8 +184,8 @@ pub struct Throttle {
     #[schemars(extend("x-min" = "1s", "x-max" = "3650d"))]
     pub ban_duration: TimeSpan,
     /// Networks that are never delayed or banned, unless they connect through a gateway.
-    #[schemars(length(max = MAX_NETWORKS), extend("x-flag" = "throttle-allow"))]
-    pub allow: Vec<Network>,
+    #[schemars(length(max = MAX_NETWORKS), extend("x-flag" = "exempt-network"))]
+    pub exempt_networks: Vec<Network>,
 }
 
 impl Settings {

@@ -21,7 +21,7 @@ pub enum ProposalError {
     TotpOwnerCase { canonical: TotpOwner },
     #[error(
         "ban `{ban}` would lock out your own address {address}, and you could not lift it; choose a network that \
-         excludes the address, have an owner add it to `throttle.allow` in the settings, or run the command on a node"
+         excludes the address, have an owner add it to `throttle.exempt_networks` in the settings, or run the command on a node"
     )]
     SelfBan { ban: Name, address: IpAddr },
     #[error("gateway `{gateway}` does not exist; create it with `argosy gateway create`, or leave it out")]

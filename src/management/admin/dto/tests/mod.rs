@@ -128,7 +128,7 @@ fn specs_round_trip() {
             json!({ "login_delay": "0s", "max_staleness": "1m", "max_inactivity": "90d",
                     "passwords": { "min_length": 12, "min_entropy": 50, "max_age": "365d", "history_count": 3 },
                     "throttle": { "max_failures_per_address": 5, "max_failures_per_account": 50, "ban_duration": "1m",
-                                  "allow": ["10.0.0.0/8"] } }),
+                                  "exempt_networks": ["10.0.0.0/8"] } }),
         ),
         (
             Kind::Group,

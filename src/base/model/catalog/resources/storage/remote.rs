@@ -128,7 +128,7 @@ pub enum FtpSecurity {
     /// TLS from the first byte.
     Implicit,
     /// No encryption, even for the password.
-    Plain,
+    None,
 }
 
 /// A folder on a WebDAV or plain HTTP server.
@@ -260,15 +260,15 @@ impl FtpStorage {
     /// Returns the configured port, or the usual one for `security`.
     pub fn port(&self) -> u16 {
         self.port.unwrap_or(match self.security {
-            FtpSecurity::Explicit | FtpSecurity::Plain => 21,
+            FtpSecurity::Explicit | FtpSecurity::None => 21,
             FtpSecurity::Implicit => 990,
         })
     }
 
     pub(super) fn validate(&mut self) -> Result<(), FieldError> {
         check_host(&self.host)?;
-        if self.security == FtpSecurity::Plain && self.tls != ClientTls::default() {
-            return Err(FieldError::new("tls", "has no effect with `security: plain`"));
+        if self.security == FtpSecurity::None && self.tls != ClientTls::default() {
+            return Err(FieldError::new("tls", "has no effect with `security: none`"));
         }
         self.tls.validate().map_err(|error| error.within("tls"))?;
         self.remote.validate()
