@@ -46,7 +46,7 @@ impl Partner {
             "type": "ftp", "host": "127.0.0.1", "port": server.port, "security": security, "root": "/files",
             "username": "anonymous", "password": "secret",
         });
-        if security != "plain" {
+        if security != "none" {
             spec["tls"] = json!({"ca_certificates": server.pem});
         }
         Self::new(spec, server, FtpServer::files)
@@ -174,7 +174,7 @@ partners! {
     #[ignore = "full: needs ProFTPD"]
     proftpd: Partner::ftp(Program::Proftpd, "implicit"),
     #[ignore = "full: needs libunftp"]
-    libunftp: Partner::ftp(Program::Libunftp, "plain"),
+    libunftp: Partner::ftp(Program::Libunftp, "none"),
     #[ignore = "full: needs Apache"]
     apache_webdav: Partner::webdav(DavProgram::Apache),
     #[ignore = "full: one more server"]
