@@ -397,10 +397,10 @@ fn default_values_are_not_stored() {
     let mut service = Service::http(ServiceKind::Https, 443);
     assert_eq!(
         encode_spec(&service.clone().into()).get(),
-        r#"{"type":"https","port":443}"#
+        r#"{"port":443,"type":"https"}"#
     );
     service.http.brand_name = "Smith".to_owned();
-    let expected = r#"{"http":{"brand_name":"Smith"},"type":"https","port":443}"#;
+    let expected = r#"{"http":{"brand_name":"Smith"},"port":443,"type":"https"}"#;
     assert_eq!(encode_spec(&service.into()).get(), expected);
 }
 
