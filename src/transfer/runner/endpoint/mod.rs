@@ -24,7 +24,7 @@ pub use self::destination::{Destination, Handle};
 pub use self::source::{Disposal, SourcePath};
 use self::stored::Spool;
 pub(crate) use self::stored::StoredFile;
-pub use self::stored::{Backup, copy_name, file_attributes, is_migrated, is_time_set};
+pub use self::stored::{Backup, copy_name, file_attributes, is_migrated, is_read_once, is_time_set};
 use crate::copy::Throttle;
 
 /// Maximum number of folders that a run remembers having created or checked.
@@ -54,8 +54,6 @@ pub struct EndpointContext {
     ftp_folders: Mutex<HashSet<(Name, VirtualPath)>>,
     /// The source folders and the destination folders that are known not to be the same.
     separate_folders: Mutex<HashSet<(VirtualPath, Name, VirtualPath)>>,
-    /// Whether every file that was read from a remote source was still there afterwards.
-    source_keeps_files: Mutex<Option<bool>>,
     /// The files that their server has given out for the only time, and that are not delivered yet.
     spools: Mutex<HashMap<VirtualPath, Spool>>,
     salvaged: Mutex<Vec<(VirtualPath, u64, PathBuf)>>,
@@ -72,7 +70,6 @@ impl EndpointContext {
             token,
             claim_key: OnceLock::new(),
             separate_folders: Mutex::default(),
-            source_keeps_files: Mutex::default(),
             spool_dir,
             undelivered_dir,
             throttle: Throttle::default(),
@@ -100,7 +97,6 @@ impl EndpointContext {
     /// Forgets what was found out about the storages, which may have been edited.
     pub fn forget_storages(&self) {
         self.separate_folders.lock().clear();
-        *self.source_keeps_files.lock() = None;
     }
 
     /// Returns an ID that has never been used.

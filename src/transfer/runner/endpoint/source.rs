@@ -11,7 +11,7 @@ use argosy_model::path::VirtualPath;
 use argosy_vfs::{CLAIM_PREFIX, Endpoint, FileVersion, Move, VfsError};
 use aws_lc_rs::hmac;
 
-use super::stored::{DELETION_DELAY, Knowledge, StoredFile};
+use super::stored::{Knowledge, StoredFile, is_read_once};
 use super::{
     Backup, Destination, EndpointContext, ID_DIGITS, MAX_NAME_ATTEMPTS, OrFault, decode_version, encode_version, fault,
     no_free_name, numbered,
@@ -189,8 +189,7 @@ impl SourcePath {
     }
 
     fn can_set_aside(&self) -> bool {
-        let remote = self.endpoint.storage().spec.remote();
-        self.endpoint.can_rename() && !remote.is_some_and(|remote| remote.read_once)
+        self.endpoint.can_rename() && !is_read_once(&self.endpoint)
     }
 
     /// Returns the version of the file if its server has given it out for the only time, and there is a copy.
@@ -202,11 +201,10 @@ impl SourcePath {
         }
     }
 
-    /// Keeps the download of an attempt that has not delivered the file, if its server deletes that soon.
+    /// Keeps the download of an attempt that has not delivered the file, if that has left its server meanwhile.
     pub async fn secure_download(&self) {
-        let ended_at = self.known.download.lock().as_ref().map(|download| download.ended_at);
-        if let Some(ended_at) = ended_at {
-            tokio::time::sleep_until(ended_at + DELETION_DELAY).await;
+        let has_download = self.known.download.lock().is_some();
+        if has_download {
             let _ = self.version(None).await;
         }
     }

@@ -1,13 +1,12 @@
 //! Reads one version of a source file, and keeps a copy if its server gives it out only once.
 //!
-//! A mailbox server deletes a file when it has been downloaded, so a download is saved on the node's disk first. If that
-//! turns out to be the only copy, it also goes to a storage that every node has.
+//! A download is saved on the node's disk first. If the file is gone afterwards, it is delivered from that copy. With
+//! `read_once`, the copy also goes to a storage that every node has.
 
 use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use argosy_delivery::{Fault, FaultKind};
 use argosy_model::clock::UnixMillis;
@@ -18,19 +17,14 @@ use argosy_vfs::{Endpoint, FileType, FileVersion, VfsError};
 use futures_util::TryStreamExt;
 use parking_lot::Mutex;
 use tempfile::NamedTempFile;
-use tokio::time::Instant;
 
 use super::{EndpointContext, OrFault, fault};
 use crate::copy::{Content, has_content, spool_fault};
 
 /// Maximum number of only copies that a run holds on the node's disk.
 const MAX_SPOOLED_FILES: usize = 512;
-/// The size up to which a download is saved while it is unknown whether the server keeps its files.
-const MAX_PRECAUTION_BYTES: u64 = 64 << 20;
-/// The same once a file has outlasted its download. A mailbox can also have files that stay.
-const MAX_ROUTINE_BYTES: u64 = 4 << 20;
-/// How long after a download a server may take to delete the file.
-pub(super) const DELETION_DELAY: Duration = Duration::from_secs(2);
+/// The size up to which a download is saved before its delivery, unless the storage has `read_once`.
+const MAX_SAVED_BYTES: u64 = 64 << 20;
 /// Maximum length of the part of a copy's name that comes from the source.
 const MAX_COPY_NAME_BYTES: usize = 200;
 /// How long after an upload a client may set a later time, in milliseconds.
@@ -49,7 +43,6 @@ pub(super) struct Download {
     file: NamedTempFile,
     version: FileVersion,
     content: Content,
-    pub ended_at: Instant,
 }
 
 /// The place on a shared storage for the only copy of a file.
@@ -133,6 +126,11 @@ pub async fn is_migrated(
     }
 }
 
+/// Returns whether the server of `endpoint` gives each file out only once.
+pub fn is_read_once(endpoint: &Endpoint) -> bool {
+    endpoint.storage().spec.remote().is_some_and(|remote| remote.read_once)
+}
+
 /// Returns whether the modification time was set explicitly. A write gives both times the same value.
 pub fn is_time_set(attributes: &Attributes) -> bool {
     attributes.modified != attributes.changed
@@ -161,10 +159,7 @@ async fn has_same_content(
             .await
             .is_ok_and(|file| file.predecessor.is_some())
     };
-    if read.size != found.size
-        || read.identity != found.identity && !is_migrated().await
-        || spec.remote().is_some_and(|remote| remote.read_once)
-    {
+    if read.size != found.size || read.identity != found.identity && !is_migrated().await || is_read_once(endpoint) {
         return Ok(false);
     }
     let size = if spec.ignores_sizes() { u64::MAX } else { read.size };
@@ -186,8 +181,7 @@ fn changed() -> Fault {
 
 impl StoredFile {
     pub(super) fn is_read_once(&self) -> bool {
-        let remote = self.endpoint.storage().spec.remote();
-        remote.is_some_and(|remote| remote.read_once)
+        is_read_once(&self.endpoint)
     }
 
     async fn check_version(&self) -> Result<(), Fault> {
@@ -224,9 +218,6 @@ impl StoredFile {
                 None if is_remote => self.known.is_consumed.store(true, Ordering::Relaxed),
                 _ => return Err(changed()),
             }
-            if is_remote {
-                self.run.source_keeps_files.lock().get_or_insert(found.is_some());
-            }
         }
         let _ = self.known.hashed.set(hashed);
         Ok(())
@@ -243,9 +234,7 @@ impl StoredFile {
         }
         let copy = match self.known.backup.get() {
             Some(backup) if let Some(copy) = backup.content(&self.run).await? => copy,
-            _ if self.run.may_consume(&self.endpoint, self.version.size)
-                || content.is_remote() && self.version.size <= MAX_ROUTINE_BYTES =>
-            {
+            _ if self.is_read_once() || content.is_remote() && self.version.size <= MAX_SAVED_BYTES => {
                 self.download(content).await?
             }
             _ if self.endpoint.storage().spec.ignores_sizes() => content.spool(self.run.spool_dir()).await?,
@@ -286,7 +275,6 @@ impl StoredFile {
             file,
             version: self.version,
             content: content.clone(),
-            ended_at: Instant::now(),
         };
         if self.is_read_once() || self.known.is_consumed.load(Ordering::Relaxed) {
             self.known.keep(&self.run, &self.path, download).await;
@@ -317,7 +305,6 @@ impl StoredFile {
 impl Knowledge {
     /// Keeps `download` until it is delivered, because it is the only copy of the file at `source`.
     pub(super) async fn keep(&self, run: &EndpointContext, source: &VirtualPath, download: Download) {
-        *run.source_keeps_files.lock() = Some(false);
         let Download {
             file, version, content, ..
         } = download;
@@ -380,17 +367,6 @@ impl Backup {
 }
 
 impl EndpointContext {
-    /// Returns whether reading a file of `size` bytes from `source` may remove it there, and precautions are taken.
-    pub fn may_consume(&self, source: &Endpoint, size: u64) -> bool {
-        source.storage().spec.remote().is_some_and(|remote| {
-            remote.read_once
-                || self
-                    .source_keeps_files
-                    .lock()
-                    .map_or(size <= MAX_PRECAUTION_BYTES, |keeps| !keeps)
-        })
-    }
-
     /// Makes a download of `source` durable and returns its path, unless too many are already.
     async fn persist(&self, file: NamedTempFile, source: &VirtualPath) -> Option<PathBuf> {
         let folder = self.undelivered_dir.clone();

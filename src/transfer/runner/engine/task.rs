@@ -24,7 +24,9 @@ use super::ledger::{FileDetails, FileKey, FileRow};
 use super::queue::{Dependency, Work};
 use super::tracking::ResendOrder;
 use super::{TransferRun, outage_delay};
-use crate::endpoint::{Handle, decode_version, encode_version, file_attributes, is_migrated, is_time_set};
+use crate::endpoint::{
+    Handle, decode_version, encode_version, file_attributes, is_migrated, is_read_once, is_time_set,
+};
 use crate::schedule::StateError;
 use crate::select::SourceFile;
 
@@ -158,12 +160,9 @@ impl<'a> Task<'a> {
         let endpoint = self.config.source_endpoint()?;
         let mut info = FileDetails::new(self.config.source_storage(), &file, listed);
         info.tracking = tracking;
-        let may_be_consumed = self.run.endpoints.may_consume(endpoint, file.version.size);
-        info.backup = if may_be_consumed {
-            self.config.backup_storage.clone()
-        } else {
-            None
-        };
+        if is_read_once(endpoint) {
+            info.backup = self.config.backup_storage.clone();
+        }
         Ok(Attempt::new(self.run, self.config, endpoint.clone(), file, info, None))
     }
 
@@ -515,6 +514,18 @@ impl Attempt<'_> {
         (self.run.node.record)(Event::TransferFailed { file, attempts, reason });
     }
 
+    /// Records the failure of a file that is no longer in the source.
+    fn record_departure(&self, reason: &str) {
+        let mut reason = reason.to_owned();
+        if let Some(remote) = self.source.storage().remote() {
+            reason += "; a copy may be in transfer-undelivered in the data directory of a node";
+            if !remote.read_once {
+                reason += "; if the server deletes each file that is downloaded, set `read_once` on its storage";
+            }
+        }
+        self.record_failure(&reason, 0);
+    }
+
     fn record_retry(&self, reason: String, attempts: u32, delay: Duration) {
         let file = self.describe(None);
         let retry_at = self.run.node.clock.now() + delay;
@@ -554,19 +565,15 @@ impl Attempt<'_> {
             Outcome::Gone { incomplete: false } => {
                 // An outdated listing is no news, but a file that leaves after it was tried is.
                 let was_tried = self.has_failed_before || self.progress.copied.load(Ordering::Relaxed) > 0;
-                let may_be_lost = self.was_recorded && self.info.lock().backup.is_some();
+                let may_be_lost = self.was_recorded && self.source.storage().remote().is_some();
                 if (was_tried || may_be_lost) && self.source.version(None).await == Ok(None) {
                     run.state.lock().totals.failed += 1;
-                    let mut reason = "the file left the source before it was delivered".to_owned();
-                    if may_be_lost {
-                        reason += "; if its server deletes downloaded files, look in transfer-undelivered in the data directory of each node";
-                    }
-                    self.record_failure(&reason, 0);
+                    self.record_departure("the file left the source before it was delivered");
                 }
             }
             Outcome::Gone { incomplete: true } => {
                 run.state.lock().totals.failed += 1;
-                self.record_failure("the source changed or was removed before every destination had it", 0);
+                self.record_departure("the source changed or was removed before every destination had it");
             }
             Outcome::Held(hold) => {
                 run.state.lock().totals.failed += 1;
@@ -579,7 +586,8 @@ impl Attempt<'_> {
             Outcome::Retry { attempts, .. } if self.is_interrupted.load(Ordering::Relaxed) => {
                 // A file that had not begun is selected again, by the new configuration.
                 let has_begun = self.progress.size.load(Ordering::Relaxed) > 0 || attempts > 0;
-                let may_have_copy = self.info.lock().backup.is_some() && self.was_recorded;
+                let may_have_backup = self.info.lock().backup.is_some() && self.was_recorded;
+                let may_have_copy = may_have_backup || self.source.copied_version().boxed().await != Ok(None);
                 if !has_begun && !may_have_copy && !record.is_some_and(|record| record.has_progress()) {
                     self.save(None).await?;
                     run.announce(vec![self.file.path.clone()]);

@@ -115,7 +115,7 @@ struct Fixture {
     revision: watch::Sender<u64>,
     spec: Value,
     rows: Rows,
-    events: Arc<Mutex<Vec<&'static str>>>,
+    events: Arc<Mutex<Vec<Event>>>,
     token: u64,
 }
 
@@ -206,7 +206,7 @@ impl Fixture {
         let current = view.clone();
         let recorded = events.clone();
         let views: ViewSource = Arc::new(move || current.lock().clone());
-        let record: Arc<dyn Fn(Event) + Send + Sync> = Arc::new(move |event| recorded.lock().push(event.name()));
+        let record: Arc<dyn Fn(Event) + Send + Sync> = Arc::new(move |event| recorded.lock().push(event));
         let spool_dir = folder.path().join("spool");
         let (revision, revisions) = watch::channel(0);
         let pipeline = Pipeline::new(PipelineParts {
@@ -329,7 +329,7 @@ impl Fixture {
     }
 
     fn count(&self, event: &str) -> usize {
-        self.events.lock().iter().filter(|name| **name == event).count()
+        self.events.lock().iter().filter(|found| found.name() == event).count()
     }
 }
 

@@ -29,6 +29,7 @@ fn between_servers(from: &Server, to: &Server, mut fields: Value) -> Fixture {
         .unwrap()
         .remove("destination")
         .unwrap_or(json!({}));
+    let settings = fields.as_object_mut().unwrap().remove("server").unwrap_or(json!({}));
     fields["destinations"] = json!([options]);
     fields["destinations"][0]
         .as_object_mut()
@@ -36,7 +37,7 @@ fn between_servers(from: &Server, to: &Server, mut fields: Value) -> Fixture {
         .extend(destination.as_object().unwrap().clone());
     Fixture::with_servers(
         fields,
-        &[("from", from, json!({})), ("to", to, json!({}))],
+        &[("from", from, settings), ("to", to, json!({}))],
         from.clock.clone(),
     )
 }
@@ -85,34 +86,68 @@ async fn skipped_source_is_deleted_only_if_the_existing_file_is_the_same() {
     assert_eq!(run.report().failed, 1);
 }
 
+/// Returns a server that deletes its file `a` after the download, and a transfer whose second destination is unavailable.
+fn pull_from_mailbox(settings: Value) -> (Server, Fixture) {
+    let mailbox = Server::default();
+    mailbox.disk().deletes_downloads = true;
+    mailbox.create("in/a", "1");
+    let fields = json!({
+        "source": {"storage": "from", "path": "/in", "stable_for": "0"},
+        "destinations": [{"storage": "files", "path": "/out"}, {"storage": "other", "path": "/out"}],
+    });
+    let fixture = Fixture::with_servers(fields, &[("from", &mailbox, settings)], Clock::system());
+    (mailbox, fixture)
+}
+
 #[tokio::test]
 async fn only_copy_of_a_file_survives_a_failover() {
-    for settings in [json!({}), json!({"read_once": true})] {
-        let mailbox = Server::default();
-        mailbox.disk().deletes_downloads = true;
-        mailbox.create("in/a", "1");
-        let fields = json!({
-            "source": {"storage": "from", "path": "/in", "stable_for": "0"},
-            "destinations": [{"storage": "files", "path": "/out"}, {"storage": "other", "path": "/out"}],
-        });
-        let mut fixture = Fixture::with_servers(fields, &[("from", &mailbox, settings)], Clock::system());
-        let (run, work) = fixture.start();
-        eventually("the outage of the second destination", || run.report().retrying == 1).await;
-        work.abort();
-        work.await.unwrap_err();
-        fs::remove_dir_all(fixture.path("undelivered")).unwrap();
-        fs::create_dir(fixture.path("other")).unwrap();
-        let _second = fixture.start();
-        eventually("the end of the record", || fixture.records() == 0).await;
-        assert_eq!(
-            [fixture.read("files/out"), fixture.read("other/out")].concat(),
-            ["a=1", "a=1"]
-        );
-        assert_eq!(
-            (mailbox.disk().downloads, fixture.read("files/.argosy-undelivered/t")),
-            (1, vec![])
-        );
-    }
+    let (mailbox, mut fixture) = pull_from_mailbox(json!({"read_once": true}));
+    let (run, work) = fixture.start();
+    eventually("the outage of the second destination", || run.report().retrying == 1).await;
+    work.abort();
+    work.await.unwrap_err();
+    fs::remove_dir_all(fixture.path("undelivered")).unwrap();
+    fs::create_dir(fixture.path("other")).unwrap();
+    let _second = fixture.start();
+    eventually("the end of the record", || fixture.records() == 0).await;
+    assert_eq!([fixture.read("files/out"), fixture.read("other/out")], [["a=1"]; 2]);
+    assert_eq!(mailbox.disk().downloads, 1);
+    assert!(fixture.read("files/.argosy-undelivered/t").is_empty());
+}
+
+#[tokio::test]
+async fn download_whose_source_has_vanished_is_delivered_without_read_once() {
+    let (mailbox, mut fixture) = pull_from_mailbox(json!({}));
+    let (run, _work) = fixture.start();
+    eventually("the outage of the second destination", || run.report().retrying == 1).await;
+    assert!(mailbox.read("in").is_empty());
+    fs::create_dir(fixture.path("other")).unwrap();
+    eventually("the completion", || fixture.count("transfer-completed") == 1).await;
+    assert_eq!([fixture.read("files/out"), fixture.read("other/out")], [["a=1"]; 2]);
+    assert_eq!(fixture.count("transfer-failed"), 0);
+    assert!(fixture.read("undelivered/t").is_empty());
+}
+
+#[tokio::test]
+async fn successor_without_the_download_names_its_place_and_read_once() {
+    let (_mailbox, mut fixture) = pull_from_mailbox(json!({}));
+    let (run, work) = fixture.start();
+    eventually("the outage of the second destination", || run.report().retrying == 1).await;
+    work.abort();
+    work.await.unwrap_err();
+    fs::create_dir(fixture.path("other")).unwrap();
+    let _second = fixture.start();
+    eventually("the failure", || fixture.count("transfer-failed") == 1).await;
+    let reason = fixture.events.lock().iter().find_map(|event| match event {
+        Event::TransferFailed { reason, .. } => Some(reason.clone()),
+        _ => None,
+    });
+    let reason = reason.unwrap();
+    assert!(
+        reason.contains("transfer-undelivered") && reason.contains("`read_once`"),
+        "{reason}"
+    );
+    assert!(fixture.read("undelivered/t")[0].ends_with("-a=1"));
 }
 
 #[tokio::test]
@@ -130,7 +165,9 @@ async fn download_is_kept_whatever_a_mailbox_does_afterwards() {
             _ => {}
         }));
         from.disk().missing_bytes = 2 * u64::from(quirk == "size");
-        let mut fixture = between_servers(&from, &to, fields.clone());
+        let mut fields = fields.clone();
+        fields["server"] = json!({"read_once": quirk == "late"});
+        let mut fixture = between_servers(&from, &to, fields);
         let (run, _work) = fixture.start();
         run.state.lock().wants_run = true;
         eventually("a failure", || {
