@@ -573,20 +573,6 @@ tests:
               summary: Transfer push holds in-doubt files.
               runbook: docs/operations/runbooks.md#argosytransferfilesheld
 
-  - name: ArgosyDeadlineMissed
-    interval: 1m
-    input_series:
-      - {series: 'argosy_transfer_deadlines_missed{job="argosy", instance="n1", transfer="pull"}', values: 1x90}
-      - {series: 'argosy_transfer_deadlines_missed{job="argosy", instance="n1", transfer="push"}', values: 0x90}
-    alert_rule_test:
-      - alertname: ArgosyDeadlineMissed
-        eval_time: 60m
-        exp_alerts:
-          - exp_labels: {job: argosy, transfer: pull, severity: warning}
-            exp_annotations:
-              summary: Transfer pull has missed a deadline.
-              runbook: docs/operations/runbooks.md#argosydeadlinemissed
-
   - name: ArgosyExpectedFileOverdue
     interval: 1m
     input_series:

@@ -322,14 +322,6 @@ groups:
           summary: Transfer {{ $labels.transfer }} holds {{ $labels.state }} files.
           runbook: docs/operations/runbooks.md#argosytransferfilesheld
 
-      - alert: ArgosyDeadlineMissed
-        expr: max without (instance) (argosy_transfer_deadlines_missed) > 0
-        for: 1m
-        labels: {severity: warning}
-        annotations:
-          summary: Transfer {{ $labels.transfer }} has missed a deadline.
-          runbook: docs/operations/runbooks.md#argosydeadlinemissed
-
       - alert: ArgosyExpectedFileOverdue
         expr: max without (instance) (argosy_expected_file_overdue) > 0
         for: 1m

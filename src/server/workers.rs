@@ -173,6 +173,7 @@ fn job_context(cx: Components) -> JobContext {
             node: node.clone(),
             index: cx.index.clone(),
             tracker: cx.tracker,
+            vfs: vfs.clone(),
         }),
         Arc::new(ReportJob {
             node: node.clone(),

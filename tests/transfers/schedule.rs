@@ -1,18 +1,26 @@
-//! Tests schedules, markers, deadlines and retention.
+//! Tests schedules, markers, expected files and retention.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use serde_json::json;
+use serde_json::{Value, json};
 
-use super::{Fixture, TIMEOUT, await_file, await_names, names};
+use super::{Fixture, TIMEOUT, await_file, await_names, names, put_object};
 use crate::support::{Cluster, concurrent_guard, eventually, shared_cluster};
 
 /// Returns a cron expression that matches once a day, next in `seconds`, in a zone that is `offset` seconds ahead of UTC.
 fn daily_in(seconds: u64, offset: u64) -> String {
     let time = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs() + seconds + offset;
     format!("{} {} {} * * *", time % 60, time / 60 % 60, time / 3600 % 24)
+}
+
+/// Creates an `expected-file` for the transfer, whose name ends in `suffix`, and returns that name.
+fn expect(fixture: &Fixture<'_>, suffix: &str, mut spec: Value) -> String {
+    let name = format!("{}-{suffix}", fixture.name);
+    spec["transfer"] = json!(fixture.name);
+    put_object(fixture.cluster, &format!("expected-files/{name}"), &spec);
+    name
 }
 
 #[test]
@@ -93,15 +101,15 @@ fn retention_removes_only_files_that_have_been_there_for_long_enough() {
 
 #[test]
 #[ignore = "full: waits for a deadline and a failover"]
-fn deadline_keeps_its_count_and_reports_once_although_the_owner_fails() {
+fn expected_files_are_counted_and_reported_once_although_nodes_fail() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(3);
     let mut fixture = Fixture::new(&cluster);
     let cron = daily_in(30, 0);
-    fixture.put(json!({"deadlines": [
-        {"name": "two", "cron": cron, "min_files": 2, "include": ["*.csv"], "warn_before": "3s"},
-        {"name": "one", "cron": cron, "warn_before": "3s"},
-    ]}));
+    fixture.put(json!({}));
+    let two = json!({"cron": cron, "min_files": 2, "include": ["*.csv"], "warn_before": "3s"});
+    let two = expect(&fixture, "two", two);
+    expect(&fixture, "one", json!({"cron": cron, "warn_before": "3s"}));
     let owner = fixture.await_owner(0, None);
     fixture.upload(0, &[("in/a.csv", b"a"), ("in/b.txt", b"b")]);
     await_names(&fixture.path("in"), &[]);
@@ -116,9 +124,9 @@ fn deadline_keeps_its_count_and_reports_once_although_the_owner_fails() {
     let missed = fixture.await_events("deadline-missed", 1);
     assert_eq!(
         (&missed[0]["deadline"], &missed[0]["arrived"]),
-        (&json!("two"), &json!(1))
+        (&json!(two), &json!(1))
     );
-    fixture.await_status(0, |status| status["deadlines"][0]["missed"].is_string());
+    fixture.await_status(0, |status| status["expected_files"][0]["state"] == "missed");
 
     restart(owner);
     fixture.upload(0, &[("in/c.csv", b"c")]);
@@ -129,14 +137,35 @@ fn deadline_keeps_its_count_and_reports_once_although_the_owner_fails() {
 }
 
 #[test]
-fn deadline_is_watched_while_the_transfer_is_paused() {
+fn expected_files_count_before_and_after_the_transfer_takes_them() {
     let cluster = shared_cluster();
     let mut fixture = Fixture::new(&cluster);
-    fixture.put(json!({"paused": true, "deadlines": [{"name": "often", "cron": "*/2 * * * * *", "window": "1h"}]}));
-    fixture.await_events("deadline-missed", 1);
-    fixture.upload(0, &[("in/a", b"a")]);
+    fixture.put(json!({"paused": true, "source": {"stable_for": "0s"}}));
+    let often = expect(&fixture, "often", json!({"cron": "*/3 * * * * *", "window": "1h"}));
+    fixture.await_status(0, |status| status["expected_files"][0]["state"] == "missed");
+    // No event tells of this file.
+    fs::write(fixture.path("in/a"), "a").unwrap();
     assert_eq!(fixture.await_events("deadline-recovered", 1)[0]["arrived"], 1);
     assert_eq!(names(&fixture.path("in")), ["a"]);
+    cluster
+        .cli(0, &["expected-file", "delete", &often, "--yes"], b"")
+        .assert_ok();
+
+    fixture.put(json!({"paused": false}));
+    fixture.await_events("transfer-completed", 1);
+    let daily = expect(
+        &fixture,
+        "daily",
+        json!({"cron": daily_in(7200, 0), "time_zone": "UTC"}),
+    );
+    fixture.await_status(1, |status| {
+        let due = &status["expected_files"][0];
+        due["deadline"] == daily && due["state"] == "on-time"
+    });
+    fixture.cli(0, "delete --yes").assert_failed();
+    cluster
+        .cli(0, &["expected-file", "delete", &daily, "--yes"], b"")
+        .assert_ok();
 }
 
 #[test]

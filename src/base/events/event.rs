@@ -1108,7 +1108,7 @@ StorageMigrated { storage: Name, rewritten_files: u64, unreadable_files: u64, un
         #[serde(serialize_with = "json::rfc3339")]
         due: UnixMillis,
     },
-    /// A deadline of a transfer or of an `expected-file` is near, and only `arrived` of the `expected` files have arrived.
+    /// A due time of an `expected-file` is near, and only `arrived` of the `expected` files have arrived.
     #[event(280, "deadline-warning", Warning, FilesMissing)]
     DeadlineWarning {
         #[serde(flatten)]

@@ -3,7 +3,7 @@
 use argosy_model::catalog::{Kind, View};
 use argosy_model::ids::Name;
 
-use crate::{DeadlineProgress, Event, Requester};
+use crate::{Event, Requester};
 
 impl Event {
     /// Returns the tenant of the object that the event is about. An event that is not listed here belongs to none.
@@ -56,10 +56,7 @@ impl Event {
             Self::DeadlineWarning { progress }
             | Self::DeadlineMissed { progress }
             | Self::DeadlineRecovered { progress }
-            | Self::DeadlineMet { progress } => match progress {
-                DeadlineProgress { transfer: Some(transfer), .. } => (Kind::Transfer, transfer.as_str()),
-                _ => (Kind::ExpectedFile, progress.deadline.as_str()),
-            },
+            | Self::DeadlineMet { progress } => (Kind::ExpectedFile, progress.deadline.as_str()),
 
             Self::HandlerFailed { handler, .. }
             | Self::HandlerRecovered { handler }

@@ -61,6 +61,9 @@ pub struct TransferredFile {
     /// The SHA-256 of the same file in hexadecimal, if it is known.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sha256: Option<String>,
+    /// When the file appeared in the source. On a remote server, this is an estimate.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub arrived_at: Option<UnixMillis>,
     /// The identity of the file.
     #[serde(flatten)]
     pub origin: Box<FileOrigin>,
@@ -98,6 +101,7 @@ impl TransferredFile {
             target: None,
             size,
             sha256: None,
+            arrived_at: None,
             origin: Box::default(),
             destinations: Vec::new(),
             destination: None,
@@ -110,16 +114,16 @@ impl TransferredFile {
     }
 }
 
-/// One due time of a deadline.
+/// One due time of an `expected-file`.
 #[derive(Debug, Clone, Serialize)]
 pub struct DeadlineProgress {
-    /// The transfer that has the deadline.
+    /// The transfer in whose source the files are expected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub transfer: Option<Name>,
-    /// For an `expected-file`, its account.
+    /// The account in whose folder they are expected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub account: Option<Name>,
-    /// The name of the deadline or of the `expected-file`.
+    /// The name of the `expected-file`.
     pub deadline: Name,
     /// The time by which the files are expected.
     #[serde(serialize_with = "json::rfc3339")]

@@ -1,4 +1,4 @@
-//! The due times of expected files and of transfers: past ones from the audit log, and the next ones from the configuration.
+//! The due times of expected files: past ones from the audit log, and the next ones from the configuration.
 
 use std::sync::Arc;
 
@@ -6,8 +6,9 @@ use argosy_api::files::{DeadlineState, DueTime, DueTimes};
 use argosy_audit::tracking::{Latest, Topic};
 use argosy_audit::{AuditIndex, SearchError};
 use argosy_events::Fields;
-use argosy_model::catalog::{Calendar, CronSchedule, Ref, TenantSet, TransferDeadline, View};
+use argosy_model::catalog::{CronSchedule, ExpectedFile, TenantSet, View};
 use argosy_model::clock::UnixMillis;
+use argosy_model::ids::Name;
 
 fn parse(latest: &Latest, tenants: Option<&TenantSet>) -> Option<DueTime> {
     let fields = serde_json::from_str::<Fields<'_>>(&latest.record)
@@ -27,49 +28,22 @@ fn parse(latest: &Latest, tenants: Option<&TenantSet>) -> Option<DueTime> {
     })
 }
 
-/// Returns the next due time of each deadline.
-fn upcoming(view: &View, now: UnixMillis) -> Vec<DueTime> {
-    let next = |deadline: &TransferDeadline, time_zone: &str, holidays: &Option<Ref<Calendar>>| {
-        let due = CronSchedule::parse(&deadline.cron, time_zone)
-            .ok()?
-            .except(&view.holidays(holidays.as_ref()))
-            .after(now)?;
-        Some(DueTime {
-            deadline: deadline.name.clone(),
-            account: None,
-            transfer: None,
-            due,
-            state: DeadlineState::Expected,
-            expected: deadline.min_files,
-            arrived: None,
-            arrived_at: None,
-        })
-    };
-    let mut all = Vec::new();
-    for (name, object) in view.expected_files.iter() {
-        let spec = &object.spec;
-        all.extend(
-            next(&spec.deadline(name), &spec.time_zone(view), &spec.holidays).map(|due| DueTime {
-                account: Some(spec.account.name().clone()),
-                ..due
-            }),
-        );
-    }
-    for (name, object) in view.transfers.iter() {
-        let due = object
-            .spec
-            .deadlines
-            .iter()
-            .filter_map(|deadline| next(deadline, &object.spec.time_zone, &object.spec.holidays));
-        all.extend(due.map(|due| DueTime {
-            transfer: Some(name.clone()),
-            ..due
-        }));
-    }
-    all
+/// Returns the next due time of the `expected-file` `name`.
+fn upcoming(view: &View, name: &Name, spec: &ExpectedFile, now: UnixMillis) -> Option<DueTime> {
+    let schedule = CronSchedule::parse(&spec.cron, &spec.time_zone(view)).ok()?;
+    Some(DueTime {
+        deadline: name.clone(),
+        account: spec.account.as_deref().cloned(),
+        transfer: spec.transfer.as_deref().cloned(),
+        due: schedule.except(&view.holidays(spec.holidays.as_ref())).after(now)?,
+        state: DeadlineState::Expected,
+        expected: spec.min_files,
+        arrived: None,
+        arrived_at: None,
+    })
 }
 
-/// Returns the due times in `period` that have passed or are the next of their deadline. With `tenants`, `view` must be
+/// Returns the due times in `period` that have passed or are the next of their `expected-file`. With `tenants`, `view` must be
 /// theirs.
 pub async fn list(
     index: &Arc<AuditIndex>,
@@ -87,21 +61,26 @@ pub async fn list(
         .values()
         .filter_map(|latest| parse(latest, tenants))
         .partition(|due| due.due <= now);
-    for next in upcoming(view, now)
-        .into_iter()
-        .filter(|next| period.contains(&next.due))
-    {
+    let upcoming = view
+        .expected_files
+        .iter()
+        .filter_map(|(name, object)| upcoming(view, name, &object.spec, now));
+    for next in upcoming.filter(|next| period.contains(&next.due)) {
         let met = early
             .iter()
-            .find(|met| (met.due, &met.deadline, &met.transfer) == (next.due, &next.deadline, &next.transfer));
+            .find(|met| met.due == next.due && met.deadline == next.deadline);
         deadlines.push(met.cloned().unwrap_or(next));
     }
     deadlines.sort_by_key(|due| std::cmp::Reverse(due.due));
     Ok(DueTimes { deadlines, gaps })
 }
 
-/// Returns the last due time of each `expected-file` whose files are overdue.
-pub async fn overdue(index: &Arc<AuditIndex>, view: &View) -> Result<Vec<DueTime>, SearchError> {
+/// Returns the last due time of each `expected-file` whose files are overdue. With `tenants`, `view` must be theirs.
+pub async fn overdue(
+    index: &Arc<AuditIndex>,
+    view: &View,
+    tenants: Option<&TenantSet>,
+) -> Result<Vec<DueTime>, SearchError> {
     if view.expected_files.is_empty() {
         return Ok(Vec::new());
     }
@@ -109,12 +88,29 @@ pub async fn overdue(index: &Arc<AuditIndex>, view: &View) -> Result<Vec<DueTime
         .latest(Topic::Deadline)
         .await?
         .into_values()
-        .filter_map(|latest| parse(&latest, None));
+        .filter_map(|latest| parse(&latest, tenants));
     Ok(verdicts
-        .filter(|due| {
-            due.state == DeadlineState::Missed
-                && due.account.is_some()
-                && view.expected_files.contains_key(&due.deadline)
-        })
+        .filter(|due| due.state == DeadlineState::Missed && view.expected_files.contains_key(&due.deadline))
         .collect())
+}
+
+/// Returns the overdue and the next due times of the expected files that name a transfer.
+pub async fn of_transfers(
+    index: &Arc<AuditIndex>,
+    view: &View,
+    tenants: Option<&TenantSet>,
+    now: UnixMillis,
+) -> Result<Vec<DueTime>, SearchError> {
+    let has_any = view
+        .expected_files
+        .values()
+        .any(|object| object.spec.transfer.is_some());
+    if !has_any {
+        return Ok(Vec::new());
+    }
+    let future = UnixMillis(now.0 + 1)..UnixMillis(i64::MAX);
+    let mut all = overdue(index, view, tenants).await?;
+    all.extend(list(index, view, tenants, future, now).await?.deadlines);
+    all.retain(|due| due.transfer.is_some());
+    Ok(all)
 }

@@ -310,7 +310,7 @@ impl Reminders {
                 } else {
                     credentials::presented(&index, &view).await.unwrap_or_default()
                 };
-                if let Ok(overdue) = deadlines::overdue(&index, &view).await {
+                if let Ok(overdue) = deadlines::overdue(&index, &view, None).await {
                     self.0.lock().overdue = overdue.into_iter().map(|due| due.deadline).collect();
                 }
                 let Ok((due, updated)) = blocking(move || (expiries.due(view, presented, now), expiries)).await else {

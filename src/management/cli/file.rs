@@ -129,7 +129,7 @@ pub enum FileCommand {
     },
     /// Show whether expected files came in time
     ///
-    /// Lists the due times of each expected-file and of the deadlines of transfers: by default those of today, and the next.
+    /// Lists the due times of each expected-file: by default those of today, and the next.
     Expected {
         /// Only the expected files of this account
         #[arg(long, value_name = "NAME")]

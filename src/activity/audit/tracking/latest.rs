@@ -23,7 +23,7 @@ pub enum Topic {
     Failure,
     /// The last deletion of each account.
     Deletion,
-    /// The last verdict of each deadline. Has the event.
+    /// The last verdict of each `expected-file`. Has the event.
     Deadline,
     /// The last verdict for each due time, under a name that starts with that time. Has the event.
     DueTime,
@@ -90,7 +90,7 @@ pub(super) fn add(
             names.map(|name| (Topic::Deletion, name.to_owned())).collect()
         }
         "deadline-met" | "deadline-missed" | "deadline-recovered" => {
-            let name = format!("{}/{}", plain(&event["transfer"]), plain(&event["deadline"]));
+            let name = plain(&event["deadline"]).to_string();
             vec![
                 (Topic::DueTime, sortable(time(&event["due"])) + &name),
                 (Topic::Deadline, name),

@@ -106,7 +106,9 @@ impl Email {
         } else if let Some(name) = text("deadline").and_then(|name| name.parse::<Name>().ok())
             && let Some(object) = (self.views)().expected_files.get(&name)
         {
-            event.insert("expected_in".to_owned(), object.spec.folder.to_string().into());
+            if object.spec.account.is_some() {
+                event.insert("expected_in".to_owned(), object.spec.folder.to_string().into());
+            }
             event.insert(
                 "expected_names".to_owned(),
                 serde_json::json!(object.spec)["include"].take(),

@@ -27,9 +27,9 @@ operations! {
     /// Count the files of today, of the last 24 hours and of the last 30 days.
     GetFileCounts: GET "/api/v1/file-counts", Viewer + Tenants {} -> FileCounts;
 
-    /// List the due times of expected files and of the deadlines of transfers.
+    /// List the due times of expected files.
     ///
-    /// The period starts today by default. Without an end, it includes the next due time of each deadline.
+    /// The period starts today by default. Without an end, it includes the next due time of each `expected-file`.
     ListDeadlines: GET "/api/v1/deadlines", Viewer + Tenants { Query filter: AccountFilter, Query period: Period } -> DueTimes;
 }
 
@@ -187,14 +187,14 @@ pub struct DueTimes {
     pub gaps: Vec<String>,
 }
 
-/// One due time of an `expected-file` or of the deadline of a transfer.
+/// One due time of an `expected-file`.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct DueTime {
-    /// The name of the `expected-file` or of the deadline.
+    /// The name of the `expected-file`.
     pub deadline: Name,
-    /// The account of the `expected-file`.
+    /// The account that it names.
     pub account: Option<Name>,
-    /// The transfer that has the deadline.
+    /// The transfer that it names.
     pub transfer: Option<Name>,
     /// When the files are due.
     pub due: UnixMillis,

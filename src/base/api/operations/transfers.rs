@@ -9,6 +9,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use crate::files::DueTime;
 use crate::options::{Count, DryRun, Paging, Revision};
 
 operations! {
@@ -60,6 +61,9 @@ pub struct TransferStatus {
     pub error: Option<String>,
     /// What the audit log says about its deliveries; null while that cannot be read.
     pub history: Option<TransferHistory>,
+    /// For each `expected-file` that names it, the next due time, and the previous one if its files are overdue.
+    #[serde(default)]
+    pub expected_files: Vec<DueTime>,
     /// Missing while no node reports on the transfer.
     #[serde(flatten)]
     pub report: Option<TransferReport>,
@@ -361,8 +365,6 @@ pub struct TransferReport {
     pub next_run: Option<UnixMillis>,
     /// The latest manual or scheduled run that has ended on this node.
     pub last_run: Option<RunSummary>,
-    /// The state of each deadline.
-    pub deadlines: Vec<DeadlineReport>,
 }
 
 impl TransferReport {
@@ -407,21 +409,6 @@ pub struct RunSummary {
     pub bytes: u64,
     /// The number of files that failed or are in doubt.
     pub failed: u64,
-}
-
-/// The state of a deadline.
-#[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
-pub struct DeadlineReport {
-    /// The name of the deadline.
-    pub name: Name,
-    /// The next due time.
-    pub due: UnixMillis,
-    /// The number of files that are expected by then.
-    pub expected: u32,
-    /// The number of those that have arrived.
-    pub arrived: u32,
-    /// The previous due time, if it was missed and its files have still not arrived.
-    pub missed: Option<UnixMillis>,
 }
 
 display_as_serialized!(TransferState, FileState);

@@ -271,7 +271,7 @@ async fn due_times(call: Call, ListDeadlines { filter, period }: ListDeadlines) 
 pub(super) async fn warnings(api: &AdminApi) -> Vec<Finding> {
     let view = api.node.view();
     let overdue = api
-        .try_index(|index| deadlines::overdue(index, &view).boxed())
+        .try_index(|index| deadlines::overdue(index, &view, None).boxed())
         .await
         .unwrap_or_default();
     let overdue = overdue.into_iter().map(|due| Finding {
@@ -291,15 +291,13 @@ pub(super) async fn warnings(api: &AdminApi) -> Vec<Finding> {
         .expected_files
         .values()
         .filter(|object| object.spec.location(&view).is_none());
-    let unmounted = unmounted.map(|object| {
-        Finding::about(
-            Kind::ExpectedFile,
-            &object.name,
-            format!(
-                "the folder of the expected files {} is in no home or mount of account {}",
-                object.name, object.spec.account
-            ),
-        )
+    let unmounted = unmounted.filter_map(|object| {
+        let message = format!(
+            "the folder of the expected files {} is in no home or mount of account {}",
+            object.name,
+            object.spec.account.as_ref()?
+        );
+        Some(Finding::about(Kind::ExpectedFile, &object.name, message))
     });
     overdue.chain(unmounted).collect()
 }

@@ -17,6 +17,7 @@ use argosy_model::catalog::{AdminRole, Kind, Object, ObjectKey, Precondition, Tr
 use argosy_model::health::Finding;
 use argosy_model::ids::Name;
 use argosy_node::peers::{CallError, MemberResponse};
+use argosy_reports::deadlines;
 use futures_util::FutureExt;
 use tokio::time::Instant;
 
@@ -81,6 +82,7 @@ fn describe(
         error,
         report,
         history: None,
+        expected_files: Vec::new(),
     }
 }
 
@@ -124,6 +126,21 @@ async fn add_history(Call { api, caller, .. }: &Call, statuses: &mut [TransferSt
         });
     }
     Some(())
+}
+
+async fn add_expected_files(call: &Call, statuses: &mut [TransferStatus]) {
+    let view = call.view();
+    let now = call.node.clock.now();
+    let due_times = call
+        .try_index(|index| deadlines::of_transfers(index, &view, call.caller.tenants(), now).boxed())
+        .await
+        .unwrap_or_default();
+    for status in statuses {
+        let own = due_times
+            .iter()
+            .filter(|due| due.transfer.as_ref() == Some(&status.name));
+        status.expected_files = own.cloned().collect();
+    }
 }
 
 /// Adds the senders of the latest `count` files that `transfer` has in one of `states`, and since when the first is held.
@@ -193,10 +210,6 @@ pub(super) async fn warnings(api: &AdminApi) -> Vec<Finding> {
                 .boxed(),
             );
         }
-        for deadline in report.deadlines.iter().filter(|deadline| deadline.missed.is_some()) {
-            let missed = finding(format!("transfer {name} has missed its deadline {}", deadline.name));
-            warnings.push(std::future::ready(missed.since(deadline.missed)).boxed());
-        }
     }
     futures_util::future::join_all(warnings).await
 }
@@ -204,6 +217,7 @@ pub(super) async fn warnings(api: &AdminApi) -> Vec<Finding> {
 async fn status_of_all(call: Call, _: ListTransferStatus) -> Result<TransferStatuses, Problem> {
     let mut transfers = statuses(&call, &call.view(), call.caller.rights.role).await;
     add_history(&call, &mut transfers).await;
+    add_expected_files(&call, &mut transfers).await;
     Ok(TransferStatuses { transfers })
 }
 
@@ -217,6 +231,7 @@ async fn status(call: Call, GetTransferStatus { name }: GetTransferStatus) -> Re
     let nodes = call.node.call_all(REPORTS_ROUTE, &(), limits::PEER_DEADLINE).await;
     let mut status = describe(&view, &transfer, &nodes, call.caller.rights.role);
     add_history(&call, std::slice::from_mut(&mut status)).await;
+    add_expected_files(&call, std::slice::from_mut(&mut status)).await;
     Ok(status)
 }
 

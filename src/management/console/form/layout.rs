@@ -37,13 +37,13 @@ fn main_fields(kind: Kind, spec: &Value) -> &'static str {
         (Kind::Transfer, _) => {
             "source source.storage source.path source.include source.recursive destinations destinations.storage destinations.as2_partner \
              destinations.path destinations.overwrite trigger trigger.cron steps after archive archive.storage \
-             archive.path archive.name deadlines.name deadlines.cron deadlines.min_files"
+             archive.path archive.name"
         }
         (Kind::As2Partner, _) => {
             "local_name partner_name url certificates partner_certificates enabled receive receive.account receive.folder \
              receive.require_signature receive.require_encryption send send.sign send.encrypt send.compression send.receipt send.receipt_url"
         }
-        (Kind::ExpectedFile, _) => "account folder include cron time_zone min_files",
+        (Kind::ExpectedFile, _) => "account folder transfer include cron time_zone min_files",
         (Kind::ReportSchedule, _) => "report cron to storage folder enabled",
         (Kind::SmtpServer, _) => {
             "host port security from from_name username password oauth_token_url oauth_client_id oauth_client_secret"
@@ -119,7 +119,7 @@ pub fn tabs(kind: Kind) -> &'static [(&'static str, &'static str)] {
         ],
         Kind::Transfer => &[
             ("Route", ""),
-            ("Schedule", "trigger time_zone holidays paused deadlines"),
+            ("Schedule", "trigger time_zone holidays paused"),
             ("Steps", "steps batch"),
             ("Afterwards", "after archive rename after_script"),
             ("Failures", "retry error_folder"),

@@ -30,12 +30,9 @@ pub fn href(id: impl ToString) -> String {
     format!("/console/files/{}", encode(id.to_string()))
 }
 
-/// Returns the URL of the object that has a deadline.
+/// Returns the URL of the `expected-file` that a due time belongs to.
 pub fn deadline_href(due: &DueTime) -> String {
-    match &due.transfer {
-        Some(transfer) => super::transfers::href(transfer),
-        None => crate::navigation::object_url(Kind::ExpectedFile, due.deadline.as_str()),
-    }
+    crate::navigation::object_url(Kind::ExpectedFile, due.deadline.as_str())
 }
 
 /// Returns the period in the query.

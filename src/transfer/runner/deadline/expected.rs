@@ -1,4 +1,7 @@
-//! The job of an `expected-file`. It counts events instead of listing the folder, because a file may be gone by its due time.
+//! The job of an `expected-file`.
+//!
+//! It counts events, because a file may be gone by its due time. The source of a transfer is also listed, so that the result
+//! does not depend on whether the transfer has run.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -6,23 +9,22 @@ use std::time::Duration;
 
 use argosy_audit::tracking::FileTracker;
 use argosy_audit::{AuditIndex, Search};
-use argosy_events::Record;
 use argosy_events::filter::Filter;
-use argosy_model::catalog::{Calendar, ExpectedFile, Kind, StoragePath, View};
+use argosy_model::catalog::{Calendar, ExpectedFile, Kind, ObjectKey, StoragePath, Transfer, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_node::NodeHandle;
 use argosy_node::jobs::{Job, JobError, Lease};
-use argosy_vfs::FileVersion;
+use argosy_vfs::Vfs;
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use jiff::tz::TimeZone;
 use serde_json::Value;
 
-use super::{DeadlineSet, Deadlines, WatchedFolder};
+use super::{Arrival, Deadline, Visitor, WatchedFolder};
 use crate::schedule::{JobState, ScheduleContext, StateError};
-use crate::select::SourceFile;
+use crate::select::{Selector, SelectorContext, SourceFile, UsedMarkers};
 
 /// Interval at which the configuration and the folder are checked for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -43,83 +45,111 @@ pub struct ExpectedFileJob {
     pub index: Arc<AuditIndex>,
     /// Tells when a folder has changed.
     pub tracker: Arc<FileTracker>,
+    /// The storages.
+    pub vfs: Vfs,
 }
 
 /// An `expected-file` with everything that it refers to.
 #[derive(Clone, PartialEq)]
 struct Config {
     spec: ExpectedFile,
+    /// The folder of the account, or the source folder of the transfer.
     folder: Option<StoragePath>,
+    /// The transfer, with the current dates.
+    transfer: Option<Transfer>,
+    /// The revisions of its source storage and of the settings.
+    revisions: Vec<u64>,
     time_zone: String,
     holidays: Calendar,
 }
 
-struct Arrivals {
-    config: Config,
-    index: Arc<AuditIndex>,
-}
+impl Config {
+    /// Returns whether `include` accepts the file at `path`, which has arrived at `time`.
+    fn includes(&self, path: &VirtualPath, time: UnixMillis) -> bool {
+        let Ok(zone) = TimeZone::get(&self.time_zone) else {
+            return false;
+        };
+        let Ok(include) = self.spec.include_at(time, &zone) else {
+            return false;
+        };
+        let name = path.file_name().unwrap_or_default();
+        include.is_empty() || include.iter().any(|pattern| pattern.matches(name))
+    }
 
-impl Arrivals {
-    /// Returns the file that an event has put into `folder`, if it counts.
-    fn file(&self, record: &Record, folder: &StoragePath) -> Option<SourceFile> {
-        let event = Value::Object(record.to_json());
-        let time = record.time()?;
-        let spec = &self.config.spec;
+    /// Returns the file that `event`, which was recorded at `time`, has put into the folder of the account, if it counts.
+    fn put_into_folder(&self, event: &Value, time: UnixMillis) -> Option<Arrival> {
+        let folder = self.folder.as_ref()?;
         let [storage, path] = match event["event"].as_str()? {
             "file-arrived" => ["storage", "storage_path"],
             "file-moved" => ["target_storage", "target_storage_path"],
             _ => ["target_storage", "target"],
         };
         let path = VirtualPath::parse(event[path].as_str()?.as_bytes()).ok()?;
-        let is_inside = if spec.recursive {
+        let is_inside = if self.spec.recursive {
             path.is_within(&folder.path)
         } else {
             path.parent()? == folder.path
         };
-        let include = spec
-            .include_at(time, &TimeZone::get(&self.config.time_zone).ok()?)
-            .ok()?;
-        let name = path.file_name()?;
-        let counts = event[storage] == folder.storage.as_str()
-            && is_inside
-            && (include.is_empty() || include.iter().any(|pattern| pattern.matches(name)));
+        if event[storage] != folder.storage.as_str() || !is_inside || !self.includes(&path, time) {
+            return None;
+        }
         // An upload counts once, however often it is renamed. The outputs of a transfer share their ID.
         let path = match event["tracking_id"].as_str() {
             Some(id) if event["transfer"].is_null() => VirtualPath::default().join(id.as_bytes()).ok()?,
             _ => path,
         };
-        counts.then(|| {
-            SourceFile::with_version(
-                path,
-                FileVersion {
-                    size: 0,
-                    modified: time,
-                    identity: 0,
-                },
-                time,
-            )
-        })
+        Some(Arrival { path, time })
     }
+
+    /// Returns the source file that `event` is about, if the transfer has taken it and it counts.
+    fn taken_from_source(&self, event: &Value) -> Option<Arrival> {
+        let path = VirtualPath::parse(event["path"].as_str()?.as_bytes()).ok()?;
+        let time = UnixMillis::from_rfc3339(event["arrived_at"].as_str()?).ok()?;
+        // A search ignores case.
+        let is_own = event["transfer"] == self.spec.transfer.as_ref()?.as_str();
+        (is_own && self.includes(&path, time)).then_some(Arrival { path, time })
+    }
+}
+
+struct Arrivals {
+    config: Config,
+    index: Arc<AuditIndex>,
+    /// Lists the source of the transfer.
+    selector: Option<Selector>,
 }
 
 #[async_trait]
 impl WatchedFolder for Arrivals {
-    async fn visit(
-        &self,
-        since: UnixMillis,
-        visit: &mut (dyn for<'a> FnMut(&'a SourceFile) + Send),
-    ) -> Result<(), StateError> {
-        let Some(folder) = &self.config.folder else {
+    async fn visit(&self, since: UnixMillis, visit: &mut Visitor<'_>) -> Result<(), StateError> {
+        let config = &self.config;
+        let Some(folder) = &config.folder else {
             return Ok(());
         };
+        // The listing comes first, because a file that has left before it has an event by then.
+        if let Some(selector) = &self.selector {
+            let mut count = |file: &SourceFile| {
+                if file.arrived > since && config.includes(&file.path, file.arrived) {
+                    visit(Arrival {
+                        path: file.path.clone(),
+                        time: file.arrived,
+                    });
+                }
+            };
+            if let Err(error) = selector.survey(&mut count).await {
+                tracing::debug!(%error, "failed to look for the expected files in the source");
+            }
+        }
         tokio::time::sleep(REPLICATION_DELAY).await;
         self.index.catch_up().await;
         let path = String::from_utf8_lossy(folder.path.as_bytes());
-        let mut filter = Filter::parse(
-            [("type", "file-arrived,file-moved,transfer-delivered"), ("path", &path)],
-            since,
-            &TimeZone::UTC,
-        )?;
+        let conditions = match &config.spec.transfer {
+            Some(transfer) => [
+                ("type", "transfer-delivered,transfer-completed,transfer-failed"),
+                ("transfer", transfer.as_str()),
+            ],
+            None => [("type", "file-arrived,file-moved,transfer-delivered"), ("path", &*path)],
+        };
+        let mut filter = Filter::parse(conditions, since, &TimeZone::UTC)?;
         filter.since = Some(since);
         let mut search = Search {
             filter,
@@ -133,10 +163,17 @@ impl WatchedFolder for Arrivals {
                 tokio::time::sleep(POLL_INTERVAL).await;
                 continue;
             };
-            page.events
-                .iter()
-                .filter_map(|record| self.file(record, folder))
-                .for_each(|file| visit(&file));
+            for record in &page.events {
+                let event = Value::Object(record.to_json());
+                let file = if config.spec.transfer.is_some() {
+                    config.taken_from_source(&event)
+                } else {
+                    record.time().and_then(|time| config.put_into_folder(&event, time))
+                };
+                if let Some(file) = file {
+                    visit(file);
+                }
+            }
             search.after = page.next;
             if search.after.is_none() {
                 break;
@@ -161,30 +198,61 @@ impl ExpectedFileJob {
     fn config(&self, name: &Name) -> Option<Config> {
         let view = self.node.view();
         let spec = view.expected_files.get(name)?.spec.clone();
-        Some(Config {
+        let mut config = Config {
             folder: spec.location(&view),
+            transfer: None,
+            revisions: Vec::new(),
             time_zone: spec.time_zone(&view),
             holidays: view.holidays(spec.holidays.as_ref()),
             spec,
-        })
+        };
+        if let Some(object) = config
+            .spec
+            .transfer
+            .as_deref()
+            .and_then(|name| view.transfers.get(name))
+            && let Ok(transfer) = object.spec.at(self.node.clock.now())
+        {
+            let source = &transfer.source;
+            let storage = view.storages.get(source.storage.name());
+            config.revisions.extend(storage.map(|storage| storage.revision));
+            config
+                .revisions
+                .extend(view.settings.values().map(|settings| settings.revision));
+            config.folder = Some(StoragePath::new(&source.storage, &source.path));
+            config.transfer = Some(transfer);
+        }
+        Some(config)
     }
 
-    /// Counts again whenever the folder has changed while files are missing.
-    async fn follow(&self, deadlines: &Deadlines, folder: Option<&StoragePath>) -> Result<Infallible, StateError> {
+    /// Returns the means of the job `name` to list the source of `transfer`.
+    fn selector(&self, name: &Name, transfer: &Transfer) -> Result<Selector, StateError> {
+        let view = self.node.view();
+        let storage = view.storages.get(transfer.source.storage.name());
+        let storage = storage.ok_or("the source storage does not exist")?;
+        let caller = self.vfs.for_job(&format!("{}/{name}", self.kind()), storage);
+        let context = SelectorContext {
+            clock: self.node.clock.clone(),
+            views: self.node.views(),
+            used_markers: UsedMarkers::default(),
+            // The transfer reports a missing folder.
+            has_dated_folder: true,
+        };
+        Ok(Selector::new(transfer, &view, caller, context)?)
+    }
+
+    /// Counts while files are missing: when a period starts, and whenever the folder has changed.
+    async fn follow(&self, deadline: &Deadline, folder: Option<&StoragePath>) -> Result<Infallible, StateError> {
         let mut counted = None;
         loop {
+            let waiting_since = deadline.waiting_since().await;
             let started = tokio::time::Instant::now();
-            if deadlines
-                .status()
-                .iter()
-                .any(|status| status.missed.is_some() || status.arrived < status.expected)
-            {
+            if let Some(start) = waiting_since {
                 let movements = folder.into_iter().flat_map(|folder| self.tracker.recent_below(folder));
                 let changed = movements.map(|movement| movement.placement.copy.since).max();
-                if counted.replace(changed) != Some(changed) {
-                    let mut trackers = deadlines.trackers.lock().await;
-                    deadlines.survey(&mut trackers).await;
-                    deadlines.update(&mut trackers, None).await?;
+                let period = (start < self.node.clock.now()).then_some(start);
+                if counted.replace((period, changed)) != Some((period, changed)) {
+                    deadline.recount().await?;
                 }
             }
             // A folder with many events is counted less often, so that it leaves time for other searches.
@@ -210,6 +278,15 @@ impl Job for ExpectedFileJob {
         view.expected_files.keys().cloned().collect()
     }
 
+    fn objects(&self, name: &Name, view: &View) -> Vec<ObjectKey> {
+        let transfer = view
+            .expected_files
+            .get(name)
+            .and_then(|object| object.spec.transfer.as_deref());
+        let transfer = transfer.and_then(|transfer| view.transfers.get(transfer));
+        Vec::from_iter(transfer.map(|transfer| ObjectKey::new(Kind::Storage, transfer.spec.source.storage.name())))
+    }
+
     fn run(&self, name: Name, lease: Lease) -> BoxFuture<'static, Result<(), JobError>> {
         let job = self.clone();
         Box::pin(async move {
@@ -222,34 +299,59 @@ impl Job for ExpectedFileJob {
                     clock: job.node.clock.clone(),
                     holidays: config.holidays.clone(),
                 };
-                let set = DeadlineSet {
-                    deadlines: &[config.spec.deadline(&name)],
-                    time_zone: &config.time_zone,
-                    account: Some(config.spec.account.name().clone()),
-                };
-                let deadlines = Deadlines::load(
-                    set,
-                    Arc::new(Arrivals {
-                        config: config.clone(),
-                        index: job.index.clone(),
-                    }),
-                    context,
-                )
-                .await?;
+                let selector = config.transfer.as_ref().map(|transfer| job.selector(&name, transfer));
+                let arrivals = Arc::new(Arrivals {
+                    config: config.clone(),
+                    index: job.index.clone(),
+                    selector: selector.transpose()?,
+                });
+                let deadline = Deadline::load(&name, &config.spec, &config.time_zone, arrivals, context).await?;
                 let edit = async {
                     while job.config(&name).as_ref() == Some(&config) {
                         tokio::time::sleep(POLL_INTERVAL).await;
                     }
                     // No commit is in flight while this is held.
-                    deadlines.trackers.lock().await
+                    deadline.tracker.lock().await
                 };
                 tokio::select! {
                     _ = edit => {}
-                    result = deadlines.run() => match result? {},
-                    result = job.follow(&deadlines, config.folder.as_ref()) => match result? {},
+                    result = deadline.run() => match result? {},
+                    result = job.follow(&deadline, config.folder.as_ref()) => match result? {},
                 }
             }
             Ok(())
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn file_that_the_transfer_has_taken_counts_by_its_arrival() {
+        let spec = json!({"transfer": "pull", "cron": "0 6 * * *", "include": ["{date:%d}.csv"]});
+        let config = Config {
+            spec: serde_json::from_value(spec).unwrap(),
+            folder: None,
+            transfer: None,
+            revisions: Vec::new(),
+            time_zone: "UTC".to_owned(),
+            holidays: Calendar::default(),
+        };
+        let arrived_at = UnixMillis::from_rfc3339("2027-01-31T23:59:59Z").unwrap();
+        for (transfer, path, arrived_at, counts) in [
+            ("pull", "/out/31.csv", Some(arrived_at), true),
+            ("pull", "/out/01.csv", Some(arrived_at), false),
+            ("PULL", "/out/31.csv", Some(arrived_at), false),
+            // A resend has no arrival.
+            ("pull", "/out/31.csv", None, false),
+        ] {
+            let event = json!({"transfer": transfer, "path": path, "arrived_at": arrived_at});
+            let time = config.taken_from_source(&event).map(|file| file.time);
+            assert_eq!(time, if counts { arrived_at } else { None }, "{event}");
+        }
     }
 }

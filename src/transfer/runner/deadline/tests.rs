@@ -1,6 +1,7 @@
 //! Tests of deadlines. Each step runs as if on another node.
 
-use serde_json::json;
+use parking_lot::Mutex;
+use serde_json::{Value, json};
 
 use super::*;
 use crate::schedule::tests::{MemoryJob, context};
@@ -8,26 +9,64 @@ use crate::select::tests::{Fixture, START};
 
 const HOUR: i64 = 3600;
 
-fn fixture() -> (Fixture, Arc<MemoryJob>) {
-    let deadline = json!({
-        "name": "morning", "cron": "0 6 * * *", "min_files": 2, "include": ["*.csv"], "window": "5h", "warn_before": "1h",
-    });
-    (Fixture::new(json!({"deadlines": [deadline]})), Arc::default())
+/// The name of each file, and the hour of its arrival.
+#[derive(Default)]
+struct Files(Mutex<Vec<(&'static str, i64)>>);
+
+#[async_trait::async_trait]
+impl WatchedFolder for Files {
+    async fn visit(&self, _: UnixMillis, visit: &mut Visitor<'_>) -> Result<(), StateError> {
+        for (name, hour) in self.0.lock().iter() {
+            visit(Arrival {
+                path: VirtualPath::root().join(name.as_bytes()).unwrap(),
+                time: UnixMillis(START + hour * HOUR * 1000),
+            });
+        }
+        Ok(())
+    }
 }
 
-/// Takes over at `hour`, observes `file` or lists the source, and returns the new events.
-async fn step((fixture, job): &(Fixture, Arc<MemoryJob>), hour: i64, file: Option<&SourceFile>) -> Vec<String> {
-    fixture.at(hour * HOUR);
-    let deadlines = Deadlines::load(
-        (&fixture.transfer).into(),
-        fixture.selector.clone(),
-        context(job, fixture),
-    );
-    let deadlines = deadlines.await.unwrap();
-    match file {
-        Some(file) => deadlines.observe(file).await.unwrap(),
-        None => drop(deadlines.check().await.unwrap()),
+/// Files that are due every day at 06:00.
+struct Test {
+    spec: ExpectedFile,
+    /// Has the clock.
+    fixture: Fixture,
+    job: Arc<MemoryJob>,
+    files: Arc<Files>,
+}
+
+impl Test {
+    fn new(mut spec: Value) -> Self {
+        spec["cron"] = "0 6 * * *".into();
+        Self {
+            spec: serde_json::from_value(spec).unwrap(),
+            fixture: Fixture::new(json!({})),
+            job: Arc::default(),
+            files: Arc::default(),
+        }
     }
+
+    fn with_two_files() -> Self {
+        Self::new(json!({"min_files": 2, "window": "5h", "warn_before": "1h"}))
+    }
+
+    fn add(&self, name: &'static str, hour: i64) {
+        self.files.0.lock().push((name, hour));
+    }
+
+    async fn load(&self) -> Deadline {
+        let name = Name::parse("morning").unwrap();
+        let context = context(&self.job, &self.fixture);
+        Deadline::load(&name, &self.spec, "UTC", self.files.clone(), context)
+            .await
+            .unwrap()
+    }
+}
+
+/// Takes over at `hour`, counts the files, and returns the new events.
+async fn step(test: &Test, hour: i64) -> Vec<String> {
+    test.fixture.at(hour * HOUR);
+    test.load().await.recount().await.unwrap();
     let describe = |event| {
         let (verdict, progress) = match event {
             Event::DeadlineMet { progress } => ("met", progress),
@@ -42,69 +81,59 @@ async fn step((fixture, job): &(Fixture, Arc<MemoryJob>), hour: i64, file: Optio
             progress.arrived
         )
     };
-    job.events.lock().drain(..).map(describe).collect()
+    test.job.events.lock().drain(..).map(describe).collect()
 }
 
 #[tokio::test]
 async fn warns_misses_and_recovers_once() {
-    let test = fixture();
-    let source = &test.0;
-    source.write("before-the-window.csv", 1, 0);
-    source.write("other.txt", 1, 2 * HOUR);
-    let removed = source.write("a.csv", 1, 2 * HOUR);
-    source.remove("a.csv");
+    let test = Test::with_two_files();
+    test.add("before-the-window", 0);
+    test.add("a", 2);
     for _ in 0..2 {
-        assert!(step(&test, 2, Some(&removed)).await.is_empty());
+        assert!(step(&test, 2).await.is_empty());
     }
-    assert_eq!(step(&test, 5, None).await, ["warning 6h 1"]);
-    assert!(step(&test, 5, None).await.is_empty());
-    assert_eq!(step(&test, 6, None).await, ["missed 6h 1"]);
-    assert!(step(&test, 7, None).await.is_empty());
-    source.write("b.csv", 1, 8 * HOUR);
-    assert_eq!(step(&test, 8, None).await, ["recovered 6h 2"]);
-    assert_eq!(step(&test, 29, None).await, ["warning 30h 0"]);
+    // The count outlasts the file.
+    test.files.0.lock().clear();
+    assert_eq!(step(&test, 5).await, ["warning 6h 1"]);
+    assert!(step(&test, 5).await.is_empty());
+    assert_eq!(step(&test, 6).await, ["missed 6h 1"]);
+    assert!(step(&test, 7).await.is_empty());
+    test.add("b", 8);
+    assert_eq!(step(&test, 8).await, ["recovered 6h 2"]);
+    assert_eq!(step(&test, 29).await, ["warning 30h 0"]);
 }
 
 #[tokio::test]
 async fn decides_by_arrival_time_after_an_outage() {
-    let test = fixture();
-    step(&test, 0, None).await;
-    for (name, hour) in [("a.csv", 4), ("b.csv", 5), ("c.csv", 29)] {
-        test.0.write(name, 1, hour * HOUR);
+    let test = Test::with_two_files();
+    step(&test, 0).await;
+    for (name, hour) in [("a", 4), ("b", 5), ("c", 29), ("d", 31)] {
+        test.add(name, hour);
     }
-    let late = test.0.write("d.csv", 1, 31 * HOUR);
-    assert_eq!(
-        step(&test, 32, Some(&late)).await,
-        ["met 6h 2", "missed 30h 1", "recovered 30h 2"]
-    );
-    assert_eq!(step(&test, 24 * 100, None).await.len(), MAX_OVERDUE);
-    assert!(step(&test, 24 * 100, None).await.is_empty());
+    assert_eq!(step(&test, 32).await, ["met 6h 2", "missed 30h 1", "recovered 30h 2"]);
+    assert_eq!(step(&test, 24 * 100).await.len(), MAX_OVERDUE);
+    assert!(step(&test, 24 * 100).await.is_empty());
 }
 
 #[tokio::test]
 async fn a_successor_records_a_verdict_that_was_only_committed() {
-    let test = fixture();
-    let (source, job) = &test;
-    let deadlines = Deadlines::load((&source.transfer).into(), source.selector.clone(), context(job, source));
-    let deadlines = deadlines.await.unwrap();
-    *job.loses_replies.lock() = true;
-    source.at(6 * HOUR);
-    assert!(deadlines.run().await.is_err() && job.events.lock().is_empty());
-    *job.loses_replies.lock() = false;
-    assert_eq!(step(&test, 6, None).await, ["missed 6h 0"]);
+    let test = Test::with_two_files();
+    let deadline = test.load().await;
+    *test.job.loses_replies.lock() = true;
+    test.fixture.at(6 * HOUR);
+    assert!(deadline.run().await.is_err() && test.job.events.lock().is_empty());
+    *test.job.loses_replies.lock() = false;
+    assert_eq!(step(&test, 6).await, ["missed 6h 0"]);
 }
 
 #[tokio::test]
 async fn a_late_file_does_not_count_for_the_next_day() {
-    let test = (
-        Fixture::new(json!({"deadlines": [{"name": "daily", "cron": "0 6 * * *"}]})),
-        Arc::default(),
-    );
-    step(&test, 0, None).await;
-    assert_eq!(step(&test, 6, None).await, ["missed 6h 0"]);
-    test.0.write("a.csv", 1, 7 * HOUR);
-    assert_eq!(step(&test, 7, None).await, ["recovered 6h 1"]);
-    assert_eq!(step(&test, 30, None).await, ["missed 30h 0"]);
-    test.0.write("b.csv", 1, 53 * HOUR);
-    assert_eq!(step(&test, 53, None).await, ["recovered 30h 1", "met 54h 1"]);
+    let test = Test::new(json!({}));
+    step(&test, 0).await;
+    assert_eq!(step(&test, 6).await, ["missed 6h 0"]);
+    test.add("a", 7);
+    assert_eq!(step(&test, 7).await, ["recovered 6h 1"]);
+    assert_eq!(step(&test, 30).await, ["missed 30h 0"]);
+    test.add("b", 53);
+    assert_eq!(step(&test, 53).await, ["recovered 30h 1", "met 54h 1"]);
 }

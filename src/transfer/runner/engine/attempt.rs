@@ -204,7 +204,9 @@ impl<'a> Attempt<'a> {
     /// Describes the source file for an event, together with `target` if there is one.
     pub(super) fn describe(&self, target: Option<(&Name, &VirtualPath)>) -> TransferredFile {
         let members = self.batch.iter().flat_map(|batch| &batch.members);
+        let is_arrival = !self.is_batch() && self.resend.is_none();
         TransferredFile {
+            arrived_at: is_arrival.then_some(self.file.arrived),
             target_storage: target.map(|(storage, _)| storage.clone()),
             target: target.map(|(_, path)| path.clone()),
             sha256: self.source.sha256().map(str::to_owned),

@@ -13,7 +13,6 @@ use argosy_vfs::Endpoint;
 use tokio::sync::Semaphore;
 
 use super::TransferRun;
-use crate::deadline::Deadlines;
 use crate::endpoint::{Disposal, MAX_NAME_ATTEMPTS, numbered};
 use crate::schedule::{ScheduleContext, StateError};
 use crate::select::{NameContext, NameError, Namer, Selector, SelectorContext, SourceFile, resolve_name};
@@ -59,9 +58,8 @@ pub(super) struct Config {
     pub endpoints: BTreeMap<Name, Endpoint>,
     /// The storage for the only copy of a file that a remote source gives out once.
     pub backup_storage: Option<Name>,
-    pub selector: Arc<Selector>,
+    pub selector: Selector,
     pub schedule: ScheduleContext,
-    pub deadlines: Deadlines,
     /// Limits the files whose content is moving. It is closed when the transfer is edited.
     pub slots: Arc<Semaphore>,
     regex: Option<Pattern>,
@@ -111,7 +109,7 @@ impl Config {
             used_markers: run.used_markers.clone(),
             has_dated_folder: spec.source.path != transfer.spec.source.path,
         };
-        let selector = Arc::new(Selector::new(&spec, &view, source.caller().clone(), context)?);
+        let selector = Selector::new(&spec, &view, source.caller().clone(), context)?;
         // A copy holds a connection throughout, and one must remain for listing, renaming and deleting.
         let remotes = endpoints
             .values()
@@ -147,7 +145,6 @@ impl Config {
             routes: routes(&transfer.spec, &spec, regex.as_ref())?,
             endpoints,
             backup_storage,
-            deadlines: Deadlines::load((&spec).into(), selector.clone(), schedule.clone()).await?,
             schedule,
             selector,
             slots: Arc::new(Semaphore::new(slots.max(1) as usize)),

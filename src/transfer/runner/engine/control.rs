@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 
 use argosy_api::transfers::{
-    ActiveFile, DeadlineReport, FileAction, FilePage, FileState, MAX_ACTIVE_FILES, MAX_FILES, PlannedFile,
-    RecordedFile, TransferCommand, TransferError, TransferPlan, TransferReply, TransferReport,
+    ActiveFile, FileAction, FilePage, FileState, MAX_ACTIVE_FILES, MAX_FILES, PlannedFile, RecordedFile,
+    TransferCommand, TransferError, TransferPlan, TransferReply, TransferReport,
 };
 use argosy_model::path::VirtualPath;
 use tokio::sync::oneshot;
@@ -52,13 +52,6 @@ impl TransferRun {
                 copied: progress.copied.load(Ordering::Relaxed),
                 started_at: *started_at,
             });
-        let deadlines = config.deadlines.status().into_iter().map(|deadline| DeadlineReport {
-            name: deadline.name,
-            due: deadline.due,
-            expected: deadline.expected,
-            arrived: deadline.arrived,
-            missed: deadline.missed,
-        });
         let held_up = if queue.queued() > 0 {
             queue.hold_reason(config).map(str::to_owned)
         } else {
@@ -86,7 +79,6 @@ impl TransferRun {
             active: active.collect(),
             next_run: state.next_run,
             last_run: state.last_run.clone(),
-            deadlines: deadlines.collect(),
         }
     }
 

@@ -212,7 +212,6 @@ impl TransferRun {
                 () = self.wait_for_new_date(&config) => {}
                 result = self.dispatch(&config, &mut tasks) => match result? {},
                 result = self.follow_timetable(&config) => match result? {},
-                result = config.deadlines.run() => match result? {},
                 never = self.select_arrivals(&config) => match never {},
                 never = self.remove_orphans(&config, &mut needed) => match never {},
             }

@@ -242,7 +242,6 @@ impl<'a> Task<'a> {
         if self.run.state.lock().queue.has_record(self.key) {
             return Ok(Some(Duration::ZERO));
         }
-        self.config.deadlines.observe(file).await?;
         if let Some(marker) = file.marker.filter(|marker| self.config.selector.use_marker(*marker)) {
             self.run.save_marker(marker.id).await;
         }

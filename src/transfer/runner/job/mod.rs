@@ -91,16 +91,6 @@ fn report_metrics(samples: &mut Samples, transfer: &str, report: &TransferReport
         &[("transfer", transfer)],
         report.error.is_some(),
     );
-    samples.gauge(
-        "argosy_transfer_deadlines_missed",
-        "Deadlines of a transfer that were missed and whose files have not arrived since.",
-        &[("transfer", transfer)],
-        report
-            .deadlines
-            .iter()
-            .filter(|deadline| deadline.missed.is_some())
-            .count() as f64,
-    );
     samples.counter(
         "argosy_transfer_completed_files_total",
         "Source files that a transfer has completed since this node took it over.",

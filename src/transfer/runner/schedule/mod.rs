@@ -50,7 +50,7 @@ pub trait JobState: Send + Sync {
 pub struct ScheduleContext {
     /// The name of the transfer.
     pub transfer: Name,
-    /// The state of its job.
+    /// The state of the job.
     pub state: Arc<dyn JobState>,
     /// Records an event.
     pub record: Arc<dyn Fn(Event) + Send + Sync>,

@@ -226,8 +226,14 @@ impl Selector {
     }
 
     /// Calls `visit` for every file that passes the filters and has its marker, even if it is too young to be taken.
+    ///
+    /// As in a scan, a version on a remote server that the previous call has not seen has arrived since, whatever its time.
     pub(crate) async fn survey(&self, visit: &mut (dyn FnMut(&SourceFile) + Send)) -> Result<(), ScanError> {
-        let sightings = self.sightings.lock().clone();
+        let previous = self.sightings.lock().clone();
+        let mut sightings = Sightings {
+            complete_at: Some(self.clock.now()),
+            ..Sightings::default()
+        };
         let mut visit = |listed| {
             let now = self.clock.now();
             if let Listed::File {
@@ -238,11 +244,22 @@ impl Selector {
                 && marker.is_some() == self.marker.is_some()
                 && self.attribute_mismatch(&file, now).is_none()
             {
-                file.arrived = sightings.look_up(file.fingerprint(), file.arrived, now).arrived;
+                let sighting = previous.look_up(file.fingerprint(), file.arrived, now);
+                if self.kind != SourceKind::Own && sightings.files.len() < MAX_SIGHTINGS {
+                    sightings.files.push(sighting);
+                } else {
+                    sightings.complete_at = None;
+                }
+                file.arrived = sighting.arrived;
                 visit(&file);
             }
         };
-        self.walk(&mut visit).await.map(drop)
+        let findings = self.walk(&mut visit).await?;
+        if findings.problem.is_none() && self.kind != SourceKind::Own {
+            sightings.files.sort_unstable_by_key(|seen| seen.fingerprint);
+            *self.sightings.lock() = Arc::new(sightings);
+        }
+        Ok(())
     }
 }
 

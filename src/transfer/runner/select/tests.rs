@@ -95,7 +95,7 @@ fn transfer(mut fields: Value) -> Transfer {
 
 pub(crate) struct Fixture {
     pub(crate) transfer: Transfer,
-    pub(crate) selector: Arc<Selector>,
+    pub(crate) selector: Selector,
     pub(crate) clock: Clock,
     tree: Arc<MemoryTree>,
 }
@@ -109,7 +109,7 @@ impl Fixture {
         let transfer = transfer(fields);
         let clock = Clock::fixed(UnixMillis(START));
         let tree = Arc::new(MemoryTree::default());
-        let selector = Arc::new(Selector::with_tree(&transfer, kind, tree.clone(), clock.clone()).unwrap());
+        let selector = Selector::with_tree(&transfer, kind, tree.clone(), clock.clone()).unwrap();
         Self {
             transfer,
             selector,
@@ -473,5 +473,23 @@ fn names_stay_inside_the_destination() {
         }
         .target(&transfer.destinations[0], &file, output.as_bytes(), context);
         assert_eq!(result.ok(), expected.map(path), "{source}");
+    }
+}
+
+#[tokio::test]
+async fn survey_dates_a_remote_file_with_a_preserved_time_after_the_previous_survey() {
+    let fixture = Fixture::of_kind(SourceKind::Remote, json!({"source": {}}));
+    let survey = async || {
+        let mut seconds = Vec::new();
+        let mut visit = |file: &SourceFile| seconds.push((file.arrived.0 - START) / 1000);
+        fixture.selector.survey(&mut visit).await.unwrap();
+        seconds
+    };
+    fixture.write("a", 1, -100);
+    assert_eq!(survey().await, [-100]);
+    fixture.write("b", 1, -100);
+    for seconds in [10, 20] {
+        fixture.at(seconds);
+        assert_eq!(survey().await, [-100, 0]);
     }
 }

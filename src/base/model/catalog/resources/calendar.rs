@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::catalog::{FieldError, KindMetadata, Resource};
 
-/// The holidays on which a transfer has no scheduled run and no deadline.
+/// The holidays on which a transfer has no scheduled run and no file is expected.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(extend("required" = ["dates"]))]

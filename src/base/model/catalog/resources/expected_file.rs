@@ -6,33 +6,37 @@ use jiff::tz::TimeZone;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::transfer::{default_min_files, expand_globs};
+use super::transfer::{expand_globs, validate_cron};
 use crate::access::Access;
-use crate::catalog::fields::{FilePattern, deserialize_patterns, serialize_patterns};
+use crate::catalog::fields::{FilePattern, deserialize_patterns, serialize_patterns, validate_patterns};
 use crate::catalog::limits::MAX_FILE_PATTERNS;
 use crate::catalog::{
-    Account, AdminRole, Calendar, FieldError, KindMetadata, Pattern, Ref, Resource, StoragePath, Tenant,
-    TransferDeadline, View,
+    Account, AdminRole, Calendar, FieldError, KindMetadata, Pattern, Ref, Resource, StoragePath, Tenant, Transfer, View,
 };
 use crate::clock::UnixMillis;
 use crate::ids::Name;
 use crate::path::VirtualPath;
 use crate::units::TimeSpan;
 
-/// Files that must arrive in a folder of an account by a recurring time.
+/// Files that must arrive by a recurring time, in a folder of an account or in the source of a transfer.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ExpectedFile {
     /// The tenant that it belongs to.
     #[serde(default)]
     pub tenant: Option<Ref<Tenant>>,
-    /// The account.
+    /// The account into whose `folder` the files are uploaded, or delivered by a transfer.
+    #[serde(default)]
     #[schemars(extend("x-filter" = true))]
-    pub account: Ref<Account>,
-    /// The folder, as the account sees it. Files count if they are uploaded there, or delivered there by a transfer.
+    pub account: Option<Ref<Account>>,
+    /// Instead of an account, the transfer whose source must have the files. Those that it selects count, whoever has put them there.
+    #[serde(default)]
+    #[schemars(extend("x-filter" = true))]
+    pub transfer: Option<Ref<Transfer>>,
+    /// The folder, as the account sees it.
     #[serde(default)]
     pub folder: VirtualPath,
-    /// Also count the files in subfolders.
+    /// Also count the files in its subfolders.
     #[serde(default)]
     pub recursive: bool,
     /// Count only the files whose name matches one of these globs, such as `*.csv` or `sales-{date:%Y%m%d}.csv`. Case is ignored.
@@ -67,19 +71,11 @@ pub struct ExpectedFile {
     pub warn_before: Option<TimeSpan>,
 }
 
-impl ExpectedFile {
-    /// Returns the times and the number of files as a deadline that counts any name.
-    pub fn deadline(&self, name: &Name) -> TransferDeadline {
-        TransferDeadline {
-            name: name.clone(),
-            cron: self.cron.clone(),
-            min_files: self.min_files,
-            include: Vec::new(),
-            window: self.window,
-            warn_before: self.warn_before,
-        }
-    }
+fn default_min_files() -> u32 {
+    1
+}
 
+impl ExpectedFile {
     /// Returns `include` with the dates of `time`.
     pub fn include_at(&self, time: UnixMillis, zone: &TimeZone) -> Result<Vec<Pattern>, FieldError> {
         let mut include = self.include.clone();
@@ -96,9 +92,9 @@ impl ExpectedFile {
         self.time_zone.clone().unwrap_or_else(|| view.settings().time_zone)
     }
 
-    /// Returns where the folder is stored, unless it is in no home or mount of the account.
+    /// Returns where the folder of the account is stored, if there is an account and one of its mounts has the folder.
     pub fn location(&self, view: &Arc<View>) -> Option<StoragePath> {
-        let access = Access::new(view.clone(), view.accounts.get(self.account.name())?);
+        let access = Access::new(view.clone(), view.accounts.get(self.account.as_ref()?.name())?);
         access.mount_of(&self.folder)?.locate(&self.folder)
     }
 }
@@ -111,6 +107,7 @@ impl Resource for ExpectedFile {
             ("NAME", "name"),
             ("ACCOUNT", "spec.account"),
             ("FOLDER", "spec.folder"),
+            ("TRANSFER", "spec.transfer"),
             ("INCLUDE", "spec.include"),
             ("CRON", "spec.cron"),
             ("FILES", "spec.min_files"),
@@ -118,8 +115,9 @@ impl Resource for ExpectedFile {
         example: "\
 `argosy file expected` shows whether the files came in time.
 
-Example:
-  argosy expected-file create acme-orders --account acme --folder /inbox --include '*.csv' --cron '0 6 * * MON-FRI'",
+Examples:
+  argosy expected-file create acme-orders --account acme --folder /inbox --include '*.csv' --cron '0 6 * * MON-FRI'
+  argosy expected-file create bank-statements --transfer statements --cron '0 6 * * MON-FRI' --warn-before 30m",
         ..KindMetadata::new(
             "expected-file",
             "expected-files",
@@ -132,11 +130,45 @@ Example:
     }
 
     fn validate(&mut self) -> Result<(), FieldError> {
-        self.include_at(UnixMillis(0), &TimeZone::UTC)?;
-        TransferDeadline {
-            include: self.include.clone(),
-            ..self.deadline(self.account.name())
+        if self.account.is_some() == self.transfer.is_some() {
+            return Err(FieldError::new("account", "or `transfer` is required, but not both"));
         }
-        .validate()
+        let reason = "requires `account`; the source of the transfer decides which folders count";
+        if self.transfer.is_some() && !self.folder.is_root() {
+            return Err(FieldError::new("folder", reason));
+        }
+        if self.transfer.is_some() && self.recursive {
+            return Err(FieldError::new("recursive", reason));
+        }
+        if self.window.is_some() && self.warn_before >= self.window {
+            return Err(FieldError::new("warn_before", "must be shorter than `window`"));
+        }
+        self.include_at(UnixMillis(0), &TimeZone::UTC)?;
+        validate_patterns("include", &self.include)?;
+        validate_cron(&self.cron)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn names_either_an_account_or_a_transfer() {
+        for (mut spec, field) in [
+            (json!({ "account": "a", "folder": "/in", "recursive": true }), None),
+            (json!({ "transfer": "t" }), None),
+            (json!({}), Some("account")),
+            (json!({ "account": "a", "transfer": "t" }), Some("account")),
+            (json!({ "transfer": "t", "folder": "/in" }), Some("folder")),
+            (json!({ "transfer": "t", "recursive": true }), Some("recursive")),
+        ] {
+            spec["cron"] = "0 6 * * *".into();
+            let mut expected: ExpectedFile = serde_json::from_value(spec.clone()).unwrap();
+            let error = expected.validate().err();
+            assert_eq!(error.as_ref().map(|error| error.path.as_str()), field, "{spec}");
+        }
     }
 }

@@ -32,7 +32,7 @@ pub struct TransferArgs<const REQUIRED: bool> {
     #[arg(long = "from", value_name = "STORAGE:PATH", value_parser = parse_folder, required = REQUIRED)]
     source: Option<Value>,
     /// A folder to deliver to, or `as2:PARTNER`; can be repeated. The options below apply to every destination, and one that stays keeps
-    /// its other options; use `argosy apply` for different options or filters, for steps and for deadlines
+    /// its other options; use `argosy apply` for different options or filters, and for steps
     #[arg(long = "to", value_name = "STORAGE:PATH", value_parser = parse_destination, required_unless_present_any = REQUIRED.then_some("spec.mode"))]
     destinations: Vec<Value>,
     /// The name of a delivered file, such as `{stem}-{date:%Y%m%d}{ext}`; `{name}`, `{date-1d}`, `{mtime}`,

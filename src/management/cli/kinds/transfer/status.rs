@@ -106,9 +106,14 @@ fn render(status: &TransferStatus) -> String {
             format!("{} delivered, {} failed", history.delivered_today, history.failed_today),
         ));
     }
+    let due_times = status
+        .expected_files
+        .iter()
+        .map(|due| json!({ "name": due.deadline, "due": due.due, "state": due.state, "files": due.expected }));
+    let expected = describe::render(&json!({ "expected_files": Value::from_iter(due_times) }));
     // The counts are missing while no node reports on the transfer.
     let Some(report) = &status.report else {
-        return describe::align(&lines, "");
+        return describe::align(&lines, "") + &expected;
     };
     lines.extend(report.note.iter().map(|note| ("Note", one_line(note))));
 
@@ -135,10 +140,6 @@ fn render(status: &TransferStatus) -> String {
         let progress = format!("{percent}% of {}", compact_size(file.size));
         json!({ "path": file.path.to_string(), "progress": progress, "started": file.started_at })
     };
-    let deadlines = report.deadlines.iter().map(|deadline| {
-        let files = format!("{} of {}", deadline.arrived, deadline.expected);
-        json!({ "name": deadline.name, "due": deadline.due, "files": files, "missed": deadline.missed })
-    });
     let noted = |files: &[NotedFile]| {
         Value::from_iter(
             files
@@ -150,9 +151,8 @@ fn render(status: &TransferStatus) -> String {
         "copying": Value::from_iter(report.active.iter().map(active)),
         "waiting": noted(&report.waiting_files),
         "ignored": noted(&report.ignored_files),
-        "deadlines": Value::from_iter(deadlines),
     });
-    describe::align(&lines, "") + &describe::render(&tables)
+    describe::align(&lines, "") + &describe::render(&tables) + &expected
 }
 
 /// Describes the result of a run: `3 files (1.5MiB) completed, 0 failed`.

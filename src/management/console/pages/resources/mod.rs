@@ -69,7 +69,7 @@ fn first_step(kind: Kind) -> &'static str {
         Kind::Authority => "Add a CA to let clients log in with its SSH or TLS certificates.",
         Kind::BackupSchedule => "Schedule one, so that you can restore accounts and keys after the loss of every node.",
         Kind::ReportSchedule => "Schedule a report to have it mailed or stored regularly.",
-        Kind::Calendar => "List your holidays, so that schedules and deadlines can skip them.",
+        Kind::Calendar => "List your holidays, so that schedules and expected files can skip them.",
         Kind::ApiToken => "Create one for each program that manages the cluster.",
         Kind::StorageKey => "A key is generated when you turn on encryption for a storage.",
         Kind::VaultServer => "Add Vault or OpenBao, so that the disk of a node is not enough to read encrypted files.",

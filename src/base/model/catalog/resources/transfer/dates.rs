@@ -86,9 +86,6 @@ impl Transfer {
                 time,
             )?;
         }
-        for (index, deadline) in transfer.deadlines.iter_mut().enumerate() {
-            expand_globs(&format!("deadlines[{index}].include"), &mut deadline.include, time)?;
-        }
         Ok(transfer)
     }
 

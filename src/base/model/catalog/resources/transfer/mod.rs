@@ -50,11 +50,11 @@ pub struct Transfer {
     #[serde(default)]
     #[schemars(title = "Trigger")]
     pub trigger: TransferTrigger,
-    /// The IANA time zone of `trigger.cron`, of deadlines and of the dates in names, such as Europe/Berlin.
+    /// The IANA time zone of `trigger.cron` and of the dates in names, such as Europe/Berlin.
     #[serde(default = "default_time_zone")]
     #[schemars(length(max = 64), extend("format" = "time-zone"))]
     pub time_zone: String,
-    /// A calendar of the days on which `trigger.cron` starts no run and no deadline is due.
+    /// A calendar of the days on which `trigger.cron` starts no run.
     #[serde(default)]
     pub holidays: Option<Ref<Calendar>>,
     /// Which files are taken together. By default, each file is taken as soon as it is ready.
@@ -99,10 +99,6 @@ pub struct Transfer {
     #[serde(default)]
     #[schemars(title = "Retries", extend("x-flag-prefix" = "retry"))]
     pub retry: TransferRetry,
-    /// The times by which files are expected in the source.
-    #[serde(default)]
-    #[schemars(length(max = 16))]
-    pub deadlines: Vec<TransferDeadline>,
 }
 
 fn default_time_zone() -> String {
@@ -367,13 +363,6 @@ Examples:
                 return Err(invalid(
                     &"cannot use `{seq}`, `{uuid}` or `{sender}`; a name that is taken is numbered",
                 ));
-            }
-        }
-        for (index, deadline) in self.deadlines.iter().enumerate() {
-            let field = format!("deadlines[{index}]");
-            deadline.validate().map_err(|error| error.within(&field))?;
-            if self.deadlines[..index].iter().any(|other| other.name == deadline.name) {
-                return Err(FieldError::new("name", "is used by an earlier deadline").within(field));
             }
         }
         Ok(())

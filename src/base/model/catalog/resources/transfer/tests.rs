@@ -19,8 +19,7 @@ fn rejects_contradictory_specs() {
     let source = |field: &str, value: Value| json!({ "source": { "storage": "files", "min_age": "1d", field: value } });
     let destination = |field: &str, value: &str| json!({ "destinations": [{ "storage": "files", field: value }] });
     let old = json!({ "storage": "files", "min_age": "1d" });
-    let deadline = json!({ "name": "daily", "cron": "0 6 * * *" });
-    assert_eq!(transfer(&json!({ "deadlines": [deadline] })).validate(), Ok(()));
+    assert_eq!(transfer(&json!({})).validate(), Ok(()));
     for (changes, field) in [
         (json!({ "destinations": [], "after": "delete" }), "destinations"),
         (json!({ "mode": "retention" }), "destinations"),
@@ -40,7 +39,6 @@ fn rejects_contradictory_specs() {
             json!({ "trigger": { "cron": "0 6 * * *", "manual": true } }),
             "trigger.manual",
         ),
-        (json!({ "deadlines": [deadline, deadline] }), "deadlines[1].name"),
         (
             json!({ "destinations": [{ "storage": "a" }, { "storage": "a" }] }),
             "destinations[1]",
