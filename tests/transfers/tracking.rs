@@ -46,6 +46,26 @@ fn id(row: &Value) -> &str {
 }
 
 #[test]
+fn file_is_resent_from_the_default_archive() {
+    let cluster = shared_cluster();
+    let mut transfer = Fixture::new(&cluster);
+    transfer.put(json!({"after": "archive"}));
+    transfer.upload(0, &[("in/a.csv", b"a")]);
+    let completed = transfer.await_events("transfer-completed", 1).remove(0);
+    assert!(
+        completed["target"].as_str().unwrap().starts_with("/.argosy-archive/"),
+        "{completed}"
+    );
+    fs::remove_file(transfer.path("out/a.csv")).unwrap();
+    let resend = format!("resend {}", completed["tracking_id"].as_str().unwrap());
+    eventually("the transfer's node knows the copy", TIMEOUT, || {
+        let output = transfer.file(0, &resend);
+        output.status.success().then_some(()).ok_or_else(|| output.combined())
+    });
+    await_file(&transfer.path("out/a.csv"), b"a");
+}
+
+#[test]
 fn file_keeps_its_id_across_nodes_and_is_resent_from_the_archive() {
     let cluster = shared_cluster();
     let mut transfer = Fixture::new(&cluster);

@@ -12,6 +12,10 @@ pub const STAGING_FOLDER: &[u8] = b".argosy-staging";
 /// The folder at the storage root in which transfers keep the only copies of files. Clients cannot list or access it.
 pub const UNDELIVERED_FOLDER: &str = ".argosy-undelivered";
 
+/// The folder for the default archive of transfers, at the root of a storage or in a folder of a tenant. Clients cannot
+/// list or access it.
+pub const ARCHIVE_FOLDER: &str = ".argosy-archive";
+
 /// The folder at the root of an encrypted storage that has an empty file, a *key marker*, with the name of each of its
 /// keys. Clients cannot list or access it. It is outside the staging folder, whose objects may expire.
 pub const KEYS_FOLDER: &str = ".argosy-keys";
@@ -32,6 +36,7 @@ pub fn is_reserved(component: &[u8]) -> bool {
     is_staging(component)
         || is_nfs_deleted(component)
         || is_same_name(component, UNDELIVERED_FOLDER.as_bytes())
+        || is_same_name(component, ARCHIVE_FOLDER.as_bytes())
         || is_same_name(component, KEYS_FOLDER.as_bytes())
 }
 

@@ -14,6 +14,7 @@
 //! - The node's own jobs use a [`SystemCaller`] instead of a session, and transfers an [`Endpoint`].
 
 mod after_download;
+pub mod archive;
 mod arrival;
 mod audit;
 mod backends;

@@ -1,4 +1,4 @@
-//! Cleans up abandoned staged uploads.
+//! Cleans up abandoned staged uploads, and on the leader also the expired files of the default archives.
 //!
 //! This node's own leftovers are handled at startup, or later if their storage was not mounted then. Those of nodes
 //! that have left the cluster are removed by age.
@@ -45,6 +45,12 @@ pub async fn run(
         }
         let members: Vec<u64> = node.status().members.keys().map(|node| node.0).collect();
         vfs.clean_departed(&members, limits::MAX_STAGED_AGE).await;
+        if node.is_leader() && node.view().operational.pause.is_none() {
+            tokio::select! {
+                () = vfs.remove_expired_archives(clocks.cluster.now()) => {}
+                _ = stop.wait_for(|stop| *stop) => {}
+            }
+        }
     }
 }
 

@@ -238,6 +238,11 @@ pub enum Violation {
     },
     #[error("transfer `{transfer}` would write or delete files on storage `{storage}`, which is read-only")]
     TransferReadOnly { transfer: Name, storage: Name },
+    #[error(
+        "transfer `{transfer}` has no place for its default archive, which needs a source or a destination that is not on a \
+         remote server, and is encrypted if one of them is; name a folder in `archive`, or choose another `after`"
+    )]
+    NoDefaultArchive { transfer: Name },
     #[error("transfer `{transfer}` signs or decrypts with pgp-key `{key}`, which has no private key")]
     NoPrivatePgpKey { transfer: Name, key: Name },
     #[error("{key} would use {folder}, which is outside tenant `{tenant}`; {}", match &allowed[..] {

@@ -111,3 +111,40 @@ async fn transfer_is_counted_and_announced_and_its_temporary_files_survive_clean
     let state = endpoint.temporary_state(&target, "abc").await;
     assert_eq!(state, Ok(TemporaryState::Consumed));
 }
+
+#[tokio::test]
+async fn default_archive_is_hidden_and_expires_by_the_day() {
+    let fixture = Fixture::new();
+    let tenant = serde_json::json!({"folders": [{"storage": "disk", "path": "/alice"}]});
+    let tenant = argosy_model::catalog::testing::object("finance", serde_json::from_value(tenant).unwrap());
+    fixture.update_view(|view| {
+        view.tenants.insert(name("finance"), tenant);
+    });
+    let time = |text: &str| argosy_model::clock::UnixMillis::from_rfc3339(text).unwrap();
+    let archive = |base: &str, at: &str| {
+        let folder = crate::archive::folder(&path(base), &name("deleted"), time(at)).unwrap();
+        fixture.root().join(&folder.to_string()[1..]).join("sub/a")
+    };
+    let expired = ["/", "/alice"].map(|base| archive(base, "2027-01-01T23:59:59Z"));
+    let kept = [
+        archive("/", "2027-01-02T00:00:00Z"),
+        fixture.root().join(".argosy-archive/other/a"),
+        fixture.on_disk("archive/2027-01-01/a"),
+    ];
+    for file in expired.iter().chain(&kept) {
+        std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+        std::fs::write(file, "1").unwrap();
+    }
+    let alice = User::alice(&fixture);
+    assert_eq!(alice.names("/").await.len(), 1);
+    let download = alice.download("/.argosy-archive/2027-01-01/deleted/sub/a").await;
+    assert!(matches!(download, Err(VfsError::InvalidName(_))), "{download:?}");
+
+    let vfs = fixture.node(2);
+    vfs.remove_expired_archives(time("2027-01-15T23:59:59Z")).await;
+    assert!(expired.iter().all(|file| file.exists()));
+    vfs.remove_expired_archives(time("2027-01-16T00:00:00Z")).await;
+    assert!(expired.iter().all(|file| !file.exists()));
+    assert!(kept.iter().all(|file| file.exists()));
+    assert!(!fixture.root().join(".argosy-archive/2027-01-01").exists());
+}

@@ -72,6 +72,19 @@ async fn rejects_transfer_that_feeds_itself() {
 }
 
 #[tokio::test]
+async fn default_archive_needs_a_storage_that_is_not_remote() {
+    let node = node_with_storages().await;
+    let archiving = |to| {
+        let mut spec = transfer("dav:/in", to);
+        spec["after"] = json!("archive");
+        spec
+    };
+    node.put("transfers/t", archiving("files:/out")).await;
+    let response = try_put(&node, "transfers/t", &archiving("dav:/out")).await;
+    assert_problem(&response, 422, "invalid", "name a folder in `archive`");
+}
+
+#[tokio::test]
 async fn rejects_cycle_and_storage_change_that_breaks_a_transfer() {
     let node = node_with_storages().await;
     for (name, from, to) in [("a", "files:/1", "other:/1"), ("b", "other:/1", "files:/2")] {

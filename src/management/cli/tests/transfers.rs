@@ -22,6 +22,14 @@ async fn folder_flags_set_source_destinations_and_archive() {
         .collect();
     assert_eq!(rules, ["/a", "/b"].map(|path| (path.to_owned(), OverwriteRule::Skip)));
     assert_eq!(spec().after, AfterDelivery::Archive);
+    for (flags, is_default) in [
+        ("--after archive", false),
+        ("--archive default", true),
+        ("--archive files:/old", false),
+    ] {
+        server.run(&format!("transfer set t {flags}"), 0);
+        assert_eq!(spec().uses_default_archive(), is_default, "{flags}");
+    }
 
     server.run("transfer set t --from files:/new --after delete", 0);
     let changed = spec();

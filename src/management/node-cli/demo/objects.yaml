@@ -71,7 +71,7 @@
   spec:
     source: { storage: files, path: /demo/inbox, include: ["*.pdf"] }
     destinations: [{ storage: files, path: /demo/outbox, overwrite: rename }]
-    after: delete
+    after: archive
 # Two partners, for which history.rs invents a day of orders.
 - kind: account
   name: acme

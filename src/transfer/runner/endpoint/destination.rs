@@ -232,7 +232,7 @@ impl<'a> Destination<'a> {
             return Ok(());
         }
         let message = format!(
-            "{target} exists with other content, so the source is not deleted; change `overwrite`, or use `after: archive`"
+            "{target} exists with other content, so the source is not deleted; change `overwrite`, or name a folder in `archive`"
         );
         Err(Fault::new(FaultKind::Failed, message))
     }

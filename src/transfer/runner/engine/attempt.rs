@@ -101,11 +101,12 @@ impl<'a> Attempt<'a> {
         let spec = &config.spec;
         let now = run.node.clock.now();
         let is_kept = info.is_batch || info.resend.is_some();
-        let disposal = match (spec.archive_destination(), &spec.rename) {
-            _ if is_kept || spec.after == AfterDelivery::Keep => Ok(Disposal::Keep),
-            (Some(archive), _) => config.move_to(&archive, &file, now),
-            (None, Some(template)) => config.rename(template, &file, now),
-            (None, None) => Ok(Disposal::Delete),
+        let disposal = match (spec.after, &spec.rename) {
+            _ if is_kept => Ok(Disposal::Keep),
+            (AfterDelivery::Keep, _) | (AfterDelivery::Rename, None) => Ok(Disposal::Keep),
+            (AfterDelivery::Delete, _) => Ok(Disposal::Delete),
+            (AfterDelivery::Archive, _) => config.archive(&run.name, &file, now),
+            (AfterDelivery::Rename, Some(template)) => config.rename(template, &file, now),
         };
         let error_folder = if is_kept { None } else { spec.error_destination() };
         let rejection = error_folder.and_then(|folder| config.move_to(&folder, &file, now).ok());

@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use argosy_delivery::{Fault, FaultKind};
-use argosy_model::catalog::{NameTemplate, OverwriteRule, Pattern, SETTINGS_NAME, Transfer, TransferDestination, View};
+use argosy_model::catalog::{
+    NameTemplate, OverwriteRule, Pattern, SETTINGS_NAME, StoragePath, Transfer, TransferDestination, View,
+};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
 use argosy_util::crypto::short_hash;
-use argosy_vfs::Endpoint;
+use argosy_vfs::{Endpoint, archive};
 use tokio::sync::Semaphore;
 
 use super::TransferRun;
@@ -58,6 +60,8 @@ pub(super) struct Config {
     pub endpoints: BTreeMap<Name, Endpoint>,
     /// The storage for the only copy of a file that a remote source gives out once.
     pub backup_storage: Option<Name>,
+    /// The folder that holds the default archive.
+    archive_base: Option<StoragePath>,
     pub selector: Selector,
     pub schedule: ScheduleContext,
     /// Limits the files whose content is moving. It is closed when the transfer is edited.
@@ -80,6 +84,8 @@ pub(super) fn revisions(view: &View, name: &Name) -> Vec<u64> {
     );
     revisions
         .extend((transfer.spec.holidays.iter()).filter_map(|name| Some(view.calendars.get(name.name())?.revision)));
+    let tenant = transfer.spec.tenant.as_deref().and_then(|name| view.tenants.get(name));
+    revisions.extend(tenant.map(|tenant| tenant.revision));
     revisions
 }
 
@@ -145,6 +151,7 @@ impl Config {
             routes: routes(&transfer.spec, &spec, regex.as_ref())?,
             endpoints,
             backup_storage,
+            archive_base: spec.default_archive_base(&view),
             schedule,
             selector,
             slots: Arc::new(Semaphore::new(slots.max(1) as usize)),
@@ -213,6 +220,28 @@ impl Config {
         let endpoint = self.endpoints.get(&folder.storage_name());
         let endpoint = endpoint.ok_or_else(|| Fault::new(FaultKind::Failed, "the storage does not exist"))?;
         let target = self.target(folder, file, file.name(), NameContext::at(now))?;
+        Ok(Disposal::Archive(endpoint.clone(), target))
+    }
+
+    /// Returns how `file` is moved to the archive of the transfer `name`.
+    pub(super) fn archive(&self, name: &Name, file: &SourceFile, now: UnixMillis) -> Result<Disposal, Fault> {
+        if let Some(folder) = self.spec.archive_destination() {
+            return self.move_to(&folder, file, now);
+        }
+        let missing = || {
+            Fault::new(
+                FaultKind::Failed,
+                "the default archive has no storage; name a folder in `archive`",
+            )
+        };
+        let base = self.archive_base.as_ref().ok_or_else(missing)?;
+        let endpoint = self.endpoints.get(&base.storage).ok_or_else(missing)?;
+        // The folder is added afterwards, because the name of a transfer can look like a placeholder.
+        let root = TransferDestination::new(base.storage.clone().into(), VirtualPath::root());
+        let relative = self.target(&root, file, file.name(), NameContext::at(now))?;
+        let relative = relative.relative_to(&root.path).unwrap_or_default();
+        let folder = archive::folder(&base.path, name, now).map_err(|error| name_fault(error.into()))?;
+        let target = resolve_name(&folder, relative).map_err(name_fault)?;
         Ok(Disposal::Archive(endpoint.clone(), target))
     }
 

@@ -115,7 +115,10 @@ impl Attempt<'_> {
         let modified = self.file.version.modified;
         Ok(Destination {
             source: (!self.is_batch()).then_some(&self.source),
-            deletes_source: self.config.spec.after == AfterDelivery::Delete && self.resend.is_none(),
+            // A file in the default archive is deleted later.
+            deletes_source: (self.config.spec.after == AfterDelivery::Delete
+                || self.config.spec.uses_default_archive())
+                && self.resend.is_none(),
             modified: (route.spec.preserve_time && modified.0 != 0).then_some(modified),
             ..Destination::new(&self.run.endpoints, endpoint, &route.spec)
         })

@@ -300,7 +300,7 @@ impl TransferRun {
             });
         }
         refuse(
-            "no copy of the file remains unchanged in the source or the archive; ask its sender for it, and keep files with `after: archive`",
+            "no copy of the file remains unchanged in the source or the archive; ask its sender for it, and keep files with `after: archive`, which needs a folder in `archive` for more than 14 days",
         )
     }
 }

@@ -63,11 +63,12 @@ pub struct TransferArgs<const REQUIRED: bool> {
     /// What to do if it is unknown whether a file was delivered; `hold` for a new destination
     #[arg(long, value_name = "RULE", value_parser = ["hold", "resend", "assume-delivered"])]
     in_doubt: Option<String>,
-    /// What happens to a source file once every destination has it; a new transfer keeps and remembers it
+    /// What happens to a source file once every destination has it; a new transfer keeps and remembers it. To move files, use
+    /// `archive`, which keeps them in a hidden folder for 14 days so that they can be sent again
     #[arg(long, value_name = "ACTION", value_parser = ["keep", "delete", "archive", "rename"])]
     after: Option<String>,
-    /// Move source files to this folder afterwards; implies `--after archive`
-    #[arg(long, value_name = "STORAGE:PATH", value_parser = parse_folder)]
+    /// Move source files to this folder afterwards, where they stay, or `default` for the hidden one; implies `--after archive`
+    #[arg(long, value_name = "STORAGE:PATH", value_parser = parse_archive)]
     archive: Option<Value>,
     /// Rename source files in their folder afterwards, such as `{name}.sent`; implies `--after rename`
     #[arg(long, value_name = "TEMPLATE", conflicts_with = "archive")]
@@ -185,6 +186,14 @@ fn parse_destination(text: &str) -> Result<Value, ValueError> {
         Some(partner) if partner.contains('/') => Err(ValueError::Expected("the form as2:PARTNER, without a folder")),
         Some(partner) => Ok(json!({ "as2_partner": parse::name(partner)?, "path": "/" })),
         None => parse_optional_folder(text),
+    }
+}
+
+fn parse_archive(text: &str) -> Result<Value, ValueError> {
+    if text == "default" {
+        Ok(Value::Null)
+    } else {
+        parse_folder(text)
     }
 }
 

@@ -165,7 +165,7 @@ pub async fn submit(ctx: Context, name: Option<Path<String>>) -> Result {
     let required = [
         ("folder", true),
         ("target_folder", form.is("direction", "local")),
-        ("archive", form.is("after", "archive")),
+        ("archive", form.is("after", "archive") && form.has("archive_storage")),
         ("cron", form.is("when", "schedule")),
     ];
     if let Some((input, _)) = required
@@ -301,6 +301,9 @@ fn transfer(mut spec: Value, form: &Fields, server: &str) -> Value {
     set("trigger.cron", cron.into());
     set("archive.storage", form.trimmed("archive_storage").into());
     set("archive.path", folder_path(form.get("archive")).into());
+    if form.trimmed("archive").is_none() {
+        set("archive", Value::Null);
+    }
     for unused in ["archive", "rename"]
         .into_iter()
         .filter(|action| !form.is("after", action))

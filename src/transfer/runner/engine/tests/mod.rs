@@ -368,6 +368,31 @@ async fn successor_publishes_once_whichever_commit_fails() {
 }
 
 #[tokio::test]
+async fn default_archive_is_on_our_storage_and_is_not_taken_again() {
+    let clock = Clock::fixed(UnixMillis::from_rfc3339("2127-01-31T23:00:00Z").unwrap());
+    let partner = Server::new(clock.clone());
+    partner.create("in/a", "1");
+    for (storage, source, destination) in [("files", "/", "other"), ("partner", "/in", "files")] {
+        let fields = json!({
+            "source": {"storage": storage, "path": source, "recursive": storage == "files", "stable_for": "0"},
+            "destinations": [{"storage": destination, "path": "/out"}],
+            "after": "archive",
+            "trigger": {"manual": true},
+        });
+        let mut fixture = Fixture::with_servers(fields, &[("partner", &partner, json!({}))], clock.clone());
+        fs::create_dir(fixture.path("other")).unwrap();
+        fixture.write("files/a", "1");
+        let (run, _work) = fixture.start();
+        assert_eq!(run_once(&run).await.files, 1, "{storage}");
+        assert_eq!(fixture.read("files/.argosy-archive/2127-01-31/t"), ["a=1"]);
+        clock.set(UnixMillis(clock.now().0 + 1000));
+        assert_eq!(run_once(&run).await.files, 0, "{storage}");
+        assert_eq!(fixture.read(&format!("{destination}/out")), ["a=1"]);
+    }
+    assert!(partner.disk().files.is_empty());
+}
+
+#[tokio::test]
 async fn source_that_is_replaced_at_any_commit_is_not_lost() {
     for (after, replacing) in ["delete", "keep"]
         .into_iter()

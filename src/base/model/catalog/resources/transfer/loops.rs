@@ -93,6 +93,10 @@ pub(crate) fn check_transfers(view: &View, is_affected: impl Fn(&Name) -> bool) 
             let storage = name.name().clone();
             return Err(Violation::TransferReadOnly { transfer, storage });
         }
+        if start.spec.uses_default_archive() && start.spec.default_archive_base(view).is_none() {
+            let transfer = start.name.clone();
+            return Err(Violation::NoDefaultArchive { transfer });
+        }
         let mut reached = BTreeSet::new();
         let mut pending = vec![start];
         while let Some(writer) = pending.pop() {

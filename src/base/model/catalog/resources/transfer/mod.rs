@@ -23,11 +23,14 @@ pub use self::schedule::*;
 pub use self::source::*;
 pub use self::steps::*;
 use crate::catalog::{
-    Calendar, FieldError, JobId, KindMetadata, NameTemplate, Ref, Resource, Script, Storage, StoragePath, Tenant,
+    Calendar, FieldError, JobId, KindMetadata, NameTemplate, Ref, Resource, Script, Storage, StoragePath, Tenant, View,
 };
 use crate::ids::Name;
 use crate::path::VirtualPath;
 use crate::units::{ByteSize, TimeSpan};
+
+/// The number of days for which the default archive keeps a file, after the day on which it was archived.
+pub const ARCHIVE_DAYS: i16 = 14;
 
 /// Delivers the files of a folder to other folders, on one node at a time. Any storage can be at either end.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -72,7 +75,7 @@ pub struct Transfer {
     /// What happens to a source file once every destination has it.
     #[serde(default)]
     pub after: AfterDelivery,
-    /// The folder for `after: archive`.
+    /// The folder for `after: archive`, in which files stay. By default, they go to a hidden folder for 14 days.
     #[serde(default)]
     #[schemars(extend("x-flag" = false))]
     pub archive: Option<TransferArchive>,
@@ -129,7 +132,7 @@ pub enum AfterDelivery {
     Keep,
     /// Delete the file.
     Delete,
-    /// Move the file to the archive folder.
+    /// Move the file to an archive, from which it can be sent again.
     Archive,
     /// Give the file another name in its folder.
     Rename,
@@ -177,13 +180,41 @@ impl Transfer {
         JobId::new(Self::JOB_KIND, name)
     }
 
-    /// Returns the archive as a destination that never replaces a file, if source files are archived.
+    /// Returns the archive as a destination that never replaces a file, if source files are moved to a chosen folder.
     pub fn archive_destination(&self) -> Option<TransferDestination> {
         let archive = self.archive.as_ref()?;
         if self.after != AfterDelivery::Archive {
             return None;
         }
         Some(self.as_destination(archive))
+    }
+
+    /// Returns whether source files are moved to the default archive, in which they expire.
+    pub fn uses_default_archive(&self) -> bool {
+        self.after == AfterDelivery::Archive && self.archive.is_none()
+    }
+
+    /// Returns the folder that holds the default archive: the root of a storage, or a folder of the transfer's tenant.
+    ///
+    /// The storage is that of the source or, if that is remote, of the first destination that is not. The copy of a
+    /// remote file is encrypted if any storage of the transfer is. Returns `None` if there is no such storage.
+    pub fn default_archive_base(&self, view: &View) -> Option<StoragePath> {
+        let is_own = |name: &Name| {
+            let storage = view.storages.get(name);
+            storage.is_some_and(|storage| storage.spec.remote().is_none())
+        };
+        let folder = if is_own(self.source.storage.name()) {
+            StoragePath::new(&self.source.storage, &self.source.path)
+        } else {
+            let needs_encryption = self.storages().any(|name| view.is_encrypted(name));
+            self.destinations
+                .iter()
+                .filter_map(|to| Some(StoragePath::new(to.storage.as_ref()?, &to.path)))
+                .find(|to| is_own(&to.storage) && (!needs_encryption || view.is_encrypted(&to.storage)))?
+        };
+        let tenant = self.tenant.as_deref().and_then(|name| view.tenants.get(name));
+        let base = tenant.and_then(|tenant| tenant.spec.locations().find(|base| folder.is_within(base)));
+        Some(base.unwrap_or_else(|| StoragePath::new(&folder.storage, &VirtualPath::root())))
     }
 
     /// Returns the error folder as a destination that never replaces a file.
@@ -279,8 +310,8 @@ impl Transfer {
             ("source.min_age", "is required with `mode: retention`, such as 30d")
         } else if is_retention && self.after == AfterDelivery::Keep {
             ("after", "must be `delete` or `archive` with `mode: retention`")
-        } else if self.after == AfterDelivery::Archive && self.archive.is_none() {
-            ("archive", "is required with `after: archive`")
+        } else if is_retention && self.uses_default_archive() {
+            ("archive", "is required with `after: archive` and `mode: retention`")
         } else if self.after != AfterDelivery::Archive && self.archive.is_some() {
             ("archive", "requires `after: archive`")
         } else if self.after == AfterDelivery::Rename && self.rename.is_none() {
@@ -312,7 +343,7 @@ impl Resource for Transfer {
         ],
         example: "\
 Examples:
-  argosy transfer create dispatch-pdfs --from files:/inbox --include '*.pdf' --to files:/outbox --after delete
+  argosy transfer create dispatch-pdfs --from files:/inbox --include '*.pdf' --to files:/outbox --after archive
   argosy transfer create orders --from partner:/out --to files:/orders --cron '0 6 * * MON-FRI' --time-zone Europe/Berlin
   argosy transfer create clean-up --mode retention --from files:/archive --recursive true --min-age 90d --after delete",
         ..KindMetadata::new("transfer", "transfers", "Manage the transfers that push, pull and dispatch files")

@@ -31,7 +31,10 @@ fn rejects_contradictory_specs() {
             json!({ "mode": "retention", "destinations": [], "source": old }),
             "after",
         ),
-        (json!({ "after": "archive" }), "archive"),
+        (
+            json!({ "mode": "retention", "destinations": [], "source": old, "after": "archive" }),
+            "archive",
+        ),
         (json!({ "archive": { "path": "/old" } }), "archive"),
         (json!({ "trigger": { "cron": "0 25 * * *" } }), "trigger.cron"),
         (json!({ "trigger": { "cron": "0 6 30 2 *" } }), "trigger.cron"),
@@ -74,5 +77,39 @@ fn rejects_contradictory_specs() {
         ),
     ] {
         assert_eq!(transfer(&changes).validate().unwrap_err().path, field, "{changes}");
+    }
+}
+
+#[test]
+fn default_archive_is_on_an_own_storage_and_within_the_tenant() {
+    use crate::catalog::testing::object;
+
+    let mut view = View::default();
+    for (name, spec) in [
+        ("files", json!({ "type": "posix", "root": "/a" })),
+        (
+            "safe",
+            json!({ "type": "posix", "root": "/b", "encryption": { "enabled": true } }),
+        ),
+        ("partner", json!({ "type": "sftp", "host": "a" })),
+    ] {
+        let storage = object::<Storage>(name, serde_json::from_value(spec).unwrap());
+        view.storages.insert(storage.name.clone(), storage);
+    }
+    let tenant = json!({ "folders": [{ "storage": "files", "path": "/hr" }, { "storage": "files", "path": "/in" }] });
+    let tenant = object::<Tenant>("finance", serde_json::from_value(tenant).unwrap());
+    view.tenants.insert(tenant.name.clone(), tenant);
+    for (from, to, tenant, expected) in [
+        ("files", &["safe"][..], None, Some("files:/")),
+        ("files", &["partner"], Some("finance"), Some("files:/in")),
+        ("partner", &["partner", "files"], None, Some("files:/")),
+        ("partner", &["files", "safe"], None, Some("safe:/")),
+        ("partner", &["partner"], None, None),
+    ] {
+        let destinations = Vec::from_iter(to.iter().map(|storage| json!({ "storage": storage })));
+        let fields =
+            json!({ "source": { "storage": from, "path": "/in/a" }, "destinations": destinations, "tenant": tenant });
+        let base = transfer(&fields).default_archive_base(&view);
+        assert_eq!(base.map(|base| base.to_string()).as_deref(), expected, "{fields}");
     }
 }
