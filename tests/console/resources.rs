@@ -364,7 +364,7 @@ fn samples(cluster: &Cluster) -> Vec<(&'static str, &'static str, Value)> {
         ("calendars", "holidays", json!({ "dates": ["12-25", "2027-03-26"] })),
         ("smtp-servers", "mail", json!({ "host": "127.0.0.1", "from": "a@example.org", "username": "u", "password": SECRET })),
         ("event-handlers", "hook", json!({ "enabled": false, "filter": { "events": ["login-failed"] }, "action": { "type": "webhook", "url": "https://127.0.0.1:1", "allow_private_network": true, "secret_path": "/x", "headers": ["A: b"] } })),
-        ("transfers", "push", json!({ "paused": true, "source": { "storage": "files", "path": "/out", "include": ["*.csv"] }, "steps": [{ "type": "pgp-encrypt", "recipients": ["pgp"] }], "destinations": [{ "storage": "sftp", "resume": false }], "after": "archive", "archive": { "path": "/old" } })),
+        ("transfers", "push", json!({ "paused": true, "source": { "storage": "files", "path": "/out", "include": ["*.csv"] }, "steps": [{ "type": "pgp-encrypt", "recipients": ["pgp"] }], "destinations": [{ "storage": "sftp", "flatten": true }], "after": "archive", "archive": { "path": "/old" } })),
         ("totp-enrollments", "account:account", json!({ "secret": "JBSWY3DPEHPK3PXPJBSWY3DPEHPK3PXP" })),
         ("expected-files", "daily", json!({ "account": "account", "cron": "30 6 * * MON-FRI" })),
         ("report-schedules", "odd", json!({ "report": "volume", "cron": "0 5 6,18 * * *", "storage": "files", "folder": "/reports" })),

@@ -314,7 +314,7 @@ fn scanners_scripts_and_transfers_put_no_content_on_a_disk() {
         "transfers/pull",
         json!({
             "source": {"storage": "mailbox", "stable_for": "0s"}, "after": "delete",
-            "steps": [{"type": "zip", "level": 0}, {"type": "unzip"}, {"type": "script", "script": "step"}],
+            "steps": [{"type": "zip"}, {"type": "unzip"}, {"type": "script", "script": "step"}],
             "destinations": [{"storage": "offsite", "verify": "hash"}, {"storage": "files", "path": format!("/{}", site.account.name)}],
         }),
     );

@@ -246,7 +246,7 @@ fn quota_of_the_destination_holds_files_back() {
     };
     await_usage(0);
     let out = cluster.path(&format!("files/{name}-q"));
-    let retry = json!({"max_delay": "200ms"});
+    let retry = json!({"delay": "100ms"});
     fixture.put(json!({"destinations": {"path": format!("/{name}-q")}, "retry": retry}));
     fixture.upload(0, &[("in/large", b"12345678901"), ("in/first", b"123456")]);
     await_names(&out, &["first"]);

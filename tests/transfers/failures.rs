@@ -14,7 +14,7 @@ use crate::support::{Cluster, Login, concurrent_guard, eventually};
 fn push_to<'a>(cluster: &'a Cluster, server: &Sshd) -> Fixture<'a> {
     put_object(cluster, "storages/partner", &sftp_storage(server));
     let mut fixture = Fixture::new(cluster);
-    let retry = json!({"max_attempts": 1, "delay": "100ms", "max_delay": "500ms"});
+    let retry = json!({"max_attempts": 1, "delay": "100ms"});
     fixture.put(json!({"destinations": {"storage": "partner", "path": "/"}, "retry": retry}));
     fixture.await_owner(0, None);
     fixture

@@ -168,7 +168,7 @@ partners! {
     #[ignore = "full: one more server"]
     openssh_without_rename: Partner::openssh(&["rename", "posix-rename"], json!({"rename": false})),
     #[ignore = "full: one more server"]
-    openssh_without_stat: Partner::openssh(&["stat", "lstat", "fstat", "setstat", "fsetstat"], json!({"stat": false, "setstat": false})),
+    openssh_without_stat: Partner::openssh(&["stat", "lstat", "fstat", "setstat", "fsetstat"], json!({"stat": false})),
     #[ignore = "full: one more server"]
     vsftpd: Partner::ftp(Program::Vsftpd, "explicit"),
     #[ignore = "full: needs ProFTPD"]

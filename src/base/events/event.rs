@@ -1101,13 +1101,6 @@ StorageMigrated { storage: Name, rewritten_files: u64, unreadable_files: u64, un
         bytes: u64,
         failed: u64,
     },
-    /// The run that was scheduled for `due` did not start in time, and is skipped because of `missed_runs: skip`.
-    #[event(279, "transfer-run-missed", Warning, Success)]
-    TransferRunMissed {
-        transfer: Name,
-        #[serde(serialize_with = "json::rfc3339")]
-        due: UnixMillis,
-    },
     /// A due time of an `expected-file` is near, and only `arrived` of the `expected` files have arrived.
     #[event(280, "deadline-warning", Warning, FilesMissing)]
     DeadlineWarning {

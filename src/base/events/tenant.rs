@@ -51,7 +51,6 @@ impl Event {
             | Self::TransferBlocked { transfer, .. }
             | Self::TransferRecovered { transfer }
             | Self::TransferRunFinished { transfer, .. }
-            | Self::TransferRunMissed { transfer, .. }
             | Self::TransferRequested { transfer, .. } => (Kind::Transfer, transfer.as_str()),
             Self::DeadlineWarning { progress }
             | Self::DeadlineMissed { progress }

@@ -826,7 +826,6 @@ let reason = || "x".repeat(100_000);
         (276, "transfer-blocked", Event::TransferBlocked { transfer: name(), storage: name(), reason: reason() }),
         (277, "transfer-recovered", Event::TransferRecovered { transfer: name() }),
         (278, "transfer-run-finished", finished),
-        (279, "transfer-run-missed", Event::TransferRunMissed { transfer: name(), due: time }),
         (280, "deadline-warning", Event::DeadlineWarning { progress: progress() }),
         (281, "deadline-missed", Event::DeadlineMissed { progress: progress() }),
         (284, "deadline-met", Event::DeadlineMet { progress: progress() }),

@@ -148,15 +148,12 @@ impl LazyConnector {
     }
 
     async fn dialer(&self, remote: &RemoteSettings) -> Result<Dialer, RemoteError> {
-        let login = remote
-            .proxy_username
-            .clone()
-            .zip(self.unseal(&remote.proxy_password).await?);
+        let password = self.unseal(&remote.proxy_password).await?;
         let proxy = remote.proxy_address().map_err(invalid)?.map(|address| Proxy {
             protocol: address.protocol,
             host: address.host.to_owned(),
             port: address.port,
-            login,
+            login: address.username.map(str::to_owned).zip(password),
         });
         Ok(Dialer {
             gateways: self.gateways.clone(),

@@ -229,13 +229,11 @@ impl Test {
         if settings.stat {
             self.query_file(client, storage, settings, path).await?;
         }
-        if settings.setstat {
-            let now = Clock::system().now();
-            self.step(match client.set_times(path.as_bytes(), now, now).await {
-                Ok(()) => "set its time".to_owned(),
-                Err(error) => format!("could not set its time (see `--setstat false`): {error}"),
-            });
-        }
+        let now = Clock::system().now();
+        self.step(match client.set_times(path.as_bytes(), now, now).await {
+            Ok(()) => "set its time".to_owned(),
+            Err(error) => format!("could not set its time, which only `preserve_time` needs: {error}"),
+        });
         if settings.rename {
             let renamed = format!("{path}.renamed");
             match client.rename(path.as_bytes(), renamed.as_bytes(), false).await {

@@ -55,7 +55,7 @@ pub enum Rejection {
     UnusableSigner { name: String, problem: openpgp::KeyError },
     #[error("the file is not a valid ZIP archive, or uses encryption or a compression method other than Deflate: {0}")]
     InvalidArchive(String),
-    #[error("the archive has more entries than the step's `max_entries` of {0}")]
+    #[error("the archive has more than {0} entries")]
     TooManyEntries(u32),
     #[error("the archive expands by more than the step's `max_ratio` of {0}")]
     RatioTooHigh(u32),

@@ -78,7 +78,7 @@ QUIRKS = [
      "Some servers delete a file once it has been downloaded. (phpseclib/phpseclib#1681)"),
     ("sftp-no-stat", sftp.NoStat, {"stat": False},
      "ProFTPD can deny STAT. (proftpd/proftpd#1338)"),
-    ("no-setstat", sftp.NoSetstat, {"setstat": False},
+    ("no-setstat", sftp.NoSetstat, {},
      "AWS Transfer Family cannot set times. (paramiko/paramiko#1969)"),
     ("sftp-no-rename", sftp.NoRename, {"rename": False},
      "MinIO cannot rename. (minio/minio#19735)"),

@@ -121,7 +121,7 @@ impl<'a> Workload<'a> {
                 "source": source,
                 "destinations": [destination],
                 "trigger": {"interval": "1s"},
-                "retry": {"delay": "2s", "max_delay": "4s", "max_attempts": 1000},
+                "retry": {"delay": "100ms", "max_attempts": 1000},
                 "after": "delete",
             });
             cluster.put(&format!("/api/v1/transfers/{name}"), &spec)?;

@@ -173,9 +173,7 @@ async fn change_published(
 ) -> Result<(), StorageError> {
     caller.authorize_attributes(location, &AttributeChange::default())?;
     let path = server.path(&location.mounted)?;
-    if server.settings.setstat || change.size.is_some() {
-        change.check_keeps_size(server.existing(&location.mounted).await?.size)?;
-    }
+    change.check_keeps_size(server.existing(&location.mounted).await?.size)?;
     change.check_keeps_owner()?;
     server.try_set_times(&path, change.times).await;
     Ok(())

@@ -317,9 +317,6 @@ impl Server {
         let Some((accessed, modified)) = times else {
             return;
         };
-        if !self.settings.setstat {
-            return;
-        }
         let set = self.run_repeatable(path, move |client, path| client.set_times(path, accessed, modified));
         if let Err(error) = set.await {
             tracing::debug!(%error, "the remote server did not set the times of a file");

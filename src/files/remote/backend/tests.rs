@@ -436,7 +436,6 @@ async fn hostile_names_sizes_and_listings_are_rejected() {
 async fn restricted_server_gets_only_the_requests_that_it_allows() {
     let fixture = Fixture::new(|settings| {
         settings.stat = false;
-        settings.setstat = false;
         settings.rename = false;
         settings.read_once = true;
     });
@@ -456,7 +455,7 @@ async fn restricted_server_gets_only_the_requests_that_it_allows() {
         .disk
         .lock()
         .operations
-        .retain(|operation| ["stat", "rename", "set-times"].contains(operation));
+        .retain(|operation| ["stat", "rename"].contains(operation));
     let file = fixture.download("old").await.unwrap();
     assert_eq!(file.read_at(1, 9).await.unwrap().as_ref(), b"ew");
     assert_eq!(file.read_at(0, 1).await.unwrap().as_ref(), b"n");

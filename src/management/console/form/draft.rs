@@ -361,14 +361,14 @@ mod tests {
 
     #[test]
     fn submitted_fields_change_the_spec() {
-        let steps = json!({ "steps": [{ "type": "zip", "level": 1 }, { "type": "unzip" }] });
+        let steps = json!({ "steps": [{ "type": "unzip", "max_ratio": 1 }, { "type": "unzip" }] });
         let sftp = json!({ "type": "sftp", "host": "h", "port": 2222, "read_only": true });
         let script = json!({ "source": "a\r\nb", "environment": { "A.B": "1" } });
         let empty = json!({});
         #[rustfmt::skip]
         let cases = [
             (Kind::Transfer, &steps, "remove=spec.steps.0", "/steps", json!([{ "type": "unzip" }])),
-            (Kind::Transfer, &steps, "up=spec.steps.1&spec.steps.0.level=9", "/steps/1/level", json!(9)),
+            (Kind::Transfer, &steps, "up=spec.steps.1&spec.steps.0.max_ratio=9", "/steps/1/max_ratio", json!(9)),
             (Kind::Transfer, &steps, "remove=spec.steps.7&up=spec.steps.0", "/steps", steps["steps"].clone()),
             (Kind::Transfer, &steps, "add=spec.steps", "/steps/2", json!({ "type": "scan" })),
             (Kind::Transfer, &empty, "spec.source.include=*.a&spec.source.include=*.b", "/source/include", json!(["*.a", "*.b"])),

@@ -37,7 +37,7 @@ fn main_fields(kind: Kind, spec: &Value) -> &'static str {
         (Kind::Transfer, _) => {
             "source source.storage source.path source.include source.recursive destinations destinations.storage destinations.as2_partner \
              destinations.path destinations.overwrite trigger trigger.cron steps after archive archive.storage \
-             archive.path archive.name"
+             archive.path"
         }
         (Kind::As2Partner, _) => {
             "local_name partner_name url certificates partner_certificates enabled receive receive.account receive.folder \

@@ -211,7 +211,7 @@ impl ExpectedFileJob {
             .transfer
             .as_deref()
             .and_then(|name| view.transfers.get(name))
-            && let Ok(transfer) = object.spec.at(self.node.clock.now())
+            && let Ok(transfer) = object.spec.with_time_zone(&view).at(self.node.clock.now())
         {
             let source = &transfer.source;
             let storage = view.storages.get(source.storage.name());
@@ -293,7 +293,6 @@ impl Job for ExpectedFileJob {
             while let Some(config) = job.config(&name) {
                 let journal = job.node.journal.clone();
                 let context = ScheduleContext {
-                    transfer: name.clone(),
                     state: Arc::new(lease.clone()),
                     record: Arc::new(move |event| journal.record(event)),
                     clock: job.node.clock.clone(),

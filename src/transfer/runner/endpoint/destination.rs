@@ -275,7 +275,7 @@ impl<'a> Destination<'a> {
     /// Applies the overwrite rule to `target`, and returns a new handle, or `previous` if this run can continue it.
     /// Returns `None` if the output is to be skipped.
     pub async fn reserve(&self, target: &VirtualPath, previous: Option<&Handle>) -> Result<Option<Handle>, Fault> {
-        let is_resumable = |name: &String| self.spec.resume && self.run.resumable.lock().contains(name);
+        let is_resumable = |name: &String| self.run.resumable.lock().contains(name);
         if let Some(previous) = previous.filter(|previous| previous.temporary.as_ref().is_some_and(is_resumable)) {
             return Ok(Some(previous.clone()));
         }

@@ -101,7 +101,8 @@ impl Config {
         let Some(transfer) = view.transfers.get(&run.name) else {
             return Ok(None);
         };
-        let spec = transfer.spec.at(clock.now())?;
+        let configured = transfer.spec.with_time_zone(&view);
+        let spec = configured.at(clock.now())?;
         let endpoints = spec
             .storages()
             .filter_map(|name| Some((name.clone(), run.endpoint(&view, name)?)));
@@ -113,7 +114,7 @@ impl Config {
             clock: clock.clone(),
             views: run.node.views.clone(),
             used_markers: run.used_markers.clone(),
-            has_dated_folder: spec.source.path != transfer.spec.source.path,
+            has_dated_folder: spec.source.path != configured.source.path,
         };
         let selector = Selector::new(&spec, &view, source.caller().clone(), context)?;
         // A copy holds a connection throughout, and one must remain for listing, renaming and deleting.
@@ -138,7 +139,6 @@ impl Config {
             .cloned();
         *run.endpoints.encryption.lock() = encryption;
         let schedule = ScheduleContext {
-            transfer: run.name.clone(),
             state: run.ledger.clone(),
             record: run.node.record.clone(),
             clock,
@@ -146,9 +146,9 @@ impl Config {
         };
         let regex = spec.source.pattern()?;
         Ok(Some(Self {
-            dated: (spec != transfer.spec).then(|| transfer.spec.clone()),
+            dated: (spec != configured).then(|| configured.clone()),
             revisions: revisions(&view, &run.name),
-            routes: routes(&transfer.spec, &spec, regex.as_ref())?,
+            routes: routes(&configured, &spec, regex.as_ref())?,
             endpoints,
             backup_storage,
             archive_base: spec.default_archive_base(&view),

@@ -364,7 +364,7 @@ impl TransferRun {
 
     async fn select_arrivals(&self, config: &Config) -> Infallible {
         let trigger = &config.spec.trigger;
-        if config.spec.paused || !trigger.is_continuous() || !trigger.on_arrival {
+        if config.spec.paused || !trigger.is_continuous() {
             return std::future::pending().await;
         }
         loop {
@@ -635,7 +635,7 @@ impl TransferRun {
 fn outage_delay(retry: &TransferRetry, failures: u32) -> Duration {
     backoff::jittered(
         retry.delay.0.min(MIN_OUTAGE_DELAY),
-        retry.max_delay.0.min(MAX_OUTAGE_DELAY),
+        retry.max_delay().min(MAX_OUTAGE_DELAY),
         failures,
     )
 }

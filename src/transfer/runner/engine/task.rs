@@ -298,7 +298,7 @@ impl<'a> Task<'a> {
                 .then(|| queue.count_unstable(self.key, &file.path, listed))
                 .flatten()
                 .map(|unstable| {
-                    let delay = backoff::jittered(retry.delay.0, retry.max_delay.0, unstable.attempts - 1);
+                    let delay = backoff::jittered(retry.delay.0, retry.max_delay(), unstable.attempts - 1);
                     if unstable.attempts > 1 {
                         unstable.until = Instant::now() + delay;
                     }
@@ -610,7 +610,7 @@ impl Attempt<'_> {
                 return Ok(outage_delay(retry, outages));
             }
             Outcome::Retry { fault, attempts } => {
-                let delay = backoff::jittered(retry.delay.0, retry.max_delay.0, attempts);
+                let delay = backoff::jittered(retry.delay.0, retry.max_delay(), attempts);
                 self.record_retry(fault.message, attempts, delay);
                 return Ok(delay);
             }

@@ -43,7 +43,7 @@ impl ArrivalForwarder {
             for transfer in node.view().transfers.values() {
                 let Transfer { source, trigger, .. } = &transfer.spec;
                 let is_in_source = source.storage.name() == storage && path.is_within(&source.fixed_path());
-                if is_in_source && trigger.on_arrival && trigger.is_continuous() {
+                if is_in_source && trigger.is_continuous() {
                     let mut pending = this.pending.lock();
                     let paths = pending.entry(transfer.name.clone()).or_default();
                     if paths.len() < MAX_PENDING {

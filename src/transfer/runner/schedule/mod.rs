@@ -10,9 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use argosy_events::Event;
-use argosy_model::catalog::{Calendar, CronSchedule, MissedRuns, Transfer, TransferTrigger};
+use argosy_model::catalog::{Calendar, CronSchedule, Transfer, TransferTrigger};
 use argosy_model::clock::{Clock, UnixMillis};
-use argosy_model::ids::Name;
 use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use serde::de::DeserializeOwned;
@@ -22,8 +21,6 @@ use serde_json::Value;
 use crate::select::{Scan, ScanError};
 
 const STATE_KEY: &str = "schedule";
-/// How late a run can start without counting as missed, in milliseconds. It allows for a failover.
-const GRACE: i64 = 60_000;
 /// The range of the delay after a failed scan, in milliseconds.
 const MIN_RETRY_DELAY: i64 = 1_000;
 const MAX_RETRY_DELAY: i64 = 30_000;
@@ -48,8 +45,6 @@ pub trait JobState: Send + Sync {
 /// What schedules and deadlines need from the node. Clones are cheap.
 #[derive(Clone)]
 pub struct ScheduleContext {
-    /// The name of the transfer.
-    pub transfer: Name,
     /// The state of the job.
     pub state: Arc<dyn JobState>,
     /// Records an event.
@@ -134,7 +129,7 @@ impl Timetable {
     pub async fn load(transfer: &Transfer, context: ScheduleContext) -> Result<Self, StateError> {
         let trigger = transfer.trigger.clone();
         let now = context.clock.now();
-        let source = trigger.cron.clone().map(|cron| (cron, transfer.time_zone.clone()));
+        let source = trigger.cron.clone().map(|cron| (cron, transfer.time_zone().to_owned()));
         let cron = source.as_ref().map(|(cron, zone)| CronSchedule::parse(cron, zone));
         let cron = cron.transpose().map_err(|error| format!("trigger.cron {error}"))?;
         let cron = cron.map(|cron| cron.except(&context.holidays));
@@ -185,8 +180,10 @@ impl Timetable {
         loop {
             self.finish_commit().await?;
             let now = self.context.clock.now();
-            if let Some(due) = self.saved.next.filter(|due| *due <= now) {
-                self.pass_cron_time(due, now);
+            // Missed times yield one run, and a time that falls into a run only adds a scan to that run.
+            if self.saved.next.is_some_and(|due| due <= now) {
+                self.saved.next = self.cron.as_ref().and_then(|cron| cron.after(now));
+                self.start_run(RunCause::Cron);
                 self.save().await?;
             }
             let scan_at = self.requested.into_iter().chain(self.periodic).min();
@@ -203,19 +200,6 @@ impl Timetable {
             self.context
                 .sleep_until(scan_at.into_iter().chain(self.saved.next).min())
                 .await;
-        }
-    }
-
-    /// Starts a run or records that it was missed. A time that falls into a run only adds a scan to that run.
-    fn pass_cron_time(&mut self, due: UnixMillis, now: UnixMillis) {
-        let Some(cron) = &self.cron else { return };
-        let is_on_time = cron.after(UnixMillis(now.0 - GRACE)).is_some_and(|time| time <= now);
-        self.saved.next = cron.after(now);
-        if is_on_time || self.trigger.missed_runs == MissedRuns::Once {
-            self.start_run(RunCause::Cron);
-        } else {
-            let transfer = self.context.transfer.clone();
-            (self.context.record)(Event::TransferRunMissed { transfer, due });
         }
     }
 

@@ -39,7 +39,6 @@ impl JobState for MemoryJob {
 pub(crate) fn context(job: &Arc<MemoryJob>, fixture: &Fixture) -> ScheduleContext {
     let recorder = job.clone();
     ScheduleContext {
-        transfer: Name::parse("orders").unwrap(),
         state: job.clone(),
         record: Arc::new(move |event| recorder.events.lock().push(event)),
         clock: fixture.clock.clone(),
@@ -114,22 +113,15 @@ async fn a_run_survives_a_failover_waits_once_and_drains_its_backlog() {
 }
 
 #[tokio::test]
-async fn missed_runs_happen_once_or_are_skipped() {
-    for (policy, seconds, runs) in [("once", 12_000, true), ("skip", 12_000, false), ("skip", 10_830, true)] {
-        let fixture = Fixture::new(json!({"trigger": {"cron": "0 * * * *", "missed_runs": policy}}));
-        let job = Arc::default();
-        load(&job, &fixture).await;
-        fixture.at(seconds);
-        let mut timetable = load(&job, &fixture).await;
-        assert_eq!(
-            scan_at(&mut timetable, &fixture, seconds).await.is_some(),
-            runs,
-            "{policy}"
-        );
-        assert_eq!(scan_at(&mut timetable, &fixture, seconds + 1).await, None);
-        assert_eq!(timetable.next_run(), Some(UnixMillis(START + 14_400_000)));
-        assert_eq!(job.events.lock().len(), usize::from(!runs));
-    }
+async fn missed_runs_happen_once() {
+    let fixture = Fixture::new(json!({"trigger": {"cron": "0 * * * *"}}));
+    let job = Arc::default();
+    load(&job, &fixture).await;
+    fixture.at(12_000);
+    let mut timetable = load(&job, &fixture).await;
+    assert!(scan_at(&mut timetable, &fixture, 12_000).await.is_some());
+    assert_eq!(scan_at(&mut timetable, &fixture, 12_001).await, None);
+    assert_eq!(timetable.next_run(), Some(UnixMillis(START + 14_400_000)));
 }
 
 #[tokio::test]

@@ -378,8 +378,6 @@ impl Selector {
         let FileVersion { size, modified, .. } = file.version;
         Some(if source.min_size.is_some_and(|min| size < min.0) {
             "is smaller than `min_size`"
-        } else if source.max_size.is_some_and(|max| size > max.0) {
-            "is larger than `max_size`"
         } else if self.is_retention && modified.0 == 0 {
             "has no modification time"
         } else if source

@@ -35,7 +35,7 @@ pub fn pending_transfers(view: &View, location: &StoragePath, size: u64, now: Un
         if transfer.source.storage != location.storage || !location.path.is_within(&transfer.source.fixed_path()) {
             return None;
         }
-        let transfer = transfer.at(now).ok()?;
+        let transfer = transfer.with_time_zone(view).at(now).ok()?;
         let mut selector = Selector::with_tree(&transfer, SourceKind::Own, Arc::new(Empty), Clock::fixed(now)).ok()?;
         selector.temporary_names = view.settings().temporary_names;
         let file = SourceFile::with_version(

@@ -176,7 +176,7 @@ async fn filters_and_orders() {
         ),
         (json!({"include": ["*.csv"], "exclude": ["a*"]}), &["b.CSV"]),
         (json!({"regex": "eu/.*", "recursive": true}), &["eu/d.csv"]),
-        (json!({"min_size": "2", "max_size": "2"}), &["b.CSV"]),
+        (json!({"min_size": "2"}), &["b.CSV", "c.pdf"]),
         (json!({"min_age": "15s", "max_age": "25s"}), &["c.pdf"]),
     ] {
         let fixture = Fixture::new(json!({"source": source}));
@@ -339,12 +339,12 @@ async fn a_marker_releases_a_later_file_only_if_it_is_unused() {
 #[tokio::test]
 async fn every_entry_is_ready_or_has_a_reason() {
     let destinations = json!([{"storage": "files", "exclude": ["*.bin"]}]);
-    let source = json!({"include": ["a*", "*.tmp"], "exclude": ["*.old"], "max_size": "5"});
+    let source = json!({"include": ["a*", "*.tmp"], "exclude": ["*.old"], "min_size": "1"});
     let fixture = Fixture::new(json!({"source": source, "destinations": destinations, "rename": "{name}.sent"}));
     let cases = [
         (".argosy-x", "reserves"),
         ("a.bin", "no destination"),
-        ("a.big", "max_size"),
+        ("a.empty", "min_size"),
         ("a.old", "`exclude`"),
         ("a.part", "temporary"),
         ("a.sent", "`rename`"),
@@ -353,7 +353,7 @@ async fn every_entry_is_ready_or_has_a_reason() {
         ("link", "link"),
     ];
     for (name, _) in cases.into_iter().chain([("a", ""), ("b.tmp", "")]) {
-        fixture.write(name, if name == "a.big" { 6 } else { 1 }, -10);
+        fixture.write(name, u64::from(name != "a.empty"), -10);
     }
     fixture.folder("folder");
     fixture.insert("link", attributes(FileType::Link, 1, 1, 1));

@@ -16,7 +16,7 @@ use argosy_automation::actions::Unsealer;
 use argosy_automation::scan::{ScanContext, ScanError, ScanFile, Scanners, Verdict};
 use argosy_automation::script::{self, Invocation, ScriptError, ScriptPolicy};
 use argosy_events::{Event, EventOutcome, ReasonCode};
-use argosy_model::catalog::{Kind, PgpKey, Ref, ScanFailurePolicy, Secret, Step, View, ZipStep};
+use argosy_model::catalog::{Kind, PgpKey, Ref, ScanFailurePolicy, Secret, Step, View};
 use argosy_model::clock::UnixMillis;
 use argosy_model::ids::Name;
 use argosy_model::path::VirtualPath;
@@ -33,6 +33,10 @@ use zeroize::Zeroizing;
 use self::spool::{CHUNK_BYTES, Spool, SpoolFile};
 use self::transform::{StoredKey, Transformation};
 
+/// The level of Deflate compression in ZIP archives.
+const ZIP_LEVEL: u32 = 6;
+/// Maximum number of files and folders in an archive that is extracted.
+const MAX_ZIP_ENTRIES: u32 = 1000;
 /// Maximum number of OpenPGP and ZIP steps that run at once on a node. Each uses one thread.
 const MAX_RUNNING_TRANSFORMATIONS: usize = 8;
 
@@ -191,13 +195,12 @@ impl Pipeline {
             let mut output = spool.create()?;
             let inputs = files.iter().map(|(name, modified, input)| {
                 let modified = modified.to_timestamp();
-                let level = ZipStep::default().level;
                 Ok((
                     NewEntry {
                         name,
                         size: input.size(),
                         modified,
-                        level,
+                        level: ZIP_LEVEL,
                     },
                     spool.open(&input.file)?,
                 ))

@@ -116,7 +116,7 @@ async fn steps_restore_the_file_and_leave_nothing_behind() {
     let fixture = Fixture::new();
     let content: Vec<_> = (0..600_000_u32).map(|index| (index % 251) as u8).collect();
     let steps = json!([
-        {"type": "zip", "level": 0},
+        {"type": "zip"},
         {"type": "pgp-sign", "key": "other", "armor": true},
         {"type": "pgp-encrypt", "recipients": ["ours"], "sign_with": "other"},
         {"type": "pgp-decrypt", "keys": ["other", "ours"], "signers": ["ours", "other"]},

@@ -118,19 +118,19 @@ impl Transformation {
             }
             Step::PgpDecrypt(step) => return self.read_message(input, output, step.max_size.0),
             Step::PgpVerify(step) => return self.read_message(input, output, step.max_size.0),
-            Step::Zip(step) => {
+            Step::Zip(_) => {
                 let entry = NewEntry {
                     name: input.name.file_name().unwrap_or_default(),
                     size: input.size(),
                     modified: self.now,
-                    level: step.level,
+                    level: super::ZIP_LEVEL,
                 };
                 archive::write_archive([Ok((entry, reader))], &mut output)?;
                 ".zip"
             }
             Step::Unzip(step) => {
                 let limits = ExtractLimits {
-                    max_entries: step.max_entries,
+                    max_entries: super::MAX_ZIP_ENTRIES,
                     max_size: self.remaining(step.max_size.0),
                     max_ratio: step.max_ratio,
                 };

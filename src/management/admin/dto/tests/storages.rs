@@ -38,10 +38,7 @@ fn remote_storage_names_the_invalid_field() {
         ),
         (sftp(&json!({ "proxy": "socks5://user:secret@proxy:1080" })), "proxy"),
         (sftp(&json!({ "proxy": "https://proxy:3128" })), "proxy"),
-        (
-            sftp(&json!({ "proxy": "http://proxy:3128", "proxy_username": "a" })),
-            "proxy_username",
-        ),
+        (sftp(&json!({ "proxy": "http://a@proxy:3128" })), "proxy_password"),
         (sftp(&json!({ "max_connections": 0 })), "max_connections"),
         (
             json!({ "type": "ftp", "host": "h", "username": "a\r\nDELE b" }),

@@ -15,10 +15,7 @@ pub const HEADINGS: &[(&str, &str)] = &[
         "to name-template flatten overwrite preserve-time write-marker marker-content temporary-name verify in-doubt",
     ),
     ("Afterwards", "after archive rename error-folder after-script"),
-    (
-        "Trigger",
-        "on-arrival interval cron time-zone holidays missed-runs manual",
-    ),
+    ("Trigger", "interval cron time-zone holidays manual"),
 ];
 
 fn no_destination() -> CliError {

@@ -55,9 +55,9 @@ pub fn describe(fields: &mut Value) {
     fields["paused"].take();
     let trigger = &mut fields["trigger"];
     let unused: &[&str] = match (trigger["cron"].is_string(), trigger["manual"] == true) {
-        (true, _) => &["on_arrival", "interval", "manual"],
-        (_, true) => &["on_arrival", "interval", "missed_runs"],
-        _ => &["missed_runs", "manual"],
+        (true, _) => &["interval", "manual"],
+        (_, true) => &["interval"],
+        _ => &["manual"],
     };
     for field in unused {
         trigger[*field].take();

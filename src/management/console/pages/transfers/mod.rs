@@ -106,12 +106,18 @@ impl TransferPage<'_> {
 
     fn trigger(&self) -> String {
         let trigger = &self.transfer.spec.trigger;
-        let scans = format!("a scan every {}", trigger.interval);
         match &trigger.cron {
-            Some(cron) => format!("{} ({})", super::schedule::describe(cron), self.transfer.spec.time_zone),
+            Some(cron) => {
+                let zone = self
+                    .transfer
+                    .spec
+                    .time_zone
+                    .as_deref()
+                    .unwrap_or("time zone of the settings");
+                format!("{} ({zone})", super::schedule::describe(cron))
+            }
             None if trigger.manual => "Only on request".to_owned(),
-            None if trigger.on_arrival => format!("As files arrive, and with {scans}"),
-            None => format!("With {scans}"),
+            None => format!("As files arrive, and with a scan every {}", trigger.interval),
         }
     }
 }

@@ -25,10 +25,9 @@ const ALERT_BODY: &str = "{{ time }}: {{ event }} on {{ node }}\n\
     {% if path %}File: {{ path }}\n{% endif %}{% if reason %}Reason: {{ reason }}\n{% endif %}";
 
 /// The inputs that stand for one field each, and its dotted path.
-const PLAIN_INPUTS: [(&str, &str); 4] = [
+const PLAIN_INPUTS: [(&str, &str); 3] = [
     ("overwrite", "destinations.0.overwrite"),
     ("after", "after"),
-    ("time_zone", "time_zone"),
     ("rename", "rename"),
 ];
 
@@ -92,6 +91,7 @@ fn values(spec: &Value, storages: &[Typed<Storage>]) -> Option<Fields> {
     ];
     let others = [
         ("cron", "trigger.cron"),
+        ("time_zone", "time_zone"),
         ("holidays", "holidays"),
         ("recursive", "source.recursive"),
         ("archive", "archive.path"),
@@ -139,10 +139,7 @@ pub async fn show(ctx: Context, name: Option<Path<String>>) -> Result {
             Some(values) => values,
             None => return Ok(ctx.redirect(&form_url(Kind::Transfer, transfer.name.as_str()), "")),
         },
-        None => Fields::parse(&format!(
-            "direction=push&cron=0 6 * * *&time_zone={}",
-            encode(&crate::pages::partners::settings(&ctx).await?.spec.time_zone)
-        )),
+        None => Fields::parse("direction=push&cron=0 6 * * *"),
     };
     let mail_servers = ctx.objects(Kind::SmtpServer, MAX_CHOICES).await?;
     render(&WizardPage {
@@ -299,6 +296,9 @@ fn transfer(mut spec: Value, form: &Fields, server: &str) -> Value {
         None
     };
     set("trigger.cron", cron.into());
+    if form.is("when", "schedule") {
+        set("time_zone", form.trimmed("time_zone").into());
+    }
     set("archive.storage", form.trimmed("archive_storage").into());
     set("archive.path", folder_path(form.get("archive")).into());
     if form.trimmed("archive").is_none() {

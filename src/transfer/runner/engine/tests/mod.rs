@@ -240,7 +240,7 @@ impl Fixture {
             "source": {"storage": "files", "path": "/in", "stable_for": "0"},
             "destinations": [{"storage": "files", "path": "/out"}],
             "after": "delete",
-            "retry": {"max_attempts": 2, "delay": "5ms", "max_delay": "20ms"},
+            "retry": {"max_attempts": 2, "delay": "5ms"},
         });
         let mut fixture = Self {
             folder,
@@ -637,7 +637,7 @@ async fn partly_delivered_file_is_not_sent_again_when_its_client_sets_the_time()
 
 #[tokio::test]
 async fn scan_does_not_postpone_the_retry_of_a_file_that_is_set_aside() {
-    let retry = json!({"delay": "1h", "max_delay": "1h"});
+    let retry = json!({"delay": "1h"});
     let mut fixture = Fixture::new(json!({"after": "archive", "archive": {"path": "/file/old"}, "retry": retry}));
     fixture.write("files/file", "");
     let (run, _work) = fixture.start();

@@ -424,7 +424,7 @@ async fn simulate(plan: Plan) {
         "source": {"stable_for": "5s", "linger": "5s", "marker": plan.marker, "regex": "([a-z]+)_[0-9]"},
         "destination": {"name": "{1}", "safe_temporary_files": plan.quirk != Quirk::Collector},
         "trigger": {"interval": if plan.marker.is_some() { "4s" } else { "15s" }},
-        "retry": {"max_attempts": 3, "delay": "2s", "max_delay": "10s"},
+        "retry": {"max_attempts": 3, "delay": "2s"},
         "after": plan.after,
         "rename": (plan.after == "rename").then_some("{name}.sent"),
     });

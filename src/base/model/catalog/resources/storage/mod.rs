@@ -325,13 +325,10 @@ impl Storage {
 
     /// Returns whether a file keeps the modification time that a client sets.
     pub fn keeps_times(&self) -> bool {
-        match &self.backend {
-            StorageBackend::Posix(_) => true,
-            StorageBackend::Sftp(SftpStorage { remote, .. }) | StorageBackend::Ftp(FtpStorage { remote, .. }) => {
-                remote.setstat
-            }
-            _ => false,
-        }
+        matches!(
+            self.backend,
+            StorageBackend::Posix(_) | StorageBackend::Sftp(_) | StorageBackend::Ftp(_)
+        )
     }
 
     /// Returns whether the content of a file can have another length than its reported size.

@@ -33,12 +33,10 @@ pub struct RemoteSettings {
     pub gateways: Vec<Name>,
     /// Let the storage of a tenant connect to private and loopback addresses. Other storages always can.
     pub allow_private_network: bool,
-    /// The proxy through which the server is reached: `socks5://HOST:PORT` or `http://HOST:PORT`.
-    #[schemars(length(min = 1, max = 300))]
+    /// The proxy through which the server is reached: `socks5://HOST:PORT` or `http://HOST:PORT`, with `USER@` before the host
+    /// if it requires a login.
+    #[schemars(length(min = 1, max = 600))]
     pub proxy: Option<String>,
-    /// The user name on the proxy.
-    #[schemars(length(min = 1, max = 255))]
-    pub proxy_username: Option<String>,
     /// The password on the proxy.
     pub proxy_password: Option<Secret>,
     /// The most connections that each node opens to the server.
@@ -52,9 +50,6 @@ pub struct RemoteSettings {
     /// The server reports the size and type of a single file. Turn this off to look files up in listings instead.
     #[default(true)]
     pub stat: bool,
-    /// The server allows setting a file's times. Turn this off to ignore such requests.
-    #[default(true)]
-    pub setstat: bool,
     /// The server allows renaming. Turn this off to upload directly to the final name, where the partner can see an
     /// incomplete file.
     #[default(true)]
@@ -162,6 +157,8 @@ pub enum ProxyProtocol {
 pub struct ProxyAddress<'a> {
     /// The protocol.
     pub protocol: ProxyProtocol,
+    /// The user name on the proxy.
+    pub username: Option<&'a str>,
     /// A DNS name, or an IP address without brackets.
     pub host: &'a str,
     /// The TCP port.
@@ -180,13 +177,26 @@ impl RemoteSettings {
                 ("http", address) => (ProxyProtocol::Http, address),
                 _ => return None,
             };
+            let (username, address) = match address.rsplit_once('@') {
+                Some((username, address)) => (Some(username), address),
+                None => (None, address),
+            };
+            // SOCKS allows 255 bytes. A colon would start a password, which must be stored as a secret.
+            if username.is_some_and(|name| !(1..=255).contains(&name.len()) || name.contains(':')) {
+                return None;
+            }
             let (host, port) = address.trim_end_matches('/').rsplit_once(':')?;
             let host = host.trim_start_matches('[').trim_end_matches(']');
             let port = port.parse().ok().filter(|port| *port != 0)?;
-            is_host(host).then_some(ProxyAddress { protocol, host, port })
+            is_host(host).then_some(ProxyAddress {
+                protocol,
+                username,
+                host,
+                port,
+            })
         }
-        let reason = "must be `socks5://HOST:PORT` or `http://HOST:PORT`; a login goes in `proxy_username` and \
-                      `proxy_password`";
+        let reason =
+            "must be `socks5://[USER@]HOST:PORT` or `http://[USER@]HOST:PORT`; a password goes in `proxy_password`";
         let address = self.proxy.as_deref().map(parse);
         address
             .map(|address| address.ok_or_else(|| FieldError::new("proxy", reason)))
@@ -203,12 +213,10 @@ impl RemoteSettings {
         if self.password.is_some() && self.username.is_none() {
             return Err(FieldError::new("password", "requires a `username`"));
         }
-        if self.proxy_username.is_some() != self.proxy_password.is_some() {
-            let reason = "and `proxy_password` must be given together";
-            return Err(FieldError::new("proxy_username", reason));
-        }
-        if self.proxy_address()?.is_none() && self.proxy_username.is_some() {
-            return Err(FieldError::new("proxy_username", "requires a `proxy`"));
+        let username = self.proxy_address()?.and_then(|address| address.username);
+        if username.is_some() != self.proxy_password.is_some() {
+            let reason = "and a user name in `proxy`, as in `http://USER@HOST:PORT`, must be given together";
+            return Err(FieldError::new("proxy_password", reason));
         }
         Ok(())
     }

@@ -5,7 +5,7 @@ use jiff::tz::TimeZone;
 
 use super::Transfer;
 use crate::catalog::pattern::{Scope, Syntax};
-use crate::catalog::{FieldError, NameTemplate, Pattern};
+use crate::catalog::{FieldError, NameTemplate, Pattern, View};
 use crate::clock::UnixMillis;
 use crate::path::VirtualPath;
 
@@ -54,12 +54,25 @@ pub(crate) fn expand_globs(field: &str, patterns: &mut [Pattern], time: &ZonedDa
 }
 
 impl Transfer {
+    /// Returns the transfer with the time zone of the settings, unless it has its own.
+    #[must_use]
+    pub fn with_time_zone(&self, view: &View) -> Self {
+        let mut transfer = self.clone();
+        transfer.time_zone.get_or_insert_with(|| view.settings().time_zone);
+        transfer
+    }
+
+    /// Returns the name of the time zone. Call [`with_time_zone`](Self::with_time_zone) first; otherwise the default is UTC.
+    pub fn time_zone(&self) -> &str {
+        self.time_zone.as_deref().unwrap_or("UTC")
+    }
+
     /// Returns `time` in the transfer's time zone.
     ///
     /// # Errors
     /// Fails if this node does not know the zone.
     pub fn local_time(&self, time: UnixMillis) -> Result<ZonedDateTime, FieldError> {
-        let zone = TimeZone::get(&self.time_zone).map_err(|_| FieldError::new("time_zone", "is unknown"))?;
+        let zone = TimeZone::get(self.time_zone()).map_err(|_| FieldError::new("time_zone", "is unknown"))?;
         Ok(time.to_timestamp().to_zoned_datetime(zone))
     }
 

@@ -84,9 +84,6 @@ pub struct TransferDestination {
     /// How a copy is checked before it gets its final name.
     #[serde(default)]
     pub verify: Verification,
-    /// Continue an interrupted copy instead of starting again, where the storage allows it.
-    #[serde(default = "crate::catalog::resource::enabled")]
-    pub resume: bool,
     /// What to do if a failure leaves it unknown whether the file was delivered.
     #[serde(default)]
     pub in_doubt: InDoubtRule,
@@ -188,7 +185,6 @@ impl TransferDestination {
             temporary_name: default_temporary_name(),
             safe_temporary_files: false,
             verify: Verification::default(),
-            resume: true,
             in_doubt: InDoubtRule::default(),
         }
     }

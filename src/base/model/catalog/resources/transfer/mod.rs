@@ -10,6 +10,8 @@ mod steps;
 #[cfg(test)]
 mod tests;
 
+use std::time::Duration;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
@@ -53,10 +55,10 @@ pub struct Transfer {
     #[serde(default)]
     #[schemars(title = "Trigger")]
     pub trigger: TransferTrigger,
-    /// The IANA time zone of `trigger.cron` and of the dates in names, such as Europe/Berlin.
-    #[serde(default = "default_time_zone")]
+    /// The IANA time zone of `trigger.cron` and of the dates in names, such as Europe/Berlin. By default, that of the settings.
+    #[serde(default)]
     #[schemars(length(max = 64), extend("format" = "time-zone"))]
-    pub time_zone: String,
+    pub time_zone: Option<String>,
     /// A calendar of the days on which `trigger.cron` starts no run.
     #[serde(default)]
     pub holidays: Option<Ref<Calendar>>,
@@ -104,10 +106,6 @@ pub struct Transfer {
     pub retry: TransferRetry,
 }
 
-fn default_time_zone() -> String {
-    "UTC".to_owned()
-}
-
 fn default_parallel() -> u32 {
     4
 }
@@ -145,12 +143,8 @@ pub struct TransferArchive {
     /// The storage. By default, that of the source.
     #[serde(default)]
     pub storage: Option<Ref<Storage>>,
-    /// The folder within the storage, created on first use.
+    /// The folder within the storage, created on first use. It can contain dates, such as `/sent/{date:%Y%m%d}`.
     pub path: VirtualPath,
-    /// A template for the file's name, as in a destination.
-    #[serde(default)]
-    #[schemars(length(min = 1, max = 1024))]
-    pub name: Option<String>,
 }
 
 /// The retries of a file. An outage of a storage uses up no attempts.
@@ -161,14 +155,21 @@ pub struct TransferRetry {
     #[default(5)]
     #[schemars(range(min = 1, max = 1000))]
     pub max_attempts: u32,
-    /// The time before the second attempt. It doubles after each further failure.
+    /// The time before the second attempt. It doubles after each further failure, up to 60 times this or a day.
     #[default(TimeSpan::secs(10))]
     #[schemars(extend("x-min" = "100ms", "x-max" = "1d"))]
     pub delay: TimeSpan,
-    /// The longest time between two attempts.
-    #[default(TimeSpan::mins(10))]
-    #[schemars(extend("x-min" = "100ms", "x-max" = "1d"))]
-    pub max_delay: TimeSpan,
+}
+
+impl TransferRetry {
+    /// The factor by which `delay` grows at most.
+    const MAX_GROWTH: u32 = 60;
+    const MAX_DELAY: Duration = Duration::from_secs(24 * 3600);
+
+    /// Returns the longest time between two attempts.
+    pub fn max_delay(&self) -> Duration {
+        self.delay.0.saturating_mul(Self::MAX_GROWTH).min(Self::MAX_DELAY)
+    }
 }
 
 impl Transfer {
@@ -252,7 +253,6 @@ impl Transfer {
     fn as_destination(&self, folder: &TransferArchive) -> TransferDestination {
         let storage = folder.storage.as_ref().unwrap_or(&self.source.storage);
         TransferDestination {
-            name: folder.name.clone(),
             overwrite: OverwriteRule::Rename,
             ..TransferDestination::new(storage.clone(), folder.path.clone())
         }
@@ -377,23 +377,6 @@ Examples:
                     && (&other.include, &other.exclude) == (&destination.include, &destination.exclude)
             }) {
                 return Err(FieldError::new(field, "repeats an earlier destination"));
-            }
-        }
-        for (field, folder) in [
-            ("archive", self.archive_destination()),
-            ("error_folder", self.error_destination()),
-        ] {
-            let Some(name) = folder.and_then(|folder| folder.name) else {
-                continue;
-            };
-            let invalid = |reason: &dyn ToString| FieldError::new("name", reason.to_string()).within(field);
-            if !NameTemplate::parse(&name, pattern.as_ref())
-                .map_err(|error| invalid(&error))?
-                .needs_no_delivery()
-            {
-                return Err(invalid(
-                    &"cannot use `{seq}`, `{uuid}` or `{sender}`; a name that is taken is numbered",
-                ));
             }
         }
         Ok(())

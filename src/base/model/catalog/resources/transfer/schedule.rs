@@ -11,9 +11,6 @@ use crate::units::TimeSpan;
 #[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct TransferTrigger {
-    /// Take a file as soon as it arrives through Argosy. Ignored with `cron` or `manual`.
-    #[default(true)]
-    pub on_arrival: bool,
     /// The time between two scans of the source. Ignored with `cron` or `manual`.
     #[default(TimeSpan::secs(30))]
     #[schemars(extend("x-min" = "100ms", "x-max" = "30d"))]
@@ -22,25 +19,12 @@ pub struct TransferTrigger {
     /// in front gives the second.
     #[schemars(length(min = 1, max = 256))]
     pub cron: Option<String>,
-    /// What to do about times of `cron` at which the transfer could not run.
-    pub missed_runs: MissedRuns,
     /// Run only on request.
     pub manual: bool,
 }
 
-/// What happens after scheduled runs were missed.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-pub enum MissedRuns {
-    /// Run once, as soon as possible.
-    #[default]
-    Once,
-    /// Wait for the next scheduled time.
-    Skip,
-}
-
 impl TransferTrigger {
-    /// Returns whether `on_arrival` and `interval` apply.
+    /// Returns whether files are taken as they arrive, and `interval` applies.
     pub fn is_continuous(&self) -> bool {
         self.cron.is_none() && !self.manual
     }

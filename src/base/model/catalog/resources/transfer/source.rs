@@ -51,12 +51,9 @@ pub struct TransferSource {
     #[serde(default)]
     #[schemars(extend("x-min" = "1s", "x-max" = "36500d"))]
     pub max_age: Option<TimeSpan>,
-    /// Only files of at least this size.
+    /// Only files of at least this size. 1 leaves out the empty files that some senders create first.
     #[serde(default)]
     pub min_size: Option<ByteSize>,
-    /// Only files of at most this size.
-    #[serde(default)]
-    pub max_size: Option<ByteSize>,
     /// The time for which a file's size and modification time must stay the same. It does not delay a file that
     /// arrives through Argosy.
     #[serde(default = "default_stable_for")]
@@ -129,9 +126,6 @@ impl TransferSource {
         }
         if self.max_age.is_some() && self.min_age >= self.max_age {
             return Err(FieldError::new("max_age", "must be greater than `min_age`"));
-        }
-        if self.max_size.is_some() && self.min_size > self.max_size {
-            return Err(FieldError::new("max_size", "must not be less than `min_size`"));
         }
         if let Some(marker) = &self.marker {
             let template = NameTemplate::parse(marker, None).map_err(|error| FieldError::new("marker", error))?;

@@ -126,23 +126,14 @@ pub struct PgpVerifyStep {
 }
 
 /// Puts a file into a ZIP archive.
-#[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
-#[serde(default, deny_unknown_fields)]
-pub struct ZipStep {
-    /// The level of Deflate compression. 0 stores the file without compression.
-    #[default(6)]
-    #[schemars(range(min = 0, max = 9))]
-    pub level: u32,
-}
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ZipStep {}
 
-/// Extracts a ZIP archive. An archive that exceeds a limit is rejected as a whole.
+/// Extracts a ZIP archive. An archive that has more than 1,000 entries or exceeds a limit is rejected as a whole.
 #[derive(Debug, Clone, PartialEq, Eq, SmartDefault, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct UnzipStep {
-    /// Maximum number of files and folders in the archive.
-    #[default(1000)]
-    #[schemars(range(min = 1, max = 1000))]
-    pub max_entries: u32,
     /// Maximum size of all extracted files together.
     #[default(ByteSize(1 << 30))]
     #[schemars(extend("x-min" = "1KiB", "x-max" = "1TiB"))]

@@ -56,10 +56,6 @@ fn rejects_contradictory_specs() {
         (source("path", json!("/in/{date:%H%M}")), "source"),
         (json!({ "after": "rename" }), "rename"),
         (json!({ "after": "rename", "rename": "{stem}-sent{ext}" }), "rename"),
-        (
-            json!({ "error_folder": { "path": "/e", "name": "{seq}" } }),
-            "error_folder.name",
-        ),
         (json!({ "batch": { "zip": "{name}.zip" } }), "batch.zip"),
         (destination("path", "/out/{sender}"), "destinations[0].path"),
         (destination("marker", "{name}"), "destinations[0].marker"),
