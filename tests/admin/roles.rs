@@ -19,7 +19,6 @@ const KINDS: &[(&str, &str)] = &[
     ("totp", "operator"),
     ("expected-file", "operator"),
     ("report-schedule", "owner"),
-    ("grant-set", "owner"),
     ("event-handler", "owner"),
     ("identity-provider", "owner"),
     ("scanner", "owner"),

@@ -86,7 +86,6 @@ pub fn populate(cluster: &Cluster) -> Victim {
         ("event-handlers", json!({"tenant": VICTIM, "max_attempts": 1, "filter": {"events": ["file-arrived"]},
             "action": {"type": "webhook", "url": "http://127.0.0.1:1/hush", "allow_private_network": true}})),
         ("as2-partners", json!({"tenant": VICTIM, "local_name": SECRET, "partner_name": SECRET})),
-        ("grant-sets", json!({"description": SECRET})),
         ("smtp-servers", json!({"host": "hush.invalid", "from": "a@example.org"})),
         ("scripts", json!({"source": "#!/bin/sh\necho hush\n"})),
         ("scanners", json!({"type": "clamd", "address": "hush.invalid:1"})),

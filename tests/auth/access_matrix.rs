@@ -272,12 +272,6 @@ fn create_directory_user(cluster: &Cluster, slapd: &Slapd, name: &str, spec: &Va
         mappings.push(json!({"external": external, "groups": [group]}));
     }
     provider["group_mappings"] = json!(mappings);
-    // A provider has grant sets only through a group, and grants only in a mount.
-    if spec["grant_sets"].is_array() {
-        let group = format!("{name}-grant-sets");
-        put_object(cluster, "group", &group, &json!({"grant_sets": spec["grant_sets"]}));
-        provider["groups"] = json!([group]);
-    }
     if spec["grants"].is_array() {
         let (path, folder) = mounts(objects, spec).remove(0);
         provider["mounts"] = json!([{"path": path, "storage": "files", "folder": folder, "grants": spec["grants"]}]);
@@ -392,14 +386,14 @@ fn group_changes_apply_to_open_sessions() {
     check("put /shared/a.locked", [false, true, false]);
     check("put /shared/a.open", [false, true, true]);
 
-    // A denial from a grant set has the same effect. An account's own grant overrides its groups' denials.
+    // A denial from a parent group has the same effect. An account's own grant overrides its groups' denials.
     put_object(
         &shared,
-        "grant-set",
+        "group",
         "tb-blind",
         &json!({"grants": [{"path": "/shared", "deny": ["read"]}]}),
     );
-    stricter["grant_sets"] = json!(["tb-blind"]);
+    stricter["groups"] = json!(["tb-blind"]);
     put_object(&shared, "group", "tb-readers", &stricter);
     check("get /shared/plan", [false, true, false]);
     both.update(

@@ -17,7 +17,6 @@ fn populate(cluster: &Cluster) {
     let objects = [
         ("storages", json!({ "root": root })),
         ("groups", json!({})),
-        ("grant-sets", json!({})),
         ("administrators", json!({ "role": "viewer" })),
         ("api-tokens", json!({ "administrator": name })),
         (

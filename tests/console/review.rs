@@ -14,11 +14,11 @@ fn put(cluster: &Cluster, path: &str, spec: Value) {
 fn start() -> Cluster {
     let cluster = Cluster::start(1);
     cluster.create_storage("files", "relaxed");
-    put(&cluster, "grant-sets/extra", json!({}));
+    put(&cluster, "groups/extra", json!({}));
     put(
         &cluster,
         "groups/partners",
-        json!({"grant_sets": ["extra"], "grants": [{"path": "/outbox", "allow": ["read"]}, {"glob": "/outbox/*.key", "deny": ["read"]}]}),
+        json!({"groups": ["extra"], "grants": [{"path": "/outbox", "allow": ["read"]}, {"glob": "/outbox/*.key", "deny": ["read"]}]}),
     );
     for name in ["acme", "bolt"] {
         let grants =
@@ -70,7 +70,7 @@ fn dry_run_marks_every_way_to_widen_access() {
     let cases = [
         ("account grant add acme --path /inbox --allow read", "widens access, and affects 1 account|+ can now download from /inbox"),
         ("account grant add acme --path /outbox --allow read", "+ can now download from /outbox (paths that match /outbox/*.key)"),
-        ("grant-set grant add extra --path /inbox --allow delete", "2 accounts|acme|bolt|users of corp in buyers|+ can now delete files in /inbox"),
+        ("group grant add extra --path /inbox --allow delete", "2 accounts|acme|bolt|users of corp in buyers|+ can now delete files in /inbox"),
         ("group mount add partners --path /own --storage files --folder /own/{username} --allow read", "acme and bolt|reach files:/own/{username} through /own"),
         ("group member remove partners acme", "+ can now log in without a second factor|- can no longer download from /outbox"),
         ("group set partners --share-allow downloads", "+ can now share files"),

@@ -174,7 +174,7 @@ def check_comparison(document):
     group = lambda changed: changed["components"]["schemas"]["GroupPut"]["properties"]["spec"]
     for change in [
         lambda changed: changed["paths"]["/api/v1/status"].pop("get"),
-        lambda changed: group(changed)["properties"].pop("grant_sets"),
+        lambda changed: group(changed)["properties"].pop("groups"),
         lambda changed: group(changed)["properties"]["description"].update(type="integer"),
         lambda changed: group(changed)["properties"]["description"].update(maxLength=1),
         lambda changed: group(changed)["properties"]["description"].update(default="other"),

@@ -68,7 +68,6 @@ pub const SECTIONS: &[Section] = &[
         page("Access check", "/access", "concepts/accounts-and-permissions", "permissions failed login why"),
         page("Directory users", "/directory", "concepts/identity-providers", "external ldap sso"),
         page("Share links", "/links", "how-to/share-links", "upload request"),
-        page("Grant sets", "/resources/grant-sets", "concepts/accounts-and-permissions", "roles permissions"),
         page("Second factors", "/resources/totp-enrollments", "how-to/mfa", "mfa 2fa totp authenticator"),
         page("Bans", "/resources/bans", "concepts/authentication", "block ip lockout"),
         page("Administrators", "/resources/administrators", "how-to/administrator-sign-in", "roles"),

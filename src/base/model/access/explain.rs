@@ -27,7 +27,7 @@ impl Access {
         let rule = match effective {
             _ if decision == Decision::OutsideTokenScope => "the token's scope does not include it".to_owned(),
             None => format!("no home or mount of the account contains {path}"),
-            Some(_) if !self.is_valid => "the account inherits from too many groups or grant sets".to_owned(),
+            Some(_) if !self.is_valid => "the account inherits from too many groups".to_owned(),
             Some(EffectiveMount { mount, .. }) if self.is_read_only_for(mount, operation) => {
                 object = key(Kind::Storage, mount.storage.name());
                 format!("{object} is read-only")
@@ -47,7 +47,7 @@ impl Access {
                         };
                         format!("a grant of {object} {verb} `{name}` {scope}")
                     }
-                    None => format!("no grant of the account, its grant sets or its groups allows `{name}` on {path}"),
+                    None => format!("no grant of the account or its groups allows `{name}` on {path}"),
                 }
             }
         };
@@ -65,19 +65,13 @@ impl Access {
         filters.find_map(|(owner, filters)| Some((owner, self.check_filters_of([filters].into_iter(), path).err()?)))
     }
 
-    /// Returns the grant set or group that has `grant`, or `None` if it is the account's own.
+    /// Returns the group that has `grant`, or `None` if it is the account's own.
     fn owner_of(&self, grant: &Grant) -> Option<ObjectKey> {
         let has = |grants: &[Grant]| grants.iter().any(|other| std::ptr::eq(other, grant));
         let mount_has = |mount: &Mount| has(&mount.grants);
-        let mut grant_sets = self.grant_sets.iter().chain(&self.group_grant_sets);
-        let grant_set = grant_sets.find(|grant_set| has(&grant_set.spec.grants));
-        grant_set
-            .map(|grant_set| key(Kind::GrantSet, &grant_set.name))
-            .or_else(|| {
-                let mut groups = self.groups.iter();
-                let group = groups.find(|group| has(&group.spec.grants) || group.spec.mounts.iter().any(mount_has))?;
-                Some(key(Kind::Group, &group.name))
-            })
+        let mut groups = self.groups.iter();
+        let group = groups.find(|group| has(&group.spec.grants) || group.spec.mounts.iter().any(mount_has))?;
+        Some(key(Kind::Group, &group.name))
     }
 }
 

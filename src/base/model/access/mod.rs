@@ -8,10 +8,8 @@
 //! Grants are evaluated in three tiers. The first tier with a grant that covers both the operation and the path
 //! decides. Within a tier, one denial overrides every allowance. If no tier has such a grant, the operation is denied.
 //!
-//! 1. **Account grants**: the grants of the mount if it belongs to the account, the account's `grants`, and the grants
-//!    of its grant sets and of the grant sets that they include.
-//! 2. **Group grants**: for all direct and indirect groups equally, the grants of their mounts, their `grants`, and the
-//!    grants of their grant sets.
+//! 1. **Account grants**: the grants of the mount if it belongs to the account, and the account's `grants`.
+//! 2. **Group grants**: for all direct and indirect groups equally, the grants of their mounts and their `grants`.
 //! 3. **The whole home**: what a grant of the home allows on `/`, so that a group can restrict an account that has full
 //!    access. What such a grant denies is in tier 1.
 //!
@@ -55,9 +53,7 @@ use path_match::MatchPath;
 pub use quotas::{configured_quotas, has_inherited_quotas};
 pub use reach::Reach;
 
-use crate::catalog::{
-    Account, Grant, GrantScope, GrantSet, Group, Mount, Object, Operation, TokenScope, View, inherit,
-};
+use crate::catalog::{Account, Grant, GrantScope, Group, Mount, Object, Operation, TokenScope, View, inherit};
 use crate::clock::UnixMillis;
 use crate::credential::Credential;
 use crate::ids::Name;
@@ -87,15 +83,13 @@ pub fn decide(view: &Arc<View>, account: &Arc<Object<Account>>, operation: Opera
 /// The effective permissions of an account in one view, including everything that it inherits.
 ///
 /// Construction is cheap for an account with few groups, and its cost is bounded. An account that would inherit from
-/// more than [`MAX_INHERITED`](crate::catalog::limits::MAX_INHERITED) groups or grant sets is denied everything,
+/// more than [`MAX_INHERITED`](crate::catalog::limits::MAX_INHERITED) groups is denied everything,
 /// because one of the omitted ones could contain a denial.
 #[derive(Debug, Clone)]
 pub struct Access {
     view: Arc<View>,
     account: Arc<Object<Account>>,
     groups: Vec<Arc<Object<Group>>>,
-    grant_sets: Vec<Arc<Object<GrantSet>>>,
-    group_grant_sets: Vec<Arc<Object<GrantSet>>>,
     is_valid: bool,
     /// The scope of the token in use, or `None` if the session did not authenticate with a token.
     scope: Option<TokenScope>,
@@ -137,21 +131,14 @@ impl Access {
     /// Computes the permissions of `account`, which must belong to `view`.
     pub fn new(view: Arc<View>, account: Arc<Object<Account>>) -> Self {
         let groups = inherit::groups(&view, &account.spec);
-        let grant_sets = inherit::grant_sets(&view, account.spec.grant_sets.iter());
-        let group_grant_set_refs = groups.iter().flatten().flat_map(|group| &group.spec.grant_sets);
-        let group_grant_sets = inherit::grant_sets(&view, group_grant_set_refs);
-        let is_valid = groups.is_ok() && grant_sets.is_ok() && group_grant_sets.is_ok();
+        let is_valid = groups.is_ok();
         let groups = groups.unwrap_or_default().into_iter();
         let groups = groups.map(|group| for_member(group, &account.name)).collect();
-        let grant_sets = grant_sets.unwrap_or_default().into_iter().cloned().collect();
-        let group_grant_sets = group_grant_sets.unwrap_or_default().into_iter().cloned().collect();
         Self {
             expires_at: account.spec.expires_at,
             view,
             account,
             groups,
-            grant_sets,
-            group_grant_sets,
             is_valid,
             scope: None,
             max_file_size: None,
@@ -348,7 +335,7 @@ impl Access {
     fn grants(&self) -> impl Iterator<Item = &Grant> {
         let mount_grants = self.mounts().flat_map(|mount| &mount.grants);
         mount_grants
-            .chain(self.global_account_grants())
+            .chain(&self.account.spec.grants)
             .chain(self.global_group_grants())
     }
 
@@ -359,12 +346,7 @@ impl Access {
             .grants
             .iter()
             .filter(move |grant| effective.origin != MountOrigin::Group && !effective.is_whole_home(grant));
-        mount_grants.chain(self.global_account_grants())
-    }
-
-    fn global_account_grants(&self) -> impl Iterator<Item = &Grant> {
-        let set_grants = self.grant_sets.iter().flat_map(|grant_set| &grant_set.spec.grants);
-        self.account.spec.grants.iter().chain(set_grants)
+        mount_grants.chain(&self.account.spec.grants)
     }
 
     /// Iterates over the grants of tier 2.
@@ -377,12 +359,7 @@ impl Access {
     }
 
     fn global_group_grants(&self) -> impl Iterator<Item = &Grant> {
-        let group_grants = self.groups.iter().flat_map(|group| &group.spec.grants);
-        let set_grants = self
-            .group_grant_sets
-            .iter()
-            .flat_map(|grant_set| &grant_set.spec.grants);
-        group_grants.chain(set_grants)
+        self.groups.iter().flat_map(|group| &group.spec.grants)
     }
 }
 

@@ -169,7 +169,7 @@ pub(crate) fn restricted_target(view: &View, name: &Name, spec: &Spec, is_for_te
     })
 }
 
-/// Returns an object that reaches restricted files and whose access depends on one of the `changed` groups, grant sets,
+/// Returns an object that reaches restricted files and whose access depends on one of the `changed` groups,
 /// second factors or bans, together with what it reaches.
 pub(crate) fn restricted_dependent(
     view: &View,
@@ -183,7 +183,7 @@ pub(crate) fn restricted_dependent(
     let mut seen = BTreeSet::new();
     while let Some(key) = pending.pop() {
         let dependents: Vec<ObjectKey> = match key.kind {
-            Kind::Group | Kind::GrantSet => view.referrers(&key).collect(),
+            Kind::Group => view.referrers(&key).collect(),
             Kind::Totp => TotpOwner::parse(key.name.as_str())
                 .iter()
                 .map(TotpOwner::parent)

@@ -1,17 +1,14 @@
-//! Resolves the groups and grant sets that an account inherits, in order of precedence.
+//! Resolves the groups that an account inherits, in order of precedence.
 //!
 //! The `access` module derives permissions from them.
 
 use std::sync::Arc;
 
 use super::limits::MAX_INHERITED;
-use super::{
-    Account, GrantSet, Group, Network, Object, ObjectMap, PasswordRules, Ref, Registered, RequiredAuth, Restrictions,
-    SETTINGS_NAME, View,
-};
+use super::{Account, Group, Network, Object, PasswordRules, Ref, RequiredAuth, Restrictions, SETTINGS_NAME, View};
 use crate::ids::Name;
 
-/// More than [`MAX_INHERITED`] groups or grant sets are inherited. The caller must deny access, because one of the
+/// More than [`MAX_INHERITED`] groups are inherited. The caller must deny access, because one of the
 /// omitted ones could contain a denial.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct InheritanceLimitError;
@@ -27,7 +24,33 @@ pub fn groups_from<'a, 'n>(
     view: &'a View,
     direct: impl Iterator<Item = &'n Ref<Group>>,
 ) -> Result<Vec<&'a Arc<Object<Group>>>, InheritanceLimitError> {
-    breadth_first(&view.groups, direct, |group| &group.groups)
+    let mut found: Vec<&'a Arc<Object<Group>>> = Vec::new();
+    let add = |found: &mut Vec<&'a Arc<Object<Group>>>, name: &Name| {
+        // The catalog enforces referential integrity, so a group can be missing only if it was just deleted along
+        // with its referrer.
+        let Some(group) = view.groups.get(name) else {
+            return Ok(());
+        };
+        if found.iter().any(|known| Arc::ptr_eq(known, group)) {
+            return Ok(());
+        }
+        if found.len() >= MAX_INHERITED {
+            return Err(InheritanceLimitError);
+        }
+        found.push(group);
+        Ok(())
+    };
+    for name in direct {
+        add(&mut found, name)?;
+    }
+    let mut next = 0;
+    while let Some(group) = found.get(next).copied() {
+        for name in &group.spec.groups {
+            add(&mut found, name)?;
+        }
+        next += 1;
+    }
+    Ok(found)
 }
 
 /// Iterates over the direct and inherited groups of `account`. An account that has too many is denied all access.
@@ -95,55 +118,11 @@ pub fn group_names(view: &View, account: Option<Arc<Object<Account>>>) -> Vec<Na
     found.into_iter().flatten().map(|group| group.name.clone()).collect()
 }
 
-/// Returns the `direct` grant sets and all grant sets that they include, breadth first and without duplicates.
-pub fn grant_sets<'a, 'n>(
-    view: &'a View,
-    direct: impl Iterator<Item = &'n Ref<GrantSet>>,
-) -> Result<Vec<&'a Arc<Object<GrantSet>>>, InheritanceLimitError> {
-    breadth_first(&view.grant_sets, direct, |grant_set| &grant_set.grant_sets)
-}
-
 /// Returns whether `account` is within the inheritance limit.
 ///
 /// The state machine rejects changes that exceed the limit. As a safeguard, authorization also denies such an account.
 pub fn is_within_limit(view: &View, account: &Account) -> bool {
-    let Ok(groups) = groups(view, account) else {
-        return false;
-    };
-    let group_grant_sets = groups.iter().flat_map(|group| &group.spec.grant_sets);
-    grant_sets(view, account.grant_sets.iter()).is_ok() && grant_sets(view, group_grant_sets).is_ok()
-}
-
-fn breadth_first<'a, 'n, T: Registered>(
-    objects: &'a ObjectMap<T>,
-    direct: impl Iterator<Item = &'n Ref<T>>,
-    parents: impl Fn(&'a T) -> &'a [Ref<T>],
-) -> Result<Vec<&'a Arc<Object<T>>>, InheritanceLimitError> {
-    let mut found: Vec<&'a Arc<Object<T>>> = Vec::new();
-    let add = |found: &mut Vec<&'a Arc<Object<T>>>, name: &Name| {
-        // The catalog enforces referential integrity, so an object can be missing only if it was just deleted along
-        // with its referrer.
-        let Some(object) = objects.get(name) else { return Ok(()) };
-        if found.iter().any(|known| Arc::ptr_eq(known, object)) {
-            return Ok(());
-        }
-        if found.len() >= MAX_INHERITED {
-            return Err(InheritanceLimitError);
-        }
-        found.push(object);
-        Ok(())
-    };
-    for name in direct {
-        add(&mut found, name)?;
-    }
-    let mut next = 0;
-    while let Some(object) = found.get(next).copied() {
-        for name in parents(&object.spec) {
-            add(&mut found, name)?;
-        }
-        next += 1;
-    }
-    Ok(found)
+    groups(view, account).is_ok()
 }
 
 #[cfg(test)]

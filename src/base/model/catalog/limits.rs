@@ -24,7 +24,7 @@ pub const DEFAULT_MAX_SHARES_PER_ACCOUNT: u32 = 100;
 pub const DEFAULT_MAX_SHARE_LIFETIME: crate::units::TimeSpan = crate::units::TimeSpan::days(30);
 /// Maximum number of mounts per group, or per account in addition to its home.
 pub const MAX_MOUNTS: usize = 100;
-/// Maximum number of grants per mount, account, group or grant set.
+/// Maximum number of grants per mount, account or group.
 pub const MAX_GRANTS: usize = 200;
 /// Maximum number of networks in one list.
 pub const MAX_NETWORKS: usize = 200;
@@ -38,9 +38,9 @@ pub const MAX_CONNECTION_LIMIT: u32 = 1_000_000;
 pub const MAX_TRANSACTION_STEPS: usize = 10_000;
 /// Maximum number of per-node overrides in one object.
 pub const MAX_OVERRIDES: usize = 32;
-/// Maximum number of groups or grant sets that one object lists directly.
+/// Maximum number of groups that one object lists directly.
 pub const MAX_MEMBERSHIPS: usize = 50;
-/// Maximum number of direct and indirect groups of an account. The same limit applies to grant sets.
+/// Maximum number of direct and indirect groups of an account.
 pub const MAX_INHERITED: usize = 200;
 /// Maximum length of a pattern's source text, in bytes.
 pub const MAX_PATTERN_BYTES: usize = 1024;

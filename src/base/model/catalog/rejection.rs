@@ -160,10 +160,10 @@ pub enum Violation {
     DuplicateKey { key: ObjectKey },
     #[error("only one {kind} object can exist, and it must be named `{}`", kind.metadata().singleton.unwrap_or_default())]
     SingletonName { kind: Kind },
-    #[error("{key} would inherit from more than {MAX_INHERITED} groups or grant sets; remove some of them")]
+    #[error("{key} would inherit from more than {MAX_INHERITED} groups; remove some of them")]
     InheritsTooMany { key: ObjectKey },
     #[error(
-        "account `{account}` would inherit from more than {MAX_INHERITED} groups or grant sets and be denied all \
+        "account `{account}` would inherit from more than {MAX_INHERITED} groups and be denied all \
              access; remove some from the account or from this object"
     )]
     MemberInheritsTooMany { account: Name },

@@ -119,7 +119,7 @@ impl View {
             };
             view.copy(&object);
             // What a shared group inherits also decides the access of its members.
-            let is_inherited = |to: &ObjectKey| matches!(to.kind, Kind::Group | Kind::GrantSet);
+            let is_inherited = |to: &ObjectKey| to.kind == Kind::Group;
             let references = object
                 .spec
                 .references()

@@ -77,7 +77,6 @@ fn denials(spec: &Spec) -> std::collections::BTreeSet<String> {
         Spec::Account(account) => (&account.grants, account.home.as_ref(), &account.mounts),
         Spec::IdentityProvider(provider) => (&[], provider.home.as_ref(), &provider.mounts),
         Spec::Group(group) => (&group.grants, None, &group.mounts),
-        Spec::GrantSet(grant_set) => (&grant_set.grants, None, &[]),
         _ => (&[], None, &[]),
     };
     let in_mounts = home.into_iter().chain(mounts).flat_map(|mount| &mount.grants);
@@ -159,10 +158,7 @@ fn absent_limits(spec: &Spec) -> Vec<&'static str> {
 /// Returns whether `spec` has a home to which no grant can apply.
 fn lacks_grants(spec: &Spec) -> bool {
     let (home, other_sources) = match spec {
-        Spec::Account(account) => (
-            &account.home,
-            account.grants.len() + account.groups.len() + account.grant_sets.len(),
-        ),
+        Spec::Account(account) => (&account.home, account.grants.len() + account.groups.len()),
         Spec::IdentityProvider(provider) => (&provider.home, provider.groups.len() + provider.group_mappings.len()),
         _ => return false,
     };

@@ -47,9 +47,6 @@ fn view(objects: &Value) -> Arc<View> {
             Spec::Group(spec) => {
                 view.groups.insert(key.name, object(&text("name"), spec));
             }
-            Spec::GrantSet(spec) => {
-                view.grant_sets.insert(key.name, object(&text("name"), spec));
-            }
             Spec::Service(spec) => {
                 view.services.insert(key.name, object(&text("name"), spec));
             }
@@ -248,7 +245,7 @@ fn folder_move_must_preserve_denials() {
         let view = view(&serde_json::json!([
             {"kind": "group", "name": "no-exe", "spec": {"grants": [{"glob": "/**/*.exe", "deny": ["read"]}]}},
             {"kind": "group", "name": "no-secret", "spec": {"grants": [{"path": "/in/a/secret", "deny": ["read"]}]}},
-            {"kind": "grant-set", "name": "no-log", "spec": {"grants": [{"regex": "/logs/[0-9]+/.*", "deny": ["delete"]}]}},
+            {"kind": "group", "name": "no-log", "spec": {"grants": [{"regex": "/logs/[0-9]+/.*", "deny": ["delete"]}]}},
             {"kind": "account", "name": "alice", "spec": account}]));
         let found = may_move_folder(&access(&view, "alice"), &path(from), &path(to));
         assert_eq!(found, expected, "{from} to {to}");
@@ -264,7 +261,7 @@ fn folder_move_must_preserve_denials() {
     check(secret.clone(), "/in/a/secret/deep", "/in/a/secret/other", true);
     check(secret, "/out", "/in/a", false);
     // A pattern is irrelevant if it cannot match below either path, or matches the same files below both.
-    let log = with("grant_sets", serde_json::json!(["no-log"]));
+    let log = with("groups", serde_json::json!(["no-log"]));
     check(log.clone(), "/in/a", "/out/a", true);
     check(log.clone(), "/logs/1", "/out/1", false);
     check(log.clone(), "/logs", "/out", false);

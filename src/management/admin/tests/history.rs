@@ -259,7 +259,7 @@ async fn export_and_apply_reproduce_catalog() {
     node.put("host-keys/main", json!({})).await;
     node.put("services/sftp", json!({ "port": 22, "host_keys": ["main"] }))
         .await;
-    node.put("groups/partners", json!({ "grant_sets": [] })).await;
+    node.put("groups/partners", json!({ "groups": [] })).await;
     node.put("settings/cluster", json!({ "passwords": { "history_count": 2 } }))
         .await;
     for password in ["battery staple", "correct horse"] {

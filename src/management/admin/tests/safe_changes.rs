@@ -154,7 +154,7 @@ async fn changed_endpoint_needs_the_secret_again() {
 #[tokio::test]
 async fn confusable_names_are_refused() {
     let node = TestNode::new();
-    for kind in ["accounts", "groups", "grant-sets"] {
+    for kind in ["accounts", "groups"] {
         node.put(&format!("{kind}/paypal"), json!({})).await;
         assert_refused(
             &try_put(&node, &format!("{kind}/p%D0%B0ypal"), &json!({})).await,

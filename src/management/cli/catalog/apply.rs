@@ -244,7 +244,7 @@ fn batch_error(error: CliError) -> CliError {
     CliError { message, ..error }.with_hint("apply the same file again (earlier batches remain applied)")
 }
 
-/// Sorts objects so that each follows the tenants, groups and grant sets in the same list that it refers to.
+/// Sorts objects so that each follows the tenants and groups in the same list that it refers to.
 ///
 /// An export is sorted by name, so an object could otherwise refer to one in a later batch. The order is otherwise
 /// preserved. Cycles are passed on for the cluster to reject.
@@ -252,7 +252,6 @@ fn sort_by_dependency(mut remaining: Vec<Value>) -> Vec<Value> {
     let mut ordered = Vec::with_capacity(remaining.len());
     while !remaining.is_empty() {
         let groups = names_of_kind("group", &remaining);
-        let grant_sets = names_of_kind("grant-set", &remaining);
         let tenants = names_of_kind("tenant", &remaining);
         let is_blocked = |object: &Value| {
             let refers_to = |list: &str, pending: &BTreeSet<String>| {
@@ -262,10 +261,7 @@ fn sort_by_dependency(mut remaining: Vec<Value>) -> Vec<Value> {
             let has_tenant = object["spec"]["tenant"]
                 .as_str()
                 .is_some_and(|name| tenants.contains(name));
-            has_tenant
-                || refers_to("tenants", &tenants)
-                || refers_to("groups", &groups)
-                || refers_to("grant_sets", &grant_sets)
+            has_tenant || refers_to("tenants", &tenants) || refers_to("groups", &groups)
         };
         let (blocked, ready): (Vec<Value>, Vec<Value>) = remaining.into_iter().partition(is_blocked);
         if ready.is_empty() {

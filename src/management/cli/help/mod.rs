@@ -20,7 +20,7 @@ pub const SUBJECTS: &[(&str, &str)] = &[
     ("Cluster commands", "status health node join-token cluster-ca job"),
     (
         "Account commands",
-        "account access group grant-set totp identity-provider quota share session ban",
+        "account access group totp identity-provider quota share session ban",
     ),
     (
         "Service commands",

@@ -1,4 +1,4 @@
-//! `argosy account|group|grant-set grant ...`: manages the operations allowed or denied on a path or pattern.
+//! `argosy account|group grant ...`: manages the operations allowed or denied on a path or pattern.
 
 use std::collections::BTreeSet;
 
@@ -25,7 +25,7 @@ const COLUMNS: &[Column] = &[
     ("DENY", "deny"),
 ];
 
-/// The `grant` subcommands of accounts, groups and grant sets.
+/// The `grant` subcommands of accounts and groups.
 #[derive(Debug, Subcommand)]
 pub enum GrantCommand {
     /// List grants

@@ -14,7 +14,6 @@ mod encryption;
 mod event_handler;
 pub mod gateway;
 mod grant;
-mod grant_set;
 mod group;
 mod host_key;
 mod hours;
@@ -45,7 +44,7 @@ use crate::resource::{CustomFlags, CustomVerbs, Extension};
 const ACCOUNT_HEADINGS: &[(&str, &str)] = &[
     (
         "Files and permissions",
-        "home-storage home-folder allow-nested-homes start-folder group grant-set",
+        "home-storage home-folder allow-nested-homes start-folder group",
     ),
     (
         "Authentication",
@@ -109,7 +108,6 @@ pub fn extension(kind: Kind) -> Extension {
         Kind::IdentityProvider => extension.verbs = CustomVerbs::of::<identity_provider::IdentityProviderCommand>(),
         Kind::JoinToken => extension.verbs = CustomVerbs::of::<join_token::JoinTokenCommand>(),
         Kind::PgpKey => pgp_key::customize(&mut extension),
-        Kind::GrantSet => extension.verbs = CustomVerbs::of::<grant_set::GrantSetCommand>(),
         Kind::Scanner => extension.verbs = CustomVerbs::of::<scanner::ScannerCommand>(),
         Kind::Script => {
             extension.create = CustomFlags::of::<script::ScriptArgs<true>>();

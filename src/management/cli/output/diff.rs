@@ -198,10 +198,10 @@ mod tests {
             "group `g` created\ngroup `x` deleted\n    warning: \u{FFFD}\n1 unchanged.\n"
         );
         assert_eq!(render(json!([unchanged])), "No changes.\n");
-        let spec = json!({ "mounts": [], "grant_sets": ["r"] });
+        let spec = json!({ "mounts": [], "groups": ["r"] });
         assert_eq!(
             render_change(&serde_json::from_value(created).unwrap(), Some(&spec)),
-            "group `g` created\n    grant_sets  + r\n"
+            "group `g` created\n    groups  + r\n"
         );
     }
 }

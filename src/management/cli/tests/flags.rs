@@ -58,8 +58,8 @@ fn disable_requires_enabled_field() {
 #[test]
 fn builds_commands_only_for_invoked_kind() {
     let mut root = Cli::command();
-    root.try_get_matches_from_mut(["argosy", "grant-set", "list"]).unwrap();
-    assert!(root.find_subcommand("grant-set").unwrap().has_subcommands());
+    root.try_get_matches_from_mut(["argosy", "group", "list"]).unwrap();
+    assert!(root.find_subcommand("group").unwrap().has_subcommands());
     assert!(!root.find_subcommand("service").unwrap().has_subcommands());
 }
 
@@ -69,7 +69,7 @@ fn published_flags_keep_their_names() {
     let restrictions = "max-upload-size files-allowed files-denied hours session-upload-rate session-download-rate \
                         upload-rate download-rate";
     let account = "home-storage home-folder password password-stdin key-file allowed-network max-sessions expires-at \
-                   expires required-auth password-must-change group grant-set principal locked-credential";
+                   expires required-auth password-must-change group principal locked-credential";
     let service = "type port host-key address reset-address banner max-sessions \
                    idle-timeout keepalive \
                    max-connections-per-address drain-timeout allowed-network proxy-network account group user-authority \
@@ -91,9 +91,8 @@ fn published_flags_keep_their_names() {
         (Kind::ApiToken, "administrator expires-at expires"),
         (Kind::Authority, authority),
         (Kind::Ban, "network account until reason"),
-        (Kind::Group, "description grant-set group"),
+        (Kind::Group, "description group"),
         (Kind::HostKey, "algorithm private-key-file"),
-        (Kind::GrantSet, "description grant-set"),
         (Kind::Service, service),
         (Kind::Service, restrictions),
         (Kind::Settings, settings),

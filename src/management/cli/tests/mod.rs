@@ -203,15 +203,15 @@ async fn basic_commands_update_catalog() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn manages_groups_grant_sets_bans_and_authorities() {
+async fn manages_groups_bans_and_authorities() {
     let server = TestServer::new().await;
     let key = generate_host_key(HostKeyAlgorithm::Ed25519).unwrap().public;
     let key_file = server.write("ca.pub", &key);
     for line in [
         "storage create files --root /srv/files",
-        "grant-set create reader --description looks",
-        "grant-set grant add reader --path / --allow read,list",
-        "group create partners --grant-set reader",
+        "group create reader --description looks",
+        "group grant add reader --path / --allow read,list",
+        "group create partners --group reader",
         "group mount add partners --path /shared --storage files --folder /shared --allow all",
         "group grant add partners --glob /shared/*.exe --deny write",
         "account create alice --home-storage files --group partners --required-auth key --hours none",
@@ -240,7 +240,7 @@ async fn manages_groups_grant_sets_bans_and_authorities() {
     assert_eq!(bob.restrictions.files_denied.len(), 2);
     let partners = &view.groups.get("partners").unwrap().spec;
     assert_eq!((partners.mounts.len(), partners.grants.len()), (1, 1));
-    assert_eq!(view.grant_sets.get("reader").unwrap().spec.grants.len(), 1);
+    assert_eq!(view.groups.get("reader").unwrap().spec.grants.len(), 1);
     let staff = &view.authorities.get("staff").unwrap().spec;
     assert_eq!(
         (staff.revoked_serials.as_slice(), staff.revoked_ids.len()),
@@ -259,8 +259,8 @@ async fn manages_groups_grant_sets_bans_and_authorities() {
         ("group mount remove partners --path /shared", 1),
         ("account grant remove bob --path /in/done", 0),
         ("account grant remove bob --path /in/done", 1),
-        ("group set partners --grant-set none", 0),
-        ("grant-set delete reader", 0),
+        ("group set partners --group none", 0),
+        ("group delete reader", 0),
         ("ban remove scanner", 0),
         (
             "account set bob --max-upload-size none --files-denied none --group nobody",

@@ -381,7 +381,7 @@ mod tests {
             (Kind::Storage, &sftp, "spec.host_keys= a\r\n\r\nb", "/host_keys", json!(["a", "b"])),
             (Kind::Script, &script, "spec.source=a\nb", "/source", json!("a\r\nb")),
             (Kind::Script, &script, "spec.environment.0.$key=C&spec.environment.0=", "/environment", json!({ "C": "" })),
-            (Kind::GrantSet, &empty, "spec.grants.0.allow=&spec.grants.0.allow=read", "/grants", json!([{ "allow": ["read"] }])),
+            (Kind::Group, &empty, "spec.grants.0.allow=&spec.grants.0.allow=read", "/grants", json!([{ "allow": ["read"] }])),
         ];
         for (kind, draft, query, pointer, expected) in cases {
             let (_, spec) = submit(kind, draft, query);

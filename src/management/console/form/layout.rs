@@ -56,7 +56,6 @@ fn main_fields(kind: Kind, spec: &Value) -> &'static str {
         }
         (Kind::Account, _) => "description email groups expires_at enabled keys.key",
         (Kind::Group, _) => "description mounts",
-        (Kind::GrantSet, _) => "description grants grant_sets",
         (Kind::Service, "" | "sftp") => "type port host_keys enabled",
         (Kind::Service, "ftp") => "type port ftp ftp.passive_address ftp.passive_ports enabled",
         (Kind::Service, "ftps" | "ftps-implicit") => {
@@ -104,7 +103,7 @@ pub fn tabs(kind: Kind) -> &'static [(&'static str, &'static str)] {
         Kind::As2Partner => &[("General", ""), ("Receiving", "receive"), ("Sending", "send")],
         Kind::Group => &[
             ("Folders", ""),
-            ("Permissions", "grants grant_sets groups"),
+            ("Permissions", "grants groups"),
             ("Login", "required_auth passwords"),
             ("Limits", "allowed_networks restrictions"),
             ("Quotas", "quota_size quota_files"),

@@ -97,7 +97,7 @@ fn validates_arguments_before_sending() {
     check("argosy account set a --max-upload-size 1.5GiB", Err("fractions"));
     check("argosy group member add g a b c", Ok(()));
     check("argosy group member add g", Err("required"));
-    check("argosy grant-set grant add r --regex .* --allow all", Ok(()));
+    check("argosy group grant add r --regex .* --allow all", Ok(()));
     check("argosy ban create b --network 192.0.2.7 --until 1d", Ok(()));
     check("argosy ban add b --account a", Ok(()));
     check("argosy ban remove b", Ok(()));

@@ -181,19 +181,15 @@ impl Accounts {
         rows.filter_map(|name| self.rows.get_key_value(name_bytes(name))?.0.decode())
     }
 
-    /// Yields the first account for each distinct combination of groups and grant sets. Skips accounts that have
-    /// neither.
+    /// Yields the first account for each distinct list of groups. Skips accounts that have none.
     pub(super) fn distinct_by_membership(&self) -> impl Iterator<Item = Arc<Object<Account>>> {
         let mut visited = BTreeSet::new();
         let rows = self.rows.keys().filter(move |row| {
             let memberships = codec::memberships(&row.0);
             memberships.is_none_or(|bytes| visited.insert(bytes))
         });
-        let has_memberships = |account: &Arc<Object<Account>>| {
-            let spec = &account.spec;
-            !spec.groups.is_empty() || !spec.grant_sets.is_empty()
-        };
-        rows.filter_map(AccountRow::decode).filter(has_memberships)
+        rows.filter_map(AccountRow::decode)
+            .filter(|account| !account.spec.groups.is_empty())
     }
 
     /// Removes the account `name`, and returns whether it existed.

@@ -71,7 +71,7 @@ fn accounts() -> impl Strategy<Value = Account> {
         vec(text, 0..3),
         required_auth,
     );
-    let inherited = (vec(names(), 0..3), vec(names(), 0..3));
+    let inherited = vec(names(), 0..3);
     let homes = mounts(names()).prop_map(|mount| Mount {
         path: VirtualPath::parse(b"/").unwrap(),
         ..mount
@@ -79,26 +79,23 @@ fn accounts() -> impl Strategy<Value = Account> {
     let mount_fields = (option::of(homes), vec(mounts(names()), 0..2));
     let rest = (any::<bool>(), option::of(-MAX_MILLIS..MAX_MILLIS), option::of(1_u32..9));
     (credentials, inherited, mount_fields, rest).prop_map(
-        |((password, keys, certificates, principals, required_auth), (groups, grant_sets), (home, mounts), rest)| {
-            Account {
-                enabled: rest.0,
-                expires_at: rest.1.map(UnixMillis),
-                max_sessions: rest.2,
-                password_state: PasswordState {
-                    previous_hashes: password.iter().cloned().map(PasswordHash).collect(),
-                    ..PasswordState::default()
-                },
-                password: password.map(PasswordHash),
-                keys,
-                certificates,
-                principals,
-                required_auth,
-                groups: groups.into_iter().map(Into::into).collect(),
-                grant_sets: grant_sets.into_iter().map(Into::into).collect(),
-                home,
-                mounts,
-                ..Account::default()
-            }
+        |((password, keys, certificates, principals, required_auth), groups, (home, mounts), rest)| Account {
+            enabled: rest.0,
+            expires_at: rest.1.map(UnixMillis),
+            max_sessions: rest.2,
+            password_state: PasswordState {
+                previous_hashes: password.iter().cloned().map(PasswordHash).collect(),
+                ..PasswordState::default()
+            },
+            password: password.map(PasswordHash),
+            keys,
+            certificates,
+            principals,
+            required_auth,
+            groups: groups.into_iter().map(Into::into).collect(),
+            home,
+            mounts,
+            ..Account::default()
         },
     )
 }
@@ -112,8 +109,8 @@ enum Step {
 }
 
 fn steps() -> impl Strategy<Value = Step> {
-    let other = prop::sample::select(vec![Kind::Storage, Kind::Group, Kind::GrantSet]);
-    let any = prop::sample::select(vec![Kind::Account, Kind::Storage, Kind::Group, Kind::GrantSet]);
+    let other = prop::sample::select(vec![Kind::Storage, Kind::Group]);
+    let any = prop::sample::select(vec![Kind::Account, Kind::Storage, Kind::Group]);
     prop_oneof![
         4 => (names(), accounts()).prop_map(|(name, account)| Step::Put(name, Box::new(account))),
         3 => (other, names()).prop_map(|(kind, name)| Step::PutOther(kind, name)),
@@ -144,16 +141,7 @@ impl ReferenceModel {
             .iter()
             .map(|reference| reference.name())
             .map(key(Kind::Group));
-        storages
-            .chain(groups)
-            .chain(
-                account
-                    .grant_sets
-                    .iter()
-                    .map(|reference| reference.name())
-                    .map(key(Kind::GrantSet)),
-            )
-            .collect()
+        storages.chain(groups).collect()
     }
 
     fn step(&mut self, step: &Step, revision: u64) -> Result<(), &'static str> {
@@ -194,7 +182,6 @@ fn transaction(step: &Step) -> Transaction {
     match step {
         Step::Put(name, account) => put(name, Spec::Account(Account::clone(account))),
         Step::PutOther(Kind::Group, name) => put(name, Spec::Group(Group::default())),
-        Step::PutOther(Kind::GrantSet, name) => put(name, Spec::GrantSet(GrantSet::default())),
         Step::PutOther(_, name) => put(name, Spec::Storage(Storage::in_folder("/srv"))),
         Step::Delete(kind, name) => Transaction {
             deletes: vec![ObjectKey {
@@ -289,7 +276,7 @@ proptest! {
             let refers = ReferenceModel::references(spec).iter().any(|key| key.name == target);
             prop_assert!(!refers || mentioning.contains(&name(text)), "{text} refers to {target} but was not found");
         }
-        let memberships = |account: &Account| (account.groups.clone(), account.grant_sets.clone());
+        let memberships = |account: &Account| account.groups.clone();
         let none = memberships(&Account::default());
         let mut expected: Vec<_> = vec![memberships(&first), memberships(&second)];
         expected.dedup();

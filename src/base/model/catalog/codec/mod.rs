@@ -240,17 +240,15 @@ pub(super) fn row_name(row: &[u8]) -> Option<&[u8]> {
     postcard::take_from_bytes(row.get(1..)?).ok().map(|(name, _)| name)
 }
 
-/// Returns the encoded lists of groups and grant sets in an account's row, without decoding the other fields.
-pub(super) fn memberships(row: &[u8]) -> Option<[Option<&str>; 2]> {
+/// Returns the encoded list of groups in an account's row, without decoding the other fields.
+pub(super) fn memberships(row: &[u8]) -> Option<Option<&str>> {
     #[derive(Deserialize)]
     struct Memberships<'a> {
         #[serde(borrow)]
         groups: Option<&'a RawValue>,
-        #[serde(borrow)]
-        grant_sets: Option<&'a RawValue>,
     }
-    let Memberships { groups, grant_sets } = serde_json::from_slice(split_row(row).ok()?.1).ok()?;
-    Some([groups, grant_sets].map(|list| list.map(RawValue::get)))
+    let Memberships { groups } = serde_json::from_slice(split_row(row).ok()?.1).ok()?;
+    Some(groups.map(RawValue::get))
 }
 
 #[derive(Serialize, Deserialize)]

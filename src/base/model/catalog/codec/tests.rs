@@ -65,7 +65,6 @@ pub fn one_of_each() -> Vec<Object<Spec>> {
         },
         principals: vec!["alice@example.org".to_owned()],
         groups: vec![name("partners").into()],
-        grant_sets: vec![name("reader").into()],
         grants: vec![Grant {
             scope: GrantScope::Matching(Pattern::parse(Syntax::Regex, Scope::Path, "/in/[0-9]+").unwrap()),
             allow: Operations::NONE.with(Operation::Write),
@@ -187,16 +186,7 @@ pub fn one_of_each() -> Vec<Object<Spec>> {
             Spec::Group(Group {
                 description: "who comes".to_owned(),
                 groups: vec![name("all").into()],
-                grant_sets: vec![name("reader").into()],
                 ..Group::default()
-            }),
-        ),
-        (
-            "reader",
-            Spec::GrantSet(GrantSet {
-                description: String::new(),
-                grant_sets: vec![name("lister").into()],
-                grants: Vec::new(),
             }),
         ),
         (

@@ -1,4 +1,4 @@
-//! Mounts and grants, as used by accounts, groups and grant sets.
+//! Mounts and grants, as used by accounts and groups.
 
 use std::collections::BTreeSet;
 

@@ -10,8 +10,8 @@ use crate::catalog::limits::{
     MAX_TEXT_BYTES,
 };
 use crate::catalog::{
-    AccountToken, AdminRole, BoxedDefault, CredentialKind, FieldError, Grant, GrantSet, Group, KindMetadata, Mount,
-    Network, PasswordHash, Ref, Resource, Restrictions, Sharing, TemporaryCredential, Tenant,
+    AccountToken, AdminRole, BoxedDefault, CredentialKind, FieldError, Grant, Group, KindMetadata, Mount, Network,
+    PasswordHash, Ref, Resource, Restrictions, Sharing, TemporaryCredential, Tenant,
 };
 use crate::clock::UnixMillis;
 use crate::credential::Credential;
@@ -60,9 +60,6 @@ pub struct Account {
     /// Groups that the account is a member of, in order of precedence.
     #[schemars(length(max = MAX_MEMBERSHIPS), extend("uniqueItems" = true))]
     pub groups: Vec<Ref<Group>>,
-    /// Grant sets assigned to the account.
-    #[schemars(length(max = MAX_MEMBERSHIPS), extend("uniqueItems" = true))]
-    pub grant_sets: Vec<Ref<GrantSet>>,
     /// The folder at `/`. It denies everything that no grant allows.
     #[serde(
         serialize_with = "Home::serialize_mount",

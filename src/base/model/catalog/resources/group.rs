@@ -8,8 +8,8 @@ use crate::catalog::limits::{
     MAX_GRANTS, MAX_MEMBERSHIPS, MAX_MOUNTS, MAX_NETWORKS, MAX_PASSWORD_HISTORY, MAX_TEXT_BYTES,
 };
 use crate::catalog::{
-    AdminRole, BoxedDefault, FieldError, Grant, GrantSet, KindMetadata, Mount, Network, Quota, Ref, RequiredAuth,
-    Resource, Restrictions, Sharing, Tenant,
+    AdminRole, BoxedDefault, FieldError, Grant, KindMetadata, Mount, Network, Quota, Ref, RequiredAuth, Resource,
+    Restrictions, Sharing, Tenant,
 };
 use crate::ids::Name;
 use crate::units::{ByteSize, TimeSpan};
@@ -26,9 +26,6 @@ pub struct Group {
     /// Groups that this group is a member of.
     #[schemars(length(max = MAX_MEMBERSHIPS), extend("uniqueItems" = true))]
     pub groups: Vec<Ref<Group>>,
-    /// Grant sets that the members have.
-    #[schemars(length(max = MAX_MEMBERSHIPS), extend("uniqueItems" = true))]
-    pub grant_sets: Vec<Ref<GrantSet>>,
     /// Mounts that the members see, unless they have their own at the same path. In `folder`, `{username}` stands
     /// for the member's name.
     #[schemars(length(max = MAX_MOUNTS))]
@@ -92,7 +89,6 @@ impl Resource for Group {
             ("NAME", "name"),
             ("MOUNTS", "spec.mounts"),
             ("GRANTS", "spec.grants"),
-            ("GRANT SETS", "spec.grant_sets"),
             ("MEMBER OF", "spec.groups"),
             ("DESCRIPTION", "spec.description"),
         ],

@@ -18,7 +18,6 @@ registry! {
     certificate::Certificate in certificates,
     authority::Authority in authorities,
     tenant::Tenant in tenants,
-    grant_set::GrantSet in grant_sets,
     group::Group in groups,
     administrator::Administrator in administrators,
     api_token::ApiToken in api_tokens,

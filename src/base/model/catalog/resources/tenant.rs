@@ -6,7 +6,7 @@ use smart_default::SmartDefault;
 
 use crate::catalog::limits::{MAX_TENANT_FOLDERS, MAX_TENANT_REFERENCES, MAX_TEXT_BYTES};
 use crate::catalog::{
-    Calendar, Certificate, FieldError, GrantSet, Group, KindMetadata, PgpKey, Ref, Resource, Scanner, Script, Service,
+    Calendar, Certificate, FieldError, Group, KindMetadata, PgpKey, Ref, Resource, Scanner, Script, Service,
     SmtpServer, Storage, StoragePath,
 };
 use crate::ids::Name;
@@ -60,9 +60,6 @@ pub struct SharedObjects {
     /// Groups that its accounts may be members of. Their mounts must be within the tenant's folders.
     #[schemars(length(max = MAX_TENANT_REFERENCES), extend("uniqueItems" = true))]
     pub groups: Vec<Ref<Group>>,
-    /// Grant sets.
-    #[schemars(length(max = MAX_TENANT_REFERENCES), extend("uniqueItems" = true))]
-    pub grant_sets: Vec<Ref<GrantSet>>,
     /// Mail servers for its event handlers.
     #[schemars(length(max = MAX_TENANT_REFERENCES), extend("uniqueItems" = true))]
     pub smtp_servers: Vec<Ref<SmtpServer>>,

@@ -6,8 +6,8 @@ use crate::catalog::apply::Touched;
 use crate::catalog::folders::{self, Overlap};
 use crate::catalog::limits::{MAX_BANS, MAX_INHERITED, MAX_JOIN_TOKENS};
 use crate::catalog::{
-    AdminRole, AuthorityKind, Kind, Mount, ObjectKey, ObjectMap, Ref, Registered, Rejection, Spec, TotpOwner, View,
-    Violation, check_transfers, inherit,
+    AdminRole, AuthorityKind, Group, Kind, Mount, ObjectKey, ObjectMap, Rejection, Spec, TotpOwner, View, Violation,
+    check_transfers, inherit,
 };
 use crate::ids::{Name, skeleton};
 
@@ -49,9 +49,8 @@ pub(in crate::catalog) fn check(next: &View, touched: &Touched) -> Result<(), Re
     if touches(&[Kind::Service, Kind::Certificate, Kind::Authority]) {
         check_trust(next)?;
     }
-    if touches(&[Kind::Group, Kind::GrantSet]) {
-        check_inheritance(&next.groups, |group| &group.groups)?;
-        check_inheritance(&next.grant_sets, |grant_set| &grant_set.grant_sets)?;
+    if touches(&[Kind::Group]) {
+        check_inheritance(&next.groups)?;
         check_members(next)?;
     }
     if touches(&[Kind::IdentityProvider, Kind::Group]) {
@@ -226,17 +225,17 @@ fn check_private_pgp_keys(view: &View) -> Result<(), Violation> {
     Ok(())
 }
 
-/// Checks that no object inherits from itself, or from too many others.
-fn check_inheritance<T: Registered>(objects: &ObjectMap<T>, parents: fn(&T) -> &[Ref<T>]) -> Result<(), Violation> {
-    for start in objects.keys() {
+/// Checks that no group inherits from itself, or from too many others.
+fn check_inheritance(groups: &ObjectMap<Group>) -> Result<(), Violation> {
+    for start in groups.keys() {
         let key = || ObjectKey {
-            kind: T::KIND,
+            kind: Kind::Group,
             name: start.clone(),
         };
         let mut inherited: BTreeSet<&Name> = BTreeSet::new();
         let mut pending = vec![start];
         while let Some(name) = pending.pop() {
-            for parent in objects.get(name).into_iter().flat_map(|object| parents(&object.spec)) {
+            for parent in groups.get(name).into_iter().flat_map(|group| &group.spec.groups) {
                 if parent.name() == start {
                     let key = key();
                     let through = name.clone();
@@ -254,10 +253,9 @@ fn check_inheritance<T: Registered>(objects: &ObjectMap<T>, parents: fn(&T) -> &
     Ok(())
 }
 
-/// Checks that a changed group or grant set takes no account over the inheritance limit, which would deny it
-/// everything.
+/// Checks that a changed group takes no account over the inheritance limit, which would deny it everything.
 fn check_members(view: &View) -> Result<(), Violation> {
-    if view.groups.len() <= MAX_INHERITED && view.grant_sets.len() <= MAX_INHERITED {
+    if view.groups.len() <= MAX_INHERITED {
         return Ok(());
     }
     let mut accounts = view.accounts.distinct_by_membership();

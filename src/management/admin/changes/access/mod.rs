@@ -54,9 +54,7 @@ fn compare(views: [&Arc<View>; 2], changed: &[ObjectKey]) -> AccessReview {
         )
     };
     let is_shared = changed.iter().any(|key| match key.kind {
-        Kind::Group | Kind::GrantSet | Kind::Storage | Kind::Tenant => {
-            views.iter().all(|view| view.revision_of(key).is_some())
-        }
+        Kind::Group | Kind::Storage | Kind::Tenant => views.iter().all(|view| view.revision_of(key).is_some()),
         kind => matches!(kind, Kind::Service | Kind::Settings),
     });
     let candidates = |kind| {

@@ -51,7 +51,7 @@ const SAFEGUARDS: &[(Kind, &str, WeakenedBy, &str)] = &[
     (Kind::Settings, "mail.password_reset", Becoming("true"), "passwords can now be reset by e-mail"),
     (Kind::Settings, "approval.kinds", Removing, "fewer changes now need a second administrator"),
     (Kind::Tenant, "folders", Adding, "can now give its accounts and transfers further folders"),
-    (Kind::Tenant, "shared.groups shared.grant_sets shared.smtp_servers shared.scanners shared.scripts shared.pgp_keys \
+    (Kind::Tenant, "shared.groups shared.smtp_servers shared.scanners shared.scripts shared.pgp_keys \
       shared.gateways", Adding, "can now use further shared objects"),
     (Kind::Tenant, "allow_private_network", Becoming("true"), "can now reach private addresses"),
     (Kind::Storage, "restricted", Becoming("false"), "can now be mounted and browsed by operators"),

@@ -89,7 +89,7 @@ fn specs_round_trip() {
                 ] }],
                 "allowed_networks": ["10.0.0.0/8", "192.0.2.1/32", "2001:db8::/32"], "max_sessions": 4,
                 "required_auth": "password+key", "principals": ["b@example.org"], "password_must_change": true,
-                "groups": ["partners", "staff"], "grant_sets": ["reader"],
+                "groups": ["partners", "staff"],
                 "grants": [{ "glob": "/in/**/*.csv", "allow": ["write"], "deny": [] },
                            { "regex": "/out/[0-9]+", "allow": [], "deny": ["read"] }],
                 "restrictions": {
@@ -133,16 +133,10 @@ fn specs_round_trip() {
         (
             Kind::Group,
             "partners",
-            json!({ "description": "who\ncomes", "groups": ["all"], "grant_sets": ["reader"],
+            json!({ "description": "who\ncomes", "groups": ["all"],
                     "mounts": [{ "path": "/shared", "storage": "files", "folder": "/s", "grants": [
                         { "glob": "/shared/*", "allow": ["read"], "deny": [] }] }],
                     "grants": [{ "path": "/", "allow": ["list"], "deny": [] }] }),
-        ),
-        (
-            Kind::GrantSet,
-            "reader",
-            json!({ "description": "", "grant_sets": ["lister"],
-                    "grants": [{ "path": "/", "allow": ["read"], "deny": [] }] }),
         ),
         (
             Kind::Authority,
@@ -521,7 +515,6 @@ fn responses_match_output_schema() {
         ),
         (Kind::Group, json!({})),
         (Kind::HostKey, json!({})),
-        (Kind::GrantSet, json!({})),
         (Kind::Service, json!({ "port": 22, "host_keys": ["main"] })),
         (Kind::Settings, json!({})),
         (Kind::Storage, json!({ "root": "/srv" })),

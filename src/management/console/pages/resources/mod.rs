@@ -55,7 +55,6 @@ fn first_step(kind: Kind) -> &'static str {
         Kind::Group => {
             "Create a group to give several accounts the same folder, and then add them to it under Accounts."
         }
-        Kind::GrantSet => "Create one to reuse the same permissions in several accounts and groups.",
         Kind::IdentityProvider => {
             "Add one to let your staff log in with LDAP, Active Directory, RADIUS or single sign-on."
         }

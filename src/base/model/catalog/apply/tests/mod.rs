@@ -335,7 +335,7 @@ fn group(groups: &[&str]) -> Spec {
 }
 
 #[test]
-fn rejects_group_and_grant_set_cycles_of_any_length() {
+fn rejects_group_cycles_of_any_length() {
     let mut fixture = Fixture::new();
     for (child, parents) in [("a", vec![]), ("b", vec!["a"]), ("c", vec!["b"])] {
         assert_eq!(fixture.apply_as_root(put(child, group(&parents))), Outcome::Applied);
@@ -346,14 +346,8 @@ fn rejects_group_and_grant_set_cycles_of_any_length() {
         };
         assert!(reason.to_string().contains("inherit from itself"), "{reason}");
     }
-    let grant_set = |grant_sets: &[&str]| {
-        Spec::GrantSet(GrantSet {
-            grant_sets: grant_sets.iter().map(|text| name(text).into()).collect(),
-            ..GrantSet::default()
-        })
-    };
     let both = Transaction {
-        puts: vec![(name("x"), grant_set(&["y"])), (name("y"), grant_set(&["x"]))],
+        puts: vec![(name("x"), group(&["y"])), (name("y"), group(&["x"]))],
         ..Transaction::default()
     };
     assert!(matches!(
@@ -365,56 +359,35 @@ fn rejects_group_and_grant_set_cycles_of_any_length() {
 #[test]
 fn rejects_change_that_exceeds_member_inheritance_limit() {
     use crate::catalog::limits::MAX_INHERITED;
-    let grant_set = |grant_sets: &[&str]| {
-        Spec::GrantSet(GrantSet {
-            grant_sets: grant_sets.iter().map(|text| name(text).into()).collect(),
-            ..GrantSet::default()
-        })
-    };
-    let account_with = |groups: Vec<Name>, grant_sets: Vec<Name>| {
+    let account_with = |groups: Vec<Name>| {
         Spec::Account(Account {
             groups: groups.into_iter().map(Into::into).collect(),
-            grant_sets: grant_sets.into_iter().map(Into::into).collect(),
             ..Account::default()
         })
     };
     let names: Vec<String> = (0..MAX_INHERITED).map(|number| format!("n{number}")).collect();
     let named: Vec<Name> = names.iter().map(|text| name(text)).collect();
     let mut fixture = Fixture::new();
-    let put_all = |spec: &dyn Fn() -> Spec| Transaction {
-        puts: named.iter().map(|name| (name.clone(), spec())).collect(),
+    let all = Transaction {
+        puts: named.iter().map(|name| (name.clone(), group(&[]))).collect(),
         ..Transaction::default()
     };
-    assert_eq!(fixture.apply_as_root(put_all(&|| group(&[]))), Outcome::Applied);
-    assert_eq!(fixture.apply_as_root(put_all(&|| grant_set(&[]))), Outcome::Applied);
-    // Both accounts are at the limit, so one more inherited group or grant set exceeds it.
+    assert_eq!(fixture.apply_as_root(all), Outcome::Applied);
+    // The account is at the limit, so one more inherited group exceeds it.
     assert_eq!(
-        fixture.apply_as_root(put("bob", account_with(named.clone(), vec![]))),
-        Outcome::Applied
-    );
-    assert_eq!(
-        fixture.apply_as_root(put("dora", account_with(vec![], named.clone()))),
+        fixture.apply_as_root(put("bob", account_with(named.clone()))),
         Outcome::Applied
     );
     assert_eq!(fixture.apply_as_root(put("more", group(&[]))), Outcome::Applied);
-    assert_eq!(fixture.apply_as_root(put("more", grant_set(&[]))), Outcome::Applied);
-    for (change, member) in [
-        (put("n7", group(&["more"])), "bob"),
-        (put("n7", grant_set(&["more"])), "dora"),
-    ] {
-        let Outcome::Rejected(Rejection::Invalid(reason)) = fixture.apply_as_root(change) else {
-            panic!("{member} was allowed to exceed the limit");
-        };
-        assert!(
-            reason.to_string().contains(&format!("`{member}`")) && reason.to_string().contains("200"),
-            "{reason}"
-        );
-    }
+    assert!(matches!(
+        fixture.apply_as_root(put("n7", group(&["more"]))),
+        Outcome::Rejected(Rejection::Invalid(Violation::MemberInheritsTooMany { account })) if account == name("bob")
+    ));
     // The change is accepted if the account leaves one group in the same transaction.
     let mut with_fewer_groups = put("n7", group(&["more"]));
     with_fewer_groups
         .puts
-        .push((name("bob"), account_with(named[1..].to_vec(), vec![])));
+        .push((name("bob"), account_with(named[1..].to_vec())));
     assert_eq!(fixture.apply_as_root(with_fewer_groups), Outcome::Applied);
 }
 

@@ -252,15 +252,15 @@ fn rejects_inconsistent_objects_with_reason() {
         ),
         (
             put("above", Spec::Group(over_limit)),
-            "group `above` would inherit from more than 200 groups or grant sets; remove some of them",
+            "group `above` would inherit from more than 200 groups; remove some of them",
         ),
         (
             put("alice", member(&groups)),
-            "account `alice` would inherit from more than 200 groups or grant sets; remove some of them",
+            "account `alice` would inherit from more than 200 groups; remove some of them",
         ),
         (
             put("g7", group(&["g0"])),
-            "account `bob` would inherit from more than 200 groups or grant sets and be denied all access; remove \
+            "account `bob` would inherit from more than 200 groups and be denied all access; remove \
                  some from the account or from this object",
         ),
         (
