@@ -13,8 +13,9 @@ fn restricted_folder_link_of_a_directory_user() {
     let mut fixture = start();
     let slapd = Slapd::start();
     let user = slapd.add_user(&fixture.cluster, "carol");
+    fixture.cli("group create staff --share-allow all", "").assert_ok();
     let mut provider = slapd.provider_spec();
-    provider["sharing"] = json!({"allow": "all"});
+    provider["groups"] = json!(["staff"]);
     provider["recheck_interval"] = json!("1s");
     put_provider(&fixture.cluster, "corp", &provider);
     fixture

@@ -410,7 +410,6 @@ impl Builder {
                 let account = Account {
                     enabled: spec.enabled,
                     home: spec.home.clone(),
-                    mounts: spec.mounts.clone(),
                     groups: [&spec.groups[..], groups].concat(),
                     ..Account::default()
                 };

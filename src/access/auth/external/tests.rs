@@ -5,7 +5,7 @@ use argosy_crypto::host_key::{HostKeyAlgorithm, generate_host_key};
 use argosy_events::Event;
 use argosy_events::metrics::Metrics;
 use argosy_model::catalog::testing::object;
-use argosy_model::catalog::{Ban, BanTarget, HttpProvider, LdapProvider, Service, Settings, ViewSource};
+use argosy_model::catalog::{Ban, BanTarget, Group, HttpProvider, LdapProvider, Service, Settings, ViewSource};
 use argosy_model::clock::Clock;
 use argosy_model::ids::SessionId;
 use argosy_model::units::TimeSpan;
@@ -121,6 +121,12 @@ impl Fixture {
         view.services.insert(name("files"), object("files", Service::default()));
         view.accounts
             .insert(name("local"), object("local", with_password(PASSWORD)));
+        let strict = Group {
+            required_auth: RequiredAuth::PasswordAndKey,
+            ..Group::default()
+        };
+        view.groups
+            .insert(name("password-and-key"), object("password-and-key", strict));
         let mut spec = IdentityProvider::new(ProviderSource::Ldap(LdapProvider::default()));
         configure(&mut spec);
         view.identity_providers.insert(name("corp"), object("corp", spec));
@@ -359,7 +365,7 @@ async fn silent_provider_is_not_called_for_a_while() {
 
 #[tokio::test]
 async fn one_lookup_serves_all_keys_and_a_password_completes_the_login() {
-    let fixture = Fixture::new(|spec| spec.required_auth = RequiredAuth::PasswordAndKey);
+    let fixture = Fixture::new(|spec| spec.groups = vec![name("password-and-key").into()]);
     let authenticator = &fixture.authenticator;
     let key = new_key();
     let mut client = client(1);

@@ -110,6 +110,6 @@ pub fn configured_quotas(view: &Arc<View>) -> BTreeMap<StoragePath, QuotaLabel> 
 fn shared_mounts(view: &View) -> impl Iterator<Item = &Mount> {
     let of_groups = view.groups.values().flat_map(|group| &group.spec.mounts);
     let providers = view.identity_providers.values();
-    let of_providers = providers.flat_map(|provider| provider.spec.home.iter().chain(&provider.spec.mounts));
+    let of_providers = providers.flat_map(|provider| &provider.spec.home);
     of_groups.chain(of_providers).filter(|mount| mount.quota.is_set())
 }

@@ -125,7 +125,7 @@ pub(crate) fn backups_in<'a>(view: &'a View, mount: &Mount) -> Option<&'a Name> 
 pub fn own_mounts(spec: &Spec) -> impl Iterator<Item = &Mount> {
     let (home, mounts): (_, &[Mount]) = match spec {
         Spec::Account(account) => (account.home.as_ref(), &account.mounts),
-        Spec::IdentityProvider(provider) => (provider.home.as_ref(), &provider.mounts),
+        Spec::IdentityProvider(provider) => (provider.home.as_ref(), &[]),
         Spec::Group(group) => (None, &group.mounts),
         _ => (None, &[]),
     };

@@ -105,7 +105,7 @@ pub struct ExternalIdentity {
     /// Replaces the home in the provider's spec. Its `path` is `/`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub home: Option<Mount>,
-    /// Mounts that take precedence over those in the provider's spec.
+    /// Mounts that take precedence over those of the user's groups.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub mounts: Vec<Mount>,
     /// The user's sessions end at this time.
@@ -220,10 +220,9 @@ impl ExternalIdentity {
                 expand(mount)?;
             }
         }
-        let mounts = self.mounts.iter().chain(&spec.mounts);
         let account = Account {
             home: self.home.as_ref().or(spec.home.as_ref()).map(expand).transpose()?,
-            mounts: mounts.map(expand).collect::<Result<_, _>>()?,
+            mounts: self.mounts.iter().map(expand).collect::<Result<_, _>>()?,
             ..template
         };
         Ok(Arc::new(Object {
@@ -273,7 +272,7 @@ impl ExternalIdentity {
             return Some((Kind::Account, account));
         }
         let is_inside = |mount: &Mount| folders::contains(own, mount);
-        if provider.home.iter().chain(&provider.mounts).any(is_inside) {
+        if provider.home.iter().any(is_inside) {
             return Some((Kind::IdentityProvider, &self.provider));
         }
         let group = view

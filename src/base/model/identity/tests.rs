@@ -53,8 +53,7 @@ fn folders(view: &View, account: Arc<Object<Account>>) -> Vec<String> {
 #[test]
 fn account_follows_the_spec_and_the_groups() {
     let fields = json!({
-        "home": home("/corp/{username}"),
-        "mounts": mounts("/in", "/in/{username}-{username}"),
+        "home": home("/corp/{username}-{username}"),
         "groups": ["everyone"],
         "allowed_groups": ["Users"],
         "group_mappings": [
@@ -69,10 +68,7 @@ fn account_follows_the_spec_and_the_groups() {
     let account = bob.account(&view).unwrap();
     assert_eq!((account.name.as_str(), account.spec.max_sessions), ("bob", Some(3)));
     assert_eq!(account.spec.groups, [name("staff"), name("everyone")]);
-    assert_eq!(
-        folders(&view, account.clone()),
-        ["/corp/bob", "/in/bob-bob", "/out/bob"]
-    );
+    assert_eq!(folders(&view, account.clone()), ["/corp/bob-bob", "/out/bob"]);
     let access = Access::new(Arc::new(view.clone()), account);
     let path = VirtualPath::parse(b"/out/a").unwrap();
     let decisions = [Operation::Read, Operation::Write].map(|operation| access.decide(operation, &path));
@@ -195,7 +191,7 @@ fn providers_cannot_share_folders() {
         (json!({ "home": home("/USERS/{username}") }), true),
         (json!({ "home": home("/users/a-b/{username}") }), true),
         (json!({ "home": home("/{username}") }), true),
-        (json!({ "mounts": mounts("/in", "/out/{username}/in") }), true),
+        (json!({ "home": home("/out/{username}/in") }), true),
         (
             json!({ "group_mappings": [{ "external": "x", "groups": ["staff"] }] }),
             true,
@@ -205,7 +201,6 @@ fn providers_cannot_share_folders() {
             json!({ "home": home("/portal/{username}"), "groups": ["everyone"] }),
             false,
         ),
-        (json!({ "mounts": mounts("/all", "/users") }), false),
     ] {
         let command = Command {
             actor: Actor::Root {
@@ -231,7 +226,6 @@ fn providers_cannot_share_folders() {
 fn rejects_invalid_specs() {
     for (fields, path) in [
         (json!({ "home": home("/shared") }), "home.folder"),
-        (json!({ "mounts": mounts("/{username}", "/a") }), "mounts[0].path"),
         (json!({ "group_mappings": [{ "external": "x" }] }), "group_mappings[0]"),
     ] {
         assert_eq!(provider("http", fields).validate().unwrap_err().path, path);

@@ -13,13 +13,17 @@ use crate::{NewUpload, VfsError};
 
 /// Adds a provider whose users have their own homes and share `/shared`, and returns a session of its user `carol`.
 fn carol_of(fixture: &Fixture, provider: &str) -> User {
-    let spec = IdentityProvider {
-        home: Some(mount("/", &format!("/{provider}/{{username}}"), None)),
+    let everyone = Group {
         mounts: vec![mount(
             "/shared",
             "/shared",
             Some(vec![grant("/shared", &Operation::ALL)]),
         )],
+        ..Group::default()
+    };
+    let spec = IdentityProvider {
+        home: Some(mount("/", &format!("/{provider}/{{username}}"), None)),
+        groups: vec![name("everyone").into()],
         group_mappings: vec![GroupMapping {
             tenants: Vec::new(),
             external: "Staff".to_owned(),
@@ -29,6 +33,7 @@ fn carol_of(fixture: &Fixture, provider: &str) -> User {
         ..IdentityProvider::default()
     };
     fixture.update_view(|view| {
+        view.groups.insert(name("everyone"), object("everyone", everyone));
         view.identity_providers.insert(name(provider), object(provider, spec));
     });
     User {

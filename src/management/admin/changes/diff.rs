@@ -75,7 +75,7 @@ pub(super) fn warnings(before: Option<&Spec>, after: &Spec) -> Vec<&'static str>
 fn denials(spec: &Spec) -> std::collections::BTreeSet<String> {
     let (grants, home, mounts): (&[_], _, &[_]) = match spec {
         Spec::Account(account) => (&account.grants, account.home.as_ref(), &account.mounts),
-        Spec::IdentityProvider(provider) => (&[], provider.home.as_ref(), &provider.mounts),
+        Spec::IdentityProvider(provider) => (&[], provider.home.as_ref(), &[]),
         Spec::Group(group) => (&group.grants, None, &group.mounts),
         _ => (&[], None, &[]),
     };
@@ -105,14 +105,10 @@ fn absent_limits(spec: &Spec) -> Vec<&'static str> {
                 "SSH certificates for the account's name are now accepted",
             )],
         ),
-        Spec::IdentityProvider(provider) => (
-            &provider.allowed_networks,
-            &*provider.restrictions,
-            vec![(
-                provider.allowed_groups.is_empty() && provider.second_factor().is_none(),
-                "every user of the provider can now log in",
-            )],
-        ),
+        Spec::IdentityProvider(provider) => {
+            let admits_everyone = provider.allowed_groups.is_empty() && provider.second_factor().is_none();
+            return Vec::from_iter(admits_everyone.then_some("every user of the provider can now log in"));
+        }
         Spec::Service(service) => (
             &service.allowed_networks,
             &service.restrictions,

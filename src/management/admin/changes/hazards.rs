@@ -98,9 +98,7 @@ fn homes(before: &View, after: &View, key: &ObjectKey) -> Vec<String> {
         && provider.second_factor().is_none()
         && !matches!(&provider.source, ProviderSource::Http(http) if !http.allowed_folders.is_empty())
     {
-        warnings.push(
-            "the provider gives its users no home, so they see no files unless a mount or a group adds some".to_owned(),
-        );
+        warnings.push("the provider gives its users no home, so they see no files unless a group adds some".to_owned());
     }
     warnings
 }

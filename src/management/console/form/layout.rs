@@ -111,10 +111,8 @@ pub fn tabs(kind: Kind) -> &'static [(&'static str, &'static str)] {
         ],
         Kind::IdentityProvider => &[
             ("Connection", ""),
-            ("Folders", "home mounts"),
+            ("Folders", "home"),
             ("Groups", "allowed_groups group_mappings groups"),
-            ("Limits", "allowed_networks max_sessions restrictions"),
-            ("Sharing", "sharing"),
         ],
         Kind::Transfer => &[
             ("Route", ""),

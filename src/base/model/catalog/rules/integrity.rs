@@ -268,7 +268,7 @@ fn check_members(view: &View) -> Result<(), Violation> {
 }
 
 /// Checks that the users of different identity providers cannot get the same folder through `{username}`, whether in a
-/// home, a mount or a mount of a group.
+/// home or in a mount of a group.
 fn check_folder_templates(view: &View) -> Result<(), Violation> {
     let mut earlier: Vec<(&Name, &Mount)> = Vec::new();
     for provider in view.identity_providers.values() {
@@ -279,11 +279,7 @@ fn check_folder_templates(view: &View) -> Result<(), Violation> {
             let inherited = inherit::groups_from(view, std::iter::once(direct)).unwrap_or_default();
             groups.extend(inherited.into_iter().map(|group| (&group.name, &group.spec.mounts)));
         }
-        let mounts = spec
-            .home
-            .iter()
-            .chain(&spec.mounts)
-            .chain(groups.into_values().flatten());
+        let mounts = spec.home.iter().chain(groups.into_values().flatten());
         let templates: Vec<_> = mounts.filter(|mount| mount.is_template()).collect();
         for mount in &templates {
             if let Some((first, _)) = earlier.iter().find(|(_, other)| mount.template_overlaps(other)) {

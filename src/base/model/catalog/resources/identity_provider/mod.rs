@@ -13,14 +13,13 @@ pub use self::http::*;
 pub use self::ldap::*;
 pub use self::oidc::*;
 pub use self::radius::*;
-use crate::catalog::fields::{Home, USERNAME_PLACEHOLDER, validate_mounts};
+use crate::catalog::fields::{Home, USERNAME_PLACEHOLDER};
 use crate::catalog::limits::{
-    MAX_CONNECTION_LIMIT, MAX_EXTERNAL_GROUP_CHARS, MAX_EXTERNAL_GROUPS, MAX_MEMBERSHIPS, MAX_MOUNTS, MAX_NETWORKS,
-    MAX_TENANT_REFERENCES, MAX_TEXT_BYTES,
+    MAX_CONNECTION_LIMIT, MAX_EXTERNAL_GROUP_CHARS, MAX_EXTERNAL_GROUPS, MAX_MEMBERSHIPS, MAX_TENANT_REFERENCES,
+    MAX_TEXT_BYTES,
 };
 use crate::catalog::{
-    Account, AdminRole, BoxedDefault, CredentialKind, FieldError, Group, KindMetadata, Mount, Network, Ref,
-    RequiredAuth, Resource, Restrictions, Rights, Sharing, Tenant,
+    Account, AdminRole, CredentialKind, FieldError, Group, KindMetadata, Mount, Ref, Resource, Rights, Tenant,
 };
 use crate::identity::ExternalIdentity;
 use crate::path::VirtualPath;
@@ -49,10 +48,8 @@ pub struct IdentityProvider {
     pub allow_nested_homes: bool,
     /// The folder in which SFTP, SCP and FTP sessions start.
     pub start_folder: VirtualPath,
-    /// Additional mounts, whose `folder` may contain `{username}`. They deny everything that no grant allows.
-    #[schemars(length(max = MAX_MOUNTS))]
-    pub mounts: Vec<Mount>,
-    /// Groups that every user is a member of, after those of `group_mappings`.
+    /// Groups that every user is a member of, after those of `group_mappings`. They give the users further mounts,
+    /// restrictions and share links.
     #[schemars(length(max = MAX_MEMBERSHIPS), extend("uniqueItems" = true))]
     pub groups: Vec<Ref<Group>>,
     /// If not empty, only the members of these external groups can log in.
@@ -61,20 +58,9 @@ pub struct IdentityProvider {
     /// What the members of external groups receive, in order of precedence.
     #[schemars(length(max = MAX_EXTERNAL_GROUPS))]
     pub group_mappings: Vec<GroupMapping>,
-    /// The credentials required to log in.
-    pub required_auth: RequiredAuth,
-    /// If not empty, users can log in only from these networks.
-    #[schemars(length(max = MAX_NETWORKS))]
-    pub allowed_networks: Vec<Network>,
     /// Maximum concurrent sessions of each user across all nodes.
     #[schemars(range(min = 1, max = MAX_CONNECTION_LIMIT))]
     pub max_sessions: Option<u32>,
-    /// Restrictions on the file names, file sizes, login hours and bandwidth of each user.
-    #[schemars(title = "Restrictions")]
-    pub restrictions: BoxedDefault<Restrictions>,
-    /// The share links that each user may create.
-    #[schemars(title = "Share links", extend("x-flag-prefix" = "share"))]
-    pub sharing: BoxedDefault<Sharing>,
     /// Time allowed for the provider to answer.
     #[default(TimeSpan::secs(10))]
     #[schemars(extend("x-min" = "100ms", "x-max" = "2m"))]
@@ -169,8 +155,8 @@ Example:
     fn validate(&mut self) -> Result<(), FieldError> {
         if self.home.as_ref().is_some_and(|home| !home.is_template()) {
             let reason = format!(
-                "must contain `{USERNAME_PLACEHOLDER}`, or all users would have the same home; use `mounts` for a \
-                 shared folder"
+                "must contain `{USERNAME_PLACEHOLDER}`, or all users would have the same home; mount a \
+                 shared folder in one of the `groups`"
             );
             return Err(FieldError::new("home.folder", reason));
         }
@@ -178,7 +164,6 @@ Example:
             .iter()
             .try_for_each(Mount::validate_after_download)
             .map_err(|error| error.within("home"))?;
-        validate_mounts(&self.mounts)?;
         let is_empty = |mapping: &GroupMapping| mapping.groups.is_empty() && mapping.admin_role.is_none();
         if let Some(index) = self.group_mappings.iter().position(is_empty) {
             let path = format!("group_mappings[{index}]");
@@ -188,12 +173,10 @@ Example:
             let field = format!("group_mappings[{index}].tenants");
             super::administrator::validate_tenants(&field, mapping.admin_role, &mapping.tenants)?;
         }
-        self.restrictions.validate()?;
-        let has_users = !self.mounts.is_empty() || !self.groups.is_empty() || self.mentioned_groups().next().is_some();
+        let has_users = !self.groups.is_empty() || self.mentioned_groups().next().is_some();
         if self.second_factor().is_some() {
             if has_users {
-                let reason =
-                    "excludes mounts, groups and group mappings, because such a provider has no users of its own";
+                let reason = "excludes groups and group mappings, because such a provider has no users of its own";
                 return Err(FieldError::new("second_factor", reason));
             }
             // The form for a new provider proposes one.
@@ -228,15 +211,10 @@ impl IdentityProvider {
             enabled: self.enabled,
             email: identity.email.clone(),
             expires_at: identity.expires_at,
-            required_auth: self.required_auth,
             home: self.home.clone(),
-            mounts: self.mounts.clone(),
             groups: self.groups_of(identity),
-            allowed_networks: self.allowed_networks.clone(),
             max_sessions: self.max_sessions,
             start_folder: self.start_folder.clone(),
-            restrictions: self.restrictions.clone(),
-            sharing: self.sharing.clone(),
             locked_credentials: CredentialKind::ALL.to_vec(),
             ..Account::default()
         }
