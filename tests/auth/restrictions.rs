@@ -236,15 +236,15 @@ fn service_admits_and_restricts_listed_accounts_and_groups() {
 }
 
 #[test]
-fn rate_limits_apply_per_session_and_per_account() {
+fn rate_limits_apply_per_account_and_direction() {
     let shared = shared_cluster();
     let mut account = Account::create(&shared);
     let rates = |name: &str| json!({"restrictions": {name: RATE}});
     let bytes = 3 * RATE;
-    account.update(&shared, 0, rates("session_upload_rate"));
+    account.update(&shared, 0, rates("upload_rate"));
     let mut client = start_client(&shared, &account, 0);
     assert_rate_limited(check(&mut client, &format!("put /up {bytes}"), None), bytes, "upload");
-    account.update(&shared, 0, rates("session_download_rate"));
+    account.update(&shared, 0, rates("download_rate"));
     assert_rate_limited(check(&mut client, "get /up", None), bytes, "download");
 
     // Each direction has its own limit. Two uploads share one, and two concurrent downloads share the other.

@@ -32,7 +32,7 @@ fn upload_can_be_paused_resumed_and_retried() {
     let paths = write_files(local.path(), &[("large.bin", &large)]);
     fixture
         .account
-        .update(&shared, 0, json!({"restrictions": {"session_upload_rate": 8_000_000}}));
+        .update(&shared, 0, json!({"restrictions": {"upload_rate": 8_000_000}}));
     fixture.browser.pick_files("[data-action=upload]", &[&paths[0]]);
     let progress = "document.querySelector('.uploads .total progress')?.value";
     fixture.browser.wait_until(&format!("{progress} > 0.1"));
@@ -123,7 +123,7 @@ fn cancelled_upload_is_removed_from_server() {
     let paths = write_files(local.path(), &[("large.bin", &large), ("small.txt", b"small")]);
     fixture
         .account
-        .update(&shared, 0, json!({"restrictions": {"session_upload_rate": 8_000_000}}));
+        .update(&shared, 0, json!({"restrictions": {"upload_rate": 8_000_000}}));
     // The upload is resumable even if the first `OPTIONS` request, which probes for tus support, fails.
     let fail_first_options = "(() => { const send = window.fetch; window.fetch = (url, options) => { \
                   if (options.method !== 'OPTIONS' || window.failedOnce) return send(url, options); \
@@ -233,7 +233,7 @@ fn files_picked_with_same_name_can_both_be_kept() {
     fixture.sign_in();
     fixture
         .account
-        .update(&shared, 0, json!({"restrictions": {"session_upload_rate": 4_000_000}}));
+        .update(&shared, 0, json!({"restrictions": {"upload_rate": 4_000_000}}));
     let local = crate::support::temp_dir();
     let contents = [random_bytes(19, 3_000_000), random_bytes(20, 2_000_000)];
     let paths = ["first", "second"].map(|folder| local.path().join(folder).join("scan.bin"));
@@ -267,7 +267,7 @@ fn resumed_upload_prompts_if_name_was_taken_meanwhile() {
     let paths = write_files(local.path(), &[("large.bin", &ours)]);
     fixture
         .account
-        .update(&shared, 0, json!({"restrictions": {"session_upload_rate": 8_000_000}}));
+        .update(&shared, 0, json!({"restrictions": {"upload_rate": 8_000_000}}));
     fixture.browser.pick_files("[data-action=upload]", &[&paths[0]]);
     fixture
         .browser

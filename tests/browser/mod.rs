@@ -164,7 +164,7 @@ fn upload_resumes_on_other_node_after_connection_loss() {
     let content = random_bytes(3, 30_000_000);
     std::fs::write(local.path().join("large.bin"), &content).unwrap();
     // Throttle the upload so that it can be interrupted.
-    let rate_limit = json!({"restrictions": {"session_upload_rate": 4_000_000}});
+    let rate_limit = json!({"restrictions": {"upload_rate": 4_000_000}});
     fixture.account.update(&shared, 0, rate_limit);
     fixture.browser.drop_files(&[&local.path().join("large.bin")]);
     fixture
@@ -190,7 +190,7 @@ fn upload_completes_on_other_node_after_leader_is_killed() {
     create_sample_tree(&dir);
     let content = random_bytes(4, 30_000_000);
     std::fs::write(dir.join("large.bin"), &content).unwrap();
-    let rate_limit = json!({"restrictions": {"session_upload_rate": 6_000_000}});
+    let rate_limit = json!({"restrictions": {"upload_rate": 6_000_000}});
     fixture.account.update(&cluster, leader, rate_limit);
     fixture.browser.drop_files(&[&dir]);
     fixture

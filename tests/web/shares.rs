@@ -271,7 +271,7 @@ fn creation_follows_the_policy_and_only_the_owner_revokes() {
     let request = json!({"kind": "upload", "path": "/in"});
     site.account.update(&shared, 0, json!({"sharing": {}}));
     assert_eq!(site.try_create(&request).status, 403);
-    let sharing = json!({"allow": "all", "max_links": 1, "max_lifetime": "1h"});
+    let sharing = json!({"allow": "all", "max_lifetime": "1h"});
     site.account.update(&shared, 0, json!({"sharing": sharing}));
     for (invalid, status) in [
         (json!({"kind": "upload", "path": "/in", "lifetime": "2h"}), 422),
@@ -286,7 +286,6 @@ fn creation_follows_the_policy_and_only_the_owner_revokes() {
         assert_eq!(site.try_create(&invalid).status, status, "{invalid}");
     }
     let link = site.create(&request);
-    assert_eq!(site.try_create(&request).status, 422);
 
     let token = site.api(&site.account, "/api/account/v1/tokens", &["--json", r#"{"name": "t"}"#]);
     let token: Value = serde_json::from_str(&token.text).unwrap();

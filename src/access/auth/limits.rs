@@ -138,7 +138,9 @@ pub const MAX_PENDING_PUSHES: usize = 512;
 pub const MAX_PUSHES_PER_ADDRESS: usize = 32;
 /// Maximum number of those for one user.
 pub const MAX_PUSHES_PER_USER: usize = 4;
-/// Time for which a further login waits for one of them to end. It exceeds the default of `push_timeout`.
+/// Time allowed for an answer from a RADIUS server that is known to be working, such as while a user approves a push.
+pub const PUSH_TIMEOUT: Duration = Duration::from_secs(90);
+/// Time for which a further login waits for a pending push to end. It exceeds [`PUSH_TIMEOUT`].
 pub const PUSH_SLOT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(100);
 /// Number of challenges without a complete login after which each counts as a failure.
 pub const FREE_CHALLENGES: u32 = 3;

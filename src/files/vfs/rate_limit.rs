@@ -1,9 +1,10 @@
-//! Bandwidth limits per session, account and service. An account's limit holds across the cluster, so its bucket fills
+//! Bandwidth limits per account and service. An account's limit holds across the cluster, so its bucket fills
 //! at this node's share of the rate, which `argosy_session::bandwidth` computes.
 //!
-//! Each limit is a token bucket with a FIFO queue. A call passes through its session's queue, then its account's, then
-//! its service's, and each queue admits one call at a time to the next. The sessions of an account therefore share its
-//! rate equally, however many calls each has in flight, and so do the accounts of a service.
+//! Each limit is a token bucket with a FIFO queue. A call passes through its session's queue, which has no limit, then
+//! its account's, then its service's. Each queue admits one call at a time to the next.
+//! The sessions of an account therefore share its rate equally, however many calls each has in flight, and so do the
+//! accounts of a service.
 //!
 //! A call waits as long as the bytes ahead of it take at the configured rate. The wait is bounded, because the queued
 //! calls are limited in size and rates have a minimum. Rates are read from the latest view at every step.
@@ -25,7 +26,7 @@ use tokio::time::Instant;
 
 use super::limits::{BURST_PERCENT, MIN_BUCKETS_BEFORE_PRUNE, RATE_RECHECK_INTERVAL};
 
-/// Returns the current session, account and service rate limits, in bytes per second.
+/// Returns the current rates of the session's, the account's and the service's queue, in bytes per second.
 pub(super) fn rates(view: &View, session: &Session, direction: Direction) -> [Option<u64>; 3] {
     let account = session.effective_account(view).ok();
     let of_account = || {
@@ -38,21 +39,11 @@ pub(super) fn rates(view: &View, session: &Session, direction: Direction) -> [Op
         .services
         .get(&session.service)
         .map(|object| &object.spec.restrictions);
-    let session_rate = |limits: &Restrictions| match direction {
-        Direction::Upload => limits.session_upload_rate,
-        Direction::Download => limits.session_download_rate,
-    };
-    let total_rate = |limits: &Restrictions| match direction {
+    let rate_of = |limits: &Restrictions| match direction {
         Direction::Upload => limits.upload_rate,
         Direction::Download => limits.download_rate,
     };
-    let restrictions = of_account().chain(service);
-    [
-        restrictions.filter_map(session_rate).min(),
-        of_account().filter_map(total_rate).min(),
-        service.and_then(total_rate),
-    ]
-    .map(|rate| rate.map(|rate| rate.0))
+    [None, of_account().filter_map(rate_of).min(), service.and_then(rate_of)].map(|rate| rate.map(|rate| rate.0))
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]

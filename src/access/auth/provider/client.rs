@@ -20,7 +20,7 @@ use super::{
 use crate::bounded_map::BoundedMap;
 use crate::limits::{
     MAX_CACHED_ANSWERS, MAX_PENDING_PUSHES, MAX_PROVIDER_CALLS, MAX_SLOW_FAILURES, PROVIDER_RETRY_DELAY,
-    PROVIDER_TIMEOUT_GRACE, SLOW_FAILURE,
+    PROVIDER_TIMEOUT_GRACE, PUSH_TIMEOUT, SLOW_FAILURE,
 };
 
 /// The name that is looked up to test a directory. It need not exist.
@@ -188,7 +188,7 @@ impl ProviderClient {
             return Err(self.not_sent("too many calls are waiting for the provider"));
         };
         // The provider's own timeout comes first, because its error says which step was slow.
-        let push_timeout = self.object.spec.radius().map(|radius| radius.push_timeout.0);
+        let push_timeout = self.object.spec.radius().is_some().then_some(PUSH_TIMEOUT);
         let deadline = limit.0 + push_timeout.unwrap_or_default() + PROVIDER_TIMEOUT_GRACE;
         let started = Instant::now();
         // A call that tests the provider would make all others fail for as long as its user takes.

@@ -246,11 +246,7 @@ impl Authenticator {
             max_uses: share.max_uses,
             has_password: share.password.is_some(),
         };
-        let create = ShareOp::Create {
-            share: Box::new(share.clone()),
-            max_links: policy.max_links,
-        };
-        let mut transaction = only(create);
+        let mut transaction = only(ShareOp::Create(Box::new(share.clone())));
         let unchanged = Precondition::Revision(account.revision);
         transaction.expected = vec![(session.account_id().object_key(), unchanged)];
         self.commit_share(transaction, Some(event)).await?;

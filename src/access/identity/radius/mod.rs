@@ -9,6 +9,7 @@ use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
+use argosy_auth::limits::PUSH_TIMEOUT;
 use argosy_auth::provider::{
     Challenge, ExternalIdentity, LoginAttempt, LoginCredential, Provider, ProviderError, ProviderFuture, ReasonCode,
     Trace,
@@ -155,7 +156,7 @@ impl RadiusClient {
         self.exchange(server, address, &request).await.map(drop)
     }
 
-    /// Returns the response of a server, or `None` if the server works but has not answered within `push_timeout`. It has
+    /// Returns the response of a server, or `None` if the server works but has not answered within [`PUSH_TIMEOUT`]. It has
     /// the time `allowed` to show that it works.
     async fn ask_server(
         &self,
@@ -171,7 +172,7 @@ impl RadiusClient {
                 let probed = timeout_at(started + allowed, self.probe(server, address)).await;
                 probed.map_err(|_| Failure::Silent)??;
             }
-            tokio::time::sleep_until(started + self.spec.push_timeout.0).await;
+            tokio::time::sleep_until(started + PUSH_TIMEOUT).await;
             Ok(None)
         };
         tokio::select! {
@@ -255,7 +256,7 @@ impl RadiusClient {
         let (response, server) = self
             .ask(&request.map_err(ProviderError::unavailable)?, earlier, trace)
             .await?;
-        let late = "the server works, but did not answer within `push_timeout`; the user may have ignored a push";
+        let late = "the server works, but did not answer in time; the user may have ignored a push";
         let response = response.ok_or_else(|| deny(ReasonCode::Timeout, late))?;
         trace.step(format_args!("received an Access-{:?} for {sent}", response.verdict));
         let lines: Vec<_> = response

@@ -106,7 +106,7 @@ pub fn password_rules(view: &View, account: &Account) -> PasswordRules {
         .map(|group| &group.spec.passwords)
         .fold(base, |rules, group| PasswordRules {
             min_length: rules.min_length.max(group.min_length.unwrap_or(0)),
-            min_entropy: rules.min_entropy.max(group.min_entropy.unwrap_or(0)),
+            min_entropy: rules.min_entropy,
             max_age: rules.max_age.into_iter().chain(group.max_age).min(),
             history_count: rules.history_count.max(group.history_count.unwrap_or(0)),
         })

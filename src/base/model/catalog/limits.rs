@@ -16,10 +16,8 @@ pub const MAX_TEMPORARY_CREDENTIALS: usize = 50;
 pub const MAX_TEMPORARY_LIFETIME: crate::units::TimeSpan = crate::units::TimeSpan::days(90);
 /// Maximum number of share links across all accounts.
 pub const MAX_SHARES: usize = 200_000;
-/// Highest configurable number of share links per account.
-pub const MAX_SHARES_PER_ACCOUNT: u32 = 1_000;
-/// Maximum number of share links of an account for which none is configured.
-pub const DEFAULT_MAX_SHARES_PER_ACCOUNT: u32 = 100;
+/// Maximum number of unexpired share links per account.
+pub const MAX_SHARES_PER_ACCOUNT: usize = 1_000;
 /// Maximum lifetime of the share links of an account for which none is configured.
 pub const DEFAULT_MAX_SHARE_LIFETIME: crate::units::TimeSpan = crate::units::TimeSpan::days(30);
 /// Maximum number of mounts per group, or per account in addition to its home.
@@ -127,6 +125,8 @@ pub const MAX_FILTER_VALUES: usize = 200;
 pub const MAX_DEAD_LETTERS: usize = 1_000;
 /// Maximum number of folders of a tenant.
 pub const MAX_TENANT_FOLDERS: usize = 50;
+/// Maximum number of objects of a tenant besides its accounts, such as groups and transfers.
+pub const MAX_TENANT_OBJECTS: usize = 5_000;
 /// Maximum length of each list of a tenant's services and shared objects, and of an administrator's tenants.
 pub const MAX_TENANT_REFERENCES: usize = 200;
 /// Maximum length of the reason for a change, in characters.

@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use super::limits::{
     MAX_BANS, MAX_EPHEMERAL_OPS, MAX_INHERITED, MAX_JOIN_TOKENS, MAX_LOCK_OWNER_BYTES, MAX_LOCKS,
-    MAX_LOCKS_PER_ACCOUNT, MAX_REVOKED_SESSIONS_PER_ACCOUNT, MAX_TRANSACTION_STEPS, MAX_USAGE_REPORT_ACCOUNTS,
+    MAX_LOCKS_PER_ACCOUNT, MAX_REVOKED_SESSIONS_PER_ACCOUNT, MAX_SHARES_PER_ACCOUNT, MAX_TENANT_OBJECTS,
+    MAX_TRANSACTION_STEPS, MAX_USAGE_REPORT_ACCOUNTS,
 };
 use super::tables::change_requests::RequestState;
 use super::{AdminRole, AuthorityKind, CredentialKind, JobId, Kind, ObjectKey, StoragePath};
@@ -298,10 +299,8 @@ pub enum Violation {
         "tenant `{tenant}` has reached its limit of {max} accounts; delete some, or have an owner raise `max_accounts`"
     )]
     TooManyTenantAccounts { tenant: Name, max: u32 },
-    #[error(
-        "tenant `{tenant}` has reached its limit of {max} objects; delete some, or have an owner raise `max_objects`"
-    )]
-    TooManyTenantObjects { tenant: Name, max: u32 },
+    #[error("tenant `{tenant}` has reached its limit of {MAX_TENANT_OBJECTS} objects besides accounts; delete some")]
+    TooManyTenantObjects { tenant: Name },
     #[error("another AS2 partner has the same `local_name` and `partner_name`; change one of them")]
     As2NamesTaken,
     #[error(
@@ -336,8 +335,8 @@ pub enum Violation {
     TotpReplaced,
     #[error("the code has already been used")]
     TotpCodeUsed,
-    #[error("the account has reached its limit of {max} share links; revoke some first")]
-    TooManyAccountShares { max: u32 },
+    #[error("the account has reached its limit of {MAX_SHARES_PER_ACCOUNT} share links; revoke some first")]
+    TooManyAccountShares,
     #[error("the cluster has too many share links; try again when some have expired or been revoked")]
     TooManyShares,
     #[error("the share link does not exist or has been revoked")]

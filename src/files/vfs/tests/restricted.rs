@@ -309,7 +309,7 @@ async fn unpolled_read_does_not_block_other_file() {
     set_restrictions(
         &fixture,
         Restrictions {
-            session_download_rate: Some(ByteSize(100_000)),
+            download_rate: Some(ByteSize(100_000)),
             ..Restrictions::default()
         },
     );
@@ -324,7 +324,7 @@ async fn throttled_write_fails_when_session_closes() {
     set_restrictions(
         &fixture,
         Restrictions {
-            session_upload_rate: Some(ByteSize(1_024)),
+            upload_rate: Some(ByteSize(1_024)),
             ..Restrictions::default()
         },
     );

@@ -66,8 +66,7 @@ fn builds_commands_only_for_invoked_kind() {
 /// Scripts depend on these names, so renaming a field must not change them unnoticed.
 #[test]
 fn published_flags_keep_their_names() {
-    let restrictions = "max-upload-size files-allowed files-denied hours session-upload-rate session-download-rate \
-                        upload-rate download-rate";
+    let restrictions = "max-upload-size files-allowed files-denied hours upload-rate download-rate";
     let account = "home-storage home-folder password password-stdin key-file allowed-network max-sessions expires-at \
                    expires required-auth password-must-change group principal locked-credential";
     let service = "type port host-key address reset-address banner max-sessions \

@@ -145,10 +145,7 @@ pub fn tabs(kind: Kind) -> &'static [(&'static str, &'static str)] {
         Kind::Storage => &[("Connection", "")],
         Kind::Tenant => &[
             ("Folders", ""),
-            (
-                "Limits",
-                "max_accounts max_objects max_size services allow_private_network",
-            ),
+            ("Limits", "max_accounts max_size services allow_private_network"),
             ("Shared objects", "shared"),
         ],
         _ => &[],

@@ -422,14 +422,21 @@ fn add_limits(account: &mut Account, layers: &[Layer<'_>]) {
             first(|settings| settings.filters.max_upload_file_size),
             1,
         ),
-        ("session_upload_rate", first(|settings| settings.upload_bandwidth), 1024),
-        (
-            "session_download_rate",
-            first(|settings| settings.download_bandwidth),
-            1024,
-        ),
+        ("upload_rate", first(|settings| settings.upload_bandwidth), 1024),
+        ("download_rate", first(|settings| settings.download_bandwidth), 1024),
     ] {
         restrictions.extend(limit.map(|limit| (field.to_owned(), json!(limit.saturating_mul(unit).to_string()))));
+    }
+    for (setting, field) in [
+        ("upload_bandwidth", "upload_rate"),
+        ("download_bandwidth", "download_rate"),
+    ] {
+        if restrictions.contains_key(field) {
+            let advice = format!(
+                "now limits all sessions of the account together; raise `restrictions.{field}` if it transfers in parallel"
+            );
+            account.report(Effect::Note, setting, advice);
+        }
     }
     let mut hours = Vec::new();
     for time in layers.iter().flat_map(|layer| &layer.settings.filters.access_time) {

@@ -215,7 +215,7 @@ fn sftpgo_settings_are_converted_or_disable_the_account() {
         (
             json!({ "upload_bandwidth": 2 }),
             &[],
-            json!({ "restrictions": { "session_upload_rate": "2048" } }),
+            json!({ "restrictions": { "upload_rate": "2048" } }),
         ),
         (json!({ "new_limit": true, "uid": 7 }), &["new_limit"], json!({})),
         (

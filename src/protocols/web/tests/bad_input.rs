@@ -259,8 +259,8 @@ async fn closes_connections_that_stop_sending_or_reading() {
 #[tokio::test(flavor = "multi_thread")]
 async fn rate_limit_delay_does_not_count_as_idle() {
     let fixture = Fixture::with_body_idle_timeout(2, |service| {
-        service.restrictions.session_upload_rate = Some(ByteSize(60_000));
-        service.restrictions.session_download_rate = Some(ByteSize(60_000));
+        service.restrictions.upload_rate = Some(ByteSize(60_000));
+        service.restrictions.download_rate = Some(ByteSize(60_000));
     });
     // The rate limit delays the second chunk until four seconds after the first.
     let content = vec![b'x'; 300_000];

@@ -285,8 +285,6 @@ fn restrictions() -> Restrictions {
             to_minute: 1080,
             time_zone: "Europe/Berlin".to_owned(),
         }],
-        session_upload_rate: Some(ByteSize(1)),
-        session_download_rate: Some(ByteSize(2)),
         upload_rate: Some(ByteSize(3)),
         download_rate: Some(ByteSize(4)),
     }

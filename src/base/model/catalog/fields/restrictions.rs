@@ -32,12 +32,6 @@ pub struct Restrictions {
     /// If not empty, logins and sessions are allowed only during these hours.
     #[schemars(length(max = MAX_HOUR_RANGES))]
     pub hours: Vec<Hours>,
-    /// Maximum upload rate of one session, per second.
-    #[schemars(extend("x-min" = "1KiB"))]
-    pub session_upload_rate: Option<ByteSize>,
-    /// Maximum download rate of one session, per second.
-    #[schemars(extend("x-min" = "1KiB"))]
-    pub session_download_rate: Option<ByteSize>,
     /// Maximum upload rate of all sessions, per second: across the cluster for an account, per node for a service.
     #[schemars(extend("x-min" = "1KiB"))]
     pub upload_rate: Option<ByteSize>,

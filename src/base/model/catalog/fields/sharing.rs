@@ -6,7 +6,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::StaticDefault;
-use crate::catalog::limits::MAX_SHARES_PER_ACCOUNT;
 use crate::units::TimeSpan;
 
 /// Settings for share links. A field that an account does not set comes from the first of its groups that does.
@@ -18,9 +17,6 @@ pub struct Sharing {
     /// Maximum lifetime of a link, which also shortens existing ones. If unset everywhere, 30 days.
     #[schemars(extend("x-min" = "1m", "x-max" = "3650d"))]
     pub max_lifetime: Option<TimeSpan>,
-    /// Maximum number of unexpired links per account. If unset everywhere, 100.
-    #[schemars(range(min = 1, max = MAX_SHARES_PER_ACCOUNT))]
-    pub max_links: Option<u32>,
 }
 
 impl StaticDefault for Sharing {

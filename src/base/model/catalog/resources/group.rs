@@ -60,9 +60,6 @@ pub struct GroupPasswordRules {
     /// Minimum length in characters.
     #[schemars(range(min = 1, max = 1024))]
     pub min_length: Option<u32>,
-    /// Minimum estimated entropy in bits.
-    #[schemars(range(max = 256))]
-    pub min_entropy: Option<u32>,
     /// A password must be changed after this time.
     #[schemars(extend("x-min" = "1d", "x-max" = "3650d"))]
     pub max_age: Option<TimeSpan>,

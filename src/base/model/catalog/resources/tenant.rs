@@ -35,10 +35,6 @@ pub struct Tenant {
     #[default(10_000)]
     #[schemars(range(max = 1_000_000))]
     pub max_accounts: u32,
-    /// Maximum number of its other objects, such as groups and transfers.
-    #[default(1_000)]
-    #[schemars(range(max = 100_000))]
-    pub max_objects: u32,
     /// Maximum total size of the files in its folders.
     pub max_size: Option<ByteSize>,
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::catalog::actions::ActionSpec;
 use crate::catalog::apply::Touched;
+use crate::catalog::limits::MAX_TENANT_OBJECTS;
 use crate::catalog::tables::handler_cursors::DeliveryOp;
 use crate::catalog::tables::quota_usage::QuotaOp;
 use crate::catalog::tables::shares::ShareOp;
@@ -317,17 +318,11 @@ fn check_shared_groups(view: &View) -> Result<(), Violation> {
 
 /// Checks the limits on the number of objects. A tenant that is over a lowered limit can still shrink.
 fn check_counts(before: &View, next: &View, name: &Name, touched: &Touched) -> Result<(), Violation> {
-    let Some(Tenant {
-        max_accounts,
-        max_objects,
-        ..
-    }) = next.tenants.get(name).map(|tenant| &tenant.spec)
-    else {
+    let Some(Tenant { max_accounts, .. }) = next.tenants.get(name).map(|tenant| &tenant.spec) else {
         return Ok(());
     };
-    let exceeds =
-        |max: &u32, count: &dyn Fn(&View) -> usize| count(next) > *max as usize && count(next) > count(before);
-    if exceeds(max_accounts, &|view| view.accounts.count_in(name)) {
+    let exceeds = |max: usize, count: &dyn Fn(&View) -> usize| count(next) > max && count(next) > count(before);
+    if exceeds(*max_accounts as usize, &|view| view.accounts.count_in(name)) {
         return Err(Violation::TooManyTenantAccounts {
             tenant: name.clone(),
             max: *max_accounts,
@@ -338,11 +333,8 @@ fn check_counts(before: &View, next: &View, name: &Name, touched: &Touched) -> R
         let kinds = member_kinds().filter(|kind| *kind != Kind::Account);
         kinds.map(|kind| view.objects(kind).names_in(&only).len()).sum()
     };
-    if touched.keys().any(|key| key.kind != Kind::Account) && exceeds(max_objects, &others) {
-        return Err(Violation::TooManyTenantObjects {
-            tenant: name.clone(),
-            max: *max_objects,
-        });
+    if touched.keys().any(|key| key.kind != Kind::Account) && exceeds(MAX_TENANT_OBJECTS, &others) {
+        return Err(Violation::TooManyTenantObjects { tenant: name.clone() });
     }
     Ok(())
 }

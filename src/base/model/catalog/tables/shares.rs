@@ -9,9 +9,7 @@ use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
 use super::{Row, Table};
-use crate::catalog::limits::{
-    DEFAULT_MAX_SHARE_LIFETIME, DEFAULT_MAX_SHARES_PER_ACCOUNT, MAX_SHARES, PURGE_BATCH_SIZE,
-};
+use crate::catalog::limits::{DEFAULT_MAX_SHARE_LIFETIME, MAX_SHARES, MAX_SHARES_PER_ACCOUNT, PURGE_BATCH_SIZE};
 use crate::catalog::{
     Account, AllowedShares, PasswordHash, Sharing, StoragePath, TokenAccess, TokenScope, View, Violation, inherit,
 };
@@ -224,8 +222,6 @@ pub struct SharePolicy {
     pub uploads: bool,
     /// Maximum lifetime of a link.
     pub max_lifetime: TimeSpan,
-    /// Maximum number of unexpired links.
-    pub max_links: u32,
 }
 
 impl SharePolicy {
@@ -236,12 +232,10 @@ impl SharePolicy {
         let sources: Vec<&Sharing> = std::iter::once(&*account.sharing).chain(inherited).collect();
         let allow = sources.iter().find_map(|sharing| sharing.allow);
         let max_lifetime = sources.iter().find_map(|sharing| sharing.max_lifetime);
-        let max_links = sources.iter().find_map(|sharing| sharing.max_links);
         Self {
             downloads: matches!(allow, Some(AllowedShares::Downloads | AllowedShares::All)),
             uploads: matches!(allow, Some(AllowedShares::Uploads | AllowedShares::All)),
             max_lifetime: max_lifetime.unwrap_or(DEFAULT_MAX_SHARE_LIFETIME),
-            max_links: max_links.unwrap_or(DEFAULT_MAX_SHARES_PER_ACCOUNT),
         }
     }
 
@@ -259,12 +253,7 @@ impl SharePolicy {
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
 pub enum ShareOp {
     /// Adds a link. The transaction must have a precondition on the owner, which could otherwise have been deleted.
-    Create {
-        /// The new link.
-        share: Box<Share>,
-        /// The maximum number of unexpired links of the owner, including this one.
-        max_links: u32,
-    },
+    Create(Box<Share>),
     /// Counts one use of the link with this ID.
     Use(Name),
     /// Adds past uses to links without a maximum. Links that no longer exist are skipped.
@@ -301,13 +290,13 @@ impl Shares {
         changes: &mut Vec<Change>,
     ) -> Result<(), Violation> {
         match operation {
-            ShareOp::Create { share, max_links } => {
+            ShareOp::Create(share) => {
                 let expired = self.by_expiry.iter().take_while(|(expiry, _)| *expiry <= now);
                 let expired: Vec<Name> = expired.take(PURGE_BATCH_SIZE).map(|(_, id)| id.clone()).collect();
                 changes.extend(expired.iter().map(|id| self.remove(id)));
                 let own = self.of_account(&share.owner()).filter(|own| now < own.expires_at);
-                if own.count() >= *max_links as usize {
-                    return Err(Violation::TooManyAccountShares { max: *max_links });
+                if own.count() >= MAX_SHARES_PER_ACCOUNT {
+                    return Err(Violation::TooManyAccountShares);
                 }
                 if self.by_id.len() >= MAX_SHARES || self.by_id.contains_key(&share.id) {
                     return Err(Violation::TooManyShares);

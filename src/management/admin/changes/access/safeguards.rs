@@ -29,7 +29,7 @@ const SAFEGUARDS: &[(Kind, &str, WeakenedBy, &str)] = &[
     (Kind::ApiToken, "expires_at", Removing, "may now work for longer"),
     (Kind::Authority, "keys certificates", Adding, "trusts a new CA, whose certificates can log in"),
     (Kind::Authority, "revoked_ids revoked_keys revoked_serials", Removing, "accepts certificates that were revoked"),
-    (Kind::Group, "passwords.min_length passwords.min_entropy passwords.max_age passwords.history_count", Removing,
+    (Kind::Group, "passwords.min_length passwords.max_age passwords.history_count", Removing,
       "may now allow weaker passwords"),
     (Kind::IdentityProvider, "user_filter", Removing, "may now admit users whom its filter excluded"),
     (Kind::IdentityProvider, "base_dn group_base_dn bind_template servers username_attribute ssh_key_attribute url issuer \

@@ -95,7 +95,7 @@ fn specs_round_trip() {
                 "restrictions": {
                     "max_upload_size": "10B", "files_allowed": ["*.csv"], "files_denied": [{ "regex": ".*[.]exe" }],
                     "hours": [{ "days": ["mon", "sun"], "from": "22:00", "to": "06:30", "time_zone": "Europe/Berlin" }],
-                    "session_upload_rate": "1KiB", "session_download_rate": "4KiB", "upload_rate": "2KiB",
+                    "upload_rate": "2KiB",
                     "download_rate": null,
                 },
             }),

@@ -392,6 +392,26 @@ fn rejects_change_that_exceeds_member_inheritance_limit() {
 }
 
 #[test]
+fn limits_the_objects_of_a_tenant() {
+    let mut fixture = Fixture::new();
+    let of_unit = || {
+        Spec::Group(Group {
+            tenant: Some(name("unit").into()),
+            ..Group::default()
+        })
+    };
+    let mut full = put("unit", Spec::Tenant(Tenant::default()));
+    let names = (0..crate::catalog::limits::MAX_TENANT_OBJECTS).map(|number| name(&format!("g{number}")));
+    full.puts.extend(names.map(|name| (name, of_unit())));
+    assert_eq!(fixture.apply_as_root(full), Outcome::Applied);
+    let violation = Violation::TooManyTenantObjects { tenant: name("unit") };
+    assert_eq!(
+        fixture.apply_as_root(put("more", of_unit())),
+        Outcome::Rejected(violation.into())
+    );
+}
+
+#[test]
 fn rejects_missing_group_and_deletion_of_used_group() {
     let mut fixture = Fixture::new();
     let member = |group_name: &str| {

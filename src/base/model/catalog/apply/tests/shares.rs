@@ -1,4 +1,5 @@
 use super::*;
+use crate::catalog::limits::MAX_SHARES_PER_ACCOUNT;
 use crate::catalog::tables::shares::{Share, ShareOp, SharePolicy, ShareTarget};
 use crate::units::TimeSpan;
 
@@ -32,19 +33,17 @@ fn share(id: &str, expires_at: i64) -> Share {
 }
 
 fn create(id: &str, expires_at: i64) -> ShareOp {
-    let share = Box::new(share(id, expires_at));
-    ShareOp::Create { share, max_links: 2 }
+    ShareOp::Create(Box::new(share(id, expires_at)))
 }
 
 #[test]
-fn links_and_uses_are_limited_without_history() {
+fn uses_are_limited_without_history() {
     let mut fixture = Fixture::new();
     let history = fixture.catalog.history.clone();
     for (operation, violation) in [
         (create("expired", 100), None),
         (create("a", 200), None),
         (create("b", 200), None),
-        (create("c", 200), Some(Violation::TooManyAccountShares { max: 2 })),
         (ShareOp::Use(name("a")), None),
         (ShareOp::Use(name("a")), None),
         (ShareOp::Use(name("a")), Some(Violation::ShareUsedUp)),
@@ -58,6 +57,17 @@ fn links_and_uses_are_limited_without_history() {
     assert_eq!(shares.all().keys().collect::<Vec<_>>(), [&name("a")]);
     assert_eq!(fixture.catalog.history, history);
     fixture.check_restored();
+}
+
+#[test]
+fn unexpired_links_of_an_account_are_limited() {
+    let mut shares = crate::catalog::tables::shares::Shares::default();
+    let mut add = |id: &str, expires_at, now| shares.apply(&create(id, expires_at), UnixMillis(now), &mut Vec::new());
+    for number in 0..MAX_SHARES_PER_ACCOUNT {
+        assert_eq!(add(&format!("link-{number}"), 200, 100), Ok(()));
+    }
+    assert_eq!(add("more", 300, 100), Err(Violation::TooManyAccountShares));
+    assert_eq!(add("more", 300, 200), Ok(()));
 }
 
 #[test]

@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
 
 use crate::catalog::{FieldError, Secret};
-use crate::units::TimeSpan;
 
 const DEFAULT_PORT: u16 = 1812;
 
@@ -36,10 +35,6 @@ pub struct RadiusProvider {
     /// Refuse responses without a Message-Authenticator, which an attacker on the network can forge (CVE-2024-3596).
     #[default(true)]
     pub require_message_authenticator: bool,
-    /// Time allowed for an answer from a server that is known to be working, such as while a user approves a push.
-    #[default(TimeSpan::secs(90))]
-    #[schemars(extend("x-min" = "1s", "x-max" = "3m"))]
-    pub push_timeout: TimeSpan,
 }
 
 /// What a provider of a second factor is sent as the password.
