@@ -79,7 +79,7 @@ impl Access {
         let denies = |pattern: &&Pattern| matches(pattern, true) || on_windows.iter().any(|name| pattern.matches(name));
         for restrictions in all_restrictions {
             if let Some(pattern) = restrictions.files_denied.iter().find(denies) {
-                return Err(FileFilterError::Denied(pattern.source().to_owned()));
+                return Err(FileFilterError::Denied(pattern.to_string()));
             }
             let allowed = &restrictions.files_allowed;
             if !allowed.is_empty() && !allowed.iter().any(|pattern| matches(pattern, false)) {

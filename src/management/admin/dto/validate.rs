@@ -174,7 +174,7 @@ fn check_string(schema: &Value, text: &str, path: &str, verbatim: bool) -> Resul
         path,
     )?;
     let is_allowed = |character| matches!(character, '\n' | '\t') && schema["x-multiline"] == true;
-    let verbatim = verbatim || matches!(format, "glob" | "byte-regex");
+    let verbatim = verbatim || matches!(format, "glob" | "byte-regex" | "name-pattern");
     if !verbatim && text.contains(|character: char| character.is_control() && !is_allowed(character)) {
         return invalid("contains a control character");
     }
@@ -196,6 +196,11 @@ fn check_string(schema: &Value, text: &str, path: &str, verbatim: bool) -> Resul
         },
         "glob" => pattern(Syntax::Glob).map(drop),
         "byte-regex" => pattern(Syntax::Regex).map(drop),
+        "name-pattern" => {
+            let (syntax, source) = Syntax::of_name_pattern(text);
+            let parsed = Pattern::parse(syntax, Scope::FileName, source);
+            parsed.map(drop).map_err(|error| Problem::invalid(path, error))
+        }
         "time-zone" if jiff::tz::TimeZone::get(text).is_err() => invalid("is not a time zone such as Europe/Berlin"),
         "email" if !argosy_util::text::is_email(text) => invalid("must be an e-mail address such as alice@example.org"),
         "http-url" if !text.parse().is_ok_and(|uri| is_http_url(&uri)) => {

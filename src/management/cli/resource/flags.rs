@@ -301,8 +301,6 @@ impl Flag {
     }
 
     fn describe(&self, field: &Value, create: bool) -> String {
-        let mut forms = self.field["items"]["anyOf"].as_array().into_iter().flatten();
-        let takes_globs = forms.any(|form| form["properties"]["glob"].is_object());
         let notes = [
             (
                 is_read_from_file(self.field),
@@ -315,8 +313,8 @@ impl Flag {
             (self.field["x-comma"] == true, "comma-separated"),
             (self.is_list(), "can be repeated"),
             (
-                takes_globs && self.field["x-comma"] != true,
-                "give each glob its own flag, because commas do not separate them",
+                self.scalar["format"] == "name-pattern",
+                "give each glob or /REGEX/ its own flag, because commas do not separate them",
             ),
         ];
         let mut help = summary(&field["description"]);
@@ -415,6 +413,7 @@ fn scalar_parser(schema: &Value) -> (&'static str, ScalarParser) {
         (Some("date-time"), _) => ("TIME", |_, text| parse::timestamp(text)),
         (Some("network"), _) => ("NETWORK", unchecked),
         (Some("email"), _) => ("ADDRESS", unchecked),
+        (Some("name-pattern"), _) => ("PATTERN", unchecked),
         (Some("path"), _) => ("PATH", unchecked),
         (format, _) if format == Some("name") || schema["x-ref"].is_string() => {
             ("NAME", |_, text| parse::name(text).map(Value::from))

@@ -113,7 +113,7 @@ pub(super) fn unmet_condition<'a>(config: &Config, files: impl Iterator<Item = &
     };
     let missing = batch.names.iter().find(is_missing);
     let count = batch.min_files.filter(|min| files.len() < *min as usize);
-    let missing = missing.map(|pattern| format!("waits for a file that matches `{}`", pattern.source()));
+    let missing = missing.map(|pattern| format!("waits for a file that matches `{pattern}`"));
     missing.or(count.map(|count| format!("waits until {count} files are ready")))
 }
 

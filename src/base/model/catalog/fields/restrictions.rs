@@ -20,12 +20,12 @@ const MINUTES_PER_DAY: u16 = 24 * 60;
 pub struct Restrictions {
     /// Maximum size of an uploaded file.
     pub max_upload_size: Option<ByteSize>,
-    /// If not empty, only files whose name matches one of these globs may be uploaded, downloaded or created by a
+    /// If not empty, only files whose name matches one of these patterns may be uploaded, downloaded or created by a
     /// rename.
     #[serde(serialize_with = "serialize_patterns", deserialize_with = "deserialize_patterns")]
     #[schemars(with = "Vec<FilePattern>", length(max = MAX_FILE_PATTERNS))]
     pub files_allowed: Vec<Pattern>,
-    /// Files whose name matches one of these globs are denied, even if they are also allowed.
+    /// Files whose name matches one of these patterns are denied, even if they are also allowed.
     #[serde(serialize_with = "serialize_patterns", deserialize_with = "deserialize_patterns")]
     #[schemars(with = "Vec<FilePattern>", length(max = MAX_FILE_PATTERNS))]
     pub files_denied: Vec<Pattern>,
@@ -67,7 +67,8 @@ pub(crate) fn validate_patterns(field: &str, patterns: &[Pattern]) -> Result<(),
     for (index, pattern) in patterns.iter().enumerate() {
         let path = format!("{field}[{index}]");
         if pattern.source().contains('/') {
-            return Err(FieldError::new(path, "contains `/`; it matches file names, not paths"));
+            let reason = "contains `/`; it matches file names, not paths, and is either a glob or `/REGEX/`";
+            return Err(FieldError::new(path, reason));
         }
         Pattern::parse(pattern.syntax(), Scope::FileName, pattern.source())
             .map_err(|error| FieldError::new(path, error))?;
@@ -75,39 +76,19 @@ pub(crate) fn validate_patterns(field: &str, patterns: &[Pattern]) -> Result<(),
     Ok(())
 }
 
-/// A pattern for file names. ASCII case is ignored.
+/// A glob such as `*.csv`, or a regular expression between slashes such as `/[0-9]+[.]csv/`. It must match the entire
+/// file name. ASCII case is ignored.
 #[derive(Serialize, Deserialize, JsonSchema)]
-#[serde(untagged, deny_unknown_fields)]
-pub(crate) enum FilePattern {
-    Short(#[schemars(extend("format" = "glob"))] String),
-    Glob {
-        /// Matches the file names that fit this glob, such as `*.csv`.
-        #[schemars(extend("format" = "glob"))]
-        glob: String,
-    },
-    Regex {
-        /// Matches the file names that fit this regular expression.
-        #[schemars(extend("format" = "byte-regex"))]
-        regex: String,
-    },
-}
+pub(crate) struct FilePattern(#[schemars(extend("format" = "name-pattern"))] String);
 
 pub(crate) fn serialize_patterns<S: Serializer>(patterns: &[Pattern], serializer: S) -> Result<S::Ok, S::Error> {
-    serializer.collect_seq(patterns.iter().map(|pattern| {
-        let source = pattern.source().to_owned();
-        match pattern.syntax() {
-            Syntax::Glob => FilePattern::Short(source),
-            Syntax::Regex => FilePattern::Regex { regex: source },
-        }
-    }))
+    serializer.collect_seq(patterns.iter().map(|pattern| FilePattern(pattern.to_string())))
 }
 
 pub(crate) fn deserialize_patterns<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Pattern>, D::Error> {
-    let compile = |pattern| match pattern {
-        FilePattern::Short(glob) | FilePattern::Glob { glob } => {
-            Pattern::from_stored(Syntax::Glob, Scope::FileName, &glob)
-        }
-        FilePattern::Regex { regex } => Pattern::from_stored(Syntax::Regex, Scope::FileName, &regex),
+    let compile = |FilePattern(text)| {
+        let (syntax, source) = Syntax::of_name_pattern(&text);
+        Pattern::from_stored(syntax, Scope::FileName, source)
     };
     let patterns = Vec::<FilePattern>::deserialize(deserializer)?.into_iter().map(compile);
     patterns.collect::<Result<_, _>>().map_err(de::Error::custom)
@@ -185,4 +166,35 @@ fn deserialize_time<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u16, D
         .and_then(|(hour, minute)| Some(two_digits(hour)? * 60 + two_digits(minute).filter(|minute| *minute < 60)?))
         .filter(|minutes| *minutes <= MINUTES_PER_DAY)
         .ok_or_else(|| de::Error::custom("expected a time from 00:00 to 24:00"))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn name_pattern_is_a_glob_or_a_regex_between_slashes() {
+        // The last column is `None` for an invalid pattern, and otherwise whether it matches `12.CSV`.
+        for (text, expected) in [
+            ("*.csv", Some(true)),
+            ("[0-9]+.csv", Some(false)),
+            ("/[0-9]{1,3}[.]csv/", Some(true)),
+            ("/[0-9]+/", Some(false)),
+            ("/*.csv/", None),
+            ("/in/*.csv", None),
+            ("/in/.*/", None),
+            ("//", None),
+            ("/", None),
+        ] {
+            let parsed = serde_json::from_value::<Restrictions>(json!({ "files_denied": [text] }));
+            let valid = parsed.ok().filter(|restrictions| restrictions.validate().is_ok());
+            let matches = valid.map(|restrictions| {
+                assert_eq!(json!(restrictions)["files_denied"], json!([text]));
+                restrictions.files_denied[0].matches(b"12.CSV")
+            });
+            assert_eq!(matches, expected, "{text}");
+        }
+    }
 }

@@ -238,7 +238,7 @@ impl User {
             }
         }
         let denied = inherit::rule_sets(view, account).flat_map(|rules| &rules.restrictions.files_denied);
-        let mut limits = BTreeSet::from_iter(denied.map(|pattern| format!("use files named {}", pattern.source())));
+        let mut limits = BTreeSet::from_iter(denied.map(|pattern| format!("use files named {pattern}")));
         for rule in view
             .settings
             .values()
@@ -501,7 +501,7 @@ impl Difference<'_> {
             restrictions.map(|all| &all.files_allowed[..]),
             ["use files named", "anything"],
             Pattern::eq,
-            |pattern| pattern.source().to_owned(),
+            Pattern::to_string,
         );
         let show = |hours: &Hours| {
             let hours = json!(hours);

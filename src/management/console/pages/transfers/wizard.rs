@@ -332,12 +332,18 @@ fn connection(form: &Fields, prefix: &str) -> Value {
     spec
 }
 
-/// Splits `text` at the commas that are not within the braces of a glob.
+/// Splits `text` at the commas that are not within the braces of a glob or the slashes of a regular expression.
 fn list(text: &str) -> Vec<&str> {
     let mut depth = 0;
+    let mut is_in_regex = false;
     let is_separator = |character| {
-        depth += i32::from(character == '{') - i32::from(character == '}');
-        character == ',' && depth == 0
+        match character {
+            '/' => is_in_regex = !is_in_regex,
+            '{' if !is_in_regex => depth += 1,
+            '}' if !is_in_regex => depth -= 1,
+            _ => {}
+        }
+        character == ',' && depth == 0 && !is_in_regex
     };
     text.split(is_separator)
         .map(str::trim)

@@ -28,6 +28,17 @@ pub enum Syntax {
     Regex,
 }
 
+impl Syntax {
+    /// Returns the syntax and the source of a pattern for file names, which is written as a glob or as `/REGEX/`. No glob
+    /// has that form, because a name cannot contain a slash.
+    pub fn of_name_pattern(text: &str) -> (Self, &str) {
+        match text.strip_prefix('/').and_then(|rest| rest.strip_suffix('/')) {
+            Some(source) => (Self::Regex, source),
+            None => (Self::Glob, text),
+        }
+    }
+}
+
 /// The input that a pattern is matched against.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Scope {
@@ -289,6 +300,16 @@ impl PartialEq for Pattern {
 }
 
 impl Eq for Pattern {}
+
+/// Writes the pattern as a spec has it.
+impl std::fmt::Display for Pattern {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match (self.syntax, self.scope) {
+            (Syntax::Regex, Scope::FileName) => write!(f, "/{}/", self.source),
+            _ => f.write_str(&self.source),
+        }
+    }
+}
 
 impl std::fmt::Debug for Pattern {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
