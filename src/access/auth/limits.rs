@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+/// Minimum length of an administrator's password, in characters.
+pub const MIN_ADMINISTRATOR_PASSWORD_CHARS: usize = 12;
 /// Number of dedicated password hashing threads.
 pub const VERIFY_THREADS: usize = 2;
 /// Maximum number of queued hashing jobs.

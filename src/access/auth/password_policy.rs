@@ -17,6 +17,8 @@ use argosy_model::catalog::{Account, Object, PasswordHash, PasswordRules, View, 
 use argosy_model::clock::UnixMillis;
 use zeroize::Zeroizing;
 
+use crate::limits::MIN_ADMINISTRATOR_PASSWORD_CHARS;
+
 /// Number of ASCII characters that are neither letters nor digits.
 const PUNCTUATION_CLASS_SIZE: u32 = 33;
 /// Assumed number of non-ASCII characters.
@@ -56,9 +58,20 @@ pub fn violations(rules: &PasswordRules, password: &str, account: &str) -> Vec<S
     violations
 }
 
+/// Returns the rule that an administrator's `password` violates, in the form of [`violations`]. These rules are fixed.
+pub fn administrator_violation(password: &str, administrator: &str) -> Option<String> {
+    let length = password.chars().count();
+    if length < MIN_ADMINISTRATOR_PASSWORD_CHARS {
+        return Some(format!(
+            "has {length} characters, but at least {MIN_ADMINISTRATOR_PASSWORD_CHARS} are required"
+        ));
+    }
+    contains_name(password, administrator).then(|| "must not contain the administrator's name".to_owned())
+}
+
 /// Returns `true` if `password` contains `name`, ignoring case. A name of one or two characters matches only a password
 /// that is nothing but repetitions of it.
-pub fn contains_name(password: &str, name: &str) -> bool {
+fn contains_name(password: &str, name: &str) -> bool {
     let password = Zeroizing::new(password.to_lowercase());
     let lower_name = name.to_lowercase();
     password.contains(&lower_name)
@@ -176,11 +189,23 @@ mod tests {
             ("j\u{f6}rg", "tkvx J\u{d6}RG wpzb", true),
             ("alice", "tkvx alic wpzb", false),
             ("al", "a tall tale of wpzb", false),
-            ("al", "alALalAL", true),
+            ("al", "alALalALalAL", true),
         ] {
             let expected = Vec::from_iter(is_rejected.then_some("must not contain the account name"));
             let found = violations(&PasswordRules::default(), password, account);
             assert_eq!(found, expected, "{account}: {password}");
+        }
+    }
+
+    #[test]
+    fn accounts_and_administrators_need_twelve_characters() {
+        for (length, is_accepted) in [(11, false), (12, true)] {
+            let password = "\u{e9}".repeat(length);
+            assert_eq!(
+                violations(&PasswordRules::default(), &password, "alice").is_empty(),
+                is_accepted
+            );
+            assert_eq!(administrator_violation(&password, "anna").is_none(), is_accepted);
         }
     }
 

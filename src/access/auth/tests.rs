@@ -325,7 +325,7 @@ async fn password_change_shares_limit() {
             protocol: "sftp",
         };
         let old = Zeroizing::new(old.to_owned());
-        let new = Zeroizing::new("tkvx wpzb".to_owned());
+        let new = Zeroizing::new("tkvx wpzb Qj5".to_owned());
         fixture.authenticator.change_password("alice", old, new, context)
     };
     let results = join_all(["a", "b", "c", "secret"].map(change)).await;

@@ -147,8 +147,6 @@ pub const GRANT_LIFETIME: TimeSpan = TimeSpan::mins(3);
 pub const USED_LINK_RETENTION: TimeSpan = TimeSpan::days(1);
 /// Time after a sign-in within which the session can enroll a second factor.
 pub const ENROLLMENT_WINDOW: TimeSpan = TimeSpan::mins(15);
-/// Minimum length of an administrator's password, in bytes.
-pub const MIN_PASSWORD_BYTES: usize = 8;
 /// Maximum length of a password, in bytes.
 pub const MAX_PASSWORD_BYTES: usize = 1024;
 

@@ -32,12 +32,7 @@ impl Request<'_> {
     }
 
     /// Interprets the fields `password` and `password_hash`.
-    pub(super) fn password(
-        &self,
-        password: Update<Plaintext>,
-        hash: Option<Plaintext>,
-        min_bytes: usize,
-    ) -> Result<Password, Problem> {
+    pub(super) fn password(&self, password: Update<Plaintext>, hash: Option<Plaintext>) -> Result<Password, Problem> {
         if hash.is_some() || !matches!(password, Update::Keep) {
             // The password policy must come from a confirmed view.
             self.context.reject_if_quick()?;
@@ -54,10 +49,9 @@ impl Request<'_> {
         match password {
             Update::Keep => Ok(Password::Keep),
             Update::Clear => Ok(Password::Replace(None)),
-            Update::Set(Plaintext(text)) if !(min_bytes..=max_bytes).contains(&text.len()) => Err(self.invalid(
-                "password",
-                format!("must be from {min_bytes} to {max_bytes} bytes long"),
-            )),
+            Update::Set(Plaintext(text)) if !(1..=max_bytes).contains(&text.len()) => {
+                Err(self.invalid("password", format!("must be from 1 to {max_bytes} bytes long")))
+            }
             Update::Set(Plaintext(text)) if text.contains(['\0', '\n', '\r']) => {
                 Err(self.invalid("password", "contains a line break or a NUL, which no client could send"))
             }

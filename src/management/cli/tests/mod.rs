@@ -222,7 +222,7 @@ async fn manages_groups_bans_and_authorities() {
         "group member add partners bob",
         "ban create scanner --network 192.0.2.7 --until 1d --reason scans",
         "ban create gone --account bob",
-        "settings set --password-min-length 12 --ban-duration 1m --exempt-network 10.0.0.0/8",
+        "settings set --password-min-length 14 --ban-duration 1m --exempt-network 10.0.0.0/8",
     ] {
         server.run(line, 0);
     }
@@ -246,7 +246,7 @@ async fn manages_groups_bans_and_authorities() {
         (staff.revoked_serials.as_slice(), staff.revoked_ids.len()),
         (&[7][..], 1)
     );
-    assert_eq!(view.settings().passwords.min_length, 12);
+    assert_eq!(view.settings().passwords.min_length, 14);
     assert_eq!(view.settings().throttle.ban_duration.0.as_secs(), 60);
     assert_eq!(view.bans.len(), 2);
     for (line, code) in [

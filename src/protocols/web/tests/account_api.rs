@@ -250,7 +250,7 @@ async fn api_changes_password_even_when_change_is_required() {
         200
     );
     fixture.change_alice(|alice| alice.locked_credentials = vec![CredentialKind::Password]);
-    let again = change_password(&fixture, "a new secret", "another one").await;
+    let again = change_password(&fixture, "a new secret", "another secret").await;
     assert_eq!(
         (again.status, again.text().contains("only an administrator")),
         (422, true),

@@ -154,7 +154,7 @@ pub enum AuditFailurePolicy {
 #[serde(default, deny_unknown_fields)]
 pub struct PasswordRules {
     /// Minimum length in characters.
-    #[default(8)]
+    #[default(12)]
     #[schemars(range(min = 1, max = 1024))]
     pub min_length: u32,
     /// Minimum estimated entropy in bits; 0 accepts any password.

@@ -50,7 +50,7 @@ impl Extension for Account {
         account.invitation = same_owner.and_then(|current| current.invitation.clone());
         request.uses_current |= !account.temporary_credentials.is_empty() || account.invitation.is_some();
 
-        let password = request.password(input.password, input.password_hash, 1)?;
+        let password = request.password(input.password, input.password_hash)?;
         if let Password::New(text) = &password {
             check_policy(text, &account, request)?;
         }

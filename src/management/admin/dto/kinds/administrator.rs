@@ -7,16 +7,17 @@ use argosy_model::catalog::Administrator;
 
 use crate::dto::credentials::Password;
 use crate::dto::{Credential, Export, Extension, Request};
-use crate::limits::MIN_PASSWORD_BYTES;
 
 impl Extension for Administrator {
     fn build(input: Input, request: &mut Request<'_>) -> Result<Self, Problem> {
         let spec: Self = request.parse()?;
         let current = request.context.view.administrators.get(&request.key.name);
         let current = current.and_then(|object| object.spec.password.as_ref());
-        let password = request.password(input.password, input.password_hash, MIN_PASSWORD_BYTES)?;
-        if matches!(&password, Password::New(text) if password_policy::contains_name(text, request.key.name.as_str())) {
-            return Err(request.invalid("password", "must not contain the administrator's name"));
+        let password = request.password(input.password, input.password_hash)?;
+        if let Password::New(text) = &password
+            && let Some(violation) = password_policy::administrator_violation(text, request.key.name.as_str())
+        {
+            return Err(request.invalid("password", violation));
         }
         let password = request.password_hash(password, current)?;
         Ok(Self { password, ..spec })

@@ -126,7 +126,7 @@ fn specs_round_trip() {
             Kind::Settings,
             "cluster",
             json!({ "login_delay": "0s", "max_staleness": "1m", "max_inactivity": "90d",
-                    "passwords": { "min_length": 12, "min_entropy": 50, "max_age": "365d", "history_count": 3 },
+                    "passwords": { "min_length": 14, "min_entropy": 50, "max_age": "365d", "history_count": 3 },
                     "throttle": { "max_failures_per_address": 5, "max_failures_per_account": 50, "ban_duration": "1m",
                                   "exempt_networks": ["10.0.0.0/8"] } }),
         ),
@@ -218,7 +218,7 @@ fn invalid_spec_reports_field_and_reason() {
     account(
         json!({ "password": "hunter2" }),
         "spec.password",
-        "has 7 characters, but at least 8 are required",
+        "has 7 characters, but at least 12 are required",
     );
     account(
         json!({ "password": "p".repeat(1025) }),
@@ -479,7 +479,7 @@ fn rejects_too_many_passwords_before_hashing() {
     let view = node.api.node.view();
     let context = ParseContext::new(&view, &node.api.node, UnixMillis(0));
     context.hashes.set(limits::MAX_HASHES_PER_CHANGE);
-    let spec = json!({ "password": "long enough" });
+    let spec = json!({ "password": "long enough now" });
     let problem = build(&key(Kind::Account, "a"), spec, "spec", &context).err().unwrap();
     assert_eq!(problem.code, ProblemCode::TooLarge);
 }

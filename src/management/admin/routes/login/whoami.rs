@@ -15,7 +15,7 @@ use zeroize::Zeroizing;
 use super::{admit, no_session, require, start};
 use crate::AdminApi;
 use crate::changes::propose;
-use crate::limits::{ENROLLMENT_WINDOW, MAX_PASSWORD_BYTES, MIN_PASSWORD_BYTES};
+use crate::limits::{ENROLLMENT_WINDOW, MAX_PASSWORD_BYTES};
 use crate::request::dispatch::{Call, route};
 use crate::routes::Route;
 use crate::security::authn::Caller;
@@ -87,11 +87,12 @@ async fn change_password(Call { api, caller, .. }: Call, request: ChangeOwnPassw
     };
     let old = Zeroizing::new(request.passwords.password);
     let new = Zeroizing::new(request.passwords.new_password);
-    if !(MIN_PASSWORD_BYTES..=MAX_PASSWORD_BYTES).contains(&new.len())
-        || password_policy::contains_name(&new, name.as_str())
-    {
-        let rule = format!("must have {MIN_PASSWORD_BYTES} to {MAX_PASSWORD_BYTES} bytes and not contain your name");
+    if new.len() > MAX_PASSWORD_BYTES {
+        let rule = format!("must not exceed {MAX_PASSWORD_BYTES} bytes");
         return Err(Problem::invalid("new_password", rule));
+    }
+    if let Some(violation) = password_policy::administrator_violation(&new, name.as_str()) {
+        return Err(Problem::invalid("new_password", violation));
     }
     let peer = admit(&api, caller.origin, "password").await?;
     let hashed = api.authenticator.hash_administrator_password(&name, old, &new, peer);
