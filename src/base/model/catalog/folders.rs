@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use super::{
-    Account, BanTarget, Group, Kind, Mount, ObjectKey, Ref, Spec, Storage, StorageLocation, StoragePath, TotpOwner,
-    View, inherit,
+    Account, BanTarget, Group, Kind, Mount, ObjectKey, Spec, Storage, StorageLocation, StoragePath, TotpOwner, View,
+    inherit,
 };
 use crate::ids::Name;
 use crate::path::{VirtualPath, fold_case, windows};
@@ -132,15 +132,16 @@ pub fn own_mounts(spec: &Spec) -> impl Iterator<Item = &Mount> {
     home.into_iter().chain(mounts)
 }
 
-/// Returns the backup schedule or restricted storage that the account or group `name` reaches, also through its groups.
-/// `is_for_tenants` tells whether the administrator who asks is limited to tenants.
+/// Returns the backup schedule or restricted storage that the account, group or identity provider `name` reaches, also
+/// through its groups. `is_for_tenants` tells whether the administrator who asks is limited to tenants.
 pub(crate) fn restricted_target(view: &View, name: &Name, spec: &Spec, is_for_tenants: bool) -> Option<ObjectKey> {
-    let groups: &[Ref<Group>] = match spec {
-        Spec::Account(Account { groups, .. }) | Spec::Group(Group { groups, .. }) => groups,
-        Spec::IdentityProvider(provider) => &provider.groups,
+    let groups = match spec {
+        Spec::Account(Account { groups, .. }) | Spec::Group(Group { groups, .. }) => {
+            inherit::groups_from(view, groups.iter()).unwrap_or_default()
+        }
+        Spec::IdentityProvider(provider) => provider.possible_groups(view),
         _ => return None,
     };
-    let groups = inherit::groups_from(view, groups.iter()).unwrap_or_default();
     let inherited = groups.iter().flat_map(|group| &group.spec.mounts);
     let inherited = inherited.filter_map(|mount| match spec {
         Spec::Account(_) => mount.for_user(name),

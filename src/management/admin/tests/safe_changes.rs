@@ -43,6 +43,10 @@ async fn operator_cannot_reach_restricted_storages_or_backups() {
     node.put("groups/everyone", json!({})).await;
     node.put("groups/staff", json!({ "groups": ["everyone"] })).await;
     node.put("bans/clerk", json!({ "account": "clerk" })).await;
+    node.put("groups/external", json!({ "required_auth": "key" })).await;
+    let provider = json!({ "type": "http", "url": "https://portal.example.org", "groups": ["external"],
+        "group_mappings": [{ "external": "Finance", "groups": ["finance"] }] });
+    node.put("identity-providers/portal", provider).await;
     let mut taken_over = home("payroll", "/clerk");
     taken_over["groups"] = json!(["staff"]);
     node.put("accounts/clerk", taken_over.clone()).await;
@@ -60,6 +64,7 @@ async fn operator_cannot_reach_restricted_storages_or_backups() {
             json!({ "grants": [{ "allow": ["all"] }] }),
             "payroll",
         ),
+        ("groups/external", json!({ "required_auth": "any" }), "payroll"),
         ("bans/clerk", json!({ "account": "nobody" }), "payroll"),
         (
             "totp-enrollments/account:clerk",

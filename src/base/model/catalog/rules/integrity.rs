@@ -273,13 +273,11 @@ fn check_folder_templates(view: &View) -> Result<(), Violation> {
     let mut earlier: Vec<(&Name, &Mount)> = Vec::new();
     for provider in view.identity_providers.values() {
         let spec = &provider.spec;
-        let mapped = spec.group_mappings.iter().flat_map(|mapping| &mapping.groups);
-        let mut groups = BTreeMap::new();
-        for direct in mapped.chain(&spec.groups) {
-            let inherited = inherit::groups_from(view, std::iter::once(direct)).unwrap_or_default();
-            groups.extend(inherited.into_iter().map(|group| (&group.name, &group.spec.mounts)));
-        }
-        let mounts = spec.home.iter().chain(groups.into_values().flatten());
+        let groups = spec.possible_groups(view);
+        let mounts = spec
+            .home
+            .iter()
+            .chain(groups.into_iter().flat_map(|group| &group.spec.mounts));
         let templates: Vec<_> = mounts.filter(|mount| mount.is_template()).collect();
         for mount in &templates {
             if let Some((first, _)) = earlier.iter().find(|(_, other)| mount.template_overlaps(other)) {

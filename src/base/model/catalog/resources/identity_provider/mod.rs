@@ -5,6 +5,9 @@ mod ldap;
 mod oidc;
 mod radius;
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use smart_default::SmartDefault;
@@ -19,7 +22,8 @@ use crate::catalog::limits::{
     MAX_TEXT_BYTES,
 };
 use crate::catalog::{
-    Account, AdminRole, CredentialKind, FieldError, Group, KindMetadata, Mount, Ref, Resource, Rights, Tenant,
+    Account, AdminRole, CredentialKind, FieldError, Group, KindMetadata, Mount, Object, Ref, Resource, Rights, Tenant,
+    View, inherit,
 };
 use crate::identity::ExternalIdentity;
 use crate::path::VirtualPath;
@@ -289,6 +293,18 @@ impl IdentityProvider {
             }
         }
         groups
+    }
+
+    /// Returns the groups that some user can have, directly or by inheritance, without duplicates.
+    pub(crate) fn possible_groups<'a>(&self, view: &'a View) -> Vec<&'a Arc<Object<Group>>> {
+        let mapped = self.group_mappings.iter().flat_map(|mapping| &mapping.groups);
+        let mut groups = BTreeMap::new();
+        // One at a time, because all of them together may exceed the limit for one user.
+        for direct in mapped.chain(&self.groups) {
+            let inherited = inherit::groups_from(view, std::iter::once(direct)).unwrap_or_default();
+            groups.extend(inherited.into_iter().map(|group| (&group.name, group)));
+        }
+        groups.into_values().collect()
     }
 
     fn mappings_of<'a>(&'a self, identity: &'a ExternalIdentity) -> impl Iterator<Item = &'a GroupMapping> {
