@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use crate::{
     AttributeChange, Attributes, BufferPool, CleanupStats, Entry, File, FileId, FsStats, Location, MountedPath,
-    NewUpload, OpenOptions, ProbeTarget, Request, StagedLocation, StorageError, TransferBackend, UploadState,
+    NewUpload, OpenOptions, ProbeTarget, Request, StorageError, TransferBackend, UploadState,
 };
 
 /// What a node provides to its backends. Clones are cheap.
@@ -63,8 +63,6 @@ pub struct Capabilities {
     pub links: bool,
     /// Properties of files and folders.
     pub properties: bool,
-    /// Folders that are filled out of sight and published atomically.
-    pub staged_folders: bool,
     /// Writing to a published file. Without it, the caller makes an edit by uploading a changed copy.
     pub edits_in_place: bool,
 }
@@ -238,11 +236,6 @@ pub trait Backend: TransferBackend {
         Err(StorageError::unsupported("properties"))
     }
 
-    /// Creates a folder that stays invisible until it is published.
-    async fn create_staged_folder(&self, _request: &Request) -> Result<Arc<dyn StagedFolder>, StorageError> {
-        Err(StorageError::unsupported("staged folders"))
-    }
-
     /// Creates an empty upload to the path, which later requests of the owner continue by its `id` on any node. Checks
     /// the permission, the file filters, the size limit and
     /// [`MAX_RESUMABLE_UPLOADS`](crate::limits::MAX_RESUMABLE_UPLOADS).
@@ -291,22 +284,6 @@ pub trait Folder: Send + Sync {
     fn unusable_names(&self) -> &[Bytes] {
         &[]
     }
-}
-
-/// A folder that is not visible until it is published. Dropping it before that removes it with its contents.
-#[async_trait]
-pub trait StagedFolder: Send + Sync {
-    /// Returns the value for [`Caller::staged_folder`](crate::Caller::staged_folder).
-    fn location(&self) -> Arc<StagedLocation>;
-
-    /// Authorizes `MakeFolder` again and moves the folder to its destination, which must not exist.
-    async fn publish(&self, request: &Request) -> Result<(), StorageError>;
-
-    /// Returns whether the folder is visible. It can be even though `publish` failed to make that durable.
-    fn is_published(&self) -> bool;
-
-    /// Removes the folder and its contents, unless it was published.
-    async fn discard(&self);
 }
 
 /// An upload, as [`excess_uploads`] sees it.

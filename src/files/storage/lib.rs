@@ -28,7 +28,6 @@ mod written_ranges;
 
 pub use backend::{
     Backend, Capabilities, Environment, Folder, LockedUpload, Monitor, NameLock, NewName, Observation, PropertyUpdate,
-    StagedFolder,
 };
 pub use buffers::{BufferPool, Chunk};
 pub use error::StorageError;
@@ -36,7 +35,7 @@ pub use file::{Committed, ExistingFile, File, FileId, FileState, HiddenUpload, O
 pub use prefix_hash::PrefixHash;
 pub use probe::{ProbeError, ProbeTarget, Sharing};
 pub use reorder::{ReorderBuffer, ReorderLimits};
-pub use request::{Caller, ClientId, Granted, Location, MountedPath, Policy, Request, StagedLocation};
+pub use request::{Caller, ClientId, Granted, Location, MountedPath, Policy, Request};
 pub use rewrite::Rewrite;
 pub use transfer::{
     ByteStream, CLAIM_PREFIX, FileVersion, FileWriter, MAX_LISTED_TEMPORARIES, Move, TemporaryState, TransferBackend,

@@ -81,16 +81,6 @@ pub struct Caller {
     pub client: Option<ClientId>,
     /// Decides what the caller may do.
     pub policy: Arc<dyn Policy>,
-    /// The [staged folder](crate::StagedFolder) that the caller is filling, if any.
-    pub staged_folder: Option<Arc<StagedLocation>>,
-}
-
-/// Where the contents of a staged folder are kept.
-pub struct StagedLocation {
-    /// The folder's destination. Its contents are addressed by their final paths.
-    pub target: Location,
-    /// The current location relative to the storage root.
-    pub rel: Vec<u8>,
 }
 
 /// One call to a backend.
@@ -210,12 +200,6 @@ impl Granted {
 }
 
 impl Caller {
-    /// Returns the staged folder if `path` is that folder or is inside it.
-    pub fn staged_folder_at(&self, path: &VirtualPath) -> Option<&StagedLocation> {
-        let staged = self.staged_folder.as_deref();
-        staged.filter(|staged| path.is_within(&staged.target.mounted.path))
-    }
-
     /// Authorizes `operation` on both the requested and the resolved path.
     pub fn authorize(&self, operation: Operation, location: &Location) -> Result<(), StorageError> {
         location

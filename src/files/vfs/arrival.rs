@@ -24,23 +24,25 @@ impl Inner {
             hook(storage, path);
         }
     }
+}
 
-    /// Records an operation whose result others can see, and announces it if it is an arrival.
-    pub(super) fn record_visible(&self, event: FileOperation) {
+impl OpContext {
+    /// Records an operation, and announces it if it is an arrival.
+    pub(super) fn emit(&self, event: FileOperation) {
         let details = (event.verb == FileVerb::Arrived).then_some(&event.details);
         let arrival = details.and_then(|details| details.storage.clone().zip(details.storage_path.clone()));
         let may_move = event.details.tracking.is_some()
             && event.verb != FileVerb::Downloaded
             && event.details.via != Some(ArrivalRoute::Upload);
         let event = Event::FileOperation(event);
-        if let Some(tracker) = self.hooks.tracker.as_ref()
+        if let Some(tracker) = self.inner.hooks.tracker.as_ref()
             && may_move
         {
             tracker.observe(&event);
         }
-        self.journal.record(event);
+        self.inner.journal.record(event);
         if let Some((storage, path)) = arrival {
-            self.announce_arrival(&storage, &path);
+            self.inner.announce_arrival(&storage, &path);
         }
     }
 }

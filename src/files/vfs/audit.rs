@@ -136,16 +136,6 @@ impl OpContext {
         self.emit(self.describe(verb, path, target, error));
     }
 
-    /// Records `event`. Events for successful operations inside a staged folder are deferred until the folder is
-    /// published.
-    pub(super) fn emit(&self, event: FileOperation) {
-        let succeeded = event.outcome == EventOutcome::Success;
-        match self.staged_dir_at(&event.path) {
-            Some(staged_dir) if succeeded => staged_dir.record(event),
-            _ => self.inner.record_visible(event),
-        }
-    }
-
     /// Returns the event for an operation on paths, which it locates by the account's current mounts.
     pub(super) fn describe(
         &self,

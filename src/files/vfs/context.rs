@@ -15,7 +15,6 @@ use argosy_storage::names::is_reserved;
 use argosy_storage::{Backend, Caller, ClientId, Location, MountedPath, Policy, Request};
 use parking_lot::Mutex;
 
-use super::staged_folder::StagedDir;
 use super::{FileType, Inner, VfsError};
 
 /// Context of one VFS operation.
@@ -23,8 +22,6 @@ use super::{FileType, Inner, VfsError};
 pub(super) struct OpContext {
     pub(super) inner: Arc<Inner>,
     pub(super) session: Arc<Session>,
-    /// The staged folder that the operation is filling, if any.
-    pub(super) staged_dir: Option<Arc<StagedDir>>,
     /// Whether the operation may record `file-arrived`.
     pub(super) records_arrivals: bool,
     /// Keeps a backend from changing the content of a published file, whatever the grants allow.
@@ -122,7 +119,6 @@ impl OpContext {
         Self {
             inner,
             session,
-            staged_dir: None,
             records_arrivals: true,
             denies_overwrite: false,
             edit_permission: None,
@@ -154,18 +150,12 @@ impl OpContext {
         self.client.map(|client| ClientId(self.session.id.0, client))
     }
 
-    /// Returns the staged folder if `path` is that folder or is inside it.
-    pub(super) fn staged_dir_at(&self, path: &VirtualPath) -> Option<&Arc<StagedDir>> {
-        self.staged_dir.as_ref().filter(|staged_dir| staged_dir.contains(path))
-    }
-
     /// Returns the backend of the path's storage and the request to send to it.
     pub(super) fn request(&self, mounted: MountedPath) -> (Arc<dyn Backend>, Request) {
         let caller = Caller {
             owner: self.session.account_id().to_string().into(),
             client: self.client_id(),
             policy: Arc::new(self.clone()),
-            staged_folder: self.staged_dir.as_ref().and_then(|staged_dir| staged_dir.location()),
         };
         (self.inner.backend(&mounted.storage), Request { mounted, caller })
     }

@@ -64,7 +64,7 @@ impl Owner {
 
 impl Drop for Owner {
     fn drop(&mut self) {
-        self.0.abort();
+        drop(self.0.abort());
     }
 }
 
@@ -342,6 +342,13 @@ impl OpenFile {
                 Some(vfs) => vfs.acknowledge(commits.await).await,
                 None => commits.await,
             }
+        }
+    }
+
+    /// Interrupts an upload as dropping it does, but waits until the storage has released it. No write may be in progress.
+    pub(super) async fn abort(self) {
+        if let Some(released) = self.inner().abort() {
+            let _ = released.await;
         }
     }
 

@@ -40,7 +40,6 @@ mod rate_limit;
 mod recent_uploads;
 mod resumable;
 mod scan;
-mod staged_folder;
 pub mod staging_gc;
 pub mod storage_probe;
 mod system;
@@ -91,7 +90,6 @@ pub use quota::{QuotaAccounting, QuotaHold, QuotaStatus};
 use rate_limit::RateLimiter;
 pub use resumable::ResumableUpload;
 pub use scan::{ScanRequest, ScanVerdict, Scanner};
-pub use staged_folder::StagedFolder;
 pub use system::SystemCaller;
 use tokio::sync::Semaphore;
 pub use tracking::PendingTransfers;
@@ -107,8 +105,6 @@ pub struct Vfs {
     client: Option<u64>,
     /// Peer address recorded in events. Defaults to the session's peer.
     peer: Option<SocketAddr>,
-    /// The staged folder that is being filled through this handle, if any.
-    staged_dir: Option<Arc<staged_folder::StagedDir>>,
     /// Whether files that are created or renamed through this handle are recorded as `file-arrived`.
     records_arrivals: bool,
 }
@@ -224,7 +220,6 @@ impl Vfs {
             protocol: None,
             client: Some(0),
             peer: None,
-            staged_dir: None,
             records_arrivals: true,
         }
     }
@@ -269,7 +264,6 @@ impl Vfs {
             self.peer.unwrap_or(session.peer),
         );
         let mut context = OpContext::new(self.inner.clone(), session.clone(), origin, self.client);
-        context.staged_dir.clone_from(&self.staged_dir);
         context.records_arrivals = self.records_arrivals;
         context
     }

@@ -113,7 +113,6 @@ impl SystemCaller {
             owner: OWNER.into(),
             client: None,
             policy,
-            staged_folder: None,
         };
         Ok((self.current_backend(), Request { mounted, caller }))
     }

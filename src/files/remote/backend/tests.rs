@@ -244,7 +244,6 @@ impl Fixture {
             owner: "owner".into(),
             client: Some(ClientId(1, 1)),
             policy: self.rules.clone(),
-            staged_folder: None,
         };
         Request { mounted, caller }
     }

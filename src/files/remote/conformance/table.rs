@@ -22,7 +22,6 @@ pub(super) const UNCHECKED: &[(&str, &str)] = &[
     ("Monitor", "observe"),
     // These concern only the caller's own mounts and staged data.
     ("Backend", "stat_mount_folders trim_partials has_resumable remove_mark"),
-    ("StagedFolder", "location is_published discard"),
     (
         "File",
         "expect_size set_precondition fail failure set_properties release update_resumable suspend",
@@ -310,19 +309,6 @@ fn changes() -> Vec<Row> {
             => t.backend.set_properties(&t.at("file"), "new".into()).await;
         "Backend::update_properties", POSIX, [lookup("file"), at("file", SetAttributes)]
             => t.backend.update_properties(&t.at("file"), Box::new(|_| "new".into()), times().times).await;
-        "Backend::create_staged_folder", POSIX, [entry("new", MakeFolder)]
-            => t.backend.create_staged_folder(&t.at("new")).await;
-        "Backend::create_folder in a staged folder", POSIX,
-            [need(Mounted), at("new/inner", MakeFolder), resolved("new/inner", NotMount)]
-            {
-                let staged = t.backend.create_staged_folder(&t.at("new")).await?;
-                let mut request = t.at("new/inner");
-                request.caller.staged_folder = Some(staged.location());
-            }
-            => t.backend.create_folder(&request, None).await;
-        "StagedFolder::publish", POSIX, [need(Mounted), at("new", MakeFolder)]
-            { let staged = t.backend.create_staged_folder(&t.at("new")).await?; }
-            => staged.publish(&t.at("new")).await;
     }
 }
 

@@ -166,7 +166,6 @@ impl Trial<'_> {
             owner: self.name().into(),
             client: Some(ClientId(self.sandbox.index as u128, self.number)),
             policy: self.policy.clone(),
-            staged_folder: None,
         };
         Request {
             mounted: self.policy.mounted(path),

@@ -20,7 +20,7 @@ use crate::names::join;
 use crate::{
     AttributeChange, Attributes, Backend, Capabilities, CleanupStats, Entry, File, FileType, Folder, FsStats,
     LockedUpload, MountedPath, NewName, NewUpload, OpenOptions, ProbeError, ProbeTarget, PropertyUpdate, Request,
-    StagedFolder, StorageError, UploadState,
+    StorageError, UploadState,
 };
 
 /// Number of headers that a listing reads at the same time.
@@ -288,10 +288,6 @@ impl Backend for EncryptedBackend {
         times: Option<(UnixMillis, UnixMillis)>,
     ) -> Result<(), StorageError> {
         self.inner.update_properties(request, update, times).await
-    }
-
-    async fn create_staged_folder(&self, request: &Request) -> Result<Arc<dyn StagedFolder>, StorageError> {
-        self.inner.create_staged_folder(request).await
     }
 
     async fn has_resumable(&self, request: &Request, id: u128) -> Result<bool, StorageError> {

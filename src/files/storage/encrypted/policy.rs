@@ -116,7 +116,6 @@ pub(super) fn marker_request(storage: &Arc<Object<Storage>>, id: KeyId) -> Resul
             mounted: mounted.clone(),
             follows_links: false,
         }),
-        staged_folder: None,
     };
     Ok(Request { mounted, caller })
 }

@@ -83,7 +83,6 @@ impl Fixture {
             owner: "owner".into(),
             client: None,
             policy: TestPolicy::allow_all(&self.storage),
-            staged_folder: None,
         };
         Request { mounted, caller }
     }

@@ -12,11 +12,11 @@ use bytes::Bytes;
 use super::resolve::OpContext;
 use super::resumable::{self, UploadLocation};
 use super::staged::{clean, replace_lock};
-use super::{Posix, fast_path, listing, open, path_ops, probe, properties, rename_link, staged_folder};
+use super::{Posix, fast_path, listing, open, path_ops, probe, properties, rename_link};
 use crate::limits::{LOCK_RETRY_DELAY, POOL_QUEUE_TIMEOUT};
 use crate::{
     AttributeChange, Attributes, Backend, Capabilities, CleanupStats, File, Folder, FsStats, LockedUpload, MountedPath,
-    NewName, NewUpload, OpenOptions, ProbeTarget, PropertyUpdate, Request, StagedFolder, StorageError, UploadState,
+    NewName, NewUpload, OpenOptions, ProbeTarget, PropertyUpdate, Request, StorageError, UploadState,
 };
 
 pub(super) struct PosixBackend {
@@ -71,7 +71,6 @@ impl Backend for PosixBackend {
             edits_in_place: true,
             links: true,
             properties: true,
-            staged_folders: true,
         }
     }
 
@@ -250,10 +249,6 @@ impl Backend for PosixBackend {
         let mounted = request.mounted.clone();
         let job = move || properties::update(&context, mounted, update, times);
         self.posix.pool(&self.storage).start_locking(job).await
-    }
-
-    async fn create_staged_folder(&self, request: &Request) -> Result<Arc<dyn StagedFolder>, StorageError> {
-        self.run(request, staged_folder::create).await
     }
 
     async fn create_resumable(&self, request: &Request, id: u128, new: &NewUpload) -> Result<(), StorageError> {

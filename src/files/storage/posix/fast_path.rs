@@ -25,7 +25,7 @@ pub(super) const READ_FLAGS: OFlags = OFlags::RDONLY
 /// [is in memory](Root::is_in_memory), where no later operation can block either. An undecided rewrite
 /// is never resolved here, because applying it may take a long time.
 pub(super) fn try_resolve(context: &OpContext, mounted: &MountedPath, for_reading: bool) -> Option<ResolvedPath> {
-    if context.caller.staged_folder_at(&mounted.path).is_some() || context.posix.is_on_network(&mounted.storage) {
+    if context.posix.is_on_network(&mounted.storage) {
         return None;
     }
     let rel = mounted.rel();

@@ -611,9 +611,7 @@ impl PosixFile {
 
     /// Returns whether an interrupted upload is retained if the caller has not said so.
     fn keeps_partial(&self) -> bool {
-        let mounted = &self.info.location.mounted;
-        // An upload into a staged folder is discarded with that folder.
-        mounted.storage.spec.keep_partial_uploads && self.context.caller.staged_folder_at(&mounted.path).is_none()
+        self.info.location.mounted.storage.spec.keep_partial_uploads
     }
 
     /// Closes the handle and returns whether it was the last writer of an upload. If so, interrupts the upload unless it

@@ -37,7 +37,6 @@ mod resolve;
 mod resumable;
 mod roots;
 mod staged;
-mod staged_folder;
 mod sync;
 mod sys;
 #[cfg(feature = "testing")]

@@ -16,7 +16,7 @@ use crate::file::not_writable;
 use crate::{AttributeChange, Attributes, FileType, MountedPath, StorageError};
 
 /// Default mode of a new folder.
-pub(super) const FOLDER_MODE: u32 = 0o755;
+const FOLDER_MODE: u32 = 0o755;
 
 /// Returns the session's active staged upload at this path, if any.
 pub(super) fn own_upload(context: &OpContext, resolved: &ResolvedPath) -> Option<Arc<StagedUpload>> {
@@ -160,17 +160,11 @@ fn set_link_attributes(resolved: &ResolvedPath, change: &AttributeChange) -> Res
     sys::set_link_attributes(resolved.parent_fd()?, resolved.name(), change)
 }
 
-/// Resolves the path of a new folder and checks that it may be created and that the name is unused.
-pub(super) fn resolve_new_folder(context: &OpContext, mounted: MountedPath) -> Result<ResolvedPath, StorageError> {
+pub(super) fn create_folder(context: &OpContext, mounted: MountedPath, mode: Option<u32>) -> Result<(), StorageError> {
     let resolved = context.resolve_entry(Operation::MakeFolder, mounted, StorageError::Exists)?;
     if resolved.stat.is_some() || own_upload(context, &resolved).is_some() {
         return Err(StorageError::Exists);
     }
-    Ok(resolved)
-}
-
-pub(super) fn create_folder(context: &OpContext, mounted: MountedPath, mode: Option<u32>) -> Result<(), StorageError> {
-    let resolved = resolve_new_folder(context, mounted)?;
     let mode = context.keep_group_access(&resolved.path, FileType::Folder, mode.unwrap_or(FOLDER_MODE));
     rustix::fs::mkdirat(
         resolved.parent_fd()?,

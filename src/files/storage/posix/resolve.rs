@@ -9,9 +9,9 @@ use argosy_model::catalog::Operation;
 use argosy_model::path::VirtualPath;
 
 use super::Posix;
-use super::sys::{RealPath, Root, StatHandle, map_errno, real_path};
+use super::sys::{RealPath, Root, StatHandle, real_path};
 use crate::names::{join, split};
-use crate::{Caller, FileType, Location, MountedPath, StagedLocation, StorageError};
+use crate::{Caller, FileType, Location, MountedPath, StorageError};
 
 /// Context of one operation.
 #[derive(Clone)]
@@ -131,9 +131,6 @@ impl OpContext {
 
     fn lookup(&self, mounted: MountedPath, follow: bool) -> Result<ResolvedPath, StorageError> {
         let root = self.open_root(&mounted)?;
-        if let Some(staged_dir) = self.caller.staged_folder_at(&mounted.path) {
-            return self.lookup_staged(staged_dir, root, mounted);
-        }
         let is_hidden = |below: &[u8]| {
             let path = self.resolved_virtual_path(&mounted, below);
             path.and_then(|path| self.caller.policy.authorize_stat(&path)).is_err()
@@ -188,29 +185,6 @@ impl OpContext {
             Some(found) if found.mount_point == mounted.mount_point => Ok(path),
             _ => Err(StorageError::OutOfMount),
         }
-    }
-
-    /// Looks up a path inside a staged folder, which contains no symbolic links.
-    fn lookup_staged(
-        &self,
-        staged: &StagedLocation,
-        root: Root,
-        mounted: MountedPath,
-    ) -> Result<ResolvedPath, StorageError> {
-        self.caller
-            .policy
-            .check_mounted(&staged.target.mounted, Operation::Write)?;
-        let below = mounted
-            .path
-            .relative_to(&staged.target.mounted.path)
-            .unwrap_or_default();
-        let path = staged.target.path.join(below);
-        let path = path.map_err(|error| StorageError::InvalidName(error.to_string()))?;
-        let rel = join(&staged.rel, below);
-        let stat = root
-            .lstat(&rel)
-            .map_err(|errno| map_errno("reading the path's metadata", errno))?;
-        Ok(ResolvedPath::new(root, mounted, rel, path, stat))
     }
 
     /// Runs `job` on the pool of the path's storage.

@@ -173,10 +173,11 @@ impl OpenFileInner {
         result
     }
 
-    /// Aborts the upload or download unless the file was closed.
-    pub(crate) fn abort(self: &Arc<Self>) {
+    /// Aborts the upload or download unless the file was closed. The file is released whether or not the returned future,
+    /// which waits for that, is polled.
+    pub(crate) fn abort(self: &Arc<Self>) -> Option<impl Future<Output = Result<(), VfsError>> + Send + use<>> {
         if self.mark_closed() {
-            return;
+            return None;
         }
         // Protocols that do not close a file after a rejected write also end up here.
         let closing = self.closing();
@@ -205,9 +206,9 @@ impl OpenFileInner {
             aborted.download = None;
         }
         if tokio::runtime::Handle::try_current().is_err() {
-            return;
+            return None;
         }
-        drop(start(async move {
+        Some(start(async move {
             let file = aborted.file.clone();
             if file.write_permission.is_some() {
                 file.file.release(file.keeps_partial()).await;
@@ -217,7 +218,7 @@ impl OpenFileInner {
             }
             drop(aborted);
             Ok(())
-        }));
+        }))
     }
 
     async fn trim_partials(&self) {
@@ -232,12 +233,10 @@ impl OpenFileInner {
         let mounted = self.mounted();
         let storage = view.storages.get(&mounted.storage.name).unwrap_or(&mounted.storage);
         // A created log is resumable only where files are edited in place.
-        // An upload into a staged folder is discarded with that folder.
         // The holder of a share link cannot resume, and could otherwise fill the storage without using up the link.
         storage.spec.keep_partial_uploads
             && !(self.kind == FileKind::CreatedLog && self.ends_when_published)
             && !self.context.session.is_visitor()
-            && self.context.staged_dir_at(&mounted.path).is_none()
     }
 
     /// Returns whether the handle counts as an upload rather than as a download.

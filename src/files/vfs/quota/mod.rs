@@ -182,7 +182,7 @@ impl Inner {
         })
     }
 
-    /// Records that a job, or the removal of a staged folder, has changed what is at `mounted`.
+    /// Records that a job has changed what is at `mounted`.
     pub(crate) fn record_unlimited(&self, mounted: &MountedPath, change: Amount) {
         let targets = self.counted_folders(&storage_path(&mounted.clone().into()));
         self.quotas.record(&targets, Some(change));

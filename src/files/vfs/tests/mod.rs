@@ -28,7 +28,6 @@ mod restricted;
 mod resumable;
 mod resume;
 mod rewrite;
-mod staged_dir;
 mod system;
 mod takeover;
 mod uploads;

@@ -35,11 +35,6 @@ async fn root_change_revokes_writes_but_not_reads() {
     let read = alice.open("/old", &reading()).await.unwrap();
     let in_place = alice.open("/old", &resuming()).await.unwrap();
     let new = alice.start_upload("/new", b"1").await;
-    let folder = alice
-        .vfs
-        .create_staged_folder(&alice.session, &path("/folder"))
-        .await
-        .unwrap();
     let _new_root = change_root(&fixture);
     for file in [in_place, new] {
         let written = file.write_at(0, Bytes::from_static(b"lost")).await;
@@ -47,8 +42,6 @@ async fn root_change_revokes_writes_but_not_reads() {
         let committed = file.commit().await;
         assert!(matches!(committed, Err(VfsError::Revoked(_))), "{committed:?}");
     }
-    let published = folder.finish(true).await;
-    assert!(matches!(published, Err(VfsError::Revoked(_))), "{published:?}");
     assert_eq!(read.read_at(0, 10).await.unwrap(), &b"old"[..]);
     assert_eq!(fixture.read_file("old").unwrap(), b"old");
 }

@@ -5,7 +5,6 @@
 
 mod walk;
 
-use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +12,7 @@ use argosy_events::FileVerb;
 use argosy_model::catalog::Operation;
 use argosy_model::path::VirtualPath;
 use argosy_session::Session;
-use tokio::sync::oneshot;
+use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use self::walk::TreeEntry;
 use crate::{AttributeChange, Attributes, FileType, FileVersion, OpenOptions, Permissions, Vfs, VfsError};
@@ -76,9 +75,34 @@ impl CopyOver {
     }
 }
 
-/// Waits until `cancel` signals that the client is no longer waiting for the copy, and returns the error to report.
-async fn wait_for_cancel(cancel: oneshot::Receiver<()>) -> VfsError {
-    let _ = cancel.await;
+/// What the copy of a folder does about an entry that is rejected.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OnRejection {
+    /// Reports the entry and copies the others.
+    Continue,
+    /// Reports the entry and removes the copy.
+    Undo,
+}
+
+/// The copy of a folder to a path that does not exist.
+struct FolderCopy<'a> {
+    from: &'a VirtualPath,
+    to: &'a VirtualPath,
+    /// The entries below `from`, each folder before its contents.
+    entries: &'a [TreeEntry],
+    on_rejection: OnRejection,
+    /// Completes when the client has stopped waiting. The copy then fails before its next entry.
+    cancel: Option<oneshot::Receiver<()>>,
+}
+
+impl FolderCopy<'_> {
+    fn is_cancelled(&mut self) -> bool {
+        let cancel = self.cancel.as_mut();
+        cancel.is_some_and(|cancel| cancel.try_recv() != Err(TryRecvError::Empty))
+    }
+}
+
+fn cancelled_error() -> VfsError {
     VfsError::Io("the client disconnected before the copy was complete".to_owned())
 }
 
@@ -123,19 +147,6 @@ fn is_server_error(error: &VfsError) -> bool {
             | VfsError::Stale(_)
             | VfsError::Unaudited(_)
     )
-}
-
-/// Returns the failures of a partial copy, or an error if one of them is a server-side failure or there were so many
-/// that the copy stopped early.
-fn check_partial_copy(failures: Vec<EntryFailure>) -> Result<Vec<EntryFailure>, VfsError> {
-    let server_error = failures.iter().find(|failure| is_server_error(&failure.error));
-    let last = if failures.len() >= MAX_FAILURES {
-        failures.last()
-    } else {
-        None
-    };
-    let fatal = server_error.or(last).map(|failure| failure.error.clone());
-    fatal.map_or(Ok(failures), Err)
 }
 
 impl TreeOps<'_> {
@@ -317,12 +328,17 @@ impl TreeOps<'_> {
         let copied = if copy.is_file {
             tokio::select! {
                 copied = temp_ops.copy_file(&copy.from, &copy.temp_path, false) => copied.map(|()| Vec::new()),
-                error = wait_for_cancel(cancel) => Err(error),
+                _ = cancel => Err(cancelled_error()),
             }
         } else {
-            temp_ops
-                .copy_staged((&copy.from, &copy.temp_path), &entries, true, wait_for_cancel(cancel))
-                .await
+            let folder = FolderCopy {
+                from: &copy.from,
+                to: &copy.temp_path,
+                entries: &entries,
+                on_rejection: OnRejection::Continue,
+                cancel: Some(cancel),
+            };
+            temp_ops.copy_folder(folder).await
         };
         // A failed folder copy leaves nothing at the temporary path.
         let temp_may_exist = copy.is_file || copied.is_ok();
@@ -397,8 +413,14 @@ impl TreeOps<'_> {
             vfs,
             session: self.session,
         };
-        let copied = temp_ops.copy_staged((&copy.from, &copy.temp_path), &entries, false, wait_for_cancel(cancel));
-        let failures = copied.await?;
+        let folder = FolderCopy {
+            from: &copy.from,
+            to: &copy.temp_path,
+            entries: &entries,
+            on_rejection: OnRejection::Undo,
+            cancel: Some(cancel),
+        };
+        let failures = temp_ops.copy_folder(folder).await?;
         if !failures.is_empty() {
             let failures = failures.into_iter().map(|failure| copy.map_to_destination(failure));
             return Ok((false, failures.collect()));
@@ -500,10 +522,17 @@ impl TreeOps<'_> {
     /// Moves a folder by copying it and then removing the copied entries.
     ///
     /// Entries that were added or changed in the meantime remain at the source. If any entry cannot be copied, the
-    /// whole source remains and the destination is not created.
+    /// whole source remains and the copy is removed.
     async fn move_folder_by_copy(self, from: &VirtualPath, to: &VirtualPath) -> Result<Vec<EntryFailure>, VfsError> {
         let entries = self.walk(from).await?;
-        let failures = self.copy_staged((from, to), &entries, false, pending()).await?;
+        let folder = FolderCopy {
+            from,
+            to,
+            entries: &entries,
+            on_rejection: OnRejection::Undo,
+            cancel: None,
+        };
+        let failures = self.copy_folder(folder).await?;
         if failures.is_empty() {
             self.remove_entries(from, entries, true).await
         } else {
@@ -515,7 +544,7 @@ impl TreeOps<'_> {
     /// rejected entries.
     ///
     /// Properties set by clients are copied and links are skipped. Returns the failures. If the storage fails or there
-    /// are [`MAX_FAILURES`] failures, the destination is not created.
+    /// are [`MAX_FAILURES`] failures, the copy is removed.
     pub async fn copy_best_effort(
         self,
         from: &VirtualPath,
@@ -523,74 +552,79 @@ impl TreeOps<'_> {
         recursive: bool,
     ) -> Result<Vec<EntryFailure>, VfsError> {
         let entries = if recursive { self.walk(from).await? } else { Vec::new() };
-        self.copy_staged((from, to), &entries, true, pending()).await
+        let folder = FolderCopy {
+            from,
+            to,
+            entries: &entries,
+            on_rejection: OnRejection::Continue,
+            cancel: None,
+        };
+        self.copy_folder(folder).await
     }
 
-    /// Copies `entries` into a staged folder, which stays invisible until it is published at `to`. `to` must not exist.
+    /// Creates a folder and fills it in place. Returns the entries that were rejected.
     ///
-    /// The folder is discarded if `cancel` completes first, or if an entry fails and `allow_partial` is not set.
-    async fn copy_staged(
-        self,
-        (from, to): (&VirtualPath, &VirtualPath),
-        entries: &[TreeEntry],
-        allow_partial: bool,
-        cancel: impl Future<Output = VfsError>,
-    ) -> Result<Vec<EntryFailure>, VfsError> {
-        let folder = self.vfs.create_staged_folder(self.session, to).await?;
-        let staged_ops = TreeOps {
-            vfs: folder.vfs(),
-            session: self.session,
-        };
-        let copied = tokio::select! {
-            copied = staged_ops.copy_entries(from, to, entries) => copied,
-            error = cancel => Err(error),
-        };
-        let copied = if allow_partial {
-            copied.and_then(check_partial_copy)
-        } else {
-            copied
-        };
-        let publish = copied
+    /// If the copy fails, what it has created is removed as far as the account may. Whatever others have put there in the
+    /// meantime remains, and so does everything if the future is dropped.
+    async fn copy_folder(self, mut copy: FolderCopy<'_>) -> Result<Vec<EntryFailure>, VfsError> {
+        self.vfs.create_folder(self.session, copy.to, None).await?;
+        let mut created = vec![(copy.to.clone(), FileType::Folder)];
+        let copied = self.copy_entries(&mut copy, &mut created).await;
+        let is_kept = copied
             .as_ref()
-            .is_ok_and(|failures| allow_partial || failures.is_empty());
-        folder.finish(publish).await?;
+            .is_ok_and(|failures| failures.is_empty() || copy.on_rejection == OnRejection::Continue);
+        if !is_kept {
+            for (path, file_type) in created.into_iter().rev() {
+                let _ = match file_type {
+                    FileType::Folder => self.vfs.remove_folder(self.session, &path).await,
+                    _ => self.vfs.remove(self.session, &path).await,
+                };
+            }
+        }
         copied
     }
 
-    /// Copies `entries` from below `from` into the new folder `to`. Returns the failures, and stops after
-    /// [`MAX_FAILURES`] of them.
+    /// Copies the entries into the new folder, and adds each to `created`. Returns those that were rejected.
+    ///
+    /// Fails after a server-side failure or [`MAX_FAILURES`] rejections.
     async fn copy_entries(
         self,
-        from: &VirtualPath,
-        to: &VirtualPath,
-        entries: &[TreeEntry],
+        copy: &mut FolderCopy<'_>,
+        created: &mut Vec<(VirtualPath, FileType)>,
     ) -> Result<Vec<EntryFailure>, VfsError> {
-        let _ = self.vfs.copy_xattr(self.session, from, to).await;
+        let _ = self.vfs.copy_xattr(self.session, copy.from, copy.to).await;
         let mut failures: Vec<EntryFailure> = Vec::new();
-        for entry in entries {
-            let Some(rest) = entry.path.relative_to(from) else {
+        for entry in copy.entries {
+            if copy.is_cancelled() {
+                return Err(cancelled_error());
+            }
+            let Some(rest) = entry.path.relative_to(copy.from) else {
                 continue;
             };
-            let target = to.join(rest);
+            let target = copy.to.join(rest);
             let target = target.map_err(|error| VfsError::InvalidName(error.to_string()))?;
             if failures.iter().any(|failure| target.is_within(&failure.path)) {
                 continue;
             }
-            let result = match entry.attributes.file_type {
+            let file_type = entry.attributes.file_type;
+            let result = match file_type {
                 FileType::Folder => self.vfs.create_folder(self.session, &target, None).await,
                 FileType::File if !entry.attributes.partial => self.copy_file(&entry.path, &target, false).await,
-                FileType::File | FileType::Link | FileType::Other => Ok(()),
+                FileType::File | FileType::Link | FileType::Other => continue,
             };
             match result {
-                Ok(()) if entry.attributes.file_type == FileType::Folder => {
-                    let _ = self.vfs.copy_xattr(self.session, &entry.path, &target).await;
+                Ok(()) => {
+                    if file_type == FileType::Folder {
+                        let _ = self.vfs.copy_xattr(self.session, &entry.path, &target).await;
+                    }
+                    created.push((target, file_type));
                 }
-                Ok(()) => {}
                 Err(error @ VfsError::Revoked(_)) => return Err(error),
+                Err(error) if copy.on_rejection == OnRejection::Undo => {
+                    return Ok(vec![EntryFailure { path: target, error }]);
+                }
+                Err(error) if is_server_error(&error) || failures.len() + 1 >= MAX_FAILURES => return Err(error),
                 Err(error) => failures.push(EntryFailure { path: target, error }),
-            }
-            if failures.len() >= MAX_FAILURES {
-                break;
             }
         }
         Ok(failures)
@@ -616,9 +650,16 @@ impl TreeOps<'_> {
             ..OpenOptions::default()
         };
         let target = self.vfs.open(self.session, to, &write_options).await?;
-        target.check_announced_size(attributes.size).await?;
-        source.copy_to(0, None, &target, 0).await?;
-        target.copy_xattr_from(&source).await?;
+        let written = async {
+            target.check_announced_size(attributes.size).await?;
+            source.copy_to(0, None, &target, 0).await?;
+            target.copy_xattr_from(&source).await
+        };
+        if let Err(error) = written.await {
+            // An upload that is still open would keep the caller from removing its folder.
+            target.abort().await;
+            return Err(error);
+        }
         if let Some(tracking) = source.inner().context.tracking.clone() {
             let _ = target.inner().io_state.original.set(tracking);
         }
@@ -628,42 +669,21 @@ impl TreeOps<'_> {
 
     /// Copies a folder recursively to a path that does not exist, skipping links.
     ///
-    /// The copy is invisible until it is complete, and is discarded if any entry fails or the client disconnects.
+    /// The copy is removed if any entry fails.
     pub async fn copy(self, from: &VirtualPath, to: &VirtualPath) -> Result<(), VfsError> {
         if to.is_within(from) {
             let reason = "a folder cannot be copied into itself";
             return Err(VfsError::Unsupported(reason.to_owned()));
         }
         let entries = self.walk(from).await?;
-        let folder = self.vfs.create_staged_folder(self.session, to).await?;
-        let staged_ops = TreeOps {
-            vfs: folder.vfs(),
-            session: self.session,
+        let folder = FolderCopy {
+            from,
+            to,
+            entries: &entries,
+            on_rejection: OnRejection::Undo,
+            cancel: None,
         };
-        let copied = staged_ops.copy_entries_strict(from, to, entries).await;
-        folder.finish(copied.is_ok()).await?;
-        copied
-    }
-
-    /// Copies `entries` from below `from` into the new folder `to`, stopping at the first error.
-    async fn copy_entries_strict(
-        self,
-        from: &VirtualPath,
-        to: &VirtualPath,
-        entries: Vec<TreeEntry>,
-    ) -> Result<(), VfsError> {
-        for entry in entries {
-            let Some(rest) = entry.path.relative_to(from) else {
-                continue;
-            };
-            let target = to.join(rest);
-            let target = target.map_err(|error| VfsError::InvalidName(error.to_string()))?;
-            match entry.attributes.file_type {
-                FileType::Folder => self.vfs.create_folder(self.session, &target, None).await?,
-                FileType::File if !entry.attributes.partial => self.copy_file(&entry.path, &target, false).await?,
-                FileType::File | FileType::Link | FileType::Other => {}
-            }
-        }
-        Ok(())
+        let failure = self.copy_folder(folder).await?.pop();
+        failure.map_or(Ok(()), |failure| Err(failure.error))
     }
 }

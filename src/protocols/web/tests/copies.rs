@@ -1,12 +1,10 @@
-//! Tests of folder copies through the file API and WebDAV. A copy appears atomically or not at all.
+//! Tests of folder copies through the file API and WebDAV. A copy that fails is removed.
 
-use std::time::Duration;
-
-use argosy_model::catalog::{Grant, GrantScope, Operation, Operations};
+use argosy_model::catalog::{Grant, GrantScope, Operation, Operations, Restrictions};
 use argosy_model::path::VirtualPath;
-use tokio::io::AsyncWriteExt;
+use argosy_model::units::ByteSize;
 
-use super::fixture::{Fixture, TREE, TestResponse, basic_auth};
+use super::fixture::{Fixture, TREE, TestResponse};
 use super::uploads::staged_files;
 
 /// Copies `/d` to `to`, with WebDAV if `dav` is set and with the file API otherwise.
@@ -122,36 +120,25 @@ async fn copy_to_full_storage_leaves_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn copy_is_atomic_when_client_disconnects() {
+async fn copy_or_move_that_fails_within_a_file_is_removed() {
     let fixture = Fixture::new();
     fixture.keep_partial_uploads();
-    std::fs::create_dir(fixture.file("d")).unwrap();
-    for entry in 0..300 {
-        std::fs::write(fixture.file(&format!("d/{entry}")), b"x").unwrap();
-    }
-    let authorization = basic_auth("alice", "secret");
-    for (request, to) in [
-        (
-            format!("POST {TREE}/d?copy-to=/c HTTP/1.1\r\nContent-Length: 0\r\n"),
-            "c",
-        ),
-        ("COPY /dav/d HTTP/1.1\r\nDestination: /dav/e\r\n".to_owned(), "e"),
-    ] {
-        let mut client = fixture.connect().await;
-        let request = format!("{request}Host: h\r\nAuthorization: {authorization}\r\n\r\n");
-        client.write_all(request.as_bytes()).await.unwrap();
-        let settled = tokio::time::timeout(Duration::from_secs(60), async {
-            while staged_files(&fixture).is_empty() && !fixture.file(to).exists() {
-                tokio::time::sleep(Duration::from_millis(1)).await;
-            }
-            drop(client);
-            while !staged_files(&fixture).is_empty() {
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
-        });
-        settled.await.unwrap();
-        let entry_count = std::fs::read_dir(fixture.file(to)).map(Iterator::count);
-        assert!(matches!(entry_count, Ok(300) | Err(_)), "{to}: {entry_count:?}");
+    let other = fixture.mount_other_storage();
+    create_tree(&fixture);
+    std::fs::write(fixture.file("d/e/large"), [0; 100]).unwrap();
+    fixture.change_alice(|alice| {
+        let restrictions = Restrictions {
+            max_upload_size: Some(ByteSize(10)),
+            ..Restrictions::default()
+        };
+        alice.restrictions = restrictions.into();
+    });
+    for query in ["copy-to=/c", "move-to=/other/c"] {
+        let rejected = fixture.request("POST", &format!("{TREE}/d?{query}"), &[], b"").await;
+        assert_eq!(rejected.status, 413, "{query}: {rejected:?}");
+        assert!(!fixture.file("c").exists() && !other.path().join("c").exists());
+        assert_eq!(staged_files(&fixture), Vec::<String>::new());
+        assert!(fixture.file("d/a").exists() && fixture.file("d/e/large").exists());
     }
 }
 

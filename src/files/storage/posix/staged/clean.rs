@@ -98,9 +98,9 @@ fn truncate_and_sync(folder: &OwnedFd, name: &StagedName) -> Option<u64> {
     sys::fsync(file).ok().map(|()| contiguous_len)
 }
 
-/// Removes a staged file or an unpublished staged folder.
+/// Removes a staged file.
 fn remove(folder: &OwnedFd, name: &StagedName) -> bool {
-    sys::remove_all(folder, &name.to_bytes()).is_ok()
+    rustix::fs::unlinkat(folder, name.to_bytes(), AtFlags::empty()).is_ok()
 }
 
 /// Calls `visit` for every account's staging folder. Removes the empty ones, and abandoned probe markers.

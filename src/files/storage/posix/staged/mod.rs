@@ -211,14 +211,7 @@ impl StagedUpload {
         rewrite: Option<OpenRewrite>,
     ) -> Result<Arc<Self>, StorageError> {
         let parent = fstat(resolved.parent_fd()?).map_err(|errno| map_errno("reading the folder's metadata", errno))?;
-        // Inside a staged folder, names need no reservation, and a reservation would remain if the folder were
-        // published first. Such an upload also cannot be resumed after a crash.
-        let is_visible = context.caller.staged_folder_at(&resolved.mounted.path).is_none();
-        let target = if is_visible {
-            Target::new(FolderId::new(resolved.parent(), Some(&parent)), resolved.name())
-        } else {
-            Target::TRANSIENT
-        };
+        let target = Target::new(FolderId::new(resolved.parent(), Some(&parent)), resolved.name());
         let mode = context.keep_group_access(&resolved.path, FileType::File, mode);
         let (folder, name, file) = create_file(context, &resolved, target, mode, rewrite.is_some())?;
         let undo = || {
@@ -232,7 +225,7 @@ impl StagedUpload {
             undo();
             return Err(cross_device_error());
         }
-        let reserved = if exclusive && is_visible {
+        let reserved = if exclusive {
             Some(reserve(&resolved, mode, &file).inspect_err(|_| undo())?)
         } else {
             None

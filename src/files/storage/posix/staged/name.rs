@@ -75,8 +75,7 @@ pub(crate) struct Target {
 }
 
 impl Target {
-    /// Target of a small copy in progress and of content for a staged folder. Such files are never listed or resumed.
-    /// No real name has this hash.
+    /// Target of a small copy in progress. Such files are never listed or resumed. No real name has this hash.
     pub(crate) const TRANSIENT: Self = Self {
         folder: FolderId { identity: 0, path: 0 },
         name: 0,

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use argosy_model::path::VirtualPath;
 
-use super::{Stage, StagedUpload, State, Target};
+use super::{Stage, StagedUpload, State};
 use crate::names::split;
 use crate::posix::resolve::{OpContext, ResolvedPath};
 
@@ -28,7 +28,7 @@ impl StagedUpload {
             return;
         };
         let mut name = state.name.clone();
-        if self.resumable.is_none() && name.target != Target::TRANSIENT {
+        if self.resumable.is_none() {
             name.target.folder = name.target.folder.renamed(split(&rel).0);
             if self.rename_staged(&state.name, &name).is_err() {
                 // The upload was taken over, which its next operation will detect.

@@ -457,32 +457,6 @@ pub(super) fn rename_no_replace(
     rustix::fs::unlinkat(from.0, from.1, AtFlags::empty())
 }
 
-/// Removes an entry, recursively if it is a folder. Symbolic links are not followed.
-pub(super) fn remove_all(folder: &OwnedFd, name: &[u8]) -> rustix::io::Result<()> {
-    match rustix::fs::unlinkat(folder, name, AtFlags::empty()) {
-        Err(Errno::ISDIR | Errno::PERM) => {}
-        result => return result,
-    }
-    let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-    let subfolder = rustix::fs::openat(folder, name, flags, Mode::empty())?;
-    let mut removed = Err(Errno::NOTEMPTY);
-    // Some file systems skip entries if others are removed while the folder is being read.
-    for _ in 0..MAX_ATTEMPTS {
-        for entry in read_dir(&subfolder)? {
-            let entry = entry?;
-            let name = entry.file_name().to_bytes();
-            if !matches!(name, b"." | b"..") {
-                remove_all(&subfolder, name)?;
-            }
-        }
-        removed = rustix::fs::unlinkat(folder, name, AtFlags::REMOVEDIR);
-        if !matches!(removed, Err(Errno::NOTEMPTY | Errno::EXIST)) {
-            break;
-        }
-    }
-    removed
-}
-
 /// Returns the target of a symbolic link given as an `O_PATH` descriptor.
 pub(super) fn link_target(fd: impl AsFd) -> rustix::io::Result<Bytes> {
     rustix::fs::readlinkat(fd, c"", Vec::new()).map(|text| text.into_bytes().into())

@@ -83,7 +83,6 @@ impl Node {
             owner: "owner".into(),
             client: Some(ClientId(1, 1)),
             policy: self.rules.clone(),
-            staged_folder: None,
         };
         let mounted = self.rules.locate(&path).unwrap().unwrap();
         Request { mounted, caller }
