@@ -1,10 +1,9 @@
 //! Fast paths that run on the caller's thread when the kernel can serve a request from memory.
 //!
-//! A cached lookup or creating a file on tmpfs needs no thread switch. Anything that may block or is not straightforward
+//! A cached lookup needs no thread switch. Anything that may block or is not straightforward
 //! goes to the pool. No authorization happens here, and a path resolves exactly as it would on the pool.
 
 use rustix::fs::OFlags;
-use rustix::io::Errno;
 
 use super::PosixSettings;
 use super::file::PosixFile;
@@ -21,9 +20,7 @@ pub(super) const READ_FLAGS: OFlags = OFlags::RDONLY
 /// Resolves a path without blocking, if it contains no symbolic link and is fully cached. With `for_reading`, also
 /// opens the file.
 ///
-/// A name that does not exist, or that belongs to one of the session's staged uploads, is resolved only if the storage
-/// [is in memory](Root::is_in_memory), where no later operation can block either. An undecided rewrite
-/// is never resolved here, because applying it may take a long time.
+/// A name that does not exist, or that belongs to one of the session's staged uploads, is left to the pool.
 pub(super) fn try_resolve(context: &OpContext, mounted: &MountedPath, for_reading: bool) -> Option<ResolvedPath> {
     if context.posix.is_on_network(&mounted.storage) {
         return None;
@@ -38,8 +35,10 @@ pub(super) fn try_resolve(context: &OpContext, mounted: &MountedPath, for_readin
         return None;
     }
     let uploads = &context.posix.uploads;
-    let own_upload = uploads.get(context.caller.client, &mounted.storage.name, &rel);
-    if own_upload.is_some_and(|staged| !root.is_in_memory() || staged.is_undecided()) {
+    if uploads
+        .get(context.caller.client, &mounted.storage.name, &rel)
+        .is_some()
+    {
         return None;
     }
     let flags = if for_reading {
@@ -47,18 +46,12 @@ pub(super) fn try_resolve(context: &OpContext, mounted: &MountedPath, for_readin
     } else {
         OFlags::PATH | OFlags::NOFOLLOW
     };
-    let stat = match root.stat_cached(&rel, flags) {
-        Ok(stat) if stat.metadata.attributes.file_type == FileType::Link => return None,
-        Ok(stat) => Some(stat),
-        Err(Errno::NOENT) if root.is_in_memory() && !mounted.path_in_mount().is_empty() => None,
-        Err(_) => return None,
-    };
-    let mut resolved = ResolvedPath::new(root, mounted.clone(), rel, mounted.path.clone(), stat);
-    resolved.is_open = for_reading && resolved.stat.is_some();
-    if resolved.stat.is_none() {
-        // A home folder is created on first use, which must happen on the pool.
-        resolved.parent_fd().ok()?;
+    let stat = root.stat_cached(&rel, flags).ok()?;
+    if stat.metadata.attributes.file_type == FileType::Link {
+        return None;
     }
+    let mut resolved = ResolvedPath::new(root, mounted.clone(), rel, mounted.path.clone(), Some(stat));
+    resolved.is_open = for_reading;
     Some(resolved)
 }
 

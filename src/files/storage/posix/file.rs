@@ -1,5 +1,4 @@
-//! Reads and writes of an open file. Everything runs on the storage's pool, except reads from the page cache and writes
-//! to tmpfs.
+//! Reads and writes of an open file. Everything runs on the storage's pool, except reads from the page cache.
 //!
 //! See `open` for opening, `handle` for the choice of thread and `staged` for publishing.
 
@@ -163,11 +162,6 @@ impl PosixFile {
         self.info.location.mounted.storage.settings().durability == Durability::Strict
     }
 
-    /// Returns whether the file is on tmpfs.
-    pub(super) fn is_in_memory(&self) -> bool {
-        self.fs_kind == Some(FsKind::InMemory)
-    }
-
     /// Returns whether the file is on a local file system.
     pub(super) fn is_local(&self) -> bool {
         matches!(self.fs_kind, Some(FsKind::InMemory | FsKind::LocalDisk))
@@ -181,7 +175,8 @@ impl PosixFile {
             return (0, false);
         }
         while filled < buffer.len() {
-            let flags = if self.is_in_memory() {
+            // tmpfs keeps all files in the page cache, and rejects `NOWAIT`.
+            let flags = if self.fs_kind == Some(FsKind::InMemory) {
                 ReadWriteFlags::empty()
             } else if self.io_state.nowait_unsupported.load(Ordering::Relaxed) {
                 return (filled, false);
@@ -277,7 +272,7 @@ impl PosixFile {
         }
     }
 
-    /// Writes one chunk. Runs on the pool, or inline if it cannot block.
+    /// Writes one chunk. Runs on the pool.
     pub(super) fn write(&self, offset: u64, chunk: &[u8]) -> Result<(), StorageError> {
         self.check_not_resuming(offset)?;
         match &self.staged {
@@ -413,8 +408,7 @@ impl PosixFile {
             .map_err(|errno| map_errno("reading the file's metadata", errno))
     }
 
-    /// Changes attributes. For the session's own upload, the write permission is enough. Runs on the pool, or inline if
-    /// it cannot block.
+    /// Changes attributes. For the session's own upload, the write permission is enough. Runs on the pool.
     pub(super) fn set_attributes(&self, change: &AttributeChange) -> Result<(), StorageError> {
         self.try_set_attributes(change).inspect_err(|error| {
             // Without its size, a replacement would be applied as an edit and keep the end of the old file.

@@ -176,12 +176,7 @@ impl File for PosixHandle {
     }
 
     async fn set_attributes(&self, change: &AttributeChange) -> Result<(), StorageError> {
-        let file = self.file()?;
         let change = change.clone();
-        // Truncating may free a lot of memory, which is too slow to do inline.
-        if file.is_in_memory() && change.size.is_none() && !file.is_undecided() {
-            return file.set_attributes(&change);
-        }
         self.run(move |file| file.set_attributes(&change)).await
     }
 

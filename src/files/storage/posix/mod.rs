@@ -16,7 +16,7 @@
 //! - A read-only handle never publishes. If several handles write to one upload, each commit publishes the current
 //!   content.
 //! - Blocking work runs on a per-storage thread pool. Only work that is served from memory runs on the caller's thread:
-//!   reads from the page cache, cached lookups and opens on local file systems, and small uploads to tmpfs.
+//!   reads from the page cache, and cached lookups and opens for reading on local file systems.
 //!
 //! `backend` and `handle` implement the interface. They call the operations (`open`, `file`, `path_ops` and so on),
 //! which use `staged`, which uses `resolve`, `pool` and the system calls in `sys`.

@@ -31,10 +31,8 @@ pub(super) async fn open(
     mounted: &MountedPath,
     options: &OpenOptions,
 ) -> Result<Arc<dyn File>, StorageError> {
-    let read_only = options.is_read_only();
-    if (read_only || options.starts_new_file())
-        && let Some(resolved) = try_resolve(context, mounted, read_only)
-        && (read_only || resolved.root.is_in_memory())
+    if options.is_read_only()
+        && let Some(resolved) = try_resolve(context, mounted, true)
     {
         return open_at(context, resolved, options).map(PosixHandle::wrap);
     }

@@ -1,6 +1,6 @@
 //! Per-file write queue, drained in batches on the pool.
 //!
-//! A client that pipelines small packets costs one thread switch per batch, or none on tmpfs, and its packets reach the
+//! A client that pipelines small packets costs one thread switch per batch, and its packets reach the
 //! disk in arrival order. The write itself is implemented in `file`.
 
 use std::collections::VecDeque;
@@ -45,9 +45,6 @@ impl WriteQueue {
 
     /// Performs one write to `file`, after all writes that are already queued.
     pub(super) async fn write(file: &Arc<PosixFile>, offset: u64, chunk: Bytes) -> Result<(), StorageError> {
-        if file.is_in_memory() && !file.is_undecided() && file.write_queue.try_start_batch() {
-            return Self::write_inline(file, offset, &chunk);
-        }
         let (result_sender, receiver) = oneshot::channel();
         let needs_batch = {
             let mut state = file.write_queue.lock();
@@ -68,26 +65,6 @@ impl WriteQueue {
         }
         let lost_write_error = |_| StorageError::Io("a write ended without a result; see the log".to_owned());
         receiver.await.map_err(lost_write_error)?
-    }
-
-    /// Claims the right to drain the queue. Returns `false` if a batch is already scheduled or running.
-    fn try_start_batch(&self) -> bool {
-        !std::mem::replace(&mut self.lock().draining, true)
-    }
-
-    /// Performs one write on the caller's thread. Writes queued in the meantime are handed to the pool.
-    fn write_inline(file: &Arc<PosixFile>, offset: u64, chunk: &[u8]) -> Result<(), StorageError> {
-        let mut guard = BatchGuard {
-            file: Some(file.clone()),
-        };
-        let result = file.write(offset, chunk);
-        if file.write_queue.continue_batch()
-            && let Some(file) = guard.file.take()
-        {
-            Self::submit(file);
-        }
-        guard.file = None;
-        result
     }
 
     fn submit(file: Arc<PosixFile>) {

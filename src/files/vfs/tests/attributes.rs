@@ -4,7 +4,6 @@ use argosy_model::catalog::Operation::{self, Append, List, Overwrite, SetAttribu
 use argosy_model::clock::UnixMillis;
 use argosy_storage::posix::FaultPoint;
 use bytes::Bytes;
-use futures_util::FutureExt;
 use rustix::io::Errno;
 
 use super::fixture::{Fixture, User, grant, path, resuming, writing};
@@ -87,21 +86,6 @@ async fn sets_xattr_and_times_together_or_not_at_all() {
             assert_eq!(mtime == UnixMillis(1000), succeeds);
         }
     }
-}
-
-#[tokio::test]
-async fn sets_upload_attributes_inline_on_tmpfs() {
-    let fixture = Fixture::in_memory();
-    let alice = User::alice(&fixture);
-    let file = alice.start_upload("/a", b"small").await;
-    let change = AttributeChange {
-        times: Some((UnixMillis(1_000), UnixMillis(2_000))),
-        ..mode(0o640)
-    };
-    assert_eq!(file.set_attributes(&change).now_or_never(), Some(Ok(())));
-    file.commit().await.unwrap();
-    let attributes = alice.lstat("/a").await.unwrap();
-    assert_eq!((attributes.mode, attributes.modified), (0o640, UnixMillis(2_000)));
 }
 
 #[tokio::test]

@@ -349,7 +349,7 @@ async fn commit_skips_fsync_if_unchanged_since_sync() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn concurrent_writes_on_tmpfs_all_complete() {
+async fn concurrent_writes_all_complete() {
     let fixture = Fixture::in_memory();
     let alice = User::alice(&fixture);
     let file = Arc::new(alice.open("/a", &writing()).await.unwrap());

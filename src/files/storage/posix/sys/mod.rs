@@ -146,20 +146,10 @@ impl Root {
         })
     }
 
-    /// Returns whether the root is on tmpfs, where no operation waits for I/O.
-    pub(super) fn is_in_memory(&self) -> bool {
-        self.fs_kind == Some(FsKind::InMemory)
-    }
-
-    /// Opens `rel` with `flags` and stats it, failing if that would need I/O. [`Errno::NOENT`] is conclusive only on
-    /// tmpfs.
+    /// Opens `rel` with `flags` and stats it, failing if that would need I/O.
     pub(super) fn stat_cached(&self, rel: &[u8], flags: OFlags) -> Result<StatHandle, Errno> {
         let rel: &[u8] = if rel.is_empty() { b"." } else { rel };
-        let resolve = if self.is_in_memory() {
-            self.resolve
-        } else {
-            self.resolve.union(ResolveFlags::CACHED)
-        };
+        let resolve = self.resolve.union(ResolveFlags::CACHED);
         let fd = rustix::fs::openat2(&self.fd, rel, flags | OFlags::CLOEXEC, Mode::empty(), resolve)?;
         let metadata = fstat(&fd)?;
         Ok(StatHandle { fd: Some(fd), metadata })
