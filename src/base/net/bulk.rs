@@ -44,7 +44,7 @@ impl BulkTransfers {
     }
 
     /// Returns `true` if an upload is in progress.
-    pub fn is_active(&self) -> bool {
+    fn is_active(&self) -> bool {
         self.count.load(Ordering::Relaxed) > 0
     }
 

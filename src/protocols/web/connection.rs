@@ -2,7 +2,6 @@
 //!
 //! A connection ends when the peer closes it, a limit is reached, or the node drains.
 
-use std::future::poll_fn;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -33,7 +32,6 @@ use super::limits::{
     CONNECTION_BUFFER_BYTES, CONNECTION_WINDOW_BYTES, DISCARD_TIMEOUT, MAX_DISCARD_BYTES, MAX_HEAD_BYTES, MAX_STREAMS,
     STREAM_WINDOW_BYTES, WATCHDOG_INTERVAL,
 };
-use super::repoll::Repoller;
 use super::response::{self, Response};
 use super::{HttpService, account_api, as2, dav, files, pages, web_session};
 
@@ -229,18 +227,9 @@ pub async fn serve(service: Arc<HttpService>, settings: Arc<Object<Service>>, ac
     let mut watchdog = Watchdog::new(Instant::now());
     let login_deadline = || state.extend_login(*connection.login_deadline.lock());
     let mut shutting_down = false;
-    let mut repoller = None::<Repoller>;
     loop {
-        // The limit on reads before authentication relies on yielding, so only uploads are polled repeatedly.
-        let served = poll_fn(|context| {
-            if connection.uploads.is_active() {
-                repoller.get_or_insert_default().poll(serving.as_mut(), context)
-            } else {
-                serving.as_mut().poll(context)
-            }
-        });
         let should_close = tokio::select! {
-            result = served => {
+            result = serving.as_mut() => {
                 if let Err(error) = result {
                     // Connection errors are caused by the peer. Rejected requests have already received a response.
                     tracing::debug!(%peer, %error, "HTTP connection failed");

@@ -14,7 +14,6 @@ mod files;
 pub mod limits;
 mod openapi;
 mod pages;
-mod repoll;
 mod request;
 mod response;
 mod session_cache;

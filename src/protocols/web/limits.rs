@@ -40,9 +40,6 @@ pub const MAX_QUEUED_WRITES: usize = 16;
 /// Maximum number of queued writes across all uploads (at most 256 MiB). Beyond it, each further upload performs one
 /// write at a time.
 pub const MAX_TOTAL_QUEUED_WRITES: usize = 1024;
-/// Maximum number of times that a connection is polled during an upload before other tasks get a turn. Each poll
-/// receives about [`CONNECTION_BUFFER_BYTES`].
-pub const MAX_CONSECUTIVE_POLLS: usize = 16;
 /// Maximum number of bytes drained from the body of a rejected request, so that its connection can be reused. The rest of
 /// a larger body is discarded while the connection closes.
 pub const MAX_DISCARD_BYTES: usize = 1024 * 1024;
