@@ -30,7 +30,6 @@ use argosy_net::{
 };
 use argosy_protocol_core::ServiceContext;
 use argosy_util::crypto::RandomError;
-use files::PageCache;
 use parking_lot::Mutex;
 use session_cache::SessionCache;
 use tokio::time::Instant;
@@ -42,7 +41,6 @@ pub struct HttpService {
     tls: TlsSource,
     as2: Option<Arc<argosy_as2::As2>>,
     sessions: SessionCache,
-    page_cache: PageCache,
     /// The listings and archives of each account's folder links.
     shared_archives: argosy_session::permits::AccountPermits,
     rejection_log: LogLimiter,
@@ -75,7 +73,6 @@ impl HttpService {
             tls,
             as2,
             sessions,
-            page_cache: PageCache::default(),
             shared_archives: Default::default(),
             rejection_log: LogLimiter::default(),
             failed_login_log: LogLimiter::default(),
@@ -90,7 +87,7 @@ impl HttpService {
     }
 }
 
-/// Closes idle and signed-out sessions of all HTTP services of a node, and drops their expired cache entries.
+/// Closes idle and signed-out sessions of all HTTP services of a node.
 #[derive(Default)]
 pub struct Sweeper {
     services: Mutex<Vec<Weak<HttpService>>>,
@@ -104,15 +101,9 @@ impl Sweeper {
             self.services.lock().retain(|service| service.strong_count() > 0);
             let services = self.services.lock().clone();
             for service in services.iter().filter_map(Weak::upgrade) {
-                let HttpService {
-                    node,
-                    sessions,
-                    page_cache,
-                    ..
-                } = &*service;
+                let HttpService { node, sessions, .. } = &*service;
                 sessions.close_signed_out(node.clock.now(), |id| node.sign_outs.is_signed_out(id));
                 sessions.sweep(Instant::now());
-                page_cache.remove_expired(Instant::now());
             }
         }
     }

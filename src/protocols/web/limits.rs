@@ -59,12 +59,6 @@ pub const WATCHDOG_INTERVAL: Duration = Duration::from_secs(1);
 pub const DEFAULT_PAGE_ENTRIES: usize = 1_000;
 /// Maximum number of entries in one page of a folder listing.
 pub const MAX_PAGE_ENTRIES: usize = 10_000;
-/// Number of entries read at once from a folder that exceeds the largest page. They are cached for the following pages.
-pub const PAGE_CACHE_ENTRIES: usize = 20_000;
-/// How long cached entries are retained for the next page request.
-pub const PAGE_CACHE_TTL: Duration = Duration::from_secs(30);
-/// Maximum number of folders in the page cache of one service.
-pub const MAX_CACHED_FOLDERS: usize = 4;
 /// Maximum number of folder listings that one session holds in memory for sorting. Further requests wait.
 pub const MAX_CONCURRENT_SORTS: usize = 4;
 /// Number of folder entries read from the VFS in one batch.

@@ -14,23 +14,19 @@ use http_body_util::{BodyExt, StreamBody};
 use hyper::body::Frame;
 
 use super::messages::{self, Folder, ReadQuery};
-use super::page_cache::EntryBatch;
 use super::{RequestContext, href};
-use crate::limits::{
-    DEFAULT_PAGE_ENTRIES, LISTING_BATCH_ENTRIES, MAX_PAGE_ENTRIES, PAGE_CACHE_ENTRIES, TRANSFER_CHUNK_BYTES,
-};
+use crate::limits::{DEFAULT_PAGE_ENTRIES, LISTING_BATCH_ENTRIES, MAX_PAGE_ENTRIES, TRANSFER_CHUNK_BYTES};
 use crate::response::{self, ErrorResponse, Response, bad_request};
 use crate::session_cache::SessionGuard;
 
 /// The media type of newline-delimited JSON.
 pub(super) const NDJSON: &str = "application/x-ndjson";
 
-/// Handles `GET` and `HEAD` on a folder. `attributes` must have been read before the folder is listed.
+/// Handles `GET` and `HEAD` on a folder.
 pub(super) async fn get_folder(
     context: &RequestContext<'_>,
     head: &http::request::Parts,
     query: &ReadQuery<'_>,
-    attributes: &Attributes,
 ) -> Result<Response, ErrorResponse> {
     let accept = head.headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
     let wants_ndjson = accept.is_some_and(|accept| accept.contains(NDJSON));
@@ -46,31 +42,11 @@ pub(super) async fn get_folder(
         return Ok(ndjson_response(listing, context.guard.clone(), context.path().clone()));
     }
     let limit = page_limit(query)?;
-    let after = query.after;
-    let cache = &context.connection.service.page_cache;
-    let session = context.session().id;
-    let cached = after.and_then(|after| cache.take(session, context.path(), after, attributes));
-    let cached = cached.filter(|batch| batch.entries.len() >= limit || !batch.has_more);
-    let (mut batch, is_large) = match cached {
-        Some(batch) => (batch, true),
-        None => {
-            let _busy = context.connection.mark_busy();
-            let _permit = context.guard.acquire_sort_permit().await;
-            let result = read_batch(listing, after, limit.max(PAGE_CACHE_ENTRIES), attributes).await;
-            result.map_err(|error| context.error_response(&error))?
-        }
-    };
-    let entries: Vec<Entry> = batch.entries.drain(..limit.min(batch.entries.len())).collect();
-    let has_more = batch.has_more || !batch.entries.is_empty();
-    if let Some(last) = entries.last()
-        && is_large
-        && let Ok(permissions) = context.vfs().permissions(context.session())
-        && !permissions.has_mounts_in(context.path())
-    {
-        let now = context.connection.service.node.clock.now();
-        cache.insert(session, context.path(), &last.name, batch, now);
-    }
-    Ok(page_response(context, Page { entries, has_more }, limit))
+    let _busy = context.connection.mark_busy();
+    let _permit = context.guard.acquire_sort_permit().await;
+    let page = read_page(listing, query.after, limit).await;
+    let page = page.map_err(|error| context.error_response(&error))?;
+    Ok(page_response(context, page, limit))
 }
 
 /// Returns the page size from the `limit` parameter.
@@ -86,23 +62,16 @@ struct Page {
     has_more: bool,
 }
 
-/// Returns the first `max_entries` entries after `after` in name order, and whether the folder is large enough for the
-/// unused entries to be worth caching. Reads the entire folder but keeps only those entries in memory.
-async fn read_batch(
-    mut listing: Listing,
-    after: Option<&[u8]>,
-    max_entries: usize,
-    folder: &Attributes,
-) -> Result<(EntryBatch, bool), VfsError> {
+/// Returns the first `max_entries` entries after `after` in name order. Reads the entire folder but keeps only those
+/// entries in memory.
+async fn read_page(mut listing: Listing, after: Option<&[u8]>, max_entries: usize) -> Result<Page, VfsError> {
     let mut heap: BinaryHeap<ByName> = BinaryHeap::new();
-    let mut total = 0;
     let mut has_more = false;
     loop {
         let entries = listing.next(LISTING_BATCH_ENTRIES).await?;
         if entries.is_empty() {
             break;
         }
-        total += entries.len();
         for entry in entries {
             if after.is_some_and(|after| &*entry.name <= after) {
                 continue;
@@ -120,10 +89,10 @@ async fn read_batch(
     }
     let entries = heap.into_sorted_vec().into_iter();
     let entries = entries.map(|ByName(name, attributes)| Entry { name, attributes });
-    Ok((
-        EntryBatch::new(entries.collect(), has_more, total, folder),
-        total > MAX_PAGE_ENTRIES,
-    ))
+    Ok(Page {
+        entries: entries.collect(),
+        has_more,
+    })
 }
 
 struct ByName(Bytes, Attributes);

@@ -110,8 +110,6 @@ pub(super) async fn get(connection: &Connection, head: &Parts, rest: &str) -> Re
                     connection,
                     session,
                     path: &target.path,
-                    attributes: &attributes,
-                    permissions: &permissions,
                 };
                 let page = load_page(&context, entries, &options).await?;
                 (page, false)

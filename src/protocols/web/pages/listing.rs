@@ -1,8 +1,7 @@
 //! Selects the entries for a folder page and implements recursive search.
 //!
 //! A folder with up to [`MAX_SORTED_ENTRIES`] entries is sorted as requested. A larger one is paged in name order, so
-//! memory use is bounded for any folder size. The upcoming pages of a large folder are stored in the file API's page
-//! cache, so that one scan serves many pages.
+//! memory use is bounded for any folder size.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, VecDeque};
@@ -10,15 +9,14 @@ use std::sync::Arc;
 
 use argosy_model::path::VirtualPath;
 use argosy_session::Session;
-use argosy_vfs::{Attributes, Entry, FileType, Listing, Permissions, VfsError};
+use argosy_vfs::{Attributes, Entry, FileType, Listing, VfsError};
 use bytes::Bytes;
 use tokio::time::Instant;
 
 use crate::connection::Connection;
-use crate::files::EntryBatch;
 use crate::limits::{
     LISTING_BATCH_ENTRIES, MAX_FILTER_BYTES, MAX_SEARCH_ENTRIES, MAX_SEARCH_FOLDERS, MAX_SEARCH_RESULT_BYTES,
-    MAX_SORTED_ENTRIES, PAGE_CACHE_ENTRIES, PAGE_ROWS, SEARCH_TIMEOUT,
+    MAX_SORTED_ENTRIES, PAGE_ROWS, SEARCH_TIMEOUT,
 };
 use crate::uri::Query;
 
@@ -94,24 +92,6 @@ pub(super) struct ListingPage {
     pub(super) has_more: bool,
     /// The zero-based page number. A request beyond the end gets the last page.
     pub(super) page: usize,
-    /// For a large folder, the entries after `rows`, to be cached.
-    rest: Option<EntryBatch>,
-}
-
-impl ListingPage {
-    /// Takes the next page of a large folder from `batch`.
-    fn from_batch(mut batch: EntryBatch, max_rows: usize) -> Self {
-        let count = max_rows.min(batch.entries.len());
-        Self {
-            rows: batch.entries.drain(..count).collect(),
-            matched: batch.total,
-            scanned: batch.total,
-            is_large: true,
-            has_more: batch.has_more || !batch.entries.is_empty(),
-            rest: Some(batch),
-            ..Self::default()
-        }
-    }
 }
 
 /// The folder to list and the session that requests it.
@@ -119,48 +99,16 @@ pub(super) struct ListContext<'a> {
     pub(super) connection: &'a Connection,
     pub(super) session: &'a Arc<Session>,
     pub(super) path: &'a VirtualPath,
-    /// The folder's attributes from before it was listed.
-    pub(super) attributes: &'a Attributes,
-    pub(super) permissions: &'a Permissions,
 }
 
-/// Returns the requested page, from the page cache if possible.
+/// Reads the entire folder and returns the requested page. A search also covers subfolders up to the search limits,
+/// because users rarely know which folder a file is in.
 pub(super) async fn load_page(
     context: &ListContext<'_>,
     listing: Listing,
     options: &ListOptions,
 ) -> Result<ListingPage, VfsError> {
-    let service = &context.connection.service;
-    let session = context.session.id;
-    if !options.filter.is_empty() {
-        return scan(context, listing, options).await;
-    }
-    let after = options.after.as_deref();
-    let cached = after.and_then(|after| {
-        service
-            .page_cache
-            .take(session, context.path, after, context.attributes)
-    });
-    // The file API also caches folders that are small enough to be sorted here. Ignore those batches.
-    let cached = cached
-        .filter(|batch| batch.total > MAX_SORTED_ENTRIES && (batch.entries.len() >= PAGE_ROWS || !batch.has_more));
-    let mut page = match cached {
-        Some(batch) => ListingPage::from_batch(batch, PAGE_ROWS),
-        None => scan(context, listing, options).await?,
-    };
-    if let (Some(rest), Some(last)) = (page.rest.take(), page.rows.last())
-        && !context.permissions.has_mounts_in(context.path)
-    {
-        let now = service.node.clock.now();
-        service.page_cache.insert(session, context.path, &last.name, rest, now);
-    }
-    Ok(page)
-}
-
-/// Reads the entire folder. A search also covers subfolders up to the search limits, because users rarely know which
-/// folder a file is in.
-async fn scan(context: &ListContext<'_>, listing: Listing, options: &ListOptions) -> Result<ListingPage, VfsError> {
-    let mut builder = PageBuilder::new(options, context.attributes, MAX_SORTED_ENTRIES, PAGE_ROWS);
+    let mut builder = PageBuilder::new(options, MAX_SORTED_ENTRIES, PAGE_ROWS);
     let deadline = Instant::now() + SEARCH_TIMEOUT;
     builder.read_folder(listing, b"", None).await?;
     for _ in 0..MAX_SEARCH_FOLDERS {
@@ -182,13 +130,11 @@ async fn scan(context: &ListContext<'_>, listing: Listing, options: &ListOptions
 
 struct PageBuilder<'a> {
     options: &'a ListOptions,
-    folder: &'a Attributes,
     filter: String,
     max_sorted: usize,
     max_rows: usize,
     entries: Vec<Entry>,
-    /// Replaces `entries` once there are too many to sort. Holds the first entries in name order after `options.after`,
-    /// for this page and the following ones.
+    /// Replaces `entries` once there are too many to sort. Holds the first entries in name order after `options.after`.
     by_name: Option<BTreeMap<Bytes, Attributes>>,
     /// Whether further entries follow those in `by_name`.
     has_more: bool,
@@ -203,10 +149,9 @@ struct PageBuilder<'a> {
 }
 
 impl<'a> PageBuilder<'a> {
-    fn new(options: &'a ListOptions, folder: &'a Attributes, max_sorted: usize, max_rows: usize) -> Self {
+    fn new(options: &'a ListOptions, max_sorted: usize, max_rows: usize) -> Self {
         Self {
             options,
-            folder,
             filter: options.filter.to_lowercase(),
             max_sorted,
             max_rows,
@@ -284,7 +229,7 @@ impl<'a> PageBuilder<'a> {
         if self.options.after.as_ref().is_some_and(|after| *entry.name <= **after) {
             return;
         }
-        let full = by_name.len() >= PAGE_CACHE_ENTRIES;
+        let full = by_name.len() >= self.max_rows;
         self.has_more |= full;
         if full && by_name.last_key_value().is_some_and(|(last, _)| *last <= entry.name) {
             return;
@@ -303,12 +248,15 @@ impl<'a> PageBuilder<'a> {
         let incomplete = self.incomplete;
         if let Some(by_name) = self.by_name {
             let sorted = by_name.into_iter().map(|(name, attributes)| Entry { name, attributes });
-            let batch = EntryBatch::new(sorted.collect(), self.has_more, scanned, self.folder);
             return ListingPage {
+                rows: sorted.collect(),
                 matched,
+                scanned,
                 searched_subfolders,
                 incomplete,
-                ..ListingPage::from_batch(batch, max_rows)
+                is_large: true,
+                has_more: self.has_more,
+                page: 0,
             };
         }
         let mut entries: Vec<(String, Entry)> = self
@@ -328,7 +276,6 @@ impl<'a> PageBuilder<'a> {
             is_large: false,
             has_more: (page + 1) * max_rows < matched,
             page,
-            rest: None,
         }
     }
 }
@@ -428,8 +375,7 @@ mod tests {
 
     fn build_page(query: &str, max_sorted: usize, max_rows: usize) -> (Vec<String>, ListingPage) {
         let options = ListOptions::from_query(&Query::parse(Some(query)).unwrap());
-        let folder = entry("", FileType::Folder, 0).attributes;
-        let mut builder = PageBuilder::new(&options, &folder, max_sorted, max_rows);
+        let mut builder = PageBuilder::new(&options, max_sorted, max_rows);
         for (name, file_type, size) in [
             ("b10", FileType::File, 5),
             ("B2", FileType::File, 9),

@@ -3,8 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use argosy_model::catalog::{Grant, GrantScope, Mount, Operation, Operations};
-use argosy_model::ids::Name;
+use argosy_model::catalog::{Grant, GrantScope, Operation, Operations};
 use argosy_model::path::VirtualPath;
 use argosy_model::units::TimeSpan;
 use argosy_session::CloseReason;
@@ -61,7 +60,6 @@ async fn oversized_tree_is_rejected_but_can_be_paginated() {
     }
     assert_eq!(page.matches("<tr data-path").count(), 500);
     check_html_pagination(&fixture, &cookie).await;
-    check_removed_mount_is_not_listed(&fixture, &cookie).await;
     // Including the folder itself, the tree now has exactly the maximum number of entries.
     for entry in ["d/000000", "d/000001"] {
         std::fs::remove_file(fixture.file(entry)).unwrap();
@@ -70,28 +68,14 @@ async fn oversized_tree_is_rejected_but_can_be_paginated() {
     assert_eq!(fits.status, 200);
 }
 
-/// Backdates `/d`, as if no entry had been added or removed recently.
-fn backdate_folder(fixture: &Fixture) {
-    let long_ago = std::time::SystemTime::now() - Duration::from_secs(60);
-    std::fs::File::open(fixture.file("d"))
-        .unwrap()
-        .set_modified(long_ago)
-        .unwrap();
-}
-
-/// Checks the first HTML pages of `/d`. The folder is read again for a later page only if an entry was added.
+/// Checks the first HTML pages of `/d` while the folder is modified.
 async fn check_html_pagination(fixture: &Fixture, cookie: &str) {
-    // A listing cached before the folder changed must not be used instead of the current one.
-    backdate_folder(fixture);
-    super::pages::get(fixture, "/files/d/", cookie).await;
-    backdate_folder(fixture);
     let row = |name: &str, bytes: usize| {
         format!("<tr data-path=\"/d/{name}\" data-kind=\"file\" data-permissions=\"rnd\" data-bytes=\"{bytes}\">")
     };
     for (after, first, bytes, last) in [
         ("", "000000", 0, "000499"),
-        // This entry was cached with the first page, so it still has its old size.
-        ("?after=000499", "000500", 0, "000999"),
+        ("?after=000499", "000500", 3, "000999"),
         ("?after=000999", "000999x", 4, "001498"),
     ] {
         let page = super::pages::get(fixture, &format!("/files/d/{after}"), cookie)
@@ -114,64 +98,23 @@ async fn check_html_pagination(fixture: &Fixture, cookie: &str) {
     std::fs::remove_file(fixture.file("d/000999x")).unwrap();
 }
 
-/// Checks that a mount in `/d` disappears from listings once it is removed, although the folder on disk has not
-/// changed.
-async fn check_removed_mount_is_not_listed(fixture: &Fixture, cookie: &str) {
-    backdate_folder(fixture);
-    for (first, second) in [
-        (
-            format!("{TREE}/d/?limit=500"),
-            format!("{TREE}/d/?limit=500&after=000499"),
-        ),
-        ("/files/d/".to_owned(), "/files/d/?after=000499".to_owned()),
-    ] {
-        fixture.change_alice(|alice| {
-            alice.mounts = vec![Mount {
-                path: VirtualPath::parse(b"/d/000600x").unwrap(),
-                storage: Name::parse("disk").unwrap().into(),
-                folder: VirtualPath::root(),
-                scanner: None,
-                after_download: Default::default(),
-                grants: vec![argosy_model::catalog::Grant::full_access()],
-                quota: Default::default(),
-            }];
-        });
-        let page = super::pages::get(fixture, &first, cookie).await.text();
-        assert!(page.contains("000499"), "{first}");
-        fixture.change_alice(|alice| alice.mounts.clear());
-        let page = super::pages::get(fixture, &second, cookie).await.text();
-        assert!(page.contains("000600") && !page.contains("000600x"), "{second}");
-    }
-}
-
-/// Reads all API pages of `/d` while the folder is modified. New entries must appear, but the folder must not be read
-/// again for every page.
+/// Reads all API pages of `/d` while the folder is modified. New entries must appear.
 async fn check_api_pagination(fixture: &Fixture) {
-    backdate_folder(fixture);
     let mut names = Vec::new();
-    let mut total_size = 0;
     let mut next = Some(format!("{TREE}/d/?limit=9000"));
     while let Some(target) = next {
         let page = fixture.request("GET", &target, &[], b"").await.json();
         for entry in page["entries"].as_array().unwrap() {
             names.push(entry["name"].as_str().unwrap().to_owned());
-            total_size += entry["size"].as_u64().unwrap();
         }
-        match names.len() {
-            // This entry was cached with the first page and has not been returned yet.
-            9_000 => std::fs::write(fixture.file("d/010000"), b"new").unwrap(),
-            18_000 => {
-                assert_eq!(total_size, 0, "the second page was not served from the cache");
-                std::fs::write(fixture.file("d/018500x"), b"four").unwrap();
-            }
-            _ => {}
+        if names.len() == 18_000 {
+            std::fs::write(fixture.file("d/018500x"), b"four").unwrap();
         }
         next = page["next"].as_str().map(str::to_owned);
     }
     let mut expected: Vec<_> = (0..=tree::MAX_ENTRIES).map(|entry| format!("{entry:06}")).collect();
     expected.insert(18_501, "018500x".to_owned());
     assert!(names == expected, "{} names", names.len());
-    assert_eq!(total_size, 4);
     std::fs::remove_file(fixture.file("d/018500x")).unwrap();
 }
 
