@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::support::{Cluster, concurrent_guard, eventually, limits};
 
@@ -13,7 +13,9 @@ fn unknown_outcome_is_not_reported_as_failure() {
     let _guard = concurrent_guard();
     let cluster = Cluster::start(3);
     let id = "0000000000000000000000000000abcd";
-    let spec = json!({"max_sessions": 9});
+    // Unlike a PUT, a DELETE is proposed without a read from the quorum, which would fail first.
+    let path = "/api/v1/accounts/unknown";
+    cluster.api(0).put(path, &json!({})).assert_ok();
     // For half a second the leader cannot know that it has lost its followers, and still appends entries. After that it
     // rejects requests without changing anything, in which case the test tries again.
     let followers = eventually("a change has an unknown outcome", limits::START, || {
@@ -23,7 +25,7 @@ fn unknown_outcome_is_not_reported_as_failure() {
         for index in followers {
             cluster.nodes[index].pause();
         }
-        let response = api.try_put("/api/v1/accounts/unknown", &[("x-request-id", id)], &spec);
+        let response = api.request("DELETE", path, &[("x-request-id", id)], b"");
         for index in followers {
             cluster.nodes[index].resume();
         }
@@ -39,7 +41,7 @@ fn unknown_outcome_is_not_reported_as_failure() {
     // Retrying with the same request ID results in exactly one change, whatever the outcome of the first attempt.
     eventually("the retried request succeeds", limits::START, || {
         let api = cluster.api(followers[0]);
-        let response = api.try_put("/api/v1/accounts/unknown", &[("x-request-id", id)], &spec)?;
+        let response = api.request("DELETE", path, &[("x-request-id", id)], b"")?;
         if response.status == 200 {
             Ok(())
         } else {
@@ -47,10 +49,9 @@ fn unknown_outcome_is_not_reported_as_failure() {
         }
     });
     let api = cluster.api(followers[1]);
-    let account: Value = api.get("/api/v1/accounts/unknown").assert_ok().json();
-    assert_eq!(account["spec"]["max_sessions"], 9);
+    api.get(path).assert_problem(&[404]);
     let history = api.get("/api/v1/history?kind=account&name=unknown").assert_ok().json();
-    assert_eq!(history["entries"].as_array().map(Vec::len), Some(1), "{history}");
+    assert_eq!(history["entries"].as_array().map(Vec::len), Some(2), "{history}");
 }
 
 #[test]

@@ -88,10 +88,8 @@ pub const MAX_SCANNED_OBJECTS: usize = 20_000;
 
 /// Maximum attempts for a PATCH without `If-Match` when the object is changed concurrently.
 pub const MAX_PATCH_ATTEMPTS: u32 = 8;
-/// Maximum attempts for a PUT without `If-Match` when this node's view is stale or the object is changed concurrently.
+/// Maximum attempts for a PUT without `If-Match` when the object is changed concurrently.
 pub const MAX_PUT_ATTEMPTS: u32 = 3;
-/// Maximum size of a body that is parsed on a runtime thread, in bytes. Larger bodies are parsed on a blocking thread.
-pub const MAX_QUICK_BODY_BYTES: usize = 16 * 1024;
 /// Maximum number of changed fields reported for one object.
 pub const MAX_DIFF_FIELDS: usize = 1_000;
 /// Maximum number of objects that a `catalog-changed` event lists.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use argosy_api::{Problem, ProblemCode, objects};
-use argosy_model::catalog::{AdminRole, Kind, ObjectKey, Precondition, Spec, Transaction, View};
+use argosy_model::catalog::{AdminRole, Kind, ObjectKey, Precondition, Transaction, View};
 use serde_json::{Map, Value, json};
 
 use crate::changes::merge;
@@ -31,41 +31,6 @@ pub fn current_object(view: &View, key: &ObjectKey) -> Result<objects::Object, P
     };
     let object = view.object(key).as_ref().map(dto::describe).or_else(default_singleton);
     object.ok_or_else(|| Problem::not_found(key.kind, &key.name))
-}
-
-/// Builds an object from its JSON and this node's local view, without a quorum read. Returns `None` if that is not
-/// possible, such as when the object involves a password, a key or another object.
-///
-/// The returned precondition pins the object's current state. If the object is changed concurrently or this node is
-/// behind, the change is rejected and the caller rebuilds it from a confirmed view.
-pub fn build_from_local_view(
-    api: &AdminApi,
-    caller: &Caller,
-    key: &ObjectKey,
-    desired: DesiredSpec,
-    precondition: Option<Precondition>,
-) -> Option<(Spec, Precondition)> {
-    if !dto::supports_quick(key.kind) {
-        return None;
-    }
-    let view = caller.visible(api.node.view());
-    let expected_state = view
-        .revision_of(key)
-        .map_or(Precondition::Absent, Precondition::Revision);
-    match precondition {
-        None => {}
-        Some(Precondition::Present) if expected_state != Precondition::Absent => {}
-        Some(requested) if requested == expected_state => {}
-        Some(_) => return None,
-    }
-    let context = ParseContext {
-        owner: caller.rights.role >= AdminRole::Owner,
-        tenants: caller.tenants(),
-        quick: true,
-        ..ParseContext::new(&view, &api.node, api.node.clock.now())
-    };
-    let built = desired.build(key, "spec", &context).ok()?;
-    built.secret.is_none().then_some((built.spec, expected_state))
 }
 
 /// Adds the built objects to `transaction`, and returns the secrets that were generated for them.
@@ -146,7 +111,8 @@ pub async fn build(
     objects: Vec<(ObjectKey, DesiredSpec, String)>,
     allow_expired: bool,
 ) -> Result<Vec<(ObjectKey, ParsedSpec, Option<u64>)>, Problem> {
-    api.node.linearize(limits::READ_DEADLINE).await.map_err(|error| {
+    // A change waits for an election as long as its proposal would.
+    api.node.linearize(limits::PROPOSE_DEADLINE).await.map_err(|error| {
         Problem::new(
             ProblemCode::Unavailable,
             format!("the change was rejected and nothing was changed: {error}"),

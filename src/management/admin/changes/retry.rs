@@ -7,12 +7,11 @@ use std::time::Duration;
 
 use argosy_api::changes::Changed;
 use argosy_api::{Problem, ProblemCode};
-use argosy_model::catalog::{ObjectKey, Precondition, Transaction};
+use argosy_model::catalog::{Precondition, Transaction};
 
 use super::propose;
 use super::propose::{Change, GeneratedSecret, RequestFingerprint};
 use crate::AdminApi;
-use crate::changes::build::{DesiredSpec, build_from_local_view};
 use crate::security::authn::Caller;
 
 /// The retry state of one request.
@@ -39,27 +38,6 @@ impl Retries {
             attempts: 0,
             max_attempts: if can_retry { max_attempts } else { 1 },
         }
-    }
-
-    /// Tries the change using this node's local view. Returns `None` if it must be built from a confirmed view instead.
-    ///
-    /// A conflict counts as an attempt. It occurs if this node is behind, or if the request repeats one that ran while
-    /// the node was behind.
-    pub async fn try_fast_path(
-        &mut self,
-        api: &Arc<AdminApi>,
-        caller: &Caller,
-        key: &ObjectKey,
-        desired: DesiredSpec,
-        precondition: Option<Precondition>,
-    ) -> Option<Result<Changed, Problem>> {
-        let (spec, expected) = build_from_local_view(api, caller, key, desired, precondition)?;
-        let transaction = Transaction {
-            expected: vec![(key.clone(), expected)],
-            puts: vec![(key.name.clone(), spec)],
-            ..Transaction::default()
-        };
-        self.attempt(api, caller, transaction, Vec::new()).await
     }
 
     /// Makes one attempt. Returns `None` if a concurrent change won, in which case the caller rebuilds the change and

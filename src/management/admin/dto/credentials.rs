@@ -33,10 +33,6 @@ impl Request<'_> {
 
     /// Interprets the fields `password` and `password_hash`.
     pub(super) fn password(&self, password: Update<Plaintext>, hash: Option<Plaintext>) -> Result<Password, Problem> {
-        if hash.is_some() || !matches!(password, Update::Keep) {
-            // The password policy must come from a confirmed view.
-            self.context.reject_if_quick()?;
-        }
         if let Some(Plaintext(hash)) = hash {
             self.require_owner("password_hash", "a password hash")?;
             if matches!(password, Update::Set(_)) {

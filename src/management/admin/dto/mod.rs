@@ -48,9 +48,6 @@ pub struct ParseContext<'a> {
     pub tenants: Option<&'a TenantSet>,
     /// Whether a service in the same change accepts DSA user keys.
     pub legacy_dsa: bool,
-    /// Whether parsing runs on a runtime thread against a possibly stale view. Anything that is expensive or depends on
-    /// other objects then fails, and the caller parses again without this flag.
-    pub quick: bool,
 }
 
 impl<'a> ParseContext<'a> {
@@ -65,13 +62,11 @@ impl<'a> ParseContext<'a> {
             owner: false,
             tenants: None,
             legacy_dsa: false,
-            quick: false,
         }
     }
 
     /// Counts one expensive operation, and fails if there are too many.
     fn count_expensive(&self) -> Result<(), Problem> {
-        self.reject_if_quick()?;
         self.hashes.set(self.hashes.get() + 1);
         if self.hashes.get() > limits::MAX_HASHES_PER_CHANGE {
             let detail = format!(
@@ -83,17 +78,8 @@ impl<'a> ParseContext<'a> {
         Ok(())
     }
 
-    fn reject_if_quick(&self) -> Result<(), Problem> {
-        if self.quick {
-            Err(Problem::internal("this spec needs the slow path"))
-        } else {
-            Ok(())
-        }
-    }
-
     /// Seals a secret of the object `key`.
     fn seal(&self, key: &ObjectKey, plaintext: &[u8]) -> Result<Secret, Problem> {
-        self.reject_if_quick()?;
         let sealed = self.node.seal(&Secret::context(key.kind, &key.name), plaintext);
         sealed.map(Secret::new).map_err(|error| {
             let detail = format!("failed to encrypt a secret of {key}; nothing was changed: {error}");
@@ -206,8 +192,6 @@ type Credential<'a> = (&'static str, Option<&'a [u8]>);
 
 /// Hand-written parts of a kind's API.
 trait Extension: Extended {
-    /// Whether [`build`](Self::build) honours [`ParseContext::quick`].
-    const QUICK: bool = false;
     /// Additional list filters.
     const FILTERS: &'static [CustomFilter<Self>] = &[];
 
@@ -241,7 +225,6 @@ type Credentials = Vec<(String, Vec<u8>)>;
 /// Everything that the API knows about one kind, with the extension's types erased.
 struct KindApi {
     has_secrets: bool,
-    quick: bool,
     filters: Vec<Filter>,
     build: fn(Value, &mut Request<'_>) -> Result<Spec, Problem>,
     computed: fn(&Spec) -> Value,
@@ -253,7 +236,6 @@ impl KindApi {
     fn plain(kind: Kind) -> Self {
         Self {
             has_secrets: secrets::has_any(kind.schema()),
-            quick: true,
             filters: derived_filters(kind),
             build: |_, request| request.parse_spec(),
             computed: |_| Value::Null,
@@ -271,7 +253,6 @@ impl KindApi {
                 test: Box::new(move |spec, value| T::from_spec(spec).is_some_and(|spec| test(spec, value))),
             }));
         Self {
-            quick: T::QUICK,
             build: |input, request| {
                 let input = serde_path_to_error::deserialize(input);
                 let input = input.map_err(|error| request.malformed(error.path(), error.inner()))?;
@@ -350,11 +331,6 @@ pub fn secret_field_names() -> &'static BTreeSet<String> {
         names
     });
     &NAMES
-}
-
-/// Returns whether a spec of this kind can be parsed with [`ParseContext::quick`].
-pub fn supports_quick(kind: Kind) -> bool {
-    api(kind).quick
 }
 
 /// Returns the names of the kind's list filters, and the values that each accepts.

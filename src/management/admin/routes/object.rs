@@ -112,14 +112,6 @@ pub(super) async fn write(
     };
     let request = call.fingerprint(&format!("{method} {key}")).await?;
     let mut retries = Retries::new(request, wait, precondition, max_attempts);
-    if !dry_run
-        && call.body.len() <= limits::MAX_QUICK_BODY_BYTES
-        && let Some(result) = retries
-            .try_fast_path(call, &call.caller, &key, desired.clone(), precondition)
-            .await
-    {
-        return Ok(result?.with(Planned::default()));
-    }
     loop {
         let objects = vec![(key.clone(), desired.clone(), "spec".to_owned())];
         let built = build(call, &call.caller, objects, false).await?;

@@ -17,7 +17,6 @@ use crate::dto::{Credential, CustomFilter, Export, Extension, Request};
 use crate::request::list_query::FilterType;
 
 impl Extension for Account {
-    const QUICK: bool = true;
     const FILTERS: &'static [CustomFilter<Self>] = &[
         ("description", FilterType::Text, |account, part| {
             contains(&account.description, part)
@@ -261,12 +260,11 @@ fn parse_keys(
 fn accepts_dsa(line: &str, current: Option<&Account>, request: &Request<'_>) -> bool {
     let context = request.context;
     let by_service = || {
-        !context.quick
-            && context
-                .view
-                .services
-                .values()
-                .any(|service| service.spec.ssh.legacy_dsa)
+        context
+            .view
+            .services
+            .values()
+            .any(|service| service.spec.ssh.legacy_dsa)
     };
     let has = |key: &str| current.is_some_and(|account| account.keys.iter().any(|known| known.key == key));
     context.legacy_dsa || by_service() || parse_user_key(line, true).is_ok_and(|(key, _)| has(&key))

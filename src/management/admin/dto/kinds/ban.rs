@@ -10,7 +10,6 @@ use crate::dto::{CustomFilter, Export, Extension, Request};
 use crate::request::list_query::FilterType;
 
 impl Extension for Ban {
-    const QUICK: bool = true;
     const FILTERS: &'static [CustomFilter<Self>] = &[(
         "address",
         FilterType::Text,

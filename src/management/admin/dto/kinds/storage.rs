@@ -11,8 +11,6 @@ use zeroize::Zeroizing;
 use crate::dto::{Extension, Request};
 
 impl Extension for Storage {
-    const QUICK: bool = true;
-
     fn build(input: Input, request: &mut Request<'_>) -> Result<Self, Problem> {
         if request.fields["type"] != "sftp" {
             return match input.generate_key {
